@@ -11,7 +11,7 @@ use std::time::Duration;
 use thetis_catalog::config::{ConfigKey, ConfigType, KEYS};
 use thetis_catalog::{CatalogError, Topic};
 
-use self::resource::{CLIENT_METRICS, GROUP, Kind};
+use self::resource::{BROKER, CLIENT_METRICS, GROUP, Kind};
 use super::error;
 use super::nodes::Nodes;
 use super::topics::{is_legal_name, source};
@@ -161,7 +161,7 @@ fn synonym(name: &str, value: &str, source: i8) -> ConfigSynonym {
     ConfigSynonym { name: name.to_owned(), value: Some(value.to_owned()), source }
 }
 
-/// What is set for a group or for client metrics. Only there something can be set that is no setting of a topic.
+/// What is set for a group, a broker or client metrics.
 fn describe_resource(
     broker: &Broker,
     kind: &Kind,
@@ -325,10 +325,13 @@ fn change(
         resource_type::CLIENT_METRICS => {
             CLIENT_METRICS.change(meta, &resource_name, validate_only, to)
         }
-        // Nothing is set, and tools remove at the end what they might have set.
+        resource_type::BROKER if !resource_name.is_empty() => {
+            broker::change(broker, &resource_name, validate_only, to)
+        }
+        // Nothing is set for all brokers, and tools remove at the end what they might have set.
         resource_type::BROKER if to(BTreeMap::new()).is_ok_and(|set| set.is_empty()) => Ok(()),
         _ => {
-            let why = "brokers are not configured while they run; see `thetis config explain`";
+            let why = "this is not changed while the server runs; see `thetis config explain`";
             Err((ErrorCode::InvalidRequest, why.to_owned()))
         }
     };

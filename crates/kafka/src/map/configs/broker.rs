@@ -1,8 +1,10 @@
-//! Settings of a broker in Kafka's words. They come from the server's own configuration and are read-only.
+//! Settings of a broker in Kafka's words. Those with an effect come from the server's configuration and are read-only.
+
+use std::collections::BTreeMap;
 
 use thetis_catalog::config::{ConfigKey, ConfigType, KEYS};
 
-use super::{Fault, Shown, is_asked, source, synonym, wire_type};
+use super::{BROKER, Fault, Shown, describe_resource, is_asked, source, synonym, wire_type};
 use crate::broker::{Broker, Settings};
 use crate::group::ASSIGNORS;
 use crate::map::nodes::Nodes;
@@ -40,7 +42,32 @@ pub(super) fn describe(
         documentation: None,
         value: Some(value),
     });
-    Ok(configs.collect())
+    let changeable = match resource.resource_name.is_empty() {
+        true => Vec::new(),
+        false => describe_resource(broker, &BROKER, resource, shown)?,
+    };
+    Ok(configs.chain(changeable).collect())
+}
+
+/// Changes what is set for the broker with this id.
+pub(super) fn change(
+    broker: &Broker,
+    id: &str,
+    validate_only: bool,
+    to: impl Fn(BTreeMap<String, String>) -> Result<BTreeMap<String, String>, Fault>,
+) -> Result<(), Fault> {
+    if !Nodes::of(broker).all().iter().any(|node| node.id.to_string() == id) {
+        return Err((ErrorCode::InvalidRequest, format!("there is no broker {id}")));
+    }
+    BROKER.change(&*broker.catalog.environment().meta, id, validate_only, |set| {
+        let set = to(set)?;
+        if let Some(name) = set.keys().find(|name| ConfigKey::among(BROKER.keys, name).is_none()) {
+            let why =
+                format!("{name} is not changed while the server runs; see `thetis config explain`");
+            return Err((ErrorCode::InvalidRequest, why));
+        }
+        Ok(set)
+    })
 }
 
 /// The setting of the server that gives a topic's setting its default, if there is one in Kafka.

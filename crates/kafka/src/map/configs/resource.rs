@@ -1,4 +1,4 @@
-//! Settings of groups and of client metrics, which tools set through the Kafka API. They are kept in metadata
+//! Settings of groups, brokers and client metrics, which tools set through the Kafka API. They are kept in metadata
 //! (docs/formats/resource-settings.md).
 
 use std::collections::BTreeMap;
@@ -91,6 +91,35 @@ pub(super) const CLIENT_METRICS: Kind = Kind {
             doc: "beginnings of the names of metrics; * for all",
             allowed: Allowed::Any,
         },
+    ],
+};
+
+const fn long(name: &'static str, default: &'static str, doc: &'static str) -> ConfigKey {
+    ConfigKey { name, kind: ConfigType::Long, default, doc, allowed: Allowed::AtLeast(0) }
+}
+
+const NO_POOL: &str = "no effect: Thetis has no such pool of threads";
+const NO_MOVE: &str = "no effect: partitions are not moved by tools";
+const UNLIMITED: &str = "9223372036854775807";
+
+/// Only what tunes parts of Apache Kafka that Thetis does not have. A setting that clients would notice is refused.
+pub(super) const BROKER: Kind = Kind {
+    word: "broker",
+    source: 2,
+    refusal: ErrorCode::InvalidRequest,
+    server_prefix: Some(""),
+    keys: &[
+        number("background.threads", "10", Allowed::AtLeast(1), NO_POOL),
+        long("follower.replication.throttled.rate", UNLIMITED, NO_MOVE),
+        long("leader.replication.throttled.rate", UNLIMITED, NO_MOVE),
+        long("log.cleaner.backoff.ms", "15000", "no effect: see upkeep.interval"),
+        number("log.cleaner.threads", "1", Allowed::AtLeast(1), NO_POOL),
+        number("num.io.threads", "8", Allowed::AtLeast(1), NO_POOL),
+        number("num.network.threads", "3", Allowed::AtLeast(1), NO_POOL),
+        number("num.recovery.threads.per.data.dir", "2", Allowed::AtLeast(1), NO_POOL),
+        number("num.replica.fetchers", "1", Allowed::AtLeast(1), NO_POOL),
+        long("replica.alter.log.dirs.io.max.bytes.per.second", UNLIMITED, NO_MOVE),
+        long("sasl.kerberos.min.time.before.relogin", "60000", "no effect: there is no GSSAPI"),
     ],
 };
 
@@ -191,7 +220,7 @@ mod tests {
 
     #[test]
     fn keys_are_in_order_and_defaults_suit_them() {
-        for kind in [GROUP, CLIENT_METRICS] {
+        for kind in [GROUP, BROKER, CLIENT_METRICS] {
             assert!(kind.keys.is_sorted_by_key(|key| key.name));
             kind.keys.iter().for_each(|key| key.check(key.default).unwrap());
         }

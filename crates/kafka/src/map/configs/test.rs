@@ -1,4 +1,4 @@
-//! Changes of settings that have none.
+//! Changes of a broker's settings.
 
 use thetis_types::Profile;
 
@@ -7,15 +7,28 @@ use crate::storage_test::Node;
 use crate::transactions_test::ask;
 use crate::wire::*;
 
-/// `kafka-reassign-partitions --verify` removes the throttles of all brokers.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_not_set_for_a_broker_can_be_removed() {
+async fn a_broker_keeps_tuning_and_refuses_what_clients_would_notice() {
     let node = Node::new(Profile::WalOnly);
-    for (config_operation, value, expected) in [
-        (operation::DELETE, None, ErrorCode::None),
-        (operation::SET, Some("1"), ErrorCode::InvalidRequest),
+    for (name, config_operation, value, expected, shown) in [
+        ("num.io.threads", operation::SET, Some("9"), ErrorCode::None, "9"),
+        ("num.io.threads", operation::SET, Some("0"), ErrorCode::InvalidRequest, "9"),
+        ("num.io.threads", operation::DELETE, None, ErrorCode::None, "8"),
+        (
+            "log.cleanup.policy",
+            operation::SET,
+            Some("compact"),
+            ErrorCode::InvalidRequest,
+            "delete",
+        ),
+        ("log.cleanup.policy", operation::DELETE, None, ErrorCode::None, "delete"),
     ] {
-        let name = "leader.replication.throttled.rate".to_owned();
+        let name = name.to_owned();
+        let asked = DescribeConfigsResource {
+            resource_type: resource_type::BROKER,
+            resource_name: "1".to_owned(),
+            configuration_keys: Some(vec![name.clone()]),
+        };
         let value = value.map(str::to_owned);
         let resource = AlterConfigsResource {
             resource_type: resource_type::BROKER,
@@ -26,5 +39,8 @@ async fn what_is_not_set_for_a_broker_can_be_removed() {
             IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
         let altered = ask(&node.broker, 1, request).await;
         assert_eq!(altered.responses[0].error_code, expected);
+        let request = DescribeConfigsRequest { resources: vec![asked], ..Default::default() };
+        let described = ask(&node.broker, 4, request).await;
+        assert_eq!(described.results[0].configs[0].value.as_deref(), Some(shown));
     }
 }
