@@ -42,7 +42,7 @@ pub enum Allowed {
     OneOf(&'static [&'static str]),
     /// The name of a profile.
     AProfile,
-    /// A list of these words.
+    /// A list of these words, which may be empty.
     SomeOf(&'static [&'static str]),
 }
 
@@ -404,6 +404,7 @@ impl ConfigKey {
                 Some(format!("expected one of {}", named.join(", ")))
             }
             AProfile => value.parse::<Profile>().err().map(|error| error.to_string()),
+            SomeOf(_) if value.trim().is_empty() => None,
             SomeOf(words) if !value.split(',').all(|part| words.contains(&part.trim())) => {
                 Some(format!("expected some of {}", words.join(", ")))
             }

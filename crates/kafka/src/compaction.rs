@@ -16,12 +16,12 @@ use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use bytes::Bytes;
-use thetis_types::Offset;
+use thetis_types::{Offset, planted};
 
 use crate::isolation::Aborted;
 use crate::records::{Attributes, Batch, BatchBuilder, BatchError, Codec, Record};
 
-/// Keys remembered in one round, at about 50 bytes each. Of others, older records stay for now.
+/// Keys, at about 50 bytes each, at which a round ends. The next one goes on from there.
 const KEYS_MAX: usize = 4_000_000;
 
 /// Bytes the records of one batch may expand to.
@@ -36,7 +36,7 @@ pub struct Latest {
 }
 
 impl Latest {
-    /// Knows no key yet, and these transactions.
+    /// Knows no key yet, and these transactions, in the order of their markers.
     #[must_use]
     pub fn new(aborted: Vec<Aborted>) -> Latest {
         let mut latest = Latest::default();
@@ -46,29 +46,36 @@ impl Latest {
         latest
     }
 
+    /// Whether it knows as many keys as one round may.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.offsets.len() >= KEYS_MAX
+    }
+
     /// Takes note of a batch that begins at `base`, in the order of the offsets.
     ///
     /// # Errors
     /// Its records cannot be read.
     pub fn see(&mut self, batch: &Batch, base: Offset) -> Result<(), BatchError> {
-        if batch.header.attributes.is_control() || self.is_aborted(batch, base) {
+        let is_aborted =
+            self.is_aborted(batch, base) && !planted("compaction: aborted records replace others");
+        if batch.header.attributes.is_control() || is_aborted {
             return Ok(());
         }
         for record in batch.records(EXPANDED_BYTES_MAX)? {
             let record = record?;
             let Some(key) = &record.key else { continue };
-            let (hash, offset) = (hash(key), offset_of(&record, batch, base));
-            if self.offsets.len() < KEYS_MAX || self.offsets.contains_key(&hash) {
-                self.offsets.insert(hash, offset);
-            }
+            self.offsets.insert(hash(key), offset_of(&record, batch, base));
         }
         Ok(())
     }
 
     fn is_aborted(&self, batch: &Batch, base: Offset) -> bool {
-        let is_in = |it: &Aborted| it.first <= base && base < it.marker;
+        let is_in = |all: &Vec<Aborted>| {
+            all.get(all.partition_point(|it| it.marker <= base)).is_some_and(|it| it.first <= base)
+        };
         batch.header.attributes.is_transactional()
-            && self.aborted.get(&batch.header.producer_id).is_some_and(|all| all.iter().any(is_in))
+            && self.aborted.get(&batch.header.producer_id).is_some_and(is_in)
     }
 
     /// What is left of a batch that begins at `base`; `None` when nothing is. Tombstones that are met first go after
@@ -85,7 +92,9 @@ impl Latest {
     ) -> Result<Option<Bytes>, BatchError> {
         let header = &batch.header;
         if header.attributes.is_control() {
-            return Ok((batch.ends_transaction() == Some(false)).then(|| batch.bytes.clone()));
+            let stays = batch.ends_transaction() == Some(false)
+                && !planted("compaction: the markers of aborts go");
+            return Ok(stays.then(|| batch.bytes.clone()));
         }
         if self.is_aborted(batch, base) {
             return Ok(None);

@@ -2,16 +2,20 @@
 //! [`crate::compaction`].
 
 use thetis_catalog::Configs;
+use thetis_meta::MetaError;
 use thetis_stream::{Read, ReadError, Stream, StreamError};
-use thetis_types::{Entry, EntryFormat, Epoch, Offset, StoredEntry};
+use thetis_types::{Entry, EntryFormat, Epoch, Offset, StoredEntry, planted};
 
 use crate::broker::Broker;
 use crate::compaction::{Latest, empty};
 use crate::partition::{Partition, Refused};
 use crate::records::{Batch, BatchError, BatchHeader};
 
-/// Bytes of one read.
-const READ_BYTES: usize = 4 << 20;
+/// Bytes of batches after which the caller may pause or stop.
+const STEP_BYTES: usize = 128 << 10;
+
+/// Bytes of one read from objects.
+const OBJECT_READ_BYTES: usize = 4 << 20;
 
 /// Entries looked at once to find out how old they are.
 const HEADERS_AT_ONCE: usize = 1_024;
@@ -21,21 +25,39 @@ const EMPTY_OFFSETS_MAX: u64 = i32::MAX as u64;
 
 /// Why a partition was not compacted. It is as it was.
 #[derive(Debug, thiserror::Error)]
-enum Failure {
+pub enum Failure {
+    /// The caller did not want to go on.
+    #[error("the node stops")]
+    Stopped,
+    /// Metadata failed.
+    #[error("its producers cannot be saved: {0}")]
+    Save(#[from] MetaError),
+    /// The new form was not written.
     #[error(transparent)]
     Stream(#[from] StreamError),
+    /// The old form was not read.
     #[error("it cannot be read: {0}")]
     Read(#[from] ReadError),
+    /// A batch is malformed.
     #[error("a batch cannot be read or written: {0}")]
     Batch(#[from] BatchError),
+    /// Its transactions are not known.
     #[error(transparent)]
     Partition(#[from] Refused),
 }
 
+/// How far a partition is compacted. It is not saved: the first round after a start looks at all keys.
+pub(crate) struct Progress {
+    /// No key occurs twice below this offset.
+    clean_until: Offset,
+    /// Bytes from here on count towards the next round.
+    new_from: Offset,
+}
+
 impl Broker {
-    /// Compacts all partitions of this node for which it is time. Blocks, perhaps for long; `goes_on` is asked before each.
-    /// Returns how many there were.
-    pub fn compact(&self, goes_on: impl Fn() -> bool) -> usize {
+    /// Compacts all partitions of this node for which it is time. Blocks, perhaps for long. `goes_on` is asked between small
+    /// steps, and sets the pace by taking its time. Returns how many partitions there were.
+    pub fn compact(&self, mut goes_on: impl FnMut() -> bool) -> usize {
         let mut compacted = 0;
         for topic in self.catalog.list() {
             if topic.is_internal() || !topic.configs().cleans_by("compact") {
@@ -45,7 +67,8 @@ impl Broker {
                 if !goes_on() {
                     return compacted;
                 }
-                match compact(&self.partition(stream), topic.configs()) {
+                match compact(&self.partition(stream), topic.configs(), &mut goes_on) {
+                    Err(Failure::Stopped) => return compacted,
                     Ok(is_done) => compacted += usize::from(is_done),
                     Err(error) => {
                         tracing::warn!(topic = topic.name, stream = %stream.id(), %error, "a partition is not compacted for now");
@@ -57,59 +80,78 @@ impl Broker {
     }
 }
 
-fn compact(partition: &Partition, configs: &Configs) -> Result<bool, Failure> {
+/// One round for a partition, if it is time; true if it has a new form. `goes_on` as for [`Broker::compact`].
+///
+/// # Errors
+/// Why it stays as it was.
+pub fn compact(
+    partition: &Partition,
+    configs: &Configs,
+    goes_on: &mut impl FnMut() -> bool,
+) -> Result<bool, Failure> {
     let stream = partition.stream();
+    let mut progress = partition.compacted.lock();
+    let progress =
+        progress.get_or_insert(Progress { clean_until: Offset(0), new_from: stream.open_from() });
     let now_ms = stream.believed_ms();
-    let Some(until) = worth_it(partition, configs, now_ms)? else { return Ok(false) };
-    let start = stream.trim_offset();
+    let Some(until) = worth_it(partition, configs, progress.new_from, now_ms)? else {
+        return Ok(false);
+    };
+    let start = progress.clean_until.max(stream.trim_offset());
     let mut latest = Latest::new(partition.aborted_in(start, until)?);
-    each(stream, start, until, |entry| {
+    let until = each(stream, start, until, goes_on, |entry| {
         if let Some(batch) = batch_of(entry) {
             latest.see(&batch, entry.base_offset)?;
         }
-        Ok(())
+        Ok(!latest.is_full())
     })?;
     let Some(mut rewriting) = stream.rewrite()? else { return Ok(false) };
+    // A start replays the batches behind the snapshot, and would miss the sequence numbers of those that go now.
+    if !planted("compaction: producers are not saved first") {
+        partition.save()?;
+    }
     let left = rewriting.left();
     let kept_ms = configs.number("delete.retention.ms");
-    // Offsets of which nothing is left, and the epoch of the last of them.
-    let mut gap: Option<(Offset, Epoch)> = None;
-    each(stream, left.start, left.end, |entry| {
+    // That of the entry before, for the empty batch that may stand for it.
+    let mut last_epoch = None;
+    each(stream, left.start, left.end, goes_on, |entry| {
+        let before = last_epoch.replace(entry.epoch).unwrap_or(entry.epoch);
         let payload = match batch_of(entry) {
             Some(batch) if entry.range().end <= until => {
                 latest.clean(&batch, entry.base_offset, now_ms, kept_ms)?
             }
             _ => Some(entry.payload.clone()),
         };
-        let Some(payload) = payload else {
-            let from = gap.map_or(entry.base_offset, |(from, _)| from);
-            gap = Some((from, entry.epoch));
-            return Ok(());
-        };
-        if let Some((from, epoch)) = gap.take() {
-            fill(&mut rewriting, from, entry.base_offset, epoch)?;
+        if let Some(payload) = payload {
+            fill(&mut rewriting, entry.base_offset, before)?;
+            let StoredEntry { record_count, max_timestamp, format, .. } = *entry;
+            let stays = Entry { record_count, max_timestamp, format, payload };
+            rewriting.append(entry.epoch, entry.base_offset, &stays)?;
         }
-        let StoredEntry { record_count, format, .. } = *entry;
-        let max_timestamp = entry.max_timestamp;
-        let stays = Entry { record_count, max_timestamp, format, payload };
-        Ok(rewriting.append(entry.epoch, entry.base_offset, &stays)?)
+        Ok(true)
     })?;
-    if let Some((from, epoch)) = gap {
-        fill(&mut rewriting, from, left.end, epoch)?;
+    let Some(last_epoch) = last_epoch else { return Ok(false) };
+    fill(&mut rewriting, left.end, last_epoch)?;
+    let is_done = rewriting.finish()?;
+    if is_done {
+        let until = until.min(left.end);
+        *progress = Progress { clean_until: until, new_from: until };
     }
-    Ok(rewriting.finish()?)
+    Ok(is_done)
 }
 
 /// Where compacting a partition would end now; `None` when it is not time.
 fn worth_it(
     partition: &Partition,
     configs: &Configs,
+    new_from: Offset,
     now_ms: i64,
 ) -> Result<Option<Offset>, Failure> {
     let stream = partition.stream();
-    let dirty_from = stream.open_from().max(stream.trim_offset());
+    let dirty_from = new_from.max(stream.trim_offset());
     let end = partition.stable_end()?;
     let until = match configs.number("min.compaction.lag.ms") {
+        _ if planted("compaction: open transactions take part") => stream.committed_end(),
         0 => end,
         lag_ms => first_since(stream, dirty_from, end, now_ms.saturating_sub(lag_ms))?,
     };
@@ -149,28 +191,42 @@ fn first_since(
     Ok(at.min(until))
 }
 
-/// Shows all entries that touch `[from, until)`.
+/// Shows the entries that touch `[from, until)`, as long as `show` wants more. Returns how far it came.
 fn each(
     stream: &Stream,
     from: Offset,
     until: Offset,
-    mut show: impl FnMut(&StoredEntry) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    let mut at = from;
+    goes_on: &mut impl FnMut() -> bool,
+    mut show: impl FnMut(&StoredEntry) -> Result<bool, Failure>,
+) -> Result<Offset, Failure> {
+    // Each read of an object is a request that takes long and costs money.
+    let read_bytes = if stream.profile().needs_objects() { OBJECT_READ_BYTES } else { STEP_BYTES };
+    let (mut at, mut step_bytes) = (from, 0);
     while at < until {
-        match stream.read(at, READ_BYTES)? {
-            Read::Entries(entries) => {
-                for entry in entries.iter().take_while(|entry| entry.base_offset < until) {
-                    show(entry)?;
-                    at = entry.range().end;
+        let entries = match stream.read(at, read_bytes)? {
+            Read::Entries(entries) => entries,
+            Read::End(_) => break,
+            // Retention was faster.
+            Read::Trimmed(start) => {
+                at = start;
+                continue;
+            }
+        };
+        for entry in entries.iter().take_while(|entry| entry.base_offset < until) {
+            at = entry.range().end;
+            if !show(entry)? {
+                return Ok(at.min(until));
+            }
+            step_bytes += entry.payload.len();
+            if step_bytes >= STEP_BYTES {
+                step_bytes = 0;
+                if !goes_on() {
+                    return Err(Failure::Stopped);
                 }
             }
-            Read::End(_) => break,
-            // Retention was faster: what is gone needs nobody to stand for it.
-            Read::Trimmed(start) => at = start,
         }
     }
-    Ok(())
+    Ok(at.min(until))
 }
 
 fn batch_of(entry: &StoredEntry) -> Option<Batch> {
@@ -179,14 +235,13 @@ fn batch_of(entry: &StoredEntry) -> Option<Batch> {
     is_batch.then(|| BatchHeader::read(&bytes).ok()).flatten().map(|header| Batch { header, bytes })
 }
 
-/// Has empty batches stand for `[from, until)`.
+/// Has empty batches stand for the offsets that are left below `until`.
 fn fill(
     rewriting: &mut thetis_stream::Rewriting,
-    from: Offset,
     until: Offset,
     epoch: Epoch,
 ) -> Result<(), Failure> {
-    let mut at = from;
+    let mut at = rewriting.left().start;
     while at < until {
         let count = u32::try_from((until.0 - at.0).min(EMPTY_OFFSETS_MAX)).unwrap_or(1);
         let entry = Entry {

@@ -86,3 +86,29 @@ async fn readers_find_the_last_record_of_each_key_at_its_offset() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_may_overtake_a_round_and_a_round_may_be_stopped() {
+    let node = Node::new(Profile::WalOnly);
+    let topic = node.create("orders", &[("cleanup.policy", "compact,delete")]);
+    // Each batch is a step.
+    let keys = ["a", "b", "c", "d"].map(|key| key.repeat(200_000));
+    keys.iter().for_each(|key| append(&topic, &[key]));
+    let stream = topic.partition(0).unwrap();
+    let is_writing = || stream.open_from() > Offset(0);
+    assert_eq!(tokio::task::block_in_place(|| node.broker.compact(|| !is_writing())), 0);
+    assert_eq!(read(&topic, 0).len(), 4);
+    append(&topic, &["e"]);
+    let trim = || stream.open_from() < Offset(5) || stream.trim(Offset(3)).is_ok();
+    assert_eq!(tokio::task::block_in_place(|| node.broker.compact(trim)), 1);
+    assert!(read(&topic, 3) == [(3, keys[3].clone()), (4, "e".to_owned())]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_policy_keeps_everything() {
+    let node = Node::new(Profile::WalOnly);
+    let topic = node.create("orders", &[("cleanup.policy", ""), ("retention.ms", "1")]);
+    append(&topic, &["a", "a"]);
+    assert_eq!((node.broker.compact(|| true), node.broker.catalog.retain()), (0, 0));
+    assert_eq!(read(&topic, 0).len(), 2);
+}

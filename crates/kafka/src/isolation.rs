@@ -7,9 +7,9 @@ mod saved;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use thetis_types::Offset;
+use thetis_types::{Offset, planted};
 
-pub(crate) use saved::Saved;
+pub(crate) use saved::{Confirmation, Saved};
 
 /// Transactions that ended lately, and by which a question is judged whose answer was on its way meanwhile.
 const ENDS_KEPT: usize = 1_000;
@@ -111,7 +111,8 @@ impl Isolation {
     /// The end of what is decided, in a partition whose records are committed up to `end`.
     #[must_use]
     pub fn stable_end(&self, end: Offset) -> Offset {
-        self.oldest().unwrap_or(end).min(end)
+        let oldest = self.oldest().filter(|_| !planted("transactions: open ones are read"));
+        oldest.unwrap_or(end).min(end)
     }
 
     /// Aborted transactions with records in `[from, until)`.
@@ -126,6 +127,12 @@ impl Isolation {
             }
         }
         found
+    }
+
+    /// Forgets open transactions that begin at `from` or later, before the log is replayed from there: a crash may have lost
+    /// their batches, which then come again at other offsets.
+    pub fn forget_open_from(&mut self, from: Offset) {
+        self.open.retain(|_, first| *first < from);
     }
 
     /// Forgets what nobody can read any more.

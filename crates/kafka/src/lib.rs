@@ -18,7 +18,7 @@ mod broker;
 #[cfg(test)]
 mod cluster_test;
 pub mod compaction;
-mod compactor;
+pub mod compactor;
 #[cfg(test)]
 mod compactor_test;
 mod coordinators;
@@ -28,7 +28,7 @@ pub mod isolation;
 pub mod machine;
 mod map;
 mod measure;
-mod partition;
+pub mod partition;
 mod peers;
 pub mod producers;
 mod security;

@@ -12,17 +12,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use thetis_meta::record::RecordKind;
-use thetis_meta::{Key, MetaStore, Write, write_all};
+use thetis_meta::{Key, MetaError, MetaStore, Write, write_all};
 use thetis_stream::{Append, AppendError, Appending, Patience, Read, ReadError, Stream};
-use thetis_types::{EntryFormat, Offset, StoredEntry, StreamId};
+use thetis_types::sync::Mutex;
+use thetis_types::{EntryFormat, Offset, StoredEntry, StreamId, planted};
 
-use crate::isolation::{Ends, Isolation, Marker, Saved};
+use crate::compactor::Progress;
+use crate::isolation::{Confirmation, Ends, Isolation, Marker, Saved};
 use crate::producers::{BatchFacts, Producers, Refusal, Settings, Verdict};
 use crate::records::{Batch, BatchError, BatchHeader};
 
-pub(crate) use transactions::{ActiveProducer, End};
+pub(crate) use transactions::ActiveProducer;
+pub use transactions::End;
 
 /// The envelope of snapshots.
 const PRODUCERS: RecordKind = RecordKind { kind: 0x0403, schema: 1 };
@@ -52,7 +54,7 @@ const STATE_WAIT_MAX: Duration = Duration::from_millis(1);
 const OUTDATED_TOLD_EVERY_MS: i64 = 60 * 60 * 1000;
 
 /// A partition as this front sees it.
-pub(crate) struct Partition {
+pub struct Partition {
     stream: Stream,
     meta: Arc<dyn MetaStore>,
     /// The state is known, and has no transactions. Readers need nothing else then.
@@ -62,6 +64,8 @@ pub(crate) struct Partition {
     settings: Settings,
     /// Absent until the first append or read after a start.
     state: Mutex<Option<State>>,
+    /// Held during a round of compaction.
+    pub(crate) compacted: Mutex<Option<Progress>>,
 }
 
 struct State {
@@ -76,18 +80,27 @@ struct State {
 }
 
 /// What became of a batch.
-pub(crate) enum Placed {
+pub enum Placed {
     /// It has its place.
     New(Appending),
     /// It is stored already.
-    Duplicate { base_offset: Offset, timestamp_ms: i64 },
+    Duplicate {
+        /// Where.
+        base_offset: Offset,
+        /// Its largest timestamp.
+        timestamp_ms: i64,
+    },
     /// It has none before somebody has made sure that the partition is in its producer's transaction. Then it is to be
     /// brought again, with this number.
-    Unverified { ends: u64 },
+    Unverified {
+        /// How many transactions have ended here.
+        ends: u64,
+    },
 }
 
 /// What came of a try to place a batch.
-enum Tried {
+pub enum Tried {
+    /// It needs no further try.
     Placed(Placed),
     /// It is to be tried again after a pause.
     Later,
@@ -97,7 +110,7 @@ enum Tried {
 
 /// Why a batch was not taken. It certainly was not.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Refused {
+pub enum Refused {
     /// By its sequence number.
     #[error(transparent)]
     Sequence(#[from] Refusal),
@@ -121,7 +134,8 @@ pub(crate) enum Refused {
 }
 
 impl Partition {
-    pub(crate) fn new(stream: Stream, meta: Arc<dyn MetaStore>, expiration: Duration) -> Partition {
+    /// The partition of a stream. It forgets producers that are silent for `expiration`.
+    pub fn new(stream: Stream, meta: Arc<dyn MetaStore>, expiration: Duration) -> Partition {
         Partition {
             stream,
             meta,
@@ -129,10 +143,12 @@ impl Partition {
             outdated_told_ms: AtomicI64::new(i64::MIN),
             settings: Settings { expiration, producers_max: PRODUCERS_MAX },
             state: Mutex::new(None),
+            compacted: Mutex::new(None),
         }
     }
 
-    pub(crate) fn stream(&self) -> &Stream {
+    /// Where its batches are.
+    pub fn stream(&self) -> &Stream {
         &self.stream
     }
 
@@ -183,7 +199,10 @@ impl Partition {
     }
 
     /// Places a batch if that can be done at once. Nothing is held when it returns.
-    fn try_append(
+    ///
+    /// # Errors
+    /// Why it was not taken.
+    pub fn try_append(
         &self,
         header: &BatchHeader,
         append: &Append,
@@ -213,6 +232,7 @@ impl Partition {
         let is_next = is_transactional && epoch.is_some_and(|it| it < header.producer_epoch);
         match (is_transactional, state.isolation.has_open(producer_id) && !is_next) {
             (false, true) => return Err(Refused::OutsideTransaction),
+            (true, false) if planted("transactions: batches are not verified") => {}
             (true, false) if !verified.is_some_and(|at| state.ends.has_none(producer_id, at)) => {
                 return Ok(Tried::Placed(Placed::Unverified { ends: state.ends.count() }));
             }
@@ -271,9 +291,11 @@ impl Partition {
         let fault = |fault: &dyn std::fmt::Display| Refused::Load(fault.to_string());
         let (stream, trim) = (self.stream.id(), self.stream.trim_offset());
         let known = trim..=self.stream.committed_end();
-        // A log that was never trimmed says as much as what was saved. A short one costs less to read: in a cluster a look
-        // into metadata asks other nodes, and very many partitions may be loaded at once.
+        // A log that was never trimmed or compacted says as much as what was saved. A short one costs less to read: in a cluster
+        // a look into metadata asks other nodes, and very many partitions may be loaded at once.
+        let sealed_until = self.stream.open_from();
         let is_short = trim == Offset(0)
+            && sealed_until == Offset(0)
             && self.stream.head().bytes <= SHORT_BYTES_MAX
             && !self.stream.profile().needs_objects();
         let mut stale = Vec::new();
@@ -285,7 +307,7 @@ impl Partition {
             true => None,
             false => Saved::load(&*self.meta, stream).map_err(|error| fault(&error))?,
         };
-        let (saved, mut isolation, covered) = match loaded {
+        let (saved, mut isolation, mut covered) = match loaded {
             // There were none yet when the producers were saved.
             None => (Saved::default(), Isolation::default(), from),
             Some(found) if known.contains(&found.2) => found,
@@ -297,10 +319,17 @@ impl Partition {
         if !stale.is_empty() {
             write_all(&*self.meta, stale).map_err(|error| fault(&error))?;
         }
+        // Compaction may have removed the markers of transactions that were open then. Only their batches still tell.
+        if covered < sealed_until {
+            covered = isolation.stable_end(covered);
+        }
+        isolation.forget_open_from(covered);
         let mut walked = Walked::default();
         walk(&self.stream, from.min(covered).max(trim), |batch, entry| {
             let (header, offset) = (&batch.header, entry.base_offset);
-            producers.replay(&facts(header, entry.max_timestamp), offset, now_ms);
+            if offset >= from {
+                producers.replay(&facts(header, entry.max_timestamp), offset, now_ms);
+            }
             if header.attributes.is_transactional() && offset >= covered {
                 let producer_id = header.producer_id;
                 if let Some(commits) = batch.ends_transaction() {
@@ -351,7 +380,16 @@ impl Partition {
     pub(crate) fn snapshot(&self) -> Vec<Write> {
         let mut slot = self.state.lock();
         let state = slot.as_mut().filter(|state| state.batches_since_snapshot > 0);
-        state.map_or_else(Vec::new, |state| state.snapshot(&self.stream))
+        state.map_or_else(Vec::new, |state| state.snapshot(&self.stream).writes)
+    }
+
+    /// Saves the state now, if it is loaded. Blocks.
+    ///
+    /// # Errors
+    /// Metadata failed; the next snapshot makes up for it.
+    pub fn save(&self) -> Result<(), MetaError> {
+        let snapshot = self.state.lock().as_mut().map(|state| state.snapshot(&self.stream));
+        snapshot.map_or(Ok(()), |snapshot| snapshot.write(&*self.meta))
     }
 
     /// What removes the saved producers of a stream that is deleted.
@@ -364,6 +402,22 @@ impl Partition {
 struct Walked {
     batches: u64,
     bytes: u64,
+}
+
+/// The state of one moment, on its way to metadata.
+struct Snapshot {
+    writes: Vec<Write>,
+    confirmation: Confirmation,
+}
+
+impl Snapshot {
+    fn write(self, meta: &dyn MetaStore) -> Result<(), MetaError> {
+        let written = write_all(meta, self.writes);
+        if written.is_ok() || planted("transactions: a failed snapshot counts as saved") {
+            self.confirmation.confirm();
+        }
+        written
+    }
 }
 
 impl State {
@@ -380,7 +434,7 @@ impl State {
         self.isolation.confirm(end);
     }
 
-    fn snapshot(&mut self, stream: &Stream) -> Vec<Write> {
+    fn snapshot(&mut self, stream: &Stream) -> Snapshot {
         let covered = stream.committed_end();
         self.confirm(covered);
         self.producers.expire(stream.believed_ms());
@@ -389,7 +443,7 @@ impl State {
         let (id, trim) = (stream.id(), stream.trim_offset());
         let mut writes = self.saved.update(id, &mut self.isolation, covered, trim);
         writes.push(Write::put(key(id), PRODUCERS.seal(&self.producers.encode(covered))));
-        writes
+        Snapshot { writes, confirmation: self.saved.confirmation(covered) }
     }
 }
 
@@ -439,9 +493,9 @@ fn walk(
 }
 
 /// Saves a snapshot without making anybody wait. Losing one costs a longer walk.
-fn save(meta: Arc<dyn MetaStore>, writes: Vec<Write>) {
+fn save(meta: Arc<dyn MetaStore>, snapshot: Snapshot) {
     tokio::task::spawn_blocking(move || {
-        if let Err(error) = write_all(&*meta, writes) {
+        if let Err(error) = snapshot.write(&*meta) {
             tracing::warn!(%error, "a snapshot of producers was not saved");
         }
     });

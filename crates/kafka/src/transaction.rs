@@ -27,6 +27,8 @@ mod test;
 pub use message::{Markers, Partitions, Producer, Request, Response};
 pub use record::{State, Transaction, decode_key, decode_value, encode_key, encode_value};
 
+use thetis_types::planted;
+
 use crate::machine::{Effect, Event, Now, Record, ReplyTo, Token, Written};
 use crate::wire::ErrorCode;
 
@@ -78,6 +80,8 @@ struct Slot {
     waiting: VecDeque<(Duration, ReplyTo, Request)>,
     /// When its transaction takes too long, on the monotonic clock; present while there is one.
     ends: Option<Duration>,
+    /// The log refused a record; timers do not write another before this time.
+    retries: Duration,
     /// When the coordinator looks at the id again.
     wake: Option<Duration>,
 }
@@ -149,6 +153,9 @@ impl Loading {
         };
         for (id, transaction) in self.transactions {
             let step = match transaction.state.is_decided() {
+                true if planted("transactions: a start takes markers for written") => {
+                    Step::MustComplete
+                }
                 true => Step::MustMark,
                 false => Step::Rests,
             };
@@ -449,6 +456,13 @@ impl Coordinator {
                 .filter(|next| next.state == State::Ongoing)
                 .map(|next| slot.ends.unwrap_or_else(|| after(now, next.timeout_ms.into())));
             slot.durable = next;
+        } else {
+            slot.retries = now.monotonic + RETRY_DELAY;
+            // A request that waits for this very record would write it again at once, without end.
+            for (_, to, request) in slot.waiting.drain(..) {
+                let response = refused(&request, ErrorCode::CoordinatorNotAvailable);
+                self.effects.push(Effect::Reply { to, response });
+            }
         }
         let is_decided = slot.durable.as_ref().is_some_and(|it| it.state.is_decided());
         match (is_decided, is_durable) {
@@ -523,7 +537,7 @@ impl Coordinator {
             _ => None,
         };
         let gives_up = slot.waiting.front().map(|(deadline, ..)| *deadline);
-        slot.wake = [due, gives_up].into_iter().flatten().min();
+        slot.wake = [due.map(|due| due.max(slot.retries)), gives_up].into_iter().flatten().min();
         self.timers.extend(slot.wake.map(|at| (at, id.to_owned())));
     }
 

@@ -88,7 +88,7 @@ async fn produce_as(
 ) -> ProducePartitionResponse {
     let batch = BatchBuilder::new(Attributes::new(Codec::None).transactional());
     let mut batch = batch.producer(producer.id, producer.epoch, sequence);
-    batch.push(0, None, Some(b"value"), &[]).unwrap();
+    batch.push(0, Some(b"key"), Some(b"value"), &[]).unwrap();
     let partition = ProducePartition { index, records: Some(batch.build().unwrap()) };
     let request = ProduceRequest {
         transactional_id: Some(ID.into()),
@@ -244,4 +244,43 @@ async fn offsets_of_a_transaction_count_when_it_commits() {
     assert_eq!(read(&node.broker, true).await, (ErrorCode::UnstableOffsetCommit, -1));
     end(&node.broker, producer, false).await;
     assert_eq!(read(&node.broker, true).await, (ErrorCode::None, 5));
+}
+
+/// The snapshot knew the transaction as open, and its marker was compacted away: it stayed open for ever.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_commit_outlives_its_marker_and_an_older_snapshot() {
+    let node = Node::new(Profile::WalOnly);
+    let topic = node.create(TOPIC, &[("cleanup.policy", "compact")]);
+    let broker = &node.broker;
+    let producer = begin(broker).await;
+    add(broker, producer, vec![0]).await;
+    produce(broker, producer, 0, 0).await;
+    let older = broker.partition(topic.partition(0).unwrap()).snapshot();
+    end(broker, producer, true).await;
+    assert_eq!(tokio::task::block_in_place(|| broker.compact(|| true)), 1);
+    let meta = node.meta.clone();
+    thetis_meta::write_all(&*meta, older).unwrap();
+    drop(topic);
+    assert_eq!(seen(&node.reopen(meta).broker, 0).await, (vec![0, 1], vec![], 2));
+}
+
+/// Records behind an open transaction counted as compacted, and waited for further writes.
+#[tokio::test(flavor = "multi_thread")]
+async fn what_a_round_had_to_leave_out_is_compacted_by_the_next() {
+    let node = Node::new(Profile::WalOnly);
+    node.create(TOPIC, &[("cleanup.policy", "compact")]);
+    let broker = &node.broker;
+    let compact = || tokio::task::block_in_place(|| broker.compact(|| true));
+    let producer = begin(broker).await;
+    add(broker, producer, vec![0]).await;
+    produce(broker, producer, 0, 0).await;
+    end(broker, producer, true).await;
+    add(broker, producer, vec![0]).await;
+    for sequence in 1..10 {
+        produce(broker, producer, 0, sequence).await;
+    }
+    assert_eq!(compact(), 1);
+    end(broker, producer, true).await;
+    assert_eq!(compact(), 1);
+    assert_eq!(seen(broker, 0).await, (vec![0, 10, 11], vec![], 12));
 }

@@ -53,6 +53,9 @@ pub(super) async fn keep_up(
     }
 }
 
+/// Longest pause between two steps of compaction: a longer step has mostly waited.
+const COMPACTION_PAUSE_MAX: Duration = Duration::from_millis(10);
+
 /// Compacts topics every `interval`, until the node stops. It may take long, and nothing else waits for it.
 pub(super) async fn compact(
     broker: Arc<Broker>,
@@ -65,7 +68,15 @@ pub(super) async fn compact(
             () = tokio::time::sleep(interval) => {}
         }
         let (broker, stopped) = (broker.clone(), stopped.clone());
-        let work = move || broker.compact(|| !*stopped.borrow());
+        let work = move || {
+            let mut step_began = Instant::now();
+            broker.compact(|| {
+                // Half of the time, processor and device are left to producers.
+                std::thread::sleep(step_began.elapsed().min(COMPACTION_PAUSE_MAX));
+                step_began = Instant::now();
+                !*stopped.borrow()
+            })
+        };
         if let Err(error) = tokio::task::spawn_blocking(work).await {
             tracing::error!(%error, "compaction ended badly");
         }

@@ -1,10 +1,12 @@
 //! What metadata has of a partition's transactions (docs/formats/partition-transactions.md), so that the first reader
 //! after a start does not have to wait until the whole partition was looked at.
 //!
-//! Open transactions stand in one record, which is replaced; aborted ones in pages, which are added and never change. So
+//! Open transactions stand in one record, which is replaced; aborted ones in pages, which are added. So
 //! there may be as many as a partition holds.
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::{Buf, BufMut, Bytes};
 use thetis_meta::record::{RecordError, RecordKind};
@@ -46,6 +48,21 @@ pub(crate) struct Saved {
     is_there: bool,
     /// The last marker of each page.
     pages: VecDeque<Offset>,
+    /// Aborted transactions with markers below this offset are certainly in pages. Each update writes all others, because
+    /// the update before it may have failed, or still be on its way.
+    certain_until: Arc<AtomicU64>,
+}
+
+/// Tells [`Saved`] that an update was written.
+pub(crate) struct Confirmation {
+    certain_until: Arc<AtomicU64>,
+    covered: Offset,
+}
+
+impl Confirmation {
+    pub(crate) fn confirm(self) {
+        self.certain_until.fetch_max(self.covered.0, Ordering::Relaxed);
+    }
 }
 
 impl Saved {
@@ -64,6 +81,7 @@ impl Saved {
                     None => found = Some(decode_open(&OPEN.open(value)?.1)?),
                     Some(marker) => {
                         saved.pages.push_back(Offset(marker));
+                        saved.certain_until.store(marker.saturating_add(1), Ordering::Relaxed);
                         decode_aborted(&ABORTED.open(value)?.1, &mut aborted)?;
                     }
                 }
@@ -90,18 +108,25 @@ impl Saved {
         while let Some(marker) = self.pages.pop_front_if(|marker| *marker < trim) {
             writes.push(Write::delete(key(stream).number(marker.0)));
         }
-        let new = self.pages.back().map_or(Offset(0), |last| last.plus(1));
+        let new = Offset(self.certain_until.load(Ordering::Relaxed));
         let new: Vec<_> = isolation.aborted_since(new).copied().collect();
         for page in new.chunks(PAGE_MAX) {
             let marker = page.last().expect("chunks are not empty").marker;
             let value = ABORTED.seal(&encode_aborted(page));
             writes.push(Write::put(key(stream).number(marker.0), value));
-            self.pages.push_back(marker);
+            if let Err(place) = self.pages.binary_search(&marker) {
+                self.pages.insert(place, marker);
+            }
         }
         // The last one, so that it never speaks of pages that are not there.
         writes.push(Write::put(key(stream), OPEN.seal(&encode_open(isolation, covered))));
         self.is_there = true;
         writes
+    }
+
+    /// To be confirmed once the update up to `covered` is written.
+    pub(crate) fn confirmation(&self, covered: Offset) -> Confirmation {
+        Confirmation { certain_until: self.certain_until.clone(), covered }
     }
 
     /// What removes the records.

@@ -306,7 +306,7 @@ fn cut(
     if topic.is_internal() {
         return Err(ErrorCode::InvalidTopicException);
     }
-    if !topic.configs().cleans_by("delete") {
+    if topic.configs().cleans_by("compact") && !topic.configs().cleans_by("delete") {
         return Err(ErrorCode::PolicyViolation);
     }
     let before = match partition.offset {

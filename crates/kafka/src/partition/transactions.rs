@@ -13,10 +13,13 @@ use crate::transaction::Producer;
 
 /// The end of a transaction, as its coordinator wants it written.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct End {
-    pub(crate) producer: Producer,
-    pub(crate) coordinator_epoch: i32,
-    pub(crate) commits: bool,
+pub struct End {
+    /// Whose transaction it is.
+    pub producer: Producer,
+    /// Stands in the marker.
+    pub coordinator_epoch: i32,
+    /// Whether it was committed.
+    pub commits: bool,
 }
 
 /// A producer as operators see it.
@@ -30,15 +33,9 @@ pub(crate) struct ActiveProducer {
 impl Partition {
     /// Writes that a transaction has ended, and waits until that is committed. Done twice, it changes nothing more.
     pub(crate) async fn end_transaction(&self, end: End, now_ms: i64) -> Result<(), Refused> {
-        let End { producer, coordinator_epoch, commits } = end;
-        let producer_facts = (producer.id, producer.epoch);
-        let payload = end_marker(producer_facts, coordinator_epoch, commits, now_ms)?;
-        let format = EntryFormat::KafkaBatch;
-        let entry = Entry { record_count: 1, max_timestamp: now_ms, format, payload };
-        let append = Append::of(entry);
         let mut patience = Patience::default();
         let mut appending = loop {
-            if let Some(appending) = self.try_end(end, &append, &mut patience, now_ms)? {
+            if let Some(appending) = self.try_end(end, &mut patience, now_ms)? {
                 break appending;
             }
             tokio::time::sleep(patience.pause()).await;
@@ -51,33 +48,44 @@ impl Partition {
         }
     }
 
-    fn try_end(
+    /// Places the marker of a transaction; `None` if that has to be tried again after a pause.
+    ///
+    /// # Errors
+    /// Why it was not taken.
+    pub fn try_end(
         &self,
         end: End,
-        append: &Append,
         patience: &mut Patience,
         now_ms: i64,
     ) -> Result<Option<Appending>, Refused> {
+        let End { producer, coordinator_epoch, commits } = end;
+        let producer_facts = (producer.id, producer.epoch);
+        let payload = end_marker(producer_facts, coordinator_epoch, commits, now_ms)?;
+        let format = EntryFormat::KafkaBatch;
+        let entry = Entry { record_count: 1, max_timestamp: now_ms, format, payload };
+        let append = Append::of(entry);
         let Some(mut slot) = self.state.try_lock_for(STATE_WAIT_MAX) else {
             patience.wait_longer();
             return Ok(None);
         };
         let state = self.loaded(&mut slot, now_ms)?;
-        let End { producer, commits, .. } = end;
         if state.producers.epoch(producer.id).is_some_and(|known| known > producer.epoch) {
             return Err(Refusal::InvalidProducerEpoch.into());
         }
-        let Some(appending) = self.stream.try_append(append, patience)? else { return Ok(None) };
+        let Some(appending) = self.stream.try_append(&append, patience)? else { return Ok(None) };
         let offset = appending.range().start;
         state.isolation.marked(Marker { offset, producer_id: producer.id, commits });
         state.ends.add(producer.id);
-        self.count(state, append);
+        self.count(state, &append);
         Ok(Some(appending))
     }
 
     /// The end of what readers of committed records may see: the committed end, or where the oldest open transaction begins.
     /// Blocks while the state is loaded.
-    pub(crate) fn stable_end(&self) -> Result<Offset, Refused> {
+    ///
+    /// # Errors
+    /// The state cannot be loaded.
+    pub fn stable_end(&self) -> Result<Offset, Refused> {
         // The end first: see where `is_plain` is set.
         let end = self.stream.committed_end();
         if self.is_plain.load(Ordering::Acquire) {
@@ -90,7 +98,10 @@ impl Partition {
     }
 
     /// Aborted transactions with records in `[from, until)`.
-    pub(crate) fn aborted_in(&self, from: Offset, until: Offset) -> Result<Vec<Aborted>, Refused> {
+    ///
+    /// # Errors
+    /// The state cannot be loaded.
+    pub fn aborted_in(&self, from: Offset, until: Offset) -> Result<Vec<Aborted>, Refused> {
         if self.is_plain.load(Ordering::Acquire) {
             return Ok(Vec::new());
         }

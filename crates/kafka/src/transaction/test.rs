@@ -275,6 +275,20 @@ fn a_record_that_the_log_refuses_changes_nothing() {
 }
 
 #[test]
+fn an_abort_that_the_log_refuses_is_tried_again_only_after_a_pause() {
+    let mut scene = Scene::new();
+    let producer = scene.begin(None).unwrap();
+    scene.done(add(producer, 1));
+    scene.written = Written::Not;
+    assert_eq!(scene.begin(None), Err(ErrorCode::CoordinatorNotAvailable));
+    scene.pass(Duration::from_secs(61));
+    assert_eq!(scene.coordinator.next_deadline(), scene.now.monotonic + RETRY_DELAY);
+    scene.written = Written::Durable;
+    scene.pass(RETRY_DELAY);
+    assert!(!scene.mark().commits);
+}
+
+#[test]
 fn who_waits_too_long_is_told_to_try_again() {
     let mut scene = Scene::new();
     let producer = scene.begin(None).unwrap();
