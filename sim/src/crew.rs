@@ -54,22 +54,48 @@ fn start(name: &str, run: impl FnOnce() + Send + 'static) -> JoinHandle<()> {
 
 impl Crew {
     pub(crate) fn start(world: &Arc<World>, node: Node, rules: Rules) -> Crew {
-        let (node, ends) = (Arc::new(node), Arc::new(AtomicBool::new(false)));
-        let mut threads: Vec<JoinHandle<()>> = Vec::new();
+        let mut crew = Crew::idle(world, node);
         for _ in 0..2 + below(4) {
             let client = Client {
                 world: Arc::clone(world),
-                node: Arc::clone(&node),
-                ends: Arc::clone(&ends),
+                node: Arc::clone(&crew.node),
+                ends: Arc::clone(&crew.ends),
                 rules,
             };
-            threads.push(start("client", move || client.work()));
+            crew.threads.push(start("client", move || client.work()));
         }
+        crew.disturb();
+        crew
+    }
+
+    /// A process without clients and faults.
+    pub(crate) fn idle(world: &Arc<World>, node: Node) -> Crew {
+        Crew {
+            world: Arc::clone(world),
+            node: Arc::new(node),
+            ends: Arc::default(),
+            threads: Vec::new(),
+        }
+    }
+
+    /// From now on space is given back, and devices fail.
+    pub(crate) fn disturb(&mut self) {
+        let Crew { world, node, ends, threads } = self;
         let (keeper, until, tally) = (node.clone(), ends.clone(), world.tally.clone());
         threads.push(start("keeper", move || keep(&keeper, &until, &tally)));
         let (victim, until, around) = (node.clone(), ends.clone(), world.clone());
         threads.push(start("faults", move || strike(&around, &victim, &until)));
-        Crew { world: Arc::clone(world), node, ends, threads }
+    }
+
+    /// A thread repeats `step` until the process ends, with pauses of about `pause`.
+    pub(crate) fn repeat(&mut self, name: &str, pause: Duration, step: impl Fn() + Send + 'static) {
+        let ends = self.ends.clone();
+        self.threads.push(start(name, move || {
+            while !ends.load(Ordering::Relaxed) {
+                step();
+                thread::sleep(pause / 2 + time_below(pause * 6));
+            }
+        }));
     }
 
     /// The process ends, by `death` or one like it; the world has what is left on its disk.

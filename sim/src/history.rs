@@ -41,7 +41,7 @@ pub(crate) fn play(tally: Arc<Tally>) {
     heal(&world, death);
 }
 
-const DEATHS: [Death; 5] =
+pub(crate) const DEATHS: [Death; 5] =
     [Death::Closed, Death::Killed, Death::Killed, Death::Power, Death::Power];
 
 /// Another machine goes on with the streams while the first still lives, or is paused.

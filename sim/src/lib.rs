@@ -15,6 +15,7 @@
 //! | `history` | a sequence of processes on the same data |
 //! | `healing` | the final check: all records are found, and no garbage remains |
 //! | `rot` | another final check: no damaged byte is served |
+//! | `kafka` | another kind of history: Kafka's transactions and compaction on that core |
 //! | `many` | many seeds at once |
 //!
 //! `thetis_types::schedule` decides which thread runs.
@@ -26,6 +27,7 @@ mod crooked;
 mod disk;
 mod healing;
 mod history;
+mod kafka;
 mod many;
 mod node;
 mod objects;
@@ -44,7 +46,10 @@ pub use thetis_types::schedule::Setting;
 
 use chance::Tally;
 pub use many::{Summary, play_many, seeds};
-pub use planted::FAULTS;
+pub use planted::{FAULTS, KAFKA_FAULTS};
+
+/// Seeds that are multiples of this give histories of Kafka's transactions and compaction.
+pub const KAFKA_EVERY: u64 = 10;
 
 /// What a seed gave.
 #[derive(Clone, Debug)]
@@ -68,7 +73,9 @@ pub struct Outcome {
 pub fn play(setting: Setting) -> Outcome {
     let tally = Arc::new(Tally::default());
     let counted = Arc::clone(&tally);
-    let report = schedule::run(setting, move || history::play(counted));
+    let history =
+        if setting.seed.is_multiple_of(KAFKA_EVERY) { kafka::play } else { history::play };
+    let report = schedule::run(setting, move || history(counted));
     Outcome {
         failure: report.failure,
         fingerprint: report.fingerprint,

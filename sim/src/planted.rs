@@ -29,3 +29,15 @@ pub const FAULTS: [(&str, &str); 25] = [
     ("SAME-VIEW", "engine: a read ends in silence"),
     ("SAME-VIEW", "engine: a read gives another's bytes"),
 ];
+
+/// Faults of Kafka's transactions and compaction, all in `crates/kafka`.
+pub const KAFKA_FAULTS: [&str; 8] = [
+    "compaction: aborted records replace others",
+    "compaction: open transactions take part",
+    "compaction: producers are not saved first",
+    "compaction: the markers of aborts go",
+    "transactions: a failed snapshot counts as saved",
+    "transactions: batches are not verified",
+    "transactions: a start takes markers for written",
+    "transactions: open ones are read",
+];
