@@ -5,6 +5,7 @@
 
 mod admin;
 mod apache;
+mod apache_tools;
 mod bad_input;
 mod cluster;
 mod cluster_objects;
@@ -26,6 +27,7 @@ mod log_file;
 mod lookups;
 mod lost_nodes;
 mod many_partitions;
+mod many_updates;
 mod neighbours;
 mod object;
 mod packages;

@@ -7,6 +7,7 @@ use thetis_e2e::reproduce;
 use thetis_e2e::seed::unique;
 use thetis_e2e::server::{Server, Stop};
 use thetis_e2e::wire::batch::{self, Codec, Producer, Record};
+use thetis_e2e::wire::requests::eventually;
 use thetis_e2e::wire::{Connection, code};
 
 /// The codecs by their names in clients' settings.
@@ -46,6 +47,51 @@ fn o13_null_and_empty() {
                 assert_eq!(record["headers"], headers, "{library}");
             }
         }
+    }
+}
+
+/// The same in batches that compaction has written anew, as it does with each that has a tombstone.
+#[test]
+fn o13_null_and_empty_after_compaction() {
+    let test = "records::o13_null_and_empty_after_compaction";
+    reproduce(test);
+    let Some(server) = Server::start_ours_with(test, &["--upkeep-interval=100ms".to_owned()])
+    else {
+        return;
+    };
+    let headers = json!([["a", null], ["a", ""], ["a", "78"], ["", "79"], ["a", null]]);
+    let topic = unique("null");
+    open(&server).create_topic(
+        &topic,
+        1,
+        &[("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0")],
+    );
+    let mut sent = vec![(String::new(), Some("76"), "none")];
+    for codec in CODECS {
+        sent.extend([(hex(codec), None, codec), (hex(codec) + "00", Some(""), codec)]);
+    }
+    // It replaces the first one: when that is gone, all were compacted.
+    sent.push((String::new(), None, "none"));
+    let mut producer = Driver::python(
+        "records.py",
+        &["produce", "--bootstrap", server.bootstrap(), "--topic", &topic],
+    );
+    for (key, value, codec) in &sent {
+        let (value, headers) = (value.unwrap_or("null"), wire_headers(&headers));
+        producer.send(
+            &json!({"key": key, "value": value, "headers": headers, "codec": codec}).to_string(),
+        );
+    }
+    producer.finish();
+    for library in ["confluent", "kafka-python"] {
+        let found = eventually("the first record is gone", || {
+            Some(consume(&server, &topic, library)).filter(|found| found.len() < sent.len())
+        });
+        let found: Vec<Value> =
+            found.iter().map(|it| json!([it["key"], it["value"], it["headers"]])).collect();
+        let expected: Vec<Value> =
+            sent[1..].iter().map(|(key, value, _)| json!([key, value, headers])).collect();
+        assert_eq!(found, expected, "{library}");
     }
 }
 
@@ -101,6 +147,12 @@ fn o09_codecs() {
                 assert_untouched(&mut connection, &topic, produced.base_offset, &sent);
             }
             expected.push(hex(&plain));
+        }
+        // The one codec that kafkajs has.
+        if kind == "gzip" {
+            let count = expected.len().to_string();
+            let found = Driver::node("values.js", &[server.bootstrap(), &topic, &count]).finish();
+            assert!(found == expected, "kafkajs read other values");
         }
         for library in ["confluent", "kafka-python"] {
             let found = consume(&server, &topic, library);

@@ -93,7 +93,7 @@ fn median<const N: usize>(figures: &[[f64; N]], index: usize) -> f64 {
 }
 
 /// Bytes that the files of a directory take on the disk.
-fn disk_bytes(directory: &Path) -> f64 {
+pub(crate) fn disk_bytes(directory: &Path) -> f64 {
     use std::os::unix::fs::MetadataExt as _;
     let entries = fs::read_dir(directory).expect("the data directory can be listed");
     let bytes = entries.flatten().map(|entry| match entry.metadata() {

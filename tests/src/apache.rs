@@ -62,6 +62,15 @@ impl Java {
         self.home.path()
     }
 
+    /// Keeps the log out of what programs print, unless something fails.
+    ///
+    /// # Panics
+    /// When no file can be written.
+    pub fn log_only_errors(&self) {
+        let logging = LOGGING.replace("level = info", "level = error");
+        fs::write(self.home().join("log4j2.properties"), logging).expect("it can be written to");
+    }
+
     /// Compiles the programs of `clients/java`.
     ///
     /// # Panics

@@ -28,7 +28,7 @@ enum Suite {
     Unit,
 }
 
-const EXPERIMENTS: [Experiment; 12] = [
+const EXPERIMENTS: [Experiment; 13] = [
     Experiment {
         name: "seeds",
         suite: Suite::Simulation,
@@ -112,6 +112,13 @@ const EXPERIMENTS: [Experiment; 12] = [
         test: "answers_test::both_answer_alike",
         variable: "THETIS_KAFKA_ANSWERS",
         times: 200,
+    },
+    Experiment {
+        name: "many-updates",
+        suite: Suite::EndToEnd,
+        test: "many_updates::compaction_keeps_last_values_while_they_are_written",
+        variable: "THETIS_E2E_UPDATES",
+        times: 10_000_000,
     },
 ];
 

@@ -173,6 +173,8 @@ pub struct Batch {
     pub base_offset: i64,
     /// Records that it counts.
     pub count: i64,
+    /// Offsets that it stands for: more than it has records after compaction.
+    offsets: i64,
     /// Who sent it.
     pub producer: Producer,
     /// All of it.
@@ -183,7 +185,7 @@ impl Batch {
     /// The offset after its last.
     #[must_use]
     pub fn end_offset(&self) -> i64 {
-        self.base_offset + self.count
+        self.base_offset + self.offsets
     }
 
     /// The records of an uncompressed batch, with their offsets.
@@ -244,8 +246,9 @@ fn read_header(bytes: &[u8]) -> Batch {
     reader.raw(16);
     let producer = Producer { id: reader.i64(), epoch: reader.i16(), sequence: reader.i32() };
     let count = i64::from(reader.i32());
-    assert_eq!(i64::from(last_delta) + 1, count, "record count at offset {base_offset}");
-    Batch { base_offset, count, producer, bytes: bytes.to_vec() }
+    let offsets = i64::from(last_delta) + 1;
+    assert!(count <= offsets, "record count at offset {base_offset}");
+    Batch { base_offset, count, offsets, producer, bytes: bytes.to_vec() }
 }
 
 #[cfg(test)]

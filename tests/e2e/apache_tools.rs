@@ -1,0 +1,154 @@
+//! Apache Kafka's command line tools, unmodified: each does its work on Thetis and prints the result.
+
+use std::fs::{self, File};
+
+use serde_json::json;
+use thetis_e2e::apache::Java;
+use thetis_e2e::server::Server;
+use thetis_e2e::{reproduce, say};
+
+const GROUPS: &str = "consumer.group.ConsumerGroupCommand";
+const REASSIGN: &str = "reassign.ReassignPartitionsCommand";
+
+#[test]
+fn every_tool_does_its_work() {
+    const TEST: &str = "apache_tools::every_tool_does_its_work";
+    reproduce(TEST);
+    let java = match Java::find() {
+        Ok(java) => java,
+        Err(why) => return say(&format!("SKIPPED {TEST}: {why}")),
+    };
+    java.log_only_errors();
+    let flags = [
+        "--access-obey-rules=true",
+        "--access-allow-without-rules=true",
+        "--group-rebalance-delay=0s",
+    ];
+    let Some(server) = Server::start_ours_with(TEST, &flags.map(str::to_owned)) else { return };
+    let tools = Tools { java, address: server.bootstrap().to_owned() };
+    tools.write("input", "one\ntwo\nthree\n");
+    tools.run("TopicCommand", "@ --create --topic lines --partitions 1", &["Created topic lines"]);
+    // Most of the time goes into starting JVMs.
+    std::thread::scope(|scope| {
+        for part in [records_and_groups, loads, settings, cluster] {
+            let tools = &tools;
+            scope.spawn(move || part(tools));
+        }
+    });
+}
+
+fn records_and_groups(tools: &Tools) {
+    tools.run("ConsoleProducer", "@ --topic lines", &[]);
+    let all = "@ --topic lines --group readers --from-beginning --max-messages 3";
+    tools.run("consumer.ConsoleConsumer", all, &["one two three"]);
+    tools.run("GroupsCommand", "@ --list", &["readers Classic consumer"]);
+    tools.run(
+        "StreamsResetter",
+        "@ --application-id readers --input-topics lines --to-offset 1",
+        &["Done"],
+    );
+    tools.run(GROUPS, "@ --describe --group readers", &["readers lines 0 1 3 2"]);
+    tools.run(GROUPS, "@ --delete-offsets --group readers --topic lines", &["lines 0 Successful"]);
+    let trim =
+        json!({"version": 1, "partitions": [{"topic": "lines", "partition": 0, "offset": 2}]});
+    tools.write("trim.json", &trim.to_string());
+    tools.run("DeleteRecordsCommand", "@ --offset-json-file trim.json", &["low_watermark: 2"]);
+    tools.run("GetOffsetShell", "@ --topic lines --time earliest", &["lines:0:2"]);
+}
+
+fn loads(tools: &Tools) {
+    let load = "@ --topic load --num-records 100 --record-size 100 --throughput -1 --transactional-id loader";
+    tools.run("ProducerPerformance", load, &["100 records sent"]);
+    tools.run(
+        "ConsumerPerformance",
+        "@ --topic load --num-records 100 --timeout 60000",
+        &[", 100,"],
+    );
+    tools.run("TransactionsCommand", "@ list", &["loader", "CompleteCommit"]);
+    tools.run("VerifiableProducer", "@ --topic numbers --max-messages 10", &[r#""acked":10"#]);
+    let all = "@ --topic numbers --max-messages 10 --group-id checkers --group-protocol consumer";
+    tools.run("VerifiableConsumer", all, &["records_consumed", r#""success":true"#]);
+    let echo = "@ --topic echo --num-records 10 --producer-acks all --record-size 10";
+    tools.run("EndToEndLatency", echo, &["Avg latency"]);
+}
+
+fn settings(tools: &Tools) {
+    for (entity, setting, shown) in [
+        ("--topic lines", "retention.ms=7200000", "retention.ms=7200000"),
+        ("--client slow", "producer_byte_rate=1024", "producer_byte_rate=1024"),
+        (
+            "--user alice",
+            "SCRAM-SHA-256=[iterations=8192,password=secret]",
+            "SCRAM-SHA-256=iterations=8192",
+        ),
+    ] {
+        tools.run(
+            "ConfigCommand",
+            &format!("@ {entity} --alter --add-config {setting}"),
+            &["Completed"],
+        );
+        tools.run("ConfigCommand", &format!("@ {entity} --describe"), &[shown]);
+    }
+    tools.run(
+        "AclCommand",
+        "@ --add --allow-principal User:alice --operation Read --topic private",
+        &[],
+    );
+    tools.run(
+        "AclCommand",
+        "@ --list",
+        &["name=private", "principal=User:alice", "operation=READ"],
+    );
+    tools.run("ClientMetricsCommand", "@ --alter --name all --interval 2000", &[]);
+    tools.run("ClientMetricsCommand", "@ --describe", &["interval.ms=2000"]);
+}
+
+fn cluster(tools: &Tools) {
+    tools.run(
+        "TopicCommand",
+        "@ --describe --topic lines",
+        &["Partition: 0 Leader: 1 Replicas: 1 Isr: 1"],
+    );
+    tools.run("ClusterTool", "list-endpoints @", &["1 127.0.0.1"]);
+    tools.run("BrokerApiVersionsCommand", "@", &["Fetch(1): 4 to"]);
+    tools.run("LogDirsCommand", "@ --describe --topic-list lines", &[r#""partition":"lines-0""#]);
+    tools.run("FeatureCommand", "@ describe", &["Feature: metadata.version"]);
+    tools.run("MetadataQuorumCommand", "@ describe --status", &["LeaderId: 1"]);
+    let election = "@ --election-type preferred --topic lines --partition 0";
+    tools.run("LeaderElectionCommand", election, &["Valid replica already elected"]);
+    let plan =
+        json!({"version": 1, "partitions": [{"topic": "lines", "partition": 0, "replicas": [1]}]});
+    tools.write("plan.json", &plan.to_string());
+    let execute = "@ --reassignment-json-file plan.json --execute --throttle 1000000";
+    tools.run(REASSIGN, execute, &["Successfully started"]);
+    tools.run(REASSIGN, "@ --reassignment-json-file plan.json --verify", &["lines-0 is completed"]);
+}
+
+struct Tools {
+    java: Java,
+    address: String,
+}
+
+impl Tools {
+    fn write(&self, file: &str, text: &str) {
+        fs::write(self.java.home().join(file), text).expect("the directory can be written to");
+    }
+
+    /// Runs a tool, which must succeed and print all that is `expected`, whatever its spacing. `@` names the server.
+    fn run(&self, class: &str, arguments: &str, expected: &[&str]) {
+        let arguments = arguments.replace('@', &format!("--bootstrap-server {}", self.address));
+        let mut tool = self.java.program(&format!("org.apache.kafka.tools.{class}"));
+        tool.args(arguments.split(' ')).current_dir(self.java.home());
+        tool.stdin(File::open(self.java.home().join("input")).expect("it was written"));
+        let output = tool.output().expect("java can be started");
+        let [printed, complaints] =
+            [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+        let words = printed.split_whitespace().collect::<Vec<_>>().join(" ");
+        let is_right = output.status.success() && expected.iter().all(|part| words.contains(part));
+        assert!(
+            is_right,
+            "{class} {arguments}: {}, expected {expected:?}\n{printed}{complaints}",
+            output.status
+        );
+    }
+}
