@@ -77,4 +77,7 @@ fn o04_aborted_records_stay_hidden() {
     connection.create_topic(&topic, 1, &[]);
     let read = Driver::python("aborts.py", &[server.bootstrap(), &topic]).finish_json();
     assert_eq!(read, [json!(["committed"])]);
+    let mut consume = thetis_e2e::server::run("consume");
+    consume.args([&topic, "--committed", "--server", server.bootstrap()]);
+    assert_eq!(Driver::spawn(&mut consume).finish(), ["committed"]);
 }

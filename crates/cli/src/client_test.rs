@@ -275,7 +275,12 @@ fn a_refusal_that_passes_is_tried_again() {
 #[test]
 fn a_reader_gets_exactly_the_offsets_between_its_start_and_the_end() {
     let server = Server::start(&[], Traits::default());
-    let options = ConsumerOptions { partition: None, start: Start::Offset(41), follow: false };
+    let options = ConsumerOptions {
+        partition: None,
+        start: Start::Offset(41),
+        follow: false,
+        committed: false,
+    };
     let mut consumer = Consumer::new(server.client(), TOPIC, &options).unwrap();
     let records = consumer.next().unwrap().unwrap();
     let offsets: Vec<i64> = records.iter().map(|fetched| fetched.record.offset).collect();
@@ -288,7 +293,12 @@ fn a_reader_gets_exactly_the_offsets_between_its_start_and_the_end() {
 #[test]
 fn an_offset_that_is_not_there_is_refused_with_those_that_are() {
     let server = Server::start(&[], Traits::default());
-    let options = ConsumerOptions { partition: None, start: Start::Offset(99), follow: false };
+    let options = ConsumerOptions {
+        partition: None,
+        start: Start::Offset(99),
+        follow: false,
+        committed: false,
+    };
     let error = Consumer::new(server.client(), TOPIC, &options).map(drop).unwrap_err();
     assert_eq!(error.to_string(), "partition 0 of t has offsets from 40 up to 43, not 99");
     server.end(());

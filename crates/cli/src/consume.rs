@@ -48,6 +48,9 @@ pub(crate) struct ConsumeArgs {
     /// Go on at the end, waiting for new records.
     #[arg(long, short)]
     follow: bool,
+    /// Leave out aborted transactions, and read no further than to the first open one.
+    #[arg(long)]
+    committed: bool,
     /// Write records in this form instead of the value and a newline.
     #[arg(long, value_name = "FORMAT", conflicts_with_all = ["length_prefixed", "json"])]
     format: Option<Format>,
@@ -131,8 +134,12 @@ fn days_since_1970(year: i64, month: i64, day: i64) -> i64 {
 /// Prints records until the end, the count or the reader's patience is reached.
 pub(crate) fn run(config: Option<&Path>, args: &ConsumeArgs) -> Result<Exit, Failure> {
     let client = args.server.connect(config)?;
-    let options =
-        ConsumerOptions { partition: args.partition, start: args.from.0, follow: args.follow };
+    let options = ConsumerOptions {
+        partition: args.partition,
+        start: args.from.0,
+        follow: args.follow,
+        committed: args.committed,
+    };
     let mut consumer = Consumer::new(client, &args.topic, &options)?;
     let format = match (&args.format, args.length_prefixed, args.json) {
         (Some(format), ..) => format.clone(),

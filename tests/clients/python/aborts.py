@@ -1,5 +1,5 @@
-"""Aborts transactions of one record each while a consumer of committed records reads the topic, then commits one. Prints
-the values that the consumer got; judges nothing."""
+"""Aborts transactions of one record each while a consumer of committed records reads the topic, then commits one and leaves
+one open. Prints the values that the consumer got; judges nothing."""
 
 import json
 import sys
@@ -44,4 +44,7 @@ while "committed" not in values:
         sys.exit(str(message.error()))
     values.append(message.value().decode())
 writer.join()
+producer.begin_transaction()
+producer.produce(topic, "open", partition=0)
+producer.flush(PATIENCE)
 print(json.dumps(values))

@@ -1,9 +1,11 @@
 //! Records to batches and back, on top of the codec. Owns the limit on what one batch may expand to
 //! and the rule that every checksum is compared before a record is shown.
 
+use std::collections::BTreeSet;
+
 use bytes::{Bytes, BytesMut};
 use thetis_kafka::records::{Attributes, BatchBuilder, BatchError, Batches, Codec, Record};
-use thetis_kafka::wire::Records;
+use thetis_kafka::wire::{AbortedTransaction, Records};
 
 /// Bytes one batch may expand to; what is larger is refused rather than held.
 const EXPANDED_BYTES_MAX: usize = 256 << 20;
@@ -70,8 +72,11 @@ pub(super) struct Unreadable {
 }
 
 /// Takes the batches of an answer apart. A last batch that the server cut short is left for the
-/// next request.
-pub(super) fn open(records: &Records) -> Result<Opened, Unreadable> {
+/// next request. Records of the `aborted` transactions are left out.
+pub(super) fn open(
+    records: &Records,
+    aborted: &[AbortedTransaction],
+) -> Result<Opened, Unreadable> {
     let blob = match records.parts.as_slice() {
         [] => return Ok(Opened::default()),
         [one] => one.clone(),
@@ -84,6 +89,10 @@ pub(super) fn open(records: &Records) -> Result<Opened, Unreadable> {
             .freeze(),
     };
     let mut opened = Opened::default();
+    let mut ahead: BTreeSet<(i64, i64)> =
+        aborted.iter().map(|it| (it.first_offset, it.producer_id)).collect();
+    // Producers between the first record of an aborted transaction and its marker.
+    let mut aborting = BTreeSet::new();
     for batch in Batches::new(blob) {
         let batch = match batch {
             Ok(batch) => batch,
@@ -95,7 +104,12 @@ pub(super) fn open(records: &Records) -> Result<Opened, Unreadable> {
         let offset = batch.header.base_offset;
         let unreadable = |error| Unreadable { offset, error };
         batch.verify().map_err(unreadable)?;
-        if !batch.header.attributes.is_control() {
+        let begun = ahead.extract_if(..=(batch.header.last_offset(), i64::MAX), |_| true);
+        aborting.extend(begun.map(|(_, producer_id)| producer_id));
+        let (attributes, producer_id) = (batch.header.attributes, batch.header.producer_id);
+        if attributes.is_control() {
+            aborting.remove(&producer_id);
+        } else if !(attributes.is_transactional() && aborting.contains(&producer_id)) {
             for record in batch.records(EXPANDED_BYTES_MAX).map_err(unreadable)? {
                 opened.records.push(record.map_err(unreadable)?);
             }

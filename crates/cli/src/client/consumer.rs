@@ -46,6 +46,8 @@ pub(crate) struct ConsumerOptions {
     pub(crate) start: Start,
     /// Go on when the end that was seen at the start is reached.
     pub(crate) follow: bool,
+    /// Read only what is outside of transactions or committed.
+    pub(crate) committed: bool,
 }
 
 /// A place in one partition, and what there is around it.
@@ -73,6 +75,7 @@ pub(crate) struct Consumer {
     client: Client,
     topic: Topic,
     follow: bool,
+    committed: bool,
     positions: BTreeMap<i32, Position>,
 }
 
@@ -134,7 +137,13 @@ impl Consumer {
             None => topic.partitions.iter().map(|partition| partition.index).collect(),
         };
         let positions = client.positions(&topic, &wanted, options.start)?;
-        Ok(Consumer { client, topic, follow: options.follow, positions })
+        Ok(Consumer {
+            client,
+            topic,
+            follow: options.follow,
+            committed: options.committed,
+            positions,
+        })
     }
 
     /// The next records, in offset order within each partition. `None` when the end is reached and
@@ -184,7 +193,9 @@ impl Consumer {
         });
         FetchRequest {
             max_wait_ms: wait_ms(wait),
-            min_bytes: 1,
+            // Without `follow` the records are there already, unless an open transaction holds them back.
+            min_bytes: i32::from(self.follow || !self.committed),
+            isolation_level: self.committed.into(),
             max_bytes: FETCH_BYTES_MAX,
             topics: vec![FetchTopic {
                 topic: self.topic.name.clone(),
@@ -215,9 +226,14 @@ impl Consumer {
         ClientError::check(found.error_code, None, || {
             format!("read {}/{partition}", self.topic.name)
         })?;
-        let opened = batches::open(&found.records).map_err(|Unreadable { offset, error }| {
-            ClientError::Records { topic: self.topic.name.clone(), partition, offset, error }
-        })?;
+        if self.committed {
+            position.end = position.end.min(found.last_stable_offset);
+        }
+        let aborted = found.aborted_transactions.as_deref().unwrap_or_default();
+        let opened =
+            batches::open(&found.records, aborted).map_err(|Unreadable { offset, error }| {
+                ClientError::Records { topic: self.topic.name.clone(), partition, offset, error }
+            })?;
         // A batch is returned whole also when its middle was asked for, and may reach past the end
         // that was seen at the start.
         let (from, until) = (position.next, if self.follow { i64::MAX } else { position.end });
