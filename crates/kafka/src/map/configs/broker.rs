@@ -26,7 +26,8 @@ pub(super) fn describe(
     let of_topics = KEYS.iter().filter_map(|key| {
         let (value, is_servers) = broker.catalog.defaults().get(key);
         let source = if is_servers { source::STATIC_BROKER } else { source::DEFAULT };
-        Some((name_of(key)?, key.kind, value.to_owned(), source))
+        let name = name_of(key).filter(|name| ConfigKey::among(BROKER.keys, name).is_none())?;
+        Some((name, key.kind, value.to_owned(), source))
     });
     let asked = own.chain(of_topics).filter(|(name, ..)| is_asked(resource, name));
     let configs = asked.map(|(name, kind, value, config_source)| DescribedConfig {

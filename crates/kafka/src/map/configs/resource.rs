@@ -100,6 +100,7 @@ const fn long(name: &'static str, default: &'static str, doc: &'static str) -> C
 
 const NO_POOL: &str = "no effect: Thetis has no such pool of threads";
 const NO_MOVE: &str = "no effect: partitions are not moved by tools";
+const NO_FLUSH: &str = "no effect: thetis.durability decides what is flushed";
 const UNLIMITED: &str = "9223372036854775807";
 
 /// Only what tunes parts of Apache Kafka that Thetis does not have. A setting that clients would notice is refused.
@@ -114,6 +115,8 @@ pub(super) const BROKER: Kind = Kind {
         long("leader.replication.throttled.rate", UNLIMITED, NO_MOVE),
         long("log.cleaner.backoff.ms", "15000", "no effect: see upkeep.interval"),
         number("log.cleaner.threads", "1", Allowed::AtLeast(1), NO_POOL),
+        long("log.flush.interval.messages", UNLIMITED, NO_FLUSH),
+        long("log.flush.interval.ms", UNLIMITED, NO_FLUSH),
         number("num.io.threads", "8", Allowed::AtLeast(1), NO_POOL),
         number("num.network.threads", "3", Allowed::AtLeast(1), NO_POOL),
         number("num.recovery.threads.per.data.dir", "2", Allowed::AtLeast(1), NO_POOL),

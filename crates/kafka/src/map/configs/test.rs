@@ -11,6 +11,7 @@ use crate::wire::*;
 async fn a_broker_keeps_tuning_and_refuses_what_clients_would_notice() {
     let node = Node::new(Profile::WalOnly);
     for (name, config_operation, value, expected, shown) in [
+        ("log.flush.interval.messages", operation::SET, Some("7"), ErrorCode::None, "7"),
         ("num.io.threads", operation::SET, Some("9"), ErrorCode::None, "9"),
         ("num.io.threads", operation::SET, Some("0"), ErrorCode::InvalidRequest, "9"),
         ("num.io.threads", operation::DELETE, None, ErrorCode::None, "8"),
