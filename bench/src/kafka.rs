@@ -8,6 +8,7 @@
 pub(crate) mod broker;
 pub(crate) mod connection;
 pub(crate) mod load;
+pub(crate) mod overhead;
 
 use std::path::PathBuf;
 

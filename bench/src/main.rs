@@ -35,6 +35,8 @@ enum Bench {
     Embedded(embedded::EmbeddedArgs),
     /// The server over the wire, beside the plain device and Apache Kafka.
     Kafka(kafka::KafkaArgs),
+    /// What transactions, authentication and rules cost a Kafka producer.
+    KafkaOverhead(kafka::overhead::OverheadArgs),
     /// Three nodes over the wire, beside one node and three brokers of Apache Kafka.
     Cluster(cluster::ClusterArgs),
     /// The server in the text protocol, beside a Walrus node.
@@ -63,6 +65,7 @@ fn main() -> Result<()> {
     match Arguments::parse().bench {
         Bench::Embedded(args) => embedded::run(&args),
         Bench::Kafka(args) => kafka::run(&args),
+        Bench::KafkaOverhead(args) => kafka::overhead::run(&args),
         Bench::Cluster(args) => cluster::run(&args),
         Bench::Text(args) => text::run(&args),
         Bench::Topics(args) => topics::run(&args),

@@ -11,6 +11,7 @@ use thetis_e2e::wire::requests::{FetchLimits, eventually};
 use thetis_e2e::wire::{Connection, code};
 use thetis_e2e::{reproduce, say};
 
+use crate::neighbours::{FILE_BYTES, FILES_MAX};
 use crate::soak::disk_bytes;
 
 const TEST: &str = "many_updates::compaction_keeps_last_values_while_they_are_written";
@@ -25,7 +26,7 @@ const FETCH: FetchLimits = FetchLimits { partition_bytes_max: 1 << 20, ..FetchLi
 /// Pause of the reader for each record that it got, so that it is the same load on both topics.
 const READ_PAUSE: Duration = Duration::from_micros(1);
 /// Bytes that the journal may take however little it holds: the file in use, and those prepared.
-const JOURNAL_BYTES: f64 = 256e6;
+const JOURNAL_BYTES: f64 = (FILES_MAX * FILE_BYTES) as f64;
 
 #[test]
 #[ignore = "takes minutes: cargo xtask experiment many-updates"]

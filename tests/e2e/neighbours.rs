@@ -24,9 +24,9 @@ use crate::text::Client;
 /// Minutes; `THETIS_E2E_NEIGHBOURS_MINUTES` overrides it.
 const MINUTES: u64 = 2;
 /// The size of journal files by default.
-const FILE_BYTES: u64 = 64 << 20;
+pub(crate) const FILE_BYTES: u64 = 64 << 20;
 /// Of them, how many the journal may take besides three times what is kept.
-const FILES_MAX: u64 = 10;
+pub(crate) const FILES_MAX: u64 = 10;
 
 /// The busy topic: batches of so many bytes at this pace make 20 MB/s.
 const BUSY_BATCH_BYTES: usize = 400_000;

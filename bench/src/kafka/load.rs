@@ -31,7 +31,7 @@ pub(crate) const PRODUCE_VERSION: i16 = 9;
 const FETCH_VERSION: i16 = 12;
 const CREATE_VERSION: i16 = 5;
 /// Bytes of a value.
-const RECORD_BYTES: usize = 1024;
+pub(super) const RECORD_BYTES: usize = 1024;
 /// All replicas have it: at our side, it is safe at the topic's durability.
 const ACKS_ALL: i16 = -1;
 const TIMEOUT_MS: i32 = 30_000;
@@ -120,7 +120,9 @@ impl Load {
         let consumed = together(self.connections, |connection, start| {
             let mut client = open_leader(address, &topics[connection])?;
             start.wait();
-            consume(&mut client, &topics[connection], &batches[connection], watch)
+            let began = watch.elapsed();
+            consume(&mut client, &topics[connection], &batches[connection], 0)?;
+            Ok(Side { began, ended: watch.elapsed(), ..Side::default() })
         })?;
         let bytes: usize = batches.iter().flatten().map(Bytes::len).sum();
         let consume_mb_per_s = bytes as f64 / 1e6 / span(&consumed);
@@ -340,9 +342,13 @@ fn fetch(client: &mut Connection, topic: &str, offset: i64, wait_ms: i32) -> Res
 
 /// Reads all batches back. A broker sets the first bytes of a batch, its offset among them; all
 /// others must be as they were sent.
-fn consume(client: &mut Connection, topic: &str, batches: &[Bytes], watch: Watch) -> Result<Side> {
-    let began = watch.elapsed();
-    let (mut offset, mut blob) = (0, Bytes::new());
+pub(super) fn consume(
+    client: &mut Connection,
+    topic: &str,
+    batches: &[Bytes],
+    from: i64,
+) -> Result<()> {
+    let (mut offset, mut blob) = (from, Bytes::new());
     for batch in batches {
         if blob.len() < batch.len() {
             // What was cut off comes again whole, into the same memory.
@@ -360,7 +366,7 @@ fn consume(client: &mut Connection, topic: &str, batches: &[Bytes], watch: Watch
         }
         offset = header.last_offset() + 1;
     }
-    Ok(Side { began, ended: watch.elapsed(), ..Side::default() })
+    Ok(())
 }
 
 fn write_plainly(file: &File, batches: &[Bytes], watch: Watch) -> Result<Side> {
@@ -390,7 +396,7 @@ fn read_plainly(file: &File, batches: &[Bytes], watch: Watch) -> Result<Side> {
     Ok(Side { began, ended: watch.elapsed(), ..Side::default() })
 }
 
-fn accept(code: ErrorCode) -> Result<()> {
+pub(super) fn accept(code: ErrorCode) -> Result<()> {
     if code != ErrorCode::None {
         bail!("the broker refused: {code}");
     }
