@@ -1,21 +1,22 @@
 //! `cargo xtask conformance kafka`: runs the test suites of Kafka's clients, each against a fresh server, and writes what
-//! came out into `docs/conformance/kafka.md`. Owns the server, the comparison and the report; what the suites are and
-//! which of their tests may fail is in `suites`, where they come from in `packages`.
+//! came out into `docs/conformance/kafka.md`. Owns the comparison and the report; what the suites are and
+//! which of their tests may fail is in `suites`, where they come from in `packages`, what they run against in `servers`.
 
 mod packages;
+mod rust;
+mod servers;
 mod suites;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs::{self, File};
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::TcpListener;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context as _, Result, bail};
 
 use crate::{command, test};
+use servers::Servers;
 use suites::{SUITES, Suite};
 
 /// The report. Only what stands between the two marks is written by us.
@@ -24,15 +25,6 @@ const BEGIN: &str = "<!-- Written by `cargo xtask conformance kafka`. -->\n";
 const END: &str = "<!-- The end of what it writes. -->\n";
 /// Names another server than the release build, as for the end-to-end tests.
 const SERVER_ENV: &str = "THETIS_E2E_BINARY";
-
-/// What the suites expect of a server beside the defaults: its number, that anybody may do what no rule forbids, and members
-/// that are soon missed.
-const SETTINGS: [&str; 4] = [
-    "--kafka-node-id=0",
-    "--access-obey-rules=true",
-    "--access-allow-without-rules=true",
-    "--group-session-timeout-min=1s",
-];
 
 /// What became of a test. One that is told of twice has the later of these.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -45,7 +37,7 @@ enum Outcome {
 /// The tests of a suite and what became of them.
 type Outcomes = BTreeMap<String, Outcome>;
 
-/// Runs the suites with these names, or all of them, which also writes the report. True when all came out as expected.
+/// Runs the suites with these names, or all of them, and writes the report. True when all came out as expected.
 pub(crate) fn run(repository: &Path, names: &[&str]) -> Result<bool> {
     if let Some(unknown) = names.iter().find(|name| SUITES.iter().all(|it| it.name != **name)) {
         let known: Vec<&str> = SUITES.iter().map(|suite| suite.name).collect();
@@ -67,9 +59,7 @@ pub(crate) fn run(repository: &Path, names: &[&str]) -> Result<bool> {
         surprises.extend(compare(suite, &outcomes));
         ran.push((suite, outcomes));
     }
-    if names.is_empty() {
-        write_report(&repository.join(REPORT), &ran)?;
-    }
+    write_report(&repository.join(REPORT), &ran)?;
     for surprise in &surprises {
         println!("{surprise}");
     }
@@ -77,20 +67,21 @@ pub(crate) fn run(repository: &Path, names: &[&str]) -> Result<bool> {
 }
 
 fn run_suite(repository: &Path, server: &Path, suite: &Suite) -> Result<Outcomes> {
-    let installed = (suite.install)(&repository.join(".tools/conformance"))?;
+    let work = repository.join(".tools/conformance");
+    let installed = (suite.install)(&work)?;
     let directory = repository.join("target/conformance").join(suite.name);
     if directory.exists() {
         fs::remove_dir_all(&directory)?;
     }
     fs::create_dir_all(&directory)?;
-    let server = Server::start(server, &directory)?;
+    let servers = Servers::start(server, &directory, &work, suite.setup)?;
     let path = directory.join("output.log");
     let mut log = File::create(&path)?;
     println!("{}: the output is in {}", suite.name, path.display());
     let mut run = |only: Option<&str>| -> Result<Outcomes> {
         let mut outcomes = Outcomes::new();
         // A suite fails as a whole if one test does, so its own end says nothing more.
-        command::watch(&mut (suite.command)(&installed, &server.address, only), |line| {
+        command::watch(&mut (suite.command)(&installed, &servers, only), |line| {
             // The log is for people; what counts was read from the line itself.
             let _ignored = writeln!(log, "{line}");
             if let Some((name, outcome)) = (suite.read)(line) {
@@ -101,6 +92,7 @@ fn run_suite(repository: &Path, server: &Path, suite: &Suite) -> Result<Outcomes
         Ok(outcomes)
     };
     let mut outcomes = run(None)?;
+    outcomes.extend(suite.left_out.iter().map(|test| ((*test).to_owned(), Outcome::Skipped)));
     // Some tests measure milliseconds, and fail while others run beside them.
     for (test, outcome) in &mut outcomes {
         if *outcome == Outcome::Failed && !suite.is_exception(test) {
@@ -144,66 +136,39 @@ fn counts(outcomes: &Outcomes) -> [usize; 3] {
 fn write_report(path: &Path, ran: &[(&Suite, Outcomes)]) -> Result<()> {
     let report = fs::read_to_string(path).with_context(|| path.display().to_string())?;
     let parts = report.split_once(BEGIN).and_then(|(head, rest)| {
-        let (_, tail) = rest.split_once(END)?;
-        Some((head, tail))
+        let (before, tail) = rest.split_once(END)?;
+        Some((head, before, tail))
     });
-    let (head, tail) = parts.with_context(|| format!("{} lost its marks", path.display()))?;
-    let written = format!("{head}{BEGIN}\n{}\n{END}{tail}", tables(ran));
+    let (head, before, tail) =
+        parts.with_context(|| format!("{} lost its marks", path.display()))?;
+    let written = format!("{head}{BEGIN}\n{}\n{END}{tail}", tables(ran, before));
     fs::write(path, written).with_context(|| format!("could not write {}", path.display()))
 }
 
-fn tables(ran: &[(&Suite, Outcomes)]) -> String {
+/// A suite that did not run keeps its row of the tables `before`.
+fn tables(ran: &[(&Suite, Outcomes)], before: &str) -> String {
     let mut text =
         "| suite | from | passed | failed | skipped |\n|---|---|---|---|---|\n".to_owned();
-    for (suite, outcomes) in ran {
-        let [passed, failed, skipped] = counts(outcomes);
-        let Suite { name, package, .. } = suite;
-        // Writing to a string cannot fail.
-        let _ignored = writeln!(text, "| {name} | {package} | {passed} | {failed} | {skipped} |");
+    for Suite { name, package, .. } in &SUITES {
+        let head = format!("| {name} | {package} |");
+        let row = match ran.iter().find(|(suite, _)| suite.name == *name) {
+            Some((_, outcomes)) => {
+                let [passed, failed, skipped] = counts(outcomes);
+                Some(format!("{head} {passed} | {failed} | {skipped} |"))
+            }
+            None => before.lines().find(|line| line.starts_with(&head)).map(str::to_owned),
+        };
+        text.extend(row.map(|row| row + "\n"));
     }
     text.push_str("\n| suite | tests | why they do not pass |\n|---|---|---|\n");
-    for (suite, _) in ran {
+    for suite in &SUITES {
         for (tests, reason) in suite.exceptions {
             let tests = tests.join("`, `");
+            // Writing to a string cannot fail.
             let _ignored = writeln!(text, "| {} | `{tests}` | {reason} |", suite.name);
         }
     }
     text
-}
-
-/// A server on an empty directory. Dropping it kills the process.
-struct Server {
-    child: Child,
-    address: String,
-}
-
-impl Server {
-    fn start(program: &Path, directory: &Path) -> Result<Server> {
-        // Clients find the port in the metadata, so it must be known before the server starts.
-        let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
-        let mut command = Command::new(program);
-        command.arg("serve").arg("--data").arg(directory.join("data")).args(["--kafka", &address]);
-        command.args(SETTINGS);
-        command.stdin(Stdio::null()).stdout(Stdio::piped());
-        command.stderr(File::create(directory.join("server.log"))?);
-        let child = command.spawn();
-        let child = child.with_context(|| format!("could not start {}", program.display()))?;
-        let mut server = Server { child, address };
-        let output = server.child.stdout.take().context("standard output is piped")?;
-        let mut lines = BufReader::new(output).lines().map_while(Result::ok);
-        if !lines.any(|line| line == "ready") {
-            bail!("the server ended before it was ready; see {}", directory.display());
-        }
-        Ok(server)
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        // Already ended is as good as killed.
-        let _ignored = self.child.kill();
-        let _ignored = self.child.wait();
-    }
 }
 
 #[cfg(test)]

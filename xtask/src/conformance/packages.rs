@@ -49,6 +49,18 @@ pub(super) fn go_module(name: &str, version: &str) -> Result<PathBuf> {
     Ok(told["Dir"].as_str().context("go names no directory")?.into())
 }
 
+/// The directory with a program that Go builds from `package`.
+pub(super) fn go_program(work: &Path, name: &str, package: &str, version: &str) -> Result<PathBuf> {
+    let target = work.join(format!("{name}-{version}"));
+    if target.exists() {
+        return Ok(target);
+    }
+    place(work, &target, |unfinished| {
+        let mut go = Command::new("go");
+        command::run(go.args(["install", &format!("{package}@{version}")]).env("GOBIN", unfinished))
+    })
+}
+
 /// The source of a Python package, with an environment beside it that has `needs`.
 pub(super) fn python_package(
     work: &Path,
