@@ -25,7 +25,7 @@ fn one_topic_for_both_protocols() {
     let expected: Vec<Value> = (0..10 * BATCH)
         .map(|offset| {
             let n = offset % BATCH;
-            let writer = if offset / BATCH % 2 == 0 { "pulsar" } else { "kafka" };
+            let writer = if (offset / BATCH).is_multiple_of(2) { "pulsar" } else { "kafka" };
             let time = 1_700_000_000_000_u64 + n as u64;
             json!([offset, format!("k{n}"), format!("{writer} {n}"), n.to_string(), time])
         })
