@@ -35,8 +35,7 @@ impl AsRef<[u8]> for Held {
 impl Buffers {
     /// `bytes` bytes of `file` from byte `at`.
     pub(crate) fn read(&self, file: &dyn File, at: u64, bytes: usize) -> io::Result<Bytes> {
-        let is_large = (LARGE_READ_BYTES_MIN..=BUFFER_BYTES).contains(&(bytes as u64));
-        let Some(mut buffer) = is_large.then(|| self.take()).flatten() else {
+        let Some(mut buffer) = self.take_for(bytes) else {
             return file.read_bytes(at, bytes);
         };
         let into = Arc::get_mut(&mut buffer).expect("nobody else has it");
@@ -63,7 +62,7 @@ impl Buffers {
     ) -> Option<(Bytes, Vec<usize>)> {
         let shared = self.take();
         let is_shared = shared.is_some();
-        let mut buffer = shared.unwrap_or_else(|| Arc::new(ReadBuffer::new()));
+        let mut buffer = shared.unwrap_or_default();
         let into = Arc::get_mut(&mut buffer).expect("nobody else has it");
         let places = file.read_cold(ranges, into);
         if is_shared {
@@ -83,6 +82,26 @@ impl Buffers {
         Some((copy.into(), places))
     }
 
+    /// Memory of `bytes` bytes that `fill` writes to; `None` if that gives up.
+    pub(crate) fn fill(
+        &self,
+        bytes: usize,
+        fill: impl FnOnce(&mut [u8]) -> Option<()>,
+    ) -> Option<Bytes> {
+        let Some(mut buffer) = self.take_for(bytes) else {
+            let mut own = vec![0; bytes];
+            return fill(&mut own).map(|()| own.into());
+        };
+        let filled = fill(&mut Arc::get_mut(&mut buffer).expect("nobody else has it")[..bytes]);
+        self.give_back(&buffer);
+        filled.map(|()| Bytes::from_owner(Held(buffer)).slice(..bytes))
+    }
+
+    /// [`Buffers::take`], if so many bytes fit and are worth it.
+    fn take_for(&self, bytes: usize) -> Option<Arc<ReadBuffer>> {
+        (LARGE_READ_BYTES_MIN..=BUFFER_BYTES).contains(&(bytes as u64)).then(|| self.take())?
+    }
+
     /// A buffer that nobody else has; `None` when all are in use.
     fn take(&self) -> Option<Arc<ReadBuffer>> {
         let mut buffers = self.0.lock();
@@ -90,7 +109,7 @@ impl Buffers {
         match free {
             Some(free) => Some(buffers.swap_remove(free)),
             None if buffers.len() >= BUFFERS_MAX => None,
-            None => Some(Arc::new(ReadBuffer::new())),
+            None => Some(Arc::new(ReadBuffer::default())),
         }
     }
 

@@ -76,17 +76,17 @@ impl Shared {
         let start = rows[0].at;
         let end = |rows: &[Row]| rows.last().map_or(start, |last| part.end(last));
         let near = &rows[..in_one_chunk(rows, part)];
-        if let Some((bytes, trust)) = file.cached(start..end(near)) {
+        if let Some((bytes, trust)) = file.cached(start..end(near), &self.handles.buffers) {
             return Ok(Fetched::together(bytes, near, trust));
         }
         let trust = Trust::Disk;
         if let Some((bytes, places)) = self.fetch_scattered(file, rows, part) {
             return Ok(Fetched { bytes, places, trust });
         }
-        let near = &rows[..together(rows, part)];
-        if let Some((bytes, places)) = self.read_apart(file, near, part) {
+        if let Some((bytes, places)) = self.read_apart(file, rows, part) {
             return Ok(Fetched { bytes, places, trust });
         }
+        let near = &rows[..together(rows, part)];
         let bytes = mem(end(near) - start);
         let bytes = self.handles.buffers.read(&*self.io(file)?, start, bytes)?;
         Ok(Fetched::together(bytes, near, trust))
@@ -100,39 +100,43 @@ impl Shared {
         rows: &[Row],
         part: Part,
     ) -> Option<(Bytes, Vec<usize>)> {
-        let is_in_memory = |row: &Row| file.chunk(mem(row.at / CHUNK as u64)).is_some();
-        let rows = &rows[..scattered(rows, part, is_in_memory)?];
+        let rows =
+            &rows[..scattered(rows, part, SCATTERED_BYTES_MIN, |row| is_in_memory(file, row))?];
         let ranges: Vec<Range<u64>> = rows.iter().map(|row| row.at..part.end(row)).collect();
         self.handles.buffers.read_cold(&*self.io(file).ok()?, &ranges)
     }
 
-    /// What is wanted of `rows` and nothing between, and where each begins; `None` where they lie close together, and
-    /// where a device has some of it: one read of all is better there.
+    /// What is wanted of the first of `rows` and nothing between, and where each begins; `None` where they lie close
+    /// together, and where a device has most of it: one read of all is better there.
     fn read_apart(
         &self,
         file: &Arc<JournalFile>,
         rows: &[Row],
         part: Part,
     ) -> Option<(Bytes, Vec<usize>)> {
+        let rows = &rows[..scattered(rows, part, APART_BYTES_MIN, |row| is_in_memory(file, row))?];
         let wanted: u64 = rows.iter().map(|row| part.len(row)).sum();
-        let between = part.end(rows.last()?) - rows[0].at - wanted;
-        if between < APART_BYTES_MIN * rows.len() as u64 {
-            return None;
-        }
         let io = self.io(file).ok()?;
-        let mut bytes = vec![0; mem(wanted)];
         let mut places = Vec::with_capacity(rows.len());
-        let mut free = 0;
-        for row in rows {
-            let end = free + mem(part.len(row));
-            if !io.read_cached(&mut bytes[free..end], row.at) {
-                return None;
+        let bytes = self.handles.buffers.fill(mem(wanted), |into| {
+            let mut free = 0;
+            for row in rows {
+                let end = free + mem(part.len(row));
+                if !io.read_cached(&mut into[free..end], row.at) {
+                    break;
+                }
+                places.push(free);
+                free = end;
             }
-            places.push(free);
-            free = end;
-        }
-        Some((bytes.into(), places))
+            // A little must not keep much memory from others.
+            (2 * free >= into.len()).then_some(())
+        })?;
+        Some((bytes, places))
     }
+}
+
+fn is_in_memory(file: &JournalFile, row: &Row) -> bool {
+    file.chunk(mem(row.at / CHUNK as u64)).is_some()
 }
 
 /// How many of `rows` lie in one chunk; one, wherever the first lies.
@@ -153,8 +157,13 @@ fn together(rows: &[Row], part: Part) -> usize {
     1 + near.count()
 }
 
-/// How many of `rows` to fetch at once, if they lie far apart.
-fn scattered(rows: &[Row], part: Part, is_in_memory: impl Fn(&Row) -> bool) -> Option<usize> {
+/// How many of `rows` to fetch at once, if they lie at least `apart` bytes apart in the mean.
+fn scattered(
+    rows: &[Row],
+    part: Part,
+    apart: u64,
+    is_in_memory: impl Fn(&Row) -> bool,
+) -> Option<usize> {
     let mut bytes = 0;
     let fitting = rows.iter().take_while(|row| {
         // A device reads whole blocks.
@@ -165,8 +174,7 @@ fn scattered(rows: &[Row], part: Part, is_in_memory: impl Fn(&Row) -> bool) -> O
     let (first, last) = (rows.first()?, rows.last()?);
     let wanted: u64 = rows.iter().map(|row| part.len(row)).sum();
     let between = part.end(last).checked_sub(first.at + wanted)?;
-    (rows.len() > 1 && between >= SCATTERED_BYTES_MIN * (rows.len() as u64 - 1))
-        .then_some(rows.len())
+    (rows.len() > 1 && between >= apart * (rows.len() as u64 - 1)).then_some(rows.len())
 }
 
 #[cfg(test)]
@@ -186,7 +194,7 @@ mod tests {
             max_timestamp: -1,
         };
         let rows: Vec<Row> = (0..).zip(places).map(row).collect();
-        scattered(&rows, Part::Whole, |row| row.at >= in_memory)
+        scattered(&rows, Part::Whole, SCATTERED_BYTES_MIN, |row| row.at >= in_memory)
     }
 
     #[test]

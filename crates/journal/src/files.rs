@@ -2,7 +2,7 @@
 //! number of open descriptors.
 
 use std::collections::{HashMap, VecDeque};
-use std::io;
+use std::io::{self, Write as _};
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -133,7 +133,7 @@ impl JournalFile {
     /// The bytes of `range` from memory: a slice where they lie in one chunk, a copy where they
     /// cross a border, `None` where some of them were evicted. Also whether the memory may have
     /// come back from a device and is to be checked like what is read from one.
-    pub(crate) fn cached(&self, range: Range<u64>) -> Option<(Bytes, Trust)> {
+    pub(crate) fn cached(&self, range: Range<u64>, buffers: &Buffers) -> Option<(Bytes, Trust)> {
         let size = CHUNK as u64;
         let (first, last) = (range.start / size, range.end.saturating_sub(1) / size);
         let inside = |chunk: u64| {
@@ -145,14 +145,12 @@ impl JournalFile {
             let trust = Trust::of(&chunk);
             return Some((chunk.share(inside(first)), trust));
         }
-        let mut copy = Vec::with_capacity(mem(range.end - range.start));
-        let mut trust = Trust::Memory;
-        for number in first..=last {
-            let chunk = self.chunk(mem(number))?;
-            trust = trust.max(Trust::of(&chunk));
-            copy.extend_from_slice(chunk.bytes(inside(number)));
-        }
-        Some((copy.into(), trust))
+        let chunks: Vec<_> = (first..=last).map(|it| self.chunk(mem(it))).collect::<Option<_>>()?;
+        let copy = buffers.fill(mem(range.end - range.start), |mut into| {
+            let mut parts = (first..).zip(&chunks).map(|(number, it)| it.bytes(inside(number)));
+            parts.try_for_each(|part| into.write_all(part).ok())
+        })?;
+        Some((copy, chunks.iter().map(|chunk| Trust::of(chunk)).max()?))
     }
 }
 

@@ -48,8 +48,13 @@ impl HugePage {
 pub struct ReadBuffer(HugePage);
 
 impl ReadBuffer {
+    /// Its length.
+    pub const BYTES: usize = HUGE_PAGE;
+}
+
+impl Default for ReadBuffer {
     /// Full of zeros.
-    pub(crate) fn new() -> ReadBuffer {
+    fn default() -> ReadBuffer {
         let page = HugePage::new();
         // SAFETY: the memory is that long, and nobody else has it.
         unsafe { page.0.as_ptr().write_bytes(0, HUGE_PAGE) };

@@ -49,7 +49,7 @@ impl Rings {
     /// What the kernel has against them.
     pub(super) fn tried_on(file: &File) -> io::Result<Rings> {
         let (reads, _) = plan(std::slice::from_ref(&(0..1)));
-        let into = &mut ReadBuffer::new();
+        let into = &mut ReadBuffer::default();
         match read_all(&mut new_ring()?, &open_direct(file)?, &reads, into)? {
             true => Ok(Rings::default()),
             false => Err(io::Error::other("a read through a ring failed")),
@@ -126,7 +126,7 @@ fn read_all(
 ) -> io::Result<bool> {
     let outcome = wait_for_all(ring, file, reads, into);
     if outcome.is_err() {
-        std::mem::forget(std::mem::replace(into, ReadBuffer::new()));
+        std::mem::forget(std::mem::take(into));
     }
     outcome
 }
@@ -229,7 +229,7 @@ mod tests {
     fn comes(rings: &Rings, file: &File, contents: &[u8], wanted: &[Range<usize>]) -> bool {
         let ranges: Vec<_> =
             wanted.iter().map(|range| range.start as u64..range.end as u64).collect();
-        let mut buffer = ReadBuffer::new();
+        let mut buffer = ReadBuffer::default();
         let Some(places) = rings.read(&open_direct(file).unwrap(), &ranges, &mut buffer) else {
             return false;
         };
