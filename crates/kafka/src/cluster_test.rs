@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use thetis_catalog::{Catalog, Defaults, Environment, Node as Peer};
 use thetis_meta::faults::{FaultRates, FaultyStore};
-use thetis_net::memory::Pace;
 use thetis_types::ShardId;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -264,8 +263,12 @@ struct Member {
 }
 
 async fn ask(broker: &Arc<Broker>, request: impl Into<Request>, version: i16) -> Response {
-    let client =
-        Client { id: "test".into(), host: String::new(), pace: Pace::default(), caller: None };
+    let client = Client {
+        id: "test".into(),
+        host: String::new(),
+        consumer: Default::default(),
+        caller: None,
+    };
     let answer = map::answer(broker.clone(), request.into(), version, client).await;
     answer.unwrap().expect("it is answered").response
 }

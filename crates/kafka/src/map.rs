@@ -23,7 +23,7 @@ mod users;
 use std::sync::Arc;
 
 pub(crate) use configs::ConsumerTimes;
-pub(crate) use fetch::Partitions as FetchPartitions;
+pub(crate) use fetch::{Consumer, Partitions as FetchPartitions};
 #[cfg(test)]
 pub(crate) use metadata::leader_epoch;
 pub(crate) use produce::{
@@ -48,7 +48,7 @@ pub(crate) async fn answer(
             return placed.answer().await;
         }
         Request::Fetch(request) => {
-            let (response, memory) = fetch::fetch(broker, request, version, &client.pace).await;
+            let (response, memory) = fetch::fetch(broker, request, version, &client.consumer).await;
             return Ok(Some(Reply { response: response.into(), memory }));
         }
         Request::ListOffsets(request) => offsets::list(broker, request, version).await.into(),

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use thetis_access::{Caller, Meter, Operation, Resource};
-use thetis_net::memory::{Held, Pace, STALL_MAX};
+use thetis_net::memory::{Held, STALL_MAX};
 use thetis_net::{Attended, Connection, Protocol};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{mpsc, watch};
@@ -32,7 +32,7 @@ use tokio::sync::{mpsc, watch};
 use answers::Answers;
 
 use crate::broker::{Broker, Settings};
-use crate::map;
+use crate::map::{self, Consumer};
 use crate::security::{Amend, Gate, Login, Throttle, UNFRAMED, Verdict, completed};
 use crate::server::Listener;
 use crate::wire::{
@@ -115,8 +115,8 @@ pub(crate) struct Client {
     pub(crate) id: String,
     /// Where it connects from, as `/address`.
     pub(crate) host: String,
-    /// How quickly it takes answers.
-    pub(crate) pace: Pace,
+    /// How it fetches.
+    pub(crate) consumer: Consumer,
     /// What it may do; `None`: everything.
     pub(crate) caller: Option<Arc<Caller>>,
 }
@@ -181,10 +181,10 @@ pub(crate) async fn run(
         muted_until_ms: AtomicU64::new(0),
     };
     let (send, receive) = mpsc::channel(UNANSWERED_MAX);
-    let pace = Pace::default();
+    let consumer = Consumer::default();
     let (gate, throttle) = (Gate::default(), Throttle::default());
     let requests =
-        Requests { answers: &answers, peer, login, gate, throttle, pace, send, in_turn: 0 };
+        Requests { answers: &answers, peer, login, gate, throttle, consumer, send, in_turn: 0 };
     let writes = answers.write_all(receive);
     tokio::pin!(writes);
     let reads = requests.read(stop);
@@ -207,7 +207,7 @@ struct Requests<'a> {
     login: Login,
     gate: Gate,
     throttle: Throttle,
-    pace: Pace,
+    consumer: Consumer,
     send: mpsc::Sender<Unanswered>,
     /// How many came one by one, up to the last.
     in_turn: usize,
@@ -418,7 +418,7 @@ impl Requests<'_> {
                 let client = Client {
                     id: client_id.unwrap_or_default(),
                     host: format!("/{}", self.peer.ip()),
-                    pace: self.pace.clone(),
+                    consumer: self.consumer.clone(),
                     caller: Some(caller),
                 };
                 let answer = map::answer(broker.clone(), request, version, client);

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use thetis_catalog::{Catalog, Defaults, Format, Topic, TopicSpec};
 use thetis_meta::{Key, KeyRange, MemoryStore, MetaStore as _, Write};
-use thetis_net::memory::{Memory, Pace};
+use thetis_net::memory::Memory;
 use thetis_stream::{Engines, Lag, Limits, Materializing, Store};
 use thetis_types::clock::{ManualClock, SeededEntropy};
 use thetis_types::{Durability, Entry, EntryFormat, Home, Offset, Profile};
@@ -189,7 +189,7 @@ impl Node {
 }
 
 pub(crate) fn client() -> Client {
-    Client { id: String::new(), host: String::new(), pace: Pace::default(), caller: None }
+    Client { id: String::new(), host: String::new(), consumer: Default::default(), caller: None }
 }
 
 type Answer<T> = Pin<Box<dyn Future<Output = T> + Send>>;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::thread::available_parallelism;
 
 use thetis_types::turn;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::block_in_place;
 
 /// The turns. Clones share them.
@@ -19,6 +19,12 @@ impl Default for Turns {
 }
 
 impl Turns {
+    /// A turn for reading that nobody waits for yet, if one is free; see [`turn::during`].
+    #[must_use]
+    pub fn spare(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.0).try_acquire_owned().ok()
+    }
+
     /// Reads what is for a client, when it is its turn. What must be waited for ends the turn, not the reading.
     pub async fn read<T>(&self, read: impl FnOnce() -> T) -> T {
         let turn = Arc::clone(&self.0).acquire_owned().await.expect("turns never end");

@@ -23,9 +23,15 @@ pub fn during<T>(turn: impl Any, act: impl FnOnce() -> T) -> T {
     act()
 }
 
+/// Whether this thread has a turn, and so has waited for nothing since it began.
+#[must_use]
+pub fn lasts() -> bool {
+    TURN.with_borrow(Option::is_some)
+}
+
 /// For storage, before it reads: ends the turn of this thread if it has one and `waits`.
 pub fn end_if(waits: impl FnOnce() -> bool) {
-    if TURN.with_borrow(Option::is_some) && waits() {
+    if lasts() && waits() {
         TURN.take();
     }
 }

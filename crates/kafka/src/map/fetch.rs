@@ -2,6 +2,7 @@
 //! asked for. Batches leave as slices of what is stored; only their first sixteen bytes are made
 //! anew, with the base offset and leader epoch the checksum does not cover.
 
+mod ahead;
 mod partitions;
 #[cfg(test)]
 mod test;
@@ -17,6 +18,8 @@ use thetis_stream::{Read, Stream};
 use thetis_types::{Epoch, Offset, StoredEntry};
 use tokio::time::Instant;
 
+pub(crate) use self::ahead::Consumer;
+use self::ahead::Reads;
 pub(crate) use self::partitions::Partitions;
 use self::partitions::TopicKey;
 use super::metadata::wire_epoch;
@@ -49,7 +52,7 @@ pub(super) async fn fetch(
     broker: &Broker,
     request: FetchRequest,
     version: i16,
-    pace: &Pace,
+    consumer: &Consumer,
 ) -> (FetchResponse, Option<Held>) {
     let by_topic_id = version >= 13;
     arrivals::wait(broker, || {
@@ -69,8 +72,10 @@ pub(super) async fn fetch(
     let bytes_max = asked.min(broker.settings.fetch_bytes_max);
     session.partitions.wait(broker, &request, bytes_max).await;
     let is_committed = request.isolation_level == READ_COMMITTED;
-    let wanted = Wanted { partitions: session.partitions.queued(), is_committed };
-    let (answers, held) = wanted.read_in_memory(broker, bytes_max, pace).await;
+    let reads = Arc::new(consumer.begin().await);
+    let wanted = Wanted { partitions: session.partitions.queued(), is_committed, reads };
+    let (answers, held) = wanted.read_in_memory(broker, bytes_max, &consumer.pace).await;
+    consumer.end(&wanted.reads, bytes_max, &broker.settings.clients).await;
     let answers = match version < ZSTD_VERSION_MIN {
         true => answers.into_iter().map(without_zstd).collect(),
         false => answers,
@@ -144,6 +149,7 @@ impl Drop for Session<'_> {
 struct Wanted {
     partitions: Vec<WantedPartition>,
     is_committed: bool,
+    reads: Arc<Reads>,
 }
 
 #[derive(Clone)]
@@ -174,6 +180,7 @@ impl Wanted {
             }
             // One batch that is larger than what was free. It is read again when there is room for it.
             drop((answers, held.take()));
+            self.reads.forget();
             held = Some(memory.whole_answer(bytes).await);
             room = bytes;
         }
@@ -195,7 +202,7 @@ impl Wanted {
         let read = || {
             let started = Instant::now();
             for partition in &self.partitions {
-                answers.push(budget.take(partition.read(budget, is_committed)));
+                answers.push(budget.take(partition.read(&self.reads, budget, is_committed)));
                 if started.elapsed() > NEAR_MAX && budget.left > 0 {
                     break;
                 }
@@ -213,7 +220,10 @@ impl Wanted {
             let reads: Vec<_> = fitting
                 .cloned()
                 .map(|partition| {
-                    tokio::task::spawn_blocking(move || partition.read(budget, is_committed))
+                    let reads = Arc::clone(&self.reads);
+                    tokio::task::spawn_blocking(move || {
+                        partition.read(&reads, budget, is_committed)
+                    })
                 })
                 .collect();
             for read in reads {
@@ -339,7 +349,7 @@ impl WantedPartition {
         Some(usize::try_from(bytes).unwrap_or(usize::MAX).min(self.bytes_max()))
     }
 
-    fn read(&self, budget: Budget, is_committed: bool) -> PartitionAnswer {
+    fn read(&self, reads: &Reads, budget: Budget, is_committed: bool) -> PartitionAnswer {
         let found = self.found.as_ref().map_err(|code| *code)?;
         let stream = found.stream();
         check_epoch(stream, self.asked.current_leader_epoch)?;
@@ -356,7 +366,10 @@ impl WantedPartition {
         if let Some(diverging) = self.divergence(stream) {
             response.diverging_epoch = diverging;
         } else if budget.read == 0 || bytes_max > 0 {
-            match stream.read(Offset(from), bytes_max).map_err(|failed| damaged(stream, &failed))? {
+            match reads
+                .read(stream, Offset(from), bytes_max)
+                .map_err(|failed| damaged(stream, &failed))?
+            {
                 Read::Entries(mut entries) => {
                     entries.truncate(entries.partition_point(|entry| entry.base_offset < until));
                     if let (true, Some(last)) = (is_committed, entries.last()) {

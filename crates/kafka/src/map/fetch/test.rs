@@ -8,7 +8,6 @@ use std::task::Poll;
 
 use thetis_catalog::{Catalog, Defaults, Format, Topic, TopicSpec};
 use thetis_meta::MemoryStore;
-use thetis_net::memory::Pace;
 use thetis_stream::{Append, Engines, Limits, Materializing, Store};
 use thetis_types::clock::{ManualClock, SeededEntropy};
 use thetis_types::{Entry, EntryFormat, Offset};
@@ -38,7 +37,7 @@ struct Client {
     bytes_max: usize,
 }
 
-fn broker() -> Arc<Broker> {
+pub(super) fn broker() -> Arc<Broker> {
     let clock = Arc::new(ManualClock::default());
     let meta = Arc::new(MemoryStore::new(clock.clone()));
     let engines = Engines { journal: Arc::new(MemoryWal::default()), objects: None };
@@ -51,7 +50,7 @@ fn broker() -> Arc<Broker> {
     Broker::open(Arc::new(catalog), settings).unwrap()
 }
 
-fn create(broker: &Broker, name: &str) -> Arc<Topic> {
+pub(super) fn create(broker: &Broker, name: &str) -> Arc<Topic> {
     let configs = BTreeMap::new();
     let spec = TopicSpec { name: name.into(), partitions: 3, format: Format::Kafka, configs };
     broker.catalog.create(spec).unwrap()
@@ -99,7 +98,9 @@ impl Client {
             ..FetchRequest::default()
         };
         let (broker, version) = (self.broker.clone(), self.version);
-        Box::pin(async move { super::fetch(&broker, request, version, &Pace::default()).await.0 })
+        Box::pin(
+            async move { super::fetch(&broker, request, version, &Default::default()).await.0 },
+        )
     }
 
     /// Partitions that the answer mentions, with the bytes of their records; their error instead, if they have one.
