@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rustls::{ClientConnection, ServerConnection};
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::ToSocketAddrs;
 use tokio_rustls::TlsConnector;
@@ -19,6 +20,11 @@ use crate::tls::{HANDSHAKE_START, NodeFault, NodeTls, READY};
 
 /// How long a node may take to agree on TLS.
 const HANDSHAKE_WAIT: Duration = Duration::from_secs(10);
+
+/// How long the other host may acknowledge nothing before the connection ends, and how often it is asked. TCP tries ever
+/// more rarely, so after a network failure an old connection stays stuck for seconds in which a new one would work.
+const HOST_SILENCE_MAX: Duration = Duration::from_secs(3);
+const PROBE_EVERY: Duration = Duration::from_secs(1);
 
 /// Bytes read from the socket at a time, under TLS.
 const READ_BYTES: usize = 64 << 10;
@@ -46,6 +52,11 @@ pub async fn connect_to_node(
 ) -> io::Result<Connection> {
     let socket = tokio::net::TcpStream::connect(address).await?;
     socket.set_nodelay(true)?;
+    let options = SockRef::from(&socket);
+    options.set_tcp_keepalive(
+        &TcpKeepalive::new().with_time(PROBE_EVERY).with_interval(PROBE_EVERY),
+    )?;
+    options.set_tcp_user_timeout(Some(HOST_SILENCE_MAX))?;
     let Some(tls) = tls else { return Ok(Connection::Plain(socket)) };
     let agreed = async {
         let connector = TlsConnector::from(Arc::clone(&tls.client));

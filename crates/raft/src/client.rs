@@ -49,7 +49,7 @@ impl Client {
     /// [`thetis_meta::Refusal::Unavailable`] when none can be reached.
     pub fn connect(network: Arc<dyn Network>, members: Vec<String>) -> Result<Client, MetaError> {
         let engine = Engine::start().map_err(unavailable)?;
-        let cluster = engine.wait(find(Arc::clone(&network), members.clone()))?;
+        let cluster = engine.wait(find(Arc::clone(&network), members.clone(), Duration::ZERO))?;
         let links = Arc::new(Links::new(network, cluster));
         let router = Arc::new(Router::new(links, None, members));
         let news = Following { watches: Watches::default(), heard: watch::Sender::new(None) };

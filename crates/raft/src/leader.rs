@@ -93,6 +93,8 @@ impl Leader {
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to))) => {
                 Err(not_leader(to))
             }
+            // One round of answers may just have been late: the caller asks again.
+            Err(RaftError::APIError(late)) => Err(Failure::Unknown(late.to_string())),
             Err(error) => Err(Failure::Refused(error.to_string())),
         }
     }

@@ -12,11 +12,12 @@ use openraft::{Config, SnapshotPolicy};
 use thetis_meta::replica::{Founding, Replica};
 use thetis_meta::{EMBEDDED_FILE, MetaError, Refusal};
 use thetis_net::tls::{NodeTls, Tls};
-use thetis_net::{Clients, Options as Listening, serve, told_to_stop};
+use thetis_net::{Clients, Connection, Options as Listening, serve, told_to_stop};
 use thetis_types::clock::{Clock, Entropy};
+use tokio::io::AsyncReadExt as _;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, block_in_place};
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use crate::engine::Engine;
 use crate::frame::{ENCRYPTED, Hello};
@@ -29,6 +30,10 @@ use crate::peers::Peers;
 use crate::router::{Router, unavailable};
 use crate::session::Host;
 use crate::types::{ClusterId, Library, MemberId, Position, encode};
+
+/// How long a new node waits for the one that it joins, in [`Options::silence`]s, and the pause between two tries.
+const JOIN_SILENCES_MAX: u32 = 30;
+const ASK_AGAIN: Duration = Duration::from_millis(100);
 
 /// Connections to a member at a time: from each other node a few, and one for each call at a time.
 const CONNECTIONS_MAX: usize = 4096;
@@ -134,7 +139,8 @@ impl Member {
         if !is_member(directory)? {
             let network = Arc::clone(&options.network);
             let asked = members.clone();
-            let cluster = Engine::start().map_err(unavailable)?.wait(find(network, asked))?;
+            let found = find(network, asked, options.silence * JOIN_SILENCES_MAX);
+            let cluster = Engine::start().map_err(unavailable)?.wait(found)?;
             let identity = Identity::new(cluster, MemberId(name(&*options.entropy)));
             become_member(directory, identity, Founding::Empty, &Position::default())?;
         }
@@ -150,11 +156,17 @@ impl Member {
     /// [`Member::open`], or [`Member::found`] where the directory belongs to no member.
     ///
     /// # Errors
-    /// As those two.
+    /// As those two; [`Refusal::Unavailable`] when a cluster looks for one of its members at this address.
     pub fn open_or_found(directory: &Path, options: Options) -> Result<Member, MetaError> {
         match is_member(directory)? {
             true => Member::open(directory, options),
-            false => Member::found(directory, options),
+            false => {
+                let listener = options.listener.try_clone().map_err(unavailable)?;
+                let tls = options.tls.as_ref().map(NodeTls::listener);
+                let unclaimed = check_unclaimed(listener, tls, options.silence * 2);
+                Engine::start().map_err(unavailable)?.wait(unclaimed)?;
+                Member::found(directory, options)
+            }
         }
     }
 
@@ -236,6 +248,19 @@ impl Member {
             applied: *self.host.leader.applied.index.borrow(),
             cut: metrics.purged.map_or(0, |purged| purged.index()),
             members: members.nodes().map(peer).collect(),
+        }
+    }
+
+    /// Waits until this member takes no part any more, such as after its disk was full; returns why. Cancel safe.
+    pub async fn failed(&self) -> String {
+        let mut metrics = self.host.leader.raft.metrics();
+        loop {
+            if let Err(fatal) = &metrics.borrow_watched().running_state {
+                return fatal.to_string();
+            }
+            if metrics.changed().await.is_err() {
+                return "it has ended without a reason; see the log".to_owned();
+            }
         }
     }
 
@@ -361,6 +386,49 @@ async fn listen(
     host: Host,
     stop: watch::Receiver<bool>,
 ) -> Result<(), MetaError> {
+    let (socket, options) = listening(listener, tls)?;
+    let session = move |connection, _, stop| host.clone().serve(connection, stop);
+    tokio::spawn(serve(socket, options, stop, session));
+    Ok(())
+}
+
+/// Listens for `time`, and fails if a cluster looks for a member here. Then the node has lost its directory; as a cluster
+/// of its own it would take records from the clients of the old one, which never finds them.
+async fn check_unclaimed(
+    listener: TcpListener,
+    tls: Option<Tls>,
+    time: Duration,
+) -> Result<(), MetaError> {
+    let (socket, options) = listening(listener, tls)?;
+    let (stop, stopped) = watch::channel(false);
+    let (claim, mut claimed) = watch::channel(false);
+    let session = move |mut connection: Connection, _, _| {
+        let claim = claim.clone();
+        async move {
+            if Hello::read(&mut connection).await?.is_some_and(|hello| hello.cluster.is_some()) {
+                claim.send_replace(true);
+            }
+            // A node that wants to join gives up by itself, and tries again.
+            connection.read(&mut [0]).await.map(drop)
+        }
+    };
+    let serving = tokio::spawn(serve(socket, options, stopped, session));
+    let is_claimed = matches!(timeout(time, claimed.changed()).await, Ok(Ok(())));
+    stop.send_replace(true);
+    let _ = serving.await;
+    if is_claimed {
+        return Err(unavailable(io::Error::other(
+            "no cluster was founded: the nodes of another one look for a member at this address; to take its place, start \
+             with --join and the address of one of them",
+        )));
+    }
+    Ok(())
+}
+
+fn listening(
+    listener: TcpListener,
+    tls: Option<Tls>,
+) -> Result<(tokio::net::TcpListener, Listening), MetaError> {
     listener.set_nonblocking(true).map_err(unavailable)?;
     let socket = tokio::net::TcpListener::from_std(listener).map_err(unavailable)?;
     let options = Listening {
@@ -371,9 +439,7 @@ async fn listen(
         tls,
         plain_refusal: &ENCRYPTED,
     };
-    let session = move |connection, _, stop| host.clone().serve(connection, stop);
-    tokio::spawn(serve(socket, options, stop, session));
-    Ok(())
+    Ok((socket, options))
 }
 
 /// Makes a directory that of a member. The log comes first: a crash before the second step leaves a file that means
@@ -403,20 +469,31 @@ fn is_member(directory: &Path) -> Result<bool, MetaError> {
     }
 }
 
-/// Asks members which cluster they belong to.
+/// Asks members which cluster they belong to. One that may still be starting is asked again until `patience` is over.
 pub(crate) async fn find(
     network: Arc<dyn Network>,
     members: Vec<String>,
+    patience: Duration,
 ) -> Result<ClusterId, MetaError> {
-    let mut failure = io::Error::other("no member was named; say where at least one is");
-    for address in members {
-        let hello = Hello { cluster: None, to: None };
-        match Link::open(&*network, &address, hello).await {
-            Ok(link) => return Ok(link.peer.cluster),
-            Err(error) => failure = io::Error::new(error.kind(), format!("{address}: {error}")),
+    let until = Instant::now() + patience;
+    loop {
+        let mut failure = io::Error::other("no member was named; say where at least one is");
+        let mut may_be_starting = false;
+        for address in &members {
+            let error =
+                match Link::open(&*network, address, Hello { cluster: None, to: None }).await {
+                    Ok(link) => return Ok(link.peer.cluster),
+                    Err(error) => error,
+                };
+            may_be_starting |=
+                error.raw_os_error().is_some() || error.kind() == io::ErrorKind::TimedOut;
+            failure = io::Error::new(error.kind(), format!("{address}: {error}"));
         }
+        if !may_be_starting || Instant::now() >= until {
+            return Err(unavailable(failure));
+        }
+        sleep(ASK_AGAIN).await;
     }
-    Err(unavailable(failure))
 }
 
 /// A random name; zero is none.

@@ -61,3 +61,18 @@ fn a_node_outside_conforms() {
         Arc::new(Among::new(client(&others), others))
     });
 }
+
+/// On a busy machine that ended nodes during their start.
+#[test]
+fn a_read_outlasts_a_moment_without_a_quorum() {
+    let world = World::default();
+    let nodes = cluster(3, &world);
+    let leader = &nodes[leader(&nodes)];
+    world.cables.cut(leader.address);
+    std::thread::scope(|scope| {
+        let read = scope.spawn(|| leader.member().get(&Key::of("k")));
+        std::thread::sleep(std::time::Duration::from_millis(400));
+        world.cables.mend();
+        assert_eq!(read.join().unwrap().unwrap(), None);
+    });
+}
