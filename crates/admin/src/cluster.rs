@@ -24,6 +24,9 @@ pub struct ClusterNode {
     /// Whether it hands over what it serves, and takes nothing new.
     #[serde(default)]
     pub draining: bool,
+    /// Whether it votes on metadata.
+    #[serde(default)]
+    pub votes: bool,
 }
 
 /// A shard.
@@ -33,6 +36,9 @@ pub struct ClusterShard {
     pub shard: u32,
     /// The node that serves it; none while another one is looked for.
     pub owner: Option<u32>,
+    /// The node that is to serve it instead, once its copy has everything.
+    #[serde(default)]
+    pub moves_to: Option<u32>,
     /// How often it was taken over.
     pub epoch: u32,
     /// Its copies.
@@ -54,6 +60,8 @@ pub struct ClusterCopy {
 /// What an operator can do about a node of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeAct {
+    /// Have it take its full part: it serves shards, and votes unless enough others do.
+    Add,
     /// Have it hand over what it serves, and take nothing new until it is started again.
     Drain,
     /// End that.

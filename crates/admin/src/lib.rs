@@ -91,6 +91,12 @@ pub trait Node: Send + Sync {
     /// # Errors
     /// There is no such node, one that is to be removed is there, or the others did not agree.
     fn act(&self, act: NodeAct, node: NodeNumber) -> Result<Cluster, Unexplained>;
+
+    /// Has shards move now that would move after a while.
+    ///
+    /// # Errors
+    /// The node runs alone, or the others did not agree.
+    fn balance(&self) -> Result<Cluster, Unexplained>;
 }
 
 /// Serves operators of `node` whom `door` lets in, on `listener`, until told to stop.

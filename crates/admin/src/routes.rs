@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
-use axum::http::{HeaderMap, StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::http::{HeaderMap, StatusCode, Uri, header};
+use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use serde::Serialize;
@@ -30,6 +30,8 @@ pub(crate) fn router(node: Arc<dyn Node>) -> Router {
         .route("/reclaim", post(reclaim))
         .route("/cost", get(cost))
         .route("/cluster", get(cluster))
+        .route("/cluster/balance", post(balance))
+        .route("/cluster/add", post(|node, named| act(NodeAct::Add, node, named)))
         .route("/cluster/drain", post(|node, named| act(NodeAct::Drain, node, named)))
         .route("/cluster/resume", post(|node, named| act(NodeAct::Resume, node, named)))
         .route("/cluster/remove", post(|node, named| act(NodeAct::Remove, node, named)))
@@ -68,13 +70,20 @@ async fn metrics(State(node): State<Arc<dyn Node>>, headers: HeaderMap) -> Respo
 
 async fn explain(
     State(node): State<Arc<dyn Node>>,
+    uri: Uri,
     record: Result<Query<RecordName>, QueryRejection>,
 ) -> Response {
     let Ok(Query(record)) = record else {
         let why = "name a record: /explain?topic=NAME&partition=NUMBER&offset=NUMBER";
         return fault(StatusCode::BAD_REQUEST, why);
     };
-    told(move || node.explain(&record)).await
+    match asked(move || node.explain(&record)).await {
+        Ok(Err(Unexplained::Elsewhere(address))) => {
+            let query = uri.query().unwrap_or_default();
+            Redirect::temporary(&format!("http://{address}/explain?{query}")).into_response()
+        }
+        other => shaped(other),
+    }
 }
 
 async fn space(State(node): State<Arc<dyn Node>>) -> Response {
@@ -99,6 +108,10 @@ async fn cluster(State(node): State<Arc<dyn Node>>) -> Response {
     told(move || Ok(node.cluster())).await
 }
 
+async fn balance(State(node): State<Arc<dyn Node>>) -> Response {
+    told(move || node.balance()).await
+}
+
 async fn act(
     act: NodeAct,
     State(node): State<Arc<dyn Node>>,
@@ -114,10 +127,17 @@ async fn act(
 async fn told<T: Serialize + Send + 'static>(
     ask: impl FnOnce() -> Result<T, Unexplained> + Send + 'static,
 ) -> Response {
-    match asked(ask).await {
+    shaped(asked(ask).await)
+}
+
+fn shaped(answer: Result<Result<impl Serialize, Unexplained>, Response>) -> Response {
+    match answer {
         Ok(Ok(found)) => Json(found).into_response(),
         Ok(Err(Unexplained::Unknown(why))) => fault(StatusCode::NOT_FOUND, &why),
         Ok(Err(Unexplained::Failed(why))) => fault(StatusCode::SERVICE_UNAVAILABLE, &why),
+        Ok(Err(Unexplained::Elsewhere(address))) => {
+            fault(StatusCode::MISDIRECTED_REQUEST, &format!("ask the node at {address}"))
+        }
         Err(failed) => failed,
     }
 }

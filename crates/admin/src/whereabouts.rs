@@ -101,4 +101,6 @@ pub enum Unexplained {
     Unknown(String),
     /// What would tell cannot be read.
     Failed(String),
+    /// Another node knows: its admin address.
+    Elsewhere(String),
 }

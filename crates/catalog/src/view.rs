@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use thetis_types::ShardId;
 
 /// A node as it presents itself to the others.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Node {
     /// Its number.
     pub id: u32,

@@ -19,6 +19,8 @@ use crate::peer;
 
 /// Bytes of an answer; more is certainly something else.
 const ANSWER_BYTES_MAX: u64 = 64 << 20;
+/// How often a question follows its partition to another node.
+const REDIRECTS_MAX: u32 = 2;
 
 /// The flag of commands that ask a node.
 #[derive(Args, Debug)]
@@ -41,6 +43,13 @@ pub(crate) struct Node {
     /// As whom, where it asks.
     login: Option<Login>,
     answer_wait: Duration,
+}
+
+struct Answer {
+    status: u16,
+    /// The node to ask instead.
+    elsewhere: Option<Address>,
+    body: String,
 }
 
 impl AdminArgs {
@@ -76,15 +85,20 @@ impl AdminArgs {
 impl Node {
     /// What a page says.
     pub(crate) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
-        self.ask("GET", path)
+        self.ask("GET", path, REDIRECTS_MAX)
     }
 
     /// What comes of an act.
     pub(crate) fn post<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
-        self.ask("POST", path)
+        self.ask("POST", path, 0)
     }
 
-    fn ask<T: DeserializeOwned>(&self, method: &str, path: &str) -> Result<T, Failure> {
+    fn ask<T: DeserializeOwned>(
+        &self,
+        method: &str,
+        path: &str,
+        redirects: u32,
+    ) -> Result<T, Failure> {
         let Node { address, .. } = self;
         let strange = |what: &str| {
             let why = format!("{address} does not answer like an admin address of a node: {what}");
@@ -101,8 +115,12 @@ impl Node {
         let stranger = || peer::stranger(address, Protocol::Http, "--admin", self.answer_wait);
         let socket = Socket::connect(&address.host, address.port, None).map_err(unanswered)?;
         let answer = self.exchange(socket, method, path);
-        let (status, body) =
+        let Answer { status, elsewhere, body } =
             answer.map_err(|error| stranger().unwrap_or_else(|| unanswered(error)))?;
+        if let Some(address) = elsewhere.filter(|_| status == 307 && redirects > 0) {
+            let other = Node { address, login: self.login.clone(), ..*self };
+            return other.ask(method, path, redirects - 1);
+        }
         // What other listeners of a node say to HTTP.
         if status == 400
             && let Some(stranger) = stranger()
@@ -120,8 +138,8 @@ impl Node {
         serde_json::from_str(&body).map_err(|error| strange(&error.to_string()))
     }
 
-    /// Status and body of an answer. HTTP/1.0: it comes in one piece, and ends with the connection.
-    fn exchange(&self, mut socket: Socket, method: &str, path: &str) -> io::Result<(u16, String)> {
+    /// HTTP/1.0: the answer comes in one piece, and ends with the connection.
+    fn exchange(&self, mut socket: Socket, method: &str, path: &str) -> io::Result<Answer> {
         let Node { address, login, answer_wait } = self;
         socket.set_timeouts(Some(*answer_wait), Some(*answer_wait))?;
         let login = login.as_ref().map_or_else(String::new, |Login { user, password }| {
@@ -134,7 +152,13 @@ impl Node {
         socket.take(ANSWER_BYTES_MAX).read_to_string(&mut answer)?;
         let read = || {
             let (head, body) = answer.split_once("\r\n\r\n")?;
-            Some((head.split(' ').nth(1)?.parse().ok()?, body.to_owned()))
+            let location = head.lines().find_map(|line| line.strip_prefix("location: http://"));
+            let elsewhere = location.and_then(|it| Address::parse(it.split('/').next()?).ok());
+            Some(Answer {
+                status: head.split(' ').nth(1)?.parse().ok()?,
+                elsewhere,
+                body: body.to_owned(),
+            })
         };
         read().ok_or_else(|| io::Error::other("it does not speak HTTP"))
     }

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use thetis_admin::Cluster;
+use thetis_admin::{Cluster, ClusterShard};
 
 use crate::admin::AdminArgs;
 use crate::exit::{Exit, Failure};
@@ -26,6 +26,10 @@ pub(crate) struct ClusterArgs {
 enum Command {
     /// Show the nodes, and for each shard who serves it and how its copies are
     Status(StatusArgs),
+    /// Have a node that was started with --join take its full part: it votes unless five others do, and gets its shards
+    Add(NodeArgs),
+    /// Move shards to the nodes that should serve them now, instead of after a while; waits until it is done
+    Balance(AdminArgs),
     /// Have a node hand over what it serves, so that it can be stopped without a pause; waits until it is done
     Drain(NodeArgs),
     /// Have a node that was drained serve again, without starting it anew
@@ -55,20 +59,19 @@ struct NodeArgs {
 pub(crate) fn run(config: Option<&Path>, args: &ClusterArgs) -> Result<Exit, Failure> {
     match &args.command {
         Command::Status(args) => status(config, args),
+        Command::Add(args) => {
+            act(config, args, "add")?;
+            balance(config, &args.admin)?;
+            say(&format!("node {} takes its full part", args.node))
+        }
+        Command::Balance(admin) => {
+            balance(config, admin)?;
+            say("the shards are spread evenly")
+        }
         Command::Drain(args) => {
-            let mut cluster = act(config, args, "drain")?;
-            let mut looks = 0;
-            while let Some(shard) = cluster.shards.iter().find(|it| it.owner == Some(args.node)) {
-                looks += 1;
-                if looks == LOOKS_BEFORE_WORD {
-                    eprintln!(
-                        "waiting: no other node has a whole copy of shard {}; `thetis cluster status` shows the copies",
-                        shard.shard
-                    );
-                }
-                std::thread::sleep(LOOK_EVERY);
-                cluster = args.admin.node(config)?.get("/cluster")?;
-            }
+            act(config, args, "drain")?;
+            let node = args.admin.node(config)?;
+            await_shards(|| node.get("/cluster"), |shard| shard.owner != Some(args.node))?;
             say(&format!("node {} serves nothing any more; it can be stopped", args.node))
         }
         Command::Resume(args) => {
@@ -80,6 +83,31 @@ pub(crate) fn run(config: Option<&Path>, args: &ClusterArgs) -> Result<Exit, Fai
             say(&format!("removed node {}", args.node))
         }
     }
+}
+
+fn balance(config: Option<&Path>, admin: &AdminArgs) -> Result<(), Failure> {
+    let node = admin.node(config)?;
+    // Again and again: a copy may have everything only later.
+    await_shards(|| node.post("/cluster/balance"), |it| it.owner.is_some() && it.moves_to.is_none())
+}
+
+/// Waits until every shard is in its place.
+fn await_shards(
+    look: impl Fn() -> Result<Cluster, Failure>,
+    is_placed: impl Fn(&ClusterShard) -> bool,
+) -> Result<(), Failure> {
+    for looks in 1.. {
+        // The node hears of its own change a moment after it has answered.
+        std::thread::sleep(LOOK_EVERY);
+        let Some(shard) = look()?.shards.into_iter().find(|it| !is_placed(it)) else { break };
+        if looks == LOOKS_BEFORE_WORD {
+            eprintln!(
+                "waiting: no other node has a whole copy of shard {}; `thetis cluster status` shows the copies",
+                shard.shard
+            );
+        }
+    }
+    Ok(())
 }
 
 fn act(config: Option<&Path>, args: &NodeArgs, what: &str) -> Result<Cluster, Failure> {
@@ -108,6 +136,7 @@ fn status(config: Option<&Path>, args: &StatusArgs) -> Result<Exit, Failure> {
         let mut notes = Vec::new();
         notes.extend((node.node == asked).then_some("asked"));
         notes.extend(node.draining.then_some("draining"));
+        notes.extend((!node.votes).then_some("no vote"));
         table.row([node.node.to_string(), node.kafka.clone(), notes.join(", ")]);
     }
     output::text(&(table.text() + "\n"))?;

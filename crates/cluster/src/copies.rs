@@ -2,11 +2,13 @@
 //! was emptied gets its copy anew, and one that stays away is replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_meta::{Condition, MetaStore, Version, Write, WriteOutcome};
-use thetis_mirror::{CopyState, fence};
+use thetis_mirror::{CopyState, fence, quorum};
 use thetis_types::clock::Clock;
+use thetis_types::{planted, thread};
 
 use crate::records::{CopyRecord, State, copies_key, seal_copies};
 use crate::served::{Served, members};
@@ -19,7 +21,10 @@ const COPIES: usize = 3;
 const REPLACED_AFTER: Duration = Duration::from_secs(600);
 
 /// How long a copy may be out of reach, on a node that is there, before it is asked whether it is still the same.
-const ASKED_AFTER: Duration = Duration::from_secs(2);
+const ASKED_AFTER: Duration = Duration::from_secs(3);
+
+/// Pause between two steps towards the copies that a shard should have.
+const STEP_EVERY: Duration = Duration::from_millis(250);
 
 /// The copies of a shard as its owner wants them.
 pub(crate) struct Plan {
@@ -29,15 +34,13 @@ pub(crate) struct Plan {
     version: Version,
     /// Those that are to take their place, once they have everything.
     next: Option<Vec<CopyRecord>>,
-    /// Where they are, as the disk knows it.
-    addresses: Vec<String>,
     /// Since when nodes are missed, by the monotonic clock.
     missed: BTreeMap<u32, Duration>,
 }
 
 impl Plan {
     pub(crate) fn of((settled, version): (Vec<CopyRecord>, Version)) -> Plan {
-        Plan { settled, version, next: None, addresses: Vec::new(), missed: BTreeMap::new() }
+        Plan { settled, version, next: None, missed: BTreeMap::new() }
     }
 
     /// The nodes that are to have copies: those that have them and are not lost, then others with few.
@@ -104,49 +107,65 @@ impl Served {
         others.chain([(me, "serves".to_owned())]).collect()
     }
 
-    /// Looks whether the shard has the copies that it should have, and does the next step towards them.
-    pub(crate) fn keep_copies(&self, node: &Running, state: &State) {
-        if let Err(error) = self.next_step(node, state) {
-            tracing::warn!(shard = %self.shard, %error, "the copies of a shard stay as they are for now");
+    /// Follows nodes that were started again and listen elsewhere.
+    pub(crate) fn readdress(&self, state: &State) {
+        for (node, record) in &state.nodes {
+            self.disk.readdress((*node).into(), &record.copies);
         }
     }
 
-    fn next_step(&self, node: &Running, state: &State) -> Result<(), Error> {
-        let mut plan = self.plan.lock();
-        if let Some(next) = plan.next.clone() {
-            if self.disk.may_settle()
-                && let Some(version) = self.name_copies(&*node.environment.meta, &next, &plan)?
-            {
-                self.disk.settle();
-                plan.settled = next;
-                plan.version = version;
-                plan.next = None;
-                return Ok(());
+    /// Sees to the copies for as long as the shard is served. A step may wait long for a node that hangs, so this has a
+    /// thread of its own.
+    pub(crate) fn keep_copies(&self, node: &Running, mut plan: Plan) {
+        loop {
+            thread::sleep(STEP_EVERY);
+            if self.disk.is_stopped() || node.is_over() {
+                return;
             }
-            // A new copy that is lost before it was brought up is not waited for.
-            let is_there =
-                |copy: &CopyRecord| plan.settled.contains(copy) || state.alive.contains(&copy.node);
-            if self.disk.is_joining() && !next.iter().all(is_there) {
-                plan.next = None;
-                plan.addresses.clear();
+            let state = Arc::clone(&node.seen.lock().0);
+            if let Err(error) = self.next_step(node, &state, &mut plan) {
+                tracing::warn!(shard = %self.shard, %error, "the copies of a shard stay as they are for now");
+            }
+        }
+    }
+
+    fn next_step(&self, node: &Running, state: &State, plan: &mut Plan) -> Result<(), Error> {
+        let Some(next) = plan.next.clone() else {
+            let wanted = plan.nodes(node.me, state, &*node.environment.clock);
+            let wanted = self.named(node, &wanted, plan, state);
+            if wanted != plan.settled {
+                tracing::info!(shard = %self.shard, nodes = ?wanted.iter().map(|it| it.node).collect::<Vec<_>>(), "a shard gets other copies");
+                self.disk.replace(&members(&wanted, state))?;
+                plan.next = Some(wanted);
             }
             return Ok(());
+        };
+        let is_lost =
+            |copy: &CopyRecord| !state.alive.contains(&copy.node) || self.is_long_away(copy);
+        if self.disk.may_settle() || planted("cluster: new copies are named at once") {
+            if let Some(version) = self.name_copies(&*node.environment.meta, &next, plan)? {
+                self.disk.settle();
+                (plan.settled, plan.version, plan.next) = (next, version, None);
+            }
+        } else if next.iter().filter(|it| !is_lost(it)).count() < quorum(next.len()) {
+            if self.disk.is_joining() {
+                // They have no say yet, and are not waited for.
+                self.disk.replace(&members(&plan.settled, state))?;
+                self.disk.settle();
+                plan.next = None;
+            } else {
+                // Appends wait for them, and a write that names them may be under way. The end of the term settles that.
+                self.disk.stop();
+            }
         }
-        let wanted = plan.nodes(node.me, state, &*node.environment.clock);
-        let wanted = self.named(node, &wanted, &plan, state)?;
-        let new = members(&wanted, state);
-        let addresses: Vec<String> = new.iter().map(|member| member.address.clone()).collect();
-        if wanted != plan.settled {
-            tracing::info!(shard = %self.shard, nodes = ?wanted.iter().map(|it| it.node).collect::<Vec<_>>(), "a shard gets other copies");
-            self.disk.replace(&new)?;
-            plan.next = Some(wanted);
-        } else if addresses != plan.addresses {
-            // The same copies, perhaps at other addresses since their nodes were started again.
-            self.disk.replace(&new)?;
-            self.disk.settle();
-        }
-        plan.addresses = addresses;
         Ok(())
+    }
+
+    fn is_long_away(&self, copy: &CopyRecord) -> bool {
+        let status = self.disk.status().into_iter().find(|it| it.copy.0 == copy.copy);
+        status.is_some_and(
+            |it| matches!(it.state, CopyState::Away { since, .. } if since > ASKED_AFTER),
+        )
     }
 
     /// Has metadata name `next`, and returns the version of that record; `None` if the shard has another owner.
@@ -160,8 +179,13 @@ impl Served {
         plan: &Plan,
     ) -> Result<Option<Version>, Error> {
         let value = seal_copies(next);
-        let write = Write::put(copies_key(self.shard), value.clone());
-        let write = write.only_if(Condition::Version(plan.version)).guarded_by(self.guard.clone());
+        let mut write = Write::put(copies_key(self.shard), value.clone());
+        if !planted("cluster: any record of the copies is replaced") {
+            write = write.only_if(Condition::Version(plan.version));
+        }
+        if !planted("cluster: a former owner names copies") {
+            write = write.guarded_by(self.guard.clone());
+        }
         Ok(match meta.write(write)? {
             WriteOutcome::Done { version } => Some(version),
             // An earlier try did it.
@@ -174,21 +198,9 @@ impl Served {
 
     /// The copies on `nodes`. Those that are new are asked for their names, and those that cannot be reached although
     /// their node is there.
-    fn named(
-        &self,
-        here: &Running,
-        nodes: &[u32],
-        plan: &Plan,
-        state: &State,
-    ) -> Result<Vec<CopyRecord>, Error> {
-        let is_odd = |copy: &CopyRecord| {
-            let status = self.disk.status();
-            let away = status.iter().find(|it| it.node == u64::from(copy.node));
-            state.alive.contains(&copy.node)
-                && away.is_some_and(
-                    |it| matches!(&it.state, CopyState::Away { since, .. } if *since > ASKED_AFTER),
-                )
-        };
+    fn named(&self, here: &Running, nodes: &[u32], plan: &Plan, state: &State) -> Vec<CopyRecord> {
+        let is_odd =
+            |copy: &CopyRecord| state.alive.contains(&copy.node) && self.is_long_away(copy);
         let mut copies = Vec::new();
         for node in nodes {
             let known = plan.settled.iter().find(|copy| copy.node == *node).copied();
@@ -197,7 +209,7 @@ impl Served {
                 continue;
             }
             let address = state.nodes.get(node).map(|it| it.copies.as_str()).unwrap_or_default();
-            match fence(address, here.copies.tls(), self.shard, self.epoch) {
+            match fence(address, here.copies.network(), self.shard, self.epoch) {
                 Ok((copy, _)) => copies.push(CopyRecord { node: *node, copy: copy.0 }),
                 Err(error) => {
                     tracing::debug!(shard = %self.shard, node, %error, "a copy cannot be made there yet");
@@ -205,7 +217,7 @@ impl Served {
                 }
             }
         }
-        Ok(copies)
+        copies
     }
 }
 

@@ -12,11 +12,10 @@ use thetis_meta::{
 use thetis_types::ShardId;
 use thetis_types::sync::Mutex;
 
-use crate::Cluster;
-use crate::nodes_test::{Place, append, contents, copies_are, make_topic, stream, until};
+use crate::nodes_test::{Place, Started, append, contents, copies_are, make_topic, stream, until};
 use crate::records::{State, copies_key};
 
-fn appends(node: &Cluster, what: &str) {
+fn appends(node: &Started, what: &str) {
     until("the shard takes records", || append(&stream(&[node], 0), what).ok());
 }
 

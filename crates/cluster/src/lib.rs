@@ -25,10 +25,12 @@
 //! | `objects` | the place of a shard in the object store |
 //! | `copies` | how many copies a shard has, and where |
 //! | `moves` | which node should serve a shard that is served |
+//! | `health` | what is wrong, for operators |
 
 mod copies;
 #[cfg(test)]
 mod faults_test;
+mod health;
 mod moves;
 #[cfg(test)]
 mod nodes_test;
@@ -40,20 +42,18 @@ mod takeover;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::TcpListener;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 pub use objects::Objects;
-use thetis_catalog::{Catalog, CatalogError, Defaults, Environment, Node};
+use thetis_catalog::{Catalog, CatalogError, Defaults, Environment, Node, View};
 use thetis_meta::{Condition, Key, MetaError, MetaStore, Write};
-pub use thetis_mirror::Copies;
-use thetis_mirror::Serving;
+pub use thetis_mirror::{Copies, Serving, Tcp};
 use thetis_types::clock::Clock;
 use thetis_types::sync::Mutex;
 use thetis_types::thread::{self, JoinHandle};
-use thetis_types::{ErrorKind, ShardId};
+use thetis_types::{ErrorKind, ShardId, planted};
 
 use presence::Presence;
 use records::{CopyRecord, NodeRecord, State, Term};
@@ -73,11 +73,11 @@ pub struct Options {
     pub defaults: Defaults,
     /// Names the node for ever: the same at each start over the same directory.
     pub name: u64,
+    /// Whether it has founded the cluster. Others wait until that node is known: the first shard has what it stored before.
+    pub is_founder: bool,
     /// What others are to know of it. Its number is given by the cluster.
     pub node: Node,
-    /// Where other nodes reach the copies that this one keeps.
-    pub listener: TcpListener,
-    /// The same as they see it, `host:port`.
+    /// Where other nodes reach the copies that this one keeps, `host:port`.
     pub address: String,
     /// The copies that this node keeps, its own shards among them.
     pub copies: Arc<Copies>,
@@ -110,10 +110,15 @@ pub enum Error {
         /// The node.
         node: u32,
     },
+    /// No node can be part of a cluster before the one that has founded it.
+    #[error(
+        "the node that founded the cluster has not finished its first start; start it without --join"
+    )]
+    NoFounder,
     /// A copy of this node cannot be used.
     #[error("{0}")]
     Copy(#[from] thetis_mirror::Refusal),
-    /// A thread or a listener could not be started.
+    /// A thread could not be started.
     #[error("could not start: {0}")]
     Io(#[from] io::Error),
 }
@@ -124,6 +129,7 @@ impl Error {
         let kind = match self {
             Error::Meta(error) => error.kind(),
             Error::Catalog(error) => error.kind(),
+            Error::NoFounder => return true,
             _ => return false,
         };
         kind == ErrorKind::Unavailable
@@ -135,7 +141,6 @@ pub struct Cluster {
     node: Arc<Running>,
     threads: Mutex<Vec<JoinHandle<()>>>,
     presence: Mutex<Option<Presence>>,
-    _copies: Serving,
 }
 
 /// What the threads of a node share.
@@ -151,7 +156,13 @@ struct Running {
     past: Mutex<BTreeMap<ShardId, u64>>,
     /// The last term of each shard that this node has given to an owner, and when by the monotonic clock.
     given: Mutex<BTreeMap<ShardId, (u64, Duration)>>,
+    /// The epoch in which each shard was found without an owner, and when by the monotonic clock.
+    lost: Mutex<BTreeMap<ShardId, (u64, Duration)>>,
     served: Mutex<BTreeMap<ShardId, Arc<Served>>>,
+    /// What metadata said last, and when by the monotonic clock.
+    seen: Mutex<(Arc<State>, Duration)>,
+    /// Told when the journal of a shard has much to give back.
+    reclaimer: Arc<OnceLock<Box<dyn Fn() + Send + Sync>>>,
     /// Shards that a thread is busy with.
     busy: Mutex<BTreeSet<ShardId>>,
     is_over: AtomicBool,
@@ -164,15 +175,16 @@ impl Cluster {
     /// # Errors
     /// Metadata does not answer, or the node cannot be reached by others.
     pub fn join(options: Options) -> Result<Cluster, Error> {
-        let Options { environment, defaults, name, node, listener, address, copies, .. } = options;
+        let Options { environment, defaults, name, node, address, copies, .. } = options;
         let meta = Arc::clone(&environment.meta);
         let clock = Arc::clone(&environment.clock);
         let record = NodeRecord { node, name, copies: address };
-        let me = insist(&*clock, || register(&*meta, record.clone()))?;
-        let serving = copies.serve(listener)?;
+        let me = insist(&*clock, || register(&*meta, record.clone(), options.is_founder))?;
         let presence = insist(&*clock, || Ok(Presence::begin(Arc::clone(&meta), me)?))?;
         let state = insist(&*clock, || State::read(&*meta))?;
-        let is_mine = |(term, _): &(Term, _)| term.owner == Some(me);
+        let is_mine = |(term, _): &(Term, _)| {
+            term.owner == Some(me) && !planted("cluster: a restart keeps its epoch")
+        };
         let past = state.terms.iter().filter(|(_, term)| is_mine(term));
         let past = past.map(|(shard, (term, _))| (*shard, term.epoch)).collect();
         let open = || Ok(Catalog::open_clustered(environment.clone(), defaults.clone())?);
@@ -187,7 +199,10 @@ impl Cluster {
             objects: options.objects,
             past: Mutex::new(past),
             given: Mutex::default(),
+            lost: Mutex::default(),
             served: Mutex::default(),
+            seen: Mutex::new((Arc::new(state), clock.monotonic())),
+            reclaimer: Arc::default(),
             busy: Mutex::default(),
             is_over: AtomicBool::new(false),
         });
@@ -201,7 +216,7 @@ impl Cluster {
             spawn("cluster-topics", Running::follow_topics)?,
         ];
         let (threads, presence) = (Mutex::new(threads), Mutex::new(Some(presence)));
-        Ok(Cluster { node, threads, presence, _copies: serving })
+        Ok(Cluster { node, threads, presence })
     }
 
     /// The number of this node.
@@ -267,6 +282,41 @@ impl Cluster {
         }
     }
 
+    /// Has shards move now that would move after a while.
+    ///
+    /// # Errors
+    /// Metadata failed.
+    pub fn balance(&self) -> Result<(), Error> {
+        let _ = self.node.environment.meta.write(Write::put(records::balance_key(), ""))?;
+        Ok(())
+    }
+
+    /// The node that is to serve a shard instead of its owner, once its copy has everything.
+    #[must_use]
+    pub fn moves_to(&self, shard: ShardId) -> Option<u32> {
+        let state = Arc::clone(&self.node.seen.lock().0);
+        let nodes = state.copies.get(&shard)?.iter().map(|copy| copy.node).collect();
+        moves::better_owner(shard, state.terms.get(&shard)?.0.owner?, &nodes, &state)
+    }
+
+    /// The name of a node that is there.
+    #[must_use]
+    pub fn name(&self, node: u32) -> Option<u64> {
+        let state = &self.node.seen.lock().0;
+        state.nodes.get(&node).filter(|_| state.alive.contains(&node)).map(|record| record.name)
+    }
+
+    /// Calls `notify` whenever one of the [journals](Cluster::journals) has much to give back. Only the first call counts.
+    pub fn when_worth_reclaiming(&self, notify: impl Fn() + Send + Sync + 'static) {
+        let _ = self.node.reclaimer.set(Box::new(notify));
+    }
+
+    /// The journals of the shards that this node serves.
+    #[must_use]
+    pub fn journals(&self) -> Vec<thetis_journal::Journal> {
+        self.node.served.lock().values().filter_map(|it| it.journal.lock().clone()).collect()
+    }
+
     /// How the copies of the shards that this node serves are, by node, in words.
     #[must_use]
     pub fn copies(&self) -> BTreeMap<ShardId, BTreeMap<u32, String>> {
@@ -310,6 +360,14 @@ impl Drop for Cluster {
     }
 }
 
+/// The nodes and shards that metadata names now.
+///
+/// # Errors
+/// Metadata failed or cannot be understood.
+pub fn view(meta: &dyn MetaStore) -> Result<View, Error> {
+    Ok(State::read(meta)?.view())
+}
+
 /// What `ask` gives, asked again for a while as long as metadata is unavailable: all nodes may be starting.
 fn insist<T>(clock: &dyn Clock, ask: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
     let until = clock.monotonic().saturating_add(START_WAIT_MAX);
@@ -325,14 +383,22 @@ fn insist<T>(clock: &dyn Clock, ask: impl Fn() -> Result<T, Error>) -> Result<T,
 }
 
 /// Writes what others are to know of a node. Gives it a number at its first start.
-fn register(meta: &dyn MetaStore, mut record: NodeRecord) -> Result<u32, Error> {
+fn register(meta: &dyn MetaStore, mut record: NodeRecord, is_founder: bool) -> Result<u32, Error> {
     loop {
         let state = State::read(meta)?;
         let known = state.nodes.iter().find(|(_, known)| known.name == record.name);
         let (id, condition) = match known {
             Some((id, _)) => (*id, Condition::Any),
-            // The first has the number of a node that runs alone.
-            None => (state.nodes.keys().last().map_or(1, |last| last + 1), Condition::Absent),
+            None => {
+                // A node that was removed has left its shard, and keeps its number.
+                let homes = state.terms.keys().copied().map(moves::home);
+                match state.nodes.keys().copied().chain(homes).max() {
+                    Some(last) => (last + 1, Condition::Absent),
+                    // That of a node that runs alone.
+                    None if is_founder => (1, Condition::Absent),
+                    None => return Err(Error::NoFounder),
+                }
+            }
         };
         record.node.id = id;
         let write = Write::put(records::node_key(id), records::seal_node(&record));
@@ -391,8 +457,11 @@ impl Running {
         self.follow(&records::all(), || {
             match State::read(&*self.environment.meta) {
                 Ok(state) => {
-                    self.miss_others(&state);
-                    self.act(&Arc::new(state));
+                    let state = Arc::new(state);
+                    let seen = (Arc::clone(&state), self.environment.clock.monotonic());
+                    let (before, _) = std::mem::replace(&mut *self.seen.lock(), seen);
+                    self.act(&state);
+                    self.miss_others(&before, &state);
                 }
                 Err(error) => tracing::warn!(%error, "the state of the cluster is not known"),
             }
@@ -401,12 +470,17 @@ impl Running {
         });
     }
 
-    /// Looks whether nodes that copies do not reach are gone.
-    fn miss_others(&self, state: &State) {
+    /// Tells copies of nodes that are missed since `before`, and looks whether nodes that copies do not reach are gone.
+    fn miss_others(&self, before: &State, state: &State) {
         let served: Vec<Arc<Served>> = self.served.lock().values().cloned().collect();
+        for node in before.alive.difference(&state.alive) {
+            served.iter().for_each(|served| served.disk.reconnect((*node).into()));
+        }
         let away: BTreeSet<u32> = served.iter().flat_map(|served| served.away()).collect();
         for node in away.intersection(&state.alive) {
-            if let Err(error) = presence::miss(&*self.environment.meta, *node) {
+            if let Err(error) =
+                presence::miss(&*self.environment.meta, self.copies.network(), *node)
+            {
                 tracing::debug!(node, %error, "whether a node is gone is not known");
             }
         }
@@ -424,29 +498,33 @@ impl Running {
 
     fn act(self: &Arc<Running>, state: &Arc<State>) {
         self.catalog.set_view(state.view());
-        let is_first = state.alive.first() == Some(&self.me);
         for (&shard, (term, version)) in &state.terms {
             let is_mine = term.owner == Some(self.me);
             let served = self.served.lock().get(&shard).cloned();
             if let Some(served) = served {
                 let is_current = is_mine && served.epoch == term.epoch;
                 if is_current && !served.has_stopped() {
-                    served.keep_copies(self, state);
+                    served.readdress(state);
                     self.offer(served, state);
                 } else {
-                    self.let_go(shard, &served);
+                    // SUBTLE: an opening under way ends first. Otherwise it could give its streams to the catalog after
+                    // they were taken out.
+                    served.disk.stop();
+                    self.begin(shard, state, move |node, _| {
+                        node.let_go(shard, &served);
+                        Ok(())
+                    });
                 }
                 continue;
             }
             let is_past = self.past.lock().get(&shard).is_some_and(|past| term.epoch <= *past);
-            let is_lost = term.owner.is_none_or(|owner| !state.alive.contains(&owner))
-                && !self.has_just_given(shard, term);
+            let is_due = self.is_due_to_take_over(shard, term, state);
             if is_mine && !is_past {
                 let (term, version) = (term.clone(), *version);
                 self.begin(shard, state, move |node, state| {
                     node.serve(shard, &term, version, state)
                 });
-            } else if (is_mine && is_past) || (is_lost && is_first) {
+            } else if (is_mine && is_past) || is_due {
                 self.begin(shard, state, move |node, state| node.take_over(shard, state));
             }
         }

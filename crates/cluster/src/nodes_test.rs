@@ -12,12 +12,12 @@ use tempfile::TempDir;
 use thetis_catalog::{Defaults, Environment, Format, Node, TopicSpec};
 use thetis_journal::{Disk, OsDisk};
 use thetis_meta::MemoryStore;
-use thetis_mirror::Copies;
+use thetis_mirror::{Copies, Serving, Tcp};
 use thetis_stream::{Append, Read, Stream};
 use thetis_types::clock::{Clock, Entropy, SeededEntropy};
 use thetis_types::{Durability, Entry, EntryFormat, Offset, ShardId};
 
-use crate::records::State;
+use crate::records::{NodeRecord, State};
 use crate::{Cluster, Options};
 
 /// Longer than any of it takes on a busy machine.
@@ -31,6 +31,20 @@ impl Clock for RealClock {
     }
     fn monotonic(&self) -> Duration {
         self.0.elapsed()
+    }
+}
+
+/// A node that others reach.
+pub(crate) struct Started {
+    cluster: Cluster,
+    _serving: Serving,
+}
+
+impl std::ops::Deref for Started {
+    type Target = Cluster;
+
+    fn deref(&self) -> &Cluster {
+        &self.cluster
     }
 }
 
@@ -49,7 +63,7 @@ impl Place {
         Place { dir: tempfile::tempdir().unwrap(), environment }
     }
 
-    pub(crate) fn start(&self, name: u64) -> Cluster {
+    pub(crate) fn start(&self, name: u64) -> Started {
         let root: PathBuf = self.dir.path().join(name.to_string());
         self.start_on(name, move |shard| {
             let dir = root.join(format!("journal-{}", shard.0));
@@ -61,14 +75,17 @@ impl Place {
         &self,
         name: u64,
         directory: impl Fn(ShardId) -> io::Result<Arc<dyn Disk>> + Send + Sync + 'static,
-    ) -> Cluster {
+    ) -> Started {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let kafka = ("127.0.0.1".to_owned(), 9092);
-        Cluster::join(Options {
+        let copies = Copies::new(directory, Arc::new(Tcp::default()));
+        let serving = Tcp::default().serve(&copies, listener).unwrap();
+        let cluster = Cluster::join(Options {
             environment: self.environment.clone(),
             defaults: Defaults::default(),
             name,
+            is_founder: true,
             node: Node {
                 id: 0,
                 kafka,
@@ -78,13 +95,12 @@ impl Place {
                 listeners: Default::default(),
                 is_draining: false,
             },
-            listener,
             address,
-            copies: Copies::new(directory, None),
+            copies,
             journal: thetis_journal::Options { file_bytes: 1 << 20, ..Default::default() },
             objects: None,
-        })
-        .unwrap()
+        });
+        Started { cluster: cluster.unwrap(), _serving: serving }
     }
 }
 
@@ -108,7 +124,7 @@ pub(crate) fn make_topic(node: &Cluster, partitions: u32) {
 }
 
 /// The partition's stream on whatever node serves it.
-pub(crate) fn stream(nodes: &[&Cluster], index: i32) -> Stream {
+pub(crate) fn stream(nodes: &[&Started], index: i32) -> Stream {
     until("a node serves the partition", || {
         let mut topics = nodes.iter().filter_map(|node| node.catalog().get("orders"));
         topics.find_map(|topic| topic.partition(index).cloned())
@@ -144,10 +160,10 @@ pub(crate) fn copies_are(node: &Cluster, count: usize) {
 fn what_a_lost_node_acknowledged_is_served_by_another() {
     let place = Place::new();
     let nodes = [place.start(11), place.start(12), place.start(13)];
-    assert_eq!(nodes.each_ref().map(Cluster::node), [1, 2, 3]);
+    assert_eq!(nodes.each_ref().map(|it| it.node()), [1, 2, 3]);
     copies_are(&nodes[0], 3);
     make_topic(&nodes[0], 6);
-    let all: Vec<&Cluster> = nodes.iter().collect();
+    let all: Vec<&Started> = nodes.iter().collect();
     let mut said: Vec<Vec<String>> = vec![Vec::new(); 6];
     for round in 0..20 {
         for index in 0..6 {
@@ -230,4 +246,16 @@ fn a_node_without_a_quorum_can_still_stop() {
     drop((second, third));
     // Nobody can take over what it serves, and nobody waits for that.
     first.leave();
+}
+
+/// With the first number it would bring an empty first shard, in the place of all that the founder has stored.
+#[test]
+fn no_node_gets_its_number_before_the_founder() {
+    let place = Place::new();
+    let register = |name, is_founder| {
+        let record = NodeRecord { node: Node::default(), name, copies: String::new() };
+        crate::register(&*place.environment.meta, record, is_founder)
+    };
+    assert!(register(12, false).unwrap_err().passes());
+    assert_eq!([register(11, true).unwrap(), register(12, false).unwrap()], [1, 2]);
 }

@@ -1,12 +1,11 @@
 //! A node's presence: the key that others see while it lives, bound to a lease that a thread of its own renews. A
 //! lapse says no more than that it is worth taking over; what a node may still do is decided by the copies.
 
-use std::io::ErrorKind;
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs as _};
 use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_meta::{LeaseId, MetaError, MetaStore, Renewal, Write};
+use thetis_mirror::Network;
 use thetis_types::sync::{Condvar, Mutex};
 use thetis_types::thread::{self, JoinHandle};
 
@@ -14,12 +13,10 @@ use crate::Error;
 use crate::records::{alive_key, read_node};
 
 /// How long a node that fell silent counts as there. Most of the time that its partitions pause.
-const TTL: Duration = Duration::from_secs(4);
-const RENEW_EVERY: Duration = Duration::from_secs(1);
+const TTL: Duration = Duration::from_secs(3);
+const RENEW_EVERY: Duration = Duration::from_millis(500);
 /// Pause after a try that failed.
 const RETRY: Duration = Duration::from_millis(100);
-/// How long a host may take to accept or refuse a connection.
-const CONNECT_WAIT: Duration = Duration::from_millis(200);
 
 pub(crate) struct Presence {
     shared: Arc<(Mutex<bool>, Condvar)>,
@@ -72,17 +69,11 @@ impl Drop for Presence {
 ///
 /// SUBTLE: the lease is read before the address. A node that starts again writes them in the other order, so it is never
 /// the new process whose lease ends.
-pub(crate) fn miss(meta: &dyn MetaStore, node: u32) -> Result<(), Error> {
+pub(crate) fn miss(meta: &dyn MetaStore, network: &dyn Network, node: u32) -> Result<(), Error> {
     let Some(alive) = meta.get(&alive_key(node))? else { return Ok(()) };
     let lease = std::str::from_utf8(&alive.value).ok().and_then(|lease| lease.parse().ok());
     let (Some(lease), Some((record, _))) = (lease, read_node(meta, node)?) else { return Ok(()) };
-    let addresses: Vec<_> = record.copies.to_socket_addrs().into_iter().flatten().collect();
-    let is_refused = |address: &SocketAddr| {
-        let connected = TcpStream::connect_timeout(address, CONNECT_WAIT);
-        connected.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
-    };
-    // A name may stand for several, of which the node listens on one.
-    if !addresses.is_empty() && addresses.iter().all(is_refused) {
+    if network.is_refused(&record.copies) {
         tracing::info!(node, "a node has ended without a word");
         meta.revoke_lease(LeaseId(lease))?;
     }
@@ -143,10 +134,10 @@ mod tests {
         let record = NodeRecord { node, name: 7, copies };
         meta.write(Write::put(node_key(3), seal_node(&record))).unwrap().done().unwrap();
         appear(&meta, 3).unwrap();
-        miss(&meta, 3).unwrap();
+        miss(&meta, &crate::Tcp::default(), 3).unwrap();
         assert!(meta.get(&alive_key(3)).unwrap().is_some());
         drop(listener);
-        miss(&meta, 3).unwrap();
+        miss(&meta, &crate::Tcp::default(), 3).unwrap();
         assert!(meta.get(&alive_key(3)).unwrap().is_none());
     }
 }

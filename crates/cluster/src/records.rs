@@ -48,6 +48,11 @@ pub(crate) fn heir_key(shard: ShardId) -> Key {
     all().word("heir").number(shard.0.into())
 }
 
+/// Written to have shards move without the usual wait.
+pub(crate) fn balance_key() -> Key {
+    all().word("balance").number(0)
+}
+
 /// A node, with what only its like need to know.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct NodeRecord {
@@ -100,6 +105,8 @@ pub(crate) struct State {
     pub(crate) terms: BTreeMap<ShardId, (Term, Version)>,
     pub(crate) copies: BTreeMap<ShardId, Vec<CopyRecord>>,
     pub(crate) heirs: BTreeMap<ShardId, Heir>,
+    /// Changes whenever an operator asks for shards to be spread.
+    pub(crate) balance: Version,
 }
 
 pub(crate) fn seal_node(record: &NodeRecord) -> Bytes {
@@ -173,6 +180,7 @@ impl State {
                         state.copies.insert(shard, open(COPIES, key, &stored.value)?);
                     }
                     "heir" => drop(state.heirs.insert(shard, open(HEIR, key, &stored.value)?)),
+                    "balance" => state.balance = stored.version,
                     _ => {}
                 }
             }

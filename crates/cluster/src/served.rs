@@ -1,7 +1,7 @@
 //! A shard that this node serves: from the disk with its copies to the streams that clients see, and back.
 
 use std::sync::Arc;
-use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
 use thetis_catalog::shard_key;
@@ -9,9 +9,8 @@ use thetis_journal::Journal;
 use thetis_meta::{Guard, MetaStore, ScopedStore, Version, Write};
 use thetis_mirror::{CopyId, CopyState, Member, MirrorDisk};
 use thetis_stream::{Engines, Limits, Store};
-use thetis_types::ShardId;
-use thetis_types::sync::Mutex;
-use thetis_types::thread;
+use thetis_types::sync::{Mutex, mpsc};
+use thetis_types::{ShardId, planted, thread};
 use thetis_wal::FlushError;
 use thetis_wal::journal::JournalWal;
 
@@ -38,10 +37,9 @@ pub(crate) struct Served {
     /// None until the journal is open.
     store: Mutex<Option<Arc<Store>>>,
     /// The same.
-    journal: Mutex<Option<Journal>>,
-    pub(crate) plan: Mutex<Plan>,
-    /// The node that should serve the shard instead, and since when, by the monotonic clock.
-    better: Mutex<Option<(u32, Duration)>>,
+    pub(crate) journal: Mutex<Option<Journal>>,
+    /// The node that should serve the shard instead, and since when: by the monotonic clock, and by [`State::balance`].
+    better: Mutex<Option<(u32, Duration, Version)>>,
 }
 
 /// The copies as the mirrored disk wants them.
@@ -58,13 +56,13 @@ impl Served {
     /// Whether its journal takes no more until it is opened again, for instance after an error of the disk.
     pub(crate) fn has_stopped(&self) -> bool {
         let faults = self.store.lock().as_ref().map(|store| store.faults()).unwrap_or_default();
-        faults.iter().any(|fault| !fault.passes)
+        self.disk.is_stopped() || faults.iter().any(|fault| !fault.passes)
     }
 
     /// Flushes to a quorum of the copies, but does not wait for ever for one.
     fn close_in_time(&self, store: &Store) -> Result<(), FlushError> {
-        let (closed, closing) = mpsc::channel::<()>();
-        std::thread::scope(|scope| {
+        let (closed, closing) = mpsc::sync_channel::<()>(1);
+        thread::scope(|scope| {
             scope.spawn(move || {
                 if closing.recv_timeout(CLOSE_MAX) == Err(RecvTimeoutError::Timeout) {
                     self.disk.stop();
@@ -90,16 +88,17 @@ impl Served {
         better_owner(self.shard, me, &whole, state)
     }
 
-    /// The same, once it has been so for a while; at once where this node is to leave.
+    /// The same, once it has been so for a while; at once where this node is to leave, or an operator asks.
     fn steadily_better_owner(&self, node: &Running, state: &State) -> Option<u32> {
         let now = node.environment.clock.monotonic();
         let found = self.better_owner(node.me, state);
         let mut better = self.better.lock();
-        let known = better.filter(|(owner, _)| Some(*owner) == found);
-        *better = found.map(|owner| (owner, known.map_or(now, |(_, since)| since)));
-        let (owner, since) = (*better)?;
+        let known = better.filter(|(owner, ..)| Some(*owner) == found);
+        *better = known.or(found.map(|owner| (owner, now, state.balance)));
+        let (owner, since, balance) = (*better)?;
         let is_leaving = state.nodes.get(&node.me).is_some_and(|it| it.node.is_draining);
-        (is_leaving || now.saturating_sub(since) >= STEADY).then_some(owner)
+        (is_leaving || balance != state.balance || now.saturating_sub(since) >= STEADY)
+            .then_some(owner)
     }
 
     /// Writes nothing more, and lets go of the copy on this node.
@@ -119,7 +118,7 @@ impl Running {
     /// # Errors
     /// Its copy here cannot be used, or another node has taken over.
     pub(crate) fn serve(
-        &self,
+        self: &Arc<Running>,
         shard: ShardId,
         term: &Term,
         version: Version,
@@ -128,7 +127,9 @@ impl Running {
         let Some(copies) = read_copies(&*self.environment.meta, shard)? else { return Ok(()) };
         let members = members(&copies.0, state);
         // Its epoch serves for one try: copies know by it whose changes to take.
-        self.past.lock().insert(shard, term.epoch);
+        if !planted("cluster: a failed opening keeps its epoch") {
+            self.past.lock().insert(shard, term.epoch);
+        }
         let equal = term.equal.iter().copied().map(CopyId).collect();
         let options = thetis_mirror::Options { equal, ..Default::default() };
         let disk = self.copies.own(shard, term.epoch, &members, options)?;
@@ -140,12 +141,14 @@ impl Running {
             disk: Arc::clone(&disk),
             store: Mutex::default(),
             journal: Mutex::default(),
-            plan: Mutex::new(Plan::of(copies)),
             better: Mutex::default(),
         });
         // From now on it is stopped when another node takes over, also while the next steps wait for a quorum.
         self.served.lock().insert(shard, Arc::clone(&served));
-        let opened = self.open(shard, &served, guard);
+        let (node, kept) = (Arc::clone(self), Arc::clone(&served));
+        let keep = move || kept.keep_copies(&node, Plan::of(copies));
+        let keeping = thread::Builder::new().name("cluster-copies".into()).spawn(keep);
+        let opened = keeping.map_err(Error::from).and_then(|_| self.open(shard, &served, guard));
         if opened.is_err() {
             self.let_go(shard, &served);
         }
@@ -158,6 +161,10 @@ impl Running {
             thetis_journal::Options { first_file_bytes: FIRST_FILE_BYTES, ..self.journal.clone() };
         let (journal, recovery) = JournalWal::open(disk, options).map_err(std::io::Error::other)?;
         *served.journal.lock() = Some(journal.journal().clone());
+        let reclaimer = Arc::clone(&self.reclaimer);
+        journal
+            .journal()
+            .when_worth_reclaiming(move || reclaimer.get().map_or((), |notify| notify()));
         for damage in &recovery.damage {
             tracing::error!(%shard, file = damage.file, at = damage.at, why = damage.why, "damage");
         }

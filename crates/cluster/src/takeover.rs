@@ -4,12 +4,13 @@
 //! 2. Copies are fenced, until no quorum is left without one that is: from now on it acknowledges nothing.
 //! 3. Whatever was acknowledged is in the copy that goes farthest. Its node is the new owner.
 
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_meta::{Condition, Version, Write};
 use thetis_mirror::{CopyId, Reach, fence, fences_needed};
-use thetis_types::{ShardId, thread};
+use thetis_types::sync::mpsc;
+use thetis_types::{ShardId, planted, thread};
 
 use crate::records::{CopyRecord, State, Term, read_copies, seal_term, term_key};
 use crate::{Error, Running};
@@ -22,6 +23,9 @@ const LATE_MAX: Duration = Duration::from_millis(200);
 /// How long a node that answered and got a shard may take to be seen by others again: one that was cut off has the
 /// farthest copy perhaps, and is back before its lease is.
 const RETURN_MAX: Duration = Duration::from_secs(3);
+
+/// How long a takeover is left to the first node that is there. It may not reach the copies, so then all try.
+const LEFT_TO_FIRST: Duration = RETURN_MAX;
 
 impl Running {
     /// Gives `shard` to the node whose copy goes farthest.
@@ -42,8 +46,13 @@ impl Running {
         };
         // SUBTLE: read only now. Until its term ended, the owner could change them, and have acknowledged what only the
         // new ones have.
-        let Some((copies, _)) = read_copies(&*self.environment.meta, shard)? else { return Ok(()) };
-        let fenced = self.fence_all(shard, epoch, &copies, state);
+        let Some((mut copies, _)) = read_copies(&*self.environment.meta, shard)? else {
+            return Ok(());
+        };
+        if planted("cluster: the copies are read before the term has ended") {
+            copies.clone_from(&state.copies[&shard]);
+        }
+        let mut fenced = self.fence_all(shard, epoch, &copies, state);
         let needed = fences_needed(copies.len());
         if fenced.len() < needed {
             tracing::warn!(
@@ -56,6 +65,10 @@ impl Running {
             |node: u32| state.terms.values().filter(|(it, _)| it.owner == Some(node)).count();
         let stays = |node: u32| !state.nodes.get(&node).is_some_and(|it| it.node.is_draining);
         let is_there = |node: u32| state.alive.contains(&node);
+        // Any set of this size has all that was acknowledged. A node that is not there may never hear that it got the shard.
+        if fenced.iter().filter(|(copy, _)| is_there(copy.node)).count() >= needed {
+            fenced.retain(|(copy, _)| is_there(copy.node));
+        }
         let best = fenced.into_iter().max_by_key(|(copy, reach)| {
             let node = copy.node;
             (*reach, is_there(node), stays(node), std::cmp::Reverse((owned(node), node)))
@@ -70,8 +83,23 @@ impl Running {
         Ok(())
     }
 
+    /// Whether the shard has no owner that is there, and this node is to find one.
+    pub(crate) fn is_due_to_take_over(&self, shard: ShardId, term: &Term, state: &State) -> bool {
+        let mut lost = self.lost.lock();
+        let known = lost.remove(&shard).filter(|(epoch, _)| *epoch == term.epoch);
+        if term.owner.is_some_and(|it| state.alive.contains(&it))
+            || self.has_just_given(shard, term)
+        {
+            return false;
+        }
+        let now = self.environment.clock.monotonic();
+        let since = known.map_or(now, |(_, since)| since);
+        lost.insert(shard, (term.epoch, since));
+        state.alive.first() == Some(&self.me) || now.saturating_sub(since) >= LEFT_TO_FIRST
+    }
+
     /// Whether this node gave the shard to its owner a moment ago.
-    pub(crate) fn has_just_given(&self, shard: ShardId, term: &Term) -> bool {
+    fn has_just_given(&self, shard: ShardId, term: &Term) -> bool {
         let now = self.environment.clock.monotonic();
         self.given.lock().get(&shard).is_some_and(|(epoch, at)| {
             term.owner.is_some() && *epoch == term.epoch && now.saturating_sub(*at) < RETURN_MAX
@@ -99,7 +127,8 @@ impl Running {
         copies: &[CopyRecord],
         state: &State,
     ) -> Vec<(CopyRecord, Reach)> {
-        let (answered, answers) = mpsc::channel();
+        let (answered, answers) = mpsc::sync_channel(copies.len());
+        let answered = Arc::new(answered);
         for copy in copies.iter().copied() {
             let (own, answered) = (Arc::clone(&self.copies), answered.clone());
             let address = state.nodes.get(&copy.node).map(|node| node.copies.clone());
@@ -107,13 +136,12 @@ impl Running {
             let ask = move || {
                 let answer = match address {
                     _ if is_here => own.fence(shard, epoch).map_err(|refusal| refusal.to_string()),
-                    Some(address) => {
-                        fence(&address, own.tls(), shard, epoch).map_err(|error| error.to_string())
-                    }
+                    Some(address) => fence(&address, own.network(), shard, epoch)
+                        .map_err(|error| error.to_string()),
                     None => Err("no such node".to_owned()),
                 };
                 // Nobody may wait for it any more.
-                let _ = answered.send(fenced(shard, copy, answer));
+                let _ = answered.try_send(fenced(shard, copy, answer));
             };
             if let Err(error) = thread::Builder::new().name("cluster-fence".into()).spawn(ask) {
                 tracing::warn!(%shard, %error, "no thread to fence a copy");
@@ -138,7 +166,12 @@ fn fenced(
     answer: Result<(CopyId, Reach), String>,
 ) -> Option<(CopyRecord, Reach)> {
     match answer {
-        Ok((id, reach)) if id == CopyId(copy.copy) => return Some((copy, reach)),
+        Ok((id, reach))
+            if id == CopyId(copy.copy)
+                || planted("copy: an emptied disk counts as the old one") =>
+        {
+            return Some((copy, reach));
+        }
         Ok((id, _)) => {
             tracing::warn!(%shard, node = copy.node, %id, "the node has another copy: its disk was emptied");
         }

@@ -66,6 +66,8 @@ struct Session {
     /// The last change applied; `None` while new contents are staged.
     applied: Option<u64>,
     files: BTreeMap<u64, Held>,
+    /// Where the data end that were staged in each file. Behind that it has the zeros that it was created with.
+    staged: BTreeMap<u64, u64>,
 }
 
 struct Held {
@@ -151,7 +153,9 @@ impl Copy {
         if epoch < known {
             return Err(Refusal::Fenced { epoch: known });
         }
-        if epoch > known {
+        let is_passed_over =
+            planted("copy: an empty one is not fenced") && state.identity.contents == 0;
+        if epoch > known && !is_passed_over {
             state.obey(&*self.disk, epoch, 0)?;
             state.stop_owner(epoch);
         }
@@ -161,7 +165,11 @@ impl Copy {
             if planted("copy: it says more than is durable") { extent } else { durable_extent };
         let extent = look(&*self.disk).map_err(Refusal::failed)?;
         let reach = Reach {
-            epoch: state.identity.contents,
+            epoch: if planted("copy: the position alone decides") {
+                0
+            } else {
+                state.identity.contents
+            },
             position: extent.end.0,
             sound: extent.damaged == 0,
         };
@@ -236,7 +244,13 @@ impl Copy {
         if io.len()? != len {
             io.truncate(len)?;
         }
-        write(&*io, at, data, zeros, Promise::Handed)?;
+        // PERF: clients wait for this after a takeover, and the newest files are mostly zeros.
+        let (end, staged) =
+            (at.saturating_add(data.len() as u64), session.staged.entry(file).or_default());
+        write(&*io, at, data, zeros.min(staged.saturating_sub(end)), Promise::Handed)?;
+        if !data.is_empty() {
+            *staged = end.max(*staged);
+        }
         Ok(())
     }
 
@@ -344,7 +358,10 @@ impl State {
     /// Whether an owner of this epoch and session may write.
     fn admit(&self, epoch: u64, session: u64) -> Result<(), Refusal> {
         let Identity { fence, session: known, .. } = self.identity;
-        let is_taken = epoch == fence && known != 0 && known != session;
+        let is_taken = epoch == fence
+            && known != 0
+            && known != session
+            && !planted("cluster: a restart keeps its epoch");
         if (epoch < fence || is_taken) && !planted("copy: an old owner is let in") {
             return Err(Refusal::Fenced { epoch: fence });
         }
@@ -382,7 +399,11 @@ impl State {
         for name in disk.list()?.iter().filter(|name| name.ends_with(STAGED)) {
             disk.remove(name)?;
         }
-        self.session = Some(Session { applied: None, files: BTreeMap::new() });
+        if planted("copy: it has the epoch of new contents before them") {
+            self.identity.contents = self.identity.fence;
+        }
+        self.session =
+            Some(Session { applied: None, files: BTreeMap::new(), staged: BTreeMap::new() });
         Ok(())
     }
 

@@ -14,15 +14,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use thetis_journal::disk::{File, Promise, ReadBuffer};
 use thetis_journal::{Disk, IoChoice, IoPath};
-use thetis_net::tls::NodeTls;
-use thetis_types::ShardId;
 use thetis_types::sync::{Condvar, Mutex};
+use thetis_types::{ShardId, planted};
 
 use crate::copy::{Copy, is_content};
 use crate::cut::pieces;
 use crate::ids::{CopyId, Member};
 use crate::link;
-use crate::order::{CONTENTS, Ended, Order};
+use crate::network::Network;
+use crate::order::{CONTENTS, Ended, Link, Order};
 use crate::wire::{Change, Data, Refusal};
 
 /// How copies are kept up.
@@ -78,7 +78,7 @@ pub(crate) struct Mirror {
     pub(crate) epoch: u64,
     pub(crate) session: u64,
     pub(crate) options: Options,
-    pub(crate) tls: Option<NodeTls>,
+    pub(crate) network: Arc<dyn Network>,
     pub(crate) local: Arc<dyn Disk>,
     /// Held while a name changes, so that names and their numbers agree.
     pub(crate) names: Mutex<Names>,
@@ -156,7 +156,7 @@ impl MirrorDisk {
         epoch: u64,
         copies: &[Member],
         options: Options,
-        tls: Option<NodeTls>,
+        network: Arc<dyn Network>,
     ) -> Result<Arc<MirrorDisk>, Refusal> {
         let own = copy.id();
         if !copies.iter().any(|member| member.copy == own) {
@@ -169,7 +169,7 @@ impl MirrorDisk {
             epoch,
             session: local.random().max(1),
             options,
-            tls,
+            network,
             local,
             names: Mutex::default(),
             order: Mutex::new(Order::behind(CONTENTS)),
@@ -196,7 +196,7 @@ impl MirrorDisk {
         Ok(Arc::new(disk))
     }
 
-    /// Gives the shard other copies, or the same at other addresses. From when a quorum of the new ones has caught up, a
+    /// Gives the shard other copies. From when a quorum of the new ones has caught up, a
     /// change needs one of the old and one of the new.
     ///
     /// Then: wait until [`MirrorDisk::may_settle`], write the set to metadata, and call [`MirrorDisk::settle`] once it
@@ -205,9 +205,37 @@ impl MirrorDisk {
     /// # Errors
     /// No thread can be started.
     pub fn replace(&self, copies: &[Member]) -> io::Result<()> {
-        let new = self.mirror.order.lock().replace(copies);
+        let now = self.mirror.local.elapsed();
+        let new = self.mirror.order.lock().replace(copies, now);
         self.mirror.answered.notify_all();
         new.into_iter().try_for_each(|copy| link::start(&self.mirror, copy))
+    }
+
+    /// The copies on `node` are at `address` from now on.
+    pub fn readdress(&self, node: u64, address: &str) {
+        let mut order = self.mirror.order.lock();
+        for link in order.links.values_mut().filter(|it| it.node == node && it.address != address) {
+            address.clone_into(&mut link.address);
+            // The process at the other end is gone, perhaps without a word.
+            link.hang_up();
+        }
+    }
+
+    /// Connects to `node` anew. A connection to a node that was cut off looks well for long, and recovers late.
+    pub fn reconnect(&self, node: u64) {
+        self.mirror
+            .order
+            .lock()
+            .links
+            .values()
+            .filter(|it| it.node == node)
+            .for_each(Link::hang_up);
+    }
+
+    /// Whether every change fails from now on.
+    #[must_use]
+    pub fn is_stopped(&self) -> bool {
+        self.mirror.order.lock().ended.is_some()
     }
 
     /// Whether a quorum of the newest copies has everything that was ever acknowledged. Before that, metadata must not
@@ -253,7 +281,8 @@ impl MirrorDisk {
         self.wait_until(patience, |order| order.is_whole(node));
         self.stop();
         let order = self.mirror.order.lock();
-        order.is_whole(node).then(|| order.equal())
+        (order.is_whole(node) || planted("mirror: any copy may go on without a fence"))
+            .then(|| order.equal())
     }
 
     /// Waits until the copy on `node` has every change made so far, but no longer than `patience`.

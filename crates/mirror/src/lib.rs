@@ -28,15 +28,19 @@ mod disk;
 mod identity;
 mod ids;
 mod link;
+mod network;
 mod order;
 #[cfg(test)]
 mod order_test;
 mod service;
 mod stage;
+mod tcp;
 mod wire;
 
 pub use disk::{CopyState, CopyStatus, MirrorDisk, Options};
 pub use ids::{CopyId, Member, Reach, fences_needed, quorum};
 pub use link::{FenceError, fence};
-pub use service::{Copies, Serving};
+pub use network::{Network, SILENCE_MAX, Socket};
+pub use service::Copies;
+pub use tcp::{Serving, Tcp};
 pub use wire::Refusal;

@@ -2,25 +2,20 @@
 //! for as long as the copy belongs to the shard.
 
 use std::io::{self, BufReader};
-use std::net::Shutdown;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use thetis_net::NodeSocket;
-use thetis_net::tls::NodeTls;
-use thetis_types::ShardId;
-use thetis_types::thread;
+use thetis_types::{ShardId, planted, thread};
 
 use crate::disk::Mirror;
 use crate::ids::{CopyId, Reach};
+use crate::network::{Network, SILENCE_MAX, Socket};
 use crate::order::{Ended, Link, Order};
 use crate::stage;
 use crate::wire::{self, Answer, Data, Receiver, Refusal, Request};
 
-/// How long a node may take to say anything when asked.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// How often a copy that has nothing to do is asked whether it is there.
 const PING_EVERY: Duration = Duration::from_secs(1);
 /// Pause before the next try to reach a copy, and the longest: a copy that cannot be brought up, perhaps for lack of
@@ -46,13 +41,13 @@ pub enum FenceError {
 /// [`FenceError`]. Fencing again does no harm.
 pub fn fence(
     address: &str,
-    tls: Option<&NodeTls>,
+    network: &dyn Network,
     shard: ShardId,
     epoch: u64,
 ) -> Result<(CopyId, Reach), FenceError> {
     let first = |version| Request::Fence { version, shard: shard.0, epoch };
     // It may have to read the newest files first.
-    let answer = begin(address, tls, wire::VERSIONS, 2 * SILENCE_MAX, first);
+    let answer = begin(address, network, wire::VERSIONS, 2 * SILENCE_MAX, first);
     match answer.map_err(FenceError::Unreached)?.1 {
         Answer::Fenced { copy, reach } => Ok((copy, reach)),
         Answer::Refused(refusal) => Err(FenceError::Refused(refusal)),
@@ -68,25 +63,24 @@ fn unexpected(answer: &Answer) -> io::Error {
 /// it answers. Nothing arrives behind that unless it is asked for.
 pub(crate) fn begin(
     address: &str,
-    tls: Option<&NodeTls>,
+    network: &dyn Network,
     versions: RangeInclusive<u16>,
     patience: Duration,
     first: impl Fn(u16) -> Request,
-) -> io::Result<(NodeSocket, Answer)> {
+) -> io::Result<(Arc<dyn Socket>, Answer)> {
     let mut version = *versions.end();
     loop {
-        let stream = NodeSocket::connect(address, tls)?;
-        stream.socket().set_read_timeout(Some(patience))?;
-        stream.socket().set_write_timeout(Some(SILENCE_MAX))?;
-        wire::send(&mut &stream, &first(version), &Data::default())?;
-        match Receiver::new(&stream).receive()?.0 {
+        let stream = network.connect(address)?;
+        stream.set_patience(patience)?;
+        wire::send(&mut &*stream, &first(version), &Data::default())?;
+        match Receiver::new(&*stream).receive()?.0 {
             Answer::Refused(Refusal::Version { version: theirs })
                 if theirs < version && versions.contains(&theirs) =>
             {
                 version = theirs;
             }
             answer => {
-                stream.socket().set_read_timeout(Some(SILENCE_MAX))?;
+                stream.set_patience(SILENCE_MAX)?;
                 return Ok((stream, answer));
             }
         }
@@ -109,6 +103,7 @@ fn keep(mirror: &Mirror, copy: CopyId) {
             Err(_) => return,
         };
         let outcome = follow(mirror, copy, &address);
+        let was_silent = outcome.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::TimedOut);
         let why = outcome
             .err()
             .map_or_else(|| "it closed the connection".to_owned(), |it| it.to_string());
@@ -119,7 +114,7 @@ fn keep(mirror: &Mirror, copy: CopyId) {
         if link.away.is_none() {
             tracing::warn!(shard = mirror.shard.0, node = link.node, why, "a copy is away");
         }
-        pause = if link.follows { RETRY } else { (2 * pause).min(RETRY_MAX) };
+        pause = if link.follows || was_silent { RETRY } else { (2 * pause).min(RETRY_MAX) };
         let since = link.away.take().map_or(now, |(since, _)| since);
         link.away = Some((since, why));
         drop(order);
@@ -144,19 +139,19 @@ fn follow(mirror: &Mirror, copy: CopyId, address: &str) -> io::Result<()> {
         session: mirror.session,
         copy,
     };
-    let (stream, answer) = begin(address, mirror.tls.as_ref(), wire::VERSIONS, SILENCE_MAX, first)?;
-    live(&mut mirror.order.lock(), copy)?.socket = Some(stream.socket().try_clone()?);
+    let (stream, answer) = begin(address, &*mirror.network, wire::VERSIONS, SILENCE_MAX, first)?;
+    live(&mut mirror.order.lock(), copy)?.socket = Some(Arc::clone(&stream));
     let (applied, sealed) = match answer {
         Answer::Attached { applied, sealed } => (applied, sealed),
         Answer::Refused(refusal) => return Err(refused(mirror, copy, refusal)),
         answer => return Err(unexpected(&answer)),
     };
-    let mut answers = Receiver::new(BufReader::new(&stream));
+    let mut answers = Receiver::new(BufReader::new(&*stream));
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
         let hear = || {
             let outcome = hear(mirror, copy, &mut answers);
-            let _ = stream.socket().shutdown(Shutdown::Both);
+            stream.hang_up();
             // Under the lock: whoever sends looks and then sleeps under it.
             let order = mirror.order.lock();
             is_over.store(true, Ordering::Release);
@@ -168,13 +163,13 @@ fn follow(mirror: &Mirror, copy: CopyId, address: &str) -> io::Result<()> {
             thread::Builder::new().name("mirror-hear".into()).spawn_scoped(scope, hear)?;
         let send = || {
             let sent = match applied.filter(|applied| resumes(mirror, copy, *applied)) {
-                Some(applied) => applied,
-                None => stage::bring_up(mirror, copy, &stream, sealed)?,
+                Some(applied) => applied + u64::from(planted("copy: changes may be missing")),
+                None => stage::bring_up(mirror, copy, &*stream, sealed)?,
             };
-            send_changes(mirror, copy, &stream, sent, &is_over)
+            send_changes(mirror, copy, &*stream, sent, &is_over)
         };
         let sent = send();
-        let _ = stream.socket().shutdown(Shutdown::Both);
+        stream.hang_up();
         // What the copy said last tells more than a broken connection.
         let heard = hearing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         heard.and(sent)
@@ -201,7 +196,7 @@ fn resumes(mirror: &Mirror, copy: CopyId, applied: u64) -> bool {
 fn send_changes(
     mirror: &Mirror,
     copy: CopyId,
-    stream: &NodeSocket,
+    stream: &dyn Socket,
     mut sent: u64,
     is_over: &AtomicBool,
 ) -> io::Result<()> {
@@ -238,7 +233,7 @@ fn send_changes(
 fn hear(
     mirror: &Mirror,
     copy: CopyId,
-    answers: &mut Receiver<BufReader<&NodeSocket>>,
+    answers: &mut Receiver<BufReader<&dyn Socket>>,
 ) -> io::Result<()> {
     loop {
         match answers.receive()?.0 {

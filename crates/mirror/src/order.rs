@@ -7,7 +7,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::net::{Shutdown, TcpStream};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +14,7 @@ use std::time::Duration;
 use thetis_types::planted;
 
 use crate::ids::{CopyId, Member, quorum};
+use crate::network::Socket;
 use crate::wire::{Change, Data};
 
 /// The change that stands for all that the directory held before the owner came.
@@ -60,7 +60,7 @@ pub(crate) struct Link {
     /// Bytes to copy, and the files that have them.
     pub(crate) bytes_left: u64,
     pub(crate) files_left: usize,
-    pub(crate) socket: Option<TcpStream>,
+    pub(crate) socket: Option<Arc<dyn Socket>>,
     /// Since when it is away and why.
     pub(crate) away: Option<(Duration, String)>,
 }
@@ -128,15 +128,12 @@ impl Order {
 
     /// Gives the shard another set of copies. It must have a quorum as well once [`Order::may_settle`] finds that one has
     /// caught up. Returns the copies that nobody keeps up yet.
-    pub(crate) fn replace(&mut self, copies: &[Member]) -> Vec<CopyId> {
+    pub(crate) fn replace(&mut self, copies: &[Member], now: Duration) -> Vec<CopyId> {
         let mut new = Vec::new();
         for Member { node, copy, address } in copies.iter().filter(|it| Some(it.copy) != self.own) {
             let link = self.links.entry(*copy).or_insert_with(|| {
                 new.push(*copy);
-                Link {
-                    away: Some((Duration::ZERO, "not reached yet".to_owned())),
-                    ..Link::default()
-                }
+                Link { away: Some((now, "not reached yet".to_owned())), ..Link::default() }
             });
             link.node = *node;
             link.address.clone_from(address);
@@ -221,6 +218,11 @@ impl Order {
 
     /// Whether enough copies have the change, which is done locally.
     pub(crate) fn counts(&self, number: u64) -> bool {
+        if planted("mirror: an owner serves before a quorum has its contents")
+            && self.links.values().all(|link| link.acked == 0)
+        {
+            return true;
+        }
         let sets = if planted("mirror: only the newest set counts") {
             &self.sets[self.sets.len() - 1..]
         } else {
@@ -351,7 +353,7 @@ impl Link {
 
     pub(crate) fn hang_up(&self) {
         if let Some(socket) = &self.socket {
-            let _ = socket.shutdown(Shutdown::Both);
+            socket.hang_up();
         }
     }
 }

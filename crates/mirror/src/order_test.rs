@@ -15,7 +15,7 @@ fn members(copies: &[u64]) -> Vec<Member> {
 fn owner(copies: &[u64]) -> Order {
     let mut order = Order::behind(1);
     order.own = Some(CopyId(1));
-    order.replace(&members(copies));
+    order.replace(&members(copies), std::time::Duration::ZERO);
     for link in order.links.values_mut() {
         link.follows = true;
     }
@@ -49,7 +49,7 @@ fn while_copies_are_replaced_both_sets_have_a_say() {
         let mut order = owner(&[1, 2, 3]);
         let before = change(&mut order, 0);
         order.acked(CopyId(3), before);
-        order.replace(&members(&[1, 2, 4]));
+        order.replace(&members(&[1, 2, 4]), std::time::Duration::ZERO);
         assert!(!order.may_settle(), "neither 2 nor 4 has what 3 has");
         order.acked(CopyId(4), before);
         assert!(order.may_settle());
@@ -69,7 +69,7 @@ fn while_copies_are_replaced_both_sets_have_a_say() {
 #[test]
 fn nobody_waits_until_a_new_copy_is_brought_up() {
     let mut order = owner(&[1]);
-    order.replace(&members(&[1, 2]));
+    order.replace(&members(&[1, 2]), std::time::Duration::ZERO);
     let number = change(&mut order, 0);
     assert!(order.counts(number) && !order.may_settle());
     order.acked(CopyId(2), number);

@@ -1,55 +1,45 @@
-//! The copies that a node keeps, and how others reach them. Owns which directory belongs to which shard.
+//! The copies that a node keeps, and what it answers about them. Owns which directory belongs to which shard.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::io::{self, BufReader};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use thetis_journal::Disk;
-use thetis_net::NodeSocket;
-use thetis_net::tls::NodeTls;
 use thetis_types::ShardId;
-use thetis_types::sync::{Condvar, Mutex};
-use thetis_types::thread::{self, JoinHandle};
+use thetis_types::sync::Mutex;
 
 use crate::copy::Copy;
 use crate::disk::{MirrorDisk, Options};
 use crate::ids::{CopyId, Member, Reach};
+use crate::network::{Network, Socket};
 use crate::wire::{self, Answer, Data, Receiver, Refusal, Request};
 
-/// How long an owner may say nothing. It asks whether the copy is there each second.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// Bytes read ahead: small messages arrive several at a time.
 const READ_BYTES: usize = 64 << 10;
-/// Connections served at once.
-const CONNECTIONS_MAX: usize = 4096;
 
 type Directories = Box<dyn Fn(ShardId) -> io::Result<Arc<dyn Disk>> + Send + Sync>;
 
 /// The copies that this node keeps of many shards.
 pub struct Copies {
     directories: Directories,
-    tls: Option<NodeTls>,
+    network: Arc<dyn Network>,
     open: Mutex<BTreeMap<ShardId, Arc<Copy>>>,
 }
 
 impl Copies {
     /// The copies in the directories that `directory` gives. It is asked once for each shard that somebody names, and
-    /// makes the directory where there is none. Only `Copies` and the journal opened over [`Copies::own`] may use it. With
-    /// `tls`, everything between this node and others is encrypted.
+    /// makes the directory where there is none. Only `Copies` and the journal opened over [`Copies::own`] may use it.
     pub fn new(
         directory: impl Fn(ShardId) -> io::Result<Arc<dyn Disk>> + Send + Sync + 'static,
-        tls: Option<NodeTls>,
+        network: Arc<dyn Network>,
     ) -> Arc<Copies> {
-        Arc::new(Copies { directories: Box::new(directory), tls, open: Mutex::default() })
+        Arc::new(Copies { directories: Box::new(directory), network, open: Mutex::default() })
     }
 
-    /// What this node shows others.
+    /// The way to other nodes.
     #[must_use]
-    pub fn tls(&self) -> Option<&NodeTls> {
-        self.tls.as_ref()
+    pub fn network(&self) -> &dyn Network {
+        &*self.network
     }
 
     fn copy(&self, shard: ShardId) -> Result<Arc<Copy>, Refusal> {
@@ -84,17 +74,16 @@ impl Copies {
         copies: &[Member],
         options: Options,
     ) -> Result<Arc<MirrorDisk>, Refusal> {
-        MirrorDisk::open(&self.copy(shard)?, epoch, copies, options, self.tls.clone())
+        MirrorDisk::open(&self.copy(shard)?, epoch, copies, options, Arc::clone(&self.network))
     }
 
     /// Serves one connection until the other side closes it, or is refused.
-    fn answer(&self, socket: TcpStream) -> io::Result<()> {
-        socket.set_nodelay(true)?;
-        socket.set_read_timeout(Some(SILENCE_MAX))?;
-        socket.set_write_timeout(Some(SILENCE_MAX))?;
-        let stream = NodeSocket::accept(socket, self.tls.as_ref())?;
-        let mut receiver = Receiver::new(BufReader::with_capacity(READ_BYTES, &stream));
-        let mut out = &stream;
+    ///
+    /// # Errors
+    /// The connection is broken, or brings something that is no message.
+    pub fn answer(&self, socket: &dyn Socket) -> io::Result<()> {
+        let mut receiver = Receiver::new(BufReader::with_capacity(READ_BYTES, socket));
+        let mut out = socket;
         let mut say = |answer: &Answer| wire::send(&mut out, answer, &Data::default());
         let (first, _) = receiver.receive::<Request>()?;
         let (copy, connection) = match self.begin(first) {
@@ -156,108 +145,6 @@ impl Copies {
                 Ok((Answer::Attached { applied, sealed }, Some((here, connection))))
             }
             _ => Err(Refusal::failed("a connection begins with a fence or an owner")),
-        }
-    }
-
-    /// Answers everybody who connects to `listener`, until the returned value is dropped.
-    ///
-    /// # Errors
-    /// No thread can be started.
-    pub fn serve(self: &Arc<Self>, listener: TcpListener) -> io::Result<Serving> {
-        let address = listener.local_addr()?;
-        let shared = Arc::new(Connections::default());
-        let (copies, connections) = (Arc::clone(self), Arc::clone(&shared));
-        let accept = move || accept(&copies, &connections, &listener);
-        let thread = thread::Builder::new().name("copies".into()).spawn(accept)?;
-        Ok(Serving { address, connections: shared, thread: Some(thread) })
-    }
-}
-
-/// Connections being served.
-#[derive(Default)]
-struct Connections {
-    is_over: AtomicBool,
-    open: Mutex<HashMap<u64, TcpStream>>,
-    /// One was closed.
-    closed: Condvar,
-}
-
-impl Connections {
-    fn close(&self, number: u64) {
-        self.open.lock().remove(&number);
-        self.closed.notify_all();
-    }
-}
-
-/// Answers while it lives. Dropping it cuts every connection, and returns when none changes a directory any more.
-pub struct Serving {
-    address: SocketAddr,
-    connections: Arc<Connections>,
-    thread: Option<JoinHandle<()>>,
-}
-
-impl Serving {
-    /// Where it listens.
-    #[must_use]
-    pub fn address(&self) -> SocketAddr {
-        self.address
-    }
-}
-
-impl Drop for Serving {
-    fn drop(&mut self) {
-        self.connections.is_over.store(true, Ordering::Release);
-        // Wakes the thread that accepts.
-        let _ = TcpStream::connect_timeout(&self.address, Duration::from_secs(1));
-        if let Some(thread) = self.thread.take() {
-            let _ = thread.join();
-        }
-        let mut open = self.connections.open.lock();
-        for stream in open.values() {
-            let _ = stream.shutdown(Shutdown::Both);
-        }
-        while !open.is_empty() {
-            self.connections.closed.wait(&mut open);
-        }
-    }
-}
-
-fn accept(copies: &Arc<Copies>, connections: &Arc<Connections>, listener: &TcpListener) {
-    let mut number = 0;
-    loop {
-        let accepted = listener.accept();
-        if connections.is_over.load(Ordering::Acquire) {
-            return;
-        }
-        let stream = match accepted {
-            Ok((stream, _)) => stream,
-            Err(error) => {
-                tracing::warn!(%error, "could not accept a connection for copies");
-                thread::sleep(Duration::from_millis(100));
-                continue;
-            }
-        };
-        let Ok(second) = stream.try_clone() else { continue };
-        number += 1;
-        {
-            let mut open = connections.open.lock();
-            if open.len() >= CONNECTIONS_MAX {
-                tracing::warn!(CONNECTIONS_MAX, "refused a connection: too many are open");
-                continue;
-            }
-            open.insert(number, second);
-        }
-        let (copies, others) = (Arc::clone(copies), Arc::clone(connections));
-        let answer = move || {
-            if let Err(error) = copies.answer(stream) {
-                tracing::debug!(%error, "a connection for copies ended");
-            }
-            drop(copies);
-            others.close(number);
-        };
-        if let Err(error) = thread::Builder::new().name("copy".into()).spawn(answer) {
-            tracing::warn!(%error, "no thread for a connection; the other side tries again");
-            connections.close(number);
         }
     }
 }

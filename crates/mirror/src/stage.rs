@@ -14,13 +14,13 @@ use std::time::Duration;
 
 use thetis_journal::disk::{File, Promise};
 use thetis_journal::seal_of;
-use thetis_net::NodeSocket;
 use thetis_types::thread;
 
 use crate::cut::pieces;
 use crate::disk::Mirror;
 use crate::ids::CopyId;
 use crate::link::live;
+use crate::network::Socket;
 use crate::order::{CONTENTS, Ranges, widen};
 use crate::wire::{self, Change, Data, Placed, Request, Sealed};
 
@@ -32,7 +32,7 @@ const STEP: u64 = 1 << 20;
 struct Stager<'a> {
     mirror: &'a Mirror,
     copy: CopyId,
-    stream: &'a NodeSocket,
+    stream: &'a dyn Socket,
     /// Files that the copy has already.
     kept: BTreeSet<u64>,
 }
@@ -41,7 +41,7 @@ struct Stager<'a> {
 pub(crate) fn bring_up(
     mirror: &Mirror,
     copy: CopyId,
-    stream: &NodeSocket,
+    stream: &dyn Socket,
     sealed: Vec<(String, Sealed)>,
 ) -> io::Result<u64> {
     let mut stager = Stager { mirror, copy, stream, kept: BTreeSet::new() };

@@ -7,6 +7,7 @@ use thetis_journal::{Disk, OsDisk};
 
 use super::*;
 use crate::service::Copies;
+use crate::tcp::Tcp;
 use crate::wire::{Change, Level, Placed, Sealed, VERSIONS};
 
 const SHARD: ShardId = ShardId(7);
@@ -58,7 +59,7 @@ fn version_1_has_these_bytes() {
 
 fn ask(address: SocketAddr, versions: RangeInclusive<u16>) -> Answer {
     let first = |version| Request::Fence { version, shard: SHARD.0, epoch: 1 };
-    begin(&address.to_string(), None, versions, SILENCE_MAX, first).unwrap().1
+    begin(&address.to_string(), &Tcp::default(), versions, SILENCE_MAX, first).unwrap().1
 }
 
 #[test]
@@ -66,7 +67,8 @@ fn a_later_release_speaks_as_an_earlier_one_does() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().to_owned();
     let open = move |_| Ok(Arc::new(OsDisk::new(&path)?) as Arc<dyn Disk>);
-    let serving = Copies::new(open, None).serve(TcpListener::bind("127.0.0.1:0").unwrap()).unwrap();
+    let copies = Copies::new(open, Arc::new(Tcp::default()));
+    let serving = Tcp::default().serve(&copies, TcpListener::bind("127.0.0.1:0").unwrap()).unwrap();
     let next = *VERSIONS.end() + 1;
     assert!(matches!(ask(serving.address(), *VERSIONS.start()..=next), Answer::Fenced { .. }));
     let version = *VERSIONS.end();
@@ -88,7 +90,8 @@ fn releases_that_are_too_far_apart_are_told_so() {
             let answer = Answer::Refused(Refusal::Version { version: 99 });
             wire::send(&mut &stream, &answer, &Data::default()).unwrap();
         });
-        let refused = fence(&address.to_string(), None, SHARD, 1).unwrap_err().to_string();
+        let refused =
+            fence(&address.to_string(), &Tcp::default(), SHARD, 1).unwrap_err().to_string();
         assert!(refused.contains("speaks version 99") && refused.contains("upgrade"), "{refused}");
     });
     assert_eq!(asked.load(Ordering::SeqCst), *VERSIONS.end());

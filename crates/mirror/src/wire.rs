@@ -8,7 +8,7 @@ use crc32c::crc32c;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thetis_journal::Seal;
-use thetis_journal::disk::Promise;
+use thetis_journal::disk::{Promise, ReadBuffer};
 
 use crate::ids::{CopyId, Reach};
 
@@ -22,6 +22,8 @@ const FIELDS_BYTES_MAX: usize = 16 << 20;
 const HEAD: usize = 16;
 /// Memory that direct writes take begins on a block.
 const BLOCK: usize = 4096;
+/// PERF: from this size on, a device takes data faster from a huge page (`docs/design/journal-io.md`).
+const LARGE_BYTES_MIN: usize = 16 << 10;
 
 /// What a copy is asked.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -234,11 +236,13 @@ pub(crate) struct Receiver<R> {
     fields: Vec<u8>,
     /// Data begins on a block of it, because direct writes want that.
     data: Vec<u8>,
+    /// For large data that fit.
+    huge: Option<ReadBuffer>,
 }
 
 impl<R: Read> Receiver<R> {
     pub(crate) fn new(from: R) -> Receiver<R> {
-        Receiver { from, fields: Vec::new(), data: Vec::new() }
+        Receiver { from, fields: Vec::new(), data: Vec::new(), huge: None }
     }
 
     /// The next message and its data.
@@ -261,11 +265,15 @@ impl<R: Read> Receiver<R> {
         if crc32c(&self.fields) != fields_crc {
             return Err(invalid("the checksum of a message differs"));
         }
-        if self.data.len() < data + BLOCK {
-            self.data.resize(data + BLOCK, 0);
-        }
-        let start = self.data.as_ptr().addr().wrapping_neg() % BLOCK;
-        let bytes = &mut self.data[start..start + data];
+        let bytes = if (LARGE_BYTES_MIN..=ReadBuffer::BYTES).contains(&data) {
+            &mut self.huge.get_or_insert_default()[..data]
+        } else {
+            if self.data.len() < data + BLOCK {
+                self.data.resize(data + BLOCK, 0);
+            }
+            let start = self.data.as_ptr().addr().wrapping_neg() % BLOCK;
+            &mut self.data[start..start + data]
+        };
         self.from.read_exact(bytes)?;
         if crc32c(bytes) != data_crc {
             return Err(invalid("the checksum of a message's data differs"));

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use nodes::{Cluster, Owned, SHARD};
 use thetis_journal::sim::append_next;
 use thetis_journal::{Journal, Options, OsDisk, extent};
-use thetis_mirror::{CopyState, fence};
+use thetis_mirror::{CopyState, Tcp, fence};
 use thetis_types::{Durability, Offset, StreamId};
 
 /// How long something is watched that must not happen.
@@ -77,8 +77,9 @@ fn a_longer_copy_of_a_former_owner_does_not_win() {
     cluster.nodes[lost].kill();
     let former = old.node;
     old.crash();
-    let reach =
-        |node: usize| fence(&cluster.members[node].address, None, SHARD, cluster.epoch).unwrap().1;
+    let reach = |node: usize| {
+        fence(&cluster.members[node].address, &Tcp::default(), SHARD, cluster.epoch).unwrap().1
+    };
     assert!(reach(former).position > reach(left).position && reach(former) < reach(left));
     let last = cluster.take_over(&[former, left], Options::default());
     assert_eq!(last.node, left);

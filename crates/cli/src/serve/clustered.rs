@@ -10,7 +10,7 @@ use std::sync::Arc;
 use thetis::{SystemClock, SystemEntropy};
 use thetis_admin::{ClusterCopy, ClusterNode, ClusterShard, NodeAct, Unexplained};
 use thetis_catalog::{Defaults, Environment, Node};
-use thetis_cluster::{Cluster, Copies, Objects, Options};
+use thetis_cluster::{Cluster, Copies, Objects, Options, Serving};
 use thetis_journal::{Disk, OsDisk};
 use thetis_net::tls::NodeTls;
 use thetis_raft::{Member, MemberId, Peer, Tcp};
@@ -33,6 +33,7 @@ const PORT_ABOVE: u16 = 1000;
 pub(crate) struct Clustered {
     // In the order in which they go.
     cluster: Cluster,
+    _copies: Serving,
     member: Arc<Member>,
 }
 
@@ -76,8 +77,9 @@ impl Clustered {
             silence: thetis_raft::Options::SILENCE,
         };
         let member = Arc::new(member(settings, options).map_err(failed)?);
-        vote(&member);
         let (copies_port, listener) = bind(0)?;
+        let (copies, serving) =
+            copies(settings, tls, listener).map_err(|it| failed(it.to_string()))?;
         let defaults = Defaults::new(topic_defaults(settings));
         let node = Node {
             id: 0,
@@ -97,15 +99,15 @@ impl Clustered {
             },
             defaults: defaults.map_err(|error| failed(error.to_string()))?,
             name: member.status().member.0,
+            is_founder: settings.cluster_join == Listen::Off,
             node,
-            listener,
             address: at(copies_port),
-            copies: Copies::new(shard_directory(settings.data_dir.clone()), tls.cloned()),
+            copies,
             journal: journal_options(settings),
             objects,
         });
         let cluster = cluster.map_err(|error| failed(error.to_string()))?;
-        Ok(Clustered { cluster, member })
+        Ok(Clustered { cluster, _copies: serving, member })
     }
 
     pub(super) fn cluster(&self) -> &Cluster {
@@ -117,10 +119,14 @@ impl Clustered {
         let view = self.cluster.catalog().view();
         let mut states = self.cluster.copies();
         let files = self.cluster.underreplicated_files();
+        let members = self.member.status().members;
         let node = |node: &Node| ClusterNode {
             node: node.id,
             kafka: Address { host: node.kafka.0.clone(), port: node.kafka.1 }.to_string(),
             draining: node.is_draining,
+            votes: members
+                .iter()
+                .any(|it| it.votes && Some(it.member.0) == self.cluster.name(node.id)),
         };
         let shards = view.shards.iter().map(|(id, shard)| {
             let mut states = states.remove(id).unwrap_or_default();
@@ -128,6 +134,7 @@ impl Clustered {
             ClusterShard {
                 shard: id.0,
                 owner: shard.owner,
+                moves_to: self.cluster.moves_to(*id),
                 epoch: shard.epoch,
                 copies: shard.copies.iter().map(copy).collect(),
                 underreplicated_files: files.get(id).copied(),
@@ -140,18 +147,27 @@ impl Clustered {
         }
     }
 
+    /// Waits until the node's part of the metadata has stopped. The node must end then: it hears of no change any more, and
+    /// others would go on giving it shards.
+    pub(super) async fn failed(&self) -> Failure {
+        let why = self.member.failed().await;
+        Failure::new(
+            Exit::Failed,
+            format!("the cluster's metadata cannot be kept on this node: {why}"),
+        )
+        .hint("the other nodes go on; make room on its disk or replace that, and start it again")
+    }
+
     /// Adds what only a cluster has.
     pub(super) fn measure(&self, into: &mut Samples) {
-        let files: usize = self.cluster.underreplicated_files().into_values().sum();
-        let help =
-            "Journal files that not all of their copies have, of the shards that this node serves";
-        into.gauge("cluster_underreplicated_files", help, files as u64);
+        self.cluster.measure(into);
         let help = "Messages sent to other nodes about metadata and copies";
         into.counter("cluster_messages", help, thetis_net::messages_to_nodes());
     }
 
     pub(super) fn act(&self, act: NodeAct, node: u32) -> Result<(), Unexplained> {
         let is_known = match act {
+            NodeAct::Add => self.add(node),
             NodeAct::Drain => self.cluster.drain(node, true),
             NodeAct::Resume => self.cluster.drain(node, false),
             NodeAct::Remove => self.remove(node),
@@ -159,11 +175,20 @@ impl Clustered {
         match is_known {
             Ok(true) => Ok(()),
             Ok(false) => {
-                let why = format!("there is no node {node}; `thetis cluster status` shows all");
+                let why = format!(
+                    "there is no node {node}; `thetis cluster status` shows all, and `thetis serve --join` starts a new one"
+                );
                 Err(Unexplained::Unknown(why))
             }
             Err(error) => Err(Unexplained::Failed(error.to_string())),
         }
+    }
+
+    /// Has a node that has joined take its full part.
+    fn add(&self, node: u32) -> Result<bool, thetis_cluster::Error> {
+        let Some(name) = self.cluster.name(node) else { return Ok(false) };
+        give_vote(&self.member, MemberId(name))?;
+        self.cluster.drain(node, false)
     }
 
     /// Removes a node that is gone for good: its vote first, so that another try finds its name again.
@@ -205,12 +230,28 @@ fn member(settings: &Settings, options: thetis_raft::Options) -> Result<Member, 
         Listen::At(known) => Member::join(&settings.data_dir, options, vec![known.to_string()]),
         Listen::Off => Member::open_or_found(&settings.data_dir, options),
     };
-    member.map_err(|error| error.to_string())
+    let member = member.map_err(|error| error.to_string())?;
+    if let Err(error) = give_vote(&member, member.status().member) {
+        tracing::warn!(%error, "this node has no vote on metadata; `thetis cluster add` gives it one");
+    }
+    Ok(member)
 }
 
 /// Where the node stands, if that was said.
 pub(super) fn rack(settings: &Settings) -> Option<String> {
     Some(settings.cluster_rack.clone()).filter(|rack| !rack.is_empty())
+}
+
+/// The copies that the node keeps, which others reach through `listener`.
+fn copies(
+    settings: &Settings,
+    tls: Option<&NodeTls>,
+    listener: TcpListener,
+) -> io::Result<(Arc<Copies>, Serving)> {
+    let network = Arc::new(thetis_cluster::Tcp { tls: tls.cloned() });
+    let copies = Copies::new(shard_directory(settings.data_dir.clone()), network.clone());
+    let serving = network.serve(&copies, listener)?;
+    Ok((copies, serving))
 }
 
 /// The directory of a shard's journal.
@@ -277,14 +318,8 @@ pub(super) fn listen(settings: &Settings) -> Address {
 }
 
 /// A member that joined gets a vote, unless there are enough.
-fn vote(member: &Member) {
-    let status = member.status();
-    let votes = status.members.iter().filter(|peer| peer.votes).count();
-    let has_one = status.members.iter().any(|peer| peer.member == status.member && peer.votes);
-    if !has_one
-        && votes < VOTERS_MAX
-        && let Err(error) = member.promote(status.member)
-    {
-        tracing::warn!(%error, "this node has no vote on metadata yet; its next start tries again");
-    }
+fn give_vote(here: &Member, to: MemberId) -> Result<(), thetis_meta::MetaError> {
+    let members = here.status().members;
+    let voters: Vec<MemberId> = members.iter().filter(|it| it.votes).map(|it| it.member).collect();
+    if voters.contains(&to) || voters.len() >= VOTERS_MAX { Ok(()) } else { here.promote(to) }
 }

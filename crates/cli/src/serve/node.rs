@@ -21,7 +21,7 @@ use super::fronts::{
     access, further_listener, kafka_settings, node_tls, text_front, text_settings,
 };
 use super::pulsar;
-use super::sight::Sight;
+use super::sight::{ADMIN_LISTENER, Sight};
 use super::storage::Storage;
 use super::store::{load, open};
 use super::upkeep::{compact, keep_up};
@@ -91,7 +91,8 @@ impl Node {
         let admin = bind_if(&settings.admin_listen, "admin").await?;
         let text_bound = text.as_ref().map(|((_, bound), _)| *bound);
         kafka_settings.nodes.clone_from(&nodes);
-        let listeners = named(&further).chain(pulsar.advertised_all(settings)).collect();
+        let admin_bound = admin.as_ref().map(|(_, bound)| *bound);
+        let listeners = named(&further, &pulsar, admin_bound, settings, &advertised);
         let (storage, for_nodes) =
             join(settings, &advertised, listeners, text_bound, nodes).await?;
         let (kafka_for_nodes, text_for_nodes) =
@@ -119,7 +120,6 @@ impl Node {
         }
         let listeners = further.iter().map(|it| (it.name.clone(), it.bound)).collect();
         let kafka = tokio::spawn(serve_kafka(broker.clone(), listener, further, stopped.clone()));
-        let admin_bound = admin.as_ref().map(|(_, bound)| *bound);
         let admin = admin.map(|(listener, _)| {
             let sight = Sight {
                 storage: storage.clone(),
@@ -160,7 +160,14 @@ impl Node {
                 Err(error) => Failure::new(Exit::Failed, format!("loading streams: {error}")),
             }
         };
+        let member = async {
+            match self.storage.clustered() {
+                Ok(node) => node.failed().await,
+                Err(_) => std::future::pending().await,
+            }
+        };
         let (name, ended) = tokio::select! {
+            failure = member => return failure,
             failure = loading => return failure,
             ended = &mut self.kafka => ("Kafka", ended),
             ended = text => ("text", ended),
@@ -260,10 +267,22 @@ async fn join(
     Ok((storage, Some(ForNodes { kafka, text: listener })))
 }
 
-/// Where clients of further Kafka listeners are told to connect, by their names.
-fn named(further: &[Further]) -> impl Iterator<Item = (String, (String, u16))> + '_ {
+/// Where clients of further Kafka listeners, Pulsar clients and operators are told to connect, by the listeners' names.
+fn named(
+    further: &[Further],
+    pulsar: &pulsar::Listeners,
+    admin: Option<SocketAddr>,
+    settings: &Settings,
+    advertised: &Address,
+) -> BTreeMap<String, (String, u16)> {
+    let admin = admin.map(|at| {
+        let host =
+            if at.ip().is_unspecified() { advertised.host.clone() } else { at.ip().to_string() };
+        (ADMIN_LISTENER.to_owned(), (host, at.port()))
+    });
     let others = further.iter().filter_map(|it| it.listener.other.clone());
-    others.map(|it| (it.name, it.advertised))
+    let others = others.map(|it| (it.name, it.advertised));
+    others.chain(pulsar.advertised_all(settings)).chain(admin).collect()
 }
 
 /// Serves operators and monitoring.

@@ -12,12 +12,16 @@ use thetis_kafka::{Broker, GroupLag};
 use thetis_net::Clients;
 use thetis_stream::{ExplainError, Explained};
 use thetis_types::measure::{Figure, Samples};
-use thetis_types::{Fault, Home, Offset};
+use thetis_types::{Fault, Home, Offset, ShardId};
 use thetis_wal::FormState;
 
 use super::space;
 use super::storage::Storage;
 use crate::config::settings::Settings;
+use crate::config::value::Address;
+
+/// The name of the admin listener among those that a node tells its cluster of.
+pub(super) const ADMIN_LISTENER: &str = "admin://";
 
 /// A node, to look at.
 pub(super) struct Sight {
@@ -25,6 +29,24 @@ pub(super) struct Sight {
     pub(super) settings: Settings,
     pub(super) broker: Arc<Broker>,
     pub(super) clients: Clients,
+}
+
+impl Sight {
+    /// Where to ask about a shard that this node does not serve.
+    fn elsewhere(&self, shard: ShardId) -> Unexplained {
+        let view = self.storage.catalog().view();
+        let owner = view.owner(shard).filter(|it| i32::try_from(it.id) != Ok(self.storage.node()));
+        let Some(owner) = owner else {
+            return Unexplained::Failed("no node serves the partition now; ask again".to_owned());
+        };
+        match owner.listeners.get(ADMIN_LISTENER).cloned() {
+            Some((host, port)) => Unexplained::Elsewhere(Address { host, port }.to_string()),
+            None => Unexplained::Failed(format!(
+                "node {} serves the partition; start it with --admin HOST:PORT",
+                owner.id
+            )),
+        }
+    }
 }
 
 impl thetis_admin::Node for Sight {
@@ -60,9 +82,8 @@ impl thetis_admin::Node for Sight {
         let RecordName { topic: name, partition, offset } = record;
         let topic = topic_of(&self.storage, name)?;
         let partition = partition_of(&topic, *partition).map_err(Unexplained::Unknown)?;
-        let stream = topic.partitions[partition as usize].here().ok_or_else(|| {
-            Unexplained::Failed(format!("another node serves {name}/{partition}; ask that one"))
-        })?;
+        let place = &topic.partitions[partition as usize];
+        let stream = place.here().ok_or_else(|| self.elsewhere(place.id().shard()))?;
         let explained = stream.explain(Offset(*offset)).map_err(|error| {
             let why = format!("{name}/{partition}@{offset}: {error}");
             match error {
@@ -88,7 +109,13 @@ impl thetis_admin::Node for Sight {
     }
 
     fn act(&self, act: NodeAct, node: NodeNumber) -> Result<Cluster, Unexplained> {
-        self.storage.act(act, node.node)?;
+        self.storage.clustered()?.act(act, node.node)?;
+        Ok(self.storage.cluster())
+    }
+
+    fn balance(&self) -> Result<Cluster, Unexplained> {
+        let asked = self.storage.clustered()?.cluster().balance();
+        asked.map_err(|error| Unexplained::Failed(error.to_string()))?;
         Ok(self.storage.cluster())
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use thetis::Thetis;
-use thetis_admin::{NodeAct, Unexplained};
+use thetis_admin::Unexplained;
 use thetis_catalog::Catalog;
 use thetis_types::Fault;
 use thetis_types::measure::{Figure, LatencySnapshot, Samples};
@@ -48,8 +48,9 @@ impl Storage {
 
     /// Calls `notify` whenever the journal has much to give back.
     pub(super) fn when_worth_reclaiming(&self, notify: impl Fn() + Send + Sync + 'static) {
-        if let Storage::Alone(thetis) = self {
-            thetis.journal().when_worth_reclaiming(notify);
+        match self {
+            Storage::Alone(thetis) => thetis.journal().when_worth_reclaiming(notify),
+            Storage::Clustered(node) => node.cluster().when_worth_reclaiming(notify),
         }
     }
 
@@ -69,10 +70,12 @@ impl Storage {
 
     /// [`Storage::reclaim`] for journals alone: rounds of the other engines cost requests.
     pub(super) fn reclaim_journal(&self) {
+        let journals = match self {
+            Storage::Alone(thetis) => vec![thetis.journal().clone()],
+            Storage::Clustered(node) => node.cluster().journals(),
+        };
         // What fails here fails again in a round of all, which says so: once in each interval is enough.
-        if let Storage::Alone(thetis) = self
-            && let Err(error) = thetis.journal().reclaim()
-        {
+        for error in journals.iter().filter_map(|journal| journal.reclaim().err()) {
             tracing::debug!(%error, "the journal gave no space back");
         }
     }
@@ -95,17 +98,19 @@ impl Storage {
         }
     }
 
-    /// Does something about a node of the cluster.
-    pub(super) fn act(&self, act: NodeAct, node: u32) -> Result<(), Unexplained> {
+    /// The node as part of a cluster, for what an operator asks of that.
+    pub(super) fn clustered(&self) -> Result<&Clustered, Unexplained> {
         match self {
             Storage::Alone(_) => Err(Unexplained::Unknown("the node runs alone".to_owned())),
-            Storage::Clustered(clustered) => clustered.act(act, node),
+            Storage::Clustered(clustered) => Ok(clustered),
         }
     }
 
     /// What keeps it from its work.
     pub(super) fn faults(&self) -> Vec<Fault> {
-        self.catalog().stores().iter().flat_map(|store| store.faults()).collect()
+        let mut faults = self.clustered().map(|it| it.cluster().faults()).unwrap_or_default();
+        faults.extend(self.catalog().stores().iter().flat_map(|store| store.faults()));
+        faults
     }
 
     /// Adds the figures of all that is stored, added up over shards.

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use thetis_journal::{Disk, Journal, OsDisk};
 use thetis_mirror::{
-    Copies, CopyId, FenceError, Member, MirrorDisk, Options, Reach, Refusal, Serving, fence,
+    Copies, CopyId, FenceError, Member, MirrorDisk, Options, Reach, Refusal, Serving, Tcp, fence,
     fences_needed,
 };
 
@@ -108,10 +108,10 @@ impl Node {
                 let disk: Arc<dyn Disk> = Arc::new(OsDisk::new(path.join(shard.0.to_string()))?);
                 Ok(disk)
             },
-            None,
+            Arc::new(Tcp::default()),
         );
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let serving = copies.serve(listener).unwrap();
+        let serving = Tcp::default().serve(&copies, listener).unwrap();
         self.gate.lead(Some(serving.address().to_string()));
         self.running = Some((copies, serving));
     }
@@ -170,7 +170,7 @@ impl Cluster {
     pub(crate) fn member(&self, node: usize) -> Member {
         let address = self.nodes[node].gate.address.clone();
         let mut answers = (0..TRIES_MAX).filter_map(|_| {
-            let answer = fence(&address, None, SHARD, self.epoch).ok();
+            let answer = fence(&address, &Tcp::default(), SHARD, self.epoch).ok();
             answer.or_else(|| {
                 std::thread::sleep(Duration::from_millis(20));
                 None
@@ -192,7 +192,7 @@ impl Cluster {
     fn fence_one(&self, node: usize) -> Reach {
         let Member { copy, address, .. } = &self.members[node];
         for _ in 0..TRIES_MAX {
-            match fence(address, None, SHARD, self.epoch) {
+            match fence(address, &Tcp::default(), SHARD, self.epoch) {
                 Ok((answered, reach)) => {
                     assert_eq!(answered, *copy, "metadata names another copy of node {node}");
                     return reach;

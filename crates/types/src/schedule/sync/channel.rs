@@ -2,7 +2,8 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::mpsc::{RecvError, TrySendError};
+use std::sync::mpsc::{RecvError, RecvTimeoutError, TrySendError};
+use std::time::Duration;
 
 use super::{Condvar, Mutex};
 
@@ -57,15 +58,33 @@ impl<T> Receiver<T> {
     /// # Errors
     /// There will be none.
     pub fn recv(&self) -> Result<T, RecvError> {
+        self.next(None).map_err(|_| RecvError)
+    }
+
+    /// The same for a limited time.
+    ///
+    /// # Errors
+    /// There will be none, or none came in time.
+    pub fn recv_timeout(&self, most: Duration) -> Result<T, RecvTimeoutError> {
+        self.next(Some(most))
+    }
+
+    fn next(&self, most: Option<Duration>) -> Result<T, RecvTimeoutError> {
         let mut inner = self.0.inner.lock();
         loop {
             if let Some(value) = inner.waiting.pop_front() {
                 return Ok(value);
             }
             if inner.is_closed {
-                return Err(RecvError);
+                return Err(RecvTimeoutError::Disconnected);
             }
-            self.0.moved.wait(&mut inner);
+            match most {
+                None => self.0.moved.wait(&mut inner),
+                Some(most) if self.0.moved.wait_for(&mut inner, most).timed_out() => {
+                    return Err(RecvTimeoutError::Timeout);
+                }
+                Some(_) => {}
+            }
         }
     }
 }

@@ -1,0 +1,61 @@
+//! The port through which owners and copies reach each other. `tcp` is the real network; a simulation has its own.
+
+use std::fmt::Debug;
+use std::io::{self, IoSlice, Read, Write};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long the other side may say nothing, or take nothing. An owner asks each second whether a copy is there.
+pub const SILENCE_MAX: Duration = Duration::from_secs(30);
+
+/// The way to other nodes.
+pub trait Network: Send + Sync {
+    /// Connects to the copies at `address`.
+    ///
+    /// # Errors
+    /// The node cannot be reached, or one of the two refuses the other.
+    fn connect(&self, address: &str) -> io::Result<Arc<dyn Socket>>;
+    /// Whether the host is there and says that no process listens at `address`.
+    fn is_refused(&self, address: &str) -> bool;
+}
+
+/// A connection. Bytes arrive in order and once, or it ends. One thread may receive while another one sends.
+pub trait Socket: Send + Sync + Debug {
+    /// As [`Read::read`].
+    ///
+    /// # Errors
+    /// The connection is broken, or nothing came in time: [`SILENCE_MAX`] unless another limit was set.
+    fn receive(&self, into: &mut [u8]) -> io::Result<usize>;
+    /// As [`Write::write_vectored`].
+    ///
+    /// # Errors
+    /// The connection is broken, or took nothing for [`SILENCE_MAX`].
+    fn send(&self, parts: &[IoSlice<'_>]) -> io::Result<usize>;
+    /// Sets how long [`Socket::receive`] waits.
+    ///
+    /// # Errors
+    /// The connection is broken.
+    fn set_patience(&self, patience: Duration) -> io::Result<()>;
+    /// Ends the connection, also for threads that wait on it.
+    fn hang_up(&self);
+}
+
+impl Read for &dyn Socket {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        self.receive(into)
+    }
+}
+
+impl Write for &dyn Socket {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.send(&[IoSlice::new(bytes)])
+    }
+
+    fn write_vectored(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        self.send(parts)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
