@@ -17,11 +17,13 @@
 //! | `rot` | another final check: no damaged byte is served |
 //! | `kafka` | another kind of history: Kafka's transactions and compaction on that core |
 //! | `many` | many seeds at once |
+//! | [`cluster`] | the same for several nodes |
 //!
 //! `thetis_types::schedule` decides which thread runs.
 
 mod chance;
 mod client;
+pub mod cluster;
 mod crew;
 mod crooked;
 mod disk;
@@ -71,10 +73,12 @@ pub struct Outcome {
 /// Plays the history of a seed.
 #[must_use]
 pub fn play(setting: Setting) -> Outcome {
+    run(setting, if setting.seed.is_multiple_of(KAFKA_EVERY) { kafka::play } else { history::play })
+}
+
+fn run(setting: Setting, history: impl FnOnce(Arc<Tally>) + Send + 'static) -> Outcome {
     let tally = Arc::new(Tally::default());
     let counted = Arc::clone(&tally);
-    let history =
-        if setting.seed.is_multiple_of(KAFKA_EVERY) { kafka::play } else { history::play };
     let report = schedule::run(setting, move || history(counted));
     Outcome {
         failure: report.failure,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::{Outcome, Setting, play};
+use crate::{Outcome, Setting};
 
 /// What many seeds gave.
 #[derive(Clone, Debug, Default)]
@@ -46,6 +46,7 @@ impl fmt::Display for Summary {
 
 /// Plays the seeds that `next` gives, `threads` at a time, and shows each outcome to `tell` at once.
 pub fn play_many(
+    play: fn(Setting) -> Outcome,
     threads: usize,
     next: impl Fn() -> Option<u64> + Sync,
     tell: impl Fn(u64, &Outcome) + Sync,

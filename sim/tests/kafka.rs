@@ -12,7 +12,7 @@ const HISTORIES_MAX: u64 = 200;
 fn committed_records_are_read_once_and_last_values_stay() {
     let asked = std::env::var("THETIS_SIM_HISTORIES").ok().and_then(|it| it.parse().ok());
     let next = seeds(0, asked.unwrap_or(HISTORIES));
-    let summary = play_many(1, || Some(next()? * KAFKA_EVERY), |_, _| {});
+    let summary = play_many(play, 1, || Some(next()? * KAFKA_EVERY), |_, _| {});
     println!("{summary}");
     if let Some(seed) = summary.failures.keys().next() {
         panic!("THETIS_SIM_SEED={seed} cargo test -p thetis-sim one_seed -- --ignored --nocapture");

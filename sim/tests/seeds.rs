@@ -1,11 +1,13 @@
 //! Seeds that once broke a law, some more, and as many fresh ones as there is time for; and that a seed is a
 //! history.
 
+use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
-use thetis_sim::{Outcome, Setting, Summary, play, play_many, seeds};
+use thetis_sim::{Outcome, Setting, Summary, cluster, play, play_many, seeds};
+use tracing_subscriber::fmt::format::Writer;
 
 /// Seeds that broke a law when they were fresh. A change of the simulation makes other histories of them;
 /// what each found has a test of its own where it was mended.
@@ -23,6 +25,11 @@ const KEPT: [(u64, &str); 11] = [
     (200_133, "an object was named after it had been given back as abandoned"),
 ];
 
+/// A kind of history, and the test that shows one.
+type Kind = (fn(Setting) -> Outcome, &'static str);
+const NODE: Kind = (play, "one_seed");
+const CLUSTER: Kind = (cluster::play, "one_cluster_seed");
+
 fn number<T: FromStr>(name: &str) -> Option<T> {
     std::env::var(name).ok()?.parse().ok()
 }
@@ -32,17 +39,19 @@ fn recorded(seed: u64) -> Setting {
 }
 
 /// Plays what `next` gives on all processors.
-fn play_all(next: impl Fn() -> Option<u64> + Sync) {
+fn play_all((play, one_seed): Kind, next: impl Fn() -> Option<u64> + Sync) {
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let tell = |seed, outcome: &Outcome| {
         if let Some(failure) = &outcome.failure {
             println!("seed {seed}: {failure}");
         }
     };
-    let summary: Summary = play_many(threads, next, tell);
+    let summary: Summary = play_many(play, threads, next, tell);
     println!("{summary}");
     if let Some(seed) = summary.failures.keys().next() {
-        panic!("THETIS_SIM_SEED={seed} cargo test -p thetis-sim one_seed -- --ignored --nocapture");
+        panic!(
+            "THETIS_SIM_SEED={seed} cargo test -p thetis-sim {one_seed} -- --ignored --nocapture"
+        );
     }
 }
 
@@ -50,12 +59,17 @@ fn play_all(next: impl Fn() -> Option<u64> + Sync) {
 fn no_seed_breaks_a_law() {
     let kept = KEPT.iter().map(|(seed, _)| *seed);
     kept.for_each(|seed| assert_eq!(play(recorded(seed)).failure, None, "seed {seed}"));
-    play_all(seeds(1, 61));
+    play_all(NODE, seeds(1, 61));
+}
+
+#[test]
+fn no_seed_breaks_a_law_in_a_cluster() {
+    play_all(CLUSTER, seeds(1, 31));
 }
 
 #[test]
 fn a_seed_gives_the_same_history_twice() {
-    for seed in 1..=5 {
+    for (seed, (play, _)) in (1..).zip([NODE, NODE, NODE, NODE, NODE, CLUSTER, CLUSTER]) {
         let (one, other) = (play(recorded(seed)), play(recorded(seed)));
         let differs = one.trace.iter().zip(&other.trace).position(|(one, other)| one != other);
         if let Some(at) = differs {
@@ -69,20 +83,44 @@ fn a_seed_gives_the_same_history_twice() {
 /// `THETIS_SIM_MINUTES` says for how long, `THETIS_SIM_FIRST` which seed is the first.
 #[test]
 #[ignore = "takes as long as it is told to: cargo xtask experiment seeds"]
-#[expect(clippy::disallowed_methods, reason = "how long to play is real time")]
 fn fresh_seeds() {
+    play_fresh(NODE);
+}
+
+#[test]
+#[ignore = "takes as long as it is told to: cargo xtask experiment cluster-seeds"]
+fn fresh_cluster_seeds() {
+    play_fresh(CLUSTER);
+}
+
+#[expect(clippy::disallowed_methods, reason = "how long to play is real time")]
+fn play_fresh(kind: Kind) {
     let time = Duration::from_secs(60 * number::<u64>("THETIS_SIM_MINUTES").unwrap_or(1));
     // Far from those of every other run.
     let first = number("THETIS_SIM_FIRST").unwrap_or_else(|| RandomState::new().hash_one(0) >> 16);
     println!("from seed {first} on, for {} minutes", time.as_secs() / 60);
     let (began, next) = (Instant::now(), seeds(first, u64::MAX));
-    play_all(|| next().filter(|_| began.elapsed() < time));
+    play_all(kind, || next().filter(|_| began.elapsed() < time));
 }
 
 /// `THETIS_SIM_SEED` says which; prints the last `THETIS_SIM_LINES` of its history.
 #[test]
 #[ignore = "shows the history of one seed"]
 fn one_seed() {
+    show(NODE);
+}
+
+/// The same, after the log of all nodes.
+#[test]
+#[ignore = "shows the history of one seed"]
+fn one_cluster_seed() {
+    let time: fn(&mut Writer<'_>) -> fmt::Result =
+        |out| write!(out, "{:>12.6}", thetis_types::schedule::elapsed().as_secs_f64());
+    tracing_subscriber::fmt().with_timer(time).with_ansi(false).init();
+    show(CLUSTER);
+}
+
+fn show((play, _): Kind) {
     let outcome = play(recorded(number("THETIS_SIM_SEED").expect("THETIS_SIM_SEED is a number")));
     let lines = number("THETIS_SIM_LINES").unwrap_or(100_usize);
     let tail = outcome.trace.len().saturating_sub(lines);

@@ -28,7 +28,14 @@ enum Suite {
     Unit,
 }
 
-const EXPERIMENTS: [Experiment; 13] = [
+const EXPERIMENTS: [Experiment; 14] = [
+    Experiment {
+        name: "cluster-seeds",
+        suite: Suite::Simulation,
+        test: "fresh_cluster_seeds",
+        variable: "THETIS_SIM_MINUTES",
+        times: 120,
+    },
     Experiment {
         name: "seeds",
         suite: Suite::Simulation,

@@ -1,0 +1,143 @@
+//! One machine of a cluster: a disk for each shard, which outlives its processes, and the node that runs there now.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use thetis_catalog::{Defaults, Environment, Node};
+use thetis_cluster::{Cluster, Copies, Options};
+use thetis_journal::Disk;
+use thetis_journal::sim::SimDisk;
+use thetis_meta::faults::{FaultRates, FaultyStore};
+use thetis_types::clock::SeededEntropy;
+use thetis_types::{Durability, ShardId, schedule, thread};
+
+use super::clients::Clients;
+use super::metadata::Uplink;
+use super::network::{Net, Port};
+use crate::chance::{Tally, one_of};
+use crate::disk::{Device, Line};
+use crate::records::Records;
+use crate::world::Time;
+
+/// What all machines use.
+pub(super) struct Shared {
+    pub(super) time: Arc<Time>,
+    pub(super) net: Arc<Net>,
+    pub(super) clients: Arc<Clients>,
+    pub(super) tally: Arc<Tally>,
+}
+
+type Disks = Arc<Mutex<BTreeMap<ShardId, SimDisk>>>;
+
+pub(super) struct Machine {
+    node: u32,
+    /// Where its next process listens.
+    pub(super) port: u64,
+    pub(super) uplink: Arc<Uplink>,
+    disks: Disks,
+    pub(super) process: Option<Process>,
+}
+
+pub(super) struct Process {
+    pub(super) cluster: Arc<Cluster>,
+    pub(super) line: Arc<Line>,
+    pub(super) meta: Arc<FaultyStore>,
+}
+
+/// How a process ends.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum End {
+    /// It hands over first.
+    Stop,
+    Kill,
+    PowerCut,
+    /// The next one finds empty disks.
+    DiskLost,
+}
+
+fn disk_of(disks: &Disks, shard: ShardId) -> SimDisk {
+    disks.lock().entry(shard).or_insert_with(|| SimDisk::new(schedule::draw())).clone()
+}
+
+impl Machine {
+    pub(super) fn new(node: u32, uplink: Uplink) -> Machine {
+        Machine { node, port: 0, uplink: Arc::new(uplink), disks: Arc::default(), process: None }
+    }
+
+    pub(super) fn disk(&self, shard: ShardId) -> SimDisk {
+        disk_of(&self.disks, shard)
+    }
+
+    /// No disk fails or is full any more.
+    pub(super) fn mend_disks(&self) {
+        let disks = self.disks.lock().clone();
+        for disk in disks.values() {
+            disk.fail(None);
+            disk.set_capacity(u64::MAX);
+        }
+    }
+
+    /// Starts a process with its clients. The machine must reach the metadata.
+    pub(super) fn start(&mut self, shared: &Shared) {
+        let line = Arc::new(Line::default());
+        let entropy = Arc::new(SeededEntropy::new(schedule::draw()));
+        let meta = FaultyStore::new(self.uplink.clone(), entropy.clone(), FaultRates::default());
+        let meta = Arc::new(meta);
+        let records =
+            Records { store: meta.clone(), line: line.clone(), tally: shared.tally.clone() };
+        let port = Port { net: shared.net.clone(), node: self.node, line: line.clone() };
+        let (disks, own) = (self.disks.clone(), line.clone());
+        let device = move |shard| {
+            Ok(Arc::new(Device { disk: disk_of(&disks, shard), line: own.clone() })
+                as Arc<dyn Disk>)
+        };
+        let copies = Copies::new(device, Arc::new(port.clone()));
+        let joined = Cluster::join(Options {
+            environment: Environment {
+                meta: Arc::new(records),
+                clock: shared.time.clone(),
+                entropy,
+                durability: Durability::Disk,
+            },
+            defaults: Defaults::default(),
+            name: self.node.into(),
+            is_founder: self.node == 1,
+            node: Node::default(),
+            address: port.listen(self.port, &copies),
+            copies,
+            journal: thetis_journal::Options {
+                file_bytes: one_of(&[64 << 10, 256 << 10]),
+                os_flush_interval: Duration::from_millis(200),
+                flushes_in_flight_max: one_of(&[1, 2, 3]),
+                tail_cache_bytes: one_of(&[0, 8 << 20]),
+                ..Default::default()
+            },
+            objects: None,
+        });
+        let cluster = Arc::new(joined.expect("nothing keeps it from starting"));
+        assert_eq!(cluster.node(), self.node, "a number is given to one node only");
+        shared.clients.attend(cluster.catalog(), &line);
+        self.process = Some(Process { cluster, line, meta });
+    }
+
+    pub(super) fn end(&mut self, how: End, net: &Net) {
+        if let Some(Process { cluster, line, .. }) = self.process.take() {
+            if let End::Stop = how {
+                cluster.leave();
+            }
+            line.cut();
+            net.reset(self.node);
+            // Its threads reach nothing any more, and end in their own time.
+            thread::spawn(move || drop(cluster));
+        }
+        let disks = self.disks.lock().clone();
+        let left = disks.into_iter().filter_map(|(shard, disk)| match how {
+            End::Stop | End::Kill => Some((shard, disk.kill())),
+            End::PowerCut => Some((shard, disk.crash())),
+            End::DiskLost => None,
+        });
+        self.disks = Arc::new(Mutex::new(left.collect()));
+    }
+}

@@ -1,0 +1,109 @@
+//! The way from a machine to the cluster's metadata. Owns the faults that last; those of single calls are `records`'.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use thetis_meta::{
+    Key, KeyRange, LeaseId, MemoryStore, MetaError, MetaStore, Page, Refusal, Renewal, Versioned,
+    Watch, Write, WriteOutcome,
+};
+use thetis_types::thread;
+
+const LOOK_AGAIN: Duration = Duration::from_millis(50);
+
+/// What happens to the calls of a machine.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(super) enum Access {
+    #[default]
+    Open,
+    /// All are refused.
+    Cut,
+    /// Writes under this key wait.
+    Held(Key),
+    /// Writes under this key get no answer, and are done at [`Uplink::deliver`].
+    Late(Key),
+}
+
+/// The way of one machine.
+pub(super) struct Uplink {
+    store: Arc<MemoryStore>,
+    access: Mutex<Access>,
+    late: Mutex<Vec<Vec<Write>>>,
+}
+
+impl Uplink {
+    pub(super) fn new(store: Arc<MemoryStore>) -> Uplink {
+        Uplink { store, access: Mutex::default(), late: Mutex::default() }
+    }
+
+    pub(super) fn set(&self, access: Access) {
+        *self.access.lock() = access;
+    }
+
+    pub(super) fn has_late_writes(&self) -> bool {
+        !self.late.lock().is_empty()
+    }
+
+    /// The writes that are late arrive now.
+    pub(super) fn deliver(&self) {
+        let late = std::mem::take(&mut *self.late.lock());
+        for batch in late {
+            self.store.batch(batch).expect("memory does not fail");
+        }
+    }
+
+    fn store(&self) -> Result<&MemoryStore, MetaError> {
+        if *self.access.lock() == Access::Cut {
+            let cause = Arc::new(io::Error::other("cut off"));
+            return Err(Refusal::Unavailable { cause }.into());
+        }
+        Ok(&self.store)
+    }
+}
+
+impl MetaStore for Uplink {
+    fn get(&self, key: &Key) -> Result<Option<Versioned>, MetaError> {
+        self.store()?.get(key)
+    }
+
+    fn range(&self, range: &KeyRange, limit: usize) -> Result<Page, MetaError> {
+        self.store()?.range(range, limit)
+    }
+
+    fn batch(&self, writes: Vec<Write>) -> Result<Vec<WriteOutcome>, MetaError> {
+        let is_under = |prefix: &Key| writes.iter().any(|write| write.key.is_under(prefix));
+        loop {
+            let access = self.access.lock().clone();
+            match access {
+                Access::Held(prefix) if is_under(&prefix) => thread::sleep(LOOK_AGAIN),
+                Access::Late(prefix) if is_under(&prefix) => {
+                    self.late.lock().push(writes);
+                    return Err(MetaError::Unknown { cause: Arc::new(io::Error::other("late")) });
+                }
+                _ => return self.store()?.batch(writes),
+            }
+        }
+    }
+
+    fn watch(&self, prefix: &Key) -> Result<Watch, MetaError> {
+        self.store()?.watch(prefix)
+    }
+
+    fn grant_lease(&self, ttl: Duration) -> Result<LeaseId, MetaError> {
+        self.store()?.grant_lease(ttl)
+    }
+
+    fn renew_lease(&self, lease: LeaseId) -> Result<Renewal, MetaError> {
+        self.store()?.renew_lease(lease)
+    }
+
+    fn revoke_lease(&self, lease: LeaseId) -> Result<(), MetaError> {
+        self.store()?.revoke_lease(lease)
+    }
+
+    fn sweep(&self) -> Result<u64, MetaError> {
+        self.store()?.sweep()
+    }
+}

@@ -1,0 +1,232 @@
+//! The network between copies. It behaves as TCP does over a bad network: packets that are lost, doubled or reordered show
+//! as bytes that come late, or as a connection that ends. Different connections overtake each other freely.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::io::{self, IoSlice};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::{Buf as _, Bytes};
+use thetis_mirror::{Copies, Network, SILENCE_MAX, Socket};
+use thetis_types::sync::{Condvar, Mutex};
+use thetis_types::{schedule, thread};
+
+use crate::chance::time_below;
+use crate::disk::Line;
+
+const SEND: Duration = Duration::from_micros(20);
+const TRAVEL: Duration = Duration::from_micros(500);
+/// How long a connection is tried where packets disappear.
+const CONNECT_WAIT: Duration = Duration::from_secs(1);
+
+/// How the way from one node to another is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum Way {
+    #[default]
+    Open,
+    Slow(Duration),
+    /// Nothing arrives until it is open again.
+    Cut,
+}
+
+/// The network of all nodes. Its own locks are not the simulation's: nobody else runs while one is held.
+#[derive(Default)]
+pub(super) struct Net {
+    ways: parking_lot::Mutex<BTreeMap<(u32, u32), Way>>,
+    listeners: parking_lot::Mutex<BTreeMap<String, Listener>>,
+    pipes: parking_lot::Mutex<Vec<Weak<Pipe>>>,
+}
+
+/// A process, and what answers there.
+type Listener = (Arc<Line>, Weak<Copies>);
+
+/// One direction of a connection.
+struct Pipe {
+    ends: (u32, u32),
+    flow: Mutex<Flow>,
+    moved: Condvar,
+}
+
+#[derive(Default)]
+struct Flow {
+    /// What is under way, and when it arrives. No bytes are the end.
+    packets: VecDeque<(Duration, Bytes)>,
+    is_broken: bool,
+}
+
+/// The network as one process sees it.
+#[derive(Clone)]
+pub(super) struct Port {
+    pub(super) net: Arc<Net>,
+    pub(super) node: u32,
+    pub(super) line: Arc<Line>,
+}
+
+struct End {
+    port: Port,
+    incoming: Arc<Pipe>,
+    outgoing: Arc<Pipe>,
+    patience: parking_lot::Mutex<Duration>,
+}
+
+impl Net {
+    pub(super) fn set(&self, from: u32, to: u32, way: Way) {
+        self.ways.lock().insert((from, to), way);
+        self.change_pipes(|ends| ends == (from, to), |_| {});
+    }
+
+    pub(super) fn open_all(&self) {
+        self.ways.lock().clear();
+        self.change_pipes(|_| true, |_| {});
+    }
+
+    /// Breaks the connections of a node; what is under way is lost.
+    pub(super) fn reset(&self, node: u32) {
+        self.change_pipes(|(from, to)| from == node || to == node, |flow| flow.is_broken = true);
+    }
+
+    fn change_pipes(&self, is_meant: impl Fn((u32, u32)) -> bool, change: impl Fn(&mut Flow)) {
+        let pipes: Vec<Arc<Pipe>> = self.pipes.lock().iter().filter_map(Weak::upgrade).collect();
+        pipes.iter().filter(|pipe| is_meant(pipe.ends)).for_each(|pipe| pipe.change(&change));
+    }
+
+    fn way(&self, ends: (u32, u32)) -> Way {
+        self.ways.lock().get(&ends).copied().unwrap_or_default()
+    }
+
+    fn pipe(&self, from: u32, to: u32) -> Arc<Pipe> {
+        let pipe =
+            Arc::new(Pipe { ends: (from, to), flow: Mutex::default(), moved: Condvar::new() });
+        self.pipes.lock().push(Arc::downgrade(&pipe));
+        pipe
+    }
+}
+
+impl Pipe {
+    fn change(&self, change: impl FnOnce(&mut Flow)) {
+        change(&mut self.flow.lock());
+        self.moved.notify_all();
+    }
+}
+
+impl Port {
+    /// Has `copies` answer for as long as the process lives; returns their address.
+    pub(super) fn listen(&self, number: u64, copies: &Arc<Copies>) -> String {
+        let address = format!("{}:{number}", self.node);
+        let listener = (Arc::clone(&self.line), Arc::downgrade(copies));
+        self.net.listeners.lock().insert(address.clone(), listener);
+        address
+    }
+
+    fn reach(&self, address: &str) -> io::Result<(Port, Arc<Copies>)> {
+        self.line.call(TRAVEL)?;
+        let node = address.split_once(':').and_then(|(node, _)| node.parse().ok());
+        let node: u32 = node.ok_or(io::ErrorKind::InvalidInput)?;
+        if [(self.node, node), (node, self.node)].iter().any(|it| self.net.way(*it) == Way::Cut) {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        let listener = self.net.listeners.lock().get(address).cloned();
+        let alive = listener.filter(|(line, _)| !line.is_cut());
+        let found = alive.and_then(|(line, copies)| Some((line, copies.upgrade()?)));
+        let (line, copies) = found.ok_or(io::ErrorKind::ConnectionRefused)?;
+        Ok((Port { net: Arc::clone(&self.net), node, line }, copies))
+    }
+
+    fn end(self, incoming: Arc<Pipe>, outgoing: Arc<Pipe>) -> End {
+        End { port: self, incoming, outgoing, patience: SILENCE_MAX.into() }
+    }
+}
+
+impl Network for Port {
+    fn connect(&self, address: &str) -> io::Result<Arc<dyn Socket>> {
+        let (other, copies) = self.reach(address).inspect_err(|error| {
+            if error.kind() == io::ErrorKind::TimedOut {
+                thread::sleep(CONNECT_WAIT);
+            }
+        })?;
+        let there = self.net.pipe(self.node, other.node);
+        let back = self.net.pipe(other.node, self.node);
+        let name = format!("copy on {}", other.node);
+        let theirs = other.end(Arc::clone(&there), Arc::clone(&back));
+        thread::Builder::new().name(name).spawn(move || drop(copies.answer(&theirs)))?;
+        Ok(Arc::new(self.clone().end(back, there)))
+    }
+
+    fn is_refused(&self, address: &str) -> bool {
+        self.reach(address).is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
+    }
+}
+
+impl End {
+    fn post(&self, packet: Bytes) {
+        let travel = match self.port.net.way(self.outgoing.ends) {
+            Way::Slow(time) => time,
+            Way::Open | Way::Cut => time_below(TRAVEL),
+        };
+        self.outgoing.change(|flow| flow.packets.push_back((schedule::elapsed() + travel, packet)));
+    }
+}
+
+impl Socket for End {
+    fn receive(&self, into: &mut [u8]) -> io::Result<usize> {
+        let until = schedule::elapsed() + *self.patience.lock();
+        let mut flow = self.incoming.flow.lock();
+        loop {
+            if flow.is_broken || self.port.line.is_cut() {
+                return Err(io::ErrorKind::ConnectionReset.into());
+            }
+            let now = schedule::elapsed();
+            let is_open = self.port.net.way(self.incoming.ends) != Way::Cut;
+            let next = match flow.packets.front_mut().filter(|_| is_open) {
+                Some((due, packet)) if *due <= now => {
+                    let count = packet.len().min(into.len());
+                    packet.copy_to_slice(&mut into[..count]);
+                    if count > 0 && packet.is_empty() {
+                        flow.packets.pop_front();
+                    }
+                    return Ok(count);
+                }
+                Some((due, _)) => until.min(*due),
+                None => until,
+            };
+            if now >= until {
+                return Err(io::ErrorKind::TimedOut.into());
+            }
+            self.incoming.moved.wait_for(&mut flow, next - now);
+        }
+    }
+
+    fn send(&self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        self.port.line.call(SEND)?;
+        if self.incoming.flow.lock().is_broken {
+            return Err(io::ErrorKind::BrokenPipe.into());
+        }
+        let packet = parts.iter().map(|part| &**part).collect::<Vec<&[u8]>>().concat();
+        let count = packet.len();
+        self.post(packet.into());
+        Ok(count)
+    }
+
+    fn set_patience(&self, patience: Duration) -> io::Result<()> {
+        *self.patience.lock() = patience;
+        Ok(())
+    }
+
+    fn hang_up(&self) {
+        self.incoming.change(|flow| flow.is_broken = true);
+        self.post(Bytes::new());
+    }
+}
+
+impl Drop for End {
+    fn drop(&mut self) {
+        self.hang_up();
+    }
+}
+
+impl fmt::Debug for End {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "connection {:?}", self.outgoing.ends)
+    }
+}

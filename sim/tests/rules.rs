@@ -1,0 +1,44 @@
+//! Each rule of the cluster's protocol is needed, and the simulation of several nodes finds when it is broken. Beside
+//! faults that leave a quorum, shards are served.
+
+use thetis_sim::cluster::{OUTAGES, SCENARIOS, Scenario};
+use thetis_sim::{Setting, play_many, seeds};
+use thetis_types::thread::each;
+
+/// Seeds in which a fault must show.
+const SEEDS_MAX: u64 = 100;
+
+/// What is lost without the rule. The same seed must lose nothing with it.
+fn loss(scenario: &Scenario) -> Result<String, String> {
+    let play = |seed, planted| scenario.play(Setting { seed, planted, is_recorded: false }).failure;
+    let broken = (1..=SEEDS_MAX).find_map(|seed| Some((seed, play(seed, scenario.fault)?)));
+    let (seed, failure) = broken.ok_or("the fault is not found")?;
+    match play(seed, "") {
+        None => Ok(format!("seed {seed}: {:.150}", failure.lines().nth(1).unwrap_or(&failure))),
+        Some(failure) => Err(format!("seed {seed} fails with the rule, too: {failure}")),
+    }
+}
+
+#[test]
+fn a_planted_fault_is_found_for_each_rule() {
+    let found = each(&SCENARIOS, 2, |scenario| {
+        let loss = loss(scenario);
+        println!("{}\n    {loss:?}", scenario.rule);
+        loss.is_ok()
+    });
+    assert!(!found.contains(&false), "see above");
+}
+
+#[test]
+fn a_quorum_is_enough() {
+    let failures = OUTAGES.map(|play| play_many(play, 2, seeds(1, 5), |_, _| {}).failures);
+    assert!(failures.iter().all(|it| it.is_empty()), "{failures:#?}");
+}
+
+#[test]
+fn the_rules_are_those_of_the_specification() {
+    let page = include_str!("../../spec/README.md").lines();
+    let rows = page.skip_while(|line| !line.starts_with("| rule |")).skip(2);
+    let rules: Vec<&str> = rows.map_while(|row| Some(row.split('|').nth(1)?.trim())).collect();
+    assert_eq!(rules, SCENARIOS.map(|scenario| scenario.rule));
+}
