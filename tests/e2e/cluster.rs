@@ -54,7 +54,7 @@ pub(crate) struct Writer {
 
 /// What a writer's producer was told is there.
 pub(crate) struct Written {
-    topic: String,
+    pub(crate) topic: String,
     acknowledged: Value,
     pauses_ms: Vec<u64>,
 }

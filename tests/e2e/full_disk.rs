@@ -27,10 +27,10 @@ const BALLAST_BYTES: usize = 100 << 20;
 const PRODUCES_MAX: i64 = 500;
 
 /// A file system over a directory, unmounted when dropped.
-struct Mount(PathBuf);
+pub(crate) struct Mount(PathBuf);
 
 impl Mount {
-    fn over(path: &Path, size: &str) -> Option<Mount> {
+    pub(crate) fn over(path: &Path, size: &str) -> Option<Mount> {
         let size = format!("size={size}");
         let mount =
             Command::new("mount").args(["-t", "tmpfs", "-o", &size, "none"]).arg(path).output();

@@ -15,7 +15,8 @@ use thetis_e2e::server::{Server, Stop};
 use thetis_e2e::wire::requests::eventually;
 use thetis_e2e::{reproduce, say};
 use thetis_text::client::Client;
-use thetis_types::ErrorKind;
+use thetis_text::command::From;
+use thetis_types::{ErrorKind, Offset};
 
 use crate::cluster::{Writer, await_copies};
 
@@ -31,6 +32,9 @@ const PAUSE_MAX_MS: u64 = 10_000;
 const PAUSE_MEDIAN_MAX_MS: u64 = 7_000;
 /// How long a text client waits for an answer before it asks another node.
 const ANSWER_WAIT: Duration = Duration::from_secs(2);
+
+/// Its pause between two records, so that those of an hour can be checked in minutes.
+const PUT_EVERY: Duration = Duration::from_millis(5);
 
 /// Writes numbers to a text topic, through whatever node answers. A number is sent once.
 pub(crate) struct TextWriter {
@@ -56,6 +60,7 @@ impl TextWriter {
         assert_eq!(made.expect("it is made"), "OK");
         let (mut turn, mut number, mut last) = (0, 0, Instant::now());
         while !is_over.load(Ordering::Relaxed) {
+            thread::sleep(PUT_EVERY);
             number += 1;
             let put = client.as_mut().map(|client| client.put(&writer.topic, &number.to_string()));
             if !matches!(put, Some(Ok(()))) {
@@ -78,14 +83,19 @@ impl TextWriter {
         client.set_wait(None).expect("the connection is new");
         let mut found: Vec<u64> = Vec::new();
         // Its node may be handing it over.
-        let mut next = || {
-            eventually("the topic is served", || match client.get(&self.topic) {
-                Err(error) if error.kind() == ErrorKind::Unavailable => None,
-                read => Some(read.expect("it can be read")),
+        let mut next = |at: usize| {
+            let from = From::At(Offset(at as u64));
+            eventually("the topic is served", || {
+                match client.read(&self.topic, &from, Duration::ZERO) {
+                    Err(error) if error.kind() == ErrorKind::Unavailable => None,
+                    read => Some(read.expect("it can be read")),
+                }
             })
         };
-        while let Some(line) = next() {
-            found.push(String::from_utf8_lossy(&line).parse().expect("only numbers were written"));
+        while let Some(records) = next(found.len()) {
+            let numbers =
+                records.values.iter().map(|it| String::from_utf8_lossy(it).parse::<u64>());
+            found.extend(numbers.map(|number| number.expect("only numbers were written")));
         }
         let all = found.len();
         found.retain(|number| self.acknowledged.binary_search(number).is_ok());
@@ -184,7 +194,7 @@ fn lose_nodes(test: &str, network: Option<&Network>) {
     for node in &nodes {
         written.check(node);
     }
-    text.check(&texts[1]);
+    texts.iter().for_each(|address| text.check(address));
     let is_right =
         [report("Kafka", written.pauses_ms(PAUSE_MIN_MS)), report("text", text.pauses_ms)];
     assert_eq!(is_right, [true; 2], "see above: a partition waited too long");

@@ -311,6 +311,12 @@ impl Server {
         Arc::clone(&self.is_powered)
     }
 
+    /// Whether it has ended by itself; then it counts as stopped.
+    pub fn has_ended(&mut self) -> bool {
+        self.child.take_if(|child| matches!(child.try_wait(), Ok(Some(_))));
+        self.child.is_none()
+    }
+
     /// Starts a stopped server again.
     pub fn start_again(&mut self) {
         assert!(self.child.is_none(), "the server still runs");

@@ -51,7 +51,8 @@ def produce(bootstrap: str, topic: str, partitions: int, profile: str) -> None:
         for partition in range(partitions):
             producer.produce(topic, str(number), partition=partition, on_delivery=delivered)
         number += 1
-        producer.poll(0.002)
+        producer.poll(0)
+        time.sleep(0.01)
     left = producer.flush(PATIENCE)
     wrote = {"acknowledged": acknowledged, "failures": failures[:5], "left": left, "pauses_ms": pauses_ms}
     print("wrote", json.dumps(wrote), flush=True)
