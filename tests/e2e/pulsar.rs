@@ -40,3 +40,17 @@ fn one_topic_for_both_protocols() {
     let wanted: Vec<&Value> = expected.iter().step_by(10).map(|record| &record[2]).collect();
     assert_eq!(left[0]["left"], json!(wanted));
 }
+
+/// The reader waits at the end of the topic while each transaction is open.
+#[test]
+fn only_committed_records_of_kafka_are_seen() {
+    const TEST: &str = "pulsar::only_committed_records_of_kafka_are_seen";
+    reproduce(TEST);
+    let address = free_address();
+    let Some(server) = Server::start_ours_with(TEST, &[format!("--pulsar={address}")]) else {
+        return;
+    };
+    let url = format!("pulsar://{address}");
+    let found = Driver::python("pulsar_committed.py", &[&url, server.bootstrap()]).finish_json();
+    assert_eq!(found, [json!({ "read": ["first", "second"] }), json!({ "more": false })]);
+}

@@ -17,6 +17,7 @@ mod answers_test;
 mod broker;
 #[cfg(test)]
 mod cluster_test;
+mod committed;
 pub mod compaction;
 pub mod compactor;
 #[cfg(test)]

@@ -48,13 +48,16 @@ pub(crate) fn superseded(
     let mut at = partition.stream.trim_offset();
     while at < horizon {
         let entries = match partition.stream.read(at, READ_BYTES)? {
-            Read::Entries(entries) => entries,
+            Read::Entries(entries) => partition.committed(entries)?,
             Read::Trimmed(start) => {
                 at = start;
                 continue;
             }
             Read::End(_) => break,
         };
+        if entries.is_empty() {
+            break;
+        }
         for entry in entries {
             at = entry.range().end;
             // One that does not come apart, such as an encrypted one, stays.

@@ -17,7 +17,7 @@ use tokio::sync::mpsc::unbounded_channel;
 
 use crate::error::Refused;
 use crate::names::TopicName;
-use crate::partition::Partition;
+use crate::partition::{KeepCommitted, Partition};
 use crate::wire::ServerError;
 
 /// What addresses of clients begin with.
@@ -52,6 +52,7 @@ pub struct Front {
     pub(crate) settings: Settings,
     pub(crate) cursors: Mutex<HashMap<ShardId, Arc<Cursors>>>,
     partitions: Mutex<HashMap<StreamId, Arc<Partition>>>,
+    keep_committed: KeepCommitted,
     next_number: AtomicU64,
     /// Those that are known to be there.
     pub(crate) namespaces: RwLock<HashSet<String>>,
@@ -60,12 +61,17 @@ pub struct Front {
 impl Front {
     /// The front over the topics of `catalog`. Needs tokio's runtime of several threads.
     #[must_use]
-    pub fn new(catalog: Arc<Catalog>, settings: Settings) -> Arc<Front> {
+    pub fn new(
+        catalog: Arc<Catalog>,
+        settings: Settings,
+        keep_committed: KeepCommitted,
+    ) -> Arc<Front> {
         let front = Arc::new(Front {
             catalog,
             settings,
             cursors: Mutex::default(),
             partitions: Mutex::default(),
+            keep_committed,
             next_number: AtomicU64::new(1),
             namespaces: RwLock::default(),
         });
@@ -184,7 +190,14 @@ impl Front {
         };
         partitions = self.partitions.lock();
         let clock = self.catalog.environment().clock.clone();
-        let made = Partition::new(stream.clone(), name.clone(), index, cursors, clock);
+        let made = Partition::new(
+            stream.clone(),
+            name.clone(),
+            index,
+            cursors,
+            clock,
+            self.keep_committed.clone(),
+        );
         let partition = partitions.entry(stream.id()).or_insert_with(|| made.clone());
         // The stream was away, and others have written to it.
         if !partition.stream.is_same(stream) {

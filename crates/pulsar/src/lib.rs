@@ -29,4 +29,5 @@ pub mod wire;
 
 pub use front::{ENCRYPTED, Front, PLAIN, Settings};
 pub use http::serve_http;
+pub use partition::KeepCommitted;
 pub use session::serve;

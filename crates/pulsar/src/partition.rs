@@ -6,8 +6,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use thetis_cursor::{Cursors, Position};
 use thetis_stream::Stream;
-use thetis_types::Offset;
 use thetis_types::clock::Clock;
+use thetis_types::{Offset, StoredEntry};
 
 use crate::dedup::Sequences;
 use crate::error::Refused;
@@ -16,6 +16,11 @@ use crate::names::TopicName;
 use crate::outbox::Outbox;
 use crate::subscription::Subscription;
 use crate::wire::{AccessMode, Close, Command, ProducerSuccess, ServerError};
+
+/// Cuts entries of a stream off where an open transaction of Kafka begins, and empties those of aborted ones; or says why
+/// that is not known. May block.
+pub type KeepCommitted =
+    Arc<dyn Fn(&Stream, &mut Vec<StoredEntry>) -> Result<(), String> + Send + Sync>;
 
 /// A producer that is connected.
 pub(crate) struct Seat {
@@ -52,6 +57,7 @@ pub(crate) struct Partition {
     /// None of a topic that nothing outlives.
     cursors: Option<Arc<Cursors>>,
     pub(crate) clock: Arc<dyn Clock>,
+    keep_committed: KeepCommitted,
     producers: Mutex<Producers>,
     subscriptions: Mutex<HashMap<String, Arc<Subscription>>>,
     /// What producers have sent, if messages that come twice are dropped.
@@ -65,6 +71,7 @@ impl Partition {
         index: Option<u32>,
         cursors: Option<Arc<Cursors>>,
         clock: Arc<dyn Clock>,
+        keep_committed: KeepCommitted,
     ) -> Arc<Partition> {
         Arc::new(Partition {
             stream,
@@ -72,10 +79,21 @@ impl Partition {
             index,
             cursors,
             clock,
+            keep_committed,
             producers: Mutex::default(),
             subscriptions: Mutex::default(),
             sequences: Mutex::default(),
         })
+    }
+
+    /// What consumers may see of entries that were read; none while the first belongs to an open transaction.
+    pub(crate) fn committed(
+        &self,
+        mut entries: Vec<StoredEntry>,
+    ) -> Result<Vec<StoredEntry>, Refused> {
+        tokio::task::block_in_place(|| (self.keep_committed)(&self.stream, &mut entries))
+            .map_err(|why| Refused::new(ServerError::ServiceNotReady, why))?;
+        Ok(entries)
     }
 
     /// Lets a producer write, or has it wait. What it is told goes to its outbox.

@@ -16,6 +16,9 @@ pub(crate) fn is_earliest(id: &MessageId) -> bool {
     id.ledger == u64::MAX || id.entry == u64::MAX
 }
 
+/// Entries without a message that are passed over in the search for the last one.
+const PASSED_ENTRIES_MAX: usize = 10_000;
+
 impl Partition {
     /// The id of the entry that begins at `offset`.
     pub(crate) fn id_of(&self, offset: Offset) -> MessageId {
@@ -57,16 +60,22 @@ impl Partition {
         Ok(cursor)
     }
 
-    /// The last entry; none if there is nothing.
+    /// The last entry that consumers get; none if there is nothing. A reader waits until it has come that far.
     fn last_entry(&self) -> Result<Option<StoredEntry>, Refused> {
-        let (start, end) = (self.stream.trim_offset(), self.stream.committed_end());
-        if start >= end {
-            return Ok(None);
+        let (start, mut end) = (self.stream.trim_offset(), self.stream.committed_end());
+        let mut passed = 0;
+        while start < end {
+            let read = tokio::task::block_in_place(|| self.stream.read(Offset(end.0 - 1), 1))?;
+            let Read::Entries(entries) = read else { break };
+            let Some(entry) = entries.first().cloned() else { break };
+            let is_shown =
+                self.committed(entries)?.iter().any(|it| !matches!(to_pulsar(it), Ok(None)));
+            if is_shown || passed == PASSED_ENTRIES_MAX {
+                return Ok(Some(entry));
+            }
+            (end, passed) = (entry.base_offset, passed + 1);
         }
-        match tokio::task::block_in_place(|| self.stream.read(Offset(end.0 - 1), 1))? {
-            Read::Entries(entries) => Ok(entries.into_iter().next()),
-            Read::End(_) | Read::Trimmed(_) => Ok(None),
-        }
+        Ok(None)
     }
 
     /// The id of the last message; all ones if there is none.

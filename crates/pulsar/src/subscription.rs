@@ -328,7 +328,7 @@ impl Subscription {
                 }
                 _ => {
                     drop(inner);
-                    return self.read(at, due);
+                    return self.read(partition, at, due);
                 }
             }
         }
@@ -336,9 +336,22 @@ impl Subscription {
     }
 
     /// Reads what lies at `at`.
-    fn read(&self, at: Offset, due: Option<Duration>) -> Result<Step, Refused> {
+    fn read(
+        &self,
+        partition: &Partition,
+        at: Offset,
+        due: Option<Duration>,
+    ) -> Result<Step, Refused> {
+        // The marker of a transaction that is found open lies behind this.
+        let end = self.stream.committed_end();
         match tokio::task::block_in_place(|| self.stream.read(at, READ_BYTES)) {
-            Ok(Read::Entries(entries)) => self.inner.lock().ahead = entries.into(),
+            Ok(Read::Entries(entries)) => {
+                let entries = partition.committed(entries)?;
+                if entries.is_empty() {
+                    return Ok(Step::WaitBeyond(end, due));
+                }
+                self.inner.lock().ahead = entries.into();
+            }
             Ok(Read::Trimmed(start)) => {
                 let gone = OffsetRange::new(at, start);
                 // It is finished, whoever wanted it.
@@ -364,7 +377,12 @@ impl Subscription {
     /// Gives an entry to whoever gets it.
     fn offer(&self, inner: &mut Inner, partition: &Partition, entry: &StoredEntry) {
         let range = entry.range();
-        let message = to_pulsar(entry).unwrap_or_else(|error| {
+        let message = to_pulsar(entry);
+        if let Ok(None) = message {
+            // No consumer gets it, so none would acknowledge it.
+            let _ = self.position.finish(&[range]);
+        }
+        let message = message.unwrap_or_else(|error| {
             tracing::warn!(topic = %partition.name, offset = %range.start, %error, "a message is passed over");
             None
         });

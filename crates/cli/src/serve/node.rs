@@ -114,7 +114,7 @@ impl Node {
                 Some(Text { front, server: tokio::spawn(server) })
             }
         };
-        let (pulsar, at) = pulsar.serve(settings, &storage, &access, &clients, &stopped)?;
+        let (pulsar, at) = pulsar.serve(settings, &storage, &access, broker.clone(), &stopped)?;
         if let Some(listener) = kafka_for_nodes {
             tokio::spawn(thetis_kafka::serve_nodes(broker.clone(), listener, stopped.clone()));
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_access::Access;
-use thetis_net::Clients;
+use thetis_kafka::Broker;
 use thetis_pulsar::Front;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -92,7 +92,7 @@ impl Listeners {
         settings: &Settings,
         storage: &Storage,
         access: &Arc<Access>,
-        clients: &Clients,
+        broker: Arc<Broker>,
         stopped: &watch::Receiver<bool>,
     ) -> Result<(JoinHandle<()>, Vec<String>), Failure> {
         let all = self.0.iter();
@@ -112,9 +112,12 @@ impl Listeners {
                 authenticates: settings.pulsar_authenticate,
                 auto_create_topics: settings.topic_auto_create,
                 connections_max: 10_000,
-                clients: clients.clone(),
+                clients: broker.settings().clients.clone(),
                 silence_max: SILENCE_MAX,
             },
+            Arc::new(move |stream, entries| {
+                broker.keep_committed(stream, entries).map_err(|error| error.to_string())
+            }),
         );
         let mut served = JoinSet::new();
         if !self.0.is_empty() {

@@ -115,6 +115,7 @@ fn message_at(partition: &Partition, at: Offset) -> Answered {
     let read =
         tokio::task::block_in_place(|| partition.stream.read(at, 1)).map_err(Refused::from)?;
     let Read::Entries(entries) = read else { return Err(none()) };
+    let entries = partition.committed(entries)?;
     let entry = entries.first().ok_or_else(none)?;
     let parsed = to_pulsar(entry).ok().flatten().and_then(|message| parse(&message).ok());
     let Parsed { metadata, payload: stored } = parsed.as_ref().ok_or_else(none)?;
