@@ -24,7 +24,7 @@ pub enum Mode {
     /// One consumer gets everything, in order; the others wait for it to leave. Among those that are equal, this number
     /// decides who it is, so that the partitions of a topic are spread.
     One(u32),
-    /// Whoever has room.
+    /// Any consumer with room.
     Any,
     /// The one that has the key.
     ByKey,
@@ -324,7 +324,7 @@ impl Delivery {
         None
     }
 
-    /// Where an entry ends that somebody has, whoever it is.
+    /// Where an entry ends that any consumer has.
     #[must_use]
     pub fn end_of(&self, start: Offset) -> Option<Offset> {
         self.members.values().find_map(|member| member.has.get(&start)).map(|entry| entry.end)

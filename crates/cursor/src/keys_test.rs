@@ -98,7 +98,7 @@ impl State {
         assert_eq!(self.hands.insert(at, given.to), None, "somebody had it: {self:?}");
     }
 
-    /// Whoever is there gets everything that is left, if they finish what they have.
+    /// The remaining consumers get everything that is left, if they finish what they have.
     fn check_not_stuck(&self) {
         let mut state = self.clone();
         if state.delivery.consumers().next().is_none() {

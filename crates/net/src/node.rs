@@ -31,7 +31,7 @@ const READ_BYTES: usize = 64 << 10;
 
 static MESSAGES: AtomicU64 = AtomicU64::new(0);
 
-/// Counts a message to another node. Whoever sends one calls this.
+/// Counts a message to another node. Each sender calls this.
 pub fn count_message() {
     MESSAGES.fetch_add(1, Ordering::Relaxed);
 }

@@ -52,7 +52,7 @@ impl Front {
         Ok((Some(policies), Condition::Version(stored.version)))
     }
 
-    /// Changes the policies of this name, made if there are none, whoever else changes them. Blocks.
+    /// Changes the policies of this name, made if there are none, also beside other changes. Blocks.
     pub(crate) fn change_policies(
         &self,
         kind: Kind,

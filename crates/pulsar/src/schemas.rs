@@ -69,7 +69,7 @@ impl Front {
                 known.push(kept(schema, self.catalog.environment().clock.wall_ms()));
                 let json = serde_json::to_vec(&known).expect("text and numbers are always JSON");
                 let put = Write::put(key.clone(), SCHEMAS.seal(&json)).only_if(condition);
-                // Whoever was faster may have registered the same one.
+                // A faster client may have registered the same one.
                 if self.catalog.environment().meta.write(put)?.done().is_some() {
                     return Ok(version(known.len() - 1));
                 }
@@ -181,9 +181,9 @@ fn told(kept: &Kept) -> Schema {
 /// How the schemas of a topic have to go together.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Strategy {
-    /// Whoever knows the new one reads what was written before.
+    /// A consumer with the new one reads what was written before.
     reads_old: bool,
-    /// Whoever knows the one before reads what is written from now on.
+    /// A consumer with the one before reads what is written from now on.
     is_read_by_old: bool,
     /// That holds for all of them, not only for the last one.
     is_transitive: bool,

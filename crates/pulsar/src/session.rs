@@ -202,7 +202,7 @@ impl Session {
                 Ok(())
             }
             (None, _) => {
-                // Whoever waits for an answer goes on without what it asked for.
+                // A client that waits for an answer goes on without what it asked for.
                 tracing::debug!(r#type, "a command is not served");
                 Ok(())
             }
@@ -244,7 +244,7 @@ impl Session {
 
     /// Has an answer sent behind those to all messages before.
     async fn answer_later(&self, answer: impl Future<Output = Option<Command>> + Send + 'static) {
-        // Whoever sends them ends with the session.
+        // The task that sends them ends with the session.
         let _ = self.answers.send(Box::pin(answer)).await;
     }
 

@@ -285,7 +285,7 @@ impl Subscription {
         self.position.look(ask)
     }
 
-    /// Takes these messages as finished, whoever has them.
+    /// Takes these messages as finished, also those that consumers have.
     pub(crate) async fn finish(&self, ranges: &[OffsetRange]) -> Result<(), Refused> {
         if let (Some(record), Some(log)) = (self.position.finish(ranges), self.position.log()) {
             let _ = place(log, &record).await?.committed().await?;
@@ -354,7 +354,7 @@ impl Subscription {
             }
             Ok(Read::Trimmed(start)) => {
                 let gone = OffsetRange::new(at, start);
-                // It is finished, whoever wanted it.
+                // It is finished, also if no consumer got it.
                 let _ = self.position.finish(&[gone]);
                 self.inner.lock().delivery.pass(gone);
             }
@@ -374,7 +374,7 @@ impl Subscription {
         Ok(Step::Again)
     }
 
-    /// Gives an entry to whoever gets it.
+    /// Gives an entry to the consumer whose turn it is.
     fn offer(&self, inner: &mut Inner, partition: &Partition, entry: &StoredEntry) {
         let range = entry.range();
         let message = to_pulsar(entry);

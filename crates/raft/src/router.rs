@@ -104,8 +104,8 @@ impl Router {
         answer
     }
 
-    /// Returns when this member knows a leader that is not at `address`. One that is cut off answers nobody, and whoever
-    /// waited for it to the end would be taken for lost, too.
+    /// Returns when this member knows a leader that is not at `address`. One that is cut off answers nobody, and a node
+    /// that waited for it to the end would be taken for lost, too.
     async fn another_leads(&self, address: &str) {
         let Some(home) = &self.home else { return std::future::pending().await };
         let mut metrics = home.leader.raft.metrics();

@@ -161,7 +161,7 @@ impl Consumers {
                 if before.as_ref().is_some_and(|member| member.epoch != LEAVING_FOR_NOW) {
                     return Err(Code::UnreleasedInstanceId);
                 }
-                // Whoever takes its place gets its share.
+                // The member that takes its place gets its share.
                 self.members.remove(&holder);
                 let target = Arc::make_mut(&mut self.target);
                 if let Some(share) = target.shares.remove(&holder) {

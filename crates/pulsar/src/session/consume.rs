@@ -97,7 +97,7 @@ impl Session {
         partition.unsubscribe(&subscription.name).await
     }
 
-    /// Messages are finished. Whoever asks for an answer gets it when that is durable.
+    /// Messages are finished. A client that asks for an answer gets it when that is durable.
     pub(super) async fn acknowledge(&self, ack: Ack) {
         let Ok((_, subscription)) = self.consumer(ack.consumer_id) else { return };
         let Some(request_id) = ack.request_id else {

@@ -99,7 +99,7 @@ impl Session {
                     .map(|it| Some(it.range.start))
                     .map_err(Refused::from),
                 Ok(Placed::Repeat(at)) => {
-                    // Whoever hears that it is there may rely on that.
+                    // A client that hears that it is there may rely on that.
                     partition.stream.wait_beyond(at).await;
                     Ok(None)
                 }

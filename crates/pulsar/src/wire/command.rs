@@ -14,7 +14,7 @@ pub enum AccessMode {
     Exclusive = 1,
     /// The same, but it waits until it is alone.
     WaitForExclusive = 2,
-    /// The same, but whoever is there has to go.
+    /// The same, but other producers have to go.
     ExclusiveWithFencing = 3,
 }
 

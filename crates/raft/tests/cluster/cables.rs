@@ -1,4 +1,4 @@
-//! Connections that can be cut: whoever is cut off reaches nobody and is reached by nobody. The others are told so, or
+//! Connections that can be cut: a node that is cut off reaches nobody and is reached by nobody. The others are told so, or
 //! hear nothing.
 
 use std::collections::HashSet;

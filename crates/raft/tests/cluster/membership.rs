@@ -177,7 +177,7 @@ fn who_is_cut_off_answers_nothing_and_the_others_go_on() {
     assert_eq!(found.map(|stored| stored.value), Some(Bytes::from("after")));
 }
 
-/// A question that it took and never answers goes to the next leader, before whoever asked is taken for lost, too.
+/// A question that it took and never answers goes to the next leader, before the asking node is taken for lost, too.
 #[test]
 fn a_leader_that_falls_silent_holds_up_nobody() {
     let world = World::default();
