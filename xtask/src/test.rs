@@ -39,6 +39,7 @@ pub(crate) fn run(repository: &Path) -> Result<bool> {
         count.step(name, passed);
     };
     step("fmt", cargo(repository).args(["fmt", "--all", "--check"]));
+    step("ruff", &mut tools::ruff(repository));
     for targets in [["--all-targets"].as_slice(), &END_TO_END] {
         let mut clippy = cargo(repository);
         clippy.args(["clippy", "--workspace"]).args(targets).args(["--", "-D", "warnings"]);

@@ -8,7 +8,12 @@ import time
 
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicPartition
 from confluent_kafka.admin import (
-    AdminClient, ConfigResource, ConfigSource, NewTopic, ScramCredentialInfo, ScramMechanism,
+    AdminClient,
+    ConfigResource,
+    ConfigSource,
+    NewTopic,
+    ScramCredentialInfo,
+    ScramMechanism,
     UserScramCredentialUpsertion,
 )
 
@@ -65,8 +70,8 @@ class Server:
 
     def write(self, records):
         producer = Producer({**self.settings, "enable.idempotence": True})
-        for topic, partition, _, time, key, value, headers in records:
-            producer.produce(topic, value, key, partition, timestamp=time, headers=headers)
+        for topic, partition, _, timestamp, key, value, headers in records:
+            producer.produce(topic, value, key, partition, timestamp=timestamp, headers=headers)
         if producer.flush(PATIENCE):
             sys.exit("not everything was written")
 

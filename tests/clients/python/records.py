@@ -9,8 +9,8 @@ import json
 import sys
 
 import confluent_kafka as confluent
-from confluent_kafka import admin as confluent_admin
 import kafka
+from confluent_kafka import admin as confluent_admin
 
 PATIENCE_S = 60
 

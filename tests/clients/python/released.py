@@ -172,7 +172,7 @@ class Node:
 
     def __init__(self, program, out):
         self.command = [program, "serve", "--data", f"{out}/data", "--objects", f"file://{out}/objects", *FLAGS]
-        self.log = open(f"{out}/log", "w")
+        self.log = open(f"{out}/log", "w")  # noqa: SIM115 - every start of the node writes to it
         self.bootstrap, self.text = "127.0.0.1:19092", "127.0.0.1:19091"
         self.start()
 
@@ -279,7 +279,7 @@ def write_text(node):
     for request, answer in [("REGISTER lines", "OK"), ("REGISTER quick durability=os", "OK"),
                             *[(f"PUT lines line {n}", "OK") for n in range(40)], ("PUT quick one", "OK"),
                             ("CURSOR lines first", "OK 0"), ("ACK lines first 11", "OK 11"),
-                            ("CURSOR lines second 30", "OK 30"), *[(f"GET lines", f"OK line {n}") for n in range(5)],
+                            ("CURSOR lines second 30", "OK 30"), *[("GET lines", f"OK line {n}") for n in range(5)],
                             ("TRIM lines 3", "OK 3")]:
         expect(text.ask(request), answer, request)
     attempt = text.ask("ATTEMPT lines").removeprefix("OK ")
