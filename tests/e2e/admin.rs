@@ -12,7 +12,7 @@ use thetis_e2e::wire::requests::eventually;
 use thetis_e2e::wire::{Connection, code};
 use thetis_e2e::{reproduce, say};
 
-fn get(address: &str, path: &str) -> (u16, String) {
+pub(crate) fn get(address: &str, path: &str) -> (u16, String) {
     let mut socket = TcpStream::connect(address).expect("the listener accepts");
     let request = format!("GET {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n");
     socket.write_all(request.as_bytes()).expect("a request can be sent");

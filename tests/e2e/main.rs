@@ -29,6 +29,7 @@ mod lookups;
 mod lost_nodes;
 mod many_partitions;
 mod many_updates;
+mod metadata_stores;
 mod neighbours;
 mod object;
 mod packages;

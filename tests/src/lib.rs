@@ -8,6 +8,7 @@ pub mod apache;
 pub mod corpus;
 pub mod disk;
 pub mod driver;
+pub mod etcd;
 pub mod machine;
 pub mod network;
 pub mod proxy;

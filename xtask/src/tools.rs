@@ -1,5 +1,5 @@
 //! What the tests need and a machine with only Rust does not have: Debian packages, a Python environment, cargo-deny, a
-//! model checker, Apache Kafka and an S3 server under `.tools/`, kafkajs beside its drivers. Everything is pinned; what
+//! model checker, Apache Kafka, etcd and an S3 server under `.tools/`, kafkajs beside its drivers. Everything is pinned; what
 //! is there already is not installed again. Production code needs none of it.
 
 use std::fs;
@@ -65,6 +65,7 @@ pub(crate) fn install(repository: &Path) -> Result<()> {
     tlc(repository)?;
     kafka(repository)?;
     s3_server(repository)?;
+    etcd(repository)?;
     node(&repository.join("tests/clients/js"))
 }
 
@@ -230,6 +231,38 @@ pub(crate) fn s3_server(repository: &Path) -> Result<()> {
     }
     command::run(cargo.arg(&root))?;
     fs::write(&mark, S3_SERVER).with_context(|| format!("could not write {}", mark.display()))
+}
+
+/// Debian's etcd, unless it is there. Its packages are only unpacked, because installing them starts a service.
+pub(crate) fn etcd(repository: &Path) -> Result<()> {
+    const PACKAGES: [&str; 2] = ["etcd-server", "etcd-client"];
+    let root = repository.join(".tools/etcd");
+    let mark = root.join("installed.txt");
+    if mark.exists() || std::env::var_os("THETIS_E2E_ETCD").is_some() {
+        return Ok(());
+    }
+    if !command::exists("apt-get") {
+        bail!("missing: etcd and etcdctl; name their directory in THETIS_E2E_ETCD");
+    }
+    fs::create_dir_all(&root).with_context(|| format!("could not create {}", root.display()))?;
+    let download =
+        || command::run(Command::new("apt-get").arg("download").args(PACKAGES).current_dir(&root));
+    if download().is_err() {
+        // The lists of packages are missing or old.
+        let update =
+            [privileges(&PACKAGES)?, vec!["apt-get", "-o", APT_LOCK_WAIT, "update"]].concat();
+        command::run(Command::new(update[0]).args(&update[1..]))?;
+        download()?;
+    }
+    for entry in fs::read_dir(&root)? {
+        let package = entry?.path();
+        if package.extension().is_some_and(|it| it == "deb") {
+            command::run(Command::new("dpkg-deb").arg("--extract").arg(&package).arg(&root))?;
+            fs::remove_file(package)?;
+        }
+    }
+    fs::write(&mark, PACKAGES.join(" "))
+        .with_context(|| format!("could not write {}", mark.display()))
 }
 
 /// `npm ci`, unless what is there is what the lock file asks for.

@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 pub struct Cluster {
     /// The node that was asked; none where it runs alone.
     pub node: Option<u32>,
+    /// The external store that has the metadata; none where the nodes keep it themselves.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub metadata: Option<String>,
     /// The nodes that are there.
     pub nodes: Vec<ClusterNode>,
     /// All shards: each has some of the partitions of all topics.

@@ -131,12 +131,15 @@ fn status(config: Option<&Path>, args: &StatusArgs) -> Result<Exit, Failure> {
         )?;
         return Ok(Exit::Done);
     };
+    if let Some(store) = &cluster.metadata {
+        output::text(&format!("metadata in {store}\n\n"))?;
+    }
     let mut table = Table::new(&["NODE", "KAFKA", ""]);
     for node in &cluster.nodes {
         let mut notes = Vec::new();
         notes.extend((node.node == asked).then_some("asked"));
         notes.extend(node.draining.then_some("draining"));
-        notes.extend((!node.votes).then_some("no vote"));
+        notes.extend((!node.votes && cluster.metadata.is_none()).then_some("no vote"));
         table.row([node.node.to_string(), node.kafka.clone(), notes.join(", ")]);
     }
     output::text(&(table.text() + "\n"))?;

@@ -17,7 +17,7 @@ use super::encoding;
 pub(crate) use flags::SettingFlags;
 use layers::{Chosen, Layers};
 use settings::Settings;
-use value::{Advertised, OptionalFile, ValueError};
+use value::{Advertised, Listen, OptionalFile, ValueError};
 
 /// Names the configuration file when no `--config` does.
 pub(crate) const CONFIG_VARIABLE: &str = "THETIS_CONFIG";
@@ -172,6 +172,14 @@ pub(crate) enum Problem {
         /// What is not set.
         missing: &'static str,
     },
+    /// Two ways to find a cluster.
+    #[error(
+        "{origin}: cluster.join and metadata.url are both set; nodes find each other in the store, so leave cluster.join out"
+    )]
+    JoinWithStore {
+        /// Where cluster.join stands.
+        origin: Origin,
+    },
     /// A certificate without its key, or the other way round.
     #[error("{origin}: {set} is set and {missing} is not; TLS needs both files")]
     HalfOfTls {
@@ -296,6 +304,9 @@ fn check_relations(settings: &Settings, chosen: &[Chosen], problems: &mut Vec<Pr
             });
         }
         Advertised::Listen | Advertised::At(_) => {}
+    }
+    if settings.metadata_url.is_some() && settings.cluster_join != Listen::Off {
+        problems.push(Problem::JoinWithStore { origin: origin_of(chosen, "cluster.join").clone() });
     }
     let client_ca = ("kafka.tls_client_ca_file", &settings.kafka_tls_client_ca_file);
     let certificate = ("kafka.tls_certificate_file", &settings.kafka_tls_certificate_file);

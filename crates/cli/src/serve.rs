@@ -3,8 +3,10 @@
 
 mod banner;
 mod clustered;
+mod external;
 mod fronts;
 mod logging;
+mod metadata;
 mod node;
 mod pulsar;
 mod sight;

@@ -52,7 +52,7 @@ impl Cluster {
         let silent = (silence > SILENCE_MAX).then(|| {
             format!(
                 "the cluster's metadata has not answered for {} s, so no topic and no owner can change (ONE-AUTHORITY); this node \
-                 must reach more than half of the nodes that vote",
+                 must reach more than half of the nodes that vote, or the store of metadata.url if that is set",
                 silence.as_secs()
             )
         });

@@ -34,5 +34,6 @@ mod types;
 
 pub use client::Client;
 pub use link::{Dialing, Network, Stream, Tcp};
+pub use log::LOG_FILE;
 pub use member::{Member, Options, Peer, Status};
 pub use types::{ClusterId, MemberId};

@@ -29,7 +29,7 @@ use tokio::task::block_in_place;
 use crate::types::{ClusterId, MemberId, Types, decode, encode};
 
 /// The file of the log in a member's directory.
-pub(crate) const LOG_FILE: &str = "raft.redb";
+pub const LOG_FILE: &str = "raft.redb";
 
 const FORMAT: u64 = 1;
 

@@ -18,6 +18,8 @@ const TABLE: &[(&str, &[&str])] = &[
     ("thetis-cursor", &["thetis-types", "thetis-meta", "thetis-stream"]),
     // Its own crate for the sake of the Raft library.
     ("thetis-raft", &["thetis-types", "thetis-meta", "thetis-net"]),
+    // Its own crate, so that the library needs neither HTTP/2 nor a runtime.
+    ("thetis-external", &["thetis-meta", "thetis-net"]),
     ("thetis-records", &["thetis-types"]),
     ("thetis-kafka", FRONT),
     ("thetis-pulsar", FRONT),
@@ -76,6 +78,7 @@ const ANY: &[&str] = &[
     "thetis-net",
     "thetis-access",
     "thetis-raft",
+    "thetis-external",
     "thetis-kafka",
     "thetis-pulsar",
     "thetis-text",

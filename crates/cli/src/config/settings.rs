@@ -5,6 +5,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use thetis_external::StoreUrl;
 use thetis_types::{Durability, Profile};
 
 use super::listeners::Listeners;
@@ -278,11 +279,16 @@ settings! {
 
     /// Address at which other nodes reach this one. Without cluster.join the node founds a cluster with
     /// what it has stored; with it, the default is 1000 above the port of kafka.listen. Both empty: it
-    /// runs alone.
+    /// runs alone, unless metadata.url is set.
     cluster_listen: Listen { key: "cluster.listen", flag: "cluster", default: "" }
 
     /// Address of a node whose cluster this one joins. Not needed any more once it has.
     cluster_join: Listen { key: "cluster.join", flag: "join", default: "" }
+
+    /// Store for the metadata of a cluster: etcd://HOST:PORT,HOST:PORT/PREFIX. All nodes with the same one form a
+    /// cluster, without cluster.join. Options after a ?, with & between them: ca=FILE for TLS, certificate=FILE
+    /// and key=FILE, login_file=FILE, timeout=5s. Empty: the nodes keep their metadata themselves.
+    metadata_url: Option<StoreUrl> { key: "metadata.url", flag: "metadata", default: "" }
 
     /// Where the node stands: a rack, a building, a zone. The copies of a record are kept in different ones
     /// if possible, and Kafka clients see it. Empty: nowhere in particular.

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use thetis_external::{StoreUrl, UrlError};
 use thetis_types::{Durability, Profile, ProfileError};
 
 /// A type that settings can have.
@@ -53,6 +54,8 @@ pub(crate) enum ValueError {
     PathEmpty,
     #[error(transparent)]
     Profile(#[from] ProfileError),
+    #[error(transparent)]
+    Store(#[from] UrlError),
     #[error("{found} is outside {min} to {max}")]
     Range { found: String, min: String, max: String },
 }
@@ -334,6 +337,18 @@ impl Value for OptionalUrl {
 
     fn show(&self) -> String {
         self.0.clone().unwrap_or_default()
+    }
+}
+
+impl Value for Option<StoreUrl> {
+    const UNIT: &'static str = "url|empty";
+
+    fn parse(text: &str) -> Result<Self, ValueError> {
+        Ok((!text.is_empty()).then(|| text.parse()).transpose()?)
+    }
+
+    fn show(&self) -> String {
+        self.as_ref().map(ToString::to_string).unwrap_or_default()
     }
 }
 

@@ -27,7 +27,7 @@ pub(super) fn text(config: &Config, facts: &Facts) -> String {
         "\
 thetis {version}
 {file}  data        {data}
-  durability  {durability}: {survives}
+{metadata}  durability  {durability}: {survives}
   i/o         {io}
   kafka       {kafka}, clients come back to {at}
 {listeners}{text}{pulsar}{admin}
@@ -36,6 +36,10 @@ thetis {version}
         version = env!("CARGO_PKG_VERSION"),
         file = file(config).map_or_else(String::new, |path| format!("  config      {path}\n")),
         data = settings.data_dir.display(),
+        metadata = settings
+            .metadata_url
+            .as_ref()
+            .map_or_else(String::new, |url| format!("  metadata    {}\n", url.place())),
         durability = settings.durability,
         io = facts.io_path,
         kafka = facts.kafka,

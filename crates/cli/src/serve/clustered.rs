@@ -13,18 +13,15 @@ use thetis_catalog::{Defaults, Environment, Node};
 use thetis_cluster::{Cluster, Copies, Objects, Options, Serving};
 use thetis_journal::{Disk, OsDisk};
 use thetis_net::tls::NodeTls;
-use thetis_raft::{Member, MemberId, Peer, Tcp};
 use thetis_types::ShardId;
 use thetis_types::clock::{Clock, Entropy};
 use thetis_types::measure::Samples;
 
+use super::metadata::Metadata;
 use super::store::{journal_options, materializing, object_options, topic_defaults};
 use crate::config::settings::Settings;
 use crate::config::value::{Address, Listen, OptionalUrl};
 use crate::exit::{Exit, Failure};
-
-/// Members that vote. More would make each change slower and no node safer.
-const VOTERS_MAX: usize = 5;
 
 /// How far the port for other nodes is above that for Kafka clients, unless cluster.listen says something else.
 const PORT_ABOVE: u16 = 1000;
@@ -34,7 +31,7 @@ pub(crate) struct Clustered {
     // In the order in which they go.
     cluster: Cluster,
     _copies: Serving,
-    member: Arc<Member>,
+    metadata: Metadata,
 }
 
 impl Clustered {
@@ -66,17 +63,10 @@ impl Clustered {
             bound.map_err(|error| failed(format!("could not listen on {listen}: {error}")))
         };
         let at = |port| Address { host: listen.host.clone(), port }.to_string();
-        let (port, listener) = bind(listen.port)?;
-        let options = thetis_raft::Options {
-            listener,
-            address: at(port),
-            network: Arc::new(Tcp { tls: tls.cloned() }),
-            tls: tls.cloned(),
-            clock: Arc::clone(&clock),
-            entropy: Arc::clone(&entropy),
-            silence: thetis_raft::Options::SILENCE,
-        };
-        let member = Arc::new(member(settings, options).map_err(failed)?);
+        let metadata = Metadata::start(settings, kafka, tls, &clock)?;
+        if let (Metadata::External(_), Some(objects)) = (&metadata, &objects) {
+            check_objects(objects, &*metadata.store())?;
+        }
         let (copies_port, listener) = bind(0)?;
         let (copies, serving) =
             copies(settings, tls, listener).map_err(|it| failed(it.to_string()))?;
@@ -92,13 +82,13 @@ impl Clustered {
         };
         let cluster = Cluster::join(Options {
             environment: Environment {
-                meta: Arc::clone(&member) as Arc<dyn thetis_meta::MetaStore>,
+                meta: metadata.store(),
                 clock,
                 entropy,
                 durability: settings.durability,
             },
             defaults: defaults.map_err(|error| failed(error.to_string()))?,
-            name: member.status().member.0,
+            name: metadata.name(),
             is_founder: settings.cluster_join == Listen::Off,
             node,
             address: at(copies_port),
@@ -107,7 +97,7 @@ impl Clustered {
             objects,
         });
         let cluster = cluster.map_err(|error| failed(error.to_string()))?;
-        Ok(Clustered { cluster, _copies: serving, member })
+        Ok(Clustered { cluster, _copies: serving, metadata })
     }
 
     pub(super) fn cluster(&self) -> &Cluster {
@@ -119,14 +109,12 @@ impl Clustered {
         let view = self.cluster.catalog().view();
         let mut states = self.cluster.copies();
         let files = self.cluster.underreplicated_files();
-        let members = self.member.status().members;
+        let voters = self.metadata.voters();
         let node = |node: &Node| ClusterNode {
             node: node.id,
             kafka: Address { host: node.kafka.0.clone(), port: node.kafka.1 }.to_string(),
             draining: node.is_draining,
-            votes: members
-                .iter()
-                .any(|it| it.votes && Some(it.member.0) == self.cluster.name(node.id)),
+            votes: self.cluster.name(node.id).is_some_and(|name| voters.contains(&name)),
         };
         let shards = view.shards.iter().map(|(id, shard)| {
             let mut states = states.remove(id).unwrap_or_default();
@@ -142,6 +130,7 @@ impl Clustered {
         });
         thetis_admin::Cluster {
             node: Some(self.cluster.node()),
+            metadata: self.metadata.place(),
             shards: shards.collect(),
             nodes: view.nodes.values().map(node).collect(),
         }
@@ -150,12 +139,17 @@ impl Clustered {
     /// Waits until the node's part of the metadata has stopped. The node must end then: it hears of no change any more, and
     /// others would go on giving it shards.
     pub(super) async fn failed(&self) -> Failure {
-        let why = self.member.failed().await;
+        let why = self.metadata.failed().await;
         Failure::new(
             Exit::Failed,
             format!("the cluster's metadata cannot be kept on this node: {why}"),
         )
         .hint("the other nodes go on; make room on its disk or replace that, and start it again")
+    }
+
+    /// What keeps the cluster from its work, causes first.
+    pub(super) fn faults(&self) -> Vec<thetis_types::Fault> {
+        self.metadata.fault().into_iter().chain(self.cluster.faults()).collect()
     }
 
     /// Adds what only a cluster has.
@@ -175,8 +169,9 @@ impl Clustered {
         match is_known {
             Ok(true) => Ok(()),
             Ok(false) => {
+                let flag = if self.metadata.place().is_some() { "--metadata" } else { "--join" };
                 let why = format!(
-                    "there is no node {node}; `thetis cluster status` shows all, and `thetis serve --join` starts a new one"
+                    "there is no node {node}; `thetis cluster status` shows all, and `thetis serve {flag}` starts a new one"
                 );
                 Err(Unexplained::Unknown(why))
             }
@@ -187,32 +182,27 @@ impl Clustered {
     /// Has a node that has joined take its full part.
     fn add(&self, node: u32) -> Result<bool, thetis_cluster::Error> {
         let Some(name) = self.cluster.name(node) else { return Ok(false) };
-        give_vote(&self.member, MemberId(name))?;
+        self.metadata.give_vote(name)?;
         self.cluster.drain(node, false)
     }
 
-    /// Removes a node that is gone for good: its vote first, so that another try finds its name again.
+    /// Removes a node that is gone for good: its membership first, so that another try finds its name again.
     fn remove(&self, node: u32) -> Result<bool, thetis_cluster::Error> {
         let Some(name) = self.cluster.lost(node)? else { return Ok(false) };
-        self.member.remove(MemberId(name))?;
+        self.metadata.remove(name)?;
         self.cluster.forget(node)?;
         Ok(true)
     }
 
     /// Removes the nodes that were where others reach this one. Their directory is gone, or this one would be them.
     pub(super) fn remove_replaced(&self) -> Result<(), thetis_cluster::Error> {
-        let status = self.member.status();
-        let is_here = |peer: &&Peer| peer.member == status.member;
-        let Some(here) = status.members.iter().find(is_here) else { return Ok(()) };
-        for peer in &status.members {
-            if peer.address == here.address && peer.member != here.member {
-                // The vote last: without it, another try would not find the node.
-                if let Some(node) = self.cluster.named(peer.member.0)? {
-                    self.cluster.forget(node)?;
-                    tracing::info!(node, "removed a node that this one has taken the place of");
-                }
-                self.member.remove(peer.member)?;
+        for name in self.metadata.replaced()? {
+            // The membership last: without it, another try would not find the node.
+            if let Some(node) = self.cluster.named(name)? {
+                self.cluster.forget(node)?;
+                tracing::info!(node, "removed a node that this one has taken the place of");
             }
+            self.metadata.remove(name)?;
         }
         Ok(())
     }
@@ -221,20 +211,6 @@ impl Clustered {
     pub(super) fn leave(&self) {
         self.cluster.leave();
     }
-}
-
-/// The node's part in the metadata.
-fn member(settings: &Settings, options: thetis_raft::Options) -> Result<Member, String> {
-    std::fs::create_dir_all(&settings.data_dir).map_err(|error| error.to_string())?;
-    let member = match &settings.cluster_join {
-        Listen::At(known) => Member::join(&settings.data_dir, options, vec![known.to_string()]),
-        Listen::Off => Member::open_or_found(&settings.data_dir, options),
-    };
-    let member = member.map_err(|error| error.to_string())?;
-    if let Err(error) = give_vote(&member, member.status().member) {
-        tracing::warn!(%error, "this node has no vote on metadata; `thetis cluster add` gives it one");
-    }
-    Ok(member)
 }
 
 /// Where the node stands, if that was said.
@@ -282,14 +258,28 @@ fn objects(settings: &Settings, clock: &Arc<dyn Clock>) -> Result<Option<Objects
     };
     let first = place(ShardId(0)).map_err(|error| failed(error.to_string()))?;
     let is_new = !settings.data_dir.join(thetis_meta::EMBEDDED_FILE).exists();
-    if is_new && settings.cluster_join == Listen::Off && !is_unused(&*first) {
-        let failure = failed("it has the objects of another node or cluster".to_owned());
-        return Err(
-            failure.hint("name another prefix, or mount the data directory that belongs to it")
-        );
+    let founds = is_new && settings.cluster_join == Listen::Off && settings.metadata_url.is_none();
+    if founds && !is_unused(&*first) {
+        return Err(objects_of_another());
     }
     let (options, materializing) = (object_options(settings), materializing(settings));
     Ok(Some(Objects { place: Box::new(place), options, materializing }))
+}
+
+/// Refuses a used object store for a cluster that has no shard yet. With external metadata, no setting says which node
+/// is the first. The objects are looked at first, because another node may found its shard and write some meanwhile.
+fn check_objects(objects: &Objects, meta: &dyn thetis_meta::MetaStore) -> Result<(), Failure> {
+    if !(objects.place)(ShardId(0)).is_ok_and(|first| !is_unused(&*first)) {
+        return Ok(());
+    }
+    let view =
+        thetis_cluster::view(meta).map_err(|it| Failure::new(Exit::Failed, it.to_string()))?;
+    if view.shards.is_empty() { Err(objects_of_another()) } else { Ok(()) }
+}
+
+fn objects_of_another() -> Failure {
+    Failure::new(Exit::Failed, "objects.url: it has the objects of another node or cluster")
+        .hint("name another prefix, or mount the data directory that belongs to it")
 }
 
 /// Whether nobody keeps objects there, as far as the store says.
@@ -315,11 +305,4 @@ pub(super) fn listen(settings: &Settings) -> Address {
             Address { host, port: if port == 0 { 0 } else { port.saturating_add(PORT_ABOVE) } }
         }
     }
-}
-
-/// A member that joined gets a vote, unless there are enough.
-fn give_vote(here: &Member, to: MemberId) -> Result<(), thetis_meta::MetaError> {
-    let members = here.status().members;
-    let voters: Vec<MemberId> = members.iter().filter(|it| it.votes).map(|it| it.member).collect();
-    if voters.contains(&to) || voters.len() >= VOTERS_MAX { Ok(()) } else { here.promote(to) }
 }

@@ -246,7 +246,8 @@ async fn join(
     text: Option<SocketAddr>,
     tls: Option<NodeTls>,
 ) -> Result<(Storage, Option<ForNodes>), Failure> {
-    if (&settings.cluster_listen, &settings.cluster_join) == (&Listen::Off, &Listen::Off) {
+    let cluster = (&settings.cluster_listen, &settings.cluster_join, &settings.metadata_url);
+    if cluster == (&Listen::Off, &Listen::Off, &None) {
         return Ok((Storage::Alone(open(settings)?), None));
     }
     let any_port = Address { port: 0, ..clustered::listen(settings) };

@@ -83,9 +83,12 @@ impl Storage {
     /// The cluster, if the node is part of one.
     pub(super) fn cluster(&self) -> thetis_admin::Cluster {
         match self {
-            Storage::Alone(_) => {
-                thetis_admin::Cluster { node: None, nodes: Vec::new(), shards: Vec::new() }
-            }
+            Storage::Alone(_) => thetis_admin::Cluster {
+                node: None,
+                metadata: None,
+                nodes: Vec::new(),
+                shards: Vec::new(),
+            },
             Storage::Clustered(node) => node.seen(),
         }
     }
@@ -108,7 +111,7 @@ impl Storage {
 
     /// What keeps it from its work.
     pub(super) fn faults(&self) -> Vec<Fault> {
-        let mut faults = self.clustered().map(|it| it.cluster().faults()).unwrap_or_default();
+        let mut faults = self.clustered().map(Clustered::faults).unwrap_or_default();
         faults.extend(self.catalog().stores().iter().flat_map(|store| store.faults()));
         faults
     }

@@ -1,0 +1,152 @@
+//! Where a node of a cluster has its metadata: with the other nodes, or in an external store. Owns all that differs
+//! between the two.
+
+use std::net::TcpListener;
+use std::sync::Arc;
+
+use thetis::SystemEntropy;
+use thetis_meta::{MetaError, MetaStore};
+use thetis_net::tls::NodeTls;
+use thetis_raft::{Member, MemberId, Tcp};
+use thetis_types::Fault;
+use thetis_types::clock::Clock;
+
+use super::clustered::listen;
+use super::external::{Membership, check_unbound};
+use crate::config::settings::Settings;
+use crate::config::value::{Address, Listen};
+use crate::exit::{Exit, Failure};
+
+/// Members that vote. More would make each change slower and no node safer.
+const VOTERS_MAX: usize = 5;
+
+/// A node's part in the metadata.
+pub(super) enum Metadata {
+    BuiltIn(Arc<Member>),
+    External(Box<Membership>),
+}
+
+impl Metadata {
+    /// Founds, joins or comes back. Clients reach the node at `kafka`.
+    pub(super) fn start(
+        settings: &Settings,
+        kafka: &Address,
+        tls: Option<&NodeTls>,
+        clock: &Arc<dyn Clock>,
+    ) -> Result<Metadata, Failure> {
+        if let Some(url) = &settings.metadata_url {
+            let address = format!("{kafka} on {}", listen(settings).host);
+            let membership = Membership::begin(&settings.data_dir, url, address)?;
+            return Ok(Metadata::External(Box::new(membership)));
+        }
+        check_unbound(&settings.data_dir)?;
+        let member = member(settings, tls, clock).map_err(|error| {
+            Failure::new(Exit::Failed, format!("could not become part of the cluster: {error}"))
+        })?;
+        let metadata = Metadata::BuiltIn(Arc::new(member));
+        if let Err(error) = metadata.give_vote(metadata.name()) {
+            tracing::warn!(%error, "this node has no vote on metadata; `thetis cluster add` gives it one");
+        }
+        Ok(metadata)
+    }
+
+    pub(super) fn store(&self) -> Arc<dyn MetaStore> {
+        match self {
+            Metadata::BuiltIn(member) => member.clone(),
+            Metadata::External(membership) => membership.store.clone(),
+        }
+    }
+
+    /// Names this node for ever.
+    pub(super) fn name(&self) -> u64 {
+        match self {
+            Metadata::BuiltIn(member) => member.status().member.0,
+            Metadata::External(membership) => membership.name,
+        }
+    }
+
+    /// The address of the external store.
+    pub(super) fn place(&self) -> Option<String> {
+        let Metadata::External(membership) = self else { return None };
+        Some(membership.url.place().to_owned())
+    }
+
+    /// What is wrong with the external store.
+    pub(super) fn fault(&self) -> Option<Fault> {
+        let Metadata::External(membership) = self else { return None };
+        let error = membership.store.fault()?;
+        Some(Fault { what: format!("the metadata store {error}"), passes: true })
+    }
+
+    /// The names of the nodes that vote.
+    pub(super) fn voters(&self) -> Vec<u64> {
+        let Metadata::BuiltIn(member) = self else { return Vec::new() };
+        member.status().members.iter().filter(|it| it.votes).map(|it| it.member.0).collect()
+    }
+
+    /// A member that joined gets a vote, unless there are enough.
+    pub(super) fn give_vote(&self, to: u64) -> Result<(), MetaError> {
+        let Metadata::BuiltIn(member) = self else { return Ok(()) };
+        let voters = self.voters();
+        if voters.contains(&to) || voters.len() >= VOTERS_MAX {
+            Ok(())
+        } else {
+            member.promote(MemberId(to))
+        }
+    }
+
+    /// Ends the membership of a node.
+    pub(super) fn remove(&self, name: u64) -> Result<(), MetaError> {
+        match self {
+            Metadata::BuiltIn(member) => member.remove(MemberId(name)),
+            Metadata::External(membership) => membership.remove(name),
+        }
+    }
+
+    /// The names of other nodes that had this one's address.
+    pub(super) fn replaced(&self) -> Result<Vec<u64>, MetaError> {
+        let status = match self {
+            Metadata::BuiltIn(member) => member.status(),
+            Metadata::External(membership) => return membership.replaced(),
+        };
+        let here =
+            status.members.iter().find(|it| it.member == status.member).map(|it| &it.address);
+        let others = status.members.iter().filter(|it| it.member != status.member);
+        Ok(others.filter(|it| Some(&it.address) == here).map(|it| it.member.0).collect())
+    }
+
+    /// Waits until the node can no longer keep its part; says why.
+    pub(super) async fn failed(&self) -> String {
+        match self {
+            Metadata::BuiltIn(member) => member.failed().await.to_string(),
+            Metadata::External(_) => std::future::pending().await,
+        }
+    }
+}
+
+fn member(
+    settings: &Settings,
+    tls: Option<&NodeTls>,
+    clock: &Arc<dyn Clock>,
+) -> Result<Member, String> {
+    let listen = listen(settings);
+    let listener = TcpListener::bind((listen.host.as_str(), listen.port));
+    let bound = listener.and_then(|it| Ok((it.local_addr()?.port(), it)));
+    let (port, listener) =
+        bound.map_err(|error| format!("could not listen on {listen}: {error}"))?;
+    let options = thetis_raft::Options {
+        listener,
+        address: Address { port, ..listen }.to_string(),
+        network: Arc::new(Tcp { tls: tls.cloned() }),
+        tls: tls.cloned(),
+        clock: Arc::clone(clock),
+        entropy: Arc::new(SystemEntropy),
+        silence: thetis_raft::Options::SILENCE,
+    };
+    std::fs::create_dir_all(&settings.data_dir).map_err(|error| error.to_string())?;
+    let member = match &settings.cluster_join {
+        Listen::At(known) => Member::join(&settings.data_dir, options, vec![known.to_string()]),
+        Listen::Off => Member::open_or_found(&settings.data_dir, options),
+    };
+    member.map_err(|error| error.to_string())
+}

@@ -1,0 +1,318 @@
+//! The engine for etcd. Every read and write is a transaction that compares the marker; each write is a transaction
+//! inside of it, which compares its guard and its condition.
+//!
+//! All writes of a transaction get one revision, but the port wants a version for each. So a version is the revision
+//! and the write's place in the transaction, which is stored before the value.
+
+mod wire;
+
+use std::collections::HashSet;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use prost::Message;
+use thetis_meta::{
+    Change, Condition, Item, Key, LeaseId, Renewal, Version, Versioned, Write, WriteOutcome,
+};
+
+use crate::error::code;
+use crate::grpc::{self, Answers, Call, Channel};
+use crate::keys::Keys;
+use crate::url::first_line;
+use crate::{Changes, Engine, RENEWAL_MAX, StoreId, StoreUrl, Trouble, Written};
+use wire::{Compare, KeyValue, Op, OpResponse, Txn, TxnResponse};
+
+/// Writes in one transaction. etcd allows 128 operations (`--max-txn-ops`), of which inner transactions need some.
+const TXN_WRITES_MAX: u8 = 120;
+/// Bytes of a transaction with several writes. etcd allows 1.5 MiB (`--max-request-bytes`), enough for any single one.
+const TXN_BYTES_MAX: usize = 1 << 20;
+/// More than there are places in a transaction.
+const VERSIONS_PER_REVISION: u64 = 128;
+/// The first byte of a stored value.
+const LAYOUT: u8 = 1;
+/// No revision and no lease has this number. Zero would mean "absent" and "without a lease".
+const NEVER: i64 = -1;
+
+pub(crate) struct Etcd {
+    channel: Channel,
+    keys: Keys,
+    timeout: Duration,
+    login: Option<PathBuf>,
+    token: Mutex<Option<String>>,
+}
+
+impl Etcd {
+    pub(crate) fn new(url: &StoreUrl, keys: Keys) -> Result<Etcd, Trouble> {
+        let channel = Channel::new(url.endpoints.clone(), grpc::tls(url)?);
+        Ok(Etcd {
+            channel,
+            keys,
+            timeout: url.timeout,
+            login: url.secret.clone(),
+            token: Mutex::default(),
+        })
+    }
+
+    /// The token of the user, if there is one. The file is read at each login, so a password can change.
+    async fn token(&self) -> Result<Option<String>, Trouble> {
+        let known = self.token.lock().clone();
+        let (None, Some(file)) = (&known, &self.login) else { return Ok(known) };
+        let line = first_line(file)?;
+        let (name, password) = line.split_once(':').ok_or_else(|| {
+            Trouble::Setup(format!("the first line of {} is not NAME:PASSWORD", file.display()))
+        })?;
+        let login = wire::Login { name: name.to_owned(), password: password.to_owned() };
+        let call = Call { path: wire::AUTHENTICATE, headers: Vec::new(), timeout: self.timeout };
+        let answers = self.channel.send(call, &login.encode_to_vec()).await?;
+        let token = Some(answers.only::<wire::Token>().await?.token);
+        self.token.lock().clone_from(&token);
+        Ok(token)
+    }
+
+    async fn send(
+        &self,
+        path: &str,
+        message: &[u8],
+        timeout: Duration,
+    ) -> Result<Answers, Trouble> {
+        // A member that is cut off from the others then refuses, and ends its watches, instead of staying silent.
+        let mut headers = vec![("hasleader", "true".to_owned())];
+        headers.extend(self.token().await?.map(|token| ("token", token)));
+        self.channel.send(Call { path, headers, timeout }, message).await
+    }
+
+    async fn call<A: Message + Default>(
+        &self,
+        path: &str,
+        request: impl Message,
+    ) -> Result<A, Trouble> {
+        let message = request.encode_to_vec();
+        let timeout =
+            if path == wire::KEEP_ALIVE { self.timeout.min(RENEWAL_MAX) } else { self.timeout };
+        let ask = || async { self.send(path, &message, timeout).await?.only().await };
+        match ask().await {
+            // Tokens expire, and end with a restart or a change of users. The request had no effect.
+            Err(Trouble::Status { code, message })
+                if code == code::UNAUTHENTICATED
+                    || wire::STALE_TOKEN.iter().any(|it| message.contains(it)) =>
+            {
+                *self.token.lock() = None;
+                ask().await
+            }
+            answer => answer,
+        }
+    }
+
+    /// Runs `success` if the marker is that of `id`.
+    async fn transact(&self, id: StoreId, success: Vec<Op>) -> Result<TxnResponse, Trouble> {
+        let (compare, count) =
+            (vec![Compare::holds(self.keys.marker(), id.marker())], success.len());
+        let answer: TxnResponse =
+            self.call(wire::TXN, Txn { compare, success, failure: Vec::new() }).await?;
+        match answer.succeeded {
+            true if answer.responses.len() == count => Ok(answer),
+            true => Err(Trouble::incomplete()),
+            false => Err(Trouble::Foreign),
+        }
+    }
+
+    async fn read(&self, id: StoreId, read: Op) -> Result<wire::RangeResponse, Trouble> {
+        found(self.transact(id, vec![read]).await?.responses.pop())
+    }
+
+    /// The transaction of one write. If it fails, it reads the key and the guard, which tell why.
+    fn operation(&self, write: &Write, place: u8) -> Op {
+        let key = self.keys.text(&write.key);
+        let mut txn = Txn { failure: vec![Op::get(key.clone())], ..Txn::default() };
+        txn.compare.extend(match write.condition {
+            Condition::Any => None,
+            Condition::Absent => Some(Compare::changed_at(key.clone(), 0)),
+            Condition::Version(version) => {
+                Some(Compare::changed_at(key.clone(), revision(version)))
+            }
+        });
+        if let Some(guard) = &write.guard {
+            let key = self.keys.text(&guard.key);
+            txn.compare.push(Compare::changed_at(key.clone(), revision(guard.version)));
+            txn.failure.push(Op::get(key));
+        }
+        txn.success.push(match &write.change {
+            Change::Delete => Op { delete: Some(wire::Delete { key }), ..Op::default() },
+            Change::Put { value, lease } => {
+                let row = [&[LAYOUT, place][..], &write.token.to_le_bytes(), value].concat();
+                Op::put(key, row.into(), lease.map_or(0, lease_number))
+            }
+        });
+        Op { txn: Some(txn), ..Op::default() }
+    }
+
+    /// The first writes that can share a transaction. etcd compares everything before it changes anything, so none may
+    /// depend on an earlier one. A lapsed lease fails the whole transaction, so a write with a lease is alone.
+    fn operations(&self, writes: &[Write]) -> Vec<Op> {
+        let (mut operations, mut written, mut bytes) = (Vec::new(), HashSet::new(), 0);
+        for (place, write) in (0..TXN_WRITES_MAX).zip(writes) {
+            let operation = self.operation(write, place);
+            bytes += operation.encoded_len();
+            let depends = write.guard.as_ref().is_some_and(|guard| written.contains(&guard.key))
+                || !written.insert(&write.key);
+            let has_lease = write.lease().or(writes[0].lease()).is_some();
+            if place > 0 && (depends || has_lease || bytes > TXN_BYTES_MAX) {
+                break;
+            }
+            operations.push(operation);
+        }
+        operations
+    }
+}
+
+#[async_trait]
+impl Engine for Etcd {
+    async fn mark(&self, id: StoreId) -> Result<Bytes, Trouble> {
+        let key = || self.keys.marker();
+        let txn = Txn {
+            compare: vec![Compare::changed_at(key(), 0)],
+            success: vec![Op::put(key(), id.marker(), 0), Op::get(key())],
+            failure: vec![Op::get(key())],
+        };
+        let mut answer: TxnResponse = self.call(wire::TXN, txn).await?;
+        Ok(found(answer.responses.pop())?.rows.pop().ok_or_else(Trouble::incomplete)?.value)
+    }
+
+    async fn get(&self, id: StoreId, key: &Key) -> Result<Option<Versioned>, Trouble> {
+        self.read(id, Op::get(self.keys.text(key))).await?.rows.first().map(stored).transpose()
+    }
+
+    async fn scan(
+        &self,
+        id: StoreId,
+        span: Range<String>,
+        limit: usize,
+    ) -> Result<(Vec<Item>, bool), Trouble> {
+        let page = match self.read(id, Op::scan(span.clone(), limit)).await {
+            // etcd limits a page by its keys only.
+            Err(Trouble::TooLarge(_)) => self.read(id, Op::scan(span, TXN_WRITES_MAX.into())).await,
+            page => page,
+        }?;
+        let item =
+            |row: &KeyValue| Ok(Item { key: self.keys.key(&row.key)?, stored: stored(row)? });
+        Ok((page.rows.iter().map(item).collect::<Result<_, Trouble>>()?, page.more))
+    }
+
+    async fn write(&self, id: StoreId, writes: &[Write]) -> Result<Written, Trouble> {
+        let mut operations = self.operations(writes);
+        let writes = &writes[..operations.len()];
+        // Gives a revision also to the delete of an absent key. And etcd's quota overlooks puts of inner transactions.
+        operations.push(Op::put(self.keys.counter(), Bytes::new(), 0));
+        let answer = match (self.transact(id, operations).await, writes[0].lease()) {
+            (Err(Trouble::Status { code: code::NOT_FOUND, .. }), Some(lease)) => {
+                return Ok(Written {
+                    outcomes: vec![WriteOutcome::NoLease { lease }],
+                    at: Version(0),
+                });
+            }
+            (answer, _) => answer?,
+        };
+        let revision = answer.header.ok_or_else(Trouble::incomplete)?.revision;
+        let answers = writes.iter().zip(answer.responses).zip(0..);
+        let outcomes =
+            answers.map(|((write, it), place)| outcome(write, it, version(revision, place)));
+        Ok(Written { outcomes: outcomes.collect::<Result<_, _>>()?, at: version(revision, 0) })
+    }
+
+    async fn follow(&self, id: StoreId, span: Range<String>) -> Result<Box<dyn Changes>, Trouble> {
+        // This also renews a stale token, and makes the member catch up with the others.
+        self.read(id, Op::get(self.keys.marker())).await?;
+        let create = Some(wire::WatchCreate { key: span.start, end: span.end });
+        let request = wire::WatchRequest { create }.encode_to_vec();
+        let mut answers = self.send(wire::WATCH, &request, self.timeout).await?;
+        match answers.next::<wire::WatchResponse>().await? {
+            Some(first) if !first.canceled => Ok(Box::new(Events(answers))),
+            _ => Err(Trouble::incomplete()),
+        }
+    }
+
+    async fn grant(&self, ttl: Duration) -> Result<LeaseId, Trouble> {
+        let seconds = (ttl.as_secs() + u64::from(ttl.subsec_nanos() > 0)).cast_signed();
+        let lease: wire::LeaseResponse = self.call(wire::GRANT, wire::Grant { seconds }).await?;
+        Ok(LeaseId(lease.id.cast_unsigned()))
+    }
+
+    async fn renew(&self, lease: LeaseId) -> Result<Renewal, Trouble> {
+        let request = wire::Lease { id: lease_number(lease) };
+        let left: wire::LeaseResponse = self.call(wire::KEEP_ALIVE, request).await?;
+        Ok(if left.seconds > 0 { Renewal::Renewed } else { Renewal::Lapsed })
+    }
+
+    async fn revoke(&self, lease: LeaseId) -> Result<(), Trouble> {
+        match self.call(wire::REVOKE, wire::Lease { id: lease_number(lease) }).await {
+            Err(Trouble::Status { code: code::NOT_FOUND, .. }) => Ok(()),
+            answer => answer,
+        }
+    }
+}
+
+struct Events(Answers);
+
+#[async_trait]
+impl Changes for Events {
+    async fn next(&mut self) -> Result<Option<Version>, Trouble> {
+        let mut answer: wire::WatchResponse = self.0.event().await?;
+        if answer.canceled {
+            return Err(Trouble::incomplete());
+        }
+        Ok(answer.events.pop().and_then(|event| event.row).map(|row| version(row.revision, 0)))
+    }
+}
+
+fn version(revision: i64, place: u8) -> Version {
+    Version(revision.cast_unsigned().saturating_mul(VERSIONS_PER_REVISION) | u64::from(place))
+}
+
+fn revision(version: Version) -> i64 {
+    match version.0 / VERSIONS_PER_REVISION {
+        0 => NEVER,
+        revision => revision.cast_signed(),
+    }
+}
+
+fn lease_number(lease: LeaseId) -> i64 {
+    if lease.0 == 0 { NEVER } else { lease.0.cast_signed() }
+}
+
+fn found(answer: Option<OpResponse>) -> Result<wire::RangeResponse, Trouble> {
+    answer.and_then(|answer| answer.range).ok_or_else(Trouble::incomplete)
+}
+
+fn stored(row: &KeyValue) -> Result<Versioned, Trouble> {
+    let Some((&[LAYOUT, place, ref token @ ..], value)) = row.value.split_first_chunk::<10>()
+    else {
+        return Err(Trouble::Unreadable(row.key.clone()));
+    };
+    Ok(Versioned {
+        // A copy, so that a value which is kept does not keep its whole page.
+        value: Bytes::copy_from_slice(value),
+        version: version(row.revision, place),
+        token: u64::from_le_bytes(*token),
+        lease: (row.lease != 0).then_some(LeaseId(row.lease.cast_unsigned())),
+    })
+}
+
+/// Reads the answer to [`Etcd::operation`].
+fn outcome(write: &Write, answer: OpResponse, version: Version) -> Result<WriteOutcome, Trouble> {
+    let mut answer = answer.txn.ok_or_else(Trouble::incomplete)?;
+    if answer.succeeded {
+        return Ok(WriteOutcome::Done { version });
+    }
+    if let Some(guard) = &write.guard {
+        let now = found(answer.responses.pop())?.rows.pop();
+        if now.is_none_or(|row| row.revision != revision(guard.version)) {
+            return Ok(WriteOutcome::Fenced);
+        }
+    }
+    let current = found(answer.responses.pop())?.rows.first().map(stored).transpose()?;
+    Ok(WriteOutcome::Lost { current })
+}

@@ -1,0 +1,277 @@
+//! The port [`MetaStore`] over an engine. Owns the port's checks, pages, the cutting of batches into requests, watches,
+//! and the runtime on which requests run while their callers block.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::mpsc::sync_channel;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use thetis_meta::{
+    Key, KeyRange, LeaseId, Leases, MetaError, MetaStore, PAGE_BYTES_MAX, PAGE_ITEMS_MAX, Page,
+    Refusal, Renewal, Version, Versioned, WATCHES_MAX, Wake, Watch, Watches, Write, WriteOutcome,
+    check_batch, check_key,
+};
+use tokio::runtime::{Builder, Runtime};
+use tokio::task::JoinHandle;
+
+use crate::etcd::Etcd;
+use crate::grpc::RECONNECT_PAUSE;
+use crate::keys::Keys;
+use crate::url::Scheme;
+use crate::{Changes, Engine, ExternalError, StoreId, StoreUrl, Trouble, Written};
+
+/// The metadata of one cluster in an external store.
+///
+/// Leases run by the server's clock, which rounds their time up and ends them a moment late. A batch takes several
+/// requests if it does not fit into one.
+pub struct ExternalStore {
+    place: String,
+    id: StoreId,
+    keys: Keys,
+    engine: Arc<dyn Engine>,
+    followers: Mutex<Vec<(Arc<Follower>, JoinHandle<()>)>>,
+    /// Why the last read failed, and the last write: a full store answers only reads.
+    read_fault: LastFault,
+    write_fault: LastFault,
+    runtime: Option<Runtime>,
+}
+
+type LastFault = Mutex<Option<ExternalError>>;
+
+/// One watch, woken by this node's writes at once and by those of others through a stream.
+struct Follower {
+    prefix: Key,
+    watch: Watches,
+    /// The watch was woken after all changes up to here.
+    woken_at: Mutex<Version>,
+}
+
+impl ExternalStore {
+    /// Opens the metadata that is known as `id`. Writes nothing.
+    ///
+    /// # Errors
+    /// [`Trouble::Foreign`] if the store has none or other metadata; or it does not answer.
+    pub fn open(url: &StoreUrl, id: StoreId) -> Result<ExternalStore, ExternalError> {
+        let store = ExternalStore::new(url, id)?;
+        store.run(|engine, id| async move { engine.get(id, &Key::of("any")).await })?;
+        Ok(store)
+    }
+
+    /// Opens whichever metadata the store has. If it has none, that begins with the id `new`.
+    ///
+    /// # Errors
+    /// The store does not answer, or has a marker of a later release.
+    pub fn open_or_create(url: &StoreUrl, new: StoreId) -> Result<ExternalStore, ExternalError> {
+        let mut store = ExternalStore::new(url, new)?;
+        let unreadable = Trouble::Unreadable(store.keys.marker());
+        store.id = store.run(|engine, id| async move {
+            StoreId::of_marker(&engine.mark(id).await?).ok_or(unreadable)
+        })?;
+        Ok(store)
+    }
+
+    fn new(url: &StoreUrl, id: StoreId) -> Result<ExternalStore, ExternalError> {
+        let place = url.place().to_owned();
+        let failed = |trouble| ExternalError { store: place.clone(), trouble };
+        let keys = Keys { prefix: url.prefix.clone() };
+        let engine: Arc<dyn Engine> = match url.scheme {
+            Scheme::Etcd => Arc::new(Etcd::new(url, keys.clone()).map_err(failed)?),
+        };
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(1)
+            .thread_name("metadata")
+            .enable_all()
+            .build();
+        let runtime = Some(runtime.map_err(|error| failed(Trouble::Setup(error.to_string())))?);
+        let (followers, read_fault, write_fault) = Default::default();
+        Ok(ExternalStore { place, id, keys, engine, followers, read_fault, write_fault, runtime })
+    }
+
+    /// Which metadata this is.
+    #[must_use]
+    pub fn id(&self) -> StoreId {
+        self.id
+    }
+
+    /// Why the last read failed, or why the store refused the last write. Asks nobody.
+    #[must_use]
+    pub fn fault(&self) -> Option<ExternalError> {
+        self.read_fault.lock().clone().or_else(|| self.write_fault.lock().clone())
+    }
+
+    fn runtime(&self) -> &Runtime {
+        self.runtime.as_ref().expect("it ends with the store")
+    }
+
+    /// Blocks until the work is done. Unlike `block_on`, this may be called on the thread of another runtime.
+    fn run<T: Send + 'static, F: Future<Output = Result<T, Trouble>> + Send + 'static>(
+        &self,
+        work: impl FnOnce(Arc<dyn Engine>, StoreId) -> F,
+    ) -> Result<T, ExternalError> {
+        let (sender, receiver) = sync_channel(1);
+        let work = work(Arc::clone(&self.engine), self.id);
+        self.runtime().spawn(async move { drop(sender.send(work.await)) });
+        let done = receiver.recv().unwrap_or_else(|_| Err(Trouble::incomplete()));
+        done.map_err(|trouble| ExternalError { store: self.place.clone(), trouble })
+    }
+
+    fn note_read<T>(&self, read: Result<T, ExternalError>) -> Result<T, MetaError> {
+        *self.read_fault.lock() = read.as_ref().err().cloned();
+        read.map_err(ExternalError::of_read)
+    }
+
+    fn note_write(&self, writes: &[Write], written: &Result<Written, ExternalError>) {
+        // Writes are rare, so only a refusal that lasts is kept until the next one. Reads notice all else.
+        *self.write_fault.lock() =
+            written.as_ref().err().filter(|it| it.trouble.is_read_only()).cloned();
+        match written {
+            Err(error) => tracing::warn!(%error, "a write of metadata failed"),
+            Ok(Written { outcomes, at }) => {
+                for (follower, _) in self.followers.lock().iter() {
+                    let mut done =
+                        writes.iter().zip(outcomes).filter(|(_, it)| it.done().is_some());
+                    if done.any(|(write, _)| write.key.is_under(&follower.prefix)) {
+                        follower.changed(Some(*at));
+                    }
+                }
+            }
+        }
+    }
+}
+
+impl Drop for ExternalStore {
+    fn drop(&mut self) {
+        for (follower, _) in self.followers.lock().iter() {
+            follower.watch.wake_all(Wake::Closed);
+        }
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+impl MetaStore for ExternalStore {
+    fn get(&self, key: &Key) -> Result<Option<Versioned>, MetaError> {
+        check_key(key)?;
+        let key = key.clone();
+        self.note_read(self.run(|engine, id| async move { engine.get(id, &key).await }))
+    }
+
+    fn range(&self, range: &KeyRange, limit: usize) -> Result<Page, MetaError> {
+        if limit == 0 {
+            return Err(Refusal::EmptyPage.into());
+        }
+        let (span, limit) = (self.keys.span(range), limit.min(PAGE_ITEMS_MAX));
+        if span.is_empty() {
+            return Ok(Page::default());
+        }
+        let scanned = self.run(|engine, id| async move { engine.scan(id, span, limit).await });
+        let (found, mut has_more) = self.note_read(scanned)?;
+        let (mut items, mut bytes) = (Vec::new(), 0);
+        for item in found {
+            if items.len() == limit || bytes >= PAGE_BYTES_MAX {
+                has_more = true;
+                break;
+            }
+            bytes += item.key.as_bytes().len() + item.stored.value.len();
+            items.push(item);
+        }
+        let next =
+            items.last().filter(|_| has_more).map(|last| range.clone().after(last.key.clone()));
+        Ok(Page { items, next })
+    }
+
+    fn batch(&self, writes: Vec<Write>) -> Result<Vec<WriteOutcome>, MetaError> {
+        check_batch(&writes)?;
+        let writes = Arc::new(writes);
+        let mut outcomes = Vec::with_capacity(writes.len());
+        while outcomes.len() < writes.len() {
+            let (all, from) = (Arc::clone(&writes), outcomes.len());
+            let written =
+                self.run(|engine, id| async move { engine.write(id, &all[from..]).await });
+            self.note_write(&writes[from..], &written);
+            match written {
+                Ok(written) => outcomes.extend(written.outcomes),
+                Err(error) if from == 0 => return Err(error.of_change()),
+                Err(error) => return Err(MetaError::Unknown { cause: Arc::new(error) }),
+            }
+        }
+        Ok(outcomes)
+    }
+
+    fn watch(&self, prefix: &Key) -> Result<Watch, MetaError> {
+        let span = self.keys.span(&KeyRange::under(prefix.clone()));
+        let first = span.clone();
+        let changes = self.run(|engine, id| async move { engine.follow(id, first).await });
+        let mut followers = self.followers.lock();
+        followers.extract_if(.., |(it, _)| it.watch.is_empty()).for_each(|(_, task)| task.abort());
+        if followers.len() >= WATCHES_MAX {
+            return Err(Refusal::TooManyWatches.into());
+        }
+        let (watch, woken_at) = Default::default();
+        let follower = Arc::new(Follower { prefix: prefix.clone(), watch, woken_at });
+        let watch = follower.watch.add(prefix)?;
+        let work = Arc::clone(&follower).run(Arc::clone(&self.engine), self.id, span, changes.ok());
+        followers.push((follower, self.runtime().spawn(work)));
+        Ok(watch)
+    }
+
+    fn grant_lease(&self, ttl: Duration) -> Result<LeaseId, MetaError> {
+        Leases::default().check_grant(ttl, 0)?;
+        self.run(|engine, _| async move { engine.grant(ttl).await })
+            .map_err(ExternalError::of_change)
+    }
+
+    fn renew_lease(&self, lease: LeaseId) -> Result<Renewal, MetaError> {
+        self.run(|engine, _| async move { engine.renew(lease).await })
+            .map_err(ExternalError::of_read)
+    }
+
+    fn revoke_lease(&self, lease: LeaseId) -> Result<(), MetaError> {
+        self.run(|engine, _| async move { engine.revoke(lease).await })
+            .map_err(ExternalError::of_change)?;
+        // The answer does not say which keys went with it.
+        self.followers.lock().iter().for_each(|(follower, _)| follower.changed(None));
+        Ok(())
+    }
+
+    /// The server ends leases by itself.
+    fn sweep(&self) -> Result<u64, MetaError> {
+        Ok(0)
+    }
+}
+
+impl Follower {
+    fn changed(&self, at: Option<Version>) {
+        let mut woken_at = self.woken_at.lock();
+        if at.is_none_or(|at| at > *woken_at) {
+            *woken_at = at.unwrap_or(*woken_at);
+            self.watch.wake_all(Wake::Changed);
+        }
+    }
+
+    async fn run(
+        self: Arc<Follower>,
+        engine: Arc<dyn Engine>,
+        id: StoreId,
+        span: Range<String>,
+        mut changes: Option<Box<dyn Changes>>,
+    ) {
+        while !self.watch.is_empty() {
+            if let Some(stream) = &mut changes
+                && let Ok(at) = stream.next().await
+            {
+                self.changed(at);
+                continue;
+            }
+            tokio::time::sleep(RECONNECT_PAUSE).await;
+            changes = engine.follow(id, span.clone()).await.ok();
+            if changes.is_some() {
+                // Anything may have happened between the two streams.
+                *self.woken_at.lock() = Version(0);
+                self.changed(None);
+            }
+        }
+    }
+}
