@@ -105,6 +105,44 @@ fn kafkajs_members() {
     });
 }
 
+/// A member of the consumer protocol joins a classic group and leaves it again, while classic members come and read on.
+#[test]
+fn members_of_both_protocols() {
+    reproduce("groups::members_of_both_protocols");
+    let migrate = |assignor: &str| {
+        let mut server = Server::start();
+        let (topic, bootstrap) = (unique("both"), server.bootstrap().to_owned());
+        open(&server).create_topic(&topic, PARTITIONS, &[]);
+        let join = |protocol: &str| {
+            let options = ["--bootstrap", &bootstrap, "--topic", &topic, "--group", &topic];
+            let more = ["--protocol", protocol, "--assignor", assignor];
+            Member::new(match (protocol, assignor) {
+                ("classic", "of kafkajs") => {
+                    Driver::node("member.js", &[&bootstrap, &topic, &topic])
+                }
+                _ => Driver::python("member.py", &[&options[..], &more].concat()),
+            })
+        };
+        let (mut members, mut committed) = (Vec::new(), BTreeMap::new());
+        for (protocol, each) in [("classic", 6), ("consumer", 3), ("classic", 2)] {
+            members.push(join(protocol));
+            await_shares(&mut members, each);
+            round(&server, &topic, &mut members, &mut committed);
+        }
+        server.restart(Stop::Kill);
+        round(&server, &topic, &mut members, &mut committed);
+        members.remove(1).leave();
+        await_shares(&mut members, 3);
+        round(&server, &topic, &mut members, &mut committed);
+    };
+    // Most of the time goes into waiting for heartbeats.
+    std::thread::scope(|scope| {
+        for assignor in ["range", "cooperative-sticky", "of kafkajs"] {
+            scope.spawn(move || migrate(assignor));
+        }
+    });
+}
+
 /// Three members share six partitions; one leaves; the server is killed, then stopped in order; all
 /// leave and a new one comes. No record is passed over, and none is shown again once it was committed.
 fn life_of_a_group(start: impl Fn(&str, &str, &str) -> Driver) {

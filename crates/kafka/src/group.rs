@@ -33,9 +33,11 @@ mod code;
 mod commit;
 mod consume;
 mod consumers;
+mod embedded;
 mod join;
 mod member;
 pub mod message;
+mod migrate;
 mod offsets;
 mod outbox;
 pub mod record;
@@ -46,6 +48,8 @@ mod state;
 mod sync;
 mod transactions;
 
+#[cfg(test)]
+mod migrate_test;
 #[cfg(test)]
 mod offsets_test;
 #[cfg(test)]
@@ -58,7 +62,7 @@ mod record_test;
 mod scene;
 
 pub use code::Code;
-pub use consumers::{ASSIGNORS, Consumer, LEAVING, LEAVING_FOR_NOW, Share, Topics};
+pub use consumers::{ASSIGNORS, Classic, Consumer, LEAVING, LEAVING_FOR_NOW, Share, Topics};
 pub use message::{Effect, Event, Now, Record, ReplyTo, Request, Response, Token, Written};
 pub use replay::{InFlight, Loading};
 pub use settings::Settings;
@@ -251,7 +255,7 @@ impl Coordinator {
             Request::Leave(leave) => group.leave(turn, to, leave),
             Request::FetchOffsets(fetch) => {
                 let consumers = group.present_consumers().zip(fetch.member.as_ref());
-                let checked = consumers.map(|(group, (id, epoch))| group.check(id, *epoch));
+                let checked = consumers.map(|(group, (id, epoch))| group.check(id, None, *epoch));
                 if let Some(Err(code)) = checked {
                     return turn.outbox.reply(to, Response::NoOffsets(code));
                 }

@@ -17,6 +17,7 @@ parser.add_argument("--bootstrap", required=True)
 parser.add_argument("--topic", required=True)
 parser.add_argument("--group", required=True)
 parser.add_argument("--protocol", default="classic", help="classic or consumer")
+parser.add_argument("--assignor", default="range,roundrobin", help="of the classic protocol")
 arguments = parser.parse_args()
 
 orders = queue.SimpleQueue()
@@ -71,14 +72,18 @@ def lost(_consumer, partitions):
 
 
 # In the consumer protocol these are the server's to say.
-timeouts = {"session.timeout.ms": 10_000, "heartbeat.interval.ms": 500} if arguments.protocol == "classic" else {}
+classic = {
+    "session.timeout.ms": 10_000,
+    "heartbeat.interval.ms": 500,
+    "partition.assignment.strategy": arguments.assignor,
+}
 consumer = Consumer({
     "bootstrap.servers": arguments.bootstrap,
     "group.id": arguments.group,
     "auto.offset.reset": "earliest",
     "enable.auto.commit": False,
     "group.protocol": arguments.protocol,
-    **timeouts,
+    **(classic if arguments.protocol == "classic" else {}),
     "reconnect.backoff.max.ms": 500,
     "topic.metadata.refresh.interval.ms": 1_000,
 })

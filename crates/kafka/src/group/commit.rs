@@ -88,7 +88,11 @@ impl Group {
             return Err(Code::UnknownMemberId);
         }
         if let Some(consumers) = self.present_consumers() {
-            return consumers.check(&commit.member_id, commit.generation);
+            return consumers.check(
+                &commit.member_id,
+                commit.group_instance_id.as_deref(),
+                commit.generation,
+            );
         }
         self.check_member(&commit.member_id, commit.group_instance_id.as_deref())?;
         if commit.generation != self.generation {

@@ -5,40 +5,93 @@
 
 use std::time::Duration;
 
-use super::consumers::{Consumers, record};
-use super::join::new_member_id;
+use super::consumers::{Consumer, Consumers, record};
+use super::join::{MIN_REBALANCE_WAIT, new_member_id};
 use super::member::timeout;
 use super::message::{
-    ConsumerHeartbeat, ConsumersDescription, Consuming, Now, ReplyTo, Response, State,
+    ConsumerHeartbeat, ConsumersDescription, Now, ReplyTo, Request, Response, State,
 };
 use super::outbox::Pending;
-use super::settings::{CONSUMER_SESSION_TIMEOUT, RECORD_RETRY_DELAY};
+use super::settings::RECORD_RETRY_DELAY;
 use super::state::{Group, Turn};
 use super::{Code, Coordinator};
 
 /// What is known of a member's being there. It is not in the log.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct Presence {
     /// When it is taken for gone.
     session_deadline: Duration,
     /// When it must have given up what it has to give up.
     revocation_deadline: Option<Duration>,
+    /// When a classic member must have joined again, or synced.
+    rebalance_deadline: Option<Duration>,
     /// [`super::Topics::changes`] when its regular expression was last matched.
     matched_at: Option<u64>,
 }
 
 impl Presence {
+    fn of(member: &Consumer, now: Duration) -> Presence {
+        let revocation = now + timeout(member.rebalance_timeout_ms);
+        Presence {
+            session_deadline: now + member.session_timeout(),
+            revocation_deadline: (!member.revoking.is_empty()).then_some(revocation),
+            rebalance_deadline: None,
+            matched_at: None,
+        }
+    }
+
     fn deadline(&self) -> Duration {
-        self.revocation_deadline.map_or(self.session_deadline, |at| at.min(self.session_deadline))
+        let others = self.revocation_deadline.into_iter().chain(self.rebalance_deadline);
+        others.fold(self.session_deadline, Duration::min)
     }
 }
 
-/// A heartbeat that was handled, and its answer.
+/// A request that was handled, and its answer.
 #[derive(Debug)]
 pub(super) struct Heard {
-    reply_to: ReplyTo,
-    beat: ConsumerHeartbeat,
-    answer: Result<Consuming, Code>,
+    pub(super) reply_to: ReplyTo,
+    pub(super) answer: Response,
+    /// The answer if the log does not take the change.
+    pub(super) unwritten: Response,
+    pub(super) seen: Option<Seen>,
+}
+
+/// What a request changes in the [`Presence`] of its member.
+#[derive(Debug)]
+pub(super) struct Seen {
+    pub(super) member_id: String,
+    pub(super) session_timeout: Duration,
+    pub(super) matched_at: Option<u64>,
+    pub(super) rebalancing: Rebalancing,
+}
+
+/// How far a classic member has come with joining again.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Rebalancing {
+    AsBefore,
+    Told,
+    Joined,
+    Synced,
+}
+
+impl Seen {
+    pub(super) fn of(beat: &ConsumerHeartbeat) -> Seen {
+        Seen {
+            member_id: beat.member_id.clone(),
+            session_timeout: beat.session_timeout,
+            matched_at: beat.matches.as_ref().map(|matches| matches.seen),
+            rebalancing: Rebalancing::AsBefore,
+        }
+    }
+
+    pub(super) fn of_classic(id: &str, member: &Consumer, rebalancing: Rebalancing) -> Seen {
+        Seen {
+            member_id: id.to_owned(),
+            session_timeout: member.session_timeout(),
+            matched_at: None,
+            rebalancing,
+        }
+    }
 }
 
 impl Coordinator {
@@ -63,13 +116,22 @@ impl Coordinator {
 
 impl Group {
     fn consume(&mut self, turn: &mut Turn<'_>, beats: Vec<(ReplyTo, ConsumerHeartbeat)>) {
-        if self.has_classic_members() {
-            for (to, _) in beats {
-                turn.outbox.reply(to, Response::Consume(Err(Code::GroupIdNotFound)));
-            }
-            return;
+        // Another request that waited with them has begun a change.
+        if self.is_settling {
+            return self
+                .deferred
+                .extend(beats.into_iter().map(|(to, beat)| (to, Request::Consume(beat))));
         }
-        let mut next = self.consumers.clone().unwrap_or_default();
+        let upgrades = self.has_classic_members();
+        let next = match upgrades {
+            true => self.upgraded(turn.topics),
+            false => Some(self.consumers.clone().unwrap_or_default()),
+        };
+        let Some(mut next) = next else {
+            let refuse =
+                |(to, _)| turn.outbox.reply(to, Response::Consume(Err(Code::GroupIdNotFound)));
+            return beats.into_iter().for_each(refuse);
+        };
         let mut heard = Vec::new();
         for (reply_to, mut beat) in beats {
             if beat.member_id.is_empty() {
@@ -89,9 +151,17 @@ impl Group {
         next.retarget(turn.topics);
         let answer = |(reply_to, beat, refused): (ReplyTo, ConsumerHeartbeat, Option<Code>)| {
             let answer = refused.map_or_else(|| Ok(next.answer(&beat)), Err);
-            Heard { reply_to, beat, answer }
+            Heard {
+                reply_to,
+                seen: answer.is_ok().then(|| Seen::of(&beat)),
+                answer: Response::Consume(answer),
+                unwritten: Response::Consume(Err(Code::CoordinatorNotAvailable)),
+            }
         };
-        let heard = heard.into_iter().map(answer).collect();
+        let heard: Vec<Heard> = heard.into_iter().map(answer).collect();
+        if upgrades && heard.iter().all(|heard| heard.seen.is_none()) {
+            return self.consumers_replaced(turn, None, heard);
+        }
         self.replace_consumers(turn, next, heard);
     }
 
@@ -113,7 +183,12 @@ impl Group {
     }
 
     /// Lets `next` take the place of the members, at once or when the log has it.
-    fn replace_consumers(&mut self, turn: &mut Turn<'_>, next: Consumers, heard: Vec<Heard>) {
+    pub(super) fn replace_consumers(
+        &mut self,
+        turn: &mut Turn<'_>,
+        next: Consumers,
+        heard: Vec<Heard>,
+    ) {
         let before = self.consumers.as_ref();
         let is_new = before.is_none() && next.members.is_empty();
         let records = if is_new { Vec::new() } else { record::changes(&self.id, before, &next) };
@@ -135,28 +210,45 @@ impl Group {
     ) {
         let now = turn.now.monotonic;
         if let Some(next) = next {
+            for id in self.members.keys().cloned().collect::<Vec<_>>() {
+                self.answer_waiting(turn, &id, Code::RebalanceInProgress);
+            }
             self.forget_classic();
             self.presences.retain(|id, _| next.members.contains_key(id));
             for (id, member) in &next.members {
                 let before = self.consumers.as_ref().and_then(|before| before.members.get(id));
-                if before.is_none_or(|before| before.revoking != member.revoking) {
-                    let until = now + timeout(member.rebalance_timeout_ms);
-                    let presence = self.presences.entry(id.clone()).or_default();
-                    presence.revocation_deadline = (!member.revoking.is_empty()).then_some(until);
+                let fresh = Presence::of(member, now);
+                match self.presences.get_mut(id) {
+                    None => drop(self.presences.insert(id.clone(), fresh)),
+                    Some(_) if before.is_some_and(|before| before.revoking == member.revoking) => {}
+                    Some(presence) => presence.revocation_deadline = fresh.revocation_deadline,
                 }
             }
             self.consumers = Some(next);
         }
-        for Heard { reply_to, beat, answer } in heard {
-            let presence = self.presences.get_mut(&beat.member_id).filter(|_| answer.is_ok());
-            if let Some(presence) = presence {
-                presence.session_deadline = now + beat.session_timeout;
-                if let Some(matches) = &beat.matches {
-                    presence.matched_at = Some(matches.seen);
-                }
+        for Heard { reply_to, answer, seen, .. } in heard {
+            if let Some(seen) = seen {
+                self.see(turn, &seen);
             }
-            turn.outbox.reply(reply_to, Response::Consume(answer));
+            turn.outbox.reply(reply_to, answer);
         }
+    }
+
+    pub(super) fn see(&mut self, turn: &Turn<'_>, seen: &Seen) {
+        let member = self.consumers.as_ref().and_then(|it| it.members.get(&seen.member_id));
+        let Some((member, presence)) = member.zip(self.presences.get_mut(&seen.member_id)) else {
+            return;
+        };
+        presence.session_deadline = turn.now.monotonic + seen.session_timeout;
+        presence.matched_at = seen.matched_at.or(presence.matched_at);
+        let until =
+            turn.now.monotonic + timeout(member.rebalance_timeout_ms).max(MIN_REBALANCE_WAIT);
+        presence.rebalance_deadline = match seen.rebalancing {
+            Rebalancing::AsBefore => presence.rebalance_deadline,
+            Rebalancing::Told => presence.rebalance_deadline.or(Some(until)),
+            Rebalancing::Joined => Some(until),
+            Rebalancing::Synced => None,
+        };
     }
 
     /// The log did not take the members' records: all is as it was.
@@ -165,9 +257,10 @@ impl Group {
         for presence in self.presences.values_mut() {
             presence.session_deadline = presence.session_deadline.max(retry);
             presence.revocation_deadline = presence.revocation_deadline.map(|at| at.max(retry));
+            presence.rebalance_deadline = presence.rebalance_deadline.map(|at| at.max(retry));
         }
-        for Heard { reply_to, .. } in heard {
-            turn.outbox.reply(reply_to, Response::Consume(Err(Code::CoordinatorNotAvailable)));
+        for Heard { reply_to, unwritten, .. } in heard {
+            turn.outbox.reply(reply_to, unwritten);
         }
     }
 
@@ -175,13 +268,7 @@ impl Group {
     pub(super) fn await_consumers(&mut self, now: Duration) {
         let Some(consumers) = &self.consumers else { return };
         for (id, member) in &consumers.members {
-            let revocation = now + timeout(member.rebalance_timeout_ms);
-            let presence = Presence {
-                session_deadline: now + CONSUMER_SESSION_TIMEOUT,
-                revocation_deadline: (!member.revoking.is_empty()).then_some(revocation),
-                matched_at: None,
-            };
-            self.presences.insert(id.clone(), presence);
+            self.presences.insert(id.clone(), Presence::of(member, now));
         }
     }
 

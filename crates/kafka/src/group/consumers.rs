@@ -12,17 +12,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use thetis_catalog::TopicId;
 
 use super::Code;
 use super::join::clipped;
-use super::message::{ConsumerHeartbeat, Consuming};
+use super::member::timeout;
+use super::message::{ConsumerHeartbeat, Consuming, Protocol};
+use super::settings::CONSUMER_SESSION_TIMEOUT;
 
 mod assign;
 pub(super) mod record;
 #[cfg(test)]
-mod test;
+pub(super) mod test;
 
 pub use assign::ASSIGNORS;
 use assign::{Assignor, Reader};
@@ -72,9 +75,31 @@ pub struct Consumer {
     pub assigned: Share,
     /// What it has to give up and may still read.
     pub revoking: Share,
+    /// Set if it speaks the classic protocol.
+    pub classic: Option<Classic>,
+}
+
+/// What only members of the classic protocol say of themselves.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Classic {
+    pub(super) session_timeout_ms: i32,
+    /// Kept for the time when the group is a classic one again.
+    pub(super) protocols: Vec<Protocol>,
+}
+
+impl Classic {
+    /// The one that it wants most.
+    pub(super) fn protocol(&self) -> Option<String> {
+        self.protocols.first().map(|protocol| protocol.name.clone())
+    }
 }
 
 impl Consumer {
+    /// Its own, or the one that holds until its first heartbeat brings the group's.
+    pub(super) fn session_timeout(&self) -> Duration {
+        self.classic.as_ref().map_or(CONSUMER_SESSION_TIMEOUT, |it| timeout(it.session_timeout_ms))
+    }
+
     fn subscribed(&self) -> impl Iterator<Item = &String> {
         self.topics.union(&self.matched)
     }
@@ -105,19 +130,73 @@ pub(super) struct Consumers {
 }
 
 impl Consumers {
+    /// A group of members that have partitions already. One that several claim stays with the first to which it is assigned.
+    pub(super) fn of(epoch: i32, mut members: Vec<(String, Consumer)>) -> Consumers {
+        let mut taken = Share::new();
+        members.iter_mut().for_each(|(_, member)| member.assigned.retain(|it| taken.insert(*it)));
+        members.iter_mut().for_each(|(_, member)| member.revoking.retain(|it| taken.insert(*it)));
+        let members = members.into_iter().map(|(id, member)| (id, Arc::new(member))).collect();
+        Consumers { epoch, members, target: Arc::default(), is_changed: true }
+    }
+
+    /// The member with this id. If it names an instance, it must be the one that holds it.
+    pub(super) fn member(&self, id: &str, instance: Option<&str>) -> Result<&Arc<Consumer>, Code> {
+        match instance.map(|instance| self.holder_of(instance)) {
+            Some(None) => Err(Code::UnknownMemberId),
+            Some(Some(holder)) if holder != id => Err(Code::FencedInstanceId),
+            _ => self.members.get(id).ok_or(Code::UnknownMemberId),
+        }
+    }
+
+    /// As [`Consumers::hear`], for the join of a classic member. `is_first`: it came without an id.
+    pub(super) fn hear_classic(
+        &mut self,
+        beat: &ConsumerHeartbeat,
+        classic: Classic,
+        is_first: bool,
+        size_max: usize,
+    ) -> Result<(), Code> {
+        let instance = beat.group_instance_id.as_deref();
+        let holder = instance.and_then(|instance| self.holder_of(instance)).cloned();
+        let is_common = |protocol: &Protocol| {
+            let others = self
+                .members
+                .iter()
+                .filter(|(id, _)| *id != holder.as_ref().unwrap_or(&beat.member_id));
+            let mut others = others.filter_map(|(_, member)| member.classic.as_ref());
+            others.all(|other| other.protocols.iter().any(|it| it.name == protocol.name))
+        };
+        if !classic.protocols.iter().any(is_common) {
+            return Err(Code::InconsistentGroupProtocol);
+        }
+        // Ids that were handed out are not remembered. A member that was removed must learn that it lost its partitions.
+        let may_be_new =
+            is_first || instance.is_none() && beat.owned.as_ref().is_none_or(Share::is_empty);
+        match self.member(&beat.member_id, instance) {
+            Ok(_) => {}
+            Err(_) if may_be_new => self.join(beat, holder, size_max)?,
+            Err(code) => return Err(code),
+        }
+        self.update(beat, Some(classic));
+        Ok(())
+    }
+
     /// Takes over what a member says of itself. [`Consumers::retarget`] and [`Consumers::answer`] come next.
     pub(super) fn hear(&mut self, beat: &ConsumerHeartbeat, size_max: usize) -> Result<(), Code> {
         let instance = beat.group_instance_id.as_deref();
-        let holder = instance.and_then(|instance| self.holder_of(instance)).cloned();
         if beat.epoch == 0 {
+            let holder = instance.and_then(|instance| self.holder_of(instance)).cloned();
+            let other = holder
+                .as_ref()
+                .filter(|it| **it != beat.member_id)
+                .and_then(|it| self.members.get(it));
+            // Static members of the classic protocol do not say that they leave.
+            if other.is_some_and(|it| it.epoch != LEAVING_FOR_NOW && it.classic.is_none()) {
+                return Err(Code::UnreleasedInstanceId);
+            }
             self.join(beat, holder, size_max)?;
         } else {
-            match holder {
-                None if instance.is_some() => return Err(Code::UnknownMemberId),
-                Some(holder) if holder != beat.member_id => return Err(Code::FencedInstanceId),
-                _ => {}
-            }
-            let member = self.members.get(&beat.member_id).ok_or(Code::UnknownMemberId)?;
+            let member = self.member(&beat.member_id, instance)?;
             match beat.epoch {
                 LEAVING => {
                     self.remove(&beat.member_id);
@@ -143,7 +222,7 @@ impl Consumers {
                 _ => return Err(Code::FencedMemberEpoch),
             }
         }
-        self.update(beat);
+        self.update(beat, None);
         Ok(())
     }
 
@@ -157,12 +236,8 @@ impl Consumers {
         let before = match holder.filter(|holder| *holder != beat.member_id) {
             None => self.members.get(&beat.member_id).cloned(),
             Some(holder) => {
-                let before = self.members.get(&holder).cloned();
-                if before.as_ref().is_some_and(|member| member.epoch != LEAVING_FOR_NOW) {
-                    return Err(Code::UnreleasedInstanceId);
-                }
                 // The member that takes its place gets its share.
-                self.members.remove(&holder);
+                let before = self.members.remove(&holder);
                 let target = Arc::make_mut(&mut self.target);
                 if let Some(share) = target.shares.remove(&holder) {
                     target.shares.insert(beat.member_id.clone(), share);
@@ -187,9 +262,10 @@ impl Consumers {
         Ok(())
     }
 
-    fn update(&mut self, beat: &ConsumerHeartbeat) {
+    fn update(&mut self, beat: &ConsumerHeartbeat, classic: Option<Classic>) {
         let Some(before) = self.members.get(&beat.member_id).cloned() else { return };
         let mut member = Consumer::clone(&before);
+        member.classic = classic;
         member.client_id = clipped(&beat.client_id);
         member.client_host = clipped(&beat.client_host);
         if beat.group_instance_id.is_some() {
@@ -230,7 +306,7 @@ impl Consumers {
         }
     }
 
-    fn holder_of(&self, instance: &str) -> Option<&String> {
+    pub(super) fn holder_of(&self, instance: &str) -> Option<&String> {
         let holds = |member: &Consumer| member.group_instance_id.as_deref() == Some(instance);
         self.members.iter().find(|(_, member)| holds(member)).map(|(id, _)| id)
     }
@@ -336,6 +412,13 @@ impl Consumers {
         member
     }
 
+    /// Whether a member could come nearer to the target now.
+    pub(super) fn has_step(&self, id: &str) -> bool {
+        self.members.get(id).is_some_and(|member| {
+            !member.revoking.is_empty() || self.next_step(id, member, None) != **member
+        })
+    }
+
     /// Whether no other member reads a partition.
     fn is_free(&self, partition: &(TopicId, i32), id: &str) -> bool {
         self.members.iter().all(|(other, member)| {
@@ -345,9 +428,12 @@ impl Consumers {
     }
 
     /// Whether a member may commit or read offsets with this epoch.
-    pub(super) fn check(&self, member_id: &str, epoch: i32) -> Result<(), Code> {
-        let member = self.members.get(member_id).ok_or(Code::UnknownMemberId)?;
-        if member.epoch == epoch { Ok(()) } else { Err(Code::StaleMemberEpoch) }
+    pub(super) fn check(&self, id: &str, instance: Option<&str>, epoch: i32) -> Result<(), Code> {
+        match self.member(id, instance)? {
+            member if member.epoch == epoch => Ok(()),
+            member if member.classic.is_some() => Err(Code::IllegalGeneration),
+            _ => Err(Code::StaleMemberEpoch),
+        }
     }
 
     /// The state's name in Apache Kafka.

@@ -51,15 +51,16 @@ pub(super) fn check(join: &Join, settings: &Settings) -> Result<(), Code> {
 impl Group {
     /// Handles a join that passed [`check`].
     pub(super) fn join(&mut self, turn: &mut Turn<'_>, to: ReplyTo, join: Join) {
+        if self.has_consumers() {
+            return self.join_consumers(turn, to, join);
+        }
         let refused = if !self.has_room_for(&join.member_id, turn.settings) {
             let held = self.members.contains_key(&join.member_id);
             if held {
                 self.expel(turn, &join.member_id, Code::GroupMaxSizeReached);
             }
             Some((Code::GroupMaxSizeReached, ""))
-        } else if self.consumers.as_ref().is_some_and(|consumers| !consumers.members.is_empty())
-            || !self.admits(&join.protocol_type, &join.protocols)
-        {
+        } else if !self.admits(&join.protocol_type, &join.protocols) {
             Some((Code::InconsistentGroupProtocol, join.member_id.as_str()))
         } else {
             None
@@ -441,16 +442,16 @@ impl Group {
 
 /// Shortest wait for static members that are all away, and for members that are to sync, which some clients give no time
 /// at all. A timer would always be due.
-const MIN_REBALANCE_WAIT: Duration = Duration::from_secs(1);
+pub(super) const MIN_REBALANCE_WAIT: Duration = Duration::from_secs(1);
 
-fn rebalance_timeout(join: &Join) -> Duration {
+pub(super) fn rebalance_timeout(join: &Join) -> Duration {
     let given = join.rebalance_timeout_ms;
     timeout(if given < 0 { join.session_timeout_ms } else { given })
 }
 
 /// SUBTLE: the bytes of a request are slices of its frame; kept as they are, a member would hold
 /// the whole frame in memory.
-fn detached(protocols: &[Protocol]) -> Vec<Protocol> {
+pub(super) fn detached(protocols: &[Protocol]) -> Vec<Protocol> {
     let detach = |p: &Protocol| Protocol {
         name: p.name.clone(),
         metadata: Bytes::copy_from_slice(&p.metadata),

@@ -176,7 +176,7 @@ pub struct Heartbeat {
 }
 
 /// ConsumerGroupHeartbeat. What is `None` is as the member said before.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConsumerHeartbeat {
     /// The group.
     pub group_id: String,

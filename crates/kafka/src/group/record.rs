@@ -8,6 +8,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use thetis_types::ErrorKind;
 
+use super::embedded::{Assignment, Subscription};
 use super::message::Record;
 
 /// Version of a key about an offset in an open transaction. Kafka has none such: there the batch says to which
@@ -369,26 +370,14 @@ pub fn decode_group_value(bytes: &Bytes) -> Result<GroupValue, RecordError> {
 /// Topics of a consumer's subscription (the metadata of protocol type `consumer`): a version, then
 /// an array of names; what follows is not looked at. `None` when the bytes are not that.
 pub(super) fn subscribed_topics(metadata: &Bytes) -> Option<Vec<String>> {
-    let mut from = Reader::new(metadata);
-    from.i16().ok()?;
-    let count = from.count(2).ok()?;
-    (0..count).map(|_| from.string().ok()).collect()
+    Subscription::read(metadata).map(|subscription| subscription.topics)
 }
 
 /// Topics and partitions of a consumer's assignment (protocol type `consumer`): a version, then an array of
 /// names with partitions; what follows is not looked at. `None` when the bytes are not that.
 #[must_use]
 pub fn assigned_partitions(assignment: &Bytes) -> Option<Vec<(String, Vec<i32>)>> {
-    let mut from = Reader::new(assignment);
-    from.i16().ok()?;
-    let topics = from.count(2 + 4).ok()?;
-    let topic = |_| {
-        let name = from.string().ok()?;
-        let partitions = from.count(4).ok()?;
-        let partitions = (0..partitions).map(|_| from.i32().ok()).collect::<Option<_>>()?;
-        Some((name, partitions))
-    };
-    (0..topics).map(topic).collect()
+    Assignment::read(assignment).filter(|_| !assignment.is_empty()).map(|it| it.partitions)
 }
 
 pub(super) fn put_string(out: &mut BytesMut, text: &str) {
@@ -407,7 +396,7 @@ pub(super) fn put_count(out: &mut BytesMut, count: usize) {
     out.put_i32(i32::try_from(count).expect("a record is far smaller than i32::MAX bytes"));
 }
 
-fn put_bytes(out: &mut BytesMut, bytes: &Bytes) {
+pub(super) fn put_bytes(out: &mut BytesMut, bytes: &Bytes) {
     put_count(out, bytes.len());
     out.put_slice(bytes);
 }
@@ -438,7 +427,7 @@ impl<'a> Reader<'a> {
         Err(RecordError::Corrupt { at: self.at(), why })
     }
 
-    fn i16(&mut self) -> Result<i16, RecordError> {
+    pub(super) fn i16(&mut self) -> Result<i16, RecordError> {
         self.need(2)?;
         Ok(self.rest.get_i16())
     }
@@ -467,7 +456,7 @@ impl<'a> Reader<'a> {
         bytes.map_err(|_| RecordError::Incomplete { at, missing: N })
     }
 
-    fn slice(&mut self, length: usize) -> Result<&'a [u8], RecordError> {
+    pub(super) fn slice(&mut self, length: usize) -> Result<&'a [u8], RecordError> {
         self.need(length)?;
         let (head, rest) = self.rest.split_at(length);
         self.rest = rest;
@@ -496,7 +485,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn bytes(&mut self) -> Result<Bytes, RecordError> {
+    pub(super) fn bytes(&mut self) -> Result<Bytes, RecordError> {
         let length = self.i32()?;
         let Ok(length) = usize::try_from(length) else {
             return self.corrupt("negative length of a byte string");

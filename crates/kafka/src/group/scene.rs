@@ -354,7 +354,10 @@ pub(super) fn show(response: &Response) -> String {
             )
         }
         Response::Sync(s) if s.code != Code::None => format!("sync {:?}", s.code),
-        Response::Sync(s) => format!("synced {}", String::from_utf8_lossy(&s.assignment)),
+        Response::Sync(s) => match super::record::assigned_partitions(&s.assignment) {
+            Some(partitions) => format!("synced {partitions:?}"),
+            None => format!("synced {}", String::from_utf8_lossy(&s.assignment)),
+        },
         Response::Heartbeat(code) => format!("heartbeat {code:?}"),
         Response::Leave(l) => {
             let name = |m: &MemberIdentity| match &m.group_instance_id {

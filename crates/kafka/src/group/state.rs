@@ -22,7 +22,7 @@ use super::settings::Settings;
 use super::transactions::PendingOffsets;
 
 /// Type of the protocols of ordinary consumers; the only one whose metadata is understood here.
-const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
+pub(super) const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
 
 /// What a handler works with besides the group.
 pub(super) struct Turn<'a> {
@@ -79,10 +79,10 @@ pub(super) struct Group {
     pub(super) pending_sync: BTreeSet<String>,
     /// When those are thrown out.
     pub(super) sync_deadline: Option<Duration>,
-    /// The members of a group of the consumer protocol. Without any, the classic protocol may take over; its first record
-    /// ends this.
+    /// The members of a group of the consumer protocol. While the classic protocol takes over, they are only what the log
+    /// says; its first record ends this.
     pub(super) consumers: Option<Consumers>,
-    /// Exactly for those members.
+    /// Exactly for those members, unless the classic protocol takes over.
     pub(super) presences: BTreeMap<String, Presence>,
     pub(super) offsets: OffsetTable,
     /// Offsets that count when the transaction of a producer commits.
@@ -173,6 +173,16 @@ impl Group {
 
     /// The group goes on with the consumer protocol.
     pub(super) fn forget_classic(&mut self) {
+        self.state = State::Empty;
+        self.members.clear();
+        self.static_members.clear();
+        self.pending_members.clear();
+        self.pending_sync.clear();
+        self.leader = None;
+        self.rebalance = None;
+        self.member_added = false;
+        self.sync_deadline = None;
+        self.record_due = None;
         self.generation = 0;
         self.protocol_type = None;
         self.protocol = None;
@@ -428,9 +438,9 @@ impl Group {
         }
         assert!(self.is_settling || self.deferred.is_empty(), "{}: forgotten requests", self.id);
         if let Some(consumers) = &self.consumers {
-            let is_one = consumers.members.is_empty() || self.state == State::Empty;
-            assert!(is_one && self.durable.is_none(), "{}: two protocols", self.id);
-            assert!(consumers.members.keys().eq(self.presences.keys()), "{}: presences", self.id);
+            assert!(self.durable.is_none(), "{}: two protocols", self.id);
+            let present = self.present_consumers().into_iter().flat_map(|it| it.members.keys());
+            assert!(present.eq(self.presences.keys()), "{}: presences", self.id);
             consumers.validate();
         }
         if !self.is_settling

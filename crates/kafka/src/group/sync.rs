@@ -15,6 +15,9 @@ use super::state::{Group, Turn};
 
 impl Group {
     pub(super) fn sync(&mut self, turn: &mut Turn<'_>, to: ReplyTo, sync: Sync) {
+        if self.has_consumers() {
+            return self.sync_consumers(turn, to, &sync);
+        }
         let in_time = match self.state {
             State::Empty | State::Dead => Err(Code::UnknownMemberId),
             State::PreparingRebalance => Err(Code::RebalanceInProgress),
@@ -116,6 +119,10 @@ impl Group {
     }
 
     pub(super) fn heartbeat(&mut self, turn: &mut Turn<'_>, to: ReplyTo, beat: &Heartbeat) {
+        self.downgrade(turn);
+        if self.has_consumers() {
+            return self.heartbeat_consumers(turn, to, beat);
+        }
         let checked = self.check_member(&beat.member_id, beat.group_instance_id.as_deref());
         let code = match checked {
             Err(code) => code,
@@ -140,6 +147,9 @@ impl Group {
     }
 
     pub(super) fn leave(&mut self, turn: &mut Turn<'_>, to: ReplyTo, leave: Leave) {
+        if self.has_consumers() {
+            return self.leave_consumers(turn, to, leave);
+        }
         let mut members = Vec::with_capacity(leave.members.len());
         for identity in leave.members {
             let code = match self.find_leaving(&identity) {

@@ -25,9 +25,6 @@ type Fault = (ErrorCode, String);
 /// Time between heartbeats of a member that waits for partitions: it learns by the next one that they are free.
 const WAITING_INTERVAL_MS: i32 = 1_000;
 
-/// The value of `member_type` for members of the consumer protocol.
-const CONSUMER_MEMBER: i8 = 1;
-
 pub(super) async fn heartbeat(
     broker: &Broker,
     request: ConsumerGroupHeartbeatRequest,
@@ -153,7 +150,9 @@ fn refusal(code: Code, beat: &ConsumerHeartbeat) -> String {
     let ConsumerHeartbeat { group_id, member_id, epoch, .. } = beat;
     match code {
         Code::GroupIdNotFound => {
-            format!("there is no group {group_id:?}, or it has members of the classic protocol")
+            format!(
+                "there is no group {group_id:?}, or its classic members are no consumers or need their own assignor"
+            )
         }
         Code::UnknownMemberId => {
             format!("group {group_id:?} has no member {member_id:?}; join again")
@@ -251,7 +250,7 @@ async fn describe_one(broker: &Broker, group_id: String) -> DescribedConsumerGro
         subscribed_topic_regex: member.pattern.clone(),
         assignment: assignment(&member.assigned),
         target_assignment: assignment(target),
-        member_type: CONSUMER_MEMBER,
+        member_type: i8::from(member.classic.is_none()),
     });
     DescribedConsumerGroup {
         group_state: described.state.to_owned(),

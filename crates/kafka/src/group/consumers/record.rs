@@ -7,15 +7,17 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes, BytesMut};
 use thetis_catalog::TopicId;
 
-use super::{Consumer, Consumers, Share};
-use crate::group::message::Record;
+use super::{Classic, Consumer, Consumers, Share};
+use crate::group::message::{Protocol, Record};
 use crate::group::record::{
-    CONSUMER_KEY_VERSION, CONSUMERS_KEY_VERSION, Reader, RecordError, put_count,
+    CONSUMER_KEY_VERSION, CONSUMERS_KEY_VERSION, Reader, RecordError, put_bytes, put_count,
     put_nullable_string, put_string, tombstone,
 };
 
-/// Version written of both values; the newest one read.
+/// Version written of both values.
 const VALUE_VERSION: i16 = 0;
+/// Version of the value of a member that speaks the classic protocol.
+const CLASSIC_VERSION: i16 = 1;
 
 /// Fewest bytes of a topic in a share: its id, and the count of its partitions.
 const TOPIC_BYTES_MIN: usize = 16 + 4;
@@ -74,7 +76,7 @@ pub(in crate::group) fn removal(group_id: &str, consumers: &Consumers) -> Vec<Re
 
 fn member_value(member: &Consumer) -> Bytes {
     let mut out = BytesMut::new();
-    out.put_i16(VALUE_VERSION);
+    out.put_i16(if member.classic.is_some() { CLASSIC_VERSION } else { VALUE_VERSION });
     out.put_i32(member.epoch);
     out.put_i32(member.previous_epoch);
     put_nullable_string(&mut out, member.group_instance_id.as_deref());
@@ -88,6 +90,14 @@ fn member_value(member: &Consumer) -> Bytes {
     put_nullable_string(&mut out, member.assignor.as_deref());
     put_share(&mut out, &member.assigned);
     put_share(&mut out, &member.revoking);
+    if let Some(classic) = &member.classic {
+        out.put_i32(classic.session_timeout_ms);
+        put_count(&mut out, classic.protocols.len());
+        for protocol in &classic.protocols {
+            put_string(&mut out, &protocol.name);
+            put_bytes(&mut out, &protocol.metadata);
+        }
+    }
     out.freeze()
 }
 
@@ -127,7 +137,7 @@ pub(in crate::group) fn decode_group(bytes: &Bytes) -> Result<i32, RecordError> 
 /// See [`RecordError`].
 pub(in crate::group) fn decode_member(bytes: &Bytes) -> Result<Arc<Consumer>, RecordError> {
     let mut from = Reader::new(bytes);
-    from.version("value of a consumer", VALUE_VERSION)?;
+    let version = from.version("value of a consumer", CLASSIC_VERSION)?;
     let member = Consumer {
         epoch: from.i32()?,
         previous_epoch: from.i32()?,
@@ -142,9 +152,17 @@ pub(in crate::group) fn decode_member(bytes: &Bytes) -> Result<Arc<Consumer>, Re
         assignor: from.nullable_string()?,
         assigned: share(&mut from)?,
         revoking: share(&mut from)?,
+        classic: (version == CLASSIC_VERSION).then(|| classic(&mut from)).transpose()?,
     };
     from.end()?;
     Ok(Arc::new(member))
+}
+
+fn classic(from: &mut Reader<'_>) -> Result<Classic, RecordError> {
+    let session_timeout_ms = from.i32()?;
+    let protocols = (0..from.count(2 + 4)?)
+        .map(|_| Ok(Protocol { name: from.string()?, metadata: from.bytes()? }));
+    Ok(Classic { session_timeout_ms, protocols: protocols.collect::<Result<_, _>>()? })
 }
 
 fn names(from: &mut Reader<'_>) -> Result<BTreeSet<String>, RecordError> {
