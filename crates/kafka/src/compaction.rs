@@ -22,7 +22,7 @@ use crate::isolation::Aborted;
 use crate::records::{Attributes, Batch, BatchBuilder, BatchError, Codec, Record};
 
 /// Keys, at about 50 bytes each, at which a round ends. The next one goes on from there.
-const KEYS_MAX: usize = 4_000_000;
+pub(crate) const KEYS_MAX: usize = if cfg!(test) { 100 } else { 4_000_000 };
 
 /// Bytes the records of one batch may expand to.
 const EXPANDED_BYTES_MAX: usize = 256 << 20;

@@ -97,6 +97,9 @@ pub fn compact(
     let Some(until) = worth_it(partition, configs, progress.new_from, now_ms)? else {
         return Ok(false);
     };
+    let is_fragmented = stream.is_fragmented()?;
+    // Only sealed records are safe on disk, and so may replace others.
+    let until = if is_fragmented { until.min(stream.open_from()) } else { until };
     let start = progress.clean_until.max(stream.trim_offset());
     let mut latest = Latest::new(partition.aborted_in(start, until)?);
     let until = each(stream, start, until, goes_on, |entry| {
@@ -105,7 +108,8 @@ pub fn compact(
         }
         Ok(!latest.is_full())
     })?;
-    let Some(mut rewriting) = stream.rewrite()? else { return Ok(false) };
+    let rewriting = if is_fragmented { stream.rewrite_sealed() } else { stream.rewrite() };
+    let Some(mut rewriting) = rewriting? else { return Ok(false) };
     // A start replays the batches behind the snapshot, and would miss the sequence numbers of those that go now.
     if !planted("compaction: producers are not saved first") {
         partition.save()?;

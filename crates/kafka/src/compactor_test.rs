@@ -6,6 +6,7 @@ use thetis_catalog::Topic;
 use thetis_stream::{Append, Read};
 use thetis_types::{Entry, EntryFormat, Offset, Profile};
 
+use crate::compaction::KEYS_MAX;
 use crate::records::{Attributes, Batch, BatchBuilder, BatchHeader, Codec};
 use crate::storage_test::Node;
 
@@ -111,4 +112,36 @@ async fn an_empty_policy_keeps_everything() {
     append(&topic, &["a", "a"]);
     assert_eq!((node.broker.compact(|| true), node.broker.catalog.retain()), (0, 0));
     assert_eq!(read(&topic, 0).len(), 2);
+}
+
+/// Each round began a segment, until the stream had as many as it may and was never compacted again.
+#[tokio::test(flavor = "multi_thread")]
+async fn any_number_of_rounds_may_fail() {
+    let node = Node::new(Profile::WalOnly);
+    let topic =
+        node.create("orders", &[("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0")]);
+    // A step by itself. Once it is clean, only the writing of a round meets it.
+    let large = "a".repeat(200_000);
+    append(&topic, &[&large]);
+    let partition = node.broker.partition(topic.partition(0).unwrap());
+    let compact = |goes_on| crate::compactor::compact(&partition, topic.configs(), &mut || goes_on);
+    compact(true).unwrap();
+    for _ in 0..300 {
+        append(&topic, &["b"]);
+        compact(false).unwrap_err();
+    }
+    while compact(true).unwrap() {}
+    assert!(read(&topic, 0) == [(0, large), (300, "b".to_owned())]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rounds_go_on_where_the_keys_were_too_many() {
+    let node = Node::new(Profile::WalOnly);
+    let topic =
+        node.create("orders", &[("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0")]);
+    let keys: Vec<String> = (0..3 * KEYS_MAX).map(|key| key.to_string()).collect();
+    keys.iter().chain(&keys).for_each(|key| append(&topic, &[key]));
+    let rounds: usize = (0..10).map(|_| node.broker.compact(|| true)).sum();
+    assert_eq!(rounds, 6);
+    assert_eq!(read(&topic, 0), (keys.len() as u64..).zip(keys).collect::<Vec<_>>());
 }

@@ -3,9 +3,10 @@
 
 use std::sync::Arc;
 
-use thetis_types::Profile;
+use thetis_types::{Offset, Profile};
 
 use crate::Broker;
+use crate::isolation::{Isolation, Saved};
 use crate::map;
 use crate::records::{Attributes, BatchBuilder, Codec};
 use crate::storage_test::{Node, client};
@@ -283,4 +284,30 @@ async fn what_a_round_had_to_leave_out_is_compacted_by_the_next() {
     end(broker, producer, true).await;
     assert_eq!(compact(), 1);
     assert_eq!(seen(broker, 0).await, (vec![0, 10, 11], vec![], 12));
+}
+
+/// A snapshot knows a transaction whose first batch is still in flight. When a crash lost the batch, the transaction stayed
+/// open at an offset that another producer got.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_saved_transaction_whose_batch_was_lost_is_not_open() {
+    let node = Node::new(Profile::WalOnly);
+    let stream = node.create(TOPIC, &[]).partition(0).unwrap().clone();
+    let producer = begin(&node.broker).await;
+    add(&node.broker, producer, vec![0]).await;
+    produce(&node.broker, producer, 0, 0).await;
+    end(&node.broker, producer, true).await;
+    // The snapshots of a short, whole log are not read.
+    stream.trim(Offset(1)).unwrap();
+    let mut isolation = Isolation::default();
+    isolation.wrote(producer.id + 1, Offset(2));
+    let meta = node.meta.clone();
+    let saved = Saved::default().update(stream.id(), &mut isolation, Offset(2), Offset(1));
+    thetis_meta::write_all(&*meta, saved).unwrap();
+    drop(stream);
+    let broker = &node.reopen(meta).broker;
+    add(broker, producer, vec![0]).await;
+    assert_eq!(produce(broker, producer, 0, 0).await.base_offset, 2);
+    end(broker, producer, true).await;
+    let topic = broker.topic(TOPIC).unwrap();
+    assert_eq!(broker.partition(topic.partition(0).unwrap()).stable_end().unwrap(), Offset(4));
 }

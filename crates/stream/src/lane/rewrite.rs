@@ -22,6 +22,9 @@ use super::{Form, Stream};
 use crate::error::StreamError;
 use crate::record::{Segment, StreamRecord};
 
+/// Segments of a stream that counts as fragmented.
+const FRAGMENTED_SEGMENTS_MIN: usize = 8;
+
 /// A new form of what a stream had when this was made. Dropped before it is finished, it changes nothing.
 pub struct Rewriting {
     stream: Stream,
@@ -51,10 +54,30 @@ impl Stream {
     /// # Errors
     /// Metadata or the WAL failed, or objects are too far behind: try again later.
     pub fn rewrite(&self) -> Result<Option<Rewriting>, StreamError> {
+        let act = self.lane.acts.lock();
+        self.change(self.profile(), true)?;
+        drop(act);
+        self.rewrite_sealed()
+    }
+
+    /// Whether rewritings that failed have left many segments. The number of segments is limited, so the next try should be
+    /// [`Stream::rewrite_sealed`].
+    ///
+    /// # Errors
+    /// Metadata failed.
+    pub fn is_fragmented(&self) -> Result<bool, StreamError> {
+        let (record, _) = self.lane.shared.record(self.lane.id)?;
+        Ok(record.segments.len() >= FRAGMENTED_SEGMENTS_MIN && record.trim < self.open_from())
+    }
+
+    /// Begins a new form of what lies before [`Stream::open_from`], and adds no segment.
+    ///
+    /// # Errors
+    /// Metadata failed: try again later.
+    pub fn rewrite_sealed(&self) -> Result<Option<Rewriting>, StreamError> {
         let lane = &self.lane;
         let _act = lane.acts.lock();
         let profile = self.profile();
-        self.change(profile, true)?;
         let (record, _) = lane.shared.record(lane.id)?;
         let chain = record.chain(lane.id);
         let Some((open, [first, rest @ ..])) = chain.split_last() else { return Ok(None) };
