@@ -25,6 +25,7 @@ use crate::wire::{
 };
 use crate::{Broker, Settings, serve_nodes, transactions_test};
 
+mod assignments;
 #[path = "../../catalog/tests/house/nodes.rs"]
 mod nodes;
 use nodes::{Nodes, environment};

@@ -266,12 +266,8 @@ pub(super) const SUITES: [Suite; 7] = [
         exceptions: &[
             (STOPPING, "they stop a broker's container, or read its log"),
             (
-                &[
-                    "TestFuncAdminAlterPartitionReassignments",
-                    "TestFuncAdminDeleteRecords",
-                    "TestFuncAdminListOffsets",
-                ],
-                "they choose the brokers of their partitions; a cluster of Thetis places them itself",
+                &["TestFuncAdminAlterPartitionReassignments"],
+                "it moves partitions to brokers of its choice; a cluster of Thetis places them itself",
             ),
             (&["TestReadOnlyAndAllCommittedMessages"], "its authors have switched it off"),
             (

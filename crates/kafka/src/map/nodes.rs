@@ -1,6 +1,7 @@
 //! The nodes there are and which of them serves a partition, as clients are told. What is told may be a moment old:
 //! a node that is asked for what it does not serve says so, and names the one that does.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use thetis_catalog::config::REPLICAS;
@@ -130,9 +131,10 @@ impl Nodes<'_> {
         i16::try_from(copies.unwrap_or(1).max(1)).unwrap_or(i16::MAX)
     }
 
-    /// Whether there is no choice of nodes for a partition.
-    pub(super) fn is_one(&self) -> bool {
-        self.view.nodes.len() <= 1
+    /// The ids of the nodes that are there or have copies.
+    pub(super) fn known(&self) -> BTreeSet<i32> {
+        let with_copies = self.view.shards.values().flat_map(|shard| &shard.copies);
+        self.all().iter().map(|node| node.id).chain(with_copies.copied().map(wire_id)).collect()
     }
 }
 

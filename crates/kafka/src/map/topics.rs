@@ -136,7 +136,10 @@ fn spec(broker: &Broker, topic: &CreatableTopic) -> Result<TopicSpec, Fault> {
         indexes.sort_unstable();
         let dense = (0..).zip(&indexes).all(|(index, found)| index == *found);
         let assigned = topic.assignments.iter().map(|assignment| &assignment.broker_ids[..]);
-        check_assigned(broker, &nodes, assigned)?;
+        let factor = assigned_factor(&nodes, assigned)?;
+        if factor < nodes.copies() {
+            configs.insert(config::REPLICAS.to_owned(), factor.to_string());
+        }
         if !dense {
             let why = "assign partitions 0, 1, 2... without gaps";
             return Err((ErrorCode::InvalidReplicaAssignment, why.into()));
@@ -153,19 +156,26 @@ fn spec(broker: &Broker, topic: &CreatableTopic) -> Result<TopicSpec, Fault> {
     Ok(TopicSpec { name: topic.name.clone(), partitions, format: Format::Kafka, configs })
 }
 
-/// Refuses to place partitions as a client wants, unless there is only one way.
-fn check_assigned<'a>(
-    broker: &Broker,
+/// Checks a client's choice of brokers, and returns how many it wants for a partition. Only that number counts: partitions
+/// share journals, whose nodes the cluster chooses.
+fn assigned_factor<'a>(
     nodes: &Nodes<'_>,
-    mut assigned: impl Iterator<Item = &'a [i32]>,
-) -> Result<(), Fault> {
-    let me = broker.settings.node_id;
-    let why = match nodes.is_one() {
-        true if assigned.all(|ids| ids == [me]) => return Ok(()),
-        true => format!("assign each partition to broker {me} alone"),
-        false => "the cluster places partitions itself; leave the assignment out".to_owned(),
-    };
-    Err((ErrorCode::InvalidReplicaAssignment, why))
+    assigned: impl Iterator<Item = &'a [i32]>,
+) -> Result<i16, Fault> {
+    let (known, copies) = (nodes.known(), nodes.copies());
+    let mut factor = None;
+    for ids in assigned {
+        let count = i16::try_from(ids.len()).unwrap_or(i16::MAX);
+        let why = if known.iter().filter(|id| ids.contains(id)).count() != ids.len() {
+            format!("{ids:?} are not different brokers out of {known:?}")
+        } else if !(1..=copies).contains(&count) || *factor.get_or_insert(count) != count {
+            format!("assign each partition to the same number of brokers, 1 to {copies}")
+        } else {
+            continue;
+        };
+        return Err((ErrorCode::InvalidReplicaAssignment, why));
+    }
+    Ok(factor.unwrap_or(copies))
 }
 
 fn created(broker: &Broker, spec: &TopicSpec, topic: Option<&Topic>) -> CreatableTopicResult {
@@ -265,7 +275,7 @@ fn grow(broker: &Broker, topic: &CreatePartitionsTopic, validate_only: bool) -> 
     if let Some(assignments) = &topic.assignments {
         let added = (total - have.partition_count()) as usize;
         let assigned = assignments.iter().map(|assignment| &assignment.broker_ids[..]);
-        check_assigned(broker, &Nodes::of(broker), assigned)?;
+        assigned_factor(&Nodes::of(broker), assigned)?;
         if assignments.len() != added {
             let why = format!("assign each of the {added} new partitions");
             return Err((ErrorCode::InvalidReplicaAssignment, why));
