@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::path::Path;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -116,11 +117,11 @@ metadata.recovery.strategy=none
 "
 }
 
-/// Makes or changes a connector.
-fn connector(rest: &str, name: &str, settings: &Value) {
-    let body = settings.to_string();
+/// Asks a worker about its connectors; `None` unless it succeeds, which it does not during a rebalance.
+fn call(rest: &str, method: &str, path: &str, body: &Value) -> Option<String> {
+    let body = if body.is_null() { String::new() } else { body.to_string() };
     let request = format!(
-        "PUT /connectors/{name}/config HTTP/1.1\r\nhost: {rest}\r\nconnection: close\r\n\
+        "{method} /connectors{path} HTTP/1.1\r\nhost: {rest}\r\nconnection: close\r\n\
          content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
         body.len()
     );
@@ -128,7 +129,61 @@ fn connector(rest: &str, name: &str, settings: &Value) {
     let mut socket = TcpStream::connect(rest).expect("the worker listens");
     socket.write_all(request.as_bytes()).expect("a request can be sent");
     socket.read_to_string(&mut answer).expect("the answer is text, and ends");
-    assert!(answer.starts_with("HTTP/1.1 20"), "{answer}");
+    if !answer.starts_with("HTTP/1.1 20") {
+        say(&format!("  {method} {path}: {}", answer.lines().last().unwrap_or_default()));
+        return None;
+    }
+    Some(answer)
+}
+
+fn insist(rest: &str, method: &str, path: &str, body: &Value) -> String {
+    eventually(&format!("{method} {path} succeeds"), || call(rest, method, path, body))
+}
+
+/// Makes or changes a connector.
+fn connector(rest: &str, name: &str, settings: &Value) {
+    insist(rest, "PUT", &format!("/{name}/config"), settings);
+}
+
+/// Waits until the sink has written a line. A failed task fails the test, but for a race in Apache Kafka's producer:
+///
+/// 1. its sender thread finds that no batch is waiting, and loses the processor;
+/// 2. the source task sends its records and commits;
+/// 3. the sender thread sends the commit first, which every server must refuse.
+fn await_copy(rest: &str, to: &Path, line: &str) {
+    eventually(&format!("{line:?} is copied"), || {
+        let status = call(rest, "GET", "?expand=status", &Value::Null)?;
+        if status.contains("FAILED") {
+            assert!(status.contains("InvalidTxnStateException"), "{status}");
+            say("  the source task has committed too early, and is restarted");
+            call(rest, "POST", "/from/restart?includeTasks=true&onlyFailed=true", &Value::Null);
+        }
+        fs::read_to_string(to).ok()?.lines().any(|copied| copied == line).then_some(())
+    });
+}
+
+/// Sets an offset of the source, sets and deletes that of the sink, which then begins again.
+fn change_offsets(rest: &str, from: &Path, to: &Path) {
+    let of_sink = json!({"kafka_topic": "lines", "kafka_partition": 0});
+    for (name, partition, offset, shown) in [
+        ("from", &json!({"file": from}), json!({"next": 7}), r#"{"next":7}"#),
+        ("to", &of_sink, json!({"kafka_offset": 5}), r#"{"kafka_offset":5}"#),
+        ("to", &of_sink, Value::Null, r#"{"offsets":[]}"#),
+    ] {
+        insist(rest, "PUT", &format!("/{name}/stop"), &Value::Null);
+        let path = format!("/{name}/offsets");
+        insist(
+            rest,
+            "PATCH",
+            &path,
+            &json!({"offsets": [{"partition": partition, "offset": offset}]}),
+        );
+        let offsets = insist(rest, "GET", &path, &Value::Null);
+        assert!(offsets.contains(shown), "{offsets}");
+    }
+    fs::remove_file(to).expect("the sink has written it");
+    insist(rest, "PUT", "/to/resume", &Value::Null);
+    await_copy(rest, to, "0 0");
 }
 
 #[test]
@@ -155,7 +210,8 @@ fn connect_copies_each_line_once() {
     connector(
         &rest,
         "to",
-        &json!({"connector.class": "Lines$Sink", "file": to, "topics": "lines"}),
+        &json!({"connector.class": "Lines$Sink", "file": to, "topics": "lines",
+            "consumer.override.isolation.level": "read_committed"}),
     );
 
     let mut dice = Dice::new(process_seed());
@@ -170,11 +226,8 @@ fn connect_copies_each_line_once() {
             kill_after_a_while(&mut server, &mut dice);
         }
     }
-    let last = expected.last().expect("there are lines");
-    eventually("the last line is copied", || {
-        let copied = fs::read_to_string(&to).unwrap_or_default();
-        copied.lines().any(|line| line == last).then_some(())
-    });
+    await_copy(&rest, &to, expected.last().expect("there are lines"));
+    change_offsets(&rest, &from, &to);
     drop(program);
     let read = records(&server, "consume", "lines", &["--settings", READ_COMMITTED]).finish_json();
     let found: Vec<&Value> = read.iter().map(|record| &record["value"]).collect();

@@ -160,6 +160,11 @@ impl Driver {
 
 impl Drop for Driver {
     fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.seen.extend(self.lines.try_iter());
+            let last = self.seen[self.seen.len().saturating_sub(30)..].join("\n");
+            say(&format!("the output of {} ends with:\n{last}", self.command));
+        }
         // Already ended is as good as killed.
         let _ignored = self.child.kill();
         let _ignored = self.child.wait();
