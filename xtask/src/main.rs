@@ -27,7 +27,7 @@ usage: cargo xtask COMMAND
          a little of, done much of; --times says how much, or how many minutes. `kafka-answers`: the same requests to
          Apache Kafka and to Thetis. `spec`: large models of the specification
   conformance kafka  run the test suites of Kafka's clients and write docs/conformance/kafka.md; with names of suites,
-         run only these and write nothing
+         run only these
   bench  measure beside rivals: `bench embedded`, `bench kafka`, `bench cluster`, `bench text`,
          `bench topics`, `bench recovery`, `bench object`, `bench profiles`; each takes --help.
          `bench plot FILE` draws what was measured. With --rivals, builds RocksDB and raft-engine too";

@@ -1,13 +1,15 @@
 //! The same requests to a real Apache Kafka and to Thetis: both must answer alike, field by field, but for what
 //! docs/protocols/kafka.md lists as different. Requests are generated from a fixed seed, good and bad ones, for each version
-//! that both serve of the APIs that need neither a transaction nor users.
+//! that both serve.
 //!
 //! `cargo xtask experiment kafka-answers` sends many more.
 
 mod answer;
 mod members;
+mod transactions;
 mod words;
 
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io::{self, Read as _, Write as _};
@@ -25,7 +27,7 @@ use thetis_wal::memory::MemoryWal;
 use tokio::sync::watch;
 
 use self::answer::{Difference, Value, compare};
-use self::words::{TOPICS, id_of, word};
+use self::words::{REPEATED, TOPICS, id_of, word};
 use crate::wire::sample::{Sample, Source, for_each_api};
 use crate::wire::*;
 use crate::{Broker, Settings};
@@ -51,11 +53,13 @@ struct Server {
     connection: Option<TcpStream>,
     /// The ids of [`TOPICS`].
     ids: Vec<Uuid>,
+    /// What stands for the open transaction in generated requests, and what this server calls it.
+    transaction: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
 impl Server {
     fn new(address: String) -> Server {
-        Server { address, connection: None, ids: Vec::new() }
+        Server { address, connection: None, ids: Vec::new(), transaction: Vec::new() }
     }
 
     /// The answer; none if the server closes the connection instead, or is silent.
@@ -92,11 +96,13 @@ impl Server {
 
     /// Puts this server's ids where generated ones stand for them.
     fn with_ids(&self, mut frame: Vec<u8>) -> Vec<u8> {
-        for (topic, id) in self.ids.iter().enumerate() {
-            let stand_in = id_of(topic);
-            let places = frame.windows(16).enumerate().filter(|(_, bytes)| *bytes == stand_in);
+        let topics =
+            self.ids.iter().enumerate().map(|(topic, id)| (id_of(topic).to_vec(), id.0.to_vec()));
+        for (stand_in, id) in topics.chain(self.transaction.iter().cloned()) {
+            let places =
+                frame.windows(id.len()).enumerate().filter(|(_, bytes)| *bytes == stand_in);
             let places: Vec<usize> = places.map(|(place, _)| place).collect();
-            places.into_iter().for_each(|at| frame[at..at + 16].copy_from_slice(&id.0));
+            places.into_iter().for_each(|at| frame[at..at + id.len()].copy_from_slice(&id));
         }
         frame
     }
@@ -240,9 +246,21 @@ impl Pair {
 /// What a value is compared as: what must differ between two servers is only there or not.
 fn same(field: &str, value: &str) -> String {
     let is_other = match field {
-        "cluster_id" | "host" | "port" | "member_id" | "leader" | "producer_id" | "parts"
-        | "log_dir" | "session_id" | "total_bytes" | "usable_bytes" | "partition_size"
-        | "documentation" => true,
+        "cluster_id"
+        | "host"
+        | "port"
+        | "member_id"
+        | "leader"
+        | "producer_id"
+        | "parts"
+        | "log_dir"
+        | "session_id"
+        | "total_bytes"
+        | "usable_bytes"
+        | "partition_size"
+        | "documentation"
+        | "transaction_start_time_ms"
+        | "last_timestamp" => true,
         // Ours name the value and the remedy, also where Apache Kafka says nothing.
         "error_message" | "batch_index_error_message" => return String::new(),
         // Thetis counts each start, and its own topics have no fixed ids.
@@ -254,32 +272,9 @@ fn same(field: &str, value: &str) -> String {
     if is_other && !is_nothing { "something".to_owned() } else { value.to_owned() }
 }
 
-/// Whether generated requests say nothing of an API: it needs a transaction or users, which they do not begin with.
+/// Whether an API is about the controllers, which the real one must keep.
 fn is_left_out(api: ApiKey) -> bool {
-    use ApiKey::*;
-    let of_transactions = [
-        InitProducerId,
-        AddPartitionsToTxn,
-        AddOffsetsToTxn,
-        EndTxn,
-        WriteTxnMarkers,
-        TxnOffsetCommit,
-        DescribeProducers,
-        DescribeTransactions,
-        ListTransactions,
-    ];
-    let of_users = [
-        SaslHandshake,
-        SaslAuthenticate,
-        DescribeAcls,
-        CreateAcls,
-        DeleteAcls,
-        DescribeUserScramCredentials,
-        AlterUserScramCredentials,
-        DescribeClientQuotas,
-        AlterClientQuotas,
-    ];
-    of_transactions.contains(&api) || of_users.contains(&api)
+    matches!(api, ApiKey::AddRaftVoter | ApiKey::RemoveRaftVoter | ApiKey::UnregisterController)
 }
 
 /// Whether requests of an API change what the others ask for.
@@ -298,7 +293,35 @@ fn changes_topics(api: ApiKey) -> bool {
     )
 }
 
-fn visit<R: Call + Sample + Debug>(pair: &mut Pair)
+/// Takes out of a request what Apache Kafka fails at or answers in any order; false for one that it does not answer at all.
+fn make_comparable(request: &mut (impl Any + Debug), version: i16) -> bool {
+    let printed = format!("{request:?}");
+    let request: &mut dyn Any = request;
+    if let Some(request) = request.downcast_mut::<WriteTxnMarkersRequest>() {
+        request.markers.truncate(1);
+        return request
+            .markers
+            .iter()
+            .all(|marker| marker.producer_id >= 0 && marker.producer_epoch >= 0);
+    }
+    if let Some(request) = request.downcast_mut::<AlterClientQuotasRequest>() {
+        request.entries.truncate(1);
+        for entry in &mut request.entries {
+            entry.entity.sort_by_key(|part| part.entity_type.clone());
+            entry.entity.dedup_by_key(|part| part.entity_type.clone());
+            entry.ops.truncate(1);
+        }
+    }
+    if let Some(request) = request.downcast_mut::<DescribeTopicPartitionsRequest>() {
+        let is_asked = |name: &str| {
+            request.topics.is_empty() || request.topics.iter().any(|it| it.name == name)
+        };
+        request.cursor.take_if(|cursor| !is_asked(&cursor.topic_name));
+    }
+    !(printed.contains("records: None") || version >= 4 && printed.contains("{ transactions: []"))
+}
+
+fn visit<R: Call + Sample + Debug + Any>(pair: &mut Pair)
 where
     R::Response: Debug,
 {
@@ -310,11 +333,18 @@ where
         for number in 0..pair.requests {
             let seed = number << 32 | u64::from(R::API.key().unsigned_abs()) << 16;
             let seed = seed | u64::from(version.unsigned_abs());
-            let request = R::sample(&mut Source::with(seed, version, word), false);
-            // Apache Kafka does not answer a producer that leaves the records out.
-            if !format!("{request:?}").contains("records: None") {
-                pair.compare(version, &request);
+            let mut source = Source::with(seed, version, word);
+            let mut request = R::sample(&mut source, false);
+            if source.given.contains(REPEATED) || !make_comparable(&mut request, version) {
+                continue;
             }
+            if transactions::needs_one(R::API) {
+                // While a transaction is open, Apache Kafka tells a new producer to come back.
+                let is_open = R::API != ApiKey::InitProducerId;
+                pair.apache.begin(pair.asked, is_open);
+                pair.thetis.begin(pair.asked, is_open);
+            }
+            pair.compare(version, &request);
         }
         if changes_topics(R::API) {
             pair.apache.reset();
@@ -351,6 +381,7 @@ async fn both_answer_alike() {
         }
         for_each_api!(visit, &mut pair);
         pair.compare_members();
+        pair.compare_ends();
         eprintln!("{} requests", pair.asked);
         pair.found
     });

@@ -32,7 +32,27 @@ pub(crate) use produce::{
 
 use crate::broker::Broker;
 use crate::session::{Client, Reply, SessionError};
-use crate::wire::{ApiKey, ApiVersionsResponse, ErrorCode, Request, Response};
+use crate::wire::{self, ApiKey, ApiVersionsResponse, ErrorCode, Request, Response};
+
+/// The answer of an Apache Kafka that has no key for delegation tokens.
+macro_rules! without_tokens {
+    ($response:ident) => {
+        wire::$response { error_code: ErrorCode::DelegationTokenAuthDisabled, ..Default::default() }
+            .into()
+    };
+}
+
+/// The answer of one whose controllers are fixed.
+macro_rules! without_controllers {
+    ($response:ident) => {
+        wire::$response {
+            error_code: ErrorCode::UnsupportedVersion,
+            error_message: Some("Thetis chooses its voters itself; see `thetis cluster`".into()),
+            ..Default::default()
+        }
+        .into()
+    };
+}
 
 /// Answers one request; `None` for one that gets no answer.
 pub(crate) async fn answer(
@@ -96,7 +116,9 @@ pub(crate) async fn answer(
         Request::IncrementalAlterConfigs(request) => {
             blocking(|| configs::alter(broker, request)).into()
         }
-        Request::InitProducerId(request) => transactions::begin(broker, request).await.into(),
+        Request::InitProducerId(request) => {
+            transactions::begin(broker, request, version).await.into()
+        }
         Request::AddPartitionsToTxn(request) => {
             transactions::add_partitions(broker, request, version).await.into()
         }
@@ -142,6 +164,13 @@ pub(crate) async fn answer(
         Request::AlterUserScramCredentials(request) => {
             blocking(|| users::alter(broker, request)).into()
         }
+        Request::CreateDelegationToken(_) => without_tokens!(CreateDelegationTokenResponse),
+        Request::RenewDelegationToken(_) => without_tokens!(RenewDelegationTokenResponse),
+        Request::ExpireDelegationToken(_) => without_tokens!(ExpireDelegationTokenResponse),
+        Request::DescribeDelegationToken(_) => without_tokens!(DescribeDelegationTokenResponse),
+        Request::AddRaftVoter(_) => without_controllers!(AddRaftVoterResponse),
+        Request::RemoveRaftVoter(_) => without_controllers!(RemoveRaftVoterResponse),
+        Request::UnregisterController(_) => without_controllers!(UnregisterControllerResponse),
         // The session has answered these.
         Request::SaslHandshake(_) | Request::SaslAuthenticate(_) => return Ok(None),
     };

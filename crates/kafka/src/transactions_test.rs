@@ -211,7 +211,11 @@ async fn offsets_of_a_transaction_count_when_it_commits() {
     };
     let commit = async |offset| {
         let partition = TxnOffsetCommitPartition { committed_offset: offset, ..Default::default() };
-        let topic = TxnOffsetCommitTopic { name: TOPIC.into(), partitions: vec![partition] };
+        let topic = TxnOffsetCommitTopic {
+            name: TOPIC.into(),
+            partitions: vec![partition],
+            ..Default::default()
+        };
         let request = TxnOffsetCommitRequest {
             transactional_id: ID.into(),
             group_id: "readers".into(),

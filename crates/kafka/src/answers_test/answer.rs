@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 /// Fields by which the elements of a list are told apart, whatever their order.
-const KEYS: [&str; 15] = [
+const KEYS: [&str; 18] = [
+    "transactional_id",
+    "user",
+    "entity_type",
     "api_key",
     "index",
     "node_id",

@@ -15,8 +15,13 @@ pub(super) fn id_of(topic: usize) -> [u8; 16] {
     id
 }
 
+/// What stands for the id of the open transaction.
+pub(super) const TRANSACTION: &str = "open-transaction";
+/// What stands for its producer.
+pub(super) const PRODUCER: i64 = 0x5b5b_5b5b_5b5b_5b01;
+
 /// Fields that tell one item of a list from another.
-const IDENTITIES: [&str; 15] = [
+const IDENTITIES: [&str; 20] = [
     "coordinator_keys",
     "feature",
     "group_id",
@@ -29,11 +34,19 @@ const IDENTITIES: [&str; 15] = [
     "partition_indexes",
     "partitions",
     "resource_name",
+    "state_filters",
     "topic",
+    "topic_name",
     "topic_id",
     "topic_names",
+    "transactional_id",
+    "transactional_ids",
+    "producer_id",
 ];
 const TRIES_MAX: usize = 20;
+
+/// Is among what was given if a request names something twice.
+pub(super) const REPEATED: &str = "repeated";
 
 const SETTINGS: [&str; 14] = [
     "retention.ms",
@@ -85,6 +98,7 @@ pub(super) fn word(source: &mut Source) -> Option<Word> {
             return word;
         }
     }
+    source.given.insert(REPEATED.to_owned());
     any(source)
 }
 
@@ -94,7 +108,13 @@ fn any(source: &mut Source) -> Option<Word> {
     let text = |source: &mut Source, from: &[&str]| {
         Some(Word::Text(from[source.below(from.len() as u64)].to_owned()))
     };
+    if let Some(texts) = special_texts(structure, name) {
+        return text(source, texts);
+    }
     match (structure, name) {
+        ("AlterClientQuotasOp", "value") => {
+            Some(Word::Number([1 << 30, 1 << 30, 0, -1][source.below(4)]))
+        }
         ("CreatableTopicConfig" | "AlterableConfig" | "ReplacedConfig", "name")
         | (_, "configuration_keys") => text(source, &SETTINGS),
         (_, "value") => text(source, &VALUES),
@@ -118,10 +138,10 @@ fn any(source: &mut Source) -> Option<Word> {
         (_, "resource_name") => {
             text(source, &["orders", "orders", "prices", "missing", "", "1", "2", "no/good"])
         }
-        // Apache Kafka lets clients delete its own topics.
-        ("DeleteTopicsRequest", "topic_names") | ("DeleteTopicState", "name") => {
-            text(source, &["orders", "prices", "missing", "new", ""])
-        }
+        // Apache Kafka lets clients delete its own topics, and their ids differ.
+        ("OffsetCommitTopic", "name")
+        | ("DeleteTopicsRequest", "topic_names")
+        | ("DeleteTopicState", "name") => text(source, &["orders", "prices", "missing", "new", ""]),
         (_, "name" | "topic" | "topic_name" | "topic_names") => {
             let long = "long".repeat(63);
             let names = ["orders", "orders", "orders", "prices", "prices", "missing", "new", ""];
@@ -143,9 +163,40 @@ fn any(source: &mut Source) -> Option<Word> {
     }
 }
 
+fn special_texts(structure: &str, name: &str) -> Option<&'static [&'static str]> {
+    Some(match (structure, name) {
+        ("ProduceRequest", _) => return None,
+        (_, "transactional_id" | "transactional_ids" | "v3_and_below_transactional_id") => {
+            &[TRANSACTION, TRANSACTION, TRANSACTION, TRANSACTION, "unknown", ""]
+        }
+        ("TopicPartitionsCursor", "topic_name") => &["orders", "prices"],
+        (_, "state_filters") => &["Ongoing", "Empty", "CompleteCommit", "Dead", "Asleep"],
+        (_, "transactional_id_pattern") => &[".*7", "7", "(", ""],
+        ("SaslHandshakeRequest", _) => &["PLAIN", "GSSAPI", ""],
+        (_, "entity_type") => &["user", "user", "client-id", "client-id", "planet"],
+        ("AlterClientQuotasOp", "key") => &["producer_byte_rate", "consumer_byte_rate", "speed"],
+        _ => return None,
+    })
+}
+
 fn number(source: &mut Source, structure: &str, name: &str) -> i64 {
     let from: &[i64] = match (structure, name) {
         (_, "isolation_level" | "election_type") => &[0, 1],
+        (_, "producer_id" | "v3_and_below_producer_id") => {
+            &[PRODUCER, PRODUCER, PRODUCER, PRODUCER, 1 << 62, -1]
+        }
+        (_, "producer_id_filters") => &[PRODUCER, 1 << 62],
+        (_, "producer_epoch" | "v3_and_below_producer_epoch") => &[0, 0, 0, 0, 7, -1],
+        (_, "transaction_timeout_ms") => &[900_000, 900_000, 900_000, 900_001, 0],
+        (_, "duration_filter") => &[-1, -1, 1 << 50],
+        (_, "coordinator_epoch" | "transaction_version") => &[0],
+        ("TopicPartitionsCursor", _) => &[0],
+        (_, "iterations") => &[4_096, 4_096, 16_384, 4_095, 16_385],
+        (_, "mechanism" | "match_type") => &[1, 1, 2, 2, 0, 3],
+        // Apache Kafka closes the connection for numbers that it does not know.
+        (_, "operation" | "permission_type" | "resource_type_filter")
+        | ("AclCreation", "resource_type") => &[2, 3],
+        (_, "pattern_type_filter" | "resource_pattern_type") => &[3, 4],
         (_, "upgrade_type") => &[1, 1, 2, 3, 0],
         (_, "max_version_level") => &[33, 33, 34, 0, -1],
         // Of other brokers.
@@ -165,6 +216,7 @@ fn number(source: &mut Source, structure: &str, name: &str) -> i64 {
         ("UnregisterBrokerRequest", "broker_id") => &[7],
         (_, "timestamp") => &[-1, -2, -3, -4, -5, -6, 0, 2, 5, i64::MAX],
         // The two count epochs from different numbers.
+        (_, "last_fetched_epoch") => &[-1],
         (_, "current_leader_epoch") => &[-1, -1, -1, i64::from(i32::MAX)],
         ("OffsetForLeaderPartition", "leader_epoch") => &[-1, i64::from(i32::MAX)],
         (_, "session_id") => &[0, 0, 0, 7],

@@ -289,6 +289,7 @@ async fn end_elsewhere(
             partition_indexes: vec![index],
         }],
         coordinator_epoch: end.coordinator_epoch,
+        ..WritableTxnMarker::default()
     };
     let request = WriteTxnMarkersRequest { markers: vec![marker] };
     let answer = broker.peers.ask(broker, shard, MARKERS_VERSION, &request).await;

@@ -291,7 +291,7 @@ impl Group {
 
     /// Its members of the consumer protocol, unless the classic one is taking over.
     pub(super) fn present_consumers(&self) -> Option<&Consumers> {
-        self.consumers.as_ref().filter(|_| !self.has_classic_members())
+        self.consumers.as_ref().filter(|_| !self.has_classic_members() && self.generation == 0)
     }
 
     /// Whether it has members of the classic protocol, or is about to.

@@ -328,6 +328,13 @@ pub(super) fn describe() -> Request {
     Request::Describe { group_id: "g".into() }
 }
 
+fn show_assignment(bytes: &Bytes) -> String {
+    match super::record::assigned_partitions(bytes) {
+        Some(partitions) => format!("synced {partitions:?}"),
+        None => format!("synced {}", String::from_utf8_lossy(bytes)),
+    }
+}
+
 fn show_codes(topics: &[(String, Vec<(i32, Code)>)]) -> String {
     let mut shown = Vec::new();
     for (topic, partitions) in topics {
@@ -354,10 +361,7 @@ pub(super) fn show(response: &Response) -> String {
             )
         }
         Response::Sync(s) if s.code != Code::None => format!("sync {:?}", s.code),
-        Response::Sync(s) => match super::record::assigned_partitions(&s.assignment) {
-            Some(partitions) => format!("synced {partitions:?}"),
-            None => format!("synced {}", String::from_utf8_lossy(&s.assignment)),
-        },
+        Response::Sync(s) => show_assignment(&s.assignment),
         Response::Heartbeat(code) => format!("heartbeat {code:?}"),
         Response::Leave(l) => {
             let name = |m: &MemberIdentity| match &m.group_instance_id {

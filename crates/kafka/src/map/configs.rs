@@ -80,6 +80,14 @@ pub(super) fn describe(
             resource_type::CLIENT_METRICS => {
                 describe_resource(broker, &CLIENT_METRICS, &resource, shown)
             }
+            resource_type::BROKER_LOGGER
+                if resource.resource_name != broker.settings.node_id.to_string() =>
+            {
+                Err((
+                    ErrorCode::InvalidRequest,
+                    format!("this is broker {}", broker.settings.node_id),
+                ))
+            }
             // What is logged is a setting of the process.
             resource_type::BROKER_LOGGER => Ok(Vec::new()),
             other => Err((ErrorCode::InvalidRequest, no_type(Some(other)))),

@@ -131,7 +131,7 @@ fn check(request: &ConsumerGroupHeartbeatRequest) -> Result<(), Fault> {
         LEAVING_FOR_NOW if request.instance_id.is_none() => {
             return invalid("only static members leave with epoch -2: instance_id is null");
         }
-        LEAVING | 1.. if request.member_id.is_empty() => {
+        LEAVING_FOR_NOW | LEAVING | 1.. if request.member_id.is_empty() => {
             return invalid("member_id is empty");
         }
         LEAVING_FOR_NOW | LEAVING | 1.. => {}
@@ -171,8 +171,8 @@ fn refusal(code: Code, beat: &ConsumerHeartbeat) -> String {
     }
 }
 
-/// The topics that a regular expression matches as a whole and that the client may know of.
-fn matches(broker: &Broker, client: &Client, pattern: &str) -> Result<Matches, Fault> {
+/// The regular expression that matches names of which `pattern` matches all.
+pub(super) fn whole_match(pattern: &str) -> Result<Regex, Fault> {
     let invalid = |error: regex::Error| {
         (
             ErrorCode::InvalidRegularExpression,
@@ -181,7 +181,12 @@ fn matches(broker: &Broker, client: &Client, pattern: &str) -> Result<Matches, F
     };
     // By itself, too: what is wrong with it may suit the brackets.
     Regex::new(pattern).map_err(invalid)?;
-    let whole = Regex::new(&format!(r"\A(?:{pattern})\z")).map_err(invalid)?;
+    Regex::new(&format!(r"\A(?:{pattern})\z")).map_err(invalid)
+}
+
+/// The topics that a regular expression matches as a whole and that the client may know of.
+fn matches(broker: &Broker, client: &Client, pattern: &str) -> Result<Matches, Fault> {
+    let whole = whole_match(pattern)?;
     let seen = broker.catalog.changes();
     let topics = broker.catalog.list().into_iter().filter(|topic| {
         topic.format == Format::Kafka

@@ -190,15 +190,14 @@ pub(super) async fn leave(
 /// Stands for the coordinator's answer about a partition until there is one.
 const TAKEN: ErrorCode = ErrorCode::CoordinatorNotAvailable;
 
-pub(super) async fn commit(broker: &Broker, request: OffsetCommitRequest) -> OffsetCommitResponse {
-    commit_within(broker, request, None).await
-}
+/// First version of TxnOffsetCommit with topic ids, and whose clients know `STALE_MEMBER_EPOCH`.
+const TXN_IDS_VERSION_MIN: i16 = 6;
 
 /// First version of TxnOffsetCommit that takes the group's offsets into the transaction (KIP-890).
 const IMPLICIT_VERSION_MIN: i16 = 5;
 
 /// The transaction in which offsets are committed.
-struct OfTransaction<'a> {
+pub(super) struct OfTransaction<'a> {
     id: &'a str,
     producer: Producer,
     /// Whether the offsets come into it with this commit.
@@ -224,7 +223,7 @@ pub(super) async fn commit_in_transaction(
                 committed_metadata: partition.committed_metadata,
             })
             .collect(),
-        ..OffsetCommitTopic::default()
+        topic_id: topic.topic_id,
     });
     let commit = OffsetCommitRequest {
         group_id: request.group_id,
@@ -236,13 +235,20 @@ pub(super) async fn commit_in_transaction(
     };
     let id = request.transactional_id.as_str();
     let transaction = OfTransaction { id, producer, joins: version >= IMPLICIT_VERSION_MIN };
-    let answered = commit_within(broker, commit, Some(transaction)).await;
+    let has_ids = version >= TXN_IDS_VERSION_MIN;
+    let answered =
+        super::topic_ids::commit_within(broker, commit, has_ids, Some(transaction)).await;
     let topics = answered.topics.into_iter().map(|topic| TxnOffsetCommitTopicResponse {
+        topic_id: topic.topic_id,
         name: topic.name,
         partitions: topic
             .partitions
             .into_iter()
             .map(|OffsetCommitPartitionResponse { partition_index, error_code }| {
+                let error_code = match error_code {
+                    ErrorCode::StaleMemberEpoch if !has_ids => ErrorCode::IllegalGeneration,
+                    code => code,
+                };
                 TxnOffsetCommitPartitionResponse { partition_index, error_code }
             })
             .collect(),
@@ -259,6 +265,12 @@ async fn ask_to_commit(
     let Some(OfTransaction { id, producer, joins }) = transaction else {
         return asked!(broker, Request::Commit(commit), Response::Commit);
     };
+    if commit.group_id.is_empty() {
+        return Err(ErrorCode::InvalidGroupId);
+    }
+    if id.is_empty() {
+        return Err(ErrorCode::InvalidRequest);
+    }
     let topic = tokio::task::block_in_place(|| broker.groups.topic(broker));
     let topic = topic.map_err(|_unavailable| ErrorCode::CoordinatorNotAvailable)?;
     let partition = partition_of(&commit.group_id, topic.partitions.len());
@@ -284,7 +296,7 @@ async fn ask_to_commit(
     }
 }
 
-async fn commit_within(
+pub(super) async fn commit_within(
     broker: &Broker,
     request: OffsetCommitRequest,
     transaction: Option<OfTransaction<'_>>,

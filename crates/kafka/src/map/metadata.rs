@@ -11,13 +11,12 @@ use super::{error, quorum};
 use crate::broker::Broker;
 use crate::coordinators::partition_of;
 use crate::wire::{
-    AUTHORIZED_OPERATIONS_UNKNOWN, ApiKey, ApiVersionsRequest, ApiVersionsResponse,
-    COORDINATOR_GROUP, COORDINATOR_TRANSACTION, Coordinator, DescribeClusterBroker,
-    DescribeClusterRequest, DescribeClusterResponse, DescribeTopicPartitionsRequest,
-    DescribeTopicPartitionsResponse, DescribedPartition, DescribedTopic, ErrorCode,
-    FindCoordinatorRequest, FindCoordinatorResponse, MetadataBroker, MetadataPartition,
-    MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataTopic, TopicPartitionsCursor,
-    Uuid,
+    ApiKey, ApiVersionsRequest, ApiVersionsResponse, COORDINATOR_GROUP, COORDINATOR_TRANSACTION,
+    Coordinator, DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
+    DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, DescribedPartition,
+    DescribedTopic, ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse, MetadataBroker,
+    MetadataPartition, MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataTopic,
+    TopicPartitionsCursor, Uuid,
 };
 
 /// Operations a client may do where nothing is forbidden: a bit for each of Kafka's AclOperation
@@ -48,6 +47,9 @@ pub(super) fn api_versions(
     let refused = |error_code| ApiVersionsResponse { error_code, ..ApiVersionsResponse::default() };
     let names = [&request.client_software_name, &request.client_software_version];
     if version >= 3 && !names.iter().all(|name| is_software_name(name)) {
+        return refused(ErrorCode::InvalidRequest);
+    }
+    if request.cluster_id.is_none() != (request.node_id == -1) {
         return refused(ErrorCode::InvalidRequest);
     }
     // The address was given to another cluster or node since the client learnt it (KIP-1242).
@@ -106,7 +108,7 @@ pub(super) fn metadata(
         rack: node.rack,
     });
     let with_operations = |mut topic: MetadataTopic| {
-        if with_operations && topic.error_code == ErrorCode::None {
+        if with_operations && topic.name.is_some() {
             topic.topic_authorized_operations = operations::TOPIC;
         }
         topic
@@ -255,10 +257,7 @@ fn described(topic: MetadataTopic) -> DescribedTopic {
         last_known_elr: Some(Vec::new()),
     };
     DescribedTopic {
-        topic_authorized_operations: match topic.error_code {
-            ErrorCode::None => operations::TOPIC,
-            _ => AUTHORIZED_OPERATIONS_UNKNOWN,
-        },
+        topic_authorized_operations: operations::TOPIC,
         error_code: topic.error_code,
         name: topic.name,
         topic_id: topic.topic_id,
@@ -357,7 +356,12 @@ fn coordinator(
     let topic = match key_type {
         COORDINATOR_GROUP => broker.groups.topic(broker),
         COORDINATOR_TRANSACTION => broker.transactions.topic(broker),
-        _ => return Err((ErrorCode::InvalidRequest, "share groups are not served".to_owned())),
+        _ => {
+            return Err((
+                ErrorCode::InvalidRequest,
+                "only groups and transactions have coordinators".to_owned(),
+            ));
+        }
     };
     let topic = topic.map_err(|error| (ErrorCode::CoordinatorNotAvailable, error.to_string()))?;
     let partition = &topic.partitions[partition_of(key, topic.partitions.len())];

@@ -155,7 +155,7 @@ pub(crate) async fn place(
             let shard = place.map(|place| place.id().shard());
             let stream = stream_of(found.as_ref(), index);
             let log_start_offset = stream.as_ref().map_or(-1, |s| s.trim_offset().0.cast_signed());
-            let outcome = if !matches!(acks, -1..=1) {
+            let outcome = if !matches!(acks, -1..=1) && place.is_some() {
                 Err(ErrorCode::InvalidRequiredAcks.into())
             } else {
                 match (&found, stream) {

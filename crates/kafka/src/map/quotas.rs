@@ -40,6 +40,9 @@ pub(super) fn describe(
             Some(format!("{kind:?} has no quotas here; user and client-id may"))
         } else if asked.insert(kind, component).is_some() {
             Some(format!("{kind} is named twice"))
+        } else if !matches!((component.match_type, &component._match), (0, Some(_)) | (1 | 2, None))
+        {
+            Some(format!("{kind} is matched by a name (type 0), or without one (types 1 and 2)"))
         } else {
             None
         };
@@ -122,8 +125,8 @@ fn changes(entry: &AlterClientQuotasEntry) -> Result<Vec<Change>, Refusal> {
             }
         };
         let who = part.entity_name.clone().map_or(Who::Default, Who::Named);
-        if matches!(&who, Who::Named(name) if name.len() > NAME_BYTES_MAX) {
-            return Err(invalid(format!("a name has at most {NAME_BYTES_MAX} bytes")));
+        if matches!(&who, Who::Named(name) if name.is_empty() || name.len() > NAME_BYTES_MAX) {
+            return Err(invalid(format!("a name has 1 to {NAME_BYTES_MAX} bytes")));
         }
         if place.replace(who).is_some() {
             return Err(invalid(format!("{} is named twice", part.entity_type)));

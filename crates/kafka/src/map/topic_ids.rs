@@ -1,5 +1,5 @@
-//! Offsets of groups for clients that name topics by their ids (OffsetCommit and OffsetFetch from version 10 on). Groups
-//! know topics by name.
+//! Offsets of groups for clients that name topics by their ids (OffsetCommit and OffsetFetch from version 10 on,
+//! TxnOffsetCommit from 6 on). Groups know topics by name.
 
 use super::groups;
 use super::metadata::wire_id;
@@ -16,11 +16,20 @@ const VERSION_MIN: i16 = 10;
 
 pub(super) async fn commit(
     broker: &Broker,
-    mut request: OffsetCommitRequest,
+    request: OffsetCommitRequest,
     version: i16,
 ) -> OffsetCommitResponse {
-    if version < VERSION_MIN {
-        return groups::commit(broker, request).await;
+    commit_within(broker, request, version >= VERSION_MIN, None).await
+}
+
+pub(super) async fn commit_within(
+    broker: &Broker,
+    mut request: OffsetCommitRequest,
+    has_ids: bool,
+    transaction: Option<groups::OfTransaction<'_>>,
+) -> OffsetCommitResponse {
+    if !has_ids {
+        return groups::commit_within(broker, request, transaction).await;
     }
     let (mut known, mut unknown) = (Vec::new(), Vec::new());
     for topic in request.topics {
@@ -31,7 +40,7 @@ pub(super) async fn commit(
     }
     let ids: Vec<Uuid> = known.iter().map(|topic| topic.topic_id).collect();
     request.topics = known;
-    let mut response = groups::commit(broker, request).await;
+    let mut response = groups::commit_within(broker, request, transaction).await;
     response.topics.iter_mut().zip(ids).for_each(|(topic, id)| topic.topic_id = id);
     response.topics.extend(unknown.into_iter().map(|topic| {
         let refused = |index| OffsetCommitPartitionResponse {

@@ -24,18 +24,25 @@ use crate::wire::{
 /// First version of each request whose clients know `PRODUCER_FENCED`.
 const FENCED_VERSION_MIN: i16 = 2;
 
+/// The same for InitProducerId.
+const BEGIN_FENCED_VERSION_MIN: i16 = 4;
+
 /// First version of EndTxn that gives the producer its next epoch (KIP-890).
 const RENEWING_VERSION_MIN: i16 = 5;
 
 pub(super) async fn begin(
     broker: &Broker,
     request: InitProducerIdRequest,
+    version: i16,
 ) -> InitProducerIdResponse {
     match producer(broker, request).await {
         Ok(Producer { id: producer_id, epoch: producer_epoch }) => {
             InitProducerIdResponse { producer_id, producer_epoch, ..Default::default() }
         }
-        Err(error_code) => {
+        Err(code) => {
+            let is_unknown =
+                code == ErrorCode::ProducerFenced && version < BEGIN_FENCED_VERSION_MIN;
+            let error_code = if is_unknown { ErrorCode::InvalidProducerEpoch } else { code };
             InitProducerIdResponse { error_code, producer_epoch: -1, ..Default::default() }
         }
     }
@@ -44,7 +51,8 @@ pub(super) async fn begin(
 /// An id for a producer, and the epoch to go with it.
 async fn producer(broker: &Broker, request: InitProducerIdRequest) -> Result<Producer, ErrorCode> {
     let id = request.transactional_id;
-    if id.as_ref().is_some_and(String::is_empty) {
+    let is_half_known = (request.producer_id == -1) != (request.producer_epoch == -1);
+    if id.as_ref().is_some_and(String::is_empty) || is_half_known {
         return Err(ErrorCode::InvalidRequest);
     }
     let timeout_ms = request.transaction_timeout_ms;
@@ -100,7 +108,8 @@ async fn add(
         transaction;
     let producer = Producer { id: transaction.producer_id, epoch: transaction.producer_epoch };
     let exists = |topic: &TxnTopic| {
-        let found = broker.topic(&topic.name);
+        // Only nodes take the server's own topics into a transaction.
+        let found = broker.topic(&topic.name).filter(|it| version >= 4 || !it.is_internal());
         let exists = |index: &i32| found.as_ref().is_some_and(|it| it.place(*index).is_some());
         topic.partitions.iter().map(exists).collect::<Vec<_>>()
     };
@@ -119,11 +128,14 @@ async fn add(
     };
     let topic_results = topics.into_iter().zip(exist).map(|(topic, exist)| {
         let results = topic.partitions.into_iter().zip(exist).map(|(partition_index, exists)| {
-            let unknown = ErrorCode::UnknownTopicOrPartition;
+            let unknown = match version < 4 && thetis_catalog::is_internal(&topic.name) {
+                true => ErrorCode::TopicAuthorizationFailed,
+                false => ErrorCode::UnknownTopicOrPartition,
+            };
             let partition_error_code = if exists { code } else { unknown };
             TxnPartitionResult { partition_index, partition_error_code }
         });
-        TxnTopicResult { name: topic.name, results_by_partition: results.collect() }
+        TxnTopicResult { results_by_partition: results.collect(), name: topic.name }
     });
     AddPartitionsToTxnResult { transactional_id: id, topic_results: topic_results.collect() }
 }
@@ -274,6 +286,9 @@ pub(super) fn describe_producers(
             });
             let (error_code, active) = match active {
                 Ok(active) => (ErrorCode::None, active),
+                Err(_) if !super::topics::is_legal_name(&asked.name) => {
+                    (ErrorCode::InvalidTopicException, Vec::new())
+                }
                 Err(code) => (code, Vec::new()),
             };
             let active_producers = active.into_iter().map(of_active).collect();
@@ -308,6 +323,7 @@ pub(super) async fn describe(
     for id in request.transactional_ids {
         let ask = Request::Describe { id: id.clone() };
         let found = match broker.transactions.ask(broker, &id, ask).await {
+            _ if id.is_empty() => Err(ErrorCode::InvalidRequest),
             Ok(Response::Transactions(mut found)) => found
                 .pop()
                 .map(|(_, transaction)| transaction)
@@ -347,6 +363,13 @@ pub(super) async fn list(
     broker: &Broker,
     request: ListTransactionsRequest,
 ) -> ListTransactionsResponse {
+    let pattern = request.transactional_id_pattern.as_deref().filter(|it| !it.is_empty());
+    let pattern = match pattern.map(super::consumers::whole_match).transpose() {
+        Ok(pattern) => pattern,
+        Err((error_code, _)) => {
+            return ListTransactionsResponse { error_code, ..Default::default() };
+        }
+    };
     let answers = match broker.transactions.ask_all(broker, &Request::List).await {
         Ok(answers) => answers,
         Err(why) => {
@@ -367,12 +390,17 @@ pub(super) async fn list(
         Response::Transactions(known) => Some(known),
         _ => None,
     });
-    let listed = known.flatten().filter(|(_, it)| is_asked(it)).map(|(id, it)| ListedTransaction {
+    let known = known.flatten().filter(|(id, _)| pattern.as_ref().is_none_or(|it| it.is_match(id)));
+    let listed = known.filter(|(_, it)| is_asked(it)).map(|(id, it)| ListedTransaction {
         transactional_id: id,
         producer_id: it.producer.id,
         transaction_state: it.state.name().to_owned(),
     });
-    let is_state = |name: &String| State::ALL.iter().any(|state| state.name() == name);
+    // Apache Kafka has two more, which no transaction has here.
+    let is_state = |name: &str| {
+        matches!(name, "Dead" | "PrepareEpochFence")
+            || State::ALL.iter().any(|state| state.name() == name)
+    };
     ListTransactionsResponse {
         transaction_states: listed.collect(),
         unknown_state_filters: states.iter().filter(|it| !is_state(it)).cloned().collect(),

@@ -92,6 +92,9 @@ pub(super) fn alter(
     let mut seen = BTreeSet::new();
     let mut users = BTreeMap::<String, Result<Vec<Change>, Refusal>>::new();
     for (name, mechanism, mut change) in deletions.chain(upsertions) {
+        if name.is_empty() {
+            change = Err((ErrorCode::UnacceptableCredential, "the user has no name".to_owned()));
+        }
         if !seen.insert((name.clone(), mechanism)) {
             let why = "the credential is changed twice in the request".to_owned();
             change = Err((ErrorCode::DuplicateResource, why));

@@ -54,6 +54,14 @@ impl Gate {
             Request::ApiVersions(_) | Request::SaslHandshake(_) | Request::SaslAuthenticate(_) => {
                 Verdict::Granted(request)
             }
+            // These are refused to everybody.
+            Request::CreateDelegationToken(_)
+            | Request::RenewDelegationToken(_)
+            | Request::ExpireDelegationToken(_)
+            | Request::DescribeDelegationToken(_)
+            | Request::AddRaftVoter(_)
+            | Request::RemoveRaftVoter(_)
+            | Request::UnregisterController(_) => Verdict::Granted(request),
             Request::Produce(it) => topics::produce(broker, caller, it),
             Request::Fetch(it) => topics::fetch(self, broker, caller, it),
             Request::ListOffsets(it) => topics::list_offsets(caller, it),
@@ -72,7 +80,7 @@ impl Gate {
             Request::AddOffsetsToTxn(it) => transactions::add_offsets(caller, it),
             Request::EndTxn(it) => transactions::end(caller, it),
             Request::WriteTxnMarkers(it) => transactions::write_markers(caller, it),
-            Request::TxnOffsetCommit(it) => transactions::commit_offsets(caller, it),
+            Request::TxnOffsetCommit(it) => transactions::commit_offsets(broker, caller, it),
             Request::DescribeProducers(it) => transactions::describe_producers(caller, it),
             Request::DescribeTransactions(it) => transactions::describe(caller, it),
             Request::ListTransactions(it) => transactions::list(caller, it),

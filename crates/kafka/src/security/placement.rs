@@ -92,7 +92,6 @@ pub(super) fn topic_partitions(
     let caller = Arc::clone(caller);
     partly(request, move |answer| {
         for topic in &mut answer.topics {
-            // Of a topic that does not exist, only the highest bit is set.
             if topic.topic_authorized_operations > 0 {
                 let name = topic.name.as_deref().unwrap_or_default();
                 let allowed = caller.operations(Resource::Topic, name);

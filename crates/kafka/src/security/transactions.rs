@@ -5,6 +5,8 @@ use std::sync::Arc;
 use thetis_access::{Caller, Operation, Resource};
 
 use super::gate::{Verdict, partly, take_out, whole, without};
+use super::groups::may_topic;
+use crate::broker::Broker;
 use crate::wire::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnRequest,
     AddPartitionsToTxnResponse, DescribeProducersPartition, DescribeProducersRequest,
@@ -116,19 +118,25 @@ fn uncommitted(
 ) -> impl Iterator<Item = TxnOffsetCommitTopicResponse> {
     topics.into_iter().map(move |topic| TxnOffsetCommitTopicResponse {
         name: topic.name,
+        topic_id: topic.topic_id,
         partitions: Vec::from_iter(topic.partitions.iter().map(|it| {
             TxnOffsetCommitPartitionResponse { partition_index: it.partition_index, error_code }
         })),
     })
 }
 
-pub(super) fn commit_offsets(caller: &Caller, mut request: TxnOffsetCommitRequest) -> Verdict {
+pub(super) fn commit_offsets(
+    broker: &Broker,
+    caller: &Caller,
+    mut request: TxnOffsetCommitRequest,
+) -> Verdict {
     if let Some(code) = refusal(caller, &request.transactional_id, &request.group_id) {
         let topics = uncommitted(request.topics, code).collect();
         return Verdict::Denied(TxnOffsetCommitResponse { topics, ..Default::default() }.into());
     }
-    let may = |name: &str| caller.may(Operation::Read, Resource::Topic, name);
-    let refused = take_out(&mut request.topics, |topic| may(&topic.name));
+    let refused = take_out(&mut request.topics, |topic| {
+        may_topic(broker, caller, Operation::Read, &topic.name, topic.topic_id)
+    });
     without(request, refused, |answer, refused| {
         answer.topics.extend(uncommitted(refused, ErrorCode::TopicAuthorizationFailed));
     })

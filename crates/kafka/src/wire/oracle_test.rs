@@ -32,14 +32,14 @@ fn named_values(debug: &str) -> Vec<String> {
 }
 
 /// The pairs without those that print differently: error codes are names here and numbers there,
-/// ids have dashes there. ApiVersions has no node id there, whose default is -1.
+/// ids have dashes there. ApiVersions has no node id there, whose default is -1, and markers have no version.
 fn comparable(mut pairs: Vec<String>) -> Vec<String> {
     pairs.retain(|pair| {
         !pair.contains("error_code=")
             && !pair.contains("topic_id=")
             && !pair.contains("directory_id=")
     });
-    pairs.retain(|pair| pair != "node_id=-1");
+    pairs.retain(|pair| pair != "node_id=-1" && pair != "transaction_version=0");
     pairs
 }
 
@@ -50,16 +50,16 @@ fn assert_same_values(ours: &str, theirs: &str, case: &str) {
     }
 }
 
-/// Versions both know.
-fn shared_versions(api: ApiKey) -> (TheirKey, impl Iterator<Item = i16>) {
-    let their_key = TheirKey::try_from(api.key()).unwrap();
+/// Versions both know; `None` for an API that is newer than the other implementation.
+fn shared_versions(api: ApiKey) -> Option<(TheirKey, impl Iterator<Item = i16>)> {
+    let their_key = TheirKey::try_from(api.key()).ok()?;
     let mut theirs = their_key.valid_versions();
     // It lists a version of these whose fields it does not know.
     if matches!(api, ApiKey::OffsetCommit | ApiKey::OffsetFetch) {
         theirs.max = 9;
     }
     let versions = api.version_min()..=api.version_max();
-    (their_key, versions.filter(move |version| (theirs.min..=theirs.max).contains(version)))
+    Some((their_key, versions.filter(move |version| (theirs.min..=theirs.max).contains(version))))
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn another_implementation_reads_and_writes_the_same_bytes() {
         R: Call + Sample + fmt::Debug,
         R::Response: Sample + fmt::Debug,
     {
-        let (their_key, versions) = shared_versions(R::API);
+        let Some((their_key, versions)) = shared_versions(R::API) else { return };
         let mut tried = 0;
         for version in versions {
             for seed in 0..40 {
@@ -105,7 +105,7 @@ fn another_implementation_reads_and_writes_the_same_bytes() {
 #[test]
 fn header_versions_agree() {
     for api in ApiKey::ALL {
-        let (their_key, versions) = shared_versions(*api);
+        let Some((their_key, versions)) = shared_versions(*api) else { continue };
         for version in versions {
             let ours = if api.flexible(version) { 2 } else { 1 };
             assert_eq!(their_key.request_header_version(version), ours, "{api} v{version}");

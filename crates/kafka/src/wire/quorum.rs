@@ -57,9 +57,9 @@ messages! {
     }
     /// One listener.
     pub struct QuorumListener {
-        name: String [2..],
-        host: String [2..],
-        port: u16 [2..],
+        name: String [0..],
+        host: String [0..],
+        port: u16 [0..],
     }
 
     /// Changes the levels of features.

@@ -201,6 +201,13 @@ macro_rules! for_each_api {
         $visit::<AlterUserScramCredentialsRequest>($($argument)?);
         $visit::<DescribeClientQuotasRequest>($($argument)?);
         $visit::<AlterClientQuotasRequest>($($argument)?);
+        $visit::<CreateDelegationTokenRequest>($($argument)?);
+        $visit::<RenewDelegationTokenRequest>($($argument)?);
+        $visit::<ExpireDelegationTokenRequest>($($argument)?);
+        $visit::<DescribeDelegationTokenRequest>($($argument)?);
+        $visit::<AddRaftVoterRequest>($($argument)?);
+        $visit::<RemoveRaftVoterRequest>($($argument)?);
+        $visit::<UnregisterControllerRequest>($($argument)?);
     };
 }
 pub(crate) use for_each_api;

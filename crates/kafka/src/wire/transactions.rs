@@ -1,8 +1,8 @@
 //! Transactions: what a transactional producer asks of its coordinator, what coordinators tell partitions, and what
 //! operators ask about both.
 
-use super::ErrorCode;
 use super::table::messages;
+use super::{ErrorCode, Uuid};
 
 messages! {
     /// Adds partitions to the transaction of a producer; from version 4 on, of several, which only brokers send.
@@ -92,6 +92,7 @@ messages! {
         transaction_result: bool [0..],
         topics: Vec<WritableTxnMarkerTopic> [0..],
         coordinator_epoch: i32 [0..],
+        transaction_version: i8 [2..],
     }
     /// Partitions of one topic.
     pub struct WritableTxnMarkerTopic {
@@ -131,7 +132,8 @@ messages! {
     }
     /// Offsets in one topic.
     pub struct TxnOffsetCommitTopic {
-        name: String [0..],
+        name: String [0..=5],
+        topic_id: Uuid [6..],
         partitions: Vec<TxnOffsetCommitPartition> [0..],
     }
     /// Offset in one partition.
@@ -148,7 +150,8 @@ messages! {
     }
     /// Results in one topic.
     pub struct TxnOffsetCommitTopicResponse {
-        name: String [0..],
+        name: String [0..=5],
+        topic_id: Uuid [6..],
         partitions: Vec<TxnOffsetCommitPartitionResponse> [0..],
     }
     /// Result of one partition.
@@ -228,6 +231,8 @@ messages! {
         producer_id_filters: Vec<i64> [0..],
         /// Only transactions that run longer, in milliseconds; -1 for all.
         duration_filter: i64 [1..] = -1,
+        /// A regular expression; null or empty for all.
+        transactional_id_pattern: Option<String> [2.., nullable 2],
     }
     /// The transactional ids there are.
     pub struct ListTransactionsResponse {
