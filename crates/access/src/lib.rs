@@ -38,7 +38,7 @@ pub use record::Change;
 pub use rules::{
     ANY_NAME, ANY_USER, CLUSTER, Operation, Operations, Pattern, Permission, Resource, Rule, Rules,
 };
-pub use token::{Issuer, TokenError};
+pub use token::{Issuer, TokenError, TokenSecret};
 
 /// The longest time between two looks for changes of other nodes; a change wakes earlier.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

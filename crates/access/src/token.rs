@@ -1,9 +1,10 @@
-//! Tokens (JWT) that an identity provider has signed for its users. Owns which are believed; the form and the claims are
-//! `jsonwebtoken`'s, the cryptography is ring's.
+//! Tokens (JWT) that an identity provider has signed for its users, or an operator with a shared secret. Owns which are
+//! believed; the form and the claims are `jsonwebtoken`'s, the cryptography is ring's.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Once;
 
+use ::ring::{hmac, signature as ring};
 use jsonwebtoken::crypto::{CryptoProvider, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::{Error, ErrorKind};
 use jsonwebtoken::jwk::JwkSet;
@@ -11,11 +12,13 @@ use jsonwebtoken::signature::{self, Verifier};
 use jsonwebtoken::{
     Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind, Validation, decode, decode_header,
 };
-use ring::signature as ring;
 use serde_json::{Map, Value};
 
 /// Bytes of a file with keys; more is certainly something else.
 const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// Bytes of a shared secret, as RFC 7518 demands for HS256.
+const SECRET_BYTES_MIN: usize = 32;
 
 /// Whose tokens are believed.
 #[derive(Clone, Debug)]
@@ -74,11 +77,7 @@ impl Issuer {
     /// # Errors
     /// The token is not believed.
     pub fn check(&self, token: &str) -> Result<(String, i64), TokenError> {
-        static PROVIDER: Once = Once::new();
-        // Nobody else in the process has a use for another one.
-        PROVIDER.call_once(|| {
-            let _ = RING.install_default();
-        });
+        install_provider();
         let header = decode_header(token)?;
         let keys = self.read_keys()?.keys;
         let is_named = |key: &Option<String>| header.kid.is_none() || *key == header.kid;
@@ -96,21 +95,67 @@ impl Issuer {
         let mut refusal = TokenError::UnknownKey;
         for key in fitting {
             match decode::<Map<String, Value>>(token, &key, &validation) {
-                Ok(data) => return self.user_of(&data.claims),
+                Ok(data) => return user_of(&data.claims, &self.user_claim),
                 Err(error) => refusal = error.into(),
             }
         }
         Err(refusal)
     }
+}
 
-    fn user_of(&self, claims: &Map<String, Value>) -> Result<(String, i64), TokenError> {
-        let user = claims.get(&self.user_claim).and_then(Value::as_str);
-        let user = user.filter(|user| !user.is_empty());
-        let user = user.ok_or_else(|| TokenError::NoUser(self.user_claim.clone()))?;
-        // It was checked, so it is there; it may have a fraction.
-        let expires = claims.get("exp").and_then(Value::as_f64).unwrap_or_default();
-        Ok((user.to_owned(), format!("{:.0}", expires.floor()).parse().unwrap_or(i64::MAX)))
+/// A secret with which an operator signs tokens (HS256, HS384, HS512). They name their user in `sub`, and need not expire.
+#[derive(Clone)]
+pub struct TokenSecret(DecodingKey);
+
+impl std::fmt::Debug for TokenSecret {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("TokenSecret")
     }
+}
+
+impl TokenSecret {
+    /// Takes all bytes of a file as the secret.
+    ///
+    /// # Errors
+    /// The file cannot be read, or is too short.
+    pub fn read(path: &Path) -> Result<TokenSecret, TokenError> {
+        let fault = |why: String| TokenError::Keys { path: path.to_owned(), why };
+        let bytes = std::fs::read(path).map_err(|error| fault(error.to_string()))?;
+        if bytes.len() < SECRET_BYTES_MIN {
+            return Err(fault(format!("a secret needs at least {SECRET_BYTES_MIN} bytes")));
+        }
+        Ok(TokenSecret(DecodingKey::from_secret(&bytes)?))
+    }
+
+    /// The user to whom a token belongs, and until when, in seconds since 1970.
+    ///
+    /// # Errors
+    /// The token is not believed.
+    pub fn check(&self, token: &str) -> Result<(String, i64), TokenError> {
+        install_provider();
+        let mut validation = Validation::new(Algorithm::HS256);
+        validation.algorithms = AlgorithmFamily::Hmac.algorithms().to_vec();
+        validation.set_required_spec_claims(&["sub"]);
+        validation.validate_aud = false;
+        validation.validate_nbf = true;
+        user_of(&decode(token, &self.0, &validation)?.claims, "sub")
+    }
+}
+
+fn user_of(claims: &Map<String, Value>, claim: &str) -> Result<(String, i64), TokenError> {
+    let user = claims.get(claim).and_then(Value::as_str).filter(|user| !user.is_empty());
+    let user = user.ok_or_else(|| TokenError::NoUser(claim.to_owned()))?;
+    // It may have a fraction.
+    let expires = claims.get("exp").and_then(Value::as_f64).unwrap_or(f64::INFINITY);
+    Ok((user.to_owned(), format!("{:.0}", expires.floor()).parse().unwrap_or(i64::MAX)))
+}
+
+fn install_provider() {
+    static PROVIDER: Once = Once::new();
+    // Nobody else in the process has a use for another one.
+    PROVIDER.call_once(|| {
+        let _ = RING.install_default();
+    });
 }
 
 static RING: CryptoProvider = CryptoProvider {
@@ -149,12 +194,25 @@ impl Verifier<Vec<u8>> for RingVerifier {
             Algorithm::EdDSA => Some(&ring::ED25519),
             _ => None,
         };
+        let shared = match self.algorithm {
+            Algorithm::HS256 => Some(hmac::HMAC_SHA256),
+            Algorithm::HS384 => Some(hmac::HMAC_SHA384),
+            Algorithm::HS512 => Some(hmac::HMAC_SHA512),
+            _ => None,
+        };
         let verified = match (self.key.kind(), rsa, other) {
             (DecodingKeyKind::RsaModulusExponent { n, e }, Some(rsa), _) => {
                 ring::RsaPublicKeyComponents { n, e }.verify(rsa, message, signature).is_ok()
             }
             (DecodingKeyKind::SecretOrDer(key), _, Some(algorithm)) => {
                 ring::UnparsedPublicKey::new(algorithm, key).verify(message, signature).is_ok()
+            }
+            (DecodingKeyKind::SecretOrDer(key), ..)
+                if self.key.family() == AlgorithmFamily::Hmac =>
+            {
+                shared.is_some_and(|it| {
+                    hmac::verify(&hmac::Key::new(it, key), message, signature).is_ok()
+                })
             }
             _ => false,
         };

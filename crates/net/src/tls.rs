@@ -157,12 +157,25 @@ impl Tls {
     /// # Errors
     /// The file cannot be read or does not serve; the message names it.
     pub fn asking_clients(self, authorities: &Path) -> Result<Tls, TlsError> {
+        self.verifying_clients(authorities, true)
+    }
+
+    /// As [`Tls::asking_clients`], but clients may also come without a certificate.
+    ///
+    /// # Errors
+    /// The file cannot be read or does not serve; the message names it.
+    pub fn accepting_certificates(self, authorities: &Path) -> Result<Tls, TlsError> {
+        self.verifying_clients(authorities, false)
+    }
+
+    fn verifying_clients(self, authorities: &Path, insists: bool) -> Result<Tls, TlsError> {
         let useless = |error| TlsError::Useless { path: authorities.to_owned(), error };
         let mut roots = RootCertStore::empty();
         for authority in certificates(authorities)? {
             roots.add(authority).map_err(useless)?;
         }
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider());
+        let verifier = if insists { verifier } else { verifier.allow_unauthenticated() };
         let verifier = verifier.build().map_err(|it| useless(Error::General(it.to_string())))?;
         let config = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
