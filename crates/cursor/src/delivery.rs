@@ -138,6 +138,13 @@ impl Delivery {
         self.members.get(&id).map_or((0, 0), |member| (member.permits, member.has.len()))
     }
 
+    /// Whether a consumer has asked for one of these keys.
+    #[must_use]
+    pub fn is_claimed(&self, keys: &[(u32, u32)]) -> bool {
+        let mut claimed = self.members.values().flat_map(|member| &member.consumer.keys);
+        claimed.any(|(from, to)| keys.iter().any(|(first, last)| first <= to && from <= last))
+    }
+
     /// Another consumer. In [`Mode::One`] it may take the place of the active one, whose unfinished entries it gets:
     /// they are read again from `mark` on.
     pub fn join(&mut self, id: ConsumerId, consumer: Consumer, mark: Offset) {
@@ -213,6 +220,12 @@ impl Delivery {
         (has_room && self.later.len() < UNFINISHED_MAX).then_some(self.next)
     }
 
+    /// Whether nothing was read at this offset or behind it.
+    #[must_use]
+    pub fn is_unread(&self, at: Offset) -> bool {
+        at >= self.next
+    }
+
     fn can_take_any(&self) -> bool {
         let unfinished: usize = self.members.values().map(|member| member.has.len()).sum();
         unfinished < UNFINISHED_MAX && self.members.values().any(Member::takes)
@@ -280,6 +293,26 @@ impl Delivery {
             true => None,
             false => self.taker(key, &mut BTreeSet::new()),
         };
+        self.give(taker, range, entry, messages)
+    }
+
+    /// As [`Delivery::offer`], for an entry that is useless without one that `to` has got. In [`Mode::Any`] it goes to the
+    /// same consumer, with or without room.
+    pub fn offer_to(&mut self, to: ConsumerId, range: OffsetRange, key: u32) -> Option<Given> {
+        if self.mode != Mode::Any || !self.members.contains_key(&to) {
+            return self.offer(range, key, 1);
+        }
+        let entry = self.take_out(range).unwrap_or(Unfinished { end: range.end, key, refusals: 0 });
+        self.give(Some(to), range, entry, 1)
+    }
+
+    fn give(
+        &mut self,
+        taker: Option<ConsumerId>,
+        range: OffsetRange,
+        entry: Unfinished,
+        messages: u32,
+    ) -> Option<Given> {
         let Some(to) = taker else {
             self.again.insert(range.start, entry);
             return None;
@@ -289,15 +322,15 @@ impl Delivery {
         member.permits -= i64::from(messages);
         member.has.insert(range.start, entry);
         if self.mode == Mode::ByKey {
-            self.holders.entry(key).or_insert((to, 0)).1 += 1;
+            self.holders.entry(entry.key).or_insert((to, 0)).1 += 1;
         }
         Some(Given { to, refusals: entry.refusals })
     }
 
     /// The entry is not to be given out before a time, in milliseconds since 1970.
     pub fn postpone(&mut self, range: OffsetRange, key: u32, until_ms: i64) {
-        self.take_out(range);
-        self.later.insert((until_ms, range.start), Unfinished { end: range.end, key, refusals: 0 });
+        let entry = self.take_out(range).unwrap_or(Unfinished { end: range.end, key, refusals: 0 });
+        self.later.insert((until_ms, range.start), entry);
     }
 
     /// The entry that lies at [`Delivery::wanted`] is finished, or not there: the next one is at `end`.

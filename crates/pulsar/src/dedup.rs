@@ -54,13 +54,14 @@ impl Sequences {
     /// Where the message is that a producer sends again; none if it is new.
     pub(crate) fn repeats(&self, metadata: &Metadata) -> Option<Offset> {
         let (highest, at) = self.highest.get(&metadata.producer_name)?;
-        // Chunks of one message have the same number.
-        let is_chunk = metadata.chunk_id.is_some_and(|chunk| chunk > 0);
-        (last_of(metadata) <= *highest && !is_chunk).then_some(*at)
+        (last_of(metadata) <= *highest && is_complete(metadata)).then_some(*at)
     }
 
     /// A message has its place.
     pub(crate) fn note(&mut self, metadata: &Metadata, at: Offset) {
+        if !is_complete(metadata) {
+            return;
+        }
         if self.highest.len() >= PRODUCERS_MAX
             && !self.highest.contains_key(&metadata.producer_name)
         {
@@ -81,4 +82,12 @@ impl Sequences {
 /// The number of the last message of a batch, or of the only one.
 fn last_of(metadata: &Metadata) -> u64 {
     metadata.highest_sequence_id.unwrap_or(0).max(metadata.sequence_id)
+}
+
+/// The chunks of a message have the same number, so only the last one counts. Consumers drop repeats of the others.
+fn is_complete(metadata: &Metadata) -> bool {
+    metadata
+        .chunk_id
+        .zip(metadata.num_chunks_from_msg)
+        .is_none_or(|(chunk, all)| chunk >= all.saturating_sub(1))
 }

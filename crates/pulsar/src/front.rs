@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
-use thetis_access::{ANONYMOUS, Access, Caller, Operation, Resource};
+use thetis_access::{Access, Caller, Operation, Resource, TokenSecret};
 use thetis_catalog::config::{DURABILITY, PARTITIONED, RETENTION_MS};
-use thetis_catalog::{Catalog, CatalogError, Configs, Format, Topic, TopicSpec};
+use thetis_catalog::{Catalog, CatalogError, Configs, Format, Partitions, Topic, TopicSpec};
 use thetis_cursor::Cursors;
 use thetis_net::Clients;
 use thetis_stream::{Append, AppendError, Appending, Patience, Stream};
@@ -18,6 +18,7 @@ use tokio::sync::mpsc::unbounded_channel;
 use crate::error::Refused;
 use crate::names::TopicName;
 use crate::partition::{KeepCommitted, Partition};
+use crate::transactions::Transactions;
 use crate::wire::ServerError;
 
 /// What addresses of clients begin with.
@@ -36,6 +37,10 @@ pub struct Settings {
     pub access: Arc<Access>,
     /// Whether clients have to prove that they are a user.
     pub authenticates: bool,
+    /// What tokens may be signed with, besides the keys of the identity provider.
+    pub token_secret: Option<TokenSecret>,
+    /// Bytes of a message that clients are told to stay within; at most [`crate::wire::MESSAGE_BYTES_MAX`].
+    pub message_bytes_max: u64,
     /// Whether a topic that does not exist is made when somebody writes to it or reads it.
     pub auto_create_topics: bool,
     /// Connections at a time.
@@ -52,7 +57,8 @@ pub struct Front {
     pub(crate) settings: Settings,
     pub(crate) cursors: Mutex<HashMap<ShardId, Arc<Cursors>>>,
     partitions: Mutex<HashMap<StreamId, Arc<Partition>>>,
-    keep_committed: KeepCommitted,
+    pub(crate) keep_committed: KeepCommitted,
+    pub(crate) transactions: Arc<Transactions>,
     next_number: AtomicU64,
     /// Those that are known to be there.
     pub(crate) namespaces: RwLock<HashSet<String>>,
@@ -67,6 +73,7 @@ impl Front {
         keep_committed: KeepCommitted,
     ) -> Arc<Front> {
         let front = Arc::new(Front {
+            transactions: Arc::new(Transactions::new(catalog.clone())),
             catalog,
             settings,
             cursors: Mutex::default(),
@@ -119,13 +126,18 @@ impl Front {
             None => tokio::task::block_in_place(|| self.catalog.find(&stored))?,
             known => known,
         };
-        Ok(found.filter(|topic| topic.format != Format::Plain && !topic.is_internal()))
+        Ok(found.filter(|topic| Front::serves(topic)))
+    }
+
+    /// Whether clients of this protocol see a topic.
+    pub(crate) fn serves(topic: &Topic) -> bool {
+        !topic.is_internal() && !matches!(topic.partitions, Partitions::Segments(_))
     }
 
     /// The topics that `is_wanted`, and how many partitions each has for clients.
     fn counts(&self, is_wanted: impl Fn(&TopicName) -> bool) -> Vec<(TopicName, u32)> {
         let topics = self.catalog.list();
-        let served = topics.iter().filter(|it| it.format != Format::Plain && !it.is_internal());
+        let served = topics.iter().filter(|it| Front::serves(it));
         let named = served
             .filter_map(|it| Some((TopicName::of_stored(&it.name)?, Front::partition_count(it))));
         named.filter(|(name, _)| is_wanted(name)).collect()
@@ -171,6 +183,9 @@ impl Front {
             }
             (None, Some((whole, index))) => match self.topic(&whole)? {
                 Some(topic) if index < topic.partition_count() => (topic, Some(index)),
+                Some(topic) if Front::partition_count(&topic) > 0 => {
+                    return Err(Refused::topic(name));
+                }
                 _ => (self.make(name, creates)?, None),
             },
             (None, None) => (self.make(name, creates)?, None),
@@ -189,15 +204,8 @@ impl Front {
             false => None,
         };
         partitions = self.partitions.lock();
-        let clock = self.catalog.environment().clock.clone();
-        let made = Partition::new(
-            stream.clone(),
-            name.clone(),
-            index,
-            cursors,
-            clock,
-            self.keep_committed.clone(),
-        );
+        let is_plain = topic.format == Format::Plain;
+        let made = Partition::new(stream.clone(), name.clone(), index, cursors, is_plain, self);
         let partition = partitions.entry(stream.id()).or_insert_with(|| made.clone());
         // The stream was away, and others have written to it.
         if !partition.stream.is_same(stream) {
@@ -277,26 +285,37 @@ impl Front {
         Ok(cursors)
     }
 
-    /// Who proves this to be, in one of the ways that the protocol has names for.
-    pub(crate) fn user(&self, method: &str, data: &[u8]) -> Option<String> {
-        let Settings { authenticates, access, .. } = &self.settings;
-        // Certificates of clients are not asked for.
-        let says_nothing = ["", "none", "tls"].contains(&method);
-        let is_checked = access.has_users() || access.issuer().is_some();
-        // What somebody says unasked is to be right as well, where it can be looked up.
-        if !authenticates && (says_nothing || !is_checked) {
-            return Some(ANONYMOUS.to_owned());
+    /// How many partitions a client is told that a topic has; 0 if it is one itself, or will be.
+    pub(crate) fn partitions_of(
+        &self,
+        caller: &Caller,
+        name: &TopicName,
+        may_create: bool,
+    ) -> Result<u32, Refused> {
+        if name.is_coordinator() {
+            return Ok(1);
         }
-        let said = std::str::from_utf8(data).ok()?;
-        match method {
-            "basic" => {
-                let (user, password) = said.split_once(':')?;
-                let is_right = tokio::task::block_in_place(|| access.log_in(user, password));
-                is_right.then(|| user.to_owned())
+        Front::allow(caller, Operation::Describe, name)?;
+        self.check_namespace(name)?;
+        match self.topic(name)? {
+            Some(topic) => Ok(Front::partition_count(&topic)),
+            None if may_create && self.settings.auto_create_topics => Ok(0),
+            None => self.place_of(name)?.map(|_| 0).ok_or_else(|| Refused::topic(name)),
+        }
+    }
+
+    /// The stream of a topic or partition, on whichever node it is.
+    pub(crate) fn place_of(
+        &self,
+        name: &TopicName,
+    ) -> Result<Option<thetis_catalog::Partition>, Refused> {
+        Ok(match (self.topic(name)?, name.partition()) {
+            (Some(topic), _) => topic.place(0).cloned(),
+            (None, Some((whole, index))) => {
+                self.topic(&whole)?.and_then(|topic| topic.place(index.cast_signed()).cloned())
             }
-            "token" => Some(access.issuer()?.check(said).ok()?.0),
-            _ => None,
-        }
+            (None, None) => None,
+        })
     }
 
     /// Where clients connect: in the clear, and encrypted.
@@ -311,17 +330,16 @@ impl Front {
     /// Where clients of a topic or partition connect: to the node that serves it.
     pub(crate) fn service_urls_of(
         &self,
+        caller: &Caller,
         name: &TopicName,
     ) -> Result<(Option<String>, Option<String>), Refused> {
-        let place = match (self.topic(name)?, name.partition()) {
-            (Some(topic), _) => topic.place(0).cloned(),
-            (None, Some((whole, index))) => {
-                self.topic(&whole)?.and_then(|topic| topic.place(index.cast_signed()).cloned())
-            }
-            (None, None) => None,
-        };
+        if name.is_coordinator() {
+            return Ok(self.service_urls());
+        }
+        Front::allow(caller, Operation::Describe, name)?;
+        self.check_namespace(name)?;
         // One that does not exist may be made anywhere.
-        let Some(thetis_catalog::Partition::Elsewhere(stream)) = place else {
+        let Some(thetis_catalog::Partition::Elsewhere(stream)) = self.place_of(name)? else {
             return Ok(self.service_urls());
         };
         let view = self.catalog.view();
@@ -341,7 +359,7 @@ impl Front {
         operation: Operation,
         name: &TopicName,
     ) -> Result<(), Refused> {
-        let whole = name.partition().map_or_else(|| name.clone(), |(topic, _)| topic);
+        let whole = name.whole();
         match caller.may(operation, Resource::Topic, &whole.stored()) {
             true => Ok(()),
             false => {

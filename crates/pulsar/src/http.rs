@@ -6,7 +6,10 @@
 //! | `/admin/v2/persistent/...`, `non-persistent` | `topics`, `subscriptions` |
 //! | `/admin/v2/schemas/...` | `schemas` |
 //! | `/admin/v2/clusters`, `tenants`, `namespaces`, `brokers` | `spaces` |
+//! | policies of all these | `policies` |
+//! | `/admin/v3/transactions/transactionMetadata/...` | `stats` |
 
+mod policies;
 mod schemas;
 mod spaces;
 mod stats;
@@ -61,8 +64,12 @@ impl Asked<'_> {
         })
     }
 
+    fn parameter(&self, name: &str) -> Option<&str> {
+        self.query.iter().find(|(key, _)| key == name).map(|(_, value)| &value[..])
+    }
+
     fn says(&self, name: &str) -> bool {
-        self.query.iter().any(|(key, value)| key == name && value == "true")
+        self.parameter(name) == Some("true")
     }
 }
 
@@ -135,9 +142,10 @@ pub async fn serve_http(
     let session = move |connection: Connection, peer: SocketAddr, stop| {
         let front = front.clone();
         let host = peer.ip().to_canonical().to_string();
+        let subject = connection.subject();
         let router = axum::Router::new().fallback(move |request: Request| {
-            let (front, host) = (front.clone(), host.clone());
-            async move { answer(&front, host, request).await }
+            let (front, host, subject) = (front.clone(), host.clone(), subject.clone());
+            async move { answer(&front, host, subject.as_deref(), request).await }
         });
         one(connection, router, stop)
     };
@@ -160,10 +168,15 @@ async fn one(
     served.await
 }
 
-async fn answer(front: &Arc<Front>, host: String, request: Request) -> Response {
+async fn answer(
+    front: &Arc<Front>,
+    host: String,
+    subject: Option<&str>,
+    request: Request,
+) -> Response {
     let failed =
         |Failure { status, reason }| (status, Json(json!({ "reason": reason }))).into_response();
-    match act(front, host, request).await {
+    match act(front, host, subject, request).await {
         Ok(Answer::Done) => StatusCode::NO_CONTENT.into_response(),
         Ok(Answer::Is(value)) => Json(value).into_response(),
         Ok(Answer::Text(text)) => text.into_response(),
@@ -180,9 +193,14 @@ async fn answer(front: &Arc<Front>, host: String, request: Request) -> Response 
     }
 }
 
-async fn act(front: &Arc<Front>, host: String, request: Request) -> Answered {
+async fn act(
+    front: &Arc<Front>,
+    host: String,
+    subject: Option<&str>,
+    request: Request,
+) -> Answered {
     let (head, body) = request.into_parts();
-    let caller = caller(front, host, &head.headers).await?;
+    let caller = caller(front, host, subject, &head.headers).await?;
     let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
     let parts: Vec<String> =
         head.uri.path().split('/').filter(|part| !part.is_empty()).map(decode).collect();
@@ -197,6 +215,9 @@ async fn act(front: &Arc<Front>, host: String, request: Request) -> Answered {
         ["lookup", "v2", "topic" | "destination", topic @ ..] => look_up(front, &caller, topic),
         ["admin", "v2", "persistent" | "non-persistent", ..] => {
             topics::act(front, &caller, asked(&parts[2..])).await
+        }
+        ["admin", "v3", "transactions", "transactionMetadata", "0", id] => {
+            stats::of_transaction(front, &caller, topics::number(id)?).map(Answer::Is)
         }
         ["admin", "v2", "schemas", rest @ ..] => schemas::act(front, &caller, &asked(rest)),
         ["admin", "v2", rest @ ..] => {
@@ -214,7 +235,12 @@ async fn act(front: &Arc<Front>, host: String, request: Request) -> Answered {
 }
 
 /// Who asks.
-async fn caller(front: &Front, host: String, headers: &HeaderMap) -> Result<Caller, Failure> {
+async fn caller(
+    front: &Front,
+    host: String,
+    subject: Option<&str>,
+    headers: &HeaderMap,
+) -> Result<Caller, Failure> {
     let said = headers.get(AUTHORIZATION).and_then(|said| said.to_str().ok()?.split_once(' '));
     let said = match said {
         Some(("Bearer", token)) => Some(("token", token.trim().to_owned())),
@@ -225,8 +251,8 @@ async fn caller(front: &Front, host: String, headers: &HeaderMap) -> Result<Call
         _ => None,
     };
     let (method, data) = said.unwrap_or_default();
-    match front.user(method, data.as_bytes()) {
-        Some(user) => Ok(Caller::new(&front.settings.access, &user, host)),
+    match crate::login::user(&front.settings, method, data.as_bytes(), subject) {
+        Some((user, _)) => Ok(Caller::new(&front.settings.access, &user, host)),
         None => {
             tokio::time::sleep(crate::session::DENIAL_DELAY).await;
             let reason = "say who you are, by basic authentication or a token";
@@ -238,9 +264,7 @@ async fn caller(front: &Front, host: String, headers: &HeaderMap) -> Result<Call
 /// Where clients of a topic connect.
 fn look_up(front: &Front, caller: &Caller, topic: &[&str]) -> Answered {
     let name = topic_name(topic)?;
-    Front::allow(caller, Operation::Describe, &name)?;
-    front.check_namespace(&name)?;
-    let (plain, encrypted) = front.service_urls_of(&name)?;
+    let (plain, encrypted) = front.service_urls_of(caller, &name)?;
     Ok(Answer::Is(json!({
         "brokerUrl": plain, "brokerUrlTls": encrypted, "nativeUrl": plain, "httpUrl": null, "httpUrlTls": null,
     })))

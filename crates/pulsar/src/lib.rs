@@ -11,11 +11,13 @@
 //! offset: nothing translates between the two.
 
 mod acks;
+mod backlog;
 mod compaction;
 mod dedup;
 mod error;
 mod front;
 mod http;
+mod login;
 mod names;
 mod outbox;
 mod partition;
@@ -23,7 +25,9 @@ mod places;
 mod policies;
 mod schemas;
 mod session;
+mod stored;
 mod subscription;
+mod transactions;
 mod upkeep;
 pub mod wire;
 

@@ -78,6 +78,16 @@ impl TopicName {
         Some((topic, number.parse().ok()?))
     }
 
+    /// The topic of a partition, or the topic itself.
+    pub(crate) fn whole(&self) -> TopicName {
+        self.partition().map_or_else(|| self.clone(), |(topic, _)| topic)
+    }
+
+    /// Whether clients look this name up to find a transaction coordinator. It has one partition, and every node serves it.
+    pub(crate) fn is_coordinator(&self) -> bool {
+        self.namespace == "pulsar/system" && self.whole().local == "transaction_coordinator_assign"
+    }
+
     /// The name of one of its partitions.
     pub(crate) fn with_partition(&self, index: u32) -> TopicName {
         TopicName { local: format!("{}{PARTITION}{index}", self.local), ..self.clone() }

@@ -4,23 +4,34 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use thetis_cursor::{Cursors, Position};
+use thetis_cursor::{Cursor, Cursors, Position};
+use thetis_records::pulsar::KeyValue;
 use thetis_stream::Stream;
 use thetis_types::clock::Clock;
-use thetis_types::{Offset, StoredEntry};
+use thetis_types::{Offset, OffsetRange, StoredEntry};
 
 use crate::dedup::Sequences;
 use crate::error::Refused;
-use crate::front::place;
+use crate::front::{Front, place};
 use crate::names::TopicName;
 use crate::outbox::Outbox;
 use crate::subscription::Subscription;
+use crate::transactions::{TransactionId, Transactions, acks_key};
 use crate::wire::{AccessMode, Close, Command, ProducerSuccess, ServerError};
 
 /// Cuts entries of a stream off where an open transaction of Kafka begins, and empties those of aborted ones; or says why
 /// that is not known. May block.
 pub type KeepCommitted =
     Arc<dyn Fn(&Stream, &mut Vec<StoredEntry>) -> Result<(), String> + Send + Sync>;
+
+/// What statistics show of a producer or consumer.
+pub(crate) struct Peer {
+    pub(crate) host: String,
+    pub(crate) version: String,
+    /// When it connected, in milliseconds since 1970.
+    pub(crate) since_ms: i64,
+    pub(crate) metadata: Vec<KeyValue>,
+}
 
 /// A producer that is connected.
 pub(crate) struct Seat {
@@ -29,6 +40,9 @@ pub(crate) struct Seat {
     pub(crate) id: u64,
     pub(crate) name: String,
     pub(crate) mode: AccessMode,
+    pub(crate) peer: Peer,
+    /// The epoch in which it had the topic for itself, if it comes back.
+    pub(crate) epoch: Option<u64>,
     /// What tells it that it may write, if it has to wait for that.
     pub(crate) success: ProducerSuccess,
 }
@@ -38,8 +52,8 @@ struct Producers {
     seated: HashMap<String, Seat>,
     /// Those that wait until they are alone.
     waiting: VecDeque<Seat>,
-    /// How often somebody got the topic for itself.
-    epoch: u64,
+    /// Rises whenever another producer gets the topic for itself.
+    epoch: Option<u64>,
 }
 
 impl Producers {
@@ -58,6 +72,9 @@ pub(crate) struct Partition {
     cursors: Option<Arc<Cursors>>,
     pub(crate) clock: Arc<dyn Clock>,
     keep_committed: KeepCommitted,
+    pub(crate) transactions: Arc<Transactions>,
+    /// Whether the library or the text protocol reads it, so that it takes plain records only.
+    pub(crate) is_plain: bool,
     producers: Mutex<Producers>,
     subscriptions: Mutex<HashMap<String, Arc<Subscription>>>,
     /// What producers have sent, if messages that come twice are dropped.
@@ -70,16 +87,18 @@ impl Partition {
         name: TopicName,
         index: Option<u32>,
         cursors: Option<Arc<Cursors>>,
-        clock: Arc<dyn Clock>,
-        keep_committed: KeepCommitted,
+        is_plain: bool,
+        front: &Front,
     ) -> Arc<Partition> {
         Arc::new(Partition {
             stream,
             name,
             index,
             cursors,
-            clock,
-            keep_committed,
+            clock: front.catalog.environment().clock.clone(),
+            keep_committed: front.keep_committed.clone(),
+            transactions: front.transactions.clone(),
+            is_plain,
             producers: Mutex::default(),
             subscriptions: Mutex::default(),
             sequences: Mutex::default(),
@@ -87,13 +106,19 @@ impl Partition {
     }
 
     /// What consumers may see of entries that were read; none while the first belongs to an open transaction.
-    pub(crate) fn committed(
+    pub(crate) fn committed(&self, entries: Vec<StoredEntry>) -> Result<Vec<StoredEntry>, Refused> {
+        Ok(self.committed_until_open(entries)?.0)
+    }
+
+    /// The same, and the open transaction of this protocol at which they end, if they do.
+    pub(crate) fn committed_until_open(
         &self,
         mut entries: Vec<StoredEntry>,
-    ) -> Result<Vec<StoredEntry>, Refused> {
+    ) -> Result<(Vec<StoredEntry>, Option<TransactionId>), Refused> {
         tokio::task::block_in_place(|| (self.keep_committed)(&self.stream, &mut entries))
             .map_err(|why| Refused::new(ServerError::ServiceNotReady, why))?;
-        Ok(entries)
+        let open = self.transactions.keep_committed(&self.stream, &mut entries)?;
+        Ok((entries, open))
     }
 
     /// Lets a producer write, or has it wait. What it is told goes to its outbox.
@@ -104,6 +129,12 @@ impl Partition {
         {
             let message = format!("a producer named {:?} is connected already", seat.name);
             return Err(Refused::new(ServerError::ProducerBusy, message));
+        }
+        if seat.mode != AccessMode::Shared && seat.epoch.is_some() && seat.epoch < producers.epoch {
+            return Err(Refused::new(
+                ServerError::ProducerFenced,
+                "another producer has taken the topic meanwhile",
+            ));
         }
         let holder = producers.exclusive().map(|holder| holder.name.clone());
         match (seat.mode, holder) {
@@ -123,9 +154,10 @@ impl Partition {
             }
             (AccessMode::ExclusiveWithFencing, _) => {
                 for (_, other) in producers.seated.drain() {
-                    other
-                        .outbox
-                        .send(&Command::CloseProducer(Close { id: other.id, request_id: 0 }));
+                    other.outbox.send(&Command::CloseProducer(Close {
+                        id: other.id,
+                        request_id: u64::MAX,
+                    }));
                 }
             }
             _ => {}
@@ -173,6 +205,13 @@ impl Partition {
         }
         let cursors = self.cursors.as_ref().filter(|_| is_durable);
         let known = cursors.and_then(|cursors| cursors.get(self.stream.id(), name));
+        let mut pending = Vec::new();
+        if known.is_some() {
+            self.transactions.acks().each(acks_key(self.ledger(), name), |_, acks| {
+                pending.push(acks);
+                Ok(())
+            })?;
+        }
         let position = match (cursors, known) {
             (_, Some(known)) => known,
             (None, None) => Position::passing(self.stream.id(), start()?),
@@ -185,7 +224,7 @@ impl Partition {
             }
         };
         let mut subscriptions = self.subscriptions.lock();
-        let made = || Subscription::start(self, name, position);
+        let made = || Subscription::start(self, name, position, pending);
         Ok(subscriptions.entry(name.to_owned()).or_insert_with(made).clone())
     }
 
@@ -199,6 +238,10 @@ impl Partition {
 
     /// Ends a subscription for good.
     pub(crate) async fn unsubscribe(&self, name: &str) -> Result<(), Refused> {
+        if let Some(subscription) = self.subscription(name) {
+            subscription.disconnect();
+            subscription.drop_pending().await?;
+        }
         self.subscriptions.lock().remove(name);
         let Some(cursors) = &self.cursors else { return Ok(()) };
         if let Some(record) = cursors.forget(self.stream.id(), name) {
@@ -216,15 +259,38 @@ impl Partition {
         names
     }
 
-    /// How many messages a subscription has not finished that nobody uses.
-    pub(crate) fn backlog(&self, name: &str, end: Offset) -> u64 {
-        let cursor = self.cursors.as_ref().and_then(|it| it.get(self.stream.id(), name));
-        cursor.map_or(0, |position| position.look(|cursor| cursor.backlog(end)))
+    /// What `ask` says of the cursor of a subscription, also of one that nobody uses.
+    pub(crate) fn look<T>(&self, name: &str, ask: impl FnOnce(&Cursor) -> T) -> Option<T> {
+        match self.subscription(name) {
+            Some(subscription) => Some(subscription.look(ask)),
+            None => Some(self.cursors.as_ref()?.get(self.stream.id(), name)?.look(ask)),
+        }
     }
 
-    /// The producers, by the numbers that their clients have for them.
-    pub(crate) fn producer_names(&self) -> Vec<(u64, String)> {
-        self.producers.lock().seated.values().map(|seat| (seat.id, seat.name.clone())).collect()
+    /// The first message that a durable subscription still needs.
+    pub(crate) fn needed_from(&self) -> Option<Offset> {
+        self.cursors.as_ref()?.needed_from(self.stream.id())
+    }
+
+    /// Acknowledges everything before `end` in all durable subscriptions.
+    pub(crate) async fn expire(self: &Arc<Self>, end: Offset) -> Result<(), Refused> {
+        let Some(cursors) = &self.cursors else { return Ok(()) };
+        for name in cursors.names(self.stream.id()) {
+            if let Some(mark) = self.look(&name, Cursor::mark).filter(|mark| *mark < end) {
+                let gone =
+                    || Err(Refused::new(ServerError::SubscriptionNotFound, "it was just deleted"));
+                self.subscribe(&name, true, gone)
+                    .await?
+                    .finish(&[OffsetRange::new(mark, end)])
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// What `show` says of each producer.
+    pub(crate) fn show_producers<T>(&self, show: impl Fn(&Seat) -> T) -> Vec<T> {
+        self.producers.lock().seated.values().map(show).collect()
     }
 
     /// Whether there are producers or consumers.
@@ -242,7 +308,7 @@ impl Partition {
 
     pub(crate) fn disconnect_producers(&self) {
         for (_, seat) in self.producers.lock().seated.drain() {
-            seat.outbox.send(&Command::CloseProducer(Close { id: seat.id, request_id: 0 }));
+            seat.outbox.send(&Command::CloseProducer(Close { id: seat.id, request_id: u64::MAX }));
         }
     }
 
@@ -259,8 +325,9 @@ impl Partition {
 /// The producer is told that it may write.
 fn admit(producers: &mut Producers, seat: &mut Seat) {
     if seat.mode != AccessMode::Shared {
-        producers.epoch += 1;
-        seat.success.topic_epoch = Some(producers.epoch);
+        let next = producers.epoch.map_or(0, |it| it.saturating_add(1));
+        producers.epoch = seat.epoch.or(Some(next)).max(producers.epoch);
+        seat.success.topic_epoch = producers.epoch;
     }
     seat.outbox.send(&Command::ProducerSuccess(seat.success.clone()));
 }

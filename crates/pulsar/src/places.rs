@@ -12,7 +12,7 @@ use crate::partition::Partition;
 use crate::wire::MessageId;
 
 /// Whether an id stands for "before everything".
-pub(crate) fn is_earliest(id: &MessageId) -> bool {
+fn is_earliest(id: &MessageId) -> bool {
     id.ledger == u64::MAX || id.entry == u64::MAX
 }
 

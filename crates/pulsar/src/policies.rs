@@ -1,13 +1,16 @@
 //! What administrators have said about clusters, tenants, namespaces and topics: a JSON object for each, in metadata
 //! (docs/formats/pulsar-policies.md). Which of it has an effect, docs/protocols/pulsar.md says.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Map, Value};
 use thetis_meta::record::RecordKind;
-use thetis_meta::{Component, Condition, Key, KeyRange, PAGE_ITEMS_MAX, Write};
+use thetis_meta::{Component, Key};
 
 use crate::error::Refused;
 use crate::front::Front;
 use crate::names::{DEFAULT_NAMESPACE, TopicName};
+use crate::stored::Stored;
 use crate::wire::ServerError;
 
 /// The envelope of such an object.
@@ -36,20 +39,37 @@ impl Kind {
 
 pub(crate) type Policies = Map<String, Value>;
 
+/// A number, which some tools write as text.
+pub(crate) fn number(value: &Value) -> Option<i64> {
+    value.as_i64().or_else(|| value.as_str()?.parse().ok())
+}
+
+/// Policies that have one name for a topic and another for a namespace.
+const RENAMED: [(&str, &str); 2] = [
+    ("deduplicationEnabled", "deduplication"),
+    ("maxUnackedMessagesOnConsumer", "maxUnackedMessagesPerConsumer"),
+];
+
+/// The policies that hold for a topic: its own, and otherwise those of its namespace.
+pub(crate) fn merged(of_topic: Option<Policies>, of_namespace: Option<Policies>) -> Policies {
+    let mut all = of_namespace.unwrap_or_default();
+    for (own, inherited) in RENAMED {
+        if let Some(value) = all.remove(inherited) {
+            all.insert(own.to_owned(), value);
+        }
+    }
+    all.extend(of_topic.unwrap_or_default());
+    all
+}
+
 impl Front {
-    /// The policies of this name; none if there is no such thing. Blocks.
-    pub(crate) fn policies(&self, kind: Kind, name: &str) -> Result<Option<Policies>, Refused> {
-        Ok(self.policies_at(&kind.key().text(name))?.0)
+    fn stored_policies(&self) -> Stored<'_> {
+        Stored(&*self.catalog.environment().meta, POLICIES)
     }
 
-    fn policies_at(&self, key: &Key) -> Result<(Option<Policies>, Condition), Refused> {
-        let Some(stored) = self.catalog.environment().meta.get(key)? else {
-            return Ok((None, Condition::Absent));
-        };
-        let broken = |why: String| Refused::new(ServerError::MetadataError, why);
-        let (_, payload) = POLICIES.open(&stored.value).map_err(|it| broken(it.to_string()))?;
-        let policies = serde_json::from_slice(&payload).map_err(|it| broken(it.to_string()))?;
-        Ok((Some(policies), Condition::Version(stored.version)))
+    /// The policies of this name; none if there is no such thing. Blocks.
+    pub(crate) fn policies(&self, kind: Kind, name: &str) -> Result<Option<Policies>, Refused> {
+        self.stored_policies().get(&kind.key().text(name))
     }
 
     /// Changes the policies of this name, made if there are none, also beside other changes. Blocks.
@@ -59,40 +79,27 @@ impl Front {
         name: &str,
         change: impl Fn(&mut Policies),
     ) -> Result<(), Refused> {
-        let key = kind.key().text(name);
-        loop {
-            let (known, condition) = self.policies_at(&key)?;
-            let mut policies = known.unwrap_or_default();
-            change(&mut policies);
-            let json = serde_json::to_vec(&policies).expect("JSON can always be written");
-            let put = Write::put(key.clone(), POLICIES.seal(&json)).only_if(condition);
-            if self.catalog.environment().meta.write(put)?.done().is_some() {
-                return Ok(());
-            }
-        }
+        self.stored_policies().change(&kind.key().text(name), |policies| {
+            change(policies.get_or_insert_default());
+            Ok(())
+        })
     }
 
     /// Forgets policies. Blocks.
     pub(crate) fn forget_policies(&self, kind: Kind, name: &str) -> Result<(), Refused> {
-        let _ = self.catalog.environment().meta.write(Write::delete(kind.key().text(name)))?;
-        Ok(())
+        self.stored_policies().delete(kind.key().text(name))
     }
 
-    /// The names of all of a kind. Blocks.
-    pub(crate) fn policy_names(&self, kind: Kind) -> Result<Vec<String>, Refused> {
-        let mut names = Vec::new();
-        let mut range = Some(KeyRange::under(kind.key()));
-        while let Some(part) = range {
-            let page = self.catalog.environment().meta.range(&part, PAGE_ITEMS_MAX)?;
-            names.extend(page.items.into_iter().filter_map(
-                |item| match item.key.components().pop() {
-                    Some(Component::Text(name)) => Some(name),
-                    _ => None,
-                },
-            ));
-            range = page.next;
-        }
-        Ok(names)
+    /// All of a kind, by name. Blocks.
+    pub(crate) fn all_policies(&self, kind: Kind) -> Result<BTreeMap<String, Policies>, Refused> {
+        let mut all = BTreeMap::new();
+        self.stored_policies().each(kind.key(), |key, policies| {
+            if let Some(Component::Text(name)) = key.components().pop() {
+                all.insert(name, policies);
+            }
+            Ok(())
+        })?;
+        Ok(all)
     }
 
     /// Refuses a topic whose namespace nobody has made.
@@ -113,20 +120,10 @@ impl Front {
         }
     }
 
-    /// What a topic's policies or those of its namespace say; the topic's go first.
-    pub(crate) fn policy(
-        &self,
-        name: &TopicName,
-        of_topic: &str,
-        of_namespace: &str,
-    ) -> Result<Option<Value>, Refused> {
-        let whole = name.partition().map_or_else(|| name.clone(), |(topic, _)| topic);
-        let own = self.policies(Kind::Topic, &whole.to_string())?;
-        if let Some(value) = own.and_then(|mut policies| policies.remove(of_topic)) {
-            return Ok(Some(value));
-        }
-        let shared = self.policies(Kind::Namespace, &name.namespace)?;
-        Ok(shared.and_then(|mut policies| policies.remove(of_namespace)))
+    /// The policies that hold for a topic or partition. Blocks.
+    pub(crate) fn applied(&self, name: &TopicName) -> Result<Policies, Refused> {
+        let own = self.policies(Kind::Topic, &name.whole().to_string())?;
+        Ok(merged(own, self.policies(Kind::Namespace, &name.namespace)?))
     }
 }
 

@@ -22,8 +22,14 @@ const SCHEMAS: RecordKind = RecordKind { kind: 0x0a01, schema: 1 };
 /// Schemas that a topic may have.
 const VERSIONS_MAX: usize = 1_000;
 
+/// Types that go with every topic: bytes of any form, and a consumer that takes the schema from the topic.
+const ANY_TYPES: [i32; 2] = [0, 21];
+
 /// Types whose definition is an Avro schema.
-const AVRO_TYPES: [i32; 2] = [2, 4];
+const AVRO_TYPES: [i32; 3] = [2, 3, 4];
+
+/// The type whose definition is a set of protobuf descriptors.
+const PROTOBUF_NATIVE: i32 = 20;
 
 /// A schema as it is kept. Its place in the list is its version.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -47,8 +53,7 @@ impl Front {
         name: &TopicName,
         schema: Option<&Schema>,
     ) -> Result<Bytes, Refused> {
-        // Type 0 are bytes of any form.
-        let Some(schema) = schema.filter(|schema| schema.r#type != 0) else {
+        let Some(schema) = schema.filter(|schema| !ANY_TYPES.contains(&schema.r#type)) else {
             return Ok(Bytes::new());
         };
         let key = self.schemas_key(name)?;
@@ -83,9 +88,13 @@ impl Front {
         name: &TopicName,
         wanted: Option<&Bytes>,
     ) -> Result<Registered, Refused> {
+        if wanted.is_some_and(Bytes::is_empty) {
+            // The version that a producer of plain bytes was given.
+            return Ok(Registered::default());
+        }
         let key = self.schemas_key(name)?;
         let (known, _) = tokio::task::block_in_place(|| self.schemas_at(&key))?;
-        let at = match wanted.filter(|version| !version.is_empty()) {
+        let at = match wanted {
             None => known.len().checked_sub(1),
             Some(wanted) => (0..known.len()).find(|at| version(*at) == *wanted),
         };
@@ -115,8 +124,7 @@ impl Front {
 
     /// How schemas of a topic have to go together.
     fn strategy(&self, name: &TopicName) -> Result<Strategy, Refused> {
-        let policy = "schemaCompatibilityStrategy";
-        let said = tokio::task::block_in_place(|| self.policy(name, policy, policy))?;
+        let said = self.applied(name)?.remove("schemaCompatibilityStrategy");
         Ok(Strategy::of(said.as_ref().and_then(Value::as_str).unwrap_or_default()))
     }
 
@@ -221,10 +229,14 @@ impl Strategy {
             if before.r#type != new.r#type {
                 return refuse("the topic has a schema of another type");
             }
+            let read = |definition: &[u8]| serde_json::from_slice::<Value>(definition).ok();
+            let root = |definition: &[u8]| read(definition)?.get("rootMessageTypeName").cloned();
+            if new.r#type == PROTOBUF_NATIVE && root(&before.definition) == root(&new.schema_data) {
+                continue;
+            }
             if !AVRO_TYPES.contains(&new.r#type) {
                 return refuse("the topic has another schema of this type");
             }
-            let read = |definition: &[u8]| serde_json::from_slice::<Value>(definition).ok();
             let (Some(old), Some(new)) = (read(&before.definition), read(&new.schema_data)) else {
                 return refuse("the definition is no Avro schema");
             };
@@ -341,5 +353,21 @@ mod tests {
             assert_eq!(goes(strategy, &one, new), is_taken, "{strategy} {new:?}");
         }
         assert!(goes("BACKWARD", &strict, &one) && !goes("FORWARD", &strict, &one));
+    }
+
+    #[test]
+    fn protobuf_descriptors_go_together_if_they_name_the_same_message() {
+        let schema = |root: &str, files: &str| {
+            let definition =
+                serde_json::json!({ "rootMessageTypeName": root, "fileDescriptorSet": files });
+            Schema {
+                r#type: PROTOBUF_NATIVE,
+                schema_data: definition.to_string().into(),
+                ..Schema::default()
+            }
+        };
+        let known = [kept(&schema("Order", "a"), 0)];
+        assert!(Strategy::of("FULL").check(&known, &schema("Order", "b")).is_ok());
+        assert!(Strategy::of("FULL").check(&known, &schema("Bill", "a")).is_err());
     }
 }

@@ -1,9 +1,11 @@
 //! One connection: commands in, answers and messages out. Owns who the client is, and its producers and consumers; what
-//! the commands mean is in `requests`, `produce` and `consume`.
+//! the commands mean is in `requests`, `produce`, `consume`, `transact` and `watchers`.
 
 mod consume;
 mod produce;
 mod requests;
+mod transact;
+mod watchers;
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -13,21 +15,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use thetis_access::Caller;
+use thetis_access::{Caller, principal_of};
 use thetis_cursor::ConsumerId;
 use thetis_net::memory::{Held, STALL_MAX};
 use thetis_net::tls::Tls;
 use thetis_net::{Connection, told_to_stop};
+use thetis_records::pulsar::KeyValue;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 
 use crate::error::Refused;
 use crate::front::Front;
+use crate::login;
 use crate::outbox::Outbox;
+use crate::partition::Peer;
 use crate::subscription::Subscription;
 use crate::wire::{
-    Command, Connect, Connected, Error, FeatureFlags, Frame, FrameError, MESSAGE_BYTES_MAX,
+    AuthChallenge, AuthData, Command, Connect, Connected, Error, FeatureFlags, Frame, FrameError,
     Nothing, ServerError, missing, split,
 };
 use produce::Writer;
@@ -40,6 +45,12 @@ const READ_BYTES: usize = 64 << 10;
 
 /// How long a client waits that did not prove who it is: trying out passwords takes that much longer.
 pub(crate) const DENIAL_DELAY: Duration = Duration::from_millis(100);
+
+/// The challenge that has a client show a new token.
+const REFRESH: &str = "PulsarAuthRefresh";
+
+/// Seconds that it has for that.
+const REFRESH_SECONDS_MAX: i64 = 10;
 
 /// The newest version of the protocol that is spoken here.
 const PROTOCOL_VERSION: i32 = 21;
@@ -91,6 +102,7 @@ async fn run(
     peer: SocketAddr,
     stop: watch::Receiver<bool>,
 ) -> Result<(), SessionError> {
+    let subject = connection.subject();
     let (reader, writer) = tokio::io::split(connection);
     let (outbox, mut packets) = Outbox::new();
     let (answers, unanswered) = mpsc::channel(UNANSWERED_MAX);
@@ -101,6 +113,11 @@ async fn run(
         answers,
         host: peer.ip().to_canonical().to_string(),
         caller: None,
+        subject,
+        version: String::new(),
+        proof: Proof::default(),
+        watchers: HashMap::new(),
+        joined: HashMap::new(),
         producers: HashMap::new(),
         consumers: HashMap::new(),
     };
@@ -133,6 +150,16 @@ async fn answer_all(mut unanswered: mpsc::Receiver<Answer>, outbox: Arc<Outbox>)
     }
 }
 
+/// How long a client counts as the user that it has proved to be.
+#[derive(Default)]
+struct Proof {
+    method: String,
+    /// In seconds since 1970.
+    expires: i64,
+    /// Whether the client can be asked for another one, and has not been asked yet.
+    is_renewable: bool,
+}
+
 struct Session {
     front: Arc<Front>,
     outbox: Arc<Outbox>,
@@ -141,6 +168,13 @@ struct Session {
     host: String,
     /// Who it is; none before it has said so.
     caller: Option<Arc<Caller>>,
+    /// The name in its certificate.
+    subject: Option<String>,
+    /// Which client it is.
+    version: String,
+    proof: Proof,
+    watchers: HashMap<u64, tokio::task::JoinHandle<()>>,
+    joined: transact::Joined,
     producers: HashMap<u64, Writer>,
     consumers: HashMap<u64, (ConsumerId, Arc<Subscription>)>,
 }
@@ -157,6 +191,7 @@ impl Session {
         let silence_max = self.front.settings.silence_max;
         let mut was_asked = false;
         loop {
+            self.check_proof()?;
             while let Some(frame) = split(&mut buffer)? {
                 self.take(frame).await?;
                 held = None;
@@ -193,10 +228,13 @@ impl Session {
     async fn take(&mut self, frame: Frame) -> Result<(), SessionError> {
         let Frame { r#type, command, message } = frame;
         match (command, self.caller.clone()) {
-            (Some(Command::Connect(connect)), _) => self.connect(connect).await,
-            (Some(Command::AuthResponse(_) | Command::Pong(_)), _) => Ok(()),
+            (Some(Command::Connect(connect)), None) => self.connect(connect).await,
+            (Some(Command::AuthResponse(said)), Some(caller)) => {
+                self.renew(said.response.unwrap_or_default(), &caller)
+            }
+            (Some(Command::Pong(_)), _) => Ok(()),
             (_, None) => Err(SessionError::Unconnected),
-            (Some(Command::Send(send)), _) => self.send(send, message).await,
+            (Some(Command::Send(send)), Some(caller)) => self.send(send, message, &caller).await,
             (Some(command), Some(caller)) => {
                 self.act(command, &caller).await;
                 Ok(())
@@ -212,7 +250,9 @@ impl Session {
     async fn connect(&mut self, connect: Connect) -> Result<(), SessionError> {
         let method = connect.auth_method_name.as_deref().unwrap_or_default();
         let data = connect.auth_data.as_deref().unwrap_or_default();
-        let Some(user) = self.front.user(method, data) else {
+        let Some((user, expires)) =
+            login::user(&self.front.settings, method, data, self.subject.as_deref())
+        else {
             tokio::time::sleep(DENIAL_DELAY).await;
             let message = "the client did not prove who it is".to_owned();
             let error = ServerError::AuthenticationError.into();
@@ -223,17 +263,66 @@ impl Session {
         };
         let caller = Caller::new(&self.front.settings.access, &user, self.host.clone());
         self.caller = Some(Arc::new(caller));
+        let is_renewable = connect.feature_flags.is_some_and(|it| it.supports_auth_refresh());
+        self.proof = Proof { method: method.to_owned(), expires, is_renewable };
+        self.version = connect.client_version;
         let version = connect.protocol_version.unwrap_or(0).min(PROTOCOL_VERSION);
         self.outbox.send(&Command::Connected(Connected {
             server_version: format!("Thetis {}", env!("CARGO_PKG_VERSION")),
             protocol_version: Some(version),
-            max_message_size: i32::try_from(MESSAGE_BYTES_MAX).ok(),
+            max_message_size: i32::try_from(self.front.settings.message_bytes_max).ok(),
             feature_flags: Some(FeatureFlags {
                 supports_partial_producer: Some(true),
+                supports_topic_watchers: Some(true),
+                supports_metadata_without_creation: Some(true),
                 ..FeatureFlags::default()
             }),
         }));
         Ok(())
+    }
+
+    fn now_ms(&self) -> i64 {
+        self.front.catalog.environment().clock.wall_ms()
+    }
+
+    /// Asks a client whose token has expired for a new one, and ends the session if none comes.
+    fn check_proof(&mut self) -> Result<(), SessionError> {
+        let now = self.now_ms() / 1_000;
+        if self.caller.is_none() || now <= self.proof.expires {
+            return Ok(());
+        }
+        if !std::mem::take(&mut self.proof.is_renewable) {
+            return Err(SessionError::Denied);
+        }
+        self.proof.expires = now + REFRESH_SECONDS_MAX;
+        let challenge = AuthData {
+            auth_method_name: Some(self.proof.method.clone()),
+            auth_data: Some(REFRESH.into()),
+        };
+        self.outbox.send(&Command::AuthChallenge(AuthChallenge { challenge: Some(challenge) }));
+        Ok(())
+    }
+
+    /// Takes a new token of the same user.
+    fn renew(&mut self, said: AuthData, caller: &Caller) -> Result<(), SessionError> {
+        let data = said.auth_data.unwrap_or_default();
+        let proved =
+            login::user(&self.front.settings, &self.proof.method, &data, self.subject.as_deref());
+        let proved = proved.filter(|(user, _)| principal_of(user) == caller.principal());
+        let (_, expires) = proved.ok_or(SessionError::Denied)?;
+        // Clocks differ, so a token may be accepted that has just expired. The client is not asked again at once.
+        self.proof.expires = expires.max(self.now_ms() / 1_000);
+        self.proof.is_renewable = true;
+        Ok(())
+    }
+
+    fn peer(&self, metadata: Vec<KeyValue>) -> Peer {
+        Peer {
+            host: self.host.clone(),
+            version: self.version.clone(),
+            since_ms: self.now_ms(),
+            metadata,
+        }
     }
 
     /// Refuses a request.
@@ -249,6 +338,7 @@ impl Session {
     }
 
     fn end(&mut self) {
+        self.watchers.drain().for_each(|(_, watcher)| watcher.abort());
         for (id, writer) in self.producers.drain() {
             writer.partition.leave(&self.outbox, id);
         }

@@ -1,15 +1,16 @@
-//! A subscription: its consumers, and the task that reads entries and sends them. Who gets what, `thetis_cursor` decides.
+//! A subscription: its consumers, and what they acknowledge. `send` gives them their messages.
 
-use std::collections::{HashMap, VecDeque};
+mod pending;
+mod send;
+
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use thetis_cursor::{Consumer, ConsumerId, Cursor, Delivery, Mode, Position};
-use thetis_records::convert::to_pulsar;
-use thetis_records::pulsar::{Metadata, parse};
-use thetis_stream::{Lifecycle, Read, Stream};
+use thetis_records::pulsar::KeyValue;
+use thetis_stream::{Append, Appending, Stream};
 use thetis_types::clock::Clock;
 use thetis_types::{Offset, OffsetRange, StoredEntry};
 use tokio::sync::Notify;
@@ -18,20 +19,11 @@ use crate::acks;
 use crate::error::Refused;
 use crate::front::place;
 use crate::outbox::Outbox;
-use crate::partition::Partition;
+use crate::partition::{Partition, Peer};
+use crate::transactions::{PendingAcks, TransactionId, Transactions};
 use crate::wire::{
-    Ack, ActiveConsumerChange, Close, Command, Message, ReachedEnd, Redeliver, ServerError,
-    SubscriptionType,
+    Ack, ActiveConsumerChange, Close, Command, ReachedEnd, Redeliver, ServerError, SubscriptionType,
 };
-
-/// Bytes read from the stream at a time.
-const READ_BYTES: usize = 256 << 10;
-
-/// Entries sent before others get the subscription's lock.
-const SENT_AT_ONCE: usize = 256;
-
-/// How long an entry waits that cannot be read now.
-const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// A consumer that is connected.
 pub(crate) struct Link {
@@ -41,23 +33,22 @@ pub(crate) struct Link {
     pub(crate) name: String,
     /// Rises when the client has everything sent again; it drops what comes under an earlier number.
     pub(crate) epoch: Option<u64>,
-    /// Since when, in milliseconds since 1970.
-    pub(crate) since_ms: i64,
-    pub(crate) host: String,
-    has_reached_end: bool,
+    /// The lowest number that no other consumer had when it joined.
+    pub(crate) number: usize,
+    pub(crate) peer: Peer,
+    /// What it says of the subscription.
+    pub(crate) properties: Vec<KeyValue>,
+    /// When it last asked for messages, in milliseconds since 1970.
+    pub(crate) asked_ms: i64,
+    /// With so many unacknowledged entries it gets no more.
+    pub(crate) unacked_max: usize,
+    pub(crate) has_reached_end: bool,
 }
 
 impl Link {
-    pub(crate) fn new(
-        outbox: &Arc<Outbox>,
-        id: u64,
-        name: String,
-        epoch: Option<u64>,
-        since_ms: i64,
-        host: String,
-    ) -> Link {
-        let outbox = outbox.clone();
-        Link { outbox, id, name, epoch, since_ms, host, has_reached_end: false }
+    /// Whether it gets nothing for now, with so many unacknowledged entries.
+    fn is_held(&self, unacked: usize) -> bool {
+        self.outbox.is_full() || unacked >= self.unacked_max
     }
 }
 
@@ -67,6 +58,9 @@ struct Inner {
     links: HashMap<ConsumerId, Link>,
     /// Read, and not sent yet.
     ahead: VecDeque<StoredEntry>,
+    /// Who is getting the chunks of a large message, by its producer.
+    chunks: HashMap<String, ConsumerId>,
+    pending: BTreeMap<TransactionId, pending::Pending>,
 }
 
 /// A subscription of one partition.
@@ -81,16 +75,16 @@ pub(crate) struct Subscription {
     clock: Arc<dyn Clock>,
     /// Where the notes of acknowledgements end in their log.
     noted_until: AtomicU64,
+    transactions: Arc<Transactions>,
+    /// Held while pending acknowledgements change, in memory and in metadata.
+    pending_turn: tokio::sync::Mutex<()>,
 }
 
-/// What the task does next.
-enum Step {
-    /// There may be more to send.
-    Again,
-    /// Nobody can take anything, or all that is postponed is not due before so many milliseconds.
-    Wait(Option<Duration>),
-    /// Nothing is there from this offset on.
-    WaitBeyond(Offset, Option<Duration>),
+impl Drop for Subscription {
+    /// Ends its task.
+    fn drop(&mut self) {
+        self.wake.notify_one();
+    }
 }
 
 impl Subscription {
@@ -98,6 +92,7 @@ impl Subscription {
         partition: &Arc<Partition>,
         name: &str,
         position: Position,
+        pending: Vec<PendingAcks>,
     ) -> Arc<Subscription> {
         let next = position.look(Cursor::mark);
         let inner = Inner {
@@ -105,6 +100,8 @@ impl Subscription {
             kind: SubscriptionType::Shared,
             links: HashMap::new(),
             ahead: VecDeque::new(),
+            chunks: HashMap::new(),
+            pending: BTreeMap::new(),
         };
         let subscription = Arc::new(Subscription {
             name: name.to_owned(),
@@ -115,8 +112,11 @@ impl Subscription {
             wake: Arc::default(),
             clock: partition.clock.clone(),
             noted_until: AtomicU64::new(0),
+            transactions: partition.transactions.clone(),
+            pending_turn: tokio::sync::Mutex::default(),
         });
-        tokio::spawn(run(Arc::downgrade(&subscription), subscription.wake.clone()));
+        subscription.restore(pending);
+        tokio::spawn(send::run(Arc::downgrade(&subscription), subscription.wake.clone()));
         subscription
     }
 
@@ -140,8 +140,8 @@ impl Subscription {
         &self,
         id: ConsumerId,
         kind: SubscriptionType,
-        consumer: Consumer,
-        link: Link,
+        mut consumer: Consumer,
+        mut link: Link,
         turn: u32,
     ) -> Result<(), Refused> {
         let mut inner = self.inner.lock();
@@ -159,6 +159,17 @@ impl Subscription {
             return busy("the subscription has consumers of another type");
         } else if kind == SubscriptionType::Exclusive {
             return busy("the subscription has a consumer already");
+        } else if inner.delivery.is_claimed(&consumer.keys) {
+            return Err(Refused::new(
+                ServerError::ConsumerAssignError,
+                "another consumer has some of these keys",
+            ));
+        }
+        let taken: HashSet<usize> = inner.links.values().map(|it| it.number).collect();
+        link.number = (0..taken.len()).find(|it| !taken.contains(it)).unwrap_or(taken.len());
+        if kind == SubscriptionType::KeyShared {
+            // Keys are spread by name, and of consumers with the same name only one would get any.
+            consumer.name = link.number.to_string();
         }
         link.outbox.tell_when_drained(&self.wake);
         inner.links.insert(id, link);
@@ -166,6 +177,7 @@ impl Subscription {
         let mark = self.position.look(Cursor::mark);
         inner.delivery.join(id, consumer, mark);
         inner.tell_active(before, Some(id));
+        self.wake.notify_one();
         Ok(())
     }
 
@@ -190,48 +202,71 @@ impl Subscription {
 
     /// A consumer has room for more messages.
     pub(crate) fn permit(&self, id: ConsumerId, messages: u32) {
-        self.inner.lock().delivery.permit(id, messages);
+        let mut inner = self.inner.lock();
+        inner.delivery.permit(id, messages);
+        inner.links.entry(id).and_modify(|link| link.asked_ms = self.clock.wall_ms());
         self.wake.notify_one();
     }
 
-    /// Messages are finished. Returns once that is durable if `waits`, and soon otherwise.
-    pub(crate) async fn acknowledge(&self, ack: &Ack, waits: bool) -> Result<(), Refused> {
-        let record = {
-            let known = |start| self.inner.lock().delivery.end_of(start);
-            let ledger = self.stream.id().0;
-            let ids = ack.message_id.iter().filter(|id| id.ledger == ledger);
-            let finished: Vec<acks::Finished> =
-                ids.map(|id| acks::finished(&self.stream, id, known)).collect::<Result<_, _>>()?;
-            let is_cumulative = ack.ack_type == acks::CUMULATIVE;
+    /// What an acknowledgement says of each entry that it names, and all offsets that it covers.
+    fn meant_by(&self, ack: &Ack) -> Result<(Vec<acks::Finished>, Vec<OffsetRange>), Refused> {
+        let is_cumulative = ack.ack_type == acks::CUMULATIVE;
+        if is_cumulative && !matches!(self.inner.lock().delivery.mode(), Mode::One(_)) {
+            // It would cover messages that other consumers have.
+            return Ok(Default::default());
+        }
+        let known = |start| self.inner.lock().delivery.end_of(start);
+        let (ledger, end) = (self.stream.id().0, self.stream.committed_end().0);
+        let ids = ack.message_id.iter().filter(|id| id.ledger == ledger && id.entry < end);
+        let finished: Vec<acks::Finished> =
+            ids.map(|id| acks::finished(&self.stream, id, known)).collect::<Result<_, _>>()?;
+        let mut ranges: Vec<OffsetRange> =
+            finished.iter().flat_map(|it| it.ranges.iter().copied()).collect();
+        if is_cumulative {
             let mark = self.position.look(Cursor::mark);
-            let mut ranges: Vec<OffsetRange> =
-                finished.iter().flat_map(|it| it.ranges.iter().copied()).collect();
-            if is_cumulative {
-                let before = finished.iter().map(|it| it.entry.start).max();
-                ranges.extend(before.filter(|it| *it > mark).map(|it| OffsetRange::new(mark, it)));
-            }
-            let record = self.position.finish(&ranges);
-            let mut inner = self.inner.lock();
-            let now = self.position.look(Cursor::mark);
-            if now > mark {
-                inner.delivery.finish_until(now);
-            }
-            for entry in finished.iter().map(|it| it.entry) {
-                if self.position.look(|cursor| cursor.is_finished(entry)) {
-                    inner.delivery.finish(entry.start);
-                }
-            }
-            record
-        };
-        self.wake.notify_one();
-        if let (Some(record), Some(log)) = (record, self.position.log()) {
-            let appending = place(log, &record).await?;
-            self.noted_until.fetch_max(appending.range().end.0, Ordering::Relaxed);
-            if waits {
-                let _ = appending.committed().await?;
+            let before = finished.iter().map(|it| it.entry.start).max();
+            ranges.extend(before.filter(|it| *it > mark).map(|it| OffsetRange::new(mark, it)));
+        }
+        Ok((finished, ranges))
+    }
+
+    /// Finishes `ranges` in memory, and with them perhaps `entries`. Returns the record that makes it durable.
+    fn note(
+        &self,
+        inner: &mut Inner,
+        ranges: &[OffsetRange],
+        entries: &[OffsetRange],
+    ) -> Option<Append> {
+        let record = self.position.finish(ranges);
+        inner.delivery.finish_until(self.position.look(Cursor::mark));
+        for entry in entries {
+            if self.position.look(|cursor| cursor.is_finished(*entry)) {
+                inner.delivery.finish(entry.start);
             }
         }
+        self.wake.notify_one();
+        record
+    }
+
+    /// Writes a record of the cursor, and waits until it is durable.
+    async fn write(&self, record: Option<Append>) -> Result<(), Refused> {
+        if let (Some(record), Some(log)) = (record, self.position.log()) {
+            let _ = place(log, &record).await?.committed().await?;
+        }
         Ok(())
+    }
+
+    /// Messages are finished. That is durable when the returned append is.
+    pub(crate) async fn acknowledge(&self, ack: &Ack) -> Result<Option<Appending>, Refused> {
+        let (finished, ranges) = self.meant_by(ack)?;
+        let entries: Vec<_> = finished.iter().map(|it| it.entry).collect();
+        let record = self.note(&mut self.inner.lock(), &ranges, &entries);
+        // The answer to a repeated acknowledgement must not overtake the record of the first.
+        let record = record.or_else(|| ack.request_id.and_then(|_| self.position.probe()));
+        let (Some(record), Some(log)) = (record, self.position.log()) else { return Ok(None) };
+        let appending = place(log, &record).await?;
+        self.noted_until.fetch_max(appending.range().end.0, Ordering::Relaxed);
+        Ok(Some(appending))
     }
 
     /// Waits until all acknowledgements so far are durable, or nothing ever will be.
@@ -267,6 +302,7 @@ impl Subscription {
 
     /// Begins at another place, durably. Its consumers have to come back.
     pub(crate) async fn seek(&self, cursor: Cursor) -> Result<(), Refused> {
+        self.drop_pending().await?;
         let record = {
             let mut inner = self.inner.lock();
             inner.disconnect(cursor.mark());
@@ -274,10 +310,7 @@ impl Subscription {
             inner.ahead.clear();
             self.position.set(cursor)
         };
-        if let (Some(record), Some(log)) = (record, self.position.log()) {
-            let _ = place(log, &record).await?.committed().await?;
-        }
-        Ok(())
+        self.write(record).await
     }
 
     /// What `ask` says of where it is.
@@ -287,10 +320,13 @@ impl Subscription {
 
     /// Takes these messages as finished, also those that consumers have.
     pub(crate) async fn finish(&self, ranges: &[OffsetRange]) -> Result<(), Refused> {
-        if let (Some(record), Some(log)) = (self.position.finish(ranges), self.position.log()) {
-            let _ = place(log, &record).await?.committed().await?;
-        }
-        Ok(())
+        let record = self.note(&mut self.inner.lock(), ranges, &[]);
+        self.write(record).await
+    }
+
+    /// The consumer that gets everything, if one does.
+    pub(crate) fn active(&self) -> Option<ConsumerId> {
+        self.inner.lock().delivery.active()
     }
 
     /// Shows a consumer, with the room it has and the number of entries it has not finished.
@@ -308,130 +344,20 @@ impl Subscription {
     pub(crate) fn consumers(&self) -> Vec<ConsumerId> {
         self.inner.lock().links.keys().copied().collect()
     }
-
-    /// Sends what can be sent.
-    fn step(&self, partition: &Partition) -> Result<Step, Refused> {
-        let now_ms = self.clock.wall_ms();
-        let mut inner = self.inner.lock();
-        inner.hold_slow();
-        for _ in 0..SENT_AT_ONCE {
-            let due = inner.delivery.pass_time(now_ms);
-            let due = due.map(|ms| Duration::from_millis(u64::try_from(ms - now_ms).unwrap_or(0)));
-            let Some(at) = inner.delivery.wanted() else { return Ok(Step::Wait(due)) };
-            while inner.ahead.front().is_some_and(|entry| entry.range().end <= at) {
-                inner.ahead.pop_front();
-            }
-            match inner.ahead.front() {
-                Some(entry) if entry.range().contains(at) => {
-                    let entry = entry.clone();
-                    self.offer(&mut inner, partition, &entry);
-                }
-                _ => {
-                    drop(inner);
-                    return self.read(partition, at, due);
-                }
-            }
-        }
-        Ok(Step::Again)
-    }
-
-    /// Reads what lies at `at`.
-    fn read(
-        &self,
-        partition: &Partition,
-        at: Offset,
-        due: Option<Duration>,
-    ) -> Result<Step, Refused> {
-        // The marker of a transaction that is found open lies behind this.
-        let end = self.stream.committed_end();
-        match tokio::task::block_in_place(|| self.stream.read(at, READ_BYTES)) {
-            Ok(Read::Entries(entries)) => {
-                let entries = partition.committed(entries)?;
-                if entries.is_empty() {
-                    return Ok(Step::WaitBeyond(end, due));
-                }
-                self.inner.lock().ahead = entries.into();
-            }
-            Ok(Read::Trimmed(start)) => {
-                let gone = OffsetRange::new(at, start);
-                // It is finished, also if no consumer got it.
-                let _ = self.position.finish(&[gone]);
-                self.inner.lock().delivery.pass(gone);
-            }
-            Ok(Read::End(end)) => {
-                if self.stream.lifecycle() != Lifecycle::Active {
-                    self.inner.lock().tell_end();
-                    return Ok(Step::Wait(due));
-                }
-                return Ok(Step::WaitBeyond(end, due));
-            }
-            Err(error) => {
-                let Some(behind) = error.behind() else { return Err(error.into()) };
-                tracing::warn!(topic = %self.stream.id(), %error, "a lost message is passed over");
-                self.inner.lock().delivery.pass(OffsetRange::new(at, behind));
-            }
-        }
-        Ok(Step::Again)
-    }
-
-    /// Gives an entry to the consumer whose turn it is.
-    fn offer(&self, inner: &mut Inner, partition: &Partition, entry: &StoredEntry) {
-        let range = entry.range();
-        let message = to_pulsar(entry);
-        if let Ok(None) = message {
-            // No consumer gets it, so none would acknowledge it.
-            let _ = self.position.finish(&[range]);
-        }
-        let message = message.unwrap_or_else(|error| {
-            tracing::warn!(topic = %partition.name, offset = %range.start, %error, "a message is passed over");
-            None
-        });
-        let read = message.and_then(|message| Some((parse(&message).ok()?.metadata, message)));
-        let left: Vec<OffsetRange> =
-            self.position.look(|cursor| cursor.unfinished(range).collect());
-        let (Some((metadata, message)), false) = (read, left.is_empty()) else {
-            inner.delivery.pass(range);
-            return;
-        };
-        let key = key_of(&metadata);
-        let is_in_order = matches!(inner.delivery.mode(), Mode::One(_));
-        if let Some(due) = metadata.deliver_at_time
-            && due > self.clock.wall_ms()
-            && !is_in_order
-        {
-            return inner.delivery.postpone(range, key, due);
-        }
-        let messages = u32::try_from(left.iter().map(|it| it.count()).sum::<u64>());
-        let Some(given) = inner.delivery.offer(range, key, messages.unwrap_or(u32::MAX)) else {
-            return;
-        };
-        let Some(link) = inner.links.get(&given.to) else { return };
-        let command = Command::Message(Message {
-            consumer_id: link.id,
-            message_id: partition.id_of(range.start),
-            redelivery_count: Some(given.refusals),
-            ack_set: acks::left_in(range, &left),
-            consumer_epoch: link.epoch.filter(|_| is_in_order),
-        });
-        link.outbox.send_with(&command, message);
-        if link.outbox.is_full() {
-            inner.delivery.hold(given.to, true);
-        }
-    }
 }
 
 impl Inner {
     fn disconnect(&mut self, mark: Offset) {
         for (id, link) in std::mem::take(&mut self.links) {
             self.delivery.leave(id, mark);
-            link.outbox.send(&Command::CloseConsumer(Close { id: link.id, request_id: 0 }));
+            link.outbox.send(&Command::CloseConsumer(Close { id: link.id, request_id: u64::MAX }));
         }
     }
 
     /// Who does not take what was sent gets nothing more for now.
     fn hold_slow(&mut self) {
         for (id, link) in &self.links {
-            self.delivery.hold(*id, link.outbox.is_full());
+            self.delivery.hold(*id, link.is_held(self.delivery.figures(*id).1));
         }
     }
 
@@ -455,45 +381,6 @@ impl Inner {
         for link in self.links.values_mut().filter(|link| !link.has_reached_end) {
             link.has_reached_end = true;
             link.outbox.send(&Command::ReachedEnd(ReachedEnd { consumer_id: link.id }));
-        }
-    }
-}
-
-/// By what the consumer of a key is chosen: the hash that clients choose ranges by.
-fn key_of(metadata: &Metadata) -> u32 {
-    const RANGE: u32 = 1 << 16;
-    let hash = murmur3::murmur3_32(&mut metadata.key(), 0).unwrap_or_default();
-    (hash & i32::MAX.cast_unsigned()) % RANGE
-}
-
-/// Sends what comes until the subscription is gone.
-async fn run(subscription: Weak<Subscription>, wake: Arc<Notify>) {
-    loop {
-        let (step, stream) = {
-            let Some(subscription) = subscription.upgrade() else { return };
-            let Some(partition) = subscription.partition.upgrade() else { return };
-            let step = subscription.step(&partition).unwrap_or_else(|refused| {
-                let (name, why) = (&subscription.name, &refused.message);
-                tracing::warn!(topic = %partition.name, name, why, "messages cannot be read now");
-                Step::Wait(Some(RETRY_DELAY))
-            });
-            (step, subscription.stream.clone())
-        };
-        let sleep = async |due: Option<Duration>| match due {
-            Some(due) => tokio::time::sleep(due).await,
-            None => std::future::pending().await,
-        };
-        match step {
-            Step::Again => tokio::task::yield_now().await,
-            Step::Wait(due) => tokio::select! {
-                () = wake.notified() => {}
-                () = sleep(due) => {}
-            },
-            Step::WaitBeyond(end, due) => tokio::select! {
-                () = wake.notified() => {}
-                _ = stream.wait_beyond(end) => {}
-                () = sleep(due) => {}
-            },
         }
     }
 }

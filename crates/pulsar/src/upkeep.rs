@@ -1,24 +1,32 @@
-//! What the front does at intervals: forgets partitions that are gone, keeps the logs of cursors short, and trims topics of
-//! its own as far as every subscription has finished with them.
+//! What the front does at intervals: forgets partitions and transactions that are gone, keeps the logs of cursors short,
+//! limits backlogs, and trims topics of its own as far as every subscription has finished with them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use thetis_catalog::config::RETENTION_MS;
-use thetis_catalog::{Configs, Format};
-use thetis_stream::Stream;
+use thetis_catalog::{Configs, Format, Topic};
 
+use crate::backlog;
 use crate::error::Refused;
 use crate::front::Front;
+use crate::names::TopicName;
+use crate::policies::{Kind, Policies, merged};
 
 /// The retention of topics that were made here: age alone deletes nothing.
 const ENDLESS: &str = "-1";
 
 impl Front {
-    /// Does all of it. Blocks.
-    pub fn keep_up(&self) {
+    /// Does all of it. Blocks: it is for tokio's blocking threads.
+    pub fn keep_up(self: &Arc<Self>) {
         self.let_go();
-        if let Err(refused) = self.trim_finished() {
+        if let Err(refused) = self.apply_policies() {
             tracing::warn!(why = refused.message, "acknowledged messages are kept for now");
+        }
+        let place_of =
+            |topic: &str| TopicName::parse(topic).map_or(Ok(None), |name| self.place_of(&name));
+        if let Err(refused) = self.transactions.sweep(place_of) {
+            tracing::warn!(why = refused.message, "aborted transactions are kept for now");
         }
         let cursors: Vec<_> = self.cursors.lock().values().cloned().collect();
         for cursors in cursors {
@@ -28,30 +36,56 @@ impl Front {
         }
     }
 
-    /// Deletes messages that are older than topics keep theirs and that nobody needs any more.
-    fn trim_finished(&self) -> Result<(), Refused> {
+    fn apply_policies(self: &Arc<Self>) -> Result<(), Refused> {
         let kept_ms =
             Configs::parse(&BTreeMap::new(), self.catalog.defaults())?.number(RETENTION_MS);
-        if kept_ms < 0 {
-            return Ok(());
+        let mut of_topics = self.all_policies(Kind::Topic)?;
+        let of_namespaces = self.all_policies(Kind::Namespace)?;
+        for topic in self.catalog.list().iter().filter(|topic| Front::serves(topic)) {
+            let Some(name) = TopicName::of_stored(&topic.name) else { continue };
+            let policies = merged(
+                of_topics.remove(&name.to_string()),
+                of_namespaces.get(&name.namespace).cloned(),
+            );
+            if let Err(refused) = self.apply(topic, &name, &policies, kept_ms) {
+                tracing::warn!(
+                    topic = topic.name,
+                    why = refused.message,
+                    "policies were not applied"
+                );
+            }
         }
-        let topics = self.catalog.list();
-        let own = topics.iter().filter(|topic| {
-            topic.format == Format::Pulsar && topic.configs().get(RETENTION_MS) == ENDLESS
-        });
-        own.flat_map(|topic| topic.here()).try_for_each(|stream| self.trim(stream, kept_ms))
+        Ok(())
     }
 
-    fn trim(&self, stream: &Stream, kept_ms: i64) -> Result<(), Refused> {
-        let (start, end) = (stream.trim_offset(), stream.committed_end());
-        if start == end {
-            return Ok(());
-        }
-        let young = stream.first_at_time(stream.believed_ms().saturating_sub(kept_ms))?;
-        let needed = self.cursors_of(stream)?.needed_from(stream.id());
-        let cut = young.unwrap_or(end).min(needed.unwrap_or(end));
-        if cut > start {
-            stream.trim(cut)?;
+    fn apply(
+        self: &Arc<Self>,
+        topic: &Topic,
+        name: &TopicName,
+        policies: &Policies,
+        kept_ms: i64,
+    ) -> Result<(), Refused> {
+        let is_own = topic.format == Format::Pulsar && topic.configs().get(RETENTION_MS) == ENDLESS;
+        for (index, place) in (0..).zip(&topic.partitions) {
+            let Some(stream) = place.here().filter(|it| it.trim_offset() < it.committed_end())
+            else {
+                continue;
+            };
+            let needed = || self.cursors_of(stream).map(|it| it.needed_from(stream.id()));
+            if backlog::is_limited(policies) && needed()?.is_some() {
+                let name = match Front::partition_count(topic) {
+                    0 => name.clone(),
+                    _ => name.with_partition(index),
+                };
+                backlog::enforce(&self.partition(&name, false)?, policies)?;
+            }
+            if is_own {
+                let retained = backlog::retained_from(stream, policies, kept_ms)?;
+                let cut = needed()?.map_or(retained, |needed| needed.min(retained));
+                if cut > stream.trim_offset() {
+                    stream.trim(cut)?;
+                }
+            }
         }
         Ok(())
     }

@@ -6,23 +6,26 @@
 //! | headers | properties; of several with one name, the last |
 //! | a key that is no text | the key in base64, marked so |
 //! | no value | null value |
+//!
+//! A plain record, as the library and the text protocol write it, is a value with a time.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use thetis_types::limits::ENTRY_RECORDS_MAX;
-use thetis_types::{EntryFormat, StoredEntry};
+use thetis_types::{Entry, EntryFormat, StoredEntry};
 
 use crate::kafka::{
     Attributes, Batch, BatchBuilder, BatchError, BatchHeader, Codec, Header, Record,
 };
-use crate::pulsar::{self, KeyValue, MessageError, Metadata, SingleMetadata};
+use crate::pulsar::{self, KeyValue, MessageError, Metadata, Parsed, SingleMetadata};
 
 /// Bytes that the records of one entry may expand to.
 const EXPANDED_BYTES_MAX: usize = 256 << 20;
 
 /// What producers are called that have no name.
 const KAFKA_PRODUCER: &str = "kafka";
+const PLAIN_PRODUCER: &str = "plain";
 
 /// An entry that cannot be converted.
 #[derive(Debug, thiserror::Error)]
@@ -33,7 +36,12 @@ pub enum ConvertError {
     /// The message cannot be read.
     #[error("the message: {0}")]
     Message(#[from] MessageError),
-    /// Nothing is made of such an entry.
+    /// The message would lose more than its key and properties as a plain record.
+    #[error(
+        "a topic of plain records takes no transactions, chunks, delays, encrypted or damaged messages"
+    )]
+    NotPlain,
+    /// The entry does not come apart into plain records.
     #[error("an entry of {0:?} has no form for other protocols")]
     Foreign(EntryFormat),
 }
@@ -46,8 +54,38 @@ pub fn to_kafka(entry: &StoredEntry) -> Result<Bytes, ConvertError> {
     match entry.format {
         EntryFormat::KafkaBatch => Ok(entry.payload.clone()),
         EntryFormat::PulsarMessage => batch_of(&entry.payload, entry.record_count),
-        other => Err(ConvertError::Foreign(other)),
+        EntryFormat::Record | EntryFormat::Records => {
+            let mut batch = BatchBuilder::new(Attributes::new(Codec::None));
+            for value in values(entry)? {
+                batch.push(entry.max_timestamp.max(-1), None, Some(&value), &[])?;
+            }
+            Ok(batch.build()?)
+        }
     }
+}
+
+fn values(entry: &StoredEntry) -> Result<impl Iterator<Item = Bytes>, ConvertError> {
+    let records = entry.clone().into_records().map_err(|_| ConvertError::Foreign(entry.format))?;
+    Ok(records.map(|(_, value)| value))
+}
+
+/// The entry of plain records that has the values of a message or batch.
+///
+/// # Errors
+/// [`ConvertError::NotPlain`].
+pub fn to_plain(parsed: &Parsed) -> Result<Entry, ConvertError> {
+    let metadata = &parsed.metadata;
+    if metadata.txnid_least_bits.is_some()
+        || metadata.num_chunks_from_msg() > 1
+        || metadata.deliver_at_time() > 0
+        || !metadata.encryption_keys.is_empty()
+    {
+        return Err(ConvertError::NotPlain);
+    }
+    let singles = pulsar::singles(parsed).map_err(|_| ConvertError::NotPlain)?;
+    let values = singles.into_iter().map(|single| single.value.unwrap_or_default());
+    let published = i64::try_from(metadata.publish_time).unwrap_or(i64::MAX);
+    Entry::of_records(values, published).map_err(|_| ConvertError::NotPlain)
 }
 
 fn batch_of(message: &Bytes, count: u32) -> Result<Bytes, ConvertError> {
@@ -89,9 +127,25 @@ fn batch_of(message: &Bytes, count: u32) -> Result<Bytes, ConvertError> {
 /// The entry cannot be read.
 pub fn to_pulsar(entry: &StoredEntry) -> Result<Option<Bytes>, ConvertError> {
     match entry.format {
-        EntryFormat::PulsarMessage => Ok(Some(entry.payload.clone())),
+        // Its reader empties one of an aborted transaction.
+        EntryFormat::PulsarMessage => {
+            Ok((!entry.payload.is_empty()).then(|| entry.payload.clone()))
+        }
         EntryFormat::KafkaBatch => message_of(&entry.payload, entry.record_count),
-        other => Err(ConvertError::Foreign(other)),
+        EntryFormat::Record | EntryFormat::Records => {
+            let single = |value: Bytes| {
+                let payload_size = i32::try_from(value.len()).unwrap_or(i32::MAX);
+                (SingleMetadata { payload_size, ..SingleMetadata::default() }, value)
+            };
+            let metadata = Metadata {
+                producer_name: PLAIN_PRODUCER.to_owned(),
+                sequence_id: entry.base_offset.0,
+                publish_time: u64::try_from(entry.max_timestamp).unwrap_or(0),
+                num_messages_in_batch: Some(i32::try_from(entry.record_count).unwrap_or(i32::MAX)),
+                ..Metadata::default()
+            };
+            Ok(Some(pulsar::build(metadata, &Vec::from_iter(values(entry)?.map(single)))))
+        }
     }
 }
 

@@ -9,5 +9,7 @@ mod content;
 mod message;
 
 pub use content::{ContentError, Single, check_count, payload, singles};
-pub(crate) use message::build;
-pub use message::{KeyValue, MessageError, Metadata, Parsed, SingleMetadata, parse};
+pub use message::{
+    KeyValue, MessageError, Metadata, Parsed, SingleMetadata, build, in_transaction, metadata_of,
+    parse,
+};

@@ -250,10 +250,28 @@ settings! {
         key: "pulsar.advertised_host", flag: "pulsar-advertised-host", default: "",
     }
 
-    /// Whether Pulsar clients have to prove that they are a user: by basic authentication, or by a token of
-    /// the identity provider of access.token_keys_file.
+    /// Whether Pulsar clients have to prove that they are a user: by basic authentication, a token or a
+    /// certificate.
     pulsar_authenticate: bool {
         key: "pulsar.authenticate", flag: "pulsar-authenticate", default: "false",
+    }
+
+    /// File with a secret of at least 32 bytes. Pulsar clients may show tokens that are signed with it, as
+    /// `pulsar tokens create --secret-key` does.
+    pulsar_token_secret_file: OptionalFile {
+        key: "pulsar.token_secret_file", flag: "pulsar-token-secret-file", default: "",
+    }
+
+    /// Size that Pulsar clients are told to keep a message or a batch within.
+    pulsar_message_size_max: ByteSize {
+        key: "pulsar.message_size_max", flag: "pulsar-message-size-max", default: "5MiB",
+        within: (ByteSize(1024), ByteSize::mib(5)),
+    }
+
+    /// PEM file with authorities. A Pulsar client that shows a certificate signed by one of them is the user
+    /// that it names, such as User:CN=alice.
+    pulsar_tls_client_ca_file: OptionalFile {
+        key: "pulsar.tls_client_ca_file", flag: "pulsar-tls-client-ca-file", default: "",
     }
 
     /// PEM file with the certificate of the Pulsar listeners with TLS and those that signed it; set with

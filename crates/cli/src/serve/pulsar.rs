@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_access::Access;
+use thetis_access::{Access, TokenSecret};
 use thetis_kafka::Broker;
 use thetis_pulsar::Front;
 use tokio::net::TcpListener;
@@ -103,6 +103,14 @@ impl Listeners {
             let failure = Failure::new(Exit::Usage, message);
             return Err(failure.hint("set pulsar.tls_certificate_file and pulsar.tls_key_file"));
         }
+        let failed = |error: &dyn std::fmt::Display| Failure::new(Exit::Failed, error.to_string());
+        let tls = match (tls, &settings.pulsar_tls_client_ca_file.0) {
+            (Some(tls), Some(file)) => {
+                Some(tls.accepting_certificates(file).map_err(|it| failed(&it))?)
+            }
+            (tls, _) => tls,
+        };
+        let secret = settings.pulsar_token_secret_file.0.as_deref().map(TokenSecret::read);
         let front = Front::new(
             storage.catalog().clone(),
             thetis_pulsar::Settings {
@@ -110,6 +118,8 @@ impl Listeners {
                 advertised_tls: self.advertised(settings, Speaks::Tls),
                 access: access.clone(),
                 authenticates: settings.pulsar_authenticate,
+                token_secret: secret.transpose().map_err(|it| failed(&it))?,
+                message_bytes_max: settings.pulsar_message_size_max.0,
                 auto_create_topics: settings.topic_auto_create,
                 connections_max: 10_000,
                 clients: broker.settings().clients.clone(),

@@ -73,7 +73,8 @@ pub(super) fn act(front: &Front, caller: &Caller, asked: &Asked<'_>) -> Answered
             let schema = read(&asked.read()?)?;
             let is_compatible = front.goes_with(&name, &schema)?;
             Ok(Answer::Is(json!({
-                "isCompatibility": is_compatible, "schemaCompatibilityStrategy": "FULL",
+                "isCompatibility": is_compatible, "compatibility": is_compatible,
+                "schemaCompatibilityStrategy": "FULL",
             })))
         }
         (&Method::DELETE, ["schema"]) => {

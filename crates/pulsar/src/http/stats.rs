@@ -1,105 +1,177 @@
-//! Figures of topics, in the form that Pulsar's tools read.
+//! Figures of topics and transactions, in the form that Pulsar's tools read.
 
 use std::sync::Arc;
 
+use axum::http::StatusCode;
 use serde_json::{Map, Value, json};
+use thetis_access::{Caller, Operation};
+use thetis_records::pulsar::KeyValue;
 use thetis_types::Offset;
+use tokio::task::block_in_place;
 
-use super::Failure;
 use super::topics::each;
+use super::{Asked, Failure};
 use crate::front::Front;
 use crate::names::TopicName;
-use crate::partition::Partition;
+use crate::partition::{Partition, Peer};
+use crate::transactions::TransactionId;
+use crate::wire::SubscriptionType;
 
-/// Of a topic without partitions, or of one partition.
-pub(super) fn of_partition(partition: &Partition) -> Value {
-    let stream = &partition.stream;
-    let bytes = stream.readable_bytes().unwrap_or_default();
-    let end = stream.committed_end();
-    let publishers: Vec<Value> = partition
-        .producer_names()
-        .into_iter()
-        .map(|(id, name)| json!({ "producerId": id, "producerName": name, "accessMode": "Shared" }))
-        .collect();
-    let subscriptions: Map<String, Value> = partition
-        .subscription_names()
-        .into_iter()
-        .map(|name| {
-            let figures = of_subscription(partition, &name, end);
-            (name, figures)
-        })
-        .collect();
-    json!({
-        "msgInCounter": end.0,
-        "storageSize": bytes,
-        "backlogSize": bytes,
-        "publishers": publishers,
-        "subscriptions": subscriptions,
-        "deduplicationStatus": "Disabled",
-        "replication": {},
-    })
+/// When an administrator created a topic: the name of the figure, and of the policy that keeps it.
+pub(super) const CREATED: &str = "topicCreationTimeStamp";
+
+fn object(pairs: &[KeyValue]) -> Value {
+    pairs.iter().map(|it| (it.key.clone(), it.value.clone())).collect()
 }
 
-fn of_subscription(partition: &Partition, name: &str, end: Offset) -> Value {
-    let Some(subscription) = partition.subscription(name) else {
-        let backlog = partition.backlog(name, end);
-        return json!({ "msgBacklog": backlog, "consumers": [], "isDurable": true });
-    };
-    let mut unacked = 0;
-    let mut kind = None;
-    let consumers: Vec<Value> = subscription
-        .consumers()
-        .into_iter()
-        .filter_map(|id| {
-            subscription.show(id, |link, of, (permits, unfinished)| {
-                unacked += unfinished;
-                kind = Some(format!("{of:?}"));
-                json!({
-                    "consumerName": link.name,
-                    "availablePermits": permits,
-                    "unackedMessages": unfinished,
-                    "address": link.host,
-                })
-            })
-        })
-        .collect();
-    json!({
-        "msgBacklog": subscription.look(|cursor| cursor.backlog(end)),
-        "unackedMessages": unacked,
-        "type": kind,
-        "consumers": consumers,
-        "isDurable": subscription.is_durable(),
-    })
+fn with_peer(peer: &Peer, mut figures: Value) -> Value {
+    figures["address"] = peer.host.clone().into();
+    figures["clientVersion"] = peer.version.clone().into();
+    figures["metadata"] = object(&peer.metadata);
+    figures
+}
+
+fn bytes_from(partition: &Partition, from: Offset) -> u64 {
+    block_in_place(|| partition.stream.bytes_between(from, Offset(u64::MAX))).unwrap_or_default()
+}
+
+/// Of a topic without partitions, or of one partition.
+pub(super) fn of_partition(
+    front: &Front,
+    partition: &Partition,
+    asked: &Asked<'_>,
+) -> Result<Value, Failure> {
+    let mut publishers = partition.show_producers(|seat| {
+        let mode = format!("{:?}", seat.mode);
+        with_peer(
+            &seat.peer,
+            json!({ "producerId": seat.id, "producerName": seat.name, "accessMode": mode }),
+        )
+    });
+    publishers.retain(|_| !asked.says("excludePublishers"));
+    let names = partition.subscription_names();
+    let subscriptions: Value =
+        names.iter().map(|name| (name, of_subscription(partition, name, asked))).collect();
+    let last = block_in_place(|| partition.stream.max_time()).unwrap_or_default();
+    let deduplicates = partition.sequences.lock().is_some();
+    Ok(json!({
+        "msgInCounter": partition.stream.committed_end().0,
+        "storageSize": bytes_from(partition, Offset(0)),
+        "backlogSize": partition.needed_from().map_or(0, |from| bytes_from(partition, from)),
+        "publishers": publishers,
+        "subscriptions": subscriptions,
+        "deduplicationStatus": if deduplicates { "Enabled" } else { "Disabled" },
+        "replication": {},
+        "lastPublishTimeStamp": last.map_or(0, |(_, ms)| ms),
+        CREATED: front.applied(&partition.name)?.remove(CREATED).unwrap_or(0.into()),
+    }))
+}
+
+fn of_subscription(partition: &Partition, name: &str, asked: &Asked<'_>) -> Value {
+    let end = partition.stream.committed_end();
+    let cursor = partition.look(name, |it| (it.mark(), it.backlog(end), it.ranges().count()));
+    let (mark, backlog, holes) = cursor.unwrap_or_default();
+    let mut figures = json!({
+        "msgBacklog": backlog,
+        "backlogSize": bytes_from(partition, mark),
+        "nonContiguousDeletedMessagesRanges": holes,
+        "consumers": [],
+        "consumersAfterMarkDeletePosition": {},
+        "subscriptionProperties": {},
+        "isDurable": true,
+    });
+    let Some(subscription) = partition.subscription(name) else { return figures };
+    let active = subscription.active();
+    let (mut consumers, mut unacked) = (Vec::new(), 0);
+    for id in subscription.consumers() {
+        subscription.show(id, |link, kind, (permits, unfinished)| {
+            // Pulsar counts them only where consumers share the messages.
+            let is_shared = matches!(kind, SubscriptionType::Shared | SubscriptionType::KeyShared);
+            let unfinished = if is_shared { unfinished } else { 0 };
+            unacked += unfinished;
+            figures["type"] = kind.name().into();
+            if !link.properties.is_empty() {
+                figures["subscriptionProperties"] = object(&link.properties);
+            }
+            if active == Some(id) {
+                figures["activeConsumerName"] = link.name.clone().into();
+            }
+            let own = json!({
+                "consumerName": link.name,
+                "availablePermits": permits,
+                "unackedMessages": unfinished,
+                "blockedConsumerOnUnackedMsgs": unfinished >= link.unacked_max,
+                "lastConsumedFlowTimestamp": link.asked_ms,
+            });
+            consumers.push(with_peer(&link.peer, own));
+        });
+    }
+    if !asked.says("excludeConsumers") {
+        figures["consumers"] = consumers.into();
+    }
+    figures["unackedMessages"] = unacked.into();
+    figures["isDurable"] = subscription.is_durable().into();
+    figures
 }
 
 /// Of a topic with partitions: each, and their sums.
-pub(super) fn of_topic(front: &Arc<Front>, name: &TopicName) -> Result<Value, Failure> {
-    let partitions = each(front, name)?;
-    let figures: Map<String, Value> =
-        partitions.iter().map(|it| (it.name.to_string(), of_partition(it))).collect();
-    let sum = |field: &str| figures.values().filter_map(|it| it.get(field)?.as_u64()).sum::<u64>();
-    let mut subscriptions: Map<String, Value> = Map::new();
-    for (name, one) in
-        figures.values().filter_map(|it| it.get("subscriptions")?.as_object()).flatten()
-    {
-        let all = subscriptions
-            .entry(name.clone())
-            .or_insert_with(|| json!({ "msgBacklog": 0, "consumers": [] }));
-        let backlog = |of: &Value| of.get("msgBacklog").and_then(Value::as_u64).unwrap_or_default();
-        let total = backlog(all) + backlog(one);
-        if let Some(all) = all.as_object_mut() {
-            all.insert("msgBacklog".to_owned(), total.into());
+pub(super) fn of_topic(
+    front: &Arc<Front>,
+    name: &TopicName,
+    asked: &Asked<'_>,
+) -> Result<Value, Failure> {
+    let (mut sums, mut all) = (json!({}), Map::new());
+    for partition in each(front, name)? {
+        let figures = of_partition(front, &partition, asked)?;
+        add(&mut sums, &figures, false);
+        all.insert(partition.name.to_string(), figures);
+    }
+    sums["metadata"] = json!({ "partitions": all.len() });
+    sums["partitions"] = all.into();
+    Ok(sums)
+}
+
+/// Adds numbers, joins lists, and takes the later of two times.
+fn add(sum: &mut Value, more: &Value, is_time: bool) {
+    match (sum, more) {
+        (Value::Object(sum), Value::Object(more)) => {
+            for (name, more) in more {
+                add(sum.entry(name).or_insert(Value::Null), more, name.ends_with("TimeStamp"));
+            }
+        }
+        (Value::Array(sum), Value::Array(more)) => sum.extend_from_slice(more),
+        (Value::Number(sum), Value::Number(more)) => {
+            let [a, b] = [&*sum, more].map(|it| it.as_u64().unwrap_or(0));
+            *sum = if is_time { a.max(b) } else { a + b }.into();
+        }
+        (sum, more) => more.clone_into(sum),
+    }
+}
+
+/// Of a transaction that is open or aborted.
+pub(super) fn of_transaction(
+    front: &Front,
+    caller: &Caller,
+    id: TransactionId,
+) -> Result<Value, Failure> {
+    let found = front.transactions.get(id)?;
+    let found =
+        found.filter(|it| it.owner == caller.principal() || caller.may_all(Operation::Describe));
+    let found =
+        found.ok_or_else(|| Failure::new(StatusCode::NOT_FOUND, "there is no such transaction"))?;
+    let (mut produced, mut acked) = (json!({}), json!({}));
+    for part in &found.parts {
+        match &part.subscription {
+            None => produced[&part.topic] = json!({}),
+            Some(subscription) => acked[&part.topic][subscription] = json!({}),
         }
     }
-    let publishers: Vec<&Value> =
-        figures.values().filter_map(|it| it.get("publishers")?.as_array()).flatten().collect();
     Ok(json!({
-        "msgInCounter": sum("msgInCounter"),
-        "storageSize": sum("storageSize"),
-        "publishers": publishers,
-        "subscriptions": subscriptions,
-        "metadata": { "partitions": partitions.len() },
-        "partitions": figures,
+        "txnId": format!("(0,{id})"),
+        "status": if found.aborted_ms.is_some() { "ABORTED" } else { "OPEN" },
+        "owner": found.owner,
+        "producedPartitions": produced,
+        "ackedPartitions": acked,
     }))
 }
 

@@ -8,7 +8,7 @@ use thetis_access::{Caller, Operation};
 use thetis_cursor::Cursor;
 use thetis_types::Offset;
 
-use super::{Answer, Answered, Asked, Failure, spaces, stats, subscriptions, topic_name};
+use super::{Answer, Answered, Asked, Failure, policies, stats, subscriptions, topic_name};
 use crate::error::Refused;
 use crate::front::Front;
 use crate::names::TopicName;
@@ -27,21 +27,21 @@ pub(super) async fn act(front: &Arc<Front>, caller: &Caller, asked: Asked<'_>) -
     }
     let (name, rest) = asked.path.split_at(NAME_PARTS);
     let name = topic_name(name)?;
-    let operation = match (&asked.method, rest) {
-        (&Method::GET, _) => Operation::Describe,
-        (&Method::PUT, [] | ["partitions"]) => Operation::Create,
-        (&Method::DELETE, [] | ["partitions"]) => Operation::Delete,
-        (_, ["subscription", ..]) => Operation::Read,
-        _ => Operation::Alter,
-    };
-    Front::allow(caller, operation, &name)?;
+    if let (&Method::GET, ["partitions"]) = (&asked.method, rest) {
+        let partitions =
+            front.partitions_of(caller, &name, asked.says("checkAllowAutoCreation"))?;
+        return Ok(Answer::Is(json!({ "partitions": partitions, "deleted": false })));
+    }
+    Front::allow(caller, operation(&asked.method, rest), &name)?;
     front.check_namespace(&name)?;
     match (&asked.method, rest) {
-        (&Method::GET, ["partitions"]) => count(front, &name, asked.says("checkAllowAutoCreation")),
-        (&Method::PUT, ["partitions"]) => create(front, &name, Some(wanted_count(&asked.read()?)?)),
-        (&Method::PUT, []) => create(front, &name, None),
+        (&Method::PUT, ["partitions"]) => {
+            let said = asked.read()?;
+            create(front, &name, Some(wanted_count(&said)?), &said["properties"])
+        }
+        (&Method::PUT, []) => create(front, &name, None, &asked.read().unwrap_or_default()),
         (&Method::POST, ["partitions"]) => {
-            let total: u32 = asked.read()?;
+            let total = wanted_count(&asked.read()?)?;
             tokio::task::block_in_place(|| front.catalog.add_partitions(&name.stored(), total))
                 .map_err(Refused::from)?;
             Ok(Answer::Done)
@@ -60,9 +60,11 @@ pub(super) async fn act(front: &Arc<Front>, caller: &Caller, asked: Asked<'_>) -
             Ok(Answer::Is(json!({ "status": "SUCCESS", "lastError": "" })))
         }
         (&Method::GET, ["stats"]) => {
-            Ok(Answer::Is(stats::of_partition(&*front.partition(&name, false)?)))
+            stats::of_partition(front, &*front.partition(&name, false)?, &asked).map(Answer::Is)
         }
-        (&Method::GET, ["partitioned-stats"]) => stats::of_topic(front, &name).map(Answer::Is),
+        (&Method::GET, ["partitioned-stats"]) => {
+            stats::of_topic(front, &name, &asked).map(Answer::Is)
+        }
         (&Method::GET, ["internalStats" | "internal-info"]) => {
             Ok(Answer::Is(stats::internal(&*front.partition(&name, false)?)))
         }
@@ -78,16 +80,23 @@ pub(super) async fn act(front: &Arc<Front>, caller: &Caller, asked: Asked<'_>) -
             subscriptions::act(front, &name, rest, &asked).await
         }
         _ => {
-            front.topic(&whole(&name))?.ok_or_else(|| Refused::topic(&name))?;
-            let of = whole(&name).to_string();
-            tokio::task::block_in_place(|| spaces::policy(front, Kind::Topic, &of, rest, &asked))
+            front.topic(&name.whole())?.ok_or_else(|| Refused::topic(&name))?;
+            policies::policy(front, Kind::Topic, &name.whole().to_string(), rest, &asked)
         }
     }
 }
 
-/// The topic of a partition, or the topic itself.
-fn whole(name: &TopicName) -> TopicName {
-    name.partition().map_or_else(|| name.clone(), |(topic, _)| topic)
+/// The right that a request needs.
+fn operation(method: &Method, rest: &[&str]) -> Operation {
+    match (method, rest) {
+        // These show messages.
+        (_, ["ledger", ..] | ["subscription", _, "position", ..]) => Operation::Read,
+        (&Method::GET, _) => Operation::Describe,
+        (&Method::PUT, [] | ["partitions"]) => Operation::Create,
+        (&Method::DELETE, [] | ["partitions"]) => Operation::Delete,
+        (_, ["subscription", ..]) => Operation::Read,
+        _ => Operation::Alter,
+    }
 }
 
 pub(super) fn number<T: std::str::FromStr>(text: &str) -> Result<T, Failure> {
@@ -112,29 +121,29 @@ fn list(front: &Front, caller: &Caller, asked: &Asked<'_>) -> Answered {
     Ok(Answer::Is(names.iter().map(ToString::to_string).collect()))
 }
 
-/// How many partitions a topic has; one that may be made when it is used has none.
-fn count(front: &Front, name: &TopicName, may_be_missing: bool) -> Answered {
-    let topic = front.topic(name)?;
-    if topic.is_none() && !may_be_missing {
-        return Err(Refused::topic(name).into());
-    }
-    let partitions = topic.map_or(0, |topic| Front::partition_count(&topic));
-    Ok(Answer::Is(json!({ "partitions": partitions, "deleted": false })))
-}
-
 /// The number of partitions that a request names, by itself or with properties.
 fn wanted_count(said: &Value) -> Result<u32, Failure> {
-    let count = said.get("partitions").unwrap_or(said).as_u64();
+    let count = crate::policies::number(said.get("partitions").unwrap_or(said));
     let count = count.and_then(|count| u32::try_from(count).ok());
     count
         .ok_or_else(|| Failure::new(StatusCode::BAD_REQUEST, "the body is no number of partitions"))
 }
 
-fn create(front: &Front, name: &TopicName, partitions: Option<u32>) -> Answered {
-    match front.create(name, partitions)? {
-        Some(_) => Ok(Answer::Done),
-        None => Err(Failure::new(StatusCode::CONFLICT, format!("there is a topic {name} already"))),
+fn create(
+    front: &Front,
+    name: &TopicName,
+    partitions: Option<u32>,
+    properties: &Value,
+) -> Answered {
+    if front.create(name, partitions)?.is_none() {
+        return Err(Failure::new(StatusCode::CONFLICT, format!("there is a topic {name} already")));
     }
+    let now_ms = front.catalog.environment().clock.wall_ms();
+    front.change_policies(Kind::Topic, &name.to_string(), |all| {
+        all.insert(stats::CREATED.to_owned(), now_ms.into());
+        policies::add_properties(all, properties);
+    })?;
+    Ok(Answer::Done)
 }
 
 fn delete(front: &Arc<Front>, name: &TopicName, forces: bool) -> Answered {

@@ -7,21 +7,17 @@ use thetis_cursor::{Consumer, ConsumerId, Cursor};
 use thetis_types::Offset;
 
 use super::Session;
+use super::requests::name_of;
 use crate::acks;
 use crate::compaction::superseded;
 use crate::error::Refused;
 use crate::front::Front;
-use crate::names::TopicName;
 use crate::partition::Partition;
-use crate::places::is_earliest;
 use crate::subscription::{Link, Subscription};
 use crate::wire::{
     Ack, AckResponse, Command, ConsumerStatsResponse, LastMessageIdResponse, MessageId, Seek,
     ServerError, Subscribe, SubscriptionType,
 };
-
-/// What clients ask for with the first id there can be, and with the last.
-const LATEST: u64 = i64::MAX.cast_unsigned();
 
 /// Where a new subscription begins, unless it says so: at the end, or here.
 const EARLIEST_POSITION: i32 = 1;
@@ -33,14 +29,23 @@ impl Session {
         subscribe: Subscribe,
         caller: &Caller,
     ) -> Result<(), Refused> {
-        let name = TopicName::parse(&subscribe.topic)
-            .ok_or_else(|| Refused::new(ServerError::InvalidTopicName, "no name of a topic"))?;
+        let name = name_of(&subscribe.topic)?;
         Front::allow(caller, Operation::Read, &name)?;
+        let is_shared =
+            matches!(subscribe.sub_type(), SubscriptionType::Shared | SubscriptionType::KeyShared);
+        if subscribe.read_compacted() && (is_shared || !name.is_persistent) {
+            let message = "only exclusive and failover subscriptions of persistent topics read the compacted view";
+            return Err(Refused::new(ServerError::NotAllowedError, message));
+        }
+        let unacked_max = self.front.applied(&name)?.remove("maxUnackedMessagesOnConsumer");
+        let unacked_max = unacked_max.and_then(|it| usize::try_from(it.as_u64()?).ok());
+        // It may have come back before the server noticed that it was gone.
+        self.close_consumer(subscribe.consumer_id);
         let creates = subscribe.force_topic_creation.unwrap_or(true);
         let partition = self.front.partition(&name, creates)?;
         self.front.register_schema(&name, subscribe.schema.as_ref())?;
         let is_durable = subscribe.durable.unwrap_or(true) && name.is_persistent;
-        let now_ms = self.front.catalog.environment().clock.wall_ms();
+        let now_ms = self.now_ms();
         let start = || first_offset(&partition, &subscribe, now_ms);
         let subscription = partition.subscribe(&subscribe.subscription, is_durable, start).await?;
         if subscribe.read_compacted.unwrap_or(false) {
@@ -55,20 +60,20 @@ impl Session {
             priority: subscribe.priority_level.unwrap_or(0),
             keys: keys(&subscribe),
         };
-        // It may have come back before the server noticed that it was gone.
-        self.close_consumer(subscribe.consumer_id);
-        let link = Link::new(
-            &self.outbox,
-            subscribe.consumer_id,
-            consumer_name,
-            subscribe.consumer_epoch,
-            now_ms,
-            self.host.clone(),
-        );
-        let turn = partition.index.unwrap_or(0);
-        // It hears that it is there before it hears anything else.
-        let joined = subscription.join(id, subscribe.sub_type(), consumer, link, turn);
-        joined?;
+        let kind = subscribe.sub_type();
+        let link = Link {
+            outbox: self.outbox.clone(),
+            id: subscribe.consumer_id,
+            name: consumer_name,
+            epoch: subscribe.consumer_epoch,
+            peer: self.peer(subscribe.metadata),
+            properties: subscribe.subscription_properties,
+            asked_ms: 0,
+            number: 0,
+            unacked_max: unacked_max.filter(|max| is_shared && *max > 0).unwrap_or(usize::MAX),
+            has_reached_end: false,
+        };
+        subscription.join(id, kind, consumer, link, partition.index.unwrap_or(0))?;
         self.consumers.insert(subscribe.consumer_id, (id, subscription));
         Ok(())
     }
@@ -81,14 +86,13 @@ impl Session {
 
     pub(super) fn consumer(&self, id: u64) -> Result<(ConsumerId, Arc<Subscription>), Refused> {
         let known = self.consumers.get(&id).cloned();
-        known
-            .ok_or_else(|| Refused::new(ServerError::ConsumerNotFound, "there is no such consumer"))
+        known.ok_or_else(|| Refused::new(ServerError::MetadataError, "there is no such consumer"))
     }
 
     /// Ends the subscription of a consumer for good.
-    pub(super) async fn unsubscribe(&mut self, id: u64) -> Result<(), Refused> {
+    pub(super) async fn unsubscribe(&mut self, id: u64, forces: bool) -> Result<(), Refused> {
         let (_, subscription) = self.consumer(id)?;
-        if subscription.consumers().len() > 1 {
+        if subscription.consumers().len() > 1 && !forces {
             let message = "the subscription has other consumers: close them first";
             return Err(Refused::new(ServerError::MetadataError, message));
         }
@@ -98,25 +102,43 @@ impl Session {
     }
 
     /// Messages are finished. A client that asks for an answer gets it when that is durable.
-    pub(super) async fn acknowledge(&self, ack: Ack) {
-        let Ok((_, subscription)) = self.consumer(ack.consumer_id) else { return };
-        let Some(request_id) = ack.request_id else {
-            if let Err(refused) = subscription.acknowledge(&ack, false).await {
+    pub(super) async fn acknowledge(&mut self, ack: Ack, caller: &Caller) {
+        let Ack { consumer_id, request_id, txnid_least_bits, txnid_most_bits, .. } = ack;
+        let Ok((_, subscription)) = self.consumer(consumer_id) else { return };
+        let noted = async {
+            let Some(id) = txnid_least_bits else { return subscription.acknowledge(&ack).await };
+            self.join(id, &*subscription.partition()?, Some(subscription.name.clone()), caller)?;
+            subscription.acknowledge_in(id, &ack).await.map(|()| None)
+        };
+        let noted = noted.await;
+        if request_id.is_none() && txnid_least_bits.is_none() {
+            if let Err(refused) = noted {
                 tracing::debug!(why = refused.message, "an acknowledgement was not kept");
             }
             return;
-        };
-        let done = subscription.acknowledge(&ack, true).await;
-        let (error, message) = match done {
-            Ok(()) => (None, None),
-            Err(Refused { error, message }) => (Some(error.into()), Some(message)),
-        };
-        self.outbox.send(&Command::AckResponse(AckResponse {
-            consumer_id: ack.consumer_id,
-            error,
-            message,
-            request_id: Some(request_id),
-        }));
+        }
+        self.answer_later(async move {
+            let durable = match (noted, txnid_least_bits) {
+                (Err(refused), _) => Err(refused),
+                (Ok(Some(appending)), _) => {
+                    appending.committed().await.map(drop).map_err(Refused::from)
+                }
+                (Ok(None), Some(id)) => subscription.save_pending(id).await,
+                (Ok(None), None) => Ok(()),
+            };
+            let (error, message) =
+                durable.err().map(|it| (i32::from(it.error), it.message)).unzip();
+            let answer = AckResponse {
+                consumer_id,
+                txnid_least_bits,
+                txnid_most_bits,
+                error,
+                message,
+                request_id,
+            };
+            request_id.map(|_| Command::AckResponse(answer))
+        })
+        .await;
     }
 
     /// Sets a subscription to another place.
@@ -160,10 +182,10 @@ impl Session {
                 consumer_name: Some(link.name.clone()),
                 available_permits: Some(u64::try_from(permits).unwrap_or(0)),
                 unacked_messages: Some(unfinished as u64),
-                is_blocked: Some(link.outbox.is_full()),
-                address: Some(link.host.clone()),
-                connected_since: Some(link.since_ms.to_string()),
-                r#type: Some(format!("{kind:?}")),
+                is_blocked: Some(unfinished >= link.unacked_max),
+                address: Some(link.peer.host.clone()),
+                connected_since: Some(link.peer.since_ms.to_string()),
+                r#type: Some(kind.name().to_owned()),
                 backlog: Some(backlog),
                 rate_out: Some(0.0),
                 throughput_out: Some(0.0),
@@ -200,13 +222,13 @@ fn first_offset(
     match (&subscribe.start_message_id, back) {
         (_, Some(seconds)) => partition
             .offset_at(now_ms.cast_unsigned().saturating_sub(seconds.saturating_mul(1_000))),
-        (Some(id), None) if id.batch_index.is_none_or(|index| index < 0) && !is_earliest(id) => {
-            // Behind the message of this id.
+        (Some(id), None) => {
+            // The entry of this id is sent, and the client drops what it does not want of it. An id within a batch comes
+            // from a client that has subtracted one from the id of the next entry.
             let at = partition.cursor_at(id)?.mark();
             let entry = acks::entry_at(stream, at)?;
-            Ok(if id.entry == LATEST || entry.start != at { at } else { entry.end })
+            Ok(if at.0 == id.entry && entry.start < at { entry.end } else { at })
         }
-        (Some(id), None) => Ok(partition.cursor_at(id)?.mark()),
         (None, None) if subscribe.initial_position == Some(EARLIEST_POSITION) => {
             Ok(stream.trim_offset())
         }

@@ -4,17 +4,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use thetis_access::{Caller, Operation};
-use thetis_records::pulsar::{Metadata, check_count, parse};
-use thetis_stream::{Append, Appending};
+use thetis_records::convert::to_plain;
+use thetis_records::pulsar::{Metadata, check_count, in_transaction, parse};
+use thetis_stream::{Append, Appending, Lifecycle};
 use thetis_types::{Entry, EntryFormat, Offset};
 
+use super::requests::name_of;
 use super::{Session, SessionError};
+use crate::backlog;
 use crate::error::Refused;
 use crate::front::{Front, place};
-use crate::names::TopicName;
 use crate::partition::{Partition, Seat};
 use crate::wire::{
-    Command, MessageId, Producer, ProducerSuccess, Send, SendError, SendReceipt, ServerError,
+    Close, Command, MessageId, Producer, ProducerSuccess, Send, SendError, SendReceipt, ServerError,
 };
 
 /// A producer of the connection.
@@ -30,28 +32,36 @@ impl Session {
         producer: Producer,
         caller: &Caller,
     ) -> Result<(), Refused> {
-        let name = TopicName::parse(&producer.topic)
-            .ok_or_else(|| Refused::new(ServerError::InvalidTopicName, "no name of a topic"))?;
+        let name = name_of(&producer.topic)?;
         Front::allow(caller, Operation::Write, &name)?;
         let mode = producer.producer_access_mode();
         let partition = self.front.partition(&name, true)?;
+        if partition.stream.lifecycle() == Lifecycle::Sealed {
+            return Err(Refused::new(
+                ServerError::TopicTerminatedError,
+                format!("{name} was terminated"),
+            ));
+        }
+        let policies = self.front.applied(&name)?;
+        if let Some(refused) = backlog::exceeded(&partition, &policies)? {
+            return Err(refused);
+        }
         let schema_version = self.front.register_schema(&name, producer.schema.as_ref())?;
         if let Some(first) =
             producer.initial_subscription_name.as_deref().filter(|it| !it.is_empty())
         {
-            let end = partition.stream.committed_end();
-            partition.subscribe(first, true, || Ok(end)).await?;
+            let start = partition.stream.trim_offset();
+            partition.subscribe(first, true, || Ok(start)).await?;
         }
         let given = producer.producer_name.filter(|name| !name.is_empty());
         let producer_name = given.unwrap_or_else(|| {
             let entropy = &self.front.catalog.environment().entropy;
             format!("thetis-{:x}-{}", entropy.next_u64() >> 32, self.front.number())
         });
-        let deduplicates = tokio::task::block_in_place(|| {
-            self.front.policy(&name, "deduplicationEnabled", "deduplication")
-        });
-        if deduplicates? == Some(true.into()) {
+        if policies.get("deduplicationEnabled") == Some(&true.into()) {
             tokio::task::block_in_place(|| partition.deduplicate())?;
+        } else {
+            *partition.sequences.lock() = None;
         }
         let last = partition.sequences.lock().as_ref().and_then(|it| it.last(&producer_name));
         let success = ProducerSuccess {
@@ -63,10 +73,14 @@ impl Session {
             producer_ready: Some(true),
         };
         let (outbox, id) = (self.outbox.clone(), producer.producer_id);
+        // It may have come back before the server noticed that it was gone.
+        self.close_producer(id);
+        let (peer, epoch) = (self.peer(producer.metadata), producer.topic_epoch);
         // Before it is told that it may write.
         let writer = Writer { partition: partition.clone(), name: producer_name.clone() };
         self.producers.insert(id, writer);
-        let seated = partition.seat(Seat { outbox, id, name: producer_name, mode, success });
+        let seated =
+            partition.seat(Seat { outbox, id, name: producer_name, mode, peer, epoch, success });
         if seated.is_err() {
             self.producers.remove(&id);
         }
@@ -80,17 +94,34 @@ impl Session {
     }
 
     /// A message, or a batch, for a producer's topic.
-    pub(super) async fn send(&mut self, send: Send, message: Bytes) -> Result<(), SessionError> {
+    pub(super) async fn send(
+        &mut self,
+        send: Send,
+        message: Bytes,
+        caller: &Caller,
+    ) -> Result<(), SessionError> {
         let writer = self.producers.get(&send.producer_id).ok_or(SessionError::NoProducer)?;
-        let Writer { partition, name } = writer;
-        let placed = match partition.is_seated(&self.outbox, name) {
-            false => {
-                let message = "another producer has the topic for itself";
-                Err(Refused::new(ServerError::ProducerFenced, message))
-            }
-            true => write(partition, message).await,
+        let partition = writer.partition.clone();
+        if !partition.is_seated(&self.outbox, &writer.name) {
+            // It was told to connect again. Then it sends this once more, or hears why it may not.
+            return Ok(());
+        }
+        let placed = match self.entry_of(&send, message, &partition, caller) {
+            Ok((entry, metadata)) => write(&partition, entry, &metadata).await,
+            Err(refused) => Err(refused),
         };
-        let partition = partition.clone();
+        if let Err(Refused {
+            error: ServerError::ServiceNotReady | ServerError::PersistenceError,
+            ..
+        }) = placed
+        {
+            // The client sends it again after it has reconnected. Later messages must not overtake it.
+            partition.leave(&self.outbox, send.producer_id);
+            self.outbox.send(&Command::CloseProducer(Close {
+                id: send.producer_id,
+                request_id: u64::MAX,
+            }));
+        }
         self.answer_later(async move {
             let committed = match placed {
                 Ok(Placed::New(appending)) => appending
@@ -110,6 +141,44 @@ impl Session {
         .await;
         Ok(())
     }
+
+    /// The entry of a message. It keeps the bytes as they came, unless the topic takes plain records.
+    fn entry_of(
+        &mut self,
+        send: &Send,
+        mut message: Bytes,
+        partition: &Partition,
+        caller: &Caller,
+    ) -> Result<(Entry, Metadata), Refused> {
+        // Clients give up on the message, and keep their connection.
+        let not_allowed = |why: String| Refused::new(ServerError::NotAllowedError, why);
+        let mut parsed = parse(&message)
+            .map_err(|error| Refused::new(ServerError::ChecksumError, error.to_string()))?;
+        check_count(&parsed).map_err(|error| not_allowed(error.to_string()))?;
+        if let Some(id) = send.txnid_least_bits.or(parsed.metadata.txnid_least_bits) {
+            self.join(id, partition, None, caller).map_err(|refused| match refused.error {
+                ServerError::TransactionNotFound | ServerError::InvalidTxnStatus => {
+                    not_allowed(refused.message)
+                }
+                _ => refused,
+            })?;
+            // Some clients name the transaction in the command only.
+            if parsed.metadata.txnid_least_bits.replace(id) != Some(id) {
+                message =
+                    in_transaction(&message, id).map_err(|error| not_allowed(error.to_string()))?;
+            }
+        }
+        let entry = match partition.is_plain {
+            true => to_plain(&parsed).map_err(|error| not_allowed(error.to_string()))?,
+            false => Entry {
+                record_count: parsed.metadata.count(),
+                max_timestamp: i64::try_from(parsed.metadata.publish_time).unwrap_or(i64::MAX),
+                format: EntryFormat::PulsarMessage,
+                payload: message,
+            },
+        };
+        Ok((entry, parsed.metadata))
+    }
 }
 
 /// What became of a message.
@@ -120,15 +189,18 @@ enum Placed {
 }
 
 /// Hands a message to the stream, unless the producer has sent it before and that matters.
-async fn write(partition: &Partition, message: Bytes) -> Result<Placed, Refused> {
-    let (entry, metadata) = entry_of(message)?;
-    let repeats = partition.sequences.lock().as_ref().and_then(|it| it.repeats(&metadata));
+async fn write(
+    partition: &Partition,
+    entry: Entry,
+    metadata: &Metadata,
+) -> Result<Placed, Refused> {
+    let repeats = partition.sequences.lock().as_ref().and_then(|it| it.repeats(metadata));
     if let Some(at) = repeats {
         return Ok(Placed::Repeat(at));
     }
     let appending = place(&partition.stream, &Append::of(entry)).await?;
     if let Some(sequences) = &mut *partition.sequences.lock() {
-        sequences.note(&metadata, appending.range().start);
+        sequences.note(metadata, appending.range().start);
     }
     Ok(Placed::New(appending))
 }
@@ -151,20 +223,4 @@ fn answer(send: &Send, placed: Result<Option<Offset>, Refused>, partition: &Part
             Command::SendError(SendError { producer_id, sequence_id, error, message })
         }
     }
-}
-
-/// The entry of a message, which keeps the bytes as they came.
-fn entry_of(message: Bytes) -> Result<(Entry, Metadata), Refused> {
-    let parsed = parse(&message);
-    let parsed =
-        parsed.map_err(|error| Refused::new(ServerError::ChecksumError, error.to_string()))?;
-    check_count(&parsed)
-        .map_err(|error| Refused::new(ServerError::NotAllowedError, error.to_string()))?;
-    let entry = Entry {
-        record_count: parsed.metadata.count(),
-        max_timestamp: i64::try_from(parsed.metadata.publish_time).unwrap_or(i64::MAX),
-        format: EntryFormat::PulsarMessage,
-        payload: message,
-    };
-    Ok((entry, parsed.metadata))
 }

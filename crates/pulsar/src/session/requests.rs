@@ -1,5 +1,7 @@
 //! Which command belongs where, and the answers to questions about topics.
 
+use std::sync::Arc;
+
 use thetis_access::{Caller, Operation, Resource};
 
 use super::Session;
@@ -9,7 +11,7 @@ use crate::names::TopicName;
 use crate::wire::{
     Command, GetOrCreateSchema, GetOrCreateSchemaResponse, GetSchema, GetSchemaResponse, GetTopics,
     GetTopicsResponse, LookupTopic, LookupTopicResponse, Nothing, PartitionMetadataResponse,
-    ServerError, Success, TransactionCoordinatorResponse, TransactionResponse,
+    ServerError, Success,
 };
 
 /// The answer to a lookup that says where to connect.
@@ -25,7 +27,7 @@ const ALL: i32 = 2;
 
 impl Session {
     /// Does a command of a client that has said who it is.
-    pub(super) async fn act(&mut self, command: Command, caller: &Caller) {
+    pub(super) async fn act(&mut self, command: Command, caller: &Arc<Caller>) {
         let (request_id, done) = match command {
             Command::Ping(_) => return self.outbox.send(&Command::Pong(Nothing {})),
             Command::Producer(producer) => {
@@ -41,7 +43,7 @@ impl Session {
                 }
                 return;
             }
-            Command::Ack(ack) => return self.acknowledge(ack).await,
+            Command::Ack(ack) => return self.acknowledge(ack, caller).await,
             Command::Redeliver(redeliver) => {
                 if let Ok((id, subscription)) = self.consumer(redeliver.consumer_id) {
                     subscription.refuse(id, &redeliver);
@@ -50,17 +52,18 @@ impl Session {
             }
             Command::CloseProducer(close) => {
                 self.close_producer(close.id);
-                (close.request_id, Ok(Some(success(close.request_id))))
+                // Behind the receipts of its messages.
+                return self.answer_later(async move { Some(success(close.request_id)) }).await;
             }
             Command::CloseConsumer(close) => {
                 if let Ok((_, subscription)) = self.consumer(close.id) {
                     subscription.settled().await;
                 }
                 self.close_consumer(close.id);
-                (close.request_id, Ok(Some(success(close.request_id))))
+                return self.answer_later(async move { Some(success(close.request_id)) }).await;
             }
             Command::Unsubscribe(of) => {
-                let done = self.unsubscribe(of.consumer_id).await;
+                let done = self.unsubscribe(of.consumer_id, of.force()).await;
                 (of.request_id, done.map(|()| Some(success(of.request_id))))
             }
             Command::Seek(seek) => {
@@ -73,7 +76,13 @@ impl Session {
             Command::ConsumerStats(of) => {
                 (of.request_id, self.consumer_stats(of.consumer_id, of.request_id).map(Some))
             }
-            question => return self.outbox.send(&self.tell(question, caller)),
+            Command::WatchTopics(of) => {
+                (of.request_id, self.watch(of, caller.clone()).map(|()| None))
+            }
+            question => {
+                let answer = self.tell(question, caller);
+                return self.outbox.send(&answer);
+            }
         };
         match done {
             Ok(Some(answer)) => self.outbox.send(&answer),
@@ -82,12 +91,14 @@ impl Session {
         }
     }
 
-    /// Answers a question about topics, whose refusals have forms of their own.
-    fn tell(&self, question: Command, caller: &Caller) -> Command {
+    /// Answers a request whose refusal has a form of its own.
+    fn tell(&mut self, question: Command, caller: &Caller) -> Command {
         match question {
             Command::PartitionMetadata(of) => {
                 let request_id = of.request_id;
-                let found = self.partitions_of(&of.topic, caller);
+                let found = name_of(&of.topic).and_then(|name| {
+                    self.front.partitions_of(caller, &name, of.may_create.unwrap_or(true))
+                });
                 Command::PartitionMetadataResponse(match found {
                     Ok(partitions) => PartitionMetadataResponse {
                         partitions: Some(partitions),
@@ -110,18 +121,21 @@ impl Session {
             Command::GetOrCreateSchema(of) => {
                 Command::GetOrCreateSchemaResponse(self.take_schema(&of, caller))
             }
-            Command::TransactionCoordinator(of) => {
-                Command::TransactionCoordinatorResponse(TransactionCoordinatorResponse {
-                    request_id: of.request_id,
-                    error: Some(ServerError::TransactionCoordinatorNotFound.into()),
-                    message: Some(NO_TRANSACTIONS.to_owned()),
-                })
+            Command::TransactionCoordinator(of) => Command::TransactionCoordinatorResponse(of),
+            Command::NewTransaction(of) => Command::NewTransactionResponse(self.begin(&of, caller)),
+            Command::AddPartitions(of) => {
+                Command::AddPartitionsResponse(self.add_partitions(&of, caller))
             }
-            Command::NewTransaction(of) => Command::NewTransactionResponse(TransactionResponse {
-                request_id: of.request_id,
-                error: Some(ServerError::TransactionCoordinatorNotFound.into()),
-                message: Some(NO_TRANSACTIONS.to_owned()),
-            }),
+            Command::AddSubscriptions(of) => {
+                Command::AddSubscriptionsResponse(self.add_subscriptions(&of, caller))
+            }
+            Command::EndTransaction(of) => {
+                Command::EndTransactionResponse(self.end_transaction(&of, caller))
+            }
+            Command::WatchTopicsClose(of) => {
+                self.unwatch(of.watcher_id);
+                success(of.request_id)
+            }
             // Answers, which are the server's to give.
             _ => Command::Ping(Nothing {}),
         }
@@ -172,35 +186,16 @@ impl Session {
         }
     }
 
-    /// How many partitions a topic has; 0 if it is one itself, or will be.
-    fn partitions_of(&self, topic: &str, caller: &Caller) -> Result<u32, Refused> {
-        let name = TopicName::parse(topic)
-            .ok_or_else(|| Refused::new(ServerError::InvalidTopicName, "no name of a topic"))?;
-        Front::allow(caller, Operation::Describe, &name)?;
-        self.front.check_namespace(&name)?;
-        match self.front.topic(&name)? {
-            Some(topic) => Ok(Front::partition_count(&topic)),
-            None if self.front.settings.auto_create_topics || name.partition().is_some() => Ok(0),
-            None => Err(Refused::topic(&name)),
-        }
-    }
-
     /// Where clients of a topic connect.
     fn look_up(&self, of: &LookupTopic, caller: &Caller) -> LookupTopicResponse {
         let request_id = of.request_id;
-        let found = TopicName::parse(&of.topic)
-            .ok_or_else(|| Refused::new(ServerError::InvalidTopicName, "no name of a topic"))
-            .and_then(|name| {
-                Front::allow(caller, Operation::Describe, &name)?;
-                self.front.check_namespace(&name)?;
-                match &of.advertised_listener_name {
-                    Some(wanted) if !wanted.is_empty() => {
-                        let message = format!("there is no listener {wanted:?}: name none");
-                        Err(Refused::new(ServerError::NotAllowedError, message))
-                    }
-                    _ => self.front.service_urls_of(&name),
-                }
-            });
+        let found = name_of(&of.topic).and_then(|name| match &of.advertised_listener_name {
+            Some(wanted) if !wanted.is_empty() => {
+                let message = format!("there is no listener {wanted:?}: name none");
+                Err(Refused::new(ServerError::NotAllowedError, message))
+            }
+            _ => self.front.service_urls_of(caller, &name),
+        });
         let (plain, tls) = match found {
             Ok(urls) => urls,
             Err(Refused { error, message }) => {
@@ -242,7 +237,10 @@ impl Session {
     }
 }
 
-const NO_TRANSACTIONS: &str = "this server has no transactions of Pulsar yet";
+pub(super) fn name_of(topic: &str) -> Result<TopicName, Refused> {
+    TopicName::parse(topic)
+        .ok_or_else(|| Refused::new(ServerError::InvalidTopicName, "no name of a topic"))
+}
 
 fn success(request_id: u64) -> Command {
     Command::Success(Success { request_id, schema: None })

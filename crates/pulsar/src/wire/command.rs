@@ -1,8 +1,13 @@
 //! The commands of the Pulsar protocol: their types, and the numbers that their fields use.
 
+#[macro_use]
 mod messages;
+mod transactions;
+mod watchers;
 
 pub use messages::*;
+pub use transactions::*;
+pub use watchers::*;
 
 /// Whom a producer lets in beside itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
@@ -30,6 +35,8 @@ pub enum ServerError {
     AuthorizationError = 4,
     ConsumerBusy = 5,
     ServiceNotReady = 6,
+    ProducerBlockedQuotaExceededError = 7,
+    ProducerBlockedQuotaExceededException = 8,
     ChecksumError = 9,
     UnsupportedVersionError = 10,
     TopicNotFound = 11,
@@ -40,8 +47,11 @@ pub enum ServerError {
     ProducerBusy = 16,
     InvalidTopicName = 17,
     IncompatibleSchema = 18,
-    TransactionCoordinatorNotFound = 20,
+    ConsumerAssignError = 19,
+    InvalidTxnStatus = 21,
     NotAllowedError = 22,
+    TransactionConflict = 23,
+    TransactionNotFound = 24,
     ProducerFenced = 25,
 }
 
@@ -57,6 +67,18 @@ pub enum SubscriptionType {
     Failover = 2,
     /// Each key goes to one of them.
     KeyShared = 3,
+}
+
+impl SubscriptionType {
+    /// What statistics call it.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            SubscriptionType::Exclusive => "Exclusive",
+            SubscriptionType::Shared => "Shared",
+            SubscriptionType::Failover => "Failover",
+            SubscriptionType::KeyShared => "Key_Shared",
+        }
+    }
 }
 
 /// A command. The number of its field is that of its type.
@@ -131,6 +153,8 @@ pub enum Command {
     GetSchema(GetSchema),
     #[prost(message, tag = "35")]
     GetSchemaResponse(GetSchemaResponse),
+    #[prost(message, tag = "36")]
+    AuthChallenge(AuthChallenge),
     #[prost(message, tag = "37")]
     AuthResponse(AuthResponse),
     #[prost(message, tag = "38")]
@@ -140,13 +164,33 @@ pub enum Command {
     #[prost(message, tag = "40")]
     GetOrCreateSchemaResponse(GetOrCreateSchemaResponse),
     #[prost(message, tag = "50")]
-    NewTransaction(Numbered),
+    NewTransaction(NewTransaction),
     #[prost(message, tag = "51")]
     NewTransactionResponse(TransactionResponse),
+    #[prost(message, tag = "52")]
+    AddPartitions(AddPartitions),
+    #[prost(message, tag = "53")]
+    AddPartitionsResponse(TransactionResponse),
+    #[prost(message, tag = "54")]
+    AddSubscriptions(AddSubscriptions),
+    #[prost(message, tag = "55")]
+    AddSubscriptionsResponse(TransactionResponse),
+    #[prost(message, tag = "56")]
+    EndTransaction(EndTransaction),
+    #[prost(message, tag = "57")]
+    EndTransactionResponse(TransactionResponse),
     #[prost(message, tag = "62")]
     TransactionCoordinator(Numbered),
     #[prost(message, tag = "63")]
-    TransactionCoordinatorResponse(TransactionCoordinatorResponse),
+    TransactionCoordinatorResponse(Numbered),
+    #[prost(message, tag = "64")]
+    WatchTopics(WatchTopics),
+    #[prost(message, tag = "65")]
+    WatchTopicsSuccess(WatchTopicsSuccess),
+    #[prost(message, tag = "66")]
+    WatchTopicsUpdate(WatchTopicsUpdate),
+    #[prost(message, tag = "67")]
+    WatchTopicsClose(WatchTopicsClose),
 }
 
 /// The frame's own message: a type, and the command.
@@ -157,7 +201,7 @@ pub(super) struct BaseCommand {
     #[prost(
         oneof = "Command",
         tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, \
-                31, 32, 33, 34, 35, 37, 38, 39, 40, 50, 51, 62, 63"
+                31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 50, 51, 52, 53, 54, 55, 56, 57, 62, 63, 64, 65, 66, 67"
     )]
     pub(super) command: Option<Command>,
 }

@@ -41,16 +41,22 @@ pub struct Metadata {
     pub num_messages_in_batch: Option<i32>,
     #[prost(uint64, optional, tag = "12")]
     pub event_time: Option<u64>,
+    #[prost(bytes = "bytes", repeated, tag = "13")]
+    pub encryption_keys: Vec<Bytes>,
     #[prost(bool, optional, tag = "17")]
     pub partition_key_b64_encoded: Option<bool>,
     #[prost(bytes = "bytes", optional, tag = "18")]
     pub ordering_key: Option<Bytes>,
     #[prost(int64, optional, tag = "19")]
     pub deliver_at_time: Option<i64>,
+    #[prost(uint64, optional, tag = "22")]
+    pub txnid_least_bits: Option<u64>,
     #[prost(uint64, optional, tag = "24")]
     pub highest_sequence_id: Option<u64>,
     #[prost(bool, optional, tag = "25")]
     pub null_value: Option<bool>,
+    #[prost(int32, optional, tag = "27")]
+    pub num_chunks_from_msg: Option<i32>,
     #[prost(int32, optional, tag = "29")]
     pub chunk_id: Option<i32>,
 }
@@ -107,11 +113,38 @@ pub enum MessageError {
 /// # Errors
 /// The bytes are no message.
 pub fn parse(message: &Bytes) -> Result<Parsed, MessageError> {
+    let (metadata, payload) = split(message, true)?;
+    Ok(Parsed { metadata: Metadata::decode(metadata)?, payload })
+}
+
+/// The metadata of a stored message. Its checksum was verified when it arrived, and is not computed again.
+///
+/// # Errors
+/// The bytes are no message.
+pub fn metadata_of(message: &Bytes) -> Result<Metadata, MessageError> {
+    Ok(Metadata::decode(split(message, false)?.0)?)
+}
+
+/// The same message, marked as part of a transaction of coordinator 0.
+///
+/// # Errors
+/// The bytes are no message.
+pub fn in_transaction(message: &Bytes, id: u64) -> Result<Bytes, MessageError> {
+    let (metadata, payload) = split(message, false)?;
+    // Appended, so that fields unknown here stay. In protobuf the last value of a field counts.
+    let mut metadata = metadata.to_vec();
+    prost::encoding::uint64::encode(22, &id, &mut metadata);
+    prost::encoding::uint64::encode(23, &0, &mut metadata);
+    Ok(join(&metadata, &payload))
+}
+
+/// The bytes of the metadata, and the payload.
+fn split(message: &Bytes, verifies: bool) -> Result<(Bytes, Bytes), MessageError> {
     let mut rest = message.clone();
     if rest.starts_with(&CHECKSUM_MAGIC) {
         rest.advance(CHECKSUM_MAGIC.len());
         let sum = rest.try_get_u32().map_err(|_| MessageError::Lengths)?;
-        if crc32c::crc32c(&rest) != sum {
+        if verifies && crc32c::crc32c(&rest) != sum {
             return Err(MessageError::Checksum);
         }
     }
@@ -119,8 +152,7 @@ pub fn parse(message: &Bytes) -> Result<Parsed, MessageError> {
     if rest.len() < metadata_bytes {
         return Err(MessageError::Lengths);
     }
-    let metadata = Metadata::decode(rest.split_to(metadata_bytes))?;
-    Ok(Parsed { metadata, payload: rest })
+    Ok((rest.split_to(metadata_bytes), rest))
 }
 
 impl Metadata {
@@ -156,8 +188,8 @@ pub(super) fn key_bytes(key: Option<&str>, is_encoded: Option<bool>) -> Option<B
 }
 
 /// A batch of messages, not compressed.
-pub(crate) fn build(mut metadata: Metadata, singles: &[(SingleMetadata, Bytes)]) -> Bytes {
-    let length = |bytes: usize| u32::try_from(bytes).expect("entries are below 1 GiB");
+#[must_use]
+pub fn build(mut metadata: Metadata, singles: &[(SingleMetadata, Bytes)]) -> Bytes {
     let mut payload = BytesMut::new();
     for (single, value) in singles {
         payload.put_u32(length(single.encoded_len()));
@@ -165,13 +197,16 @@ pub(crate) fn build(mut metadata: Metadata, singles: &[(SingleMetadata, Bytes)])
         payload.put_slice(value);
     }
     metadata.uncompressed_size = Some(length(payload.len()));
-    let mut rest = BytesMut::with_capacity(payload.len() + metadata.encoded_len() + 4);
-    rest.put_u32(length(metadata.encoded_len()));
-    metadata.encode(&mut rest).expect("the buffer grows");
-    rest.put(payload);
-    let mut message = BytesMut::with_capacity(rest.len() + 6);
-    message.put_slice(&CHECKSUM_MAGIC);
-    message.put_u32(crc32c::crc32c(&rest));
-    message.put(rest);
-    message.freeze()
+    join(&metadata.encode_to_vec(), &payload)
+}
+
+fn length(bytes: usize) -> u32 {
+    u32::try_from(bytes).expect("entries are below 1 GiB")
+}
+
+/// A message with its checksum.
+fn join(metadata: &[u8], payload: &[u8]) -> Bytes {
+    let length = length(metadata.len()).to_be_bytes();
+    let sum = [&length, metadata, payload].into_iter().fold(0, crc32c::crc32c_append);
+    [&CHECKSUM_MAGIC[..], &sum.to_be_bytes(), &length, metadata, payload].concat().into()
 }

@@ -134,6 +134,8 @@ messages! {
         durable: Option<bool>,
         #[prost(message, optional, tag = "9")]
         start_message_id: Option<MessageId>,
+        #[prost(message, repeated, tag = "10")]
+        metadata: Vec<KeyValue>,
         #[prost(bool, optional, tag = "11")]
         read_compacted: Option<bool>,
         #[prost(message, optional, tag = "12")]
@@ -146,6 +148,8 @@ messages! {
         start_message_rollback_duration_sec: Option<u64>,
         #[prost(message, optional, tag = "17")]
         key_shared_meta: Option<KeySharedMeta>,
+        #[prost(message, repeated, tag = "18")]
+        subscription_properties: Vec<KeyValue>,
         #[prost(uint64, optional, tag = "19")]
         consumer_epoch: Option<u64>,
     }
@@ -156,6 +160,8 @@ messages! {
         topic: String,
         #[prost(uint64, required, tag = "2")]
         request_id: u64,
+        #[prost(bool, optional, tag = "6")]
+        may_create: Option<bool>,
     }
 
     /// The answer to it.
@@ -212,6 +218,8 @@ messages! {
         request_id: u64,
         #[prost(string, optional, tag = "4")]
         producer_name: Option<String>,
+        #[prost(message, repeated, tag = "6")]
+        metadata: Vec<KeyValue>,
         #[prost(message, optional, tag = "7")]
         schema: Option<Schema>,
         #[prost(uint64, optional, tag = "8")]
@@ -284,6 +292,10 @@ messages! {
     AckResponse {
         #[prost(uint64, required, tag = "1")]
         consumer_id: u64,
+        #[prost(uint64, optional, tag = "2")]
+        txnid_least_bits: Option<u64>,
+        #[prost(uint64, optional, tag = "3")]
+        txnid_most_bits: Option<u64>,
         #[prost(enumeration = "ServerError", optional, tag = "4")]
         error: Option<i32>,
         #[prost(string, optional, tag = "5")]
@@ -470,24 +482,10 @@ messages! {
         request_id: u64,
     }
 
-    /// The answer to requests about transactions, which all have this form.
-    TransactionResponse {
-        #[prost(uint64, required, tag = "1")]
-        request_id: u64,
-        #[prost(enumeration = "ServerError", optional, tag = "4")]
-        error: Option<i32>,
-        #[prost(string, optional, tag = "5")]
-        message: Option<String>,
-    }
-
-    /// The answer to a client that looks for a transaction coordinator.
-    TransactionCoordinatorResponse {
-        #[prost(uint64, required, tag = "1")]
-        request_id: u64,
-        #[prost(enumeration = "ServerError", optional, tag = "2")]
-        error: Option<i32>,
-        #[prost(string, optional, tag = "3")]
-        message: Option<String>,
+    /// Asks a client to prove once more who it is.
+    AuthChallenge {
+        #[prost(message, optional, tag = "2")]
+        challenge: Option<AuthData>,
     }
 }
 
@@ -510,6 +508,8 @@ small_messages! {
         supports_partial_producer: Option<bool>,
         #[prost(bool, optional, tag = "4")]
         supports_topic_watchers: Option<bool>,
+        #[prost(bool, optional, tag = "5")]
+        supports_metadata_without_creation: Option<bool>,
     }
 
     /// A message, which follows.
@@ -542,6 +542,8 @@ small_messages! {
         consumer_id: u64,
         #[prost(uint64, required, tag = "2")]
         request_id: u64,
+        #[prost(bool, optional, tag = "3")]
+        force: Option<bool>,
     }
 
     /// A question for figures about a consumer.

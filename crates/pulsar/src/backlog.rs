@@ -1,0 +1,113 @@
+//! Policies that limit how long messages stay: time to live, backlog quotas and retention. `upkeep` applies them at intervals.
+
+use std::sync::Arc;
+
+use serde_json::Value;
+use thetis_stream::Stream;
+use thetis_types::Offset;
+
+use crate::error::Refused;
+use crate::partition::Partition;
+use crate::policies::{Policies, number};
+use crate::wire::ServerError;
+
+const TIME_TO_LIVE: &str = "messageTTL";
+const SIZE_QUOTA: &str = "backlogQuotaMap/destination_storage";
+const AGE_QUOTA: &str = "backlogQuotaMap/message_age";
+
+/// The first message that is at most so old; the start if the age is negative.
+fn younger_than(stream: &Stream, ms: i64) -> Result<Offset, Refused> {
+    if ms < 0 {
+        return Ok(stream.trim_offset());
+    }
+    // Before the search, so that a message that arrives meanwhile does not count as old.
+    let end = stream.committed_end();
+    Ok(stream.first_at_time(stream.believed_ms().saturating_sub(ms))?.unwrap_or(end))
+}
+
+/// The first entry from which the rest has at most so many bytes; the start if they are negative.
+fn smaller_than(stream: &Stream, bytes: i64) -> Result<Offset, Refused> {
+    let (mut low, end) = (stream.trim_offset(), stream.committed_end());
+    let Ok(bytes) = u64::try_from(bytes) else { return Ok(low) };
+    let mut high = end;
+    while low < high {
+        let middle = Offset(low.0.midpoint(high.0));
+        match stream.bytes_between(middle, end)? <= bytes {
+            true => high = middle,
+            false => low = middle.plus(1),
+        }
+    }
+    Ok(low)
+}
+
+/// The first message that is kept although it is acknowledged. `default_ms` counts without a policy. Blocks.
+pub(crate) fn retained_from(
+    stream: &Stream,
+    policies: &Policies,
+    default_ms: i64,
+) -> Result<Offset, Refused> {
+    let Some(retention) = policies.get("retention") else {
+        return younger_than(stream, default_ms);
+    };
+    let limit = |field, unit| number(&retention[field]).unwrap_or(-1).saturating_mul(unit);
+    let by_age = younger_than(stream, limit("retentionTimeInMinutes", 60_000))?;
+    Ok(by_age.max(smaller_than(stream, limit("retentionSizeInMB", 1 << 20))?))
+}
+
+/// Whether the policies limit what subscriptions have not acknowledged.
+pub(crate) fn is_limited(policies: &Policies) -> bool {
+    [TIME_TO_LIVE, SIZE_QUOTA, AGE_QUOTA].iter().any(|name| policies.contains_key(*name))
+}
+
+/// For each quota, the first message within it, and how producers are refused; not at all if it drops messages. Blocks.
+fn quotas(
+    stream: &Stream,
+    policies: &Policies,
+) -> Result<Vec<(Offset, Option<ServerError>)>, Refused> {
+    let refusal = |quota: &Value| match quota["policy"].as_str() {
+        Some("consumer_backlog_eviction") => None,
+        Some("producer_exception") => Some(ServerError::ProducerBlockedQuotaExceededException),
+        _ => Some(ServerError::ProducerBlockedQuotaExceededError),
+    };
+    let limit = |value: &Value| number(value).filter(|limit| *limit > 0);
+    let mut all = Vec::new();
+    if let Some(quota) = policies.get(SIZE_QUOTA)
+        && let Some(bytes) = limit(&quota["limitSize"]).or(limit(&quota["limit"]))
+    {
+        all.push((smaller_than(stream, bytes)?, refusal(quota)));
+    }
+    if let Some(quota) = policies.get(AGE_QUOTA)
+        && let Some(seconds) = limit(&quota["limitTime"])
+    {
+        all.push((younger_than(stream, seconds.saturating_mul(1_000))?, refusal(quota)));
+    }
+    Ok(all)
+}
+
+/// Why a partition takes no producers now, if a quota says so.
+pub(crate) fn exceeded(
+    partition: &Partition,
+    policies: &Policies,
+) -> Result<Option<Refused>, Refused> {
+    let Some(needed) = partition.needed_from() else { return Ok(None) };
+    let quotas = tokio::task::block_in_place(|| quotas(&partition.stream, policies))?;
+    let needed = needed.max(partition.stream.trim_offset());
+    let error = quotas.into_iter().find_map(|(first, error)| error.filter(|_| needed < first));
+    Ok(error.map(|error| {
+        Refused::new(error, format!("{} has its backlog quota exceeded", partition.name))
+    }))
+}
+
+/// Expires messages, and disconnects producers while a quota is exceeded. Blocks, outside any task.
+pub(crate) fn enforce(partition: &Arc<Partition>, policies: &Policies) -> Result<(), Refused> {
+    let seconds = policies.get(TIME_TO_LIVE).and_then(number).filter(|seconds| *seconds > 0);
+    let alive = younger_than(&partition.stream, seconds.unwrap_or(-1).saturating_mul(1_000))?;
+    let evicting =
+        quotas(&partition.stream, policies)?.into_iter().filter(|(_, error)| error.is_none());
+    let first = evicting.map(|(first, _)| first).fold(alive, Offset::max);
+    tokio::runtime::Handle::current().block_on(partition.expire(first))?;
+    if exceeded(partition, policies)?.is_some() {
+        partition.disconnect_producers();
+    }
+    Ok(())
+}

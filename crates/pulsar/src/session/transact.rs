@@ -1,0 +1,117 @@
+//! Requests to the transaction coordinator, and the check that a message or an acknowledgement belongs to an open transaction.
+
+use std::collections::HashMap;
+
+use thetis_access::{Caller, Operation, Resource};
+
+use super::Session;
+use crate::error::Refused;
+use crate::front::Front;
+use crate::names::TopicName;
+use crate::partition::Partition;
+use crate::transactions::{Part, TransactionId};
+use crate::wire::{
+    AddPartitions, AddSubscriptions, EndTransaction, NewTransaction, ServerError,
+    TransactionResponse,
+};
+
+/// When a transaction was last found open, by stream and subscription. Saves a read of metadata for each message.
+pub(super) type Joined = HashMap<(TransactionId, u64, Option<String>), i64>;
+
+/// How long such a finding counts, and how many are kept.
+const JOINED_MS_MAX: u64 = 1_000;
+const JOINED_MAX: usize = 1_000;
+
+fn answer(request_id: u64, id: TransactionId, done: Result<(), Refused>) -> TransactionResponse {
+    let (error, message) = done.err().map(|it| (i32::from(it.error), it.message)).unzip();
+    TransactionResponse {
+        request_id,
+        txnid_least_bits: Some(id),
+        txnid_most_bits: Some(0),
+        error,
+        message,
+    }
+}
+
+impl Session {
+    pub(super) fn begin(&self, of: &NewTransaction, caller: &Caller) -> TransactionResponse {
+        let may = |operation| caller.may_with_any(operation, Resource::Topic);
+        let begun = match may(Operation::Write) || may(Operation::Read) {
+            true => self.front.transactions.begin(caller.principal(), of.timeout_ms),
+            false => {
+                Err(Refused::new(ServerError::AuthorizationError, "the user may not use any topic"))
+            }
+        };
+        answer(of.request_id, begun.clone().unwrap_or(0), begun.map(drop))
+    }
+
+    pub(super) fn add_partitions(
+        &self,
+        of: &AddPartitions,
+        caller: &Caller,
+    ) -> TransactionResponse {
+        let id = of.txnid_least_bits();
+        let done =
+            of.partitions.iter().try_for_each(|topic| self.add_part(id, topic, None, caller));
+        answer(of.request_id, id, done)
+    }
+
+    pub(super) fn add_subscriptions(
+        &self,
+        of: &AddSubscriptions,
+        caller: &Caller,
+    ) -> TransactionResponse {
+        let id = of.txnid_least_bits();
+        let mut all = of.subscriptions.iter();
+        let done = all
+            .try_for_each(|it| self.add_part(id, &it.topic, Some(it.subscription.clone()), caller));
+        answer(of.request_id, id, done)
+    }
+
+    fn add_part(
+        &self,
+        id: TransactionId,
+        topic: &str,
+        subscription: Option<String>,
+        caller: &Caller,
+    ) -> Result<(), Refused> {
+        let name = TopicName::parse(topic).ok_or_else(|| Refused::topic(topic))?;
+        let operation = if subscription.is_some() { Operation::Read } else { Operation::Write };
+        Front::allow(caller, operation, &name)?;
+        let stream = self.front.place_of(&name)?.ok_or_else(|| Refused::topic(topic))?.id().0;
+        let part = Part { topic: topic.to_owned(), stream, subscription, end: None };
+        self.front.transactions.join(id, caller.principal(), &part)
+    }
+
+    pub(super) fn end_transaction(
+        &mut self,
+        of: &EndTransaction,
+        caller: &Caller,
+    ) -> TransactionResponse {
+        let id = of.txnid_least_bits();
+        self.joined.retain(|(joined, ..), _| *joined != id);
+        answer(of.request_id, id, self.front.transactions.end(id, caller.principal(), of.aborts()))
+    }
+
+    /// Makes sure that a transaction is the caller's, is open, and knows of the partition or its subscription.
+    pub(super) fn join(
+        &mut self,
+        id: TransactionId,
+        partition: &Partition,
+        subscription: Option<String>,
+        caller: &Caller,
+    ) -> Result<(), Refused> {
+        let (stream, now_ms) = (partition.ledger(), self.now_ms());
+        let key = (id, stream, subscription.clone());
+        if self.joined.get(&key).is_some_and(|ms| ms.abs_diff(now_ms) < JOINED_MS_MAX) {
+            return Ok(());
+        }
+        let part = Part { topic: partition.name.to_string(), stream, subscription, end: None };
+        self.front.transactions.join(id, caller.principal(), &part)?;
+        if self.joined.len() >= JOINED_MAX {
+            self.joined.clear();
+        }
+        self.joined.insert(key, now_ms);
+        Ok(())
+    }
+}

@@ -1,0 +1,165 @@
+//! Acknowledgements of open transactions. They are kept in metadata, and move to the cursor when their transaction commits.
+//! Meanwhile their messages are not sent again, and no other transaction can acknowledge them.
+
+use std::sync::Arc;
+
+use thetis_cursor::Cursor;
+use thetis_meta::Key;
+use thetis_types::{Offset, OffsetRange};
+
+use super::{Inner, Subscription};
+use crate::acks::CUMULATIVE;
+use crate::error::Refused;
+use crate::transactions::{PendingAcks, State, TransactionId, acks_key};
+use crate::wire::{Ack, ServerError};
+
+/// What one transaction has acknowledged.
+#[derive(Default)]
+pub(super) struct Pending {
+    offsets: Cursor,
+    /// Entries that were acknowledged one by one. They are sent again after an abort.
+    entries: Vec<OffsetRange>,
+    /// Whether metadata lacks some of it.
+    is_unsaved: bool,
+}
+
+impl Pending {
+    fn ranges(&self) -> Vec<OffsetRange> {
+        let first = OffsetRange::new(Offset(0), self.offsets.mark());
+        std::iter::once(first).chain(self.offsets.ranges()).filter(|it| it.count() > 0).collect()
+    }
+}
+
+impl Inner {
+    /// The transactions that have acknowledged a part of `ranges`.
+    pub(super) fn holders(&self, ranges: &[OffsetRange]) -> impl Iterator<Item = TransactionId> {
+        let holding = self.pending.iter().filter(|(_, pending)| {
+            ranges
+                .iter()
+                .any(|it| it.count() > 0 && pending.offsets.unfinished(*it).next() != Some(*it))
+        });
+        holding.map(|(id, _)| *id)
+    }
+}
+
+impl Subscription {
+    fn pending_key(&self, id: TransactionId) -> Key {
+        acks_key(self.stream.id().0, &self.name).number(id)
+    }
+
+    /// Takes over what an earlier process, or another node, has left.
+    pub(super) fn restore(self: &Arc<Self>, all: Vec<PendingAcks>) {
+        for PendingAcks { id, ranges } in all {
+            let ranges =
+                ranges.into_iter().map(|(start, count)| OffsetRange::at(Offset(start), count));
+            self.add_pending(id, ranges.collect(), Vec::new());
+        }
+    }
+
+    fn add_pending(
+        self: &Arc<Self>,
+        id: TransactionId,
+        ranges: Vec<OffsetRange>,
+        entries: Vec<OffsetRange>,
+    ) {
+        let mut inner = self.inner.lock();
+        let pending = inner.pending.entry(id).or_insert_with(|| {
+            let (this, transactions) = (Arc::downgrade(self), self.transactions.clone());
+            tokio::spawn(async move {
+                let state = transactions.ended(id).await;
+                let Some(this) = this.upgrade() else { return };
+                let _turn = this.pending_turn.lock().await;
+                if let Err(refused) = this.resolve(id, state).await {
+                    tracing::warn!(
+                        why = refused.message,
+                        "acknowledgements of a transaction stay in metadata"
+                    );
+                }
+            });
+            Pending::default()
+        });
+        for range in ranges {
+            pending.is_unsaved |= pending.offsets.finish(range);
+        }
+        pending.entries.extend(entries);
+    }
+
+    /// Acknowledges messages in a transaction. [`Subscription::save_pending`] makes that durable.
+    pub(crate) async fn acknowledge_in(
+        self: &Arc<Self>,
+        id: TransactionId,
+        ack: &Ack,
+    ) -> Result<(), Refused> {
+        let conflict = |why| Err(Refused::new(ServerError::TransactionConflict, why));
+        let _turn = self.pending_turn.lock().await;
+        let (finished, ranges) = self.meant_by(ack)?;
+        let others: Vec<_> = self.inner.lock().holders(&ranges).filter(|it| *it != id).collect();
+        for other in others {
+            match self.transactions.state(other)? {
+                State::Open => return conflict("another transaction has acknowledged the message"),
+                state => self.resolve(other, state).await?,
+            }
+        }
+        // Two consumers have processed the same message, and only one of them may commit its results.
+        let is_done = |range: &OffsetRange| self.look(|cursor| cursor.is_finished(*range));
+        if finished.iter().any(|it| it.ranges.iter().all(is_done)) {
+            return conflict("the message is acknowledged already");
+        }
+        let entries = finished.iter().map(|it| it.entry).filter(|_| ack.ack_type != CUMULATIVE);
+        self.add_pending(id, ranges, entries.collect());
+        Ok(())
+    }
+
+    /// Writes all that a transaction has acknowledged so far, so that many acknowledgements share one write.
+    pub(crate) async fn save_pending(&self, id: TransactionId) -> Result<(), Refused> {
+        let _turn = self.pending_turn.lock().await;
+        let ranges =
+            self.inner.lock().pending.get(&id).filter(|it| it.is_unsaved).map(Pending::ranges);
+        let Some(ranges) = ranges.filter(|_| self.is_durable()) else { return Ok(()) };
+        self.transactions.acks().change(&self.pending_key(id), |record| {
+            let ranges = ranges.iter().map(|it| (it.start.0, it.count())).collect();
+            *record = Some(PendingAcks { id, ranges });
+            Ok(())
+        })?;
+        // The next owner of the partition may have read the pending acknowledgements before this write. It has fenced
+        // the log of cursors before that, so an append that succeeds now shows that there is no such owner yet.
+        self.write(self.position.probe()).await?;
+        self.inner.lock().pending.entry(id).and_modify(|it| it.is_unsaved = false);
+        Ok(())
+    }
+
+    /// Forgets the acknowledgements of all transactions, because the subscription begins anew or ends.
+    pub(crate) async fn drop_pending(&self) -> Result<(), Refused> {
+        let _turn = self.pending_turn.lock().await;
+        let ids: Vec<_> = self.inner.lock().pending.keys().copied().collect();
+        for id in ids {
+            self.resolve(id, self.transactions.state(id)?).await?;
+        }
+        Ok(())
+    }
+
+    /// Moves the acknowledgements of a committed transaction to the cursor; has the messages of any other sent again. The
+    /// caller holds `pending_turn`.
+    async fn resolve(&self, id: TransactionId, state: State) -> Result<(), Refused> {
+        let record = {
+            let mut inner = self.inner.lock();
+            let Some(pending) = inner.pending.remove(&id) else { return Ok(()) };
+            if state == State::Committed {
+                self.note(&mut inner, &pending.ranges(), &pending.entries)
+            } else {
+                let starts = pending.entries.iter().map(|it| it.start);
+                let sent: Vec<_> =
+                    starts.filter(|it| inner.delivery.end_of(*it).is_some()).collect();
+                let consumers: Vec<_> =
+                    inner.delivery.consumers().filter(|_| !sent.is_empty()).collect();
+                for consumer in consumers {
+                    inner.delivery.refuse(consumer, Some(&sent), self.look(Cursor::mark));
+                }
+                None
+            }
+        };
+        self.wake.notify_one();
+        self.write(record).await?;
+        self.transactions.acks().delete(self.pending_key(id))
+    }
+}

@@ -1,0 +1,386 @@
+//! Transactions: one record in metadata decides each of them (docs/formats/pulsar-transactions.md).
+//!
+//! Messages and pending acknowledgements carry the id of their transaction, and their reader asks here for its state. So
+//! partitions need no markers and no recovery, and any node can coordinate any transaction. A commit deletes the record:
+//! an id without one counts as committed. The record of an aborted transaction stays while anything carries its id.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use thetis_catalog::{Catalog, Partition as Place};
+use thetis_meta::Key;
+use thetis_meta::record::RecordKind;
+use thetis_records::pulsar::metadata_of;
+use thetis_stream::Stream;
+use thetis_types::{EntryFormat, StoredEntry};
+use tokio::sync::Notify;
+
+use crate::error::Refused;
+use crate::stored::Stored;
+use crate::wire::ServerError;
+
+const TRANSACTION: RecordKind = RecordKind { kind: 0x0a03, schema: 1 };
+const PENDING_ACKS: RecordKind = RecordKind { kind: 0x0a04, schema: 1 };
+
+/// How long a transaction may stay open if its client names no time-out, and at most.
+const TIMEOUT_MS: u64 = 60_000;
+const TIMEOUT_MS_MAX: u64 = 86_400_000;
+
+/// How long after an abort messages may still reach a stream, because they were accepted just before it.
+const LATE_MS_MAX: i64 = 3_600_000;
+
+/// States of ended transactions that are cached.
+const CACHED_MAX: usize = 100_000;
+
+/// First and longest pause between two looks at an open transaction. It may time out, or end on another node.
+const LOOK_PAUSE_MIN: Duration = Duration::from_millis(10);
+const LOOK_PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// Random bits in an id. The time is above them, so that the id of a committed transaction is not given out again.
+const RANDOM_BITS: u32 = 20;
+
+/// The lower half of a transaction's id in the protocol. The upper half numbers the coordinator, and is 0.
+pub(crate) type TransactionId = u64;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum State {
+    Open,
+    Committed,
+    Aborted,
+}
+
+/// A transaction that is open or aborted.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(crate) struct Transaction {
+    id: TransactionId,
+    /// The principal that began it; no other may use it.
+    pub(crate) owner: String,
+    pub(crate) deadline_ms: i64,
+    pub(crate) aborted_ms: Option<i64>,
+    pub(crate) parts: Vec<Part>,
+}
+
+/// A partition that a transaction writes to, or a subscription in which it acknowledges.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(crate) struct Part {
+    pub(crate) topic: String,
+    pub(crate) stream: u64,
+    pub(crate) subscription: Option<String>,
+    /// An offset behind all messages of an aborted transaction, once that is known.
+    pub(crate) end: Option<u64>,
+}
+
+/// What a transaction has acknowledged in one subscription.
+#[derive(PartialEq, Debug, Serialize, Deserialize)]
+pub(crate) struct PendingAcks {
+    pub(crate) id: TransactionId,
+    /// Starts and counts.
+    pub(crate) ranges: Vec<(u64, u64)>,
+}
+
+/// The transactions of all nodes. Every function blocks.
+pub(crate) struct Transactions {
+    catalog: Arc<Catalog>,
+    cached: Mutex<HashMap<TransactionId, State>>,
+    /// Told when one ends on this node.
+    ends: Notify,
+}
+
+fn all_key() -> Key {
+    Key::of("pulsar").word("transactions")
+}
+
+fn key(id: TransactionId) -> Key {
+    all_key().number(id)
+}
+
+/// The pending acknowledgements of a subscription are below this key, by transaction.
+pub(crate) fn acks_key(stream: u64, subscription: &str) -> Key {
+    Key::of("pulsar").word("acks").number(stream).text(subscription)
+}
+
+fn owned<'a>(
+    record: &'a mut Option<Transaction>,
+    owner: &str,
+) -> Result<&'a mut Transaction, Refused> {
+    let unknown = || Refused::new(ServerError::TransactionNotFound, "there is no such transaction");
+    record.as_mut().filter(|it| it.owner == owner).ok_or_else(unknown)
+}
+
+fn abort(record: &mut Option<Transaction>, now_ms: i64) {
+    // Nothing carries the id of one without parts.
+    record.take_if(|it| it.parts.is_empty());
+    if let Some(transaction) = record {
+        transaction.aborted_ms.get_or_insert(now_ms);
+    }
+}
+
+impl Transaction {
+    fn check_open(&self, now_ms: i64) -> Result<(), Refused> {
+        match self.aborted_ms.is_none() && now_ms < self.deadline_ms {
+            true => Ok(()),
+            false => Err(Refused::new(
+                ServerError::InvalidTxnStatus,
+                "the transaction was aborted or has timed out",
+            )),
+        }
+    }
+}
+
+impl Transactions {
+    pub(crate) fn new(catalog: Arc<Catalog>) -> Transactions {
+        Transactions { catalog, cached: Mutex::default(), ends: Notify::new() }
+    }
+
+    fn records(&self) -> Stored<'_> {
+        Stored(&*self.catalog.environment().meta, TRANSACTION)
+    }
+
+    /// The records of [`PendingAcks`].
+    pub(crate) fn acks(&self) -> Stored<'_> {
+        Stored(&*self.catalog.environment().meta, PENDING_ACKS)
+    }
+
+    fn now_ms(&self) -> i64 {
+        self.catalog.environment().clock.wall_ms()
+    }
+
+    pub(crate) fn begin(
+        &self,
+        owner: &str,
+        timeout_ms: Option<u64>,
+    ) -> Result<TransactionId, Refused> {
+        let timeout_ms = timeout_ms.filter(|ms| *ms > 0).unwrap_or(TIMEOUT_MS).min(TIMEOUT_MS_MAX);
+        loop {
+            let now_ms = self.now_ms();
+            let random = self.catalog.environment().entropy.next_u64() >> (u64::BITS - RANDOM_BITS);
+            let id = (now_ms.cast_unsigned() << RANDOM_BITS) | random;
+            let deadline_ms = now_ms + timeout_ms.cast_signed();
+            let new = || Transaction {
+                id,
+                owner: owner.to_owned(),
+                deadline_ms,
+                aborted_ms: None,
+                parts: Vec::new(),
+            };
+            let is_new = self.records().change(&key(id), |record| {
+                let is_new = record.is_none();
+                record.get_or_insert_with(new);
+                Ok(is_new)
+            })?;
+            if is_new {
+                return Ok(id);
+            }
+        }
+    }
+
+    /// Adds a part to an open transaction. Nothing may carry the id before that.
+    pub(crate) fn join(&self, id: TransactionId, owner: &str, part: &Part) -> Result<(), Refused> {
+        self.records().change(&key(id), |record| {
+            let transaction = owned(record, owner)?;
+            transaction.check_open(self.now_ms())?;
+            let is_same =
+                |it: &Part| it.stream == part.stream && it.subscription == part.subscription;
+            if !transaction.parts.iter().any(is_same) {
+                transaction.parts.push(part.clone());
+            }
+            Ok(())
+        })
+    }
+
+    pub(crate) fn end(&self, id: TransactionId, owner: &str, aborts: bool) -> Result<(), Refused> {
+        self.records().change(&key(id), |record| {
+            let transaction = owned(record, owner)?;
+            if aborts {
+                abort(record, self.now_ms());
+            } else {
+                transaction.check_open(self.now_ms())?;
+                *record = None;
+            }
+            Ok(())
+        })?;
+        self.ends.notify_waiters();
+        Ok(())
+    }
+
+    /// The record of a transaction. Aborts one that has timed out: clocks differ, so only that write decides.
+    pub(crate) fn get(&self, id: TransactionId) -> Result<Option<Transaction>, Refused> {
+        self.records().change(&key(id), |record: &mut Option<Transaction>| {
+            let now_ms = self.now_ms();
+            if record.as_ref().is_some_and(|it| it.deadline_ms <= now_ms) {
+                abort(record, now_ms);
+            }
+            Ok(record.clone())
+        })
+    }
+
+    /// The state of a transaction whose id a message or an acknowledgement carries.
+    pub(crate) fn state(&self, id: TransactionId) -> Result<State, Refused> {
+        if let Some(state) = self.cached.lock().get(&id) {
+            return Ok(*state);
+        }
+        let state = match self.get(id)? {
+            None => State::Committed,
+            Some(Transaction { aborted_ms: Some(_), .. }) => State::Aborted,
+            Some(_) => return Ok(State::Open),
+        };
+        let mut cached = self.cached.lock();
+        if cached.len() >= CACHED_MAX {
+            cached.clear();
+        }
+        cached.insert(id, state);
+        Ok(state)
+    }
+
+    /// Waits until a transaction has ended. Cancel safe.
+    pub(crate) async fn ended(&self, id: TransactionId) -> State {
+        let mut pause = LOOK_PAUSE_MIN;
+        loop {
+            let any_ends = self.ends.notified();
+            if let Ok(state @ (State::Committed | State::Aborted)) = self.state(id) {
+                return state;
+            }
+            let _ = tokio::time::timeout(pause, any_ends).await;
+            pause = (2 * pause).min(LOOK_PAUSE_MAX);
+        }
+    }
+
+    /// Empties the entries of aborted transactions, and cuts `entries` off at the first of an open one, which it returns.
+    pub(crate) fn keep_committed(
+        &self,
+        stream: &Stream,
+        entries: &mut Vec<StoredEntry>,
+    ) -> Result<Option<TransactionId>, Refused> {
+        for (at, entry) in entries.iter_mut().enumerate() {
+            let metadata =
+                (entry.format == EntryFormat::PulsarMessage).then(|| metadata_of(&entry.payload));
+            let Some(id) = metadata.and_then(|it| it.ok()?.txnid_least_bits) else { continue };
+            match self.state(id)? {
+                State::Open => {
+                    entries.truncate(at);
+                    return Ok(Some(id));
+                }
+                // If it was trimmed since it was read, the record of its abort may be gone.
+                State::Committed if entry.range().end > stream.trim_offset() => {}
+                State::Committed | State::Aborted => entry.payload = Bytes::new(),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Aborts transactions that have timed out, and forgets aborted ones whose id nothing carries any more.
+    pub(crate) fn sweep(
+        &self,
+        place_of: impl Fn(&str) -> Result<Option<Place>, Refused>,
+    ) -> Result<(), Refused> {
+        let now_ms = self.now_ms();
+        self.records().each(all_key(), |key, seen: Transaction| {
+            match seen.aborted_ms {
+                None if seen.deadline_ms <= now_ms => return self.get(seen.id).map(drop),
+                Some(aborted_ms) if now_ms - aborted_ms > LATE_MS_MAX => {}
+                _ => return Ok(()),
+            }
+            let mut parts = Vec::new();
+            for part in &seen.parts {
+                parts.extend(self.left_of(seen.id, part, place_of(&part.topic)?)?);
+            }
+            if parts == seen.parts {
+                return Ok(());
+            }
+            self.records().change(key, |record| {
+                // Otherwise another node has removed its parts meanwhile, and the next round tries again.
+                if record.as_ref() == Some(&seen) {
+                    *record = (!parts.is_empty())
+                        .then(|| Transaction { parts: parts.clone(), ..seen.clone() });
+                }
+                Ok(())
+            })
+        })
+    }
+
+    /// What has to be remembered of a part of an aborted transaction.
+    fn left_of(
+        &self,
+        id: TransactionId,
+        part: &Part,
+        place: Option<Place>,
+    ) -> Result<Option<Part>, Refused> {
+        Ok(match (place.filter(|it| it.id().0 == part.stream), &part.subscription) {
+            (Some(Place::Elsewhere(_)), _) => Some(part.clone()),
+            (_, Some(subscription)) => {
+                self.acks().delete(acks_key(part.stream, subscription).number(id))?;
+                None
+            }
+            (None, None) => None,
+            (Some(Place::Here(stream)), None) => {
+                let end = part.end.unwrap_or(stream.committed_end().0);
+                (stream.trim_offset().0 < end).then(|| Part { end: Some(end), ..part.clone() })
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use thetis_catalog::{Defaults, Format, TopicSpec};
+    use thetis_meta::MemoryStore;
+    use thetis_stream::{Append, Limits, Store};
+    use thetis_types::clock::{ManualClock, SeededEntropy};
+    use thetis_types::{Entry, Offset};
+    use thetis_wal::memory::MemoryWal;
+
+    use super::*;
+
+    fn part(stream: u64, end: Option<u64>) -> Part {
+        Part { topic: "orders".into(), stream, subscription: None, end }
+    }
+
+    #[test]
+    fn the_records_are_the_golden_ones() {
+        let (owner, parts) = ("User:alice".into(), vec![part(3, Some(40))]);
+        let transaction =
+            Transaction { id: 7, owner, deadline_ms: 2_000, aborted_ms: Some(1_000), parts };
+        let golden: &[u8] = include_bytes!("../golden/transaction-v1.bin");
+        assert_eq!(TRANSACTION.seal(&serde_json::to_vec(&transaction).unwrap()), golden);
+        let acks = PendingAcks { id: 7, ranges: vec![(10, 5)] };
+        let golden: &[u8] = include_bytes!("../golden/pending-acks-v1.bin");
+        assert_eq!(PENDING_ACKS.seal(&serde_json::to_vec(&acks).unwrap()), golden);
+    }
+
+    #[test]
+    fn an_abort_is_remembered_until_its_messages_are_trimmed() {
+        let (clock, entropy) = (Arc::new(ManualClock::default()), Arc::new(SeededEntropy::new(1)));
+        let (wal, meta) =
+            (Arc::new(MemoryWal::default()), Arc::new(MemoryStore::new(clock.clone())));
+        let store = Store::open(wal, meta, clock.clone(), entropy, Limits::default()).unwrap().0;
+        let catalog = Catalog::open(Arc::new(store), Defaults::default()).unwrap();
+        let spec = TopicSpec {
+            name: "orders".into(),
+            partitions: 1,
+            format: Format::Pulsar,
+            configs: [].into(),
+        };
+        let stream = catalog.create(spec).unwrap().partition(0).unwrap().clone();
+        let transactions = Transactions::new(Arc::new(catalog));
+        let id = transactions.begin("alice", None).unwrap();
+        transactions.join(id, "alice", &part(stream.id().0, None)).unwrap();
+        let append =
+            || drop(stream.append(&Append::of(Entry::of_record("x".into(), 0))).unwrap().wait());
+        let is_aborted_a_day_later = || {
+            clock.advance(Duration::from_secs(86_400));
+            transactions.sweep(|_| Ok(Some(Place::Here(stream.clone())))).unwrap();
+            transactions.get(id).unwrap().map(|it| it.aborted_ms.is_some())
+        };
+        for _ in 0..3 {
+            append();
+            assert_eq!(is_aborted_a_day_later(), Some(true));
+        }
+        assert!(transactions.end(id, "alice", false).is_err());
+        stream.trim(Offset(2)).unwrap();
+        assert_eq!(is_aborted_a_day_later(), None);
+    }
+}
