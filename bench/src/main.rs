@@ -9,6 +9,7 @@ mod object;
 mod plot;
 mod process;
 mod profiles;
+mod pulsar;
 mod recovery;
 mod report;
 mod text;
@@ -39,6 +40,8 @@ enum Bench {
     KafkaOverhead(kafka::overhead::OverheadArgs),
     /// Three nodes over the wire, beside one node and three brokers of Apache Kafka.
     Cluster(cluster::ClusterArgs),
+    /// The server in the Pulsar protocol, beside Apache Pulsar.
+    Pulsar(pulsar::PulsarArgs),
     /// The server in the text protocol, beside a Walrus node.
     Text(text::TextArgs),
     /// What many idle topics cost.
@@ -67,6 +70,7 @@ fn main() -> Result<()> {
         Bench::Kafka(args) => kafka::run(&args),
         Bench::KafkaOverhead(args) => kafka::overhead::run(&args),
         Bench::Cluster(args) => cluster::run(&args),
+        Bench::Pulsar(args) => pulsar::run(&args),
         Bench::Text(args) => text::run(&args),
         Bench::Topics(args) => topics::run(&args),
         Bench::Object(args) => object::run(&args),

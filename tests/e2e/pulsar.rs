@@ -1,9 +1,16 @@
-//! Pulsar's own client beside a Kafka client on one topic, and what a subscription knows after a kill.
+//! The Pulsar protocol: one topic for several protocols, what holds across kills, and the answers of a real broker.
+
+use std::fs;
+use std::process::Command;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use thetis_e2e::driver::Driver;
-use thetis_e2e::reproduce;
 use thetis_e2e::server::{Server, Stop, free_address};
+use thetis_e2e::{pulsar, repository, reproduce, say};
+
+use crate::cluster::{await_copies, await_takeover};
+use crate::soak::memory_bytes;
 
 /// Messages of one batch, as the client program sends them.
 const BATCH: usize = 100;
@@ -53,4 +60,169 @@ fn only_committed_records_of_kafka_are_seen() {
     let url = format!("pulsar://{address}");
     let found = Driver::python("pulsar_committed.py", &[&url, server.bootstrap()]).finish_json();
     assert_eq!(found, [json!({ "read": ["first", "second"] }), json!({ "more": false })]);
+}
+
+/// A server with listeners for Pulsar's clients and tools.
+struct Node {
+    server: Server,
+    address: String,
+    http: String,
+}
+
+impl Node {
+    fn start(test: &str, flags: &[&str]) -> Option<Node> {
+        reproduce(test);
+        let (address, http) = (free_address(), free_address());
+        let own = ["--pulsar", &address, "--pulsar-http", &http, "--upkeep-interval=200ms"];
+        let flags: Vec<String> = own.iter().chain(flags).map(ToString::to_string).collect();
+        Some(Node { server: Server::start_with_text_and(test, &flags)?, address, http })
+    }
+
+    /// Runs a case of `pulsar_cases.py`; kills and restarts the server whenever it asks for that.
+    fn run(&mut self, case: &str) {
+        self.run_with(case, |server| server.restart(Stop::Kill));
+    }
+
+    fn run_with(&mut self, case: &str, mut kill: impl FnMut(&mut Server)) {
+        let mut driver = Driver::python(
+            "pulsar_cases.py",
+            &[case, &self.address, &self.http, self.server.bootstrap()],
+        );
+        while let Some(line) = driver.next_line() {
+            if line == "kill" {
+                kill(&mut self.server);
+                driver.send("done");
+            }
+        }
+        driver.finish();
+    }
+}
+
+#[test]
+fn transactions_outlive_a_kill() {
+    let Some(mut node) = Node::start("pulsar::transactions_outlive_a_kill", &[]) else { return };
+    node.run("transactions");
+}
+
+#[test]
+fn kills_under_load_keep_acknowledgements_and_order() {
+    let Some(mut node) =
+        Node::start("pulsar::kills_under_load_keep_acknowledgements_and_order", &[])
+    else {
+        return;
+    };
+    node.run("kills");
+}
+
+#[test]
+fn policies_limit_backlogs() {
+    let Some(mut node) = Node::start("pulsar::policies_limit_backlogs", &[]) else { return };
+    node.run("limits");
+}
+
+#[test]
+fn transactions_outlive_the_loss_of_a_node() {
+    const TEST: &str = "pulsar::transactions_outlive_the_loss_of_a_node";
+    let (meeting, admins) = (free_address(), [free_address(), free_address(), free_address()]);
+    let nodes = [("--cluster", 0), ("--join", 1), ("--join", 2)]
+        .map(|(flag, n)| Node::start(TEST, &[flag, &meeting, "--admin", &admins[n]]));
+    let [Some(mut first), Some(mut second), Some(_third)] = nodes else { return };
+    await_copies(&admins);
+    first.run_with("transactions", |_| {
+        second.server.stop(Stop::Kill);
+        await_takeover(&admins[0]);
+    });
+}
+
+#[test]
+fn forty_thousand_holes_take_little_memory() {
+    const GROWTH_BYTES_MAX: f64 = 64e6;
+    let Some(mut node) = Node::start("pulsar::forty_thousand_holes_take_little_memory", &[]) else {
+        return;
+    };
+    let empty = memory_bytes(node.server.process());
+    node.run("holes");
+    let growth = memory_bytes(node.server.process()) - empty;
+    assert!(growth < GROWTH_BYTES_MAX, "{growth} bytes more than an empty server");
+}
+
+#[test]
+fn tokens_are_signed_with_the_secret() {
+    let secret = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&secret, [b's'; 32]).unwrap();
+    let flags = [
+        "--pulsar-authenticate=true",
+        "--pulsar-token-secret-file",
+        secret.path().to_str().unwrap(),
+    ];
+    let Some(mut node) = Node::start("pulsar::tokens_are_signed_with_the_secret", &flags) else {
+        return;
+    };
+    node.run("tokens");
+}
+
+#[test]
+fn a_plain_topic_is_read_through_three_protocols() {
+    let Some(mut node) = Node::start("pulsar::a_plain_topic_is_read_through_three_protocols", &[])
+    else {
+        return;
+    };
+    let (host, port) = node.server.text().split_once(':').unwrap();
+    let mut text = thetis_text::client::Client::connect(host, port.parse().unwrap(), None).unwrap();
+    text.register("plain", None).unwrap();
+    text.put("plain", "a").unwrap();
+    text.append("plain", &["b", "c"]).unwrap();
+    node.run("plain");
+    let read: Vec<_> = std::iter::from_fn(|| text.get("plain").unwrap()).collect();
+    assert_eq!(read, ["a", "b", "c", "d", "e"]);
+}
+
+/// Compares a broker with `answers.txt`, without the lines that are marked as the other broker's.
+fn check_answers(address: &str, http: &str, own: &str, other: &str) {
+    let recorded = fs::read_to_string(repository().join("tests/clients/pulsar/answers.txt"))
+        .expect("it is there");
+    let lines = recorded.lines().filter(|line| !line.starts_with('#') && !line.starts_with(other));
+    let expected: Vec<&str> = lines.map(|line| line.trim_start_matches(own)).collect();
+    let found = Driver::python("pulsar_answers.py", &[address, http]).finish();
+    let differences: Vec<_> = found.iter().zip(&expected).filter(|(a, b)| a != *b).collect();
+    assert!(differences.is_empty(), "{own}found and expected: {differences:#?}");
+    assert_eq!(found.len(), expected.len());
+}
+
+#[test]
+fn answers_are_the_recorded_ones() {
+    let Some(node) = Node::start("pulsar::answers_are_the_recorded_ones", &[]) else { return };
+    check_answers(&node.address, &node.http, "Thetis: ", "Pulsar: ");
+}
+
+#[test]
+#[ignore = "needs Apache Pulsar: cargo xtask experiment pulsar-answers"]
+fn both_answer_alike() {
+    answers_are_the_recorded_ones();
+    let (home, address, http) = (tempfile::tempdir().unwrap(), free_address(), free_address());
+    let broker = Driver::spawn(&mut pulsar::command(home.path(), &address, &http));
+    let mut looks = (0..600).inspect(|_| std::thread::sleep(Duration::from_secs(1)));
+    assert!(looks.any(|_| pulsar::is_ready(&http)), "Apache Pulsar does not start");
+    check_answers(&address, &http, "Pulsar: ", "Thetis: ");
+    check_with_java(&address);
+    broker.kill();
+}
+
+fn check_with_java(address: &str) {
+    let mut java = Command::new("java");
+    java.args([
+        "-XX:TieredStopAtLevel=1",
+        "-cp",
+        ".tools/pulsar-client/*",
+        "tests/clients/pulsar/Checks.java",
+    ]);
+    java.arg(format!("pulsar://{address}")).current_dir(repository());
+    Driver::spawn(&mut java).finish().iter().for_each(|line| say(line));
+}
+
+#[test]
+#[ignore = "needs Pulsar's Java client: cargo xtask conformance pulsar"]
+fn the_java_client_works() {
+    let Some(node) = Node::start("pulsar::the_java_client_works", &[]) else { return };
+    check_with_java(&node.address);
 }

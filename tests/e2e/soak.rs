@@ -106,7 +106,7 @@ pub(crate) fn disk_bytes(directory: &Path) -> f64 {
 }
 
 /// Memory of a process that is its own: without pages of files, which the system takes back when it likes.
-fn memory_bytes(process: u32) -> f64 {
+pub(crate) fn memory_bytes(process: u32) -> f64 {
     let status = fs::read_to_string(format!("/proc/{process}/status"));
     let status = status.expect("the server runs");
     let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"));

@@ -12,6 +12,7 @@ pub mod etcd;
 pub mod machine;
 pub mod network;
 pub mod proxy;
+pub mod pulsar;
 pub mod s3;
 pub mod seed;
 pub mod server;

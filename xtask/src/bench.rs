@@ -32,6 +32,9 @@ pub(crate) fn run(repository: &Path, arguments: &[&str]) -> Result<bool> {
     if is_one_of(&WITH_S3) {
         tools::s3_server(repository)?;
     }
+    if is_one_of(&["pulsar"]) && !is_one_of(&["--alone", "--help"]) {
+        tools::pulsar(repository, "broker")?;
+    }
     let mut build = cargo_build(repository);
     build.args(BENCH);
     if !is_one_of(&WITHOUT_SERVER) {

@@ -133,6 +133,7 @@ const EXPERIMENTS: [Experiment; 14] = [
 pub(crate) fn run(repository: &Path, arguments: &[&str]) -> Result<bool> {
     let (name, times) = match arguments {
         ["spec"] => return spec::run_large(repository),
+        ["pulsar-answers"] => return crate::pulsar::answers(repository),
         [name] => (name, None),
         [name, "--times", times] => {
             (name, Some(times.parse().with_context(|| format!("{times} is no number"))?))
@@ -141,7 +142,7 @@ pub(crate) fn run(repository: &Path, arguments: &[&str]) -> Result<bool> {
     };
     let Some(experiment) = EXPERIMENTS.iter().find(|experiment| experiment.name == *name) else {
         let names: Vec<&str> = EXPERIMENTS.iter().map(|experiment| experiment.name).collect();
-        bail!("there is no experiment {name}, only spec, {}", names.join(", "));
+        bail!("there is no experiment {name}, only spec, pulsar-answers, {}", names.join(", "));
     };
     let mut cargo = match experiment.suite {
         Suite::EndToEnd => {

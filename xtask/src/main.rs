@@ -7,6 +7,7 @@ mod conformance;
 mod count;
 mod experiment;
 mod package;
+mod pulsar;
 mod spec;
 mod test;
 mod tidy;
@@ -28,6 +29,8 @@ usage: cargo xtask COMMAND
          Apache Kafka and to Thetis. `spec`: large models of the specification
   conformance kafka  run the test suites of Kafka's clients and write docs/conformance/kafka.md; with names of suites,
          run only these
+  conformance pulsar  run the tests with Pulsar's clients for Python and Java; `experiment pulsar-answers` and
+         `bench pulsar` compare with Apache Pulsar
   bench  measure beside rivals: `bench embedded`, `bench kafka`, `bench cluster`, `bench text`,
          `bench topics`, `bench recovery`, `bench object`, `bench profiles`; each takes --help.
          `bench plot FILE` draws what was measured. With --rivals, builds RocksDB and raft-engine too";
@@ -43,6 +46,7 @@ fn main() -> ExitCode {
         ["tidy"] => tidy::run(&repository()),
         ["experiment", rest @ ..] => experiment::run(&repository(), rest),
         ["conformance", "kafka", rest @ ..] => conformance::run(&repository(), rest),
+        ["conformance", "pulsar"] => pulsar::conformance(&repository()),
         ["bench", rest @ ..] => bench::run(&repository(), rest),
         _ => {
             eprintln!("{USAGE}");

@@ -173,11 +173,25 @@ fn java() -> Result<()> {
 
 /// Apache Kafka with its tools and all that they need, as its makers publish it, unless it is there.
 pub(crate) fn kafka(repository: &Path) -> Result<()> {
+    maven_project(repository, "tests/clients/java/pom.xml", ".tools/kafka")
+}
+
+/// The `client` or the `broker` of Apache Pulsar, unless it is there.
+pub(crate) fn pulsar(repository: &Path, part: &str) -> Result<()> {
+    maven_project(
+        repository,
+        &format!("tests/clients/pulsar/{part}.xml"),
+        &format!(".tools/pulsar-{part}"),
+    )
+}
+
+/// Copies all that a Maven project depends on into a directory.
+fn maven_project(repository: &Path, project: &str, jars: &str) -> Result<()> {
     java()?;
-    let project = repository.join("tests/clients/java/pom.xml");
+    let project = repository.join(project);
     let wanted = fs::read_to_string(&project)
         .with_context(|| format!("could not read {}", project.display()))?;
-    let jars = repository.join(".tools/kafka");
+    let jars = repository.join(jars);
     let mark = jars.join("installed.xml");
     if fs::read_to_string(&mark).is_ok_and(|installed| installed == wanted) {
         return Ok(());

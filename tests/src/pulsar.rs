@@ -1,0 +1,67 @@
+//! Apache Pulsar in one process on loopback, for comparisons: how it is started, and when it is ready.
+
+use std::fs;
+use std::io::{self, Read as _, Write as _};
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::Command;
+
+use crate::repository;
+use crate::server::free_address;
+
+/// Packages of the JVM into which it reaches.
+const OPENED: &str = "java.base/java.io java.base/java.lang java.base/java.nio java.base/java.util \
+    java.base/java.util.zip java.base/jdk.internal.misc java.base/jdk.internal.platform java.base/sun.net \
+    java.management/sun.management jdk.management/com.sun.management.internal";
+
+/// The command that runs it in the empty directory `home`, with its protocol and HTTP at two loopback addresses.
+///
+/// # Panics
+/// When no file can be written.
+#[must_use]
+pub fn command(home: &Path, address: &str, http: &str) -> Command {
+    let bookie = free_address();
+    let [port, http, bookie] =
+        [address, http, &bookie].map(|it| it.trim_start_matches("127.0.0.1:"));
+    let settings = include_str!("../clients/pulsar/broker.conf");
+    fs::write(
+        home.join("broker.conf"),
+        format!("{settings}brokerServicePort={port}\nwebServicePort={http}\n"),
+    )
+    .expect("the directory can be written to");
+    let mut java = Command::new("java");
+    // Its caches are sized by these limits.
+    java.args(["-Xmx2g", "-XX:MaxDirectMemorySize=4g", "-Djava.net.preferIPv4Stack=true"]);
+    java.args(OPENED.split(' ').map(|package| format!("--add-opens={package}=ALL-UNNAMED")));
+    java.arg("-cp").arg(repository().join(".tools/pulsar-broker/*"));
+    java.args([
+        "org.apache.pulsar.PulsarStandaloneStarter",
+        "--config",
+        "broker.conf",
+        "-nfw",
+        "-nss",
+    ]);
+    java.args([
+        "--metadata-dir",
+        "meta",
+        "--bookkeeper-dir",
+        "bookie",
+        "--bookkeeper-port",
+        bookie,
+    ]);
+    java.current_dir(home);
+    java
+}
+
+/// Whether it has created the topic of its transaction coordinators, which it does last.
+#[must_use]
+pub fn is_ready(http: &str) -> bool {
+    let ask = || -> io::Result<String> {
+        let mut socket = TcpStream::connect(http)?;
+        socket.write_all(b"GET /admin/v2/persistent/pulsar/system/partitioned?includeSystemTopic=true HTTP/1.0\r\n\r\n")?;
+        let mut answer = String::new();
+        socket.read_to_string(&mut answer)?;
+        Ok(answer)
+    };
+    ask().is_ok_and(|answer| answer.contains("transaction_coordinator_assign"))
+}
