@@ -1,10 +1,11 @@
-//! Nodes whose metadata is in a real etcd: they form a cluster, outlast the store and each other, and refuse metadata
+//! Nodes whose metadata is in a real store: they form a cluster, outlast the store and each other, and refuse metadata
 //! that is not theirs.
 
 use std::path::Path;
 
 use serde_json::Value;
 use thetis_e2e::etcd::Etcd;
+use thetis_e2e::oxia::Oxia;
 use thetis_e2e::reproduce;
 use thetis_e2e::server::{Server, Stop, free_address, run, serve};
 use thetis_e2e::wire::requests::eventually;
@@ -71,6 +72,16 @@ fn nodes_outlast_etcd_and_each_other() {
     reproduce(test);
     let mut etcd = Etcd::start();
     outlast(test, &etcd.url(), |runs| if runs { etcd.start_again() } else { etcd.stop() });
+}
+
+#[test]
+#[ignore = "needs Oxia's server, which no package registry has"]
+fn nodes_outlast_oxia_and_each_other() {
+    let test = "metadata_stores::nodes_outlast_oxia_and_each_other";
+    reproduce(test);
+    let mut oxia = Oxia::start().expect("THETIS_E2E_OXIA names the program");
+    let url = format!("oxia://{}/thetis", oxia.address());
+    outlast(test, &url, |runs| if runs { oxia.start_again() } else { oxia.stop() });
 }
 
 #[test]

@@ -11,6 +11,7 @@ pub mod driver;
 pub mod etcd;
 pub mod machine;
 pub mod network;
+pub mod oxia;
 pub mod proxy;
 pub mod pulsar;
 pub mod s3;

@@ -23,13 +23,12 @@ use crate::error::code;
 use crate::grpc::{self, Answers, Call, Channel};
 use crate::keys::Keys;
 use crate::url::first_line;
-use crate::{Changes, Engine, RENEWAL_MAX, StoreId, StoreUrl, Trouble, Written};
+use crate::{
+    Changes, Engine, RENEWAL_MAX, REQUEST_BYTES_MAX, REQUEST_WRITES_MAX, StoreId, StoreUrl,
+    Trouble, Written,
+};
 use wire::{Compare, KeyValue, Op, OpResponse, Txn, TxnResponse};
 
-/// Writes in one transaction. etcd allows 128 operations (`--max-txn-ops`), of which inner transactions need some.
-const TXN_WRITES_MAX: u8 = 120;
-/// Bytes of a transaction with several writes. etcd allows 1.5 MiB (`--max-request-bytes`), enough for any single one.
-const TXN_BYTES_MAX: usize = 1 << 20;
 /// More than there are places in a transaction.
 const VERSIONS_PER_REVISION: u64 = 128;
 /// The first byte of a stored value.
@@ -47,7 +46,7 @@ pub(crate) struct Etcd {
 
 impl Etcd {
     pub(crate) fn new(url: &StoreUrl, keys: Keys) -> Result<Etcd, Trouble> {
-        let channel = Channel::new(url.endpoints.clone(), grpc::tls(url)?);
+        let channel = Channel::new(url.endpoints.clone(), grpc::tls(url)?, url.timeout);
         Ok(Etcd {
             channel,
             keys,
@@ -154,13 +153,13 @@ impl Etcd {
     /// depend on an earlier one. A lapsed lease fails the whole transaction, so a write with a lease is alone.
     fn operations(&self, writes: &[Write]) -> Vec<Op> {
         let (mut operations, mut written, mut bytes) = (Vec::new(), HashSet::new(), 0);
-        for (place, write) in (0..TXN_WRITES_MAX).zip(writes) {
+        for (place, write) in (0..REQUEST_WRITES_MAX).zip(writes) {
             let operation = self.operation(write, place);
             bytes += operation.encoded_len();
             let depends = write.guard.as_ref().is_some_and(|guard| written.contains(&guard.key))
                 || !written.insert(&write.key);
             let has_lease = write.lease().or(writes[0].lease()).is_some();
-            if place > 0 && (depends || has_lease || bytes > TXN_BYTES_MAX) {
+            if place > 0 && (depends || has_lease || bytes > REQUEST_BYTES_MAX) {
                 break;
             }
             operations.push(operation);
@@ -194,7 +193,9 @@ impl Engine for Etcd {
     ) -> Result<(Vec<Item>, bool), Trouble> {
         let page = match self.read(id, Op::scan(span.clone(), limit)).await {
             // etcd limits a page by its keys only.
-            Err(Trouble::TooLarge(_)) => self.read(id, Op::scan(span, TXN_WRITES_MAX.into())).await,
+            Err(Trouble::TooLarge(_)) => {
+                self.read(id, Op::scan(span, REQUEST_WRITES_MAX.into())).await
+            }
             page => page,
         }?;
         let item =

@@ -53,6 +53,8 @@ pub(crate) struct Call<'a> {
 pub(crate) struct Channel {
     endpoints: Vec<String>,
     tls: Option<TlsConnector>,
+    /// Calls wait out this much of an outage, so that a restart fails few of them. Later ones try each endpoint once.
+    patience: Duration,
     /// Counts the endpoints that were tried, so that each is followed by the next.
     turn: AtomicUsize,
     link: Mutex<Option<Link>>,
@@ -80,9 +82,13 @@ pub(crate) struct Answers {
 }
 
 impl Channel {
-    pub(crate) fn new(endpoints: Vec<String>, tls: Option<TlsConnector>) -> Channel {
+    pub(crate) fn new(
+        endpoints: Vec<String>,
+        tls: Option<TlsConnector>,
+        patience: Duration,
+    ) -> Channel {
         let (turn, link, connecting) = Default::default();
-        Channel { endpoints, tls, turn, link, connecting }
+        Channel { endpoints, tls, patience, turn, link, connecting }
     }
 
     pub(crate) async fn send(&self, call: Call<'_>, message: &[u8]) -> Result<Answers, Trouble> {
@@ -110,19 +116,21 @@ impl Channel {
         Ok(Answers { link, body, buffer, timeout: call.timeout, is_complete })
     }
 
+    pub(crate) fn is_connected(&self) -> bool {
+        self.current().is_some()
+    }
+
     fn current(&self) -> Option<Link> {
         self.link.lock().clone().filter(|link| !link.sender.is_closed() && !*link.is_left.borrow())
     }
 
-    /// A connection. Calls wait out the first `patience` of an outage, so that a restart fails few of them; later ones
-    /// try each endpoint once.
-    async fn link(&self, patience: Duration) -> Result<Link, Trouble> {
+    async fn link(&self, at_most: Duration) -> Result<Link, Trouble> {
         loop {
             if let Some(link) = self.current() {
                 return Ok(link);
             }
-            let Ok(mut away_since) = timeout(patience, self.connecting.lock()).await else {
-                return Err(Trouble::Unreachable(format!("no connection within {patience:?}")));
+            let Ok(mut away_since) = timeout(at_most, self.connecting.lock()).await else {
+                return Err(Trouble::Unreachable(format!("no connection within {at_most:?}")));
             };
             if let Some(link) = self.current() {
                 return Ok(link);
@@ -134,7 +142,9 @@ impl Channel {
                     *self.link.lock() = Some(link.clone());
                     return Ok(link);
                 }
-                Err(trouble) if since.elapsed() >= patience => return Err(trouble),
+                Err(trouble) if since.elapsed() >= self.patience.min(at_most) => {
+                    return Err(trouble);
+                }
                 Err(_) => drop(away_since),
             }
             sleep(RECONNECT_PAUSE).await;

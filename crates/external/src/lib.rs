@@ -5,7 +5,7 @@
 //! | `url` | the address of a store, with its options |
 //! | `keys` | keys as readable text in the same order (docs/formats/external-metadata.md) |
 //! | `grpc` | calls over HTTP/2 to one of several endpoints |
-//! | `etcd` | the engine for etcd |
+//! | `etcd`, `oxia` | the engines |
 //! | `store` | the port over an engine: checks, pages, watches, the bridge from callers that block |
 //!
 //! A store may be emptied or replaced while nodes run. A node that believed it would take all topics for deleted. So the
@@ -15,6 +15,7 @@ mod error;
 mod etcd;
 mod grpc;
 mod keys;
+mod oxia;
 mod store;
 mod url;
 
@@ -28,6 +29,11 @@ use thetis_meta::{Item, Key, LeaseId, Renewal, Version, Versioned, Write, WriteO
 pub use error::{ExternalError, Trouble};
 pub use store::ExternalStore;
 pub use url::{StoreUrl, UrlError};
+
+/// Writes in one request. etcd allows 128 operations (`--max-txn-ops`), of which inner transactions need some.
+const REQUEST_WRITES_MAX: u8 = 120;
+/// Bytes of a request with several writes. etcd allows 1.5 MiB (`--max-request-bytes`), enough for any single one.
+const REQUEST_BYTES_MAX: usize = 1 << 20;
 
 /// How long the renewal of a lease waits for its answer: there must be time left to ask another endpoint.
 const RENEWAL_MAX: Duration = Duration::from_secs(1);

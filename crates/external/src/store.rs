@@ -18,20 +18,22 @@ use tokio::task::JoinHandle;
 use crate::etcd::Etcd;
 use crate::grpc::RECONNECT_PAUSE;
 use crate::keys::Keys;
+use crate::oxia::Oxia;
 use crate::url::Scheme;
 use crate::{Changes, Engine, ExternalError, StoreId, StoreUrl, Trouble, Written};
 
 /// The metadata of one cluster in an external store.
 ///
-/// Leases run by the server's clock, which rounds their time up and ends them a moment late. A batch takes several
-/// requests if it does not fit into one.
+/// Leases run by the server's clock, which rounds their time up and ends them a moment late; Oxia grants at most five
+/// minutes. A batch takes several requests if it does not fit into one. On Oxia, the key of a guard must have no lease,
+/// and a batch may take effect out of order while another caller writes its keys without the same guard.
 pub struct ExternalStore {
     place: String,
     id: StoreId,
     keys: Keys,
     engine: Arc<dyn Engine>,
     followers: Mutex<Vec<(Arc<Follower>, JoinHandle<()>)>>,
-    /// Why the last read failed, and the last write: a full store answers only reads.
+    /// Why the last read failed, and the last write: a full store may still answer reads.
     read_fault: LastFault,
     write_fault: LastFault,
     runtime: Option<Runtime>,
@@ -77,6 +79,7 @@ impl ExternalStore {
         let keys = Keys { prefix: url.prefix.clone() };
         let engine: Arc<dyn Engine> = match url.scheme {
             Scheme::Etcd => Arc::new(Etcd::new(url, keys.clone()).map_err(failed)?),
+            Scheme::Oxia => Arc::new(Oxia::new(url, keys.clone()).map_err(failed)?),
         };
         let runtime = Builder::new_multi_thread()
             .worker_threads(1)

@@ -20,6 +20,7 @@ const PREFIX: &str = "thetis";
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Scheme {
     Etcd,
+    Oxia,
 }
 
 /// A checked address. It is displayed as it was written.
@@ -31,6 +32,8 @@ pub struct StoreUrl {
     pub(crate) endpoints: Vec<String>,
     /// Begins and ends with a slash.
     pub(crate) prefix: String,
+    /// Of Oxia.
+    pub(crate) namespace: String,
     pub(crate) timeout: Duration,
     pub(crate) ca: Option<PathBuf>,
     pub(crate) certificate: Option<PathBuf>,
@@ -59,10 +62,18 @@ impl StoreUrl {
             ("ca", _) => self.ca = Some(value.into()),
             ("certificate", _) => self.certificate = Some(value.into()),
             ("key", _) => self.key = Some(value.into()),
-            ("login_file", Scheme::Etcd) => self.secret = Some(value.into()),
+            ("namespace", Scheme::Oxia) => self.namespace = value,
+            ("login_file", Scheme::Etcd) | ("token_file", Scheme::Oxia) => {
+                self.secret = Some(value.into())
+            }
             ("timeout", _) => {
                 self.timeout =
                     timeout(&value).ok_or(UrlError("write a timeout from 1ms to 600s"))?;
+            }
+            (_, Scheme::Oxia) => {
+                return Err(UrlError(
+                    "the options of Oxia are namespace, ca, certificate, key, token_file and timeout",
+                ));
             }
             (_, Scheme::Etcd) => {
                 return Err(UrlError(
@@ -80,12 +91,13 @@ impl FromStr for StoreUrl {
     fn from_str(text: &str) -> Result<StoreUrl, UrlError> {
         let (scheme, rest) = match text.split_once("://") {
             Some(("etcd", rest)) => (Scheme::Etcd, rest),
-            _ => return Err(UrlError("write etcd://HOST:PORT/PREFIX")),
+            Some(("oxia", rest)) => (Scheme::Oxia, rest),
+            _ => return Err(UrlError("write etcd://HOST:PORT/PREFIX or oxia://HOST:PORT/PREFIX")),
         };
         let (place, options) = rest.split_once('?').unwrap_or((rest, ""));
         if place.contains('@') {
             return Err(UrlError(
-                "a password does not belong in the address; name a file with ?login_file=FILE",
+                "a password does not belong in the address; name a file with login_file or token_file",
             ));
         }
         let (endpoints, prefix) = place.split_once('/').unwrap_or((place, ""));
@@ -103,6 +115,7 @@ impl FromStr for StoreUrl {
             scheme,
             endpoints,
             prefix: format!("/{prefix}/"),
+            namespace: "default".to_owned(),
             timeout: TIMEOUT,
             ca: None,
             certificate: None,

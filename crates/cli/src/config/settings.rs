@@ -303,9 +303,10 @@ settings! {
     /// Address of a node whose cluster this one joins. Not needed any more once it has.
     cluster_join: Listen { key: "cluster.join", flag: "join", default: "" }
 
-    /// Store for the metadata of a cluster: etcd://HOST:PORT,HOST:PORT/PREFIX. All nodes with the same one form a
-    /// cluster, without cluster.join. Options after a ?, with & between them: ca=FILE for TLS, certificate=FILE
-    /// and key=FILE, login_file=FILE, timeout=5s. Empty: the nodes keep their metadata themselves.
+    /// Store for the metadata of a cluster: etcd://HOST:PORT,HOST:PORT/PREFIX, or the same with oxia://. All nodes
+    /// with the same one form a cluster, without cluster.join. Options after a ?, with & between them: ca=FILE for
+    /// TLS, certificate=FILE and key=FILE, timeout=5s; login_file=FILE for etcd; token_file=FILE and namespace=NAME
+    /// for Oxia. Empty: the nodes keep their metadata themselves.
     metadata_url: Option<StoreUrl> { key: "metadata.url", flag: "metadata", default: "" }
 
     /// Where the node stands: a rack, a building, a zone. The copies of a record are kept in different ones

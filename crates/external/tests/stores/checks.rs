@@ -136,7 +136,7 @@ pub(crate) fn lost_answers_are_resolved(server: &str) {
             .only_if(condition)
             .with_token(step.into())
             .guarded_by(guard.clone());
-        relay.lose_after((step % 5).into());
+        relay.lose_after((step % 8).into());
         let answer = store.write(write.clone());
         relay.lose_after(-1);
         match (answer, insist(|| resolve(&*store, &write))) {

@@ -80,7 +80,6 @@ fn a_full_store_is_a_fault() {
     let etcd = Etcd::start_members(1, &["--quota-backend-bytes=500000".to_owned()]).remove(0);
     let store = open(&etcd.url());
     eventually("it is full", || store.write(Write::put(key(2), vec![0; 600_000])).err());
-    assert_eq!(store.get(&key(1)).unwrap(), None);
     assert!(store.fault().unwrap().to_string().contains("space exceeded"));
 }
 

@@ -3,7 +3,9 @@
 
 mod checks;
 mod etcd;
+mod fake;
 mod manual;
+mod oxia;
 mod relay;
 
 use thetis_external::{ExternalStore, StoreId, StoreUrl};

@@ -1,0 +1,91 @@
+//! The way to the leader of the one shard that has all our keys: versions of different shards cannot be compared.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use prost::Message;
+use tokio_rustls::TlsConnector;
+
+use super::wire;
+use crate::grpc::{self, Answers, Call, Channel};
+use crate::url::first_line;
+use crate::{RENEWAL_MAX, StoreUrl, Trouble};
+
+pub(super) struct Router {
+    url: StoreUrl,
+    tls: Option<TlsConnector>,
+    /// The endpoints of the address, which know the leader.
+    seeds: Channel,
+    route: Mutex<Option<Arc<Route>>>,
+}
+
+/// What holds until a call fails.
+struct Route {
+    shard: i64,
+    leader: Channel,
+    headers: Vec<(&'static str, String)>,
+}
+
+impl Router {
+    pub(super) fn new(url: &StoreUrl) -> Result<Router, Trouble> {
+        let tls = grpc::tls(url)?;
+        let seeds = Channel::new(url.endpoints.clone(), tls.clone(), url.timeout);
+        Ok(Router { url: url.clone(), tls, seeds, route: Mutex::default() })
+    }
+
+    /// Sends what `request` makes of the number of the shard.
+    pub(super) async fn send<M: Message>(
+        &self,
+        path: &str,
+        request: impl FnOnce(i64) -> M,
+    ) -> Result<Answers, Trouble> {
+        let timeout = if path == wire::KEEP_ALIVE {
+            self.url.timeout.min(RENEWAL_MAX)
+        } else {
+            self.url.timeout
+        };
+        let known = self.route.lock().clone().filter(|route| route.leader.is_connected());
+        let route = match known {
+            Some(route) => route,
+            None => Arc::new(self.find(timeout).await?),
+        };
+        let call = Call { path, headers: route.headers.clone(), timeout };
+        let answers = route.leader.send(call, &request(route.shard).encode_to_vec()).await;
+        *self.route.lock() = answers.as_ref().err().is_none_or(is_session_gone).then_some(route);
+        answers
+    }
+
+    /// Also reads the token again, which may have been renewed.
+    async fn find(&self, timeout: Duration) -> Result<Route, Trouble> {
+        let token = self.url.secret.as_deref().map(first_line).transpose()?;
+        let headers =
+            Vec::from_iter(token.map(|token| ("authorization", format!("Bearer {token}"))));
+        let call = Call { path: wire::ASSIGNMENTS, headers: headers.clone(), timeout };
+        let request = wire::AssignmentsRequest { namespace: self.url.namespace.clone() };
+        let mut answers = self.seeds.send(call, &request.encode_to_vec()).await?;
+        let all: wire::Assignments = answers.next().await?.ok_or_else(Trouble::incomplete)?;
+        let ours = all
+            .namespaces
+            .into_iter()
+            .find(|it| it.name == request.namespace)
+            .and_then(|it| it.shards);
+        let ours = ours
+            .ok_or_else(|| Trouble::Setup(format!("it has no namespace {}", request.namespace)))?;
+        let has_keys = |it: &wire::Hashes| (it.min..=it.max).contains(&wire::PARTITION_HASH);
+        let shard = ours
+            .shards
+            .into_iter()
+            .find(|it| it.hashes.as_ref().is_some_and(has_keys) && !it.leader.is_empty());
+        let shard =
+            shard.ok_or_else(|| Trouble::Unreachable("its shard has no leader".to_owned()))?;
+        // A leader that is gone is not waited for: the next call asks for its successor.
+        let leader = Channel::new(vec![shard.leader], self.tls.clone(), Duration::ZERO);
+        Ok(Route { shard: shard.shard, leader, headers })
+    }
+}
+
+/// The status code alone would also fit a shard that is gone.
+pub(super) fn is_session_gone(trouble: &Trouble) -> bool {
+    matches!(trouble, Trouble::Status { message, .. } if message.contains(wire::NO_SESSION))
+}

@@ -1,0 +1,159 @@
+//! The engine for Oxia, against the fake, or against the real server if `THETIS_E2E_OXIA` names it.
+
+use thetis_e2e::oxia::Oxia;
+use thetis_meta::{Key, KeyRange, MetaError, MetaStore, Write};
+
+use crate::checks::{self, done, insist, key, listed, take_over};
+use crate::fake::{Fake, sorted};
+use crate::{open, refusal};
+
+enum Server {
+    Real(Oxia),
+    Fake(Fake),
+}
+
+impl Server {
+    fn start() -> Server {
+        Oxia::start().map_or_else(|| Server::Fake(Fake::start()), Server::Real)
+    }
+
+    fn url(&self) -> String {
+        match self {
+            Server::Real(oxia) => format!("oxia://{}", oxia.address()),
+            Server::Fake(fake) => url(fake),
+        }
+    }
+}
+
+fn url(fake: &Fake) -> String {
+    format!("oxia://{}", fake.address)
+}
+
+#[test]
+fn it_conforms() {
+    checks::conforms(&Server::start().url());
+}
+
+#[test]
+fn any_key_and_the_largest_batches_are_stored() {
+    let server = Server::start();
+    checks::keys_keep_their_order(&server.url());
+    checks::the_largest_batches_fit(&server.url());
+}
+
+#[test]
+fn leases_lapse() {
+    checks::leases_lapse(&Server::start().url());
+}
+
+#[test]
+fn lost_answers_are_resolved() {
+    checks::lost_answers_are_resolved(&Server::start().url());
+}
+
+#[test]
+fn a_busy_owner_is_fenced() {
+    checks::a_busy_owner_is_fenced(&Server::start().url());
+}
+
+#[test]
+fn rows_have_the_documented_bytes() {
+    let server = Server::start();
+    let key = Key::of("topic").text("a/b c").number(258).bytes(&[255]);
+    done(&open(&server.url()), Write::put(key, "x").with_token(3));
+    let text = "/thetis/!topic$a.~~b+20c#c258%~ff";
+    let row = match &server {
+        Server::Real(oxia) => oxia.client(&["get", "--partition-key=thetis", text]),
+        Server::Fake(fake) => fake.state.lock().records[&sorted(text)].value.to_vec(),
+    };
+    assert_eq!(row.trim_ascii_end(), b"\x01\x0a\x01x\x11\x03\0\0\0\0\0\0\0");
+}
+
+#[test]
+fn a_missing_namespace_is_refused() {
+    let server = Server::start();
+    let error = refusal(&format!("{}?namespace=other", server.url()));
+    assert!(error.contains("namespace"), "{error}");
+}
+
+#[test]
+fn a_restart_is_outlasted_and_an_emptied_store_is_noticed() {
+    let mut server = Server::start();
+    let url = server.url();
+    checks::outlasts(&url, || match &mut server {
+        Server::Real(oxia) => {
+            oxia.stop();
+            oxia.start_again();
+        }
+        Server::Fake(fake) => fake.state.lock().connections.abort_all(),
+    });
+    checks::an_emptied_store_is_not_believed(&url, || match &server {
+        Server::Real(oxia) => {
+            drop(oxia.client(&["delete-range", "-s", "/thetis/!", "-e", "/thetis/~"]))
+        }
+        Server::Fake(fake) => fake.state.lock().records.clear(),
+    });
+}
+
+/// Each of the three requests of a guarded batch in turn arrives after a takeover.
+#[test]
+fn a_late_write_of_a_former_owner_changes_nothing() {
+    for (passed, goes_on) in (0..3).flat_map(|passed| [(passed, false), (passed, true)]) {
+        let fake = Fake::start();
+        let [old, new] = [(); 2].map(|()| open(&url(&fake)));
+        let guard = take_over(&old);
+        let versions = [1, 2].map(|number| done(&old, Write::put(key(number), "")));
+        fake.state.lock().delay_after = Some(passed);
+        let late = [
+            Write::put(key(1), ""),
+            Write::delete(key(2)),
+            Write::put(key(3), ""),
+            Write::put(key(4), ""),
+        ];
+        let answer = old.batch(late.map(|write| write.guarded_by(guard.clone())).into());
+        assert!(matches!(answer, Err(MetaError::Unknown { .. })));
+        if goes_on {
+            // This replaces the announcement.
+            done(&old, Write::delete(key(5)).guarded_by(guard));
+        }
+        let guard = take_over(&new);
+        done(&new, Write::put(key(4), "").guarded_by(guard.clone()));
+        done(&new, Write::delete(key(4)).guarded_by(guard));
+        fake.state.lock().release();
+        assert_eq!(listed(&new, Key::of("test"), 1), [key(1), key(2)], "request {passed}");
+        assert_eq!([1, 2].map(|number| new.get(&key(number)).unwrap().unwrap().version), versions);
+    }
+}
+
+/// The partitions of a new topic are such a batch.
+#[test]
+fn writes_without_conditions_share_a_request() {
+    let fake = Fake::start();
+    let store = open(&url(&fake));
+    fake.state.lock().delay_after = Some(1);
+    assert!(store.batch((0..100).map(|number| Write::put(key(number), "")).collect()).is_ok());
+}
+
+#[test]
+fn a_former_leader_is_not_believed() {
+    let (former, next) = (Fake::start(), Fake::start());
+    let [getter, scanner] = [(); 2].map(|()| open(&url(&former)));
+    former.state.lock().successor = Some(next.address.clone());
+    done(&open(&url(&next)), Write::put(key(1), ""));
+    assert!(insist(|| getter.get(&key(1))).is_some());
+    assert_eq!(insist(|| scanner.range(&KeyRange::under(Key::root()), 9)).items.len(), 1);
+}
+
+#[test]
+fn a_renewed_token_is_used() {
+    let (fake, file) = (Fake::start(), tempfile::NamedTempFile::new().unwrap());
+    let set = |token| {
+        fake.state.lock().token = Some(token);
+        std::fs::write(&file, format!("{token}\n")).unwrap();
+    };
+    set("first");
+    assert!(refusal(&url(&fake)).contains("bad token"));
+    let store = open(&format!("{}?token_file={}", url(&fake), file.path().display()));
+    set("second");
+    assert_eq!(insist(|| store.get(&key(1))), None);
+}
