@@ -4,10 +4,11 @@ use std::fs::{self, File};
 
 use serde_json::json;
 use thetis_e2e::apache::Java;
-use thetis_e2e::server::Server;
+use thetis_e2e::server::{Server, run};
 use thetis_e2e::{reproduce, say};
 
 const GROUPS: &str = "consumer.group.ConsumerGroupCommand";
+const SHARES: &str = "consumer.group.ShareGroupCommand";
 const REASSIGN: &str = "reassign.ReassignPartitionsCommand";
 
 #[test]
@@ -30,7 +31,7 @@ fn every_tool_does_its_work() {
     tools.run("TopicCommand", "@ --create --topic lines --partitions 1", &["Created topic lines"]);
     // Most of the time goes into starting JVMs.
     std::thread::scope(|scope| {
-        for part in [records_and_groups, loads, settings, cluster] {
+        for part in [records_and_groups, share_groups, loads, settings, cluster] {
             let tools = &tools;
             scope.spawn(move || part(tools));
         }
@@ -54,6 +55,24 @@ fn records_and_groups(tools: &Tools) {
     tools.write("trim.json", &trim.to_string());
     tools.run("DeleteRecordsCommand", "@ --offset-json-file trim.json", &["low_watermark: 2"]);
     tools.run("GetOffsetShell", "@ --topic lines --time earliest", &["lines:0:2"]);
+}
+
+fn share_groups(tools: &Tools) {
+    tools.run("TopicCommand", "@ --create --topic jobs --partitions 1", &[]);
+    tools.run("ConsoleProducer", "@ --topic jobs", &[]);
+    tools.run(
+        SHARES,
+        "@ --reset-offsets --group workers --topic jobs --to-earliest --execute",
+        &["workers jobs 0 0"],
+    );
+    let take = "@ --topic jobs --group workers --timeout-ms 60000 --max-messages 3";
+    tools.run("consumer.ConsoleShareConsumer", take, &["one two three"]);
+    tools.run(SHARES, "@ --describe --group workers", &["workers jobs 0 3 0"]);
+    let ours = run("group").args(["describe", "workers", "--server", &tools.address]).output();
+    let ours = ours.expect("the program can be run");
+    assert!(String::from_utf8_lossy(&ours.stdout).contains("jobs"), "{ours:?}");
+    tools.run(SHARES, "@ --delete-offsets --group workers --topic jobs", &["jobs Successful"]);
+    tools.run(SHARES, "@ --delete --group workers", &["was successful"]);
 }
 
 fn loads(tools: &Tools) {

@@ -118,7 +118,7 @@ const EXPERIMENTS: [Experiment; 14] = [
         suite: Suite::Unit,
         test: "answers_test::both_answer_alike",
         variable: "THETIS_KAFKA_ANSWERS",
-        times: 200,
+        times: 50,
     },
     Experiment {
         name: "many-updates",

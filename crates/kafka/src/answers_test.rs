@@ -312,6 +312,15 @@ fn make_comparable(request: &mut (impl Any + Debug), version: i16) -> bool {
             entry.ops.truncate(1);
         }
     }
+    if let Some(request) = request.downcast_mut::<DescribeShareGroupOffsetsRequest>() {
+        request.groups.iter_mut().for_each(|group| group.topics = None);
+    }
+    if let Some(request) = request.downcast_mut::<AlterShareGroupOffsetsRequest>() {
+        request.topics.clear();
+    }
+    if let Some(request) = request.downcast_mut::<DeleteShareGroupOffsetsRequest>() {
+        request.topics.clear();
+    }
     if let Some(request) = request.downcast_mut::<DescribeTopicPartitionsRequest>() {
         let is_asked = |name: &str| {
             request.topics.is_empty() || request.topics.iter().any(|it| it.name == name)

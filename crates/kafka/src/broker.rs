@@ -24,7 +24,7 @@ use crate::coordinators::{Groups, Transactions};
 use crate::fetch_sessions::Sessions;
 use crate::group;
 use crate::isolation::Saved;
-use crate::map::{ConsumerTimes, FetchPartitions};
+use crate::map::{FetchPartitions, GroupSettings, Shares};
 use crate::measure::RequestTimes;
 use crate::partition::Partition;
 use crate::peers::Peers;
@@ -117,7 +117,8 @@ pub struct Broker {
     pub(crate) groups: Groups,
     pub(crate) transactions: Transactions,
     /// When the settings of groups were read, and what they were.
-    pub(crate) consumer_times: Mutex<HashMap<String, (Duration, ConsumerTimes)>>,
+    pub(crate) group_settings: Mutex<HashMap<String, (Duration, GroupSettings)>>,
+    pub(crate) shares: Shares,
     pub(crate) peers: Peers,
     pub(crate) request_times: RequestTimes,
     pub(crate) fetch_sessions: Mutex<Sessions<FetchPartitions>>,
@@ -151,7 +152,8 @@ impl Broker {
             settings,
             groups,
             transactions,
-            consumer_times: Mutex::default(),
+            group_settings: Mutex::default(),
+            shares: Shares::default(),
             peers: Peers::default(),
             request_times: RequestTimes::default(),
             fetch_sessions: Mutex::default(),

@@ -28,6 +28,7 @@ use crate::{Broker, Settings, serve_nodes, transactions_test};
 mod assignments;
 #[path = "../../catalog/tests/house/nodes.rs"]
 mod nodes;
+mod shares;
 use nodes::{Nodes, environment};
 
 const GROUP: &str = "billing";

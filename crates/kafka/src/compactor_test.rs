@@ -1,9 +1,11 @@
 //! Compaction of a partition on a store in memory, as its readers see it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use thetis_catalog::Topic;
 use thetis_stream::{Append, Read};
+use thetis_types::clock::Clock as _;
 use thetis_types::{Entry, EntryFormat, Offset, Profile};
 
 use crate::compaction::KEYS_MAX;
@@ -144,4 +146,28 @@ async fn rounds_go_on_where_the_keys_were_too_many() {
     let rounds: usize = (0..10).map(|_| node.broker.compact(|| true)).sum();
     assert_eq!(rounds, 6);
     assert_eq!(read(&topic, 0), (keys.len() as u64..).zip(keys).collect::<Vec<_>>());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rounds_keep_to_the_least_and_the_greatest_lag() {
+    let node = Node::new(Profile::WalOnly);
+    // All records are of time 0.
+    let age = node.clock.wall_ms();
+    let [least, greatest] = [1_000, 3_000].map(|more| (age + more).to_string());
+    let topic = node.create(
+        "orders",
+        &[
+            ("cleanup.policy", "compact"),
+            ("min.cleanable.dirty.ratio", "1"),
+            ("min.compaction.lag.ms", &least),
+            ("max.compaction.lag.ms", &greatest),
+        ],
+    );
+    for why in ["too young", "too little is new"] {
+        append(&topic, &["a", "a"]);
+        assert_eq!(node.broker.compact(|| true), 0, "{why}");
+        node.clock.advance(Duration::from_secs(2));
+        assert_eq!(node.broker.compact(|| true), 1, "no longer {why}");
+    }
+    assert_eq!(read(&topic, 0), [(3, "a".to_owned())]);
 }

@@ -44,6 +44,7 @@ pub mod record;
 mod replay;
 pub mod settings;
 mod settle;
+mod shares;
 mod state;
 mod sync;
 mod transactions;
@@ -66,6 +67,7 @@ pub use consumers::{ASSIGNORS, Classic, Consumer, LEAVING, LEAVING_FOR_NOW, Shar
 pub use message::{Effect, Event, Now, Record, ReplyTo, Request, Response, Token, Written};
 pub use replay::{InFlight, Loading};
 pub use settings::Settings;
+pub(crate) use shares::{SHARE_LEADER, SHARE_TOOL};
 
 use message::{Commit, Description, InTransaction, Joined, Left, State, Synced};
 
@@ -244,6 +246,17 @@ impl Coordinator {
     /// Requests that never bring a group into being.
     fn request_of_existing(&mut self, now: Now, to: ReplyTo, request: Request) {
         let group_id = request.group_id().unwrap_or_default().to_owned();
+        // The group without a name has offsets, but no members.
+        let needs_name = matches!(
+            request,
+            Request::Sync(_)
+                | Request::Heartbeat(_)
+                | Request::Leave(_)
+                | Request::DeleteOffsets { .. }
+        );
+        if needs_name && group_id.is_empty() {
+            return self.outbox.reply(to, refuse(request, Code::InvalidGroupId));
+        }
         if !self.groups.contains_key(&group_id) {
             let response = refuse_without_group(request);
             self.outbox.reply(to, response);
@@ -485,7 +498,7 @@ fn refuse_without_group(request: Request) -> Response {
             members: Vec::new(),
         }),
         Request::DescribeConsumers { .. } => Response::DescribeConsumers(None),
-        Request::Leave(leave) if !leave.group_id.is_empty() => {
+        Request::Leave(leave) => {
             let unknown = |m| (m, Code::UnknownMemberId);
             Response::Leave(Left {
                 code: Code::None,
@@ -495,10 +508,7 @@ fn refuse_without_group(request: Request) -> Response {
         Request::DeleteGroup { .. } | Request::DeleteOffsets { .. } => {
             refuse(request, Code::GroupIdNotFound)
         }
-        request => {
-            let named = request.group_id().is_some_and(|id| !id.is_empty());
-            refuse(request, if named { Code::UnknownMemberId } else { Code::InvalidGroupId })
-        }
+        request => refuse(request, Code::UnknownMemberId),
     }
 }
 

@@ -9,6 +9,7 @@
 //!                       +-> coordinators (shell) -> group, transaction (decide)
 //!                       +-> partition    (shell) -> producers, isolation (decide)
 //!                       +-> map/fetch    (shell) -> fetch_sessions (decides)
+//!                       +-> map/shares   (shell) -> sharing (decides)
 //!                           compactor    (shell) -> compaction (decides)
 //! ```
 
@@ -35,6 +36,9 @@ pub mod producers;
 mod security;
 mod server;
 mod session;
+mod sharing;
+#[cfg(test)]
+mod sharing_test;
 #[cfg(test)]
 mod storage_test;
 pub mod transaction;

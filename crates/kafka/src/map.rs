@@ -15,6 +15,7 @@ mod placement;
 mod produce;
 mod quorum;
 mod quotas;
+mod shares;
 mod topic_ids;
 mod topics;
 mod transactions;
@@ -22,13 +23,14 @@ mod users;
 
 use std::sync::Arc;
 
-pub(crate) use configs::ConsumerTimes;
+pub(crate) use configs::GroupSettings;
 pub(crate) use fetch::{Consumer, Partitions as FetchPartitions};
 #[cfg(test)]
 pub(crate) use metadata::leader_epoch;
 pub(crate) use produce::{
     IDS_VERSION_MIN, place as place_produce, refuse as refuse_produce, too_large,
 };
+pub(crate) use shares::Shares;
 
 use crate::broker::Broker;
 use crate::session::{Client, Reply, SessionError};
@@ -141,10 +143,30 @@ pub(crate) async fn answer(
         Request::ListTransactions(request) => transactions::list(broker, request).await.into(),
         Request::JoinGroup(request) => groups::join(broker, request, version, client).await.into(),
         Request::ConsumerGroupHeartbeat(request) => {
-            consumers::heartbeat(broker, request, client).await.into()
+            consumers::heartbeat(broker, request, client, false).await.into()
         }
         Request::ConsumerGroupDescribe(request) => {
-            consumers::describe(broker, request).await.into()
+            consumers::describe(broker, request, false).await.into()
+        }
+        Request::ShareGroupHeartbeat(request) => {
+            shares::heartbeat(broker, request, client).await.into()
+        }
+        Request::ShareGroupDescribe(request) => shares::describe(broker, request).await.into(),
+        Request::ShareFetch(request) => {
+            let (response, memory) = Box::pin(shares::fetch(broker, request, &client)).await;
+            return Ok(Some(Reply { response: response.into(), memory }));
+        }
+        Request::ShareAcknowledge(request) => {
+            Box::pin(shares::acknowledge(broker, request, &client)).await.into()
+        }
+        Request::DescribeShareGroupOffsets(request) => {
+            Box::pin(shares::describe_offsets(broker, request)).await.into()
+        }
+        Request::AlterShareGroupOffsets(request) => {
+            Box::pin(shares::alter_offsets(broker, request, client)).await.into()
+        }
+        Request::DeleteShareGroupOffsets(request) => {
+            shares::delete_offsets(broker, request).await.into()
         }
         Request::SyncGroup(request) => groups::sync(broker, request).await.into(),
         Request::Heartbeat(request) => groups::heartbeat(broker, request).await.into(),

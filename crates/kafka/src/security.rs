@@ -11,6 +11,7 @@ mod gate;
 mod groups;
 mod login;
 mod placement;
+mod shares;
 mod throttle;
 mod topics;
 mod transactions;

@@ -80,6 +80,8 @@ impl Other {
             }
             Response::Produce(answer) => endpoints(&mut answer.node_endpoints),
             Response::Fetch(answer) => endpoints(&mut answer.node_endpoints),
+            Response::ShareFetch(answer) => endpoints(&mut answer.node_endpoints),
+            Response::ShareAcknowledge(answer) => endpoints(&mut answer.node_endpoints),
             _ => {}
         }
     }

@@ -40,7 +40,7 @@ pub(crate) struct Node {
     journal: MemoryWal,
     objects: MemoryWal,
     pub(crate) meta: Arc<MemoryStore>,
-    clock: Arc<ManualClock>,
+    pub(crate) clock: Arc<ManualClock>,
     pub(crate) broker: Arc<Broker>,
 }
 

@@ -13,7 +13,7 @@
 //! - `primitives`: integers, strings, payloads, arrays;
 //! - `table`: the macro in which messages are written down;
 //! - `produce`, `fetch`, `cluster`, `group`, `consumers`, `offsets`, `topics`, `transactions`, `access`, `placement`, `quorum`,
-//!   `refused`: the messages, by family;
+//!   `shares`, `refused`: the messages, by family;
 //! - `errors`: the error codes.
 
 mod access;
@@ -41,6 +41,7 @@ mod refused;
 mod round_trip_test;
 #[cfg(test)]
 pub(crate) mod sample;
+mod shares;
 pub(crate) mod table;
 mod topics;
 mod transactions;
@@ -65,6 +66,7 @@ pub use produce::*;
 pub use quorum::*;
 pub use reader::{DecodeError, DecodeFault, FRAME_ALLOC_BYTES_MAX, Reader};
 pub use refused::*;
+pub use shares::*;
 pub use topics::*;
 pub use transactions::*;
 pub use writer::{EncodeError, PAYLOAD_COPY_BYTES_MAX, Writer};

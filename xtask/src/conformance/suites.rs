@@ -107,23 +107,16 @@ pub(super) const SUITES: [Suite; 7] = [
                 "they want a server with TLS or SASL",
             ),
             (
-                &[
-                    "0170_share_consumer_subscription",
-                    "0171_share_consumer_consume",
-                    "0172_share_consumer_acknowledge",
-                    "0173_share_consumer_commit_async",
-                    "0174_share_consumer_concurrency",
-                    "0175_share_consumer_groups",
-                    "0176_share_consumer_commit_sync",
-                    "0177_share_consumer_transactions",
-                    "0178_share_consumer_close",
-                    "0179_share_consumer_destroy",
-                    "0180_share_consumer_config",
-                    "0181_share_consumer_topic_delete",
-                    "0184_share_consumer_topic_recreate",
-                    "0185_share_consumer_max_poll_interval",
-                ],
-                "there are no share groups",
+                &["0171_share_consumer_consume"],
+                "one part needs zstd, without which the client is built",
+            ),
+            (
+                &["0172_share_consumer_acknowledge"],
+                "one part expects each of two members to get records; all members have all partitions, and the first takes the few that there are",
+            ),
+            (
+                &["0179_share_consumer_destroy"],
+                "one part expects the records of two partitions in two answers; they come in one",
             ),
         ],
     },
@@ -167,16 +160,6 @@ pub(super) const SUITES: [Suite; 7] = [
         tests: 161,
         left_out: &[],
         exceptions: &[
-            (
-                &[
-                    "TestConsumeRegexShareSkipsInternal",
-                    "TestShareGroup",
-                    "TestShareGroupAckOnClose",
-                    "TestShareGroupETL",
-                    "TestShareGroupOffsetsAdmin",
-                ],
-                "there are no share groups",
-            ),
             (&["TestOAuthAuth"], "it shows a token without a signature, which Thetis refuses"),
             (
                 &["TestIssueProduceBrokerTooOldFailsRecords"],
@@ -310,7 +293,7 @@ pub(super) fn librdkafka(work: &Path) -> Result<PathBuf> {
     let directory = rust_crate(work, "rdkafka-sys", "4.11.1+2.16.0")?.join("librdkafka");
     if !directory.join("tests/test-runner").exists() {
         tools::cpp()?;
-        let build = "./configure --disable-optimization --disable-debug-symbols --disable-curl \
+        let build = "./configure --disable-optimization --disable-debug-symbols --disable-curl --disable-zstd \
                      && make libs && make -C tests build";
         command::run(Command::new("sh").args(["-c", build]).current_dir(&directory))?;
     }
@@ -354,8 +337,7 @@ fn run_librdkafka(directory: &Path, servers: &Servers, only: Option<&str>, all: 
     suite.args(["-c", &run, &settings]).env("LD_LIBRARY_PATH", "../src:../src-cpp");
     suite.env("RDKAFKA_TEST_CONF", format!("{}.conf", servers.address));
     suite.env("KAFKA_PATH", directory).env("BROKERS", &servers.address);
-    // From 4.2 on it would try share groups.
-    suite.env("TEST_KAFKA_VERSION", "4.1.0");
+    suite.env("TEST_KAFKA_VERSION", "4.2.0");
     suite
 }
 

@@ -9,7 +9,7 @@ use thetis_kafka::wire::{
     COORDINATOR_GROUP, ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest,
     ErrorCode, FindCoordinatorRequest, ListGroupsRequest, ListedGroup, OffsetCommitPartition,
     OffsetCommitRequest, OffsetCommitTopic, OffsetDeletePartition, OffsetDeleteRequest,
-    OffsetDeleteTopic, OffsetFetchRequest,
+    OffsetDeleteTopic, OffsetFetchRequest, ShareGroupDescribeRequest,
 };
 use thetis_types::spelling::nearest;
 
@@ -108,12 +108,14 @@ impl Client {
     }
 
     fn describe(&mut self, node: i32, groups: &[ListedGroup]) -> Result<Vec<Group>, ClientError> {
-        let (consumers, classic): (Vec<_>, Vec<_>) =
-            groups.iter().partition(|group| group.group_type == "consumer");
-        let names =
-            |groups: Vec<&ListedGroup>| groups.into_iter().map(|it| it.group_id.clone()).collect();
-        let mut described = self.describe_consumers(node, names(consumers))?;
-        described.extend(self.describe_classic(node, names(classic))?);
+        let names = |kinds: &[&str]| {
+            let of_kinds = groups.iter().filter(|it| kinds.contains(&it.group_type.as_str()));
+            of_kinds.map(|it| it.group_id.clone()).collect()
+        };
+        let mut described = self.describe_consumers(node, names(&["consumer"]))?;
+        described.extend(self.describe_shares(node, names(&["share"]))?);
+        // Older servers tell no type.
+        described.extend(self.describe_classic(node, names(&["classic", ""]))?);
         Ok(described)
     }
 
@@ -137,6 +139,42 @@ impl Client {
                     Member {
                         id: member.member_id,
                         instance: member.instance_id,
+                        client: member.client_id,
+                        host: member.client_host.trim_start_matches('/').to_owned(),
+                        assigned: assigned.map(|it| (it.topic_name, it.partitions)).collect(),
+                    }
+                });
+                Ok(Group {
+                    name: group.group_id,
+                    coordinator: node,
+                    state: group.group_state,
+                    assignor: group.assignor_name,
+                    members: members.collect(),
+                })
+            });
+            groups.collect()
+        })
+    }
+
+    fn describe_shares(
+        &mut self,
+        node: i32,
+        group_ids: Vec<String>,
+    ) -> Result<Vec<Group>, ClientError> {
+        if group_ids.is_empty() {
+            return Ok(Vec::new());
+        }
+        let request = ShareGroupDescribeRequest { group_ids, ..Default::default() };
+        self.retrying(|client| {
+            let answer = client.ask_node(node, &request, i16::MAX, Duration::ZERO)?;
+            let groups = answer.groups.into_iter().map(|group| {
+                let what = || format!("describe group {}", group.group_id);
+                ClientError::check(group.error_code, group.error_message.as_deref(), what)?;
+                let members = group.members.into_iter().map(|member| {
+                    let assigned = member.assignment.topic_partitions.into_iter();
+                    Member {
+                        id: member.member_id,
+                        instance: None,
                         client: member.client_id,
                         host: member.client_host.trim_start_matches('/').to_owned(),
                         assigned: assigned.map(|it| (it.topic_name, it.partitions)).collect(),

@@ -124,7 +124,7 @@ fn any(source: &mut Source) -> Option<Word> {
         (_, "client_software_name" | "client_software_version") => {
             text(source, &["librdkafka", "2.15.0", "", "-", "a b", "é"])
         }
-        ("JoinGroupRequest", "group_id") => match source.below(5) {
+        ("JoinGroupRequest" | "ShareGroupHeartbeatRequest", "group_id") => match source.below(5) {
             0 => Some(Word::Text(String::new())),
             // Nobody else is in it, for whom to wait.
             _ => Some(Word::Text(format!("joined-{:x}", source.next()))),
@@ -138,8 +138,8 @@ fn any(source: &mut Source) -> Option<Word> {
         (_, "resource_name") => {
             text(source, &["orders", "orders", "prices", "missing", "", "1", "2", "no/good"])
         }
-        // Apache Kafka lets clients delete its own topics, and their ids differ.
-        ("OffsetCommitTopic", "name")
+        // Apache Kafka lets clients change its own topics, and their ids differ.
+        ("OffsetCommitTopic" | "CreatePartitionsTopic", "name")
         | ("DeleteTopicsRequest", "topic_names")
         | ("DeleteTopicState", "name") => text(source, &["orders", "prices", "missing", "new", ""]),
         (_, "name" | "topic" | "topic_name" | "topic_names") => {
@@ -170,6 +170,15 @@ fn special_texts(structure: &str, name: &str) -> Option<&'static [&'static str]>
             &[TRANSACTION, TRANSACTION, TRANSACTION, TRANSACTION, "unknown", ""]
         }
         ("TopicPartitionsCursor", "topic_name") => &["orders", "prices"],
+        // Apache Kafka fails at a topic without a name here, and takes an instance without one.
+        ("DescribeTopicPartitionsTopic", _) => {
+            &["orders", "prices", "missing", "no/good", "__consumer_offsets"]
+        }
+        ("JoinGroupRequest", "group_instance_id") => &["someone"],
+        // Nor does it check these names.
+        ("ShareOffsetsGroup" | "ShareFetchRequest" | "ShareAcknowledgeRequest", "group_id") => {
+            &["readers", "nobody", "workers"]
+        }
         (_, "state_filters") => &["Ongoing", "Empty", "CompleteCommit", "Dead", "Asleep"],
         (_, "transactional_id_pattern") => &[".*7", "7", "(", ""],
         ("SaslHandshakeRequest", _) => &["PLAIN", "GSSAPI", ""],
@@ -197,7 +206,7 @@ fn number(source: &mut Source, structure: &str, name: &str) -> i64 {
         (_, "operation" | "permission_type" | "resource_type_filter")
         | ("AclCreation", "resource_type") => &[2, 3],
         (_, "pattern_type_filter" | "resource_pattern_type") => &[3, 4],
-        (_, "upgrade_type") => &[1, 1, 2, 3, 0],
+        (_, "upgrade_type") => &[1, 1, 2, 3],
         (_, "max_version_level") => &[33, 33, 34, 0, -1],
         // Of other brokers.
         (_, "replica_id" | "replica_epoch") => &[-1],

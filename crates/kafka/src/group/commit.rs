@@ -10,6 +10,7 @@ use super::message::{Commit, InTransaction, Now, Record, ReplyTo, Response, Stat
 use super::outbox::{OffsetName, Pending};
 use super::record::{self, OffsetValue};
 use super::settings::Settings;
+use super::shares::{SHARE_LEADER, SHARE_TOOL};
 use super::state::{Group, Turn};
 
 /// Topics of an answer, each with a code for its partitions.
@@ -73,6 +74,9 @@ impl Group {
     }
 
     fn check_commit(&self, commit: &Commit) -> Result<(), Code> {
+        if self.is_share() || [SHARE_LEADER, SHARE_TOOL].contains(&commit.member_id.as_str()) {
+            return self.check_progress(commit);
+        }
         if self.is_empty() && commit.generation < 0 {
             return Ok(());
         }
@@ -113,7 +117,9 @@ impl Group {
         partition: i32,
         metadata: &str,
     ) -> Code {
-        let metadata_bytes_max = settings.offset_metadata_bytes_max.min(i16::MAX as usize);
+        let metadata_bytes_max =
+            if self.is_share() { usize::MAX } else { settings.offset_metadata_bytes_max }
+                .min(i16::MAX as usize);
         if topic.len() > TOPIC_NAME_BYTES_MAX {
             Code::UnknownTopicOrPartition
         } else if metadata.len() > metadata_bytes_max {
@@ -212,6 +218,7 @@ impl Group {
         count_max: usize,
     ) -> Vec<OffsetName> {
         let read = match (self.state, &self.protocol_type) {
+            _ if self.is_share() => return Vec::new(),
             (State::Empty, _) => self.subscribed_topics().unwrap_or_default(),
             (State::Stable, Some(_)) => match self.subscribed_topics() {
                 Some(topics) => topics,

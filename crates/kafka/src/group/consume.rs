@@ -122,6 +122,7 @@ impl Group {
                 .deferred
                 .extend(beats.into_iter().map(|(to, beat)| (to, Request::Consume(beat))));
         }
+        let beats = self.of_its_kind(turn, beats);
         let upgrades = self.has_classic_members();
         let next = match upgrades {
             true => self.upgraded(turn.topics),
@@ -145,6 +146,7 @@ impl Group {
                     true => Some(Code::GroupIdNotFound),
                     false => next.hear(&beat, turn.settings.group_size_max).err(),
                 };
+                next.is_share |= beat.is_share && refused.is_none();
                 heard.push((reply_to, beat, refused));
             }
         }
@@ -306,6 +308,7 @@ impl Group {
             (id.clone(), member.clone(), share.clone())
         });
         Some(ConsumersDescription {
+            is_share: consumers.is_share,
             state: consumers.state(),
             epoch: consumers.epoch,
             target_epoch: consumers.target.epoch,

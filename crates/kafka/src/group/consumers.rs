@@ -8,7 +8,7 @@
 //!     it gives up what others are to have -> it says that it did -> it gets what is free
 //! ```
 //!
-//! INVARIANT: no two members have the same partition. See [`Consumers::validate`].
+//! INVARIANT: no two members have the same partition, except in a share group. See [`Consumers::validate`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -127,6 +127,8 @@ pub(super) struct Consumers {
     pub(super) target: Arc<Target>,
     /// The target does not suit the members any more.
     is_changed: bool,
+    /// A share group (KIP-932): each member has all partitions of its topics, whose leaders share the records out.
+    pub(super) is_share: bool,
 }
 
 impl Consumers {
@@ -136,7 +138,7 @@ impl Consumers {
         members.iter_mut().for_each(|(_, member)| member.assigned.retain(|it| taken.insert(*it)));
         members.iter_mut().for_each(|(_, member)| member.revoking.retain(|it| taken.insert(*it)));
         let members = members.into_iter().map(|(id, member)| (id, Arc::new(member))).collect();
-        Consumers { epoch, members, target: Arc::default(), is_changed: true }
+        Consumers { epoch, members, target: Arc::default(), is_changed: true, is_share: false }
     }
 
     /// The member with this id. If it names an instance, it must be the one that holds it.
@@ -215,7 +217,9 @@ impl Consumers {
                 // The answer with the present epoch was lost.
                 epoch if epoch == member.previous_epoch && epoch < member.epoch => {
                     let owned = beat.owned.as_ref();
-                    if !owned.is_some_and(|owned| owned.is_subset(&member.assigned)) {
+                    if !self.is_share
+                        && !owned.is_some_and(|owned| owned.is_subset(&member.assigned))
+                    {
                         return Err(Code::FencedMemberEpoch);
                     }
                 }
@@ -353,6 +357,9 @@ impl Consumers {
 
     /// The assignor that most members want who want one.
     fn wanted_assignor(&self) -> Assignor {
+        if self.is_share {
+            return Assignor::Simple;
+        }
         let mut votes: BTreeMap<Assignor, usize> = BTreeMap::new();
         for name in self.members.values().filter_map(|member| member.assignor.as_deref()) {
             *votes.entry(Assignor::named(name).unwrap_or_default()).or_default() += 1;
@@ -374,6 +381,8 @@ impl Consumers {
         let says_all = beat.rebalance_timeout_ms.is_some()
             && (beat.topics.is_some() || beat.pattern.is_some())
             && beat.owned.is_some();
+        let says_all =
+            says_all || self.is_share && (beat.topics.is_some() || beat.epoch != member.epoch);
         let share =
             (says_all || member.assigned != before.assigned).then(|| member.assigned.clone());
         let wanted = self.target.shares.get(&member_id);
@@ -389,8 +398,9 @@ impl Consumers {
     /// A member after the next step. `owned` is what it says it reads; `None`: as it said before.
     fn next_step(&self, id: &str, before: &Consumer, owned: Option<&Share>) -> Consumer {
         let mut member = before.clone();
-        let has_given_up =
-            |share: &Share| share.is_empty() || owned.is_some_and(|owned| owned.is_disjoint(share));
+        let has_given_up = |share: &Share| {
+            self.is_share || share.is_empty() || owned.is_some_and(|owned| owned.is_disjoint(share))
+        };
         if !has_given_up(&member.revoking) {
             return member;
         }
@@ -421,10 +431,11 @@ impl Consumers {
 
     /// Whether no other member reads a partition.
     fn is_free(&self, partition: &(TopicId, i32), id: &str) -> bool {
-        self.members.iter().all(|(other, member)| {
-            other == id
-                || !member.assigned.contains(partition) && !member.revoking.contains(partition)
-        })
+        self.is_share
+            || self.members.iter().all(|(other, member)| {
+                other == id
+                    || !member.assigned.contains(partition) && !member.revoking.contains(partition)
+            })
     }
 
     /// Whether a member may commit or read offsets with this epoch.
@@ -445,6 +456,8 @@ impl Consumers {
         };
         if self.members.is_empty() {
             "Empty"
+        } else if self.is_share {
+            "Stable"
         } else if self.target.epoch != self.epoch {
             "Assigning"
         } else if !self.members.iter().all(is_settled) {
@@ -455,7 +468,7 @@ impl Consumers {
     }
 
     pub(super) fn assignor(&self) -> &'static str {
-        self.target.assignor.name()
+        if self.is_share { Assignor::Simple } else { self.target.assignor }.name()
     }
 
     /// Checks what must hold between events.
@@ -466,7 +479,10 @@ impl Consumers {
         let mut held = Share::new();
         for (id, member) in &self.members {
             for partition in member.assigned.iter().chain(&member.revoking) {
-                assert!(held.insert(*partition), "{id}: {partition:?} has two readers");
+                assert!(
+                    self.is_share || held.insert(*partition),
+                    "{id}: {partition:?} has two readers"
+                );
             }
             assert!(member.epoch <= self.epoch, "{id}: ahead of its group");
         }

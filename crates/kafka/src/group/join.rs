@@ -51,6 +51,10 @@ pub(super) fn check(join: &Join, settings: &Settings) -> Result<(), Code> {
 impl Group {
     /// Handles a join that passed [`check`].
     pub(super) fn join(&mut self, turn: &mut Turn<'_>, to: ReplyTo, join: Join) {
+        if self.is_share() {
+            let answer = Joined::refused(Code::InconsistentGroupProtocol, &join.member_id);
+            return turn.outbox.reply(to, Response::Join(answer));
+        }
         if self.has_consumers() {
             return self.join_consumers(turn, to, join);
         }

@@ -206,6 +206,8 @@ pub struct ConsumerHeartbeat {
     pub owned: Option<Share>,
     /// Silence after which it is gone.
     pub session_timeout: Duration,
+    /// Whether it is a ShareGroupHeartbeat.
+    pub is_share: bool,
 }
 
 /// The topics that a regular expression matches and that the member may know of.
@@ -490,13 +492,15 @@ pub struct Listing {
     pub protocol_type: String,
     /// The name of its state.
     pub state: &'static str,
-    /// Whether it has the consumer protocol.
-    pub has_consumers: bool,
+    /// `classic`, `consumer` or `share`.
+    pub kind: &'static str,
 }
 
 /// A group of the consumer protocol as shown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumersDescription {
+    /// Whether it is a share group.
+    pub is_share: bool,
     /// The name of its state.
     pub state: &'static str,
     /// Its epoch.

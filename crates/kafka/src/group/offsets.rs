@@ -27,6 +27,14 @@ pub(super) struct OffsetTable {
 }
 
 impl OffsetTable {
+    /// Whether a record about this offset is on its way to the log.
+    pub(super) fn is_changing(&self, topic: &str, partition: i32) -> bool {
+        self.topics
+            .get(topic)
+            .and_then(|slots| slots.get(&partition))
+            .is_some_and(|slot| slot.in_flight > 0)
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.count == 0
     }

@@ -196,3 +196,12 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn share_groups_and_classic_members_are_read_from_golden_bytes() {
+    use super::consumers::record::{decode_group, decode_member};
+    assert_eq!(decode_group(&golden("share-group-value-v1")), Ok((2, true)));
+    let member = decode_member(&golden("classic-member-value-v1")).unwrap();
+    assert_eq!((member.epoch, member.session_timeout().as_secs()), (2, 30));
+    assert_eq!(member.classic.as_ref().unwrap().protocol().unwrap(), "range");
+}

@@ -79,9 +79,10 @@ impl Loading {
                 let group =
                     groups.entry(group_id).or_insert_with_key(|group_id| Group::new(group_id));
                 match epoch {
-                    Some(epoch) => {
+                    Some((epoch, is_share)) => {
                         group.forget_classic();
-                        group.consumers.get_or_insert_default().epoch = epoch;
+                        let consumers = group.consumers.get_or_insert_default();
+                        (consumers.epoch, consumers.is_share) = (epoch, is_share);
                     }
                     None => group.consumers = None,
                 }

@@ -469,7 +469,7 @@ fn show_records(records: &[Record]) -> String {
         }
         Key::Consumers { group_id } => match &record.value {
             None => format!("consumers {group_id} gone"),
-            Some(value) => format!("consumers {group_id} epoch {}", decode_group(value).unwrap()),
+            Some(value) => format!("consumers {group_id} epoch {}", decode_group(value).unwrap().0),
         },
         Key::Consumer { member_id, .. } => match &record.value {
             None => format!("{member_id} gone"),

@@ -370,14 +370,12 @@ impl Group {
 
     pub(super) fn listing(&self) -> Listing {
         let consumers = self.present_consumers();
+        let kind = consumers.map(|it| if it.is_share { "share" } else { CONSUMER_PROTOCOL_TYPE });
         Listing {
             group_id: self.id.clone(),
-            protocol_type: match consumers {
-                Some(_) => CONSUMER_PROTOCOL_TYPE.to_owned(),
-                None => self.protocol_type.clone().unwrap_or_default(),
-            },
+            protocol_type: kind.or(self.protocol_type.as_deref()).unwrap_or_default().to_owned(),
             state: consumers.map_or(self.state.name(), Consumers::state),
-            has_consumers: consumers.is_some(),
+            kind: kind.unwrap_or("classic"),
         }
     }
 

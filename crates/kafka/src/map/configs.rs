@@ -196,6 +196,14 @@ fn resource_config(
     let of_set = set.map(|value| synonym(key.name, value, kind.source));
     let of_server = kind
         .server_prefix
+        // These have no prefix in Apache Kafka.
+        .map(|prefix| {
+            if matches!(key.name, "share.auto.offset.reset" | "share.isolation.level") {
+                ""
+            } else {
+                prefix
+            }
+        })
         .map(|prefix| synonym(&format!("{prefix}{}", key.name), key.default, source::DEFAULT));
     let synonyms = of_set.into_iter().chain(of_server);
     DescribedConfig {
@@ -210,42 +218,73 @@ fn resource_config(
     }
 }
 
-/// What the members of a group of the consumer protocol keep to.
-#[derive(Clone, Copy)]
-pub(crate) struct ConsumerTimes {
+/// What the members of a group of the consumer protocol, or of a share group, keep to.
+pub(super) struct ConsumerTimes {
     pub(super) heartbeat_interval_ms: i32,
     pub(super) session_timeout: Duration,
 }
 
-/// What is set for a group, or its defaults; it takes effect within [`TIMES_FRESH`]. May block.
-pub(super) fn consumer_times(broker: &Broker, group: &str) -> ConsumerTimes {
-    let environment = broker.catalog.environment();
-    let now = environment.clock.monotonic();
-    if let Some((read_at, times)) = broker.consumer_times.lock().get(group)
-        && now < *read_at + TIMES_FRESH
-    {
-        return *times;
+/// May block.
+pub(super) fn consumer_times(broker: &Broker, group: &str, is_share: bool) -> ConsumerTimes {
+    let settings = GroupSettings::of(broker, group);
+    let kind = if is_share { "share" } else { "consumer" };
+    ConsumerTimes {
+        heartbeat_interval_ms: settings.number(&format!("{kind}.heartbeat.interval.ms")),
+        session_timeout: Duration::from_millis(
+            settings.number(&format!("{kind}.session.timeout.ms")),
+        ),
     }
-    let set = GROUP.get(&*environment.meta, group).unwrap_or_else(|error| {
-        tracing::warn!(group, %error, "the settings of a group could not be read");
-        BTreeMap::new()
-    });
-    let number = |name: &str| -> i32 {
+}
+
+/// What is set for a group, or its defaults.
+#[derive(Clone)]
+pub(crate) struct GroupSettings(BTreeMap<String, String>);
+
+impl GroupSettings {
+    /// As they were within [`TIMES_FRESH`]. May block.
+    pub(super) fn of(broker: &Broker, group: &str) -> GroupSettings {
+        let now = broker.catalog.environment().clock.monotonic();
+        let before = broker.group_settings.lock().get(group).cloned();
+        match before {
+            Some((read_at, settings)) if now < read_at + TIMES_FRESH => settings,
+            _ => GroupSettings::read(broker, group).unwrap_or_else(|error| {
+                tracing::warn!(group, %error, "the settings of a group could not be read");
+                let settings =
+                    before.map_or(GroupSettings(BTreeMap::new()), |(_, settings)| settings);
+                settings.remember(broker, group)
+            }),
+        }
+    }
+
+    /// As they are. Blocks.
+    pub(super) fn read(
+        broker: &Broker,
+        group: &str,
+    ) -> Result<GroupSettings, thetis_meta::MetaError> {
+        let set = GROUP.get(&*broker.catalog.environment().meta, group)?;
+        Ok(GroupSettings(set).remember(broker, group))
+    }
+
+    fn remember(self, broker: &Broker, group: &str) -> GroupSettings {
+        let mut known = broker.group_settings.lock();
+        if known.len() >= TIMES_KNOWN_MAX {
+            known.clear();
+        }
+        known.insert(
+            group.to_owned(),
+            (broker.catalog.environment().clock.monotonic(), self.clone()),
+        );
+        self
+    }
+
+    pub(super) fn get(&self, name: &str) -> &str {
         let default = ConfigKey::among(GROUP.keys, name).map_or("", |key| key.default);
-        let value = set.get(name).map_or(default, String::as_str);
-        value.parse().expect("values are checked when they are set")
-    };
-    let session_timeout_ms = number("consumer.session.timeout.ms");
-    let times = ConsumerTimes {
-        heartbeat_interval_ms: number("consumer.heartbeat.interval.ms"),
-        session_timeout: Duration::from_millis(session_timeout_ms.unsigned_abs().into()),
-    };
-    let mut known = broker.consumer_times.lock();
-    if known.len() >= TIMES_KNOWN_MAX {
-        known.clear();
+        self.0.get(name).map_or(default, |value| value.trim())
     }
-    known.insert(group.to_owned(), (now, times));
-    times
+
+    pub(super) fn number<T: std::str::FromStr<Err: std::fmt::Debug>>(&self, name: &str) -> T {
+        self.get(name).parse().expect("values are checked when they are set")
+    }
 }
 
 /// The resources of the types asked for that have settings.
@@ -329,7 +368,11 @@ fn change(
     let meta = &*broker.catalog.environment().meta;
     let changed = match resource_type {
         resource_type::TOPIC => change_topic(broker, &resource_name, validate_only, to),
-        resource_type::GROUP => GROUP.change(meta, &resource_name, validate_only, to),
+        resource_type::GROUP => {
+            let changed = GROUP.change(meta, &resource_name, validate_only, to);
+            broker.group_settings.lock().remove(&resource_name);
+            changed
+        }
         resource_type::CLIENT_METRICS => {
             CLIENT_METRICS.change(meta, &resource_name, validate_only, to)
         }

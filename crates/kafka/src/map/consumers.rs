@@ -29,23 +29,25 @@ pub(super) async fn heartbeat(
     broker: &Broker,
     request: ConsumerGroupHeartbeatRequest,
     client: Client,
+    is_share: bool,
 ) -> ConsumerGroupHeartbeatResponse {
-    heartbeat_or_fault(broker, request, client).await.unwrap_or_else(|(error_code, why)| {
-        ConsumerGroupHeartbeatResponse {
+    heartbeat_or_fault(broker, request, client, is_share).await.unwrap_or_else(
+        |(error_code, why)| ConsumerGroupHeartbeatResponse {
             error_code,
             error_message: Some(why),
             ..ConsumerGroupHeartbeatResponse::default()
-        }
-    })
+        },
+    )
 }
 
 async fn heartbeat_or_fault(
     broker: &Broker,
     request: ConsumerGroupHeartbeatRequest,
     client: Client,
+    is_share: bool,
 ) -> Result<ConsumerGroupHeartbeatResponse, Fault> {
     check(&request)?;
-    let times = blocking(|| configs::consumer_times(broker, &request.group_id));
+    let times = blocking(|| configs::consumer_times(broker, &request.group_id, is_share));
     let owned = |topics: Vec<ConsumerPartitions>| -> Share {
         let of_topic = |topic: ConsumerPartitions| {
             let id = TopicId::from_bytes(topic.topic_id.0);
@@ -72,6 +74,7 @@ async fn heartbeat_or_fault(
         assignor: request.server_assignor,
         owned: request.topic_partitions.map(owned),
         session_timeout: times.session_timeout,
+        is_share,
     };
     let answer = loop {
         match broker.groups.ask(broker, Request::Consume(beat.clone())).await {
@@ -151,7 +154,7 @@ fn refusal(code: Code, beat: &ConsumerHeartbeat) -> String {
     match code {
         Code::GroupIdNotFound => {
             format!(
-                "there is no group {group_id:?}, or its classic members are no consumers or need their own assignor"
+                "there is no group {group_id:?}, or it is of another type, or its classic members need their own assignor"
             )
         }
         Code::UnknownMemberId => {
@@ -205,10 +208,11 @@ fn by_topic(share: &Share) -> impl Iterator<Item = (TopicId, Vec<i32>)> + use<> 
 pub(super) async fn describe(
     broker: &Broker,
     request: ConsumerGroupDescribeRequest,
+    is_share: bool,
 ) -> ConsumerGroupDescribeResponse {
     let mut groups = Vec::new();
     for group_id in request.group_ids {
-        let mut group = describe_one(broker, group_id).await;
+        let mut group = describe_one(broker, group_id, is_share).await;
         if request.include_authorized_operations && group.error_code == ErrorCode::None {
             group.authorized_operations = operations::GROUP;
         }
@@ -217,7 +221,11 @@ pub(super) async fn describe(
     ConsumerGroupDescribeResponse { groups, ..ConsumerGroupDescribeResponse::default() }
 }
 
-async fn describe_one(broker: &Broker, group_id: String) -> DescribedConsumerGroup {
+pub(super) async fn describe_one(
+    broker: &Broker,
+    group_id: String,
+    is_share: bool,
+) -> DescribedConsumerGroup {
     let refused = |error_code, why: String| DescribedConsumerGroup {
         error_code,
         error_message: Some(why),
@@ -229,9 +237,12 @@ async fn describe_one(broker: &Broker, group_id: String) -> DescribedConsumerGro
     }
     let ask = Request::DescribeConsumers { group_id: group_id.clone() };
     let described = match broker.groups.ask(broker, ask).await {
-        Ok(Response::DescribeConsumers(Some(described))) => described,
+        Ok(Response::DescribeConsumers(Some(described))) if described.is_share == is_share => {
+            described
+        }
         Ok(_) => {
-            let why = format!("there is no group {group_id:?} of the consumer protocol");
+            let kind = if is_share { "share" } else { "consumer" };
+            let why = format!("there is no group {group_id:?} of the type {kind}");
             return refused(ErrorCode::GroupIdNotFound, why);
         }
         Err(why) => return refused(unasked(why), why.to_string()),

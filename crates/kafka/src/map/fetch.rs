@@ -438,7 +438,7 @@ pub(super) fn damaged(stream: &Stream, failed: &thetis_stream::ReadError) -> Err
     error::of_read(failed)
 }
 
-fn batches(stream: &Stream, entries: Vec<StoredEntry>) -> Result<Records, ErrorCode> {
+pub(super) fn batches(stream: &Stream, entries: Vec<StoredEntry>) -> Result<Records, ErrorCode> {
     let mut parts = Vec::with_capacity(2 * entries.len());
     for entry in entries {
         let unreadable = |fault: &dyn std::fmt::Display| {

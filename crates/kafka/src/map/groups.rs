@@ -465,7 +465,7 @@ pub(super) async fn list(broker: &Broker, request: ListGroupsRequest) -> ListGro
     for answer in answers {
         let Response::List(listings) = answer else { continue };
         for listing in listings {
-            let group_type = if listing.has_consumers { "consumer" } else { "classic" };
+            let group_type = listing.kind;
             if is_asked(&request.states_filter, listing.state)
                 && is_asked(&request.types_filter, group_type)
             {

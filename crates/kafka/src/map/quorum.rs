@@ -7,7 +7,7 @@ use crate::wire::{
     DescribeQuorumRequest, DescribeQuorumResponse, ErrorCode, FinalizedFeature, QuorumListener,
     QuorumNode, QuorumPartition, QuorumTopic, ReplicaOfQuorum, SupportedFeature,
     UnregisterBrokerRequest, UnregisterBrokerResponse, UpdateFeaturesRequest,
-    UpdateFeaturesResponse,
+    UpdateFeaturesResponse, UpdatedFeature,
 };
 
 /// The topic in which Apache Kafka's controllers keep metadata.
@@ -24,11 +24,12 @@ struct Feature {
 /// First version of ApiVersions that knows level 0.
 const OFF_VERSION_MIN: i16 = 4;
 
-const FEATURES: [Feature; 3] = [
+const FEATURES: [Feature; 4] = [
     // The consumer protocol.
     Feature { name: "group.version", min: 0, level: 1 },
     // Of Apache Kafka 4.4, whose requests are served.
     Feature { name: "metadata.version", min: 7, level: 33 },
+    Feature { name: "share.version", min: 0, level: 1 },
     // Each transaction has an epoch of its own, and takes in the partitions that its producer writes to (KIP-890).
     Feature { name: "transaction.version", min: 0, level: 2 },
 ];
@@ -67,7 +68,11 @@ pub(super) fn update_features(request: &UpdateFeaturesRequest) -> UpdateFeatures
             None => Some(format!("Thetis has no feature {name:?}")),
         }
     });
+    let results = request.feature_updates.iter().filter(|_| fault.is_none());
     UpdateFeaturesResponse {
+        results: results
+            .map(|it| UpdatedFeature { feature: it.feature.clone(), ..Default::default() })
+            .collect(),
         error_code: match fault {
             None => ErrorCode::None,
             Some(_) => ErrorCode::InvalidUpdateVersion,

@@ -135,7 +135,10 @@ fn changes(entry: &AlterClientQuotasEntry) -> Result<Vec<Change>, Refusal> {
     if entry.entity.is_empty() {
         return Err(invalid("a quota is for a user, a client-id or both".to_owned()));
     }
-    let changes = entry.ops.iter().map(|op| {
+    // Tools remove all quotas that they know of.
+    let ops =
+        entry.ops.iter().filter(|op| !op.remove || Limit::ALL.iter().any(|it| it.name() == op.key));
+    let changes = ops.map(|op| {
         let limit = Limit::ALL.into_iter().find(|limit| limit.name() == op.key);
         let limit = limit.ok_or_else(|| {
             invalid(format!(

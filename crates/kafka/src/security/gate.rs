@@ -8,7 +8,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use thetis_access::{Caller, Operation};
 
-use super::{groups, placement, topics, transactions};
+use super::{groups, placement, shares, topics, transactions};
 use crate::broker::Broker;
 use crate::session::{Reply, SessionError};
 use crate::wire::{
@@ -90,6 +90,13 @@ impl Gate {
             Request::Heartbeat(it) => groups::heartbeat(caller, it),
             Request::ConsumerGroupHeartbeat(it) => groups::consume(caller, it),
             Request::ConsumerGroupDescribe(it) => groups::describe_consumers(caller, it),
+            Request::ShareGroupHeartbeat(it) => shares::heartbeat(caller, it),
+            Request::ShareGroupDescribe(it) => shares::describe(caller, it),
+            Request::ShareFetch(it) => shares::fetch(caller, it),
+            Request::ShareAcknowledge(it) => shares::acknowledge(caller, it),
+            Request::DescribeShareGroupOffsets(it) => shares::describe_offsets(caller, it),
+            Request::AlterShareGroupOffsets(it) => shares::alter_offsets(caller, it),
+            Request::DeleteShareGroupOffsets(it) => shares::delete_offsets(caller, it),
             Request::LeaveGroup(it) => groups::leave(caller, it),
             Request::OffsetCommit(it) => groups::commit(broker, caller, it),
             Request::OffsetFetch(it) => groups::fetch_offsets(broker, caller, it, version),

@@ -24,7 +24,9 @@ impl Throttle {
         api: ApiKey,
         client_id: Option<&str>,
     ) -> Option<Arc<Meter>> {
-        if !matches!(api, ApiKey::Produce | ApiKey::Fetch) || !caller.has_quotas() {
+        if !matches!(api, ApiKey::Produce | ApiKey::Fetch | ApiKey::ShareFetch)
+            || !caller.has_quotas()
+        {
             return None;
         }
         let (generation, client_id) = (caller.generation(), client_id.unwrap_or_default());
@@ -41,6 +43,10 @@ impl Throttle {
 
 /// Bytes of records that a client is sent.
 pub(crate) fn taken_bytes(response: &Response) -> usize {
+    if let Response::ShareFetch(answer) = response {
+        let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
+        return partitions.map(|partition| partition.records.len_bytes()).sum();
+    }
     let Response::Fetch(answer) = response else { return 0 };
     let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
     partitions.map(|partition| partition.records.len_bytes()).sum()
@@ -51,6 +57,7 @@ pub(crate) fn tell(response: &mut Response, wait_ms: i32) {
     match response {
         Response::Produce(answer) => answer.throttle_time_ms = wait_ms,
         Response::Fetch(answer) => answer.throttle_time_ms = wait_ms,
+        Response::ShareFetch(answer) => answer.throttle_time_ms = wait_ms,
         _ => {}
     }
 }

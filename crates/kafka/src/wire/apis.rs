@@ -323,10 +323,24 @@ apis! {
         ListConfigResourcesRequest => ListConfigResourcesResponse;
     DescribeTopicPartitions = 75, served 0 to 0, advertised from 0, flexible from 0,
         DescribeTopicPartitionsRequest => DescribeTopicPartitionsResponse;
+    ShareGroupHeartbeat = 76, served 1 to 1, advertised from 1, flexible from 0,
+        ShareGroupHeartbeatRequest => ShareGroupHeartbeatResponse;
+    ShareGroupDescribe = 77, served 1 to 1, advertised from 1, flexible from 0,
+        ShareGroupDescribeRequest => ShareGroupDescribeResponse;
+    ShareFetch = 78, served 1 to 2, advertised from 1, flexible from 0,
+        ShareFetchRequest => ShareFetchResponse;
+    ShareAcknowledge = 79, served 1 to 2, advertised from 1, flexible from 0,
+        ShareAcknowledgeRequest => ShareAcknowledgeResponse;
     AddRaftVoter = 80, served 0 to 1, advertised from 0, flexible from 0,
         AddRaftVoterRequest => AddRaftVoterResponse;
     RemoveRaftVoter = 81, served 0 to 0, advertised from 0, flexible from 0,
         RemoveRaftVoterRequest => RemoveRaftVoterResponse;
+    DescribeShareGroupOffsets = 90, served 0 to 1, advertised from 0, flexible from 0,
+        DescribeShareGroupOffsetsRequest => DescribeShareGroupOffsetsResponse;
+    AlterShareGroupOffsets = 91, served 0 to 0, advertised from 0, flexible from 0,
+        AlterShareGroupOffsetsRequest => AlterShareGroupOffsetsResponse;
+    DeleteShareGroupOffsets = 92, served 0 to 0, advertised from 0, flexible from 0,
+        DeleteShareGroupOffsetsRequest => DeleteShareGroupOffsetsResponse;
     UnregisterController = 94, served 0 to 0, advertised from 0, flexible from 0,
         UnregisterControllerRequest => UnregisterControllerResponse;
 }

@@ -31,15 +31,24 @@ fn named_values(debug: &str) -> Vec<String> {
     pairs
 }
 
+/// Defaults of fields that the other implementation does not have yet.
+const NEWER: [&str; 5] = [
+    "node_id=-1",
+    "transaction_version=0",
+    "lag=-1",
+    "share_acquire_mode=0",
+    "acquisition_lock_timeout_ms=0",
+];
+
 /// The pairs without those that print differently: error codes are names here and numbers there,
-/// ids have dashes there. ApiVersions has no node id there, whose default is -1, and markers have no version.
+/// ids have dashes there.
 fn comparable(mut pairs: Vec<String>) -> Vec<String> {
     pairs.retain(|pair| {
         !pair.contains("error_code=")
             && !pair.contains("topic_id=")
             && !pair.contains("directory_id=")
     });
-    pairs.retain(|pair| pair != "node_id=-1" && pair != "transaction_version=0");
+    pairs.retain(|pair| !NEWER.contains(&pair.as_str()));
     pairs
 }
 

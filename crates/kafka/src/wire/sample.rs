@@ -208,6 +208,13 @@ macro_rules! for_each_api {
         $visit::<AddRaftVoterRequest>($($argument)?);
         $visit::<RemoveRaftVoterRequest>($($argument)?);
         $visit::<UnregisterControllerRequest>($($argument)?);
+        $visit::<ShareGroupHeartbeatRequest>($($argument)?);
+        $visit::<ShareGroupDescribeRequest>($($argument)?);
+        $visit::<ShareFetchRequest>($($argument)?);
+        $visit::<ShareAcknowledgeRequest>($($argument)?);
+        $visit::<DescribeShareGroupOffsetsRequest>($($argument)?);
+        $visit::<AlterShareGroupOffsetsRequest>($($argument)?);
+        $visit::<DeleteShareGroupOffsetsRequest>($($argument)?);
     };
 }
 pub(crate) use for_each_api;

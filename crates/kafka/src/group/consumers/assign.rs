@@ -17,6 +17,8 @@ pub(in crate::group) enum Assignor {
     Uniform,
     /// Partitions of the same numbers of all topics to the same member.
     Range,
+    /// All partitions to all subscribers: that of share groups.
+    Simple,
 }
 
 /// A member, as assignors see it.
@@ -42,6 +44,7 @@ impl Assignor {
         match self {
             Assignor::Uniform => "uniform",
             Assignor::Range => "range",
+            Assignor::Simple => "simple",
         }
     }
 
@@ -54,8 +57,14 @@ impl Assignor {
         match self {
             Assignor::Uniform => uniform(topics, readers),
             Assignor::Range => range(topics, readers),
+            Assignor::Simple => readers.iter().map(|reader| all(topics, reader)).collect(),
         }
     }
+}
+
+fn all(topics: &BTreeSet<(TopicId, i32)>, reader: &Reader<'_>) -> Share {
+    let wanted = topics.iter().filter(|(topic, _)| reader.topics.contains(topic));
+    wanted.flat_map(|(topic, count)| (0..*count).map(|partition| (*topic, partition))).collect()
 }
 
 fn range(topics: &BTreeSet<(TopicId, i32)>, readers: &[Reader<'_>]) -> Vec<Share> {

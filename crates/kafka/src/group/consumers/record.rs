@@ -19,6 +19,9 @@ const VALUE_VERSION: i16 = 0;
 /// Version of the value of a member that speaks the classic protocol.
 const CLASSIC_VERSION: i16 = 1;
 
+/// Version of the value of a share group.
+const SHARE_VERSION: i16 = 1;
+
 /// Fewest bytes of a topic in a share: its id, and the count of its partitions.
 const TOPIC_BYTES_MIN: usize = 16 + 4;
 
@@ -38,10 +41,10 @@ fn member_key(group_id: &str, member_id: &str) -> Bytes {
     out.freeze()
 }
 
-fn group_value(epoch: i32) -> Bytes {
+fn group_value(group: &Consumers) -> Bytes {
     let mut out = BytesMut::with_capacity(6);
-    out.put_i16(VALUE_VERSION);
-    out.put_i32(epoch);
+    out.put_i16(if group.is_share { SHARE_VERSION } else { VALUE_VERSION });
+    out.put_i32(group.epoch);
     out.freeze()
 }
 
@@ -53,7 +56,7 @@ pub(in crate::group) fn changes(
 ) -> Vec<Record> {
     let mut records = Vec::new();
     if before.is_none_or(|before| before.epoch != after.epoch) {
-        let value = Some(group_value(after.epoch));
+        let value = Some(group_value(after));
         records.push(Record { key: group_key(group_id), value });
     }
     let gone = before.into_iter().flat_map(|before| before.members.keys());
@@ -119,16 +122,16 @@ fn put_share(out: &mut BytesMut, share: &Share) {
     }
 }
 
-/// Reads the epoch of a group.
+/// Reads the epoch of a group, and whether it is a share group.
 ///
 /// # Errors
 /// See [`RecordError`].
-pub(in crate::group) fn decode_group(bytes: &Bytes) -> Result<i32, RecordError> {
+pub(in crate::group) fn decode_group(bytes: &Bytes) -> Result<(i32, bool), RecordError> {
     let mut from = Reader::new(bytes);
-    from.version("value of a consumer group", VALUE_VERSION)?;
+    let version = from.version("value of a consumer group", SHARE_VERSION)?;
     let epoch = from.i32()?;
     from.end()?;
-    Ok(epoch)
+    Ok((epoch, version == SHARE_VERSION))
 }
 
 /// Reads a member.

@@ -27,6 +27,7 @@ pub(in crate::group) fn beat(member: &str, epoch: i32) -> ConsumerHeartbeat {
         assignor: None,
         owned: None,
         session_timeout: Duration::from_secs(45),
+        is_share: false,
     }
 }
 

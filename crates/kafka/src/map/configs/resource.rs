@@ -62,6 +62,50 @@ pub(super) const GROUP: Kind = Kind {
             Allowed::Between(45_000, 60_000),
             "silence after which a member is thrown out, in groups of the consumer protocol",
         ),
+        ConfigKey {
+            name: "share.auto.offset.reset",
+            kind: ConfigType::String,
+            default: "latest",
+            doc: "where a share group begins in a partition",
+            allowed: Allowed::OneOf(&["latest", "earliest"]),
+        },
+        number(
+            "share.delivery.count.limit",
+            "5",
+            Allowed::Between(2, 10),
+            "deliveries after which a record is given up",
+        ),
+        number(
+            "share.heartbeat.interval.ms",
+            "5000",
+            Allowed::Between(5_000, 15_000),
+            "time between heartbeats of members, in share groups",
+        ),
+        ConfigKey {
+            name: "share.isolation.level",
+            kind: ConfigType::String,
+            default: "read_uncommitted",
+            doc: "whether a share group gets records of open and aborted transactions",
+            allowed: Allowed::OneOf(&["read_uncommitted", "read_committed"]),
+        },
+        number(
+            "share.partition.max.record.locks",
+            "2000",
+            Allowed::Between(100, 4_000),
+            "how far a share group may be ahead of its oldest unfinished record",
+        ),
+        number(
+            "share.record.lock.duration.ms",
+            "30000",
+            Allowed::Between(1_000, 60_000),
+            "time that a member has to acknowledge a record",
+        ),
+        number(
+            "share.session.timeout.ms",
+            "45000",
+            Allowed::Between(45_000, 60_000),
+            "silence after which a member is thrown out, in share groups",
+        ),
     ],
 };
 

@@ -23,7 +23,8 @@ const QUICK_MAX: Duration = Duration::from_millis(200);
 /// The client of one connection, as its fetches know it. Clones are the same.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Consumer {
-    pub(super) pace: Pace,
+    pub(in crate::map) pace: Pace,
+    pub(in crate::map) share_session: crate::map::shares::Attached,
     /// Held while entries are read ahead.
     ahead: Arc<tokio::sync::Mutex<Ahead>>,
 }

@@ -1,0 +1,50 @@
+//! What sets share groups (KIP-932) apart from other groups of the consumer protocol. Their members commit nothing: the
+//! leader of a partition stores the group's progress as its offset (`docs/formats/consumer-offsets.md`).
+
+use super::Code;
+use super::message::{Commit, ConsumerHeartbeat, ReplyTo, Response};
+use super::state::{Group, Turn};
+
+/// The member id in a commit of a partition's leader. Its generation is the revision that it replaces, 0 for none.
+pub(crate) const SHARE_LEADER: &str = "thetis.share-leader";
+/// The member id in a commit that resets the progress of a group without members.
+pub(crate) const SHARE_TOOL: &str = "thetis.share-tool";
+
+impl Group {
+    pub(super) fn is_share(&self) -> bool {
+        self.consumers.as_ref().is_some_and(|consumers| consumers.is_share)
+    }
+
+    /// Refuses heartbeats of the wrong kind: a group is a share group from its creation to its deletion, or never.
+    pub(super) fn of_its_kind(
+        &self,
+        turn: &mut Turn<'_>,
+        mut beats: Vec<(ReplyTo, ConsumerHeartbeat)>,
+    ) -> Vec<(ReplyTo, ConsumerHeartbeat)> {
+        let is_share = self.is_share()
+            || self.is_vacant() && beats.first().is_some_and(|(_, beat)| beat.is_share);
+        for (to, _) in beats.extract_if(.., |(_, beat)| beat.is_share != is_share) {
+            turn.outbox.reply(to, Response::Consume(Err(Code::GroupIdNotFound)));
+        }
+        beats
+    }
+
+    /// A leader must name the stored revision, so that it undoes neither a reset nor the work of a later leader.
+    pub(super) fn check_progress(&self, commit: &Commit) -> Result<(), Code> {
+        let is_current = |topic: &str, partition| {
+            !self.offsets.is_changing(topic, partition)
+                && self.offsets.fetch(topic, partition).leader_epoch.max(0) == commit.generation
+        };
+        let mut topics = commit.topics.iter();
+        let are_current =
+            topics.all(|(topic, its)| its.iter().all(|it| is_current(topic, it.partition)));
+        match commit.member_id.as_str() {
+            _ if !self.is_share() => Err(Code::GroupIdNotFound),
+            SHARE_LEADER if are_current => Ok(()),
+            SHARE_LEADER => Err(Code::IllegalGeneration),
+            SHARE_TOOL if self.is_empty() => Ok(()),
+            SHARE_TOOL => Err(Code::NonEmptyGroup),
+            _ => Err(Code::GroupIdNotFound),
+        }
+    }
+}
