@@ -40,6 +40,46 @@ pub(crate) fn run(repository: &Path) -> Result<bool> {
     };
     step("fmt", cargo(repository).args(["fmt", "--all", "--check"]));
     step("ruff", &mut tools::ruff(repository));
+    let deny = ["check", "bans", "licenses", "sources"];
+    step("cargo-deny bans, licenses, sources", deny_command(repository).args(deny));
+    advisories(repository, vulnerabilities, &mut count);
+    let mut units = cargo_test(repository);
+    units.args(["--exclude", SIMULATION, "--no-fail-fast"]);
+    if std::env::var_os("PROPTEST_RNG_SEED").is_none() {
+        units.env("PROPTEST_RNG_SEED", PROPERTY_SEED);
+    }
+    tests(&mut units, "cargo test", &mut count)?;
+    tests(simulation(repository)?.arg("--nocapture"), "simulation", &mut count)?;
+    let is_built = build_end_to_end(repository, &mut count);
+    thread::scope(|scope| {
+        let checks = scope.spawn(|| slow_checks(repository));
+        if is_built {
+            tests(&mut end_to_end_tests(repository), "end-to-end tests", &mut count)?;
+        }
+        for (name, passed) in checks.join().expect("running commands does not panic") {
+            count.step(name, passed);
+        }
+        anyhow::Ok(())
+    })?;
+    Ok(count.conclude())
+}
+
+/// Clippy, rustdoc and the specification, and whether each passed. They take the processor time that the end-to-end tests
+/// leave while they wait.
+fn slow_checks(repository: &Path) -> Vec<(&'static str, bool)> {
+    // On Linux a priority belongs to one thread and to what that starts.
+    if let Ok(thread) = fs::read_link("/proc/thread-self") {
+        let _ = command::output(Command::new("renice").args(["19", "-p"]).args(thread.file_name()));
+    }
+    // First, so that the tests have begun when clippy locks the build directory.
+    let specified = spec::run(repository).inspect_err(|error| eprintln!("{error:#}"));
+    let mut steps = vec![("specification", specified.unwrap_or(false))];
+    let mut step = |name, cargo: &mut Command| {
+        steps.push((
+            name,
+            command::output(cargo).inspect_err(|error| eprintln!("{error:#}")).is_ok(),
+        ));
+    };
     for targets in [["--all-targets"].as_slice(), &END_TO_END] {
         let mut clippy = cargo(repository);
         clippy.args(["clippy", "--workspace"]).args(targets).args(["--", "-D", "warnings"]);
@@ -54,32 +94,20 @@ pub(crate) fn run(repository: &Path) -> Result<bool> {
         doc.args(["doc", "--workspace", "--no-deps", "--document-private-items"]).args(targets);
         step(name, doc.args(AN_EXAMPLE).env("RUSTDOCFLAGS", "-D warnings"));
     }
-    let deny = ["check", "bans", "licenses", "sources"];
-    step("cargo-deny bans, licenses, sources", deny_command(repository).args(deny));
-    advisories(repository, vulnerabilities, &mut count);
-    let mut units = cargo_test(repository);
-    units.args(["--exclude", SIMULATION, "--no-fail-fast"]);
-    if std::env::var_os("PROPTEST_RNG_SEED").is_none() {
-        units.env("PROPTEST_RNG_SEED", PROPERTY_SEED);
-    }
-    tests(&mut units, "cargo test", &mut count)?;
-    tests(simulation(repository)?.arg("--nocapture"), "simulation", &mut count)?;
-    let specified = spec::run(repository).inspect_err(|error| eprintln!("{error:#}"));
-    count.step("specification", specified.unwrap_or(false));
-    end_to_end(repository, &mut count)?;
-    Ok(count.conclude())
+    steps
 }
 
-/// Builds the release binary once, packs it, and drives it from outside, one test at a time.
-fn end_to_end(repository: &Path, count: &mut Count) -> Result<()> {
-    if let Err(error) = build_server(repository) {
+/// Builds the release binary once, its packages, and the tests that drive it. Returns whether those can run.
+fn build_end_to_end(repository: &Path, count: &mut Count) -> bool {
+    let list = |()| command::output(end_to_end_tests(repository).arg("--list"));
+    if let Err(error) = build_server(repository).and_then(list) {
         eprintln!("{error:#}");
-        count.fail("release build");
-        return Ok(());
+        count.fail("release build and end-to-end tests");
+        return false;
     }
     let packed = package::make(repository).inspect_err(|error| eprintln!("{error:#}"));
     count.step("packages", packed.is_ok());
-    tests(&mut end_to_end_tests(repository), "end-to-end tests", count)
+    true
 }
 
 /// Builds the binary that the end-to-end tests start and that the packages hold. It needs nothing of the system it
