@@ -39,7 +39,7 @@ impl Presence {
                     break;
                 }
                 drop(over);
-                (lease, pause) = stay(&*meta, node, lease);
+                (lease, pause) = stay(&*meta, node, lease, pause == RETRY);
                 over = is_over.lock();
             }
             drop(over);
@@ -88,9 +88,15 @@ fn appear(meta: &dyn MetaStore, node: u32) -> Result<LeaseId, MetaError> {
 }
 
 /// Renews the lease, or takes another; `None` while metadata does not answer. With the time until the next try.
-fn stay(meta: &dyn MetaStore, node: u32, lease: Option<LeaseId>) -> (Option<LeaseId>, Duration) {
+fn stay(
+    meta: &dyn MetaStore,
+    node: u32,
+    lease: Option<LeaseId>,
+    is_retry: bool,
+) -> (Option<LeaseId>, Duration) {
     match lease.map(|lease| (lease, meta.renew_lease(lease))) {
         Some((lease, Ok(Renewal::Renewed))) => (Some(lease), RENEW_EVERY),
+        Some((lease, Err(_))) if is_retry => (Some(lease), RETRY),
         Some((lease, Err(error))) => {
             tracing::warn!(%error, "could not tell the cluster that this node is there");
             (Some(lease), RETRY)
