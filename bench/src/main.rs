@@ -4,6 +4,7 @@
 
 mod cluster;
 mod embedded;
+mod engines;
 mod kafka;
 mod object;
 mod plot;
@@ -50,6 +51,8 @@ enum Bench {
     Object(object::ObjectArgs),
     /// The five storage profiles over the wire, beside the plain device.
     Profiles(profiles::ProfilesArgs),
+    /// The profiles on BookKeeper and on objects, with real bookies, etcd and an S3 server.
+    Engines(engines::EnginesArgs),
     /// Draws what `bench embedded --json` printed.
     Plot(plot::PlotArgs),
     /// Opening again after a kill, and what idle streams cost.
@@ -75,6 +78,7 @@ fn main() -> Result<()> {
         Bench::Topics(args) => topics::run(&args),
         Bench::Object(args) => object::run(&args),
         Bench::Profiles(args) => profiles::run(&args),
+        Bench::Engines(args) => engines::run(&args),
         Bench::Plot(args) => plot::run(&args),
         Bench::Recovery(args) => recovery::run(&args),
         Bench::Work { work, dir } => thetis_bench::work::run(&work, &dir, embedded::open),

@@ -43,10 +43,10 @@ pub(crate) fn run(args: &ProfilesArgs) -> Result<()> {
     for (at, load) in loads(args.mib).iter().enumerate() {
         let batches = load.prepare()?;
         let mut plain = Vec::new();
-        let mut ours = Profile::ALL.map(|_| Vec::new());
+        let mut ours = Profile::BUILT_IN.map(|_| Vec::new());
         for round in 0..args.rounds {
             plain.push(load.device(temporary()?.path(), &batches)?);
-            for (profile, ours) in Profile::ALL.iter().zip(&mut ours) {
+            for (profile, ours) in Profile::BUILT_IN.iter().zip(&mut ours) {
                 let dir = temporary()?;
                 let url = objects.url(&format!("{profile}-{at}-{round}"));
                 let flags = ["--objects", &url, "--topic-profile", profile.name()];
@@ -57,7 +57,7 @@ pub(crate) fn run(args: &ProfilesArgs) -> Result<()> {
         }
         for View { what, unit, better, figure } in &VIEWS {
             let figures = |side: &[Measured]| side.iter().map(figure).collect::<Vec<f64>>();
-            for (profile, ours) in Profile::ALL.iter().zip(&ours) {
+            for (profile, ours) in Profile::BUILT_IN.iter().zip(&ours) {
                 let work = format!("{}, {what}, {profile}", name(load));
                 let subject = Subject { work: &work, durability: "disk", unit, better: *better };
                 Line::beside(&subject, &figures(ours), "device", &figures(&plain), None)

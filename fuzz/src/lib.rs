@@ -11,6 +11,7 @@ mod config;
 mod groups;
 mod input;
 mod journal;
+mod ledger;
 mod messages;
 mod metadata;
 mod model;
@@ -23,6 +24,7 @@ pub use batches::record_batches;
 pub use config::{config_file, config_value};
 pub use groups::{group_log, producer_snapshot};
 pub use journal::journal;
+pub use ledger::ledger;
 pub use messages::{kafka_request, kafka_response};
 pub use metadata::{metadata_key, stream_record, topic_record};
 pub use model::stream_model;
@@ -41,6 +43,7 @@ pub const TARGETS: &[Target] = &[
     ("group_log", group_log),
     ("producer_snapshot", producer_snapshot),
     ("journal", journal),
+    ("ledger", ledger),
     ("object", object),
     ("metadata_key", metadata_key),
     ("stream_record", stream_record),

@@ -28,7 +28,9 @@ pub fn stream_model(data: &[u8]) {
             5..=7 => Step::Start { records },
             8 | 9 => Step::Finish,
             10 if size < 192 => Step::Read { percent },
-            10 => Step::Profile { profile: Profile::ALL[usize::from(size) % Profile::ALL.len()] },
+            10 => Step::Profile {
+                profile: Profile::BUILT_IN[usize::from(size) % Profile::BUILT_IN.len()],
+            },
             11 if size < 192 => Step::Trim { percent },
             11 => Step::Materialize,
             12 => Step::Acquire,

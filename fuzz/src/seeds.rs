@@ -15,6 +15,7 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
         "producer_snapshot" => both_ways(&producer_snapshot()),
         "journal" => journal(),
         "object" => both_ways(include_bytes!("../../crates/wal/golden/object-v1.tho")),
+        "ledger" => ledger(),
         "metadata_key" => keys(),
         "stream_record" => stream_record(),
         "topic_record" => {
@@ -27,6 +28,13 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
         "stream_model" => stream_models(),
         _ => Vec::new(),
     }
+}
+
+fn ledger() -> Vec<Vec<u8>> {
+    let entries: Vec<_> =
+        lines(include_str!("../../crates/bookkeeper/golden/entries-v1.txt")).map(hex).collect();
+    // The metadata of an open ledger on one bookie.
+    vec![entries.join(&b'\n'), hex("11 0801 1001 2801 3205 0a0161 1000 3803 4801")]
 }
 
 fn hex(text: &str) -> Vec<u8> {

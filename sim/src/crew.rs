@@ -27,7 +27,7 @@ pub(crate) struct Rules {
 impl Rules {
     /// A process has its disk and metadata for itself.
     pub(crate) const ALONE: Rules = Rules {
-        profiles: &Profile::ALL,
+        profiles: &Profile::BUILT_IN,
         levels: &[Durability::Disk, Durability::Disk, Durability::Os, Durability::Memory],
         is_shared: false,
     };

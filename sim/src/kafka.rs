@@ -67,7 +67,7 @@ impl History {
     fn new(world: &Arc<World>) -> History {
         let crew = Crew::idle(world, begin(world, &mut Death::Closed, Trouble::default()));
         let specs = [(); 3].map(|()| StreamSpec {
-            profile: if once_in(2) { Profile::WalOnly } else { one_of(&Profile::ALL) },
+            profile: if once_in(2) { Profile::WalOnly } else { one_of(&Profile::BUILT_IN) },
             durability: Some(Durability::Disk),
             label: "simulated".into(),
             ..StreamSpec::default()

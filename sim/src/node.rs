@@ -136,10 +136,8 @@ impl Node {
             object_options(),
         );
         let object_log = Arc::new(object_log.map_err(|error| error.to_string())?);
-        let engines = Engines {
-            journal: Arc::new(Crooked(Arc::new(journal))),
-            objects: Some(Arc::new(Crooked(object_log))),
-        };
+        let engines =
+            Engines::new(Arc::new(Crooked(Arc::new(journal))), Some(Arc::new(Crooked(object_log))));
         let opened = Store::open(engines, records, world.time.clone(), entropy, limits());
         let (store, _) = opened.map_err(|error| error.to_string())?;
         Ok(Node { store, line, disk, objects, found })

@@ -48,7 +48,7 @@ fn await_copies_of(count: usize, admins: &[String]) {
 
 /// Writes to a topic of its own until it is told to stop.
 pub(crate) struct Writer {
-    topic: String,
+    pub(crate) topic: String,
     producer: Driver,
 }
 

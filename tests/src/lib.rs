@@ -5,6 +5,7 @@
 //! every failure, because only tests call it.
 
 pub mod apache;
+pub mod bookies;
 pub mod corpus;
 pub mod disk;
 pub mod driver;

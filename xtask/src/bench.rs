@@ -16,7 +16,7 @@ const SERVER: [&str; 2] = ["--package", "thetis-cli"];
 /// Benches that start no server.
 const WITHOUT_SERVER: [&str; 3] = ["embedded", "object", "plot"];
 /// Benches that keep objects on the S3 server of the tests.
-const WITH_S3: [&str; 2] = ["object", "profiles"];
+const WITH_S3: [&str; 3] = ["object", "profiles", "engines"];
 /// Asks for the rivals of long build. It is taken here and not handed on.
 const RIVALS: &str = "--rivals";
 /// A workspace of its own, so that nobody builds it who does not ask for it.
@@ -31,6 +31,10 @@ pub(crate) fn run(repository: &Path, arguments: &[&str]) -> Result<bool> {
     let is_one_of = |benches: &[&str]| arguments.iter().any(|argument| benches.contains(argument));
     if is_one_of(&WITH_S3) {
         tools::s3_server(repository)?;
+    }
+    if is_one_of(&["engines"]) {
+        tools::etcd(repository)?;
+        tools::bookkeeper(repository)?;
     }
     if is_one_of(&["pulsar"]) && !is_one_of(&["--alone", "--help"]) {
         tools::pulsar(repository, "broker")?;

@@ -28,7 +28,7 @@ enum Suite {
     Unit,
 }
 
-const EXPERIMENTS: [Experiment; 14] = [
+const EXPERIMENTS: [Experiment; 15] = [
     Experiment {
         name: "cluster-seeds",
         suite: Suite::Simulation,
@@ -84,6 +84,13 @@ const EXPERIMENTS: [Experiment; 14] = [
         test: "neighbours::a_busy_topic_takes_what_it_keeps_beside_all_kinds_of_others",
         variable: "THETIS_E2E_NEIGHBOURS_MINUTES",
         times: 60,
+    },
+    Experiment {
+        name: "bookkeeper-kills",
+        suite: Suite::EndToEnd,
+        test: "bookkeeper::one_node_is_killed_changes_profiles_and_gives_ledgers_back",
+        variable: "THETIS_E2E_BOOKKEEPER_KILLS",
+        times: 100,
     },
     Experiment {
         name: "slow-consumers",

@@ -32,7 +32,7 @@ usage: cargo xtask COMMAND
   conformance pulsar  run the tests with Pulsar's clients for Python and Java; `experiment pulsar-answers` and
          `bench pulsar` compare with Apache Pulsar
   bench  measure beside rivals: `bench embedded`, `bench kafka`, `bench cluster`, `bench text`,
-         `bench topics`, `bench recovery`, `bench object`, `bench profiles`; each takes --help.
+         `bench topics`, `bench recovery`, `bench object`, `bench profiles`, `bench engines`; each takes --help.
          `bench plot FILE` draws what was measured. With --rivals, builds RocksDB and raft-engine too";
 
 fn main() -> ExitCode {

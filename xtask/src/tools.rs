@@ -1,5 +1,5 @@
 //! What the tests need and a machine with only Rust does not have: Debian packages, a Python environment, cargo-deny, a
-//! model checker, Apache Kafka, etcd and an S3 server under `.tools/`, kafkajs beside its drivers. Everything is pinned; what
+//! model checker, Apache Kafka, BookKeeper, etcd and an S3 server under `.tools/`, kafkajs beside its drivers. Everything is pinned; what
 //! is there already is not installed again. Production code needs none of it.
 
 use std::fs;
@@ -66,6 +66,7 @@ pub(crate) fn install(repository: &Path) -> Result<()> {
     kafka(repository)?;
     s3_server(repository)?;
     etcd(repository)?;
+    bookkeeper(repository)?;
     node(&repository.join("tests/clients/js"))
 }
 
@@ -183,6 +184,11 @@ pub(crate) fn pulsar(repository: &Path, part: &str) -> Result<()> {
         &format!("tests/clients/pulsar/{part}.xml"),
         &format!(".tools/pulsar-{part}"),
     )
+}
+
+/// Apache BookKeeper with its ZooKeeper, unless it is there.
+pub(crate) fn bookkeeper(repository: &Path) -> Result<()> {
+    maven_project(repository, "tests/clients/bookkeeper/pom.xml", ".tools/bookkeeper")
 }
 
 /// Copies all that a Maven project depends on into a directory.

@@ -153,7 +153,7 @@ pub(crate) fn metadata(client: &mut Connection, topic: &str) -> Result<MetadataR
 }
 
 /// Waits until new topics are spread over all brokers, and each has copies of all.
-fn await_cluster(brokers: &[Broker]) -> Result<()> {
+pub(crate) fn await_cluster(brokers: &[Broker]) -> Result<()> {
     let watch = Watch::default();
     let first = brokers.first().context("a cluster has a node")?.address;
     for attempt in 0.. {

@@ -108,8 +108,20 @@ impl Load {
         prefix: &str,
         batches: &[Batches],
     ) -> Result<Measured> {
+        self.watched(address, prefix, batches, || ())
+    }
+
+    /// The same, with a call of `look` before and after producing.
+    pub(crate) fn watched(
+        &self,
+        address: SocketAddr,
+        prefix: &str,
+        batches: &[Batches],
+        mut look: impl FnMut(),
+    ) -> Result<Measured> {
         let topics: Vec<String> = (0..self.connections).map(|n| format!("{prefix}-{n}")).collect();
         create_topics(&mut Connection::open(address)?, &topics, 1)?;
+        look();
         let watch = Watch::default();
         let produced = together(self.connections, |connection, start| {
             let mut client = open_leader(address, &topics[connection])?;
@@ -117,6 +129,7 @@ impl Load {
             start.wait();
             produce(&mut client, &topics[connection], &batches[connection], self.in_flight, watch)
         })?;
+        look();
         let consumed = together(self.connections, |connection, start| {
             let mut client = open_leader(address, &topics[connection])?;
             start.wait();

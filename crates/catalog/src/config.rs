@@ -323,7 +323,7 @@ pub const KEYS: &[ConfigKey] = &[
         Text,
         "WAL_ONLY",
         AProfile,
-        "where bytes live and when producers are answered: WAL_ONLY, WAL_ASYNC_OBJECT, WAL_SYNC_OBJECT, OBJECT_WAL_SYNC_OBJECT or OBJECT_WAL_ASYNC_OBJECT",
+        "where bytes live and when producers are answered: WAL_ONLY, WAL_ASYNC_OBJECT, WAL_SYNC_OBJECT, the same three after BOOKKEEPER_, OBJECT_WAL_SYNC_OBJECT or OBJECT_WAL_ASYNC_OBJECT",
     ),
     key(
         REPLICAS,
@@ -571,8 +571,8 @@ mod tests {
     fn a_profile_that_is_not_here_is_refused_with_a_way_out() {
         let profile = |name| parse("thetis.profile", name).map(|configs| configs.profile());
         assert_eq!(profile("WAL_SYNC_OBJECT").unwrap(), Profile::WalSyncObject);
-        let error = profile("BOOKKEEPER_WAL_SYNC_OBJECT").unwrap_err().to_string();
-        assert!(error.ends_with("use WAL_SYNC_OBJECT"), "{error}");
+        let error = profile("BOOKKEEPER").unwrap_err().to_string();
+        assert!(error.contains("use WAL_ONLY"), "{error}");
     }
 
     #[test]

@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use thetis_types::Profile;
-
 use crate::config::CLEANUP_POLICY;
 use crate::{Catalog, CatalogError, Configs, Topic, TopicId, admit, set_profile};
 
@@ -92,7 +90,7 @@ impl Catalog {
                 stream.set_durability(wanted)?;
             }
         }
-        if profile == Profile::WalSyncObject {
+        if profile.awaits_copy() {
             set_profile(topic, profile)?;
         }
         let replaced = self.replace(topic, record, Vec::new())?;

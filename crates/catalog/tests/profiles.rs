@@ -29,7 +29,7 @@ fn partitions_live_as_their_topic_says() {
     let topic = catalog.create(with("WAL_ONLY")).unwrap();
     assert_eq!(profiles(&topic), [Profile::WalOnly; 2]);
     let mut count = 0;
-    for profile in Profile::ALL.into_iter().rev() {
+    for profile in Profile::BUILT_IN.into_iter().rev() {
         let topic = catalog.set_configs("orders", configs(&[(PROFILE, profile.name())])).unwrap();
         assert_eq!(profiles(&topic), [profile; 2]);
         for stream in topic.here() {

@@ -2,6 +2,7 @@
 //! Owns the layers' order, the relations between settings and the loading of real sources. Values
 //! are read in `value`, the table is in `settings`, the documentation in `explain`.
 
+pub(crate) mod bookkeeper;
 pub(crate) mod explain;
 mod flags;
 mod layers;

@@ -85,6 +85,8 @@ pub struct Options {
     pub journal: thetis_journal::Options,
     /// Where shards keep records in objects, if they do. The same on all nodes.
     pub objects: Option<Objects>,
+    /// Opens the journal that a shard has in BookKeeper, if they have one. The same on all nodes.
+    pub bookkeeper: Option<thetis_wal::OpenWal>,
 }
 
 /// Why a node is not part of its cluster.
@@ -151,6 +153,7 @@ struct Running {
     copies: Arc<Copies>,
     journal: thetis_journal::Options,
     objects: Option<Objects>,
+    bookkeeper: Option<thetis_wal::OpenWal>,
     /// The last term of each shard that this node has begun, perhaps in an earlier process. Whatever ended it, the node
     /// does not begin it again: it takes the shard over, as from a lost node.
     past: Mutex<BTreeMap<ShardId, u64>>,
@@ -197,6 +200,7 @@ impl Cluster {
             copies,
             journal: options.journal,
             objects: options.objects,
+            bookkeeper: options.bookkeeper,
             past: Mutex::new(past),
             given: Mutex::default(),
             lost: Mutex::default(),
@@ -503,7 +507,7 @@ impl Running {
             let served = self.served.lock().get(&shard).cloned();
             if let Some(served) = served {
                 let is_current = is_mine && served.epoch == term.epoch;
-                if is_current && !served.has_stopped() {
+                if is_current && !served.has_stopped() && !served.is_to_reopen(state) {
                     served.readdress(state);
                     self.offer(served, state);
                 } else {

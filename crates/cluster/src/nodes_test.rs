@@ -99,6 +99,7 @@ impl Place {
             copies,
             journal: thetis_journal::Options { file_bytes: 1 << 20, ..Default::default() },
             objects: None,
+            bookkeeper: None,
         });
         Started { cluster: cluster.unwrap(), _serving: serving }
     }

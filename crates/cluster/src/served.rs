@@ -7,12 +7,12 @@ use std::time::Duration;
 use thetis_catalog::shard_key;
 use thetis_journal::Journal;
 use thetis_meta::{Guard, MetaStore, ScopedStore, Version, Write};
-use thetis_mirror::{CopyId, CopyState, Member, MirrorDisk};
+use thetis_mirror::{CopyId, CopyState, Member, MirrorDisk, quorum};
 use thetis_stream::{Engines, Limits, Store};
 use thetis_types::sync::{Mutex, mpsc};
 use thetis_types::{ShardId, planted, thread};
-use thetis_wal::FlushError;
 use thetis_wal::journal::JournalWal;
+use thetis_wal::{FlushError, Wal};
 
 use crate::copies::Plan;
 use crate::moves::{STEADY, better_owner};
@@ -28,12 +28,31 @@ const NOTICE: Duration = Duration::from_millis(15);
 /// How long a node that hands over waits for the next one to have everything.
 const HEIR_WAIT: Duration = Duration::from_secs(1);
 
+/// What a shard does about its journal on the disks of nodes. With BookKeeper that may be empty, and then the other
+/// streams need not wait for a quorum of its copies.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Local {
+    Needed,
+    /// It is empty, and is opened because enough nodes are there.
+    Optional,
+    /// It is empty, and stays closed.
+    Skipped,
+}
+
+/// Whether enough nodes with a copy of `shard` are there to write to it.
+fn has_quorum(shard: ShardId, state: &State) -> bool {
+    state.copies.get(&shard).is_none_or(|copies| {
+        copies.iter().filter(|it| state.alive.contains(&it.node)).count() >= quorum(copies.len())
+    })
+}
+
 pub(crate) struct Served {
     pub(crate) shard: ShardId,
     pub(crate) epoch: u64,
     /// What the shard's metadata is guarded by.
     pub(crate) guard: Guard,
     pub(crate) disk: Arc<MirrorDisk>,
+    local: Local,
     /// None until the journal is open.
     store: Mutex<Option<Arc<Store>>>,
     /// The same.
@@ -57,6 +76,15 @@ impl Served {
     pub(crate) fn has_stopped(&self) -> bool {
         let faults = self.store.lock().as_ref().map(|store| store.faults()).unwrap_or_default();
         self.disk.is_stopped() || faults.iter().any(|fault| !fault.passes)
+    }
+
+    /// Whether nodes came or went, so that it would be opened in another way now.
+    pub(crate) fn is_to_reopen(&self, state: &State) -> bool {
+        match self.local {
+            Local::Needed => false,
+            Local::Optional => !has_quorum(self.shard, state) && self.store.lock().is_none(),
+            Local::Skipped => has_quorum(self.shard, state),
+        }
     }
 
     /// Flushes to a quorum of the copies, but does not wait for ever for one.
@@ -134,7 +162,15 @@ impl Running {
         let options = thetis_mirror::Options { equal, ..Default::default() };
         let disk = self.copies.own(shard, term.epoch, &members, options)?;
         let guard = Guard { key: term_key(shard), version };
+        let is_optional =
+            self.bookkeeper.is_some() && thetis_journal::is_blank(&*disk).unwrap_or(false);
+        let local = match (is_optional, has_quorum(shard, state)) {
+            (false, _) => Local::Needed,
+            (true, true) => Local::Optional,
+            (true, false) => Local::Skipped,
+        };
         let served = Arc::new(Served {
+            local,
             shard,
             epoch: term.epoch,
             guard: guard.clone(),
@@ -155,7 +191,7 @@ impl Running {
         opened
     }
 
-    fn open(&self, shard: ShardId, served: &Served, guard: Guard) -> Result<(), Error> {
+    fn open_journal(&self, shard: ShardId, served: &Served) -> Result<Arc<dyn Wal>, Error> {
         let disk = Arc::clone(&served.disk);
         let options =
             thetis_journal::Options { first_file_bytes: FIRST_FILE_BYTES, ..self.journal.clone() };
@@ -168,11 +204,19 @@ impl Running {
         for damage in &recovery.damage {
             tracing::error!(%shard, file = damage.file, at = damage.at, why = damage.why, "damage");
         }
+        Ok(Arc::new(journal))
+    }
+
+    fn open(&self, shard: ShardId, served: &Served, guard: Guard) -> Result<(), Error> {
+        let journal = (served.local != Local::Skipped).then(|| self.open_journal(shard, served));
+        let journal = journal.transpose()?;
         let environment = self.environment.clone();
         let meta = ScopedStore::new(environment.meta, shard_key(shard), Some(guard));
         let meta: Arc<dyn MetaStore> = Arc::new(meta);
         let mut limits = Limits { shard, durability: environment.durability, ..Limits::default() };
-        let mut engines = Engines::from(Arc::new(journal));
+        let bookkeeper =
+            self.bookkeeper.as_ref().map(|open| open(Arc::clone(&meta))).transpose()?;
+        let mut engines = Engines { journal, bookkeeper, objects: None };
         let (clock, entropy) = (environment.clock, environment.entropy);
         if let Some(objects) = &self.objects {
             limits.materializing = objects.materializing.clone();

@@ -4,6 +4,7 @@
 //! All writes of a transaction get one revision, but the port wants a version for each. So a version is the revision
 //! and the write's place in the transaction, which is stored before the value.
 
+mod plain;
 mod wire;
 
 use std::collections::HashSet;

@@ -2,7 +2,6 @@
 //! endpoints. Never sends a request twice, and tells a request that was not sent from one that was not answered.
 
 use std::error::Error;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -16,9 +15,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use percent_encoding::percent_decode;
 use prost::Message;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -274,18 +271,14 @@ fn explain(error: &(dyn Error + 'static)) -> String {
 /// TLS as the address asks for it.
 pub(crate) fn tls(url: &StoreUrl) -> Result<Option<TlsConnector>, Trouble> {
     let Some(ca) = &url.ca else { return Ok(None) };
-    let config = thetis_net::tls::client(ca).map_err(|error| Trouble::Setup(error.to_string()))?;
-    let mut config = Arc::unwrap_or_clone(config);
+    let config = match (&url.certificate, &url.key) {
+        (Some(certificate), Some(key)) => {
+            thetis_net::tls::client_with_certificate(ca, certificate, key)
+        }
+        _ => thetis_net::tls::client(ca),
+    };
+    let mut config =
+        Arc::unwrap_or_clone(config.map_err(|error| Trouble::Setup(error.to_string()))?);
     config.alpn_protocols = vec![b"h2".to_vec()];
-    if let (Some(certificate), Some(key)) = (&url.certificate, &url.key) {
-        let bad =
-            |path: &Path, error: &dyn Error| Trouble::Setup(format!("{}: {error}", path.display()));
-        let chain = CertificateDer::pem_file_iter(certificate).and_then(Iterator::collect);
-        let chain = chain.map_err(|error| bad(certificate, &error))?;
-        let private = PrivateKeyDer::from_pem_file(key).map_err(|error| bad(key, &error))?;
-        let own = CertifiedKey::from_der(chain, private, config.crypto_provider());
-        let own = own.map_err(|error| bad(certificate, &error))?;
-        config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(own));
-    }
     Ok(Some(Arc::new(config).into()))
 }

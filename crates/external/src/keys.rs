@@ -67,19 +67,13 @@ impl Keys {
             true => format!("{prefix}{BELOW_SIGNS}"),
             false => prefix.clone(),
         };
-        let start = match start_of(range) {
+        let start = match range.start().cloned() {
             Bound::Unbounded => first,
             Bound::Included(key) => first.max(self.text(&key)),
             Bound::Excluded(key) => first.max(format!("{}{BELOW_SIGNS}", self.text(&key))),
         };
         start..format!("{prefix}{ABOVE_SIGNS}")
     }
-}
-
-/// A range shows its start only in the form in which nodes send it to each other.
-fn start_of(range: &KeyRange) -> Bound<Key> {
-    let sent = postcard::to_allocvec(range).expect("keys can be encoded");
-    postcard::from_bytes::<(Key, Bound<Key>)>(&sent).expect("a range is a prefix and a start").1
 }
 
 fn escape(sign: char, body: &[u8], text: &mut String) {

@@ -6,7 +6,9 @@
 //! | `keys` | keys as readable text in the same order (docs/formats/external-metadata.md) |
 //! | `grpc` | calls over HTTP/2 to one of several endpoints |
 //! | `etcd`, `oxia` | the engines |
-//! | `store` | the port over an engine: checks, pages, watches, the bridge from callers that block |
+//! | `store` | the port over an engine: checks, pages, watches |
+//! | `plain` | the keys of other programs |
+//! | `worker` | the bridge from callers that block |
 //!
 //! A store may be emptied or replaced while nodes run. A node that believed it would take all topics for deleted. So the
 //! keys have a *marker* beside them, with a random [`StoreId`], and every read and write checks it.
@@ -16,8 +18,10 @@ mod etcd;
 mod grpc;
 mod keys;
 mod oxia;
+mod plain;
 mod store;
 mod url;
+mod worker;
 
 use std::ops::Range;
 use std::time::Duration;
@@ -27,6 +31,7 @@ use bytes::Bytes;
 use thetis_meta::{Item, Key, LeaseId, Renewal, Version, Versioned, Write, WriteOutcome};
 
 pub use error::{ExternalError, Trouble};
+pub use plain::{PlainStore, PlainValue};
 pub use store::ExternalStore;
 pub use url::{StoreUrl, UrlError};
 

@@ -1,5 +1,6 @@
 //! The engine for Oxia: reads, watches, and leases, which are its sessions. Writes are in `write`.
 
+mod plain;
 mod route;
 mod row;
 mod wire;
@@ -16,6 +17,7 @@ use tokio::sync::Mutex;
 use crate::grpc::Answers;
 use crate::keys::Keys;
 use crate::{Changes, Engine, StoreId, StoreUrl, Trouble, Written};
+pub(crate) use plain::AllShards;
 use route::{Router, is_session_gone};
 use row::Slot;
 
@@ -33,7 +35,12 @@ pub(crate) struct Oxia {
 impl Oxia {
     pub(crate) fn new(url: &StoreUrl, keys: Keys) -> Result<Oxia, Trouble> {
         let turns = std::array::from_fn(|_| Mutex::new(()));
-        Ok(Oxia { router: Router::new(url)?, keys, timeout: url.timeout, turns })
+        Ok(Oxia {
+            router: Router::of(url, wire::PARTITION_HASH..=wire::PARTITION_HASH)?,
+            keys,
+            timeout: url.timeout,
+            turns,
+        })
     }
 
     async fn change(&self, request: wire::WriteRequest) -> Result<wire::WriteResponse, Trouble> {

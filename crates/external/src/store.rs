@@ -3,7 +3,6 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -12,7 +11,6 @@ use thetis_meta::{
     Refusal, Renewal, Version, Versioned, WATCHES_MAX, Wake, Watch, Watches, Write, WriteOutcome,
     check_batch, check_key,
 };
-use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
 
 use crate::etcd::Etcd;
@@ -20,6 +18,7 @@ use crate::grpc::RECONNECT_PAUSE;
 use crate::keys::Keys;
 use crate::oxia::Oxia;
 use crate::url::Scheme;
+use crate::worker::Worker;
 use crate::{Changes, Engine, ExternalError, StoreId, StoreUrl, Trouble, Written};
 
 /// The metadata of one cluster in an external store.
@@ -28,7 +27,6 @@ use crate::{Changes, Engine, ExternalError, StoreId, StoreUrl, Trouble, Written}
 /// minutes. A batch takes several requests if it does not fit into one. On Oxia, the key of a guard must have no lease,
 /// and a batch may take effect out of order while another caller writes its keys without the same guard.
 pub struct ExternalStore {
-    place: String,
     id: StoreId,
     keys: Keys,
     engine: Arc<dyn Engine>,
@@ -36,7 +34,7 @@ pub struct ExternalStore {
     /// Why the last read failed, and the last write: a full store may still answer reads.
     read_fault: LastFault,
     write_fault: LastFault,
-    runtime: Option<Runtime>,
+    worker: Worker,
 }
 
 type LastFault = Mutex<Option<ExternalError>>;
@@ -74,21 +72,15 @@ impl ExternalStore {
     }
 
     fn new(url: &StoreUrl, id: StoreId) -> Result<ExternalStore, ExternalError> {
-        let place = url.place().to_owned();
-        let failed = |trouble| ExternalError { store: place.clone(), trouble };
+        let worker = Worker::start(url)?;
+        let failed = |trouble| worker.error(trouble);
         let keys = Keys { prefix: url.prefix.clone() };
         let engine: Arc<dyn Engine> = match url.scheme {
             Scheme::Etcd => Arc::new(Etcd::new(url, keys.clone()).map_err(failed)?),
             Scheme::Oxia => Arc::new(Oxia::new(url, keys.clone()).map_err(failed)?),
         };
-        let runtime = Builder::new_multi_thread()
-            .worker_threads(1)
-            .thread_name("metadata")
-            .enable_all()
-            .build();
-        let runtime = Some(runtime.map_err(|error| failed(Trouble::Setup(error.to_string())))?);
         let (followers, read_fault, write_fault) = Default::default();
-        Ok(ExternalStore { place, id, keys, engine, followers, read_fault, write_fault, runtime })
+        Ok(ExternalStore { id, keys, engine, followers, read_fault, write_fault, worker })
     }
 
     /// Which metadata this is.
@@ -103,20 +95,11 @@ impl ExternalStore {
         self.read_fault.lock().clone().or_else(|| self.write_fault.lock().clone())
     }
 
-    fn runtime(&self) -> &Runtime {
-        self.runtime.as_ref().expect("it ends with the store")
-    }
-
-    /// Blocks until the work is done. Unlike `block_on`, this may be called on the thread of another runtime.
     fn run<T: Send + 'static, F: Future<Output = Result<T, Trouble>> + Send + 'static>(
         &self,
         work: impl FnOnce(Arc<dyn Engine>, StoreId) -> F,
     ) -> Result<T, ExternalError> {
-        let (sender, receiver) = sync_channel(1);
-        let work = work(Arc::clone(&self.engine), self.id);
-        self.runtime().spawn(async move { drop(sender.send(work.await)) });
-        let done = receiver.recv().unwrap_or_else(|_| Err(Trouble::incomplete()));
-        done.map_err(|trouble| ExternalError { store: self.place.clone(), trouble })
+        self.worker.run(work(Arc::clone(&self.engine), self.id))
     }
 
     fn note_read<T>(&self, read: Result<T, ExternalError>) -> Result<T, MetaError> {
@@ -147,9 +130,6 @@ impl Drop for ExternalStore {
     fn drop(&mut self) {
         for (follower, _) in self.followers.lock().iter() {
             follower.watch.wake_all(Wake::Closed);
-        }
-        if let Some(runtime) = self.runtime.take() {
-            runtime.shutdown_background();
         }
     }
 }
@@ -216,7 +196,7 @@ impl MetaStore for ExternalStore {
         let follower = Arc::new(Follower { prefix: prefix.clone(), watch, woken_at });
         let watch = follower.watch.add(prefix)?;
         let work = Arc::clone(&follower).run(Arc::clone(&self.engine), self.id, span, changes.ok());
-        followers.push((follower, self.runtime().spawn(work)));
+        followers.push((follower, self.worker.runtime().spawn(work)));
         Ok(watch)
     }
 

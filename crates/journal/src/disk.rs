@@ -231,6 +231,11 @@ pub trait File: Send + Sync {
     /// # Errors
     /// Of the file system.
     fn truncate(&self, bytes: u64) -> io::Result<()>;
+    /// The file is sealed and will not change again. Returns whether the medium knows by itself where it ends, so that
+    /// it needs no spare.
+    fn finish(&self) -> bool {
+        false
+    }
 }
 
 /// Reads `bytes` bytes from `at` into memory of their own. The caller has checked that they are

@@ -60,6 +60,26 @@ pub fn durable_extent(disk: &dyn Disk) -> Result<Extent, OpenError> {
     Ok(extent)
 }
 
+/// Whether the journal on `disk` certainly has no entry. Needs no lock, but nobody may write meanwhile.
+///
+/// # Errors
+/// As [`extent`].
+pub fn is_blank(disk: &dyn Disk) -> Result<bool, OpenError> {
+    let names = disk.list().map_err(OpenError::io("listing the directory"))?;
+    let mut recovery = Recovery::default();
+    for sequence in names.iter().filter_map(|name| file::sequence(name)) {
+        let candidate = examine(disk, sequence, Expected::Frames, &mut recovery)?;
+        let is_blank = candidate.is_some_and(|it| match &it.content {
+            Content::Sealed(footer) => footer.runs.is_empty(),
+            Content::Scanned(scan) => scan.frames.is_empty(),
+        });
+        if !is_blank {
+            return Ok(false);
+        }
+    }
+    Ok(recovery.damage.is_empty())
+}
+
 /// The newest files, and where in each the frames end that an open would keep.
 struct Found {
     extent: Extent,

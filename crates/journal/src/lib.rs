@@ -107,7 +107,7 @@ mod writer;
 pub use disk::{Disk, File, IoChoice, IoPath, OsDisk};
 pub use error::{AppendError, FlushError, OpenError, ReadError, ReclaimError};
 pub use examine::{CrashRow, Damage, RecoveredStream, Recovery, TornTail};
-pub use extent::{Extent, Seal, durable_extent, extent, seal_of};
+pub use extent::{Extent, Seal, durable_extent, extent, is_blank, seal_of};
 pub use format::Flaw;
 pub use format::frame::{FrameHeader, Kind};
 pub use holders::FileUse;

@@ -46,6 +46,9 @@ fn write(disk: &dyn Disk, file: &JournalFile, io: &dyn File) -> io::Result<()> {
 /// Writes a spare, or says why there is none: the file is as good without. The last room of a disk is for footers
 /// and for what makes room.
 pub(crate) fn write_or_tell(disk: &dyn Disk, file: &JournalFile, io: &dyn File) {
+    if io.finish() {
+        return;
+    }
     let has_room = disk.free_bytes().is_ok_and(|free| free >= 2 * file.header.bytes);
     if !has_room {
         tracing::warn!(file = file.name(), "no room for the spare of a journal file");

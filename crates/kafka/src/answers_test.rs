@@ -422,7 +422,7 @@ fn is_listed(document: &str, (path, theirs, ours): &Difference) -> bool {
 fn thetis_broker() -> Arc<Broker> {
     let clock = Arc::new(ManualClock::default());
     let meta = Arc::new(MemoryStore::new(clock.clone()));
-    let engines = Engines { journal: Arc::new(MemoryWal::default()), objects: None };
+    let engines = Engines::new(Arc::new(MemoryWal::default()), None);
     let entropy = Arc::new(SeededEntropy::new(1));
     let store = Store::open(engines, meta, clock, entropy, Limits::default()).unwrap().0;
     let catalog = Catalog::open(Arc::new(store), Defaults::default()).unwrap();

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use thetis_catalog::config::PROFILE;
 use thetis_catalog::{Catalog, CatalogError, Configs, Defaults, Format, Topic, TopicSpec};
 use thetis_stream::Stream;
-use thetis_types::{Profile, ShardId};
+use thetis_types::ShardId;
 use tokio::sync::OnceCell;
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -263,8 +263,9 @@ fn is_served(catalog: &Catalog, stream: &Stream) -> bool {
 /// read last.
 fn own_configs(defaults: &Defaults) -> Result<BTreeMap<String, String>, CatalogError> {
     let mut configs = BTreeMap::from([("cleanup.policy".into(), "compact".into())]);
-    if Configs::parse(&configs, defaults)?.profile() == Profile::WalSyncObject {
-        configs.insert(PROFILE.into(), Profile::WalAsyncObject.to_string());
+    let profile = Configs::parse(&configs, defaults)?.profile();
+    if profile.awaits_copy() {
+        configs.insert(PROFILE.into(), profile.without_wait().to_string());
     }
     Ok(configs)
 }

@@ -289,6 +289,10 @@ impl Partition {
     /// The state as it was saved, and as the batches behind that say.
     fn load(&self, now_ms: i64) -> Result<State, Refused> {
         let fault = |fault: &dyn std::fmt::Display| Refused::Load(fault.to_string());
+        if !self.stream.is_end_known() {
+            // Reading there tells what is missing.
+            self.stream.read(self.stream.committed_end(), 1).map_err(|error| fault(&error))?;
+        }
         let (stream, trim) = (self.stream.id(), self.stream.trim_offset());
         let known = trim..=self.stream.committed_end();
         // A log that was never trimmed or compacted says as much as what was saved. A short one costs less to read: in a cluster

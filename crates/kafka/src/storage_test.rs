@@ -58,12 +58,12 @@ impl Node {
         clock: Arc<ManualClock>,
         meta: Arc<MemoryStore>,
         journal: MemoryWal,
-        objects: MemoryWal,
+        objects: impl Into<Option<MemoryWal>>,
     ) -> Node {
-        let engines = Engines {
-            journal: Arc::new(journal.clone()),
-            objects: Some(Arc::new(objects.clone())),
-        };
+        let objects = objects.into();
+        let engines =
+            Engines::new(Arc::new(journal.clone()), objects.clone().map(|it| Arc::new(it) as _));
+        let objects = objects.unwrap_or_default();
         let lag_max = Lag { records: 1, bytes: 1 << 20, age: Duration::from_secs(900) };
         let materializing = Materializing { threads: 0, lag_max, ..Materializing::default() };
         let limits = Limits { materializing, ..Limits::default() };
@@ -269,13 +269,24 @@ async fn a_stream_that_is_behind_says_so_and_keeps_the_order_of_a_new_producer()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn groups_commit_under_every_profile_and_wait_for_no_copy() {
-    for profile in Profile::ALL {
+    for profile in Profile::BUILT_IN {
         let node = Node::new(profile);
         if profile.home() == Home::Journal {
             node.objects.hold();
         }
         assert_eq!(node.commit(1).await, committed(), "{profile}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_its_object_store_a_partition_does_not_seem_empty() {
+    let node = Node::new(Profile::WalOnly);
+    node.create(TOPIC, &[("thetis.profile", "OBJECT_WAL_SYNC_OBJECT")]);
+    assert_eq!(node.produce(0).await.await.base_offset, 0);
+    drop(node.broker);
+    let blind = Node::open(Profile::WalOnly, node.clock, node.meta, node.journal, None);
+    let topic = blind.broker.topic(TOPIC).unwrap();
+    assert!(blind.broker.partition(topic.here().next().unwrap()).stable_end().is_err());
 }
 
 /// Incident: one damaged batch, and its partition took nothing any more; one damaged commit, and no group could work.

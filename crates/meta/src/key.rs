@@ -308,6 +308,11 @@ impl KeyRange {
         &self.prefix
     }
 
+    /// Where it begins, if not with its prefix.
+    pub fn start(&self) -> Bound<&Key> {
+        self.from.as_ref()
+    }
+
     /// This range among the keys under `whole`. That key itself is none of them.
     pub(crate) fn within(self, whole: &Key) -> KeyRange {
         let inside = |key: Key| whole.clone().join(&key);

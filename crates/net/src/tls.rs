@@ -19,6 +19,7 @@ use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, Error, RootCertStore, ServerConfig};
 use tokio_rustls::TlsAcceptor;
 
@@ -241,6 +242,26 @@ pub fn client(authorities: &Path) -> Result<Arc<ClientConfig>, TlsError> {
         .map_err(useless)?;
     let verifying = builder.dangerous().with_custom_certificate_verifier(Arc::new(trust));
     Ok(Arc::new(verifying.with_no_client_auth()))
+}
+
+/// The same for a client that shows a certificate of its own. Blocks.
+///
+/// # Errors
+/// A file cannot be read or does not serve; the message names it.
+pub fn client_with_certificate(
+    authorities: &Path,
+    certificate: &Path,
+    key: &Path,
+) -> Result<Arc<ClientConfig>, TlsError> {
+    let own = CertifiedKey::from_der(certificates(certificate)?, private_key(key)?, &provider());
+    let own = own.map_err(|error| TlsError::Mismatch {
+        certificate: certificate.to_owned(),
+        key: key.to_owned(),
+        error,
+    })?;
+    let mut config = Arc::unwrap_or_clone(client(authorities)?);
+    config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(own));
+    Ok(Arc::new(config))
 }
 
 fn trust(trusted: &[CertificateDer<'static>]) -> Result<Trust, Error> {

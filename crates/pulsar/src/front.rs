@@ -12,7 +12,7 @@ use thetis_catalog::{Catalog, CatalogError, Configs, Format, Partitions, Topic, 
 use thetis_cursor::Cursors;
 use thetis_net::Clients;
 use thetis_stream::{Append, AppendError, Appending, Patience, Stream};
-use thetis_types::{Profile, ShardId, StreamId};
+use thetis_types::{ShardId, StreamId};
 use tokio::sync::mpsc::unbounded_channel;
 
 use crate::error::Refused;
@@ -86,6 +86,15 @@ impl Front {
             front.follow_catalog();
         }
         front
+    }
+
+    /// The same as [`KeepCommitted`] for Pulsar's own transactions, for readers of other protocols.
+    #[must_use]
+    pub fn committed(&self) -> KeepCommitted {
+        let transactions = Arc::clone(&self.transactions);
+        Arc::new(move |stream, entries| {
+            transactions.keep_committed(stream, entries).map(drop).map_err(|it| it.message)
+        })
     }
 
     /// Has clients look again for partitions that other nodes serve from now on.
@@ -275,11 +284,8 @@ impl Front {
             }
         }
         let profile = Configs::parse(&Default::default(), self.catalog.defaults())?.profile();
-        let profile = match profile {
-            // Who acknowledges does not wait until objects have a copy.
-            Profile::WalSyncObject => Profile::WalAsyncObject,
-            profile => profile,
-        };
+        // An acknowledgement does not wait until objects have a copy.
+        let profile = profile.without_wait();
         let cursors = tokio::task::block_in_place(|| Cursors::open(&store, profile))?;
         all.insert(shard, cursors.clone());
         Ok(cursors)

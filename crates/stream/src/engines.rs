@@ -13,8 +13,10 @@ use crate::error::Refusal;
 /// The engines of a store. Each holds forms of segments; a segment has the same log number in all.
 #[derive(Clone)]
 pub struct Engines {
-    /// The journal of this node.
-    pub journal: Arc<dyn Wal>,
+    /// The journal of this node. A shard of a cluster may be served without it while that is empty.
+    pub journal: Option<Arc<dyn Wal>>,
+    /// The journal in BookKeeper, where that is configured.
+    pub bookkeeper: Option<Arc<dyn Wal>>,
     /// Objects, where an object store is configured.
     pub objects: Option<Arc<dyn Wal>>,
 }
@@ -22,40 +24,61 @@ pub struct Engines {
 /// A store of the journal alone.
 impl<W: Wal + 'static> From<Arc<W>> for Engines {
     fn from(journal: Arc<W>) -> Engines {
-        Engines { journal, objects: None }
+        Engines::new(journal, None)
     }
 }
 
 /// As above.
 impl From<Arc<dyn Wal>> for Engines {
     fn from(journal: Arc<dyn Wal>) -> Engines {
-        Engines { journal, objects: None }
+        Engines::new(journal, None)
     }
 }
 
 impl Engines {
+    /// A journal, and perhaps objects.
+    #[must_use]
+    pub fn new(journal: Arc<dyn Wal>, objects: Option<Arc<dyn Wal>>) -> Engines {
+        Engines { journal: Some(journal), bookkeeper: None, objects }
+    }
+
+    fn get(&self, home: Home) -> Option<&Arc<dyn Wal>> {
+        match home {
+            Home::Journal => self.journal.as_ref(),
+            Home::Object => self.objects.as_ref(),
+            Home::BookKeeper => self.bookkeeper.as_ref(),
+        }
+    }
+
     /// Those that are configured.
     pub(crate) fn all(&self) -> impl Iterator<Item = (Home, &Arc<dyn Wal>)> {
-        let objects = self.objects.iter().map(|objects| (Home::Object, objects));
-        std::iter::once((Home::Journal, &self.journal)).chain(objects)
+        let homes = [Home::Journal, Home::BookKeeper, Home::Object].into_iter();
+        homes.filter_map(|home| Some((home, self.get(home)?)))
     }
 
     /// The log `log` of `stream` in an engine; a stand-in where that is not configured.
     pub(crate) fn log(&self, home: Home, log: LogId, stream: StreamId) -> Arc<dyn Log> {
-        match (home, &self.objects) {
-            (Home::Journal, _) => self.journal.log(log, stream),
-            (Home::Object, Some(objects)) => objects.log(log, stream),
-            (Home::Object, None) => Arc::new(Absent { stream }),
+        match self.get(home) {
+            Some(engine) => engine.log(log, stream),
+            None => Arc::new(Absent { home, stream }),
         }
     }
 
     /// Whether the engine is there.
     pub(crate) fn has(&self, home: Home) -> bool {
-        home == Home::Journal || self.objects.is_some()
+        self.get(home).is_some()
+    }
+
+    /// [`Wal::keep_pace`] of a journal.
+    pub(crate) fn keep_pace(&self, home: Home, level: Durability) -> Result<(), AppendError> {
+        self.get(home).filter(|_| home.is_journal()).map_or(Ok(()), |it| it.keep_pace(level))
     }
 
     /// Whether streams of `profile` can be written here.
     pub(crate) fn admit(&self, profile: Profile) -> Result<(), Refusal> {
+        if profile.home() == Home::BookKeeper && self.bookkeeper.is_none() {
+            return Err(Refusal::NoBookKeeper { profile });
+        }
         match profile.needs_objects() && self.objects.is_none() {
             true => Err(Refusal::NoObjects { profile }),
             false => Ok(()),
@@ -63,23 +86,33 @@ impl Engines {
     }
 }
 
-/// What to do about it.
-const REMEDY: &str = "it lies in objects, and this server has no object store; configure it again";
-
 /// A log of the engine that is not there.
 struct Absent {
+    home: Home,
     stream: StreamId,
 }
 
 impl Absent {
+    fn remedy(&self) -> &'static str {
+        match self.home {
+            Home::Journal => {
+                "it lies in the journal, and too few nodes with a copy of that run; start them"
+            }
+            Home::Object => {
+                "it lies in objects, and this server has no object store; configure it again"
+            }
+            Home::BookKeeper => "it lies in BookKeeper; set bookkeeper.url again",
+        }
+    }
+
     fn error<T>(&self, offset: Offset) -> Result<T, ReadError> {
-        Err(ReadError::Io { stream: self.stream, offset, detail: REMEDY.into() })
+        Err(ReadError::Io { stream: self.stream, offset, detail: self.remedy().into() })
     }
 }
 
 impl Log for Absent {
     fn append(&self, _: &[Append<'_>]) -> Result<Position, AppendError> {
-        Err(AppendError::Io { detail: REMEDY.into() })
+        Err(AppendError::Io { detail: self.remedy().into() })
     }
 
     fn wait(&self, _: Position, _: Durability) -> Result<(), FlushError> {

@@ -83,6 +83,14 @@ pub enum Refusal {
         /// The profile.
         profile: Profile,
     },
+    /// The same for BookKeeper.
+    #[error(
+        "profile {profile} needs BookKeeper; set bookkeeper.url, or use the profile without BOOKKEEPER_ in its name"
+    )]
+    NoBookKeeper {
+        /// The profile.
+        profile: Profile,
+    },
     /// The copy in objects is too far behind.
     #[error(
         "objects are behind by {lag}; the bound is {max}; wait until they catch up, then retry"
@@ -115,7 +123,9 @@ impl Refusal {
             Refusal::Fenced { .. } | Refusal::SessionHeld { .. } => ErrorKind::Fenced,
             Refusal::Sealed { .. } => ErrorKind::Sealed,
             Refusal::Deleted => ErrorKind::NotFound,
-            Refusal::Broken | Refusal::NoObjects { .. } => ErrorKind::Unavailable,
+            Refusal::Broken | Refusal::NoObjects { .. } | Refusal::NoBookKeeper { .. } => {
+                ErrorKind::Unavailable
+            }
             Refusal::RecordCount { .. }
             | Refusal::EntryTooLarge { .. }
             | Refusal::StreamFull { .. } => ErrorKind::Invalid,

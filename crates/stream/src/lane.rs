@@ -9,9 +9,7 @@ use std::time::Duration;
 
 use event_listener::{Event, EventListener};
 use thetis_types::sync::Mutex;
-use thetis_types::{
-    AttemptId, Durability, Entry, Epoch, Head, Home, Offset, Profile, StreamId, planted,
-};
+use thetis_types::{AttemptId, Durability, Entry, Epoch, Head, Offset, Profile, StreamId, planted};
 use thetis_wal::{Append as WalAppend, FlushError, Log, Position};
 
 use crate::error::{AppendError, Refusal, StreamError};
@@ -265,10 +263,8 @@ impl Stream {
     fn append_uncounted(&self, append: &Append) -> Result<Appending, AppendError> {
         let lane = &self.lane;
         // Before the lock, which readers need: an engine that is behind makes appends wait.
-        if self.profile().home() == Home::Journal {
-            let pace = lane.shared.engines.journal.keep_pace(self.durability());
-            pace.map_err(|source| AppendError::Wal { stream: lane.id, source })?;
-        }
+        let pace = lane.shared.engines.keep_pace(self.profile().home(), self.durability());
+        pace.map_err(|source| AppendError::Wal { stream: lane.id, source })?;
         let placed = self.place(append, None);
         let placed = match placed {
             Err(AppendError::Refused { why: Refusal::Paused, .. }) if self.pause_ends() => {

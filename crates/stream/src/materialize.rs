@@ -21,7 +21,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_types::{Head, Home, Offset, Profile};
+use thetis_types::{Head, Offset, Profile};
 use thetis_wal::Log;
 
 pub(crate) use agenda::Agenda;
@@ -93,7 +93,7 @@ impl fmt::Display for Lag {
 
 /// Whether what is committed under `profile` is copied from the journal to objects.
 pub(crate) fn is_copied(profile: Profile) -> bool {
-    profile.home() == Home::Journal && profile.needs_objects()
+    profile.home().is_journal() && profile.needs_objects()
 }
 
 /// A place in a stream, counted in records and in bytes.
@@ -121,6 +121,8 @@ pub(crate) struct Copying {
     pub(crate) published: Point,
     /// Everything below was handed to the object engine.
     handed: Point,
+    /// Up to there the object engine has all, but it counts only once it was read back; and when to try that.
+    pub(crate) unread: Option<(Point, Duration)>,
     /// Whoever waits for the publication of anything below is told that it did not come in time.
     pub(crate) late: Offset,
     /// Where the stream ended at some moments, oldest first; the first says how old the lag is.
@@ -150,6 +152,7 @@ impl Copying {
             log_end,
             published: from,
             handed: from,
+            unread: None,
             late: Offset(0),
             seen: VecDeque::new(),
             stepped_at: Duration::ZERO,
@@ -206,14 +209,14 @@ impl Copying {
         if !is_copied(profile) || self.published.offset >= head.end {
             return None;
         }
-        let is_sync = profile == Profile::WalSyncObject;
+        let is_sync = profile.awaits_copy();
         let is_full = head.bytes.saturating_sub(self.handed.bytes) >= rules.step_bytes as u64;
         let copies = self.may_step(head, rules).then(|| match is_sync || is_full {
             true => self.retry_at,
             false => self.retry_at.max(self.waits_since().saturating_add(rules.step_age)),
         });
         let tells = is_sync.then(|| self.next_news(head, rules.publish_timeout)).flatten();
-        copies.into_iter().chain(tells).min()
+        copies.into_iter().chain(tells).chain(self.unread.map(|(_, at)| at)).min()
     }
 
     fn may_step(&self, head: Head, rules: &Materializing) -> bool {
@@ -274,6 +277,7 @@ impl Copying {
     /// Event: everything up to `point` of a stream that ends at `end` is published, or trimmed.
     pub(crate) fn publish(&mut self, point: Point, end: Offset) {
         self.published = self.published.max(point);
+        self.unread = self.unread.filter(|(point, _)| point.offset > self.published.offset);
         self.failures = 0;
         self.handed = self.handed.max(self.published);
         debug_assert!(self.handed.offset <= end, "ruler broken: copied beyond what is committed");
@@ -294,8 +298,8 @@ impl Copying {
     /// Event: what was handed over is perhaps not there. It is handed over again, and refused if it
     /// is there after all.
     pub(crate) fn lose(&mut self, now: Duration) {
-        self.handed = self.published;
-        self.log_end = self.log_end.min(self.published.offset);
+        self.handed = self.unread.map_or(self.published, |(point, _)| point.max(self.published));
+        self.log_end = self.log_end.min(self.handed.offset);
         self.retry_later(now);
     }
 

@@ -33,7 +33,7 @@ pub(crate) struct Piece {
 /// SAME-VIEW).
 ///
 /// ```text
-/// the journal of this node before objects; of equals, the one that reaches farther
+/// journals before objects; of equals, the one that reaches farther
 /// ```
 pub(crate) fn plan(
     at: Offset,
@@ -45,9 +45,11 @@ pub(crate) fn plan(
     let (form, chosen) = usable
         .clone()
         .filter(|(_, held)| held.range.contains(at))
-        .min_by_key(|(_, held)| (held.home as u8, std::cmp::Reverse(held.range.end)))?;
+        .min_by_key(|(_, held)| (!held.home.is_journal(), std::cmp::Reverse(held.range.end)))?;
     let nearer = usable
-        .filter(|(_, held)| (held.home as u8) < chosen.home as u8 && held.range.start > at)
+        .filter(|(_, held)| {
+            held.home.is_journal() && !chosen.home.is_journal() && held.range.start > at
+        })
         .map(|(_, held)| held.range.start)
         .min();
     let until = until.min(chosen.range.end).min(nearer.unwrap_or(until));

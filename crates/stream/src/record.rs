@@ -15,7 +15,7 @@ pub const LABEL_BYTES_MAX: usize = 1_024;
 pub const SEGMENTS_MAX: usize = 256;
 
 /// The envelope of stream records.
-pub const STREAM: RecordKind = RecordKind { kind: 0x0101, schema: 2 };
+pub const STREAM: RecordKind = RecordKind { kind: 0x0101, schema: 3 };
 
 /// The envelope of the number of times the store was opened.
 pub const INCARNATION: RecordKind = RecordKind { kind: 0x0102, schema: 1 };
@@ -139,7 +139,10 @@ impl StreamRecord {
         }
         out.put_u16_le(label_len);
         out.put_slice(self.label.as_bytes());
-        STREAM.seal(&out)
+        // Earlier releases can read every record that does not name BookKeeper.
+        let mut homes = self.segments.iter().map(|it| it.home).chain([self.profile.home()]);
+        let schema = if homes.any(|home| home == Home::BookKeeper) { STREAM.schema } else { 2 };
+        RecordKind { schema, ..STREAM }.seal(&out)
     }
 
     /// The record in `value`.
@@ -361,15 +364,24 @@ mod tests {
     }
 
     #[test]
+    fn a_record_that_names_bookkeeper_has_version_3() {
+        let mut record = moved();
+        record.segments[0].home = Home::BookKeeper;
+        let golden = Bytes::from_static(include_bytes!("../golden/stream-record-v3.bin"));
+        assert_eq!(record.encode(), golden);
+        assert_eq!(StreamRecord::decode(&golden), Ok(record));
+    }
+
+    #[test]
     fn every_cut_and_newer_schemas_are_refused() {
         let bytes = moved().encode();
         for cut in 0..bytes.len() {
             assert!(StreamRecord::decode(&bytes.slice(..cut)).is_err(), "cut at {cut}");
         }
         let mut newer = bytes.to_vec();
-        newer[2] = 3;
+        newer[2] = 4;
         let decoded = StreamRecord::decode(&newer.into());
-        let expected = EnvelopeError::Unsupported { kind: 0x0101, found: 3, supported: 2 };
+        let expected = EnvelopeError::Unsupported { kind: 0x0101, found: 4, supported: 3 };
         assert_eq!(decoded, Err(RecordError::Envelope(expected)));
     }
 }

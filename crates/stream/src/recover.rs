@@ -87,7 +87,7 @@ pub(crate) fn discard(
     let is_blind = record.in_objects && !shared.engines.has(Home::Object);
     let mut held = Vec::new();
     for segment in segments {
-        let mut is_held = is_blind;
+        let mut is_held = is_blind || !shared.engines.has(segment.home);
         for (home, engine) in shared.engines.all() {
             if found.take(segment.log, home).is_some() {
                 engine.log(segment.log, id).discard();
@@ -110,7 +110,7 @@ pub(crate) fn recover(
     let (open, sealed) = chain.split_last().expect("a chain has an open segment");
     let own = found.take(open.log, open.home);
     let copy = match open.home {
-        Home::Journal => found.take(open.log, Home::Object),
+        Home::Journal | Home::BookKeeper => found.take(open.log, Home::Object),
         Home::Object => None,
     };
     let mut head = head(shared, record, open, own, copy);
@@ -138,9 +138,10 @@ pub(crate) fn recover(
         let mut forms = Forms::from(open.start);
         forms.held_from = match own {
             Some(own) if !is_behind => own.start.max(dead_below),
+            None if !shared.engines.has(open.home) => start.max(dead_below),
             _ => head.end,
         };
-        let may_be_copied = open.home == Home::Journal && record.in_objects;
+        let may_be_copied = open.home.is_journal() && record.in_objects;
         forms.copy = may_be_copied.then(|| {
             let target = shared.engines.log(Home::Object, open.log, id);
             let (held_from, log_end) = match copy {
@@ -219,8 +220,13 @@ fn sealed_forms(
         };
         let copy = found.take(segment.log, Home::Object);
         let copied = copy.filter(|copy| copy.start <= start).map_or(trim, |copy| copy.head.end);
-        if let Some(own) = found.take(segment.log, Home::Journal) {
-            form(Home::Journal, own.start, own.head.end, copied.max(trim));
+        let journal = if segment.home.is_journal() { segment.home } else { Home::Journal };
+        match found.take(segment.log, journal) {
+            Some(own) => form(journal, own.start, own.head.end, copied.max(trim)),
+            None if journal == segment.home && !shared.engines.has(journal) => {
+                form(journal, start, end, copied.max(trim))
+            }
+            None => {}
         }
         match copy {
             Some(copy) => form(Home::Object, copy.start, copy.head.end, trim),

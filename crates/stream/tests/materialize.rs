@@ -49,10 +49,9 @@ impl Place {
     }
 
     fn open(&self) -> Store {
-        let engines = Engines {
-            journal: Arc::new(self.journal.clone()),
-            objects: Some(Arc::new(self.objects.clone())),
-        };
+        let engines =
+            Engines::new(Arc::new(self.journal.clone()), Some(Arc::new(self.objects.clone())));
+        let engines = Engines { bookkeeper: Some(Arc::new(MemoryWal::default())), ..engines };
         let limits = Limits { materializing: self.rules.clone(), ..Limits::default() };
         let entropy = Arc::new(SeededEntropy::new(1));
         Store::open(engines, self.meta.clone(), self.clock.clone(), entropy, limits).unwrap().0
@@ -109,6 +108,23 @@ fn count(stream: &Stream) -> u64 {
         at = entries.last().unwrap().range().end;
     }
     count
+}
+
+#[test]
+fn with_bookkeeper_the_object_is_read_back_before_the_acknowledgement() {
+    for is_readable in [true, false] {
+        let place = Place::new();
+        let (store, stream) = place.start(Profile::BookKeeperWalSyncObject, Durability::Disk);
+        let mut waiting = start(&stream);
+        assert!(poll(&mut waiting).is_none());
+        if !is_readable {
+            let objects = place.objects.clone();
+            place.objects.interrupt_next_read(move || objects.lose_first_entries());
+        }
+        store.materialize();
+        assert_eq!(place.objects.reads(), 1);
+        assert_eq!(poll(&mut waiting).map(|it| it.is_ok()), is_readable.then_some(true));
+    }
 }
 
 /// The table of docs/design/profiles.md: what survives the power, and where, at the moment at which

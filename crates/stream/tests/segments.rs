@@ -26,10 +26,11 @@ use thetis_types::{
 use thetis_wal::memory::MemoryWal;
 use thetis_wal::{LogId, Wal};
 
-/// A store that can be opened again, with or without its objects.
+/// A store that can be opened again, with or without its objects and BookKeeper.
 struct Place {
     journal: MemoryWal,
     objects: MemoryWal,
+    ledgers: MemoryWal,
     clock: Arc<ManualClock>,
     meta: Arc<DeafMeta>,
 }
@@ -38,7 +39,13 @@ impl Place {
     fn new() -> Place {
         let clock = Arc::new(ManualClock::default());
         let meta = Arc::new(DeafMeta::new(Arc::new(MemoryStore::new(clock.clone()))));
-        Place { journal: MemoryWal::default(), objects: MemoryWal::default(), clock, meta }
+        Place {
+            journal: MemoryWal::default(),
+            objects: MemoryWal::default(),
+            ledgers: MemoryWal::default(),
+            clock,
+            meta,
+        }
     }
 
     fn open_with(&self, objects: bool) -> Store {
@@ -47,7 +54,9 @@ impl Place {
 
     fn open_and_report(&self, objects: bool) -> (Store, OpenReport) {
         let objects = objects.then(|| Arc::new(self.objects.clone()) as Arc<dyn Wal>);
-        let engines = Engines { journal: Arc::new(self.journal.clone()), objects };
+        let bookkeeper = objects.as_ref().map(|_| Arc::new(self.ledgers.clone()) as Arc<dyn Wal>);
+        let engines =
+            Engines { journal: Some(Arc::new(self.journal.clone())), bookkeeper, objects };
         let entropy = Arc::new(SeededEntropy::new(1));
         let (meta, clock) = (self.meta.clone(), self.clock.clone());
         Store::open(engines, meta, clock, entropy, Limits::default()).unwrap()
@@ -272,6 +281,28 @@ fn a_stream_moves_under_load() {
     let _ = stream.recover_append(stream.attempt()).unwrap();
     check(&stream, 4_000);
     check(&place.open().get(stream.id()).unwrap(), 4_000);
+}
+
+#[test]
+fn without_bookkeeper_its_records_are_out_of_reach_but_kept() {
+    let place = Place::new();
+    let store = place.open();
+    let stream = create(&store, Durability::Disk);
+    for profile in [Profile::BookKeeperWalOnly, Profile::WalOnly, Profile::BookKeeperWalOnly] {
+        stream.set_profile(profile).unwrap();
+        append(&stream, 2);
+    }
+    let (journal, entropy) = (Arc::new(place.journal.clone()), Arc::new(SeededEntropy::new(1)));
+    let opened =
+        Store::open(journal, place.meta.clone(), place.clock.clone(), entropy, Limits::default());
+    assert!(opened.is_err_and(|error| error.to_string().contains("bookkeeper.url")));
+    place.open().get(stream.id()).unwrap().set_profile(Profile::WalOnly).unwrap();
+    let blind = place.open_with(false).get(stream.id()).unwrap();
+    for at in [0, 8, 10] {
+        let error = blind.read(Offset(at), 100).unwrap_err();
+        assert!(error.to_string().contains("bookkeeper.url"), "{error}");
+    }
+    check(&place.open().get(stream.id()).unwrap(), 12);
 }
 
 /// The record was perhaps written: an append to the old segment could lie behind its sealed end.

@@ -23,7 +23,7 @@ use thetis_types::Durability;
 use thetis_types::clock::{Clock, Entropy};
 use thetis_wal::journal::JournalWal;
 use thetis_wal::object::{ObjectWal, marker};
-use thetis_wal::{AppendError, Reclaimed, Wal};
+use thetis_wal::{AppendError, OpenWal, Reclaimed, Wal};
 
 use crate::clock::{SystemClock, SystemEntropy};
 use crate::error::Error;
@@ -135,7 +135,7 @@ impl Thetis {
     /// # Errors
     /// As [`Thetis::open`].
     pub fn open_with(dir: impl AsRef<Path>, options: Options) -> Result<(Thetis, Opened), Error> {
-        let (thetis, recovery) = Thetis::open_unloaded(dir, options)?;
+        let (thetis, recovery) = Thetis::open_unloaded(dir, options, None)?;
         let streams = thetis.catalog.load()?;
         Ok((thetis, Opened { recovery, streams }))
     }
@@ -148,6 +148,7 @@ impl Thetis {
     pub fn open_unloaded(
         dir: impl AsRef<Path>,
         options: Options,
+        bookkeeper: Option<OpenWal>,
     ) -> Result<(Thetis, Recovery), Error> {
         let dir = dir.as_ref();
         let defaults = Defaults::new(options.topic_defaults)?;
@@ -186,7 +187,9 @@ impl Thetis {
             ObjectWal::open(store, meta.clone(), clock.clone(), entropy.clone(), options)
         });
         let objects = objects.transpose()?.map(|objects| Arc::new(objects) as Arc<dyn Wal>);
-        let engines = Engines { journal: wal.clone(), objects };
+        let bookkeeper =
+            bookkeeper.map(|open| open(meta.clone())).transpose().map_err(directory)?;
+        let engines = Engines { journal: Some(wal.clone()), bookkeeper, objects };
         let store = Store::open_unloaded(engines, meta, clock, entropy, limits)?;
         let catalog = Arc::new(Catalog::open_unloaded(Arc::new(store), defaults, bucket)?);
         let readers = Arc::new(Readers::new(Registry::open(catalog.store().clone())?));

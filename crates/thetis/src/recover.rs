@@ -11,7 +11,7 @@ use thetis_meta::{EMBEDDED_FILE, EmbeddedStore, MetaStore};
 use thetis_object::{ObjectError, ObjectStore};
 use thetis_stream::rebuild::{LostStream, rebuild};
 use thetis_types::clock::Clock;
-use thetis_types::{Offset, OffsetRange, Profile, StreamId};
+use thetis_types::{Offset, OffsetRange, StreamId};
 use thetis_wal::object::marker;
 use thetis_wal::object::rebuild::{SurveyError, SurveyedLog, survey};
 
@@ -163,7 +163,7 @@ fn in_journal(stream: &LostStream, range: OffsetRange) -> Vec<(Offset, Option<Of
     if range.start > Offset(0) && !stream.logs.iter().any(|log| log.is_trimmed) {
         lost.push((Offset(0), Some(range.start)));
     }
-    if matches!(stream.spec.profile, Profile::WalOnly | Profile::WalAsyncObject) {
+    if stream.spec.profile.home().is_journal() && !stream.spec.profile.awaits_copy() {
         lost.push((range.end, None));
     }
     lost

@@ -26,8 +26,7 @@ impl Place {
         let options =
             Options { file_bytes: 1 << 20, tail_cache_bytes: 1 << 20, ..Default::default() };
         let journal = JournalWal::open(Arc::new(disk.clone()), options).unwrap().0;
-        let engines =
-            Engines { journal: Arc::new(journal), objects: Some(Arc::new(self.objects.clone())) };
+        let engines = Engines::new(Arc::new(journal), Some(Arc::new(self.objects.clone())));
         let materializing = Materializing { threads: 0, step_bytes: 200_000, ..Default::default() };
         let limits = Limits { materializing, ..Limits::default() };
         let entropy = Arc::new(SeededEntropy::new(1));

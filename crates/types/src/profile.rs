@@ -20,6 +20,12 @@ pub enum Profile {
     /// The WAL is made of objects. Acknowledged when committed; rewritten into objects made for
     /// reading in the background.
     ObjectWalAsyncObject = 5,
+    /// As [`Profile::WalOnly`], with the WAL in BookKeeper.
+    BookKeeperWalOnly = 6,
+    /// As [`Profile::WalAsyncObject`], with the WAL in BookKeeper.
+    BookKeeperWalAsyncObject = 7,
+    /// As [`Profile::WalSyncObject`], with the WAL in BookKeeper. The object is read back before the acknowledgement.
+    BookKeeperWalSyncObject = 8,
 }
 
 /// Where the open segment of a stream is written first.
@@ -30,6 +36,8 @@ pub enum Home {
     Journal = 1,
     /// Objects that hold slices of many streams.
     Object = 2,
+    /// A journal whose files are ledgers in BookKeeper.
+    BookKeeper = 3,
 }
 
 impl Home {
@@ -39,14 +47,33 @@ impl Home {
         match ordinal {
             1 => Some(Home::Journal),
             2 => Some(Home::Object),
+            3 => Some(Home::BookKeeper),
             _ => None,
         }
+    }
+
+    /// Whether it is a journal, on whatever medium. Journals are read first, and copied to objects.
+    #[must_use]
+    pub const fn is_journal(self) -> bool {
+        !matches!(self, Home::Object)
     }
 }
 
 impl Profile {
     /// All of them, in the order of their ordinals.
-    pub const ALL: [Profile; 5] = [
+    pub const ALL: [Profile; 8] = [
+        Profile::WalOnly,
+        Profile::WalAsyncObject,
+        Profile::WalSyncObject,
+        Profile::ObjectWalSyncObject,
+        Profile::ObjectWalAsyncObject,
+        Profile::BookKeeperWalOnly,
+        Profile::BookKeeperWalAsyncObject,
+        Profile::BookKeeperWalSyncObject,
+    ];
+
+    /// Those that need no BookKeeper.
+    pub const BUILT_IN: [Profile; 5] = [
         Profile::WalOnly,
         Profile::WalAsyncObject,
         Profile::WalSyncObject,
@@ -69,6 +96,9 @@ impl Profile {
             Profile::WalSyncObject => "WAL_SYNC_OBJECT",
             Profile::ObjectWalSyncObject => "OBJECT_WAL_SYNC_OBJECT",
             Profile::ObjectWalAsyncObject => "OBJECT_WAL_ASYNC_OBJECT",
+            Profile::BookKeeperWalOnly => "BOOKKEEPER_WAL_ONLY",
+            Profile::BookKeeperWalAsyncObject => "BOOKKEEPER_WAL_ASYNC_OBJECT",
+            Profile::BookKeeperWalSyncObject => "BOOKKEEPER_WAL_SYNC_OBJECT",
         }
     }
 
@@ -78,24 +108,32 @@ impl Profile {
         match self {
             Profile::WalOnly | Profile::WalAsyncObject | Profile::WalSyncObject => Home::Journal,
             Profile::ObjectWalSyncObject | Profile::ObjectWalAsyncObject => Home::Object,
+            Profile::BookKeeperWalOnly
+            | Profile::BookKeeperWalAsyncObject
+            | Profile::BookKeeperWalSyncObject => Home::BookKeeper,
         }
     }
 
-    /// Whether what is committed is rewritten into objects made for reading.
+    /// Whether an acknowledgement waits for the copy in objects.
     #[must_use]
-    pub const fn is_materialized(self) -> bool {
+    pub const fn awaits_copy(self) -> bool {
+        matches!(self, Profile::WalSyncObject | Profile::BookKeeperWalSyncObject)
+    }
+
+    /// The profile that stores in the same places, but does not wait for a copy.
+    #[must_use]
+    pub const fn without_wait(self) -> Profile {
         match self {
-            Profile::WalAsyncObject | Profile::WalSyncObject | Profile::ObjectWalAsyncObject => {
-                true
-            }
-            Profile::WalOnly | Profile::ObjectWalSyncObject => false,
+            Profile::WalSyncObject => Profile::WalAsyncObject,
+            Profile::BookKeeperWalSyncObject => Profile::BookKeeperWalAsyncObject,
+            other => other,
         }
     }
 
     /// Whether it needs an object store.
     #[must_use]
     pub const fn needs_objects(self) -> bool {
-        !matches!(self, Profile::WalOnly)
+        !matches!(self, Profile::WalOnly | Profile::BookKeeperWalOnly)
     }
 }
 
@@ -105,23 +143,14 @@ impl fmt::Display for Profile {
     }
 }
 
-/// A text that names no profile of this runtime.
+/// A text that names no profile.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProfileError {
-    /// A profile over an engine that is not here.
-    #[error(
-        "profile {name} needs the BookKeeper engine, which this runtime does not have; use {instead}"
-    )]
-    Engine {
-        /// The name.
-        name: String,
-        /// The same boundary over the journal.
-        instead: Profile,
-    },
     /// No profile at all.
     #[error(
         "there is no profile {name:?}; use WAL_ONLY, WAL_ASYNC_OBJECT, WAL_SYNC_OBJECT, \
-         OBJECT_WAL_SYNC_OBJECT or OBJECT_WAL_ASYNC_OBJECT"
+         OBJECT_WAL_SYNC_OBJECT, OBJECT_WAL_ASYNC_OBJECT, BOOKKEEPER_WAL_ONLY, \
+         BOOKKEEPER_WAL_ASYNC_OBJECT or BOOKKEEPER_WAL_SYNC_OBJECT"
     )]
     Unknown {
         /// The name.
@@ -133,17 +162,8 @@ impl FromStr for Profile {
     type Err = ProfileError;
 
     fn from_str(text: &str) -> Result<Profile, ProfileError> {
-        let named = |name: &str| Profile::ALL.into_iter().find(|profile| profile.name() == name);
-        if let Some(profile) = named(text) {
-            return Ok(profile);
-        }
-        let name = text.to_owned();
-        match text.strip_prefix("BOOKKEEPER_").and_then(named) {
-            Some(instead) if instead.home() == Home::Journal => {
-                Err(ProfileError::Engine { name, instead })
-            }
-            _ => Err(ProfileError::Unknown { name }),
-        }
+        let named = Profile::ALL.into_iter().find(|profile| profile.name() == text);
+        named.ok_or_else(|| ProfileError::Unknown { name: text.to_owned() })
     }
 }
 
@@ -161,11 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_here_is_refused_with_a_way_out() {
-        let refused = "BOOKKEEPER_WAL_SYNC_OBJECT".parse::<Profile>();
-        let instead = Profile::WalSyncObject;
-        let name = "BOOKKEEPER_WAL_SYNC_OBJECT".to_owned();
-        assert_eq!(refused, Err(ProfileError::Engine { name, instead }));
+    fn other_names_are_refused() {
         for text in ["wal_only", "", "BOOKKEEPER_OBJECT_WAL_SYNC_OBJECT", "BOOKKEEPER_"] {
             let name = text.to_owned();
             assert_eq!(text.parse::<Profile>(), Err(ProfileError::Unknown { name }));

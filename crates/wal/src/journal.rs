@@ -13,8 +13,17 @@ use crate::{
     Patience, Position, ReadError, Reclaimed, RecoveredLog, Then, Wal,
 };
 
+/// What the journal's files lie on.
+pub struct Medium {
+    /// The engine's name in reports.
+    pub name: &'static str,
+    /// Appends count only at this level, even if their stream asks for less.
+    pub level_min: Durability,
+}
+
 /// A WAL on the journal.
 pub struct JournalWal {
+    medium: &'static Medium,
     journal: Journal,
     /// Until it is asked for: with very many logs it would be a part of what each costs.
     recovered: Mutex<Vec<RecoveredLog>>,
@@ -36,7 +45,14 @@ impl JournalWal {
             head: found.head,
         });
         let recovered = Mutex::new(recovered.collect());
-        Ok((JournalWal { journal, recovered }, recovery))
+        let medium = &Medium { name: "journal", level_min: Durability::Memory };
+        Ok((JournalWal { medium, journal, recovered }, recovery))
+    }
+
+    /// The same for a disk that is not local.
+    #[must_use]
+    pub fn on(self, medium: &'static Medium) -> JournalWal {
+        JournalWal { medium, ..self }
     }
 
     /// The journal beneath, for its figures.
@@ -53,7 +69,7 @@ impl Wal for JournalWal {
 
     fn log(&self, log: LogId, stream: StreamId) -> Arc<dyn Log> {
         // The journal calls a stream what is a log here.
-        Arc::new(JournalLog { log: self.journal.log(StreamId(log.0)), stream })
+        Arc::new(JournalLog { log: self.journal.log(StreamId(log.0)), stream, medium: self.medium })
     }
 
     fn keep_pace(&self, level: Durability) -> Result<(), AppendError> {
@@ -70,7 +86,7 @@ impl Wal for JournalWal {
 
     fn candidates(&self, candidates_max: usize) -> Result<Vec<Candidate>, AppendError> {
         let files = self.journal.holders().into_iter().take(candidates_max);
-        Ok(files.map(candidate).collect())
+        Ok(files.map(|file| candidate(self.medium.name, file)).collect())
     }
 
     fn measure(&self, into: &mut Samples) {
@@ -109,13 +125,13 @@ impl Wal for JournalWal {
     }
 }
 
-fn candidate(file: FileUse) -> Candidate {
+fn candidate(engine: &'static str, file: FileUse) -> Candidate {
     let living = file.streams.iter().filter(|_| !file.goes);
     let living = living.map(|(stream, bytes)| Hold::Log { log: LogId(stream.0), bytes: *bytes });
     let is_open = file.is_open.then_some(Hold::Open);
     let is_damaged = file.is_damaged.then_some(Hold::Damage);
     Candidate {
-        engine: "journal",
+        engine,
         bytes: file.bytes,
         live_bytes: file.live_bytes,
         holds: is_open.into_iter().chain(is_damaged).chain(living).collect(),
@@ -124,6 +140,7 @@ fn candidate(file: FileUse) -> Candidate {
 }
 
 struct JournalLog {
+    medium: &'static Medium,
     log: thetis_journal::Log,
     /// Whose segment it is, for errors.
     stream: StreamId,
@@ -144,14 +161,15 @@ impl Log for JournalLog {
     }
 
     fn wait(&self, at: Position, level: Durability) -> Result<(), FlushError> {
-        self.log.journal().wait(at, level).map_err(flush_error)
+        self.log.journal().wait(at, level.max(self.medium.level_min)).map_err(flush_error)
     }
 
     fn reached(&self, at: Position, level: Durability) -> bool {
-        self.log.journal().reached(at, level)
+        self.log.journal().reached(at, level.max(self.medium.level_min))
     }
 
     fn when(&self, at: Position, level: Durability, then: Then) {
+        let level = level.max(self.medium.level_min);
         self.log.journal().when(at, level, Box::new(|result| then(result.map_err(flush_error))));
     }
 
@@ -203,7 +221,7 @@ impl Log for JournalLog {
             Some(_) => FormState::Waiting,
         };
         vec![Form {
-            engine: "journal",
+            engine: self.medium.name,
             state,
             generation: place.sound.is_some_and(|(_, is_relocated)| is_relocated).into(),
             place: place.file,

@@ -29,6 +29,10 @@ pub use thetis_object::{Request, metered::Purpose};
 /// What to run when a position is safe, or when it is known that it never will be.
 pub type Then = Box<dyn FnOnce(Result<(), FlushError>) + Send>;
 
+/// Opens an engine that keeps records of its own in the metadata of its store.
+pub type OpenWal =
+    Arc<dyn Fn(Arc<dyn thetis_meta::MetaStore>) -> std::io::Result<Arc<dyn Wal>> + Send + Sync>;
+
 /// Names one log of a WAL: the bytes of one segment. The log of a stream's first segment has the
 /// number of the stream; later ones take fresh numbers from the same sequence, so that a stream which
 /// leaves an engine and comes back to it has two logs there.

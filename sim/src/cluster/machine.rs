@@ -115,6 +115,7 @@ impl Machine {
                 ..Default::default()
             },
             objects: None,
+            bookkeeper: None,
         });
         let cluster = Arc::new(joined.expect("nothing keeps it from starting"));
         assert_eq!(cluster.node(), self.node, "a number is given to one node only");

@@ -13,6 +13,11 @@ const TABLE: &[(&str, &[&str])] = &[
     ("thetis-meta", &["thetis-types"]),
     ("thetis-access", &["thetis-types", "thetis-meta"]),
     ("thetis-wal", &["thetis-types", "thetis-journal", "thetis-object", "thetis-meta"]),
+    (
+        "thetis-bookkeeper",
+        &["thetis-types", "thetis-net", "thetis-journal", "thetis-meta", "thetis-wal"],
+    ),
+    ("thetis-bookkeeper", &["thetis-external"]),
     ("thetis-stream", &["thetis-types", "thetis-object", "thetis-meta", "thetis-wal"]),
     ("thetis-catalog", &["thetis-types", "thetis-object", "thetis-meta", "thetis-stream"]),
     ("thetis-cursor", &["thetis-types", "thetis-meta", "thetis-stream"]),
@@ -84,6 +89,7 @@ const ANY: &[&str] = &[
     "thetis-text",
     "thetis-admin",
     "thetis-cluster",
+    "thetis-bookkeeper",
     "thetis",
 ];
 

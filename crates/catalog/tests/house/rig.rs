@@ -80,7 +80,7 @@ impl Rig {
         *opened += 1;
         let entropy = Arc::new(SeededEntropy::new(*opened));
         let (meta, clock) = (self.meta.clone(), self.clock.clone());
-        let engines = Engines { journal: Arc::new(self.wal.clone()), objects };
+        let engines = Engines::new(Arc::new(self.wal.clone()), objects);
         let store = Store::open_unloaded(engines, meta, clock, entropy, Limits::default()).unwrap();
         Catalog::open_unloaded(Arc::new(store), Defaults::new(configs(defaults)).unwrap(), None)
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use thetis_external::StoreUrl;
 use thetis_types::{Durability, Profile};
 
+use super::bookkeeper::BookKeeperUrl;
 use super::listeners::Listeners;
 use super::price::Price;
 use super::value::{
@@ -353,6 +354,11 @@ settings! {
 
     /// Read old records through io_uring where the kernel allows it. What is chosen is said at the start.
     journal_io_uring: bool { key: "journal.io_uring", flag: "journal-io-uring", default: "true" }
+
+    /// Apache BookKeeper for topics whose profile begins with BOOKKEEPER_: the metadataServiceUri of its
+    /// bookies, such as zk://HOST:PORT/ledgers, perhaps with ?ensemble=3&write_quorum=3&ack_quorum=2.
+    /// Empty for none. What lies there cannot be read without it.
+    bookkeeper_url: BookKeeperUrl { key: "bookkeeper.url", flag: "bookkeeper", default: "" }
 
     /// Object store for topics whose profile needs one: s3://BUCKET/PREFIX, perhaps with
     /// ?endpoint=URL&region=NAME, or file:///DIRECTORY. Empty for none. Credentials come from the

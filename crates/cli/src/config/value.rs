@@ -55,6 +55,8 @@ pub(crate) enum ValueError {
     #[error(transparent)]
     Profile(#[from] ProfileError),
     #[error(transparent)]
+    BookKeeper(#[from] thetis_bookkeeper::client::UrlError),
+    #[error(transparent)]
     Store(#[from] UrlError),
     #[error("{found} is outside {min} to {max}")]
     Range { found: String, min: String, max: String },

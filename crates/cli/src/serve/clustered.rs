@@ -95,6 +95,7 @@ impl Clustered {
             copies,
             journal: journal_options(settings),
             objects,
+            bookkeeper: super::store::bookkeeper(settings)?,
         });
         let cluster = cluster.map_err(|error| failed(error.to_string()))?;
         Ok(Clustered { cluster, _copies: serving, metadata })

@@ -173,6 +173,7 @@ fn whereabouts(topic: &str, partition: u32, offset: u64, explained: Explained) -
     let home = match segment.home {
         Home::Journal => "journal",
         Home::Object => "object",
+        Home::BookKeeper => "bookkeeper",
     };
     let (entry, flaw) = match entry {
         Err(error) => (None, Some(error.to_string())),

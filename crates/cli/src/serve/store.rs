@@ -6,12 +6,15 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis::{Objects, Options, SystemClock, Thetis};
+use thetis::{Objects, Options, SystemClock, SystemEntropy, Thetis};
+use thetis_bookkeeper::client::Client;
 use thetis_journal::IoChoice;
 use thetis_stream::{Lag, Materializing};
 use thetis_types::clock::Clock;
+use thetis_wal::OpenWal;
 use thetis_wal::object::DiskCache;
 
+use crate::config::bookkeeper::BookKeeperUrl;
 use crate::config::settings::Settings;
 use crate::config::value::{OptionalUrl, Retention};
 use crate::exit::{Exit, Failure};
@@ -28,7 +31,8 @@ pub(crate) fn open(settings: &Settings) -> Result<Thetis, Failure> {
         journal: journal_options(settings),
         objects: objects(settings, &clock)?,
     };
-    let open = || Thetis::open_unloaded(&settings.data_dir, options);
+    let bookkeeper = bookkeeper(settings)?;
+    let open = || Thetis::open_unloaded(&settings.data_dir, options, bookkeeper);
     let (thetis, recovery) = tokio::task::block_in_place(open).map_err(|error| {
         let failure = not_opened(settings, &error);
         match error.kind() {
@@ -101,6 +105,16 @@ pub(super) fn journal_options(settings: &Settings) -> thetis_journal::Options {
         },
         ..thetis_journal::Options::default()
     }
+}
+
+/// What opens journals in BookKeeper, if there is one. Checked once here, because a shard that cannot be opened later
+/// only says so in the log.
+pub(super) fn bookkeeper(settings: &Settings) -> Result<Option<OpenWal>, Failure> {
+    let BookKeeperUrl(Some(url)) = &settings.bookkeeper_url else { return Ok(None) };
+    let client = Client::connect(url, Arc::new(SystemClock::default()), Arc::new(SystemEntropy))
+        .map_err(|error| Failure::new(Exit::Failed, format!("bookkeeper.url: {error}")))?;
+    let options = journal_options(settings);
+    Ok(Some(Arc::new(move |meta| thetis_bookkeeper::open(&client, meta, options.clone()))))
 }
 
 /// What topics take where they set nothing.

@@ -31,6 +31,8 @@ pub(crate) struct KeyValue {
     pub(crate) key: String,
     #[prost(int64, tag = "3")]
     pub(crate) revision: i64,
+    #[prost(int64, tag = "4")]
+    pub(crate) writes: i64,
     #[prost(bytes = "bytes", tag = "5")]
     pub(crate) value: Bytes,
     #[prost(int64, tag = "6")]

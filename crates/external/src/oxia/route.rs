@@ -1,5 +1,6 @@
-//! The way to the leader of the one shard that has all our keys: versions of different shards cannot be compared.
+//! The way to the leader of one shard. All our keys are in the same: versions of different shards cannot be compared.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +15,8 @@ use crate::{RENEWAL_MAX, StoreUrl, Trouble};
 
 pub(super) struct Router {
     url: StoreUrl,
+    /// The shard must have all of these.
+    hashes: RangeInclusive<u32>,
     tls: Option<TlsConnector>,
     /// The endpoints of the address, which know the leader.
     seeds: Channel,
@@ -23,15 +26,21 @@ pub(super) struct Router {
 /// What holds until a call fails.
 struct Route {
     shard: i64,
+    hashes: RangeInclusive<u32>,
     leader: Channel,
     headers: Vec<(&'static str, String)>,
 }
 
 impl Router {
-    pub(super) fn new(url: &StoreUrl) -> Result<Router, Trouble> {
+    pub(super) fn of(url: &StoreUrl, hashes: RangeInclusive<u32>) -> Result<Router, Trouble> {
         let tls = grpc::tls(url)?;
         let seeds = Channel::new(url.endpoints.clone(), tls.clone(), url.timeout);
-        Ok(Router { url: url.clone(), tls, seeds, route: Mutex::default() })
+        Ok(Router { url: url.clone(), hashes, tls, seeds, route: Mutex::default() })
+    }
+
+    /// All hashes that the shard has now.
+    pub(super) async fn shard_hashes(&self) -> Result<RangeInclusive<u32>, Trouble> {
+        Ok(self.find(self.url.timeout).await?.hashes)
     }
 
     /// Sends what `request` makes of the number of the shard.
@@ -72,7 +81,8 @@ impl Router {
             .and_then(|it| it.shards);
         let ours = ours
             .ok_or_else(|| Trouble::Setup(format!("it has no namespace {}", request.namespace)))?;
-        let has_keys = |it: &wire::Hashes| (it.min..=it.max).contains(&wire::PARTITION_HASH);
+        let has_keys =
+            |it: &wire::Hashes| it.min <= *self.hashes.start() && *self.hashes.end() <= it.max;
         let shard = ours
             .shards
             .into_iter()
@@ -81,7 +91,8 @@ impl Router {
             shard.ok_or_else(|| Trouble::Unreachable("its shard has no leader".to_owned()))?;
         // A leader that is gone is not waited for: the next call asks for its successor.
         let leader = Channel::new(vec![shard.leader], self.tls.clone(), Duration::ZERO);
-        Ok(Route { shard: shard.shard, leader, headers })
+        let wire::Hashes { min, max } = shard.hashes.unwrap_or_default();
+        Ok(Route { shard: shard.shard, hashes: min..=max, leader, headers })
     }
 }
 

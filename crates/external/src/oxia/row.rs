@@ -50,7 +50,7 @@ impl Slot {
         if record.status == wire::NO_KEY {
             return Ok(Slot { key, stamp: wire::ABSENT, session: None, row: Row::default() });
         }
-        let wire::Stamp { id, session } = record.stamp.ok_or_else(Trouble::incomplete)?;
+        let wire::Stamp { id, session, .. } = record.stamp.ok_or_else(Trouble::incomplete)?;
         match record.value.strip_prefix(&[LAYOUT]).map(Row::decode) {
             Some(Ok(row)) => Ok(Slot { key, stamp: id, session, row }),
             _ => Err(Trouble::Unreadable(key)),

@@ -133,6 +133,8 @@ pub(crate) struct Record {
 pub(crate) struct Stamp {
     #[prost(int64, tag = "1")]
     pub(crate) id: i64,
+    #[prost(int64, tag = "2")]
+    pub(crate) changes: i64,
     #[prost(int64, optional, tag = "5")]
     pub(crate) session: Option<i64>,
 }

@@ -227,7 +227,7 @@ impl State {
                 status(wire::SESSION_ENDED)
             } else {
                 let done = wire::Record {
-                    stamp: Some(wire::Stamp { id: self.next, session }),
+                    stamp: Some(wire::Stamp { id: self.next, changes: 0, session }),
                     ..status(wire::OK)
                 };
                 self.next += 1;

@@ -62,7 +62,7 @@ fn list_now(broker: &Broker, request: ListOffsetsRequest, version: i16) -> ListO
             let stream = check_timestamp(partition.timestamp, version)
                 .and_then(|()| stream_of(topic.as_ref(), partition.partition_index));
             let found = stream.and_then(|stream| {
-                let end = match is_committed {
+                let end = match is_committed || !stream.is_end_known() {
                     true => broker.partition(stream).stable_end(),
                     false => Ok(stream.committed_end()),
                 };

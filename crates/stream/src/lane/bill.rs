@@ -1,7 +1,6 @@
 //! What one stream costs, put together from its logs. Owns what the engines cannot know: whether a log in
 //! objects was written there first or copied. Prices are nobody's here.
 
-use thetis_types::Home;
 use thetis_wal::{Bill, Purpose};
 
 use super::Stream;
@@ -18,7 +17,7 @@ impl Stream {
         for segment in shared.record(stream)?.0.chain(stream) {
             for (_, engine) in shared.engines.all() {
                 let mut bill = engine.bill(segment.log)?;
-                for spending in bill.spending.iter_mut().filter(|_| segment.home == Home::Journal) {
+                for spending in bill.spending.iter_mut().filter(|_| segment.home.is_journal()) {
                     if spending.purpose == Purpose::Wal {
                         spending.purpose = Purpose::Materialise;
                     }

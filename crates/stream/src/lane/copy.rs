@@ -2,7 +2,6 @@
 //! is decided in [`crate::materialize`]; here it is done.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use thetis_types::{Durability, Entry, Head, Home, Offset, Profile, Receipt, StoredEntry};
@@ -16,6 +15,9 @@ use crate::record::Lifecycle;
 
 /// How long a new segment waits until objects have the one before, where appends wait for them, too.
 const PUBLISH_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// Pause between two tries to read a copy back.
+const READ_BACK_PAUSE: Duration = Duration::from_millis(500);
 
 /// A part of a stream on its way from the journal to objects.
 struct Step {
@@ -66,6 +68,16 @@ impl Lane {
         copy.due = due;
     }
 
+    /// Has everything up to `point` read back from `target`, on a thread that may wait for that.
+    fn read_back_soon(&self, target: &Arc<dyn Log>, point: Point) {
+        let mut open = self.open.lock();
+        let Open { state, forms, .. } = &mut *open;
+        let copy = forms.as_mut().and_then(|forms| forms.copy.as_mut());
+        let Some(copy) = copy.filter(|copy| Arc::ptr_eq(&copy.log, target)) else { return };
+        copy.unread = copy.unread.max(Some((point, Duration::ZERO)));
+        self.put_on_agenda(copy, state.head);
+    }
+
     /// What the object engine said of everything up to `point`.
     fn heard_of(&self, target: &Arc<dyn Log>, point: Point, result: Result<(), FlushError>) {
         let mut open = self.open.lock();
@@ -99,6 +111,7 @@ impl Stream {
     /// Looks after the copy: hands the next step over, tells those who wait in vain.
     pub(crate) fn copy_some(&self) {
         let lane = &self.lane;
+        self.read_back();
         let Some(step) = self.next_step() else { return };
         let handed = self.hand_over(&step);
         let mut open = lane.open.lock();
@@ -119,11 +132,34 @@ impl Stream {
         // Not to hold the directory open for as long as the objects take.
         let (lane, target) = (Arc::downgrade(lane), step.target.clone());
         let then = move |result| {
-            if let Some(lane) = lane.upgrade() {
-                lane.heard_of(&target, point, result);
+            let Some(lane) = lane.upgrade() else { return };
+            match (result, lane.profile()) {
+                (Ok(()), Profile::BookKeeperWalSyncObject) => lane.read_back_soon(&target, point),
+                (result, _) => lane.heard_of(&target, point, result),
             }
         };
         step.target.when(at, Durability::Disk, Box::new(then));
+    }
+
+    /// Publishes what waits to be read back, if readers can get it from objects.
+    fn read_back(&self) {
+        let lane = &self.lane;
+        let mut open = lane.open.lock();
+        let Some(copy) = open.forms.as_mut().and_then(|forms| forms.copy.as_mut()) else { return };
+        let now = lane.shared.clock.monotonic();
+        let Some((point, _)) = copy.unread.filter(|(_, at)| *at <= now) else { return };
+        copy.unread = Some((point, now.saturating_add(READ_BACK_PAUSE)));
+        let (target, mut next) = (copy.log.clone(), copy.published.offset.max(copy.held_from));
+        drop(open);
+        while next < point.offset {
+            let read = target.read(next, point.offset, lane.shared.limits.materializing.step_bytes);
+            let Ok([.., last]) = read.as_deref() else {
+                tracing::warn!(stream = %lane.id, error = ?read.err(), "a copy in objects cannot be read back yet");
+                return;
+            };
+            next = last.range().end;
+        }
+        lane.heard_of(&target, point, Ok(()));
     }
 
     fn next_step(&self) -> Option<Step> {
@@ -269,7 +305,7 @@ impl Lane {
 
     /// Whether a committed append waits for its publication, too.
     pub(super) fn awaits_objects(&self) -> bool {
-        self.profile.load(Ordering::Relaxed) == Profile::WalSyncObject as u8
+        self.profile().awaits_copy()
     }
 
     /// Blocks until the receipt of a committed append may leave.

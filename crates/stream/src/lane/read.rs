@@ -109,12 +109,19 @@ impl View {
 }
 
 impl Stream {
+    /// False while the engine of its open segment is missing. [`Stream::committed_end`] may be too small then, so nothing
+    /// that was saved about later offsets may be given up.
+    #[must_use]
+    pub fn is_end_known(&self) -> bool {
+        self.lane.shared.engines.has(self.profile().home())
+    }
+
     pub(super) fn view(&self) -> View {
         let open = self.lane.open.lock();
         let (trim, end) = (open.state.trim, open.state.head.end);
         let home = self.profile().home();
         let forms = open.forms.as_ref();
-        let is_blind = !self.lane.shared.engines.has(home);
+        let is_blind = !self.is_end_known();
         let held_from = forms.map_or(Offset(0), |forms| forms.held_from);
         let held_until = if is_blind { Offset(u64::MAX) } else { end };
         View {

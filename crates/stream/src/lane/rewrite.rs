@@ -85,7 +85,7 @@ impl Stream {
         if from >= open.start {
             return Ok(None);
         }
-        let home = if profile.needs_objects() { Home::Object } else { Home::Journal };
+        let home = if profile.needs_objects() { Home::Object } else { profile.home() };
         let log = lane.shared.new_log();
         let log = log.map_err(|source| StreamError::Meta { stream: lane.id, source })?;
         let replaced: Vec<LogId> =
@@ -123,9 +123,7 @@ impl Rewriting {
             stream: lane.id,
             source: thetis_wal::FlushError { detail: error.to_string() },
         };
-        if self.segment.home == Home::Journal {
-            lane.shared.engines.journal.keep_pace(Durability::Disk).map_err(failed)?;
-        }
+        lane.shared.engines.keep_pace(self.segment.home, Durability::Disk).map_err(failed)?;
         if self.at.is_none() {
             self.segment.start = base;
         }

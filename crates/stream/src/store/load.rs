@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use thetis_meta::{Condition, Item, KeyRange, PAGE_ITEMS_MAX, Write, write_all};
 use thetis_types::clock::EverySecond;
-use thetis_types::{IdHashes, StreamId};
+use thetis_types::{Home, IdHashes, StreamId};
 
 use super::{OpenError, OpenReport, Store, forget_trimmed, id_in, stream_key, streams_key};
 use crate::error::StreamError;
@@ -33,7 +33,7 @@ impl Store {
             return Ok(Some(stream));
         }
         match self.shared.record(id) {
-            Ok((record, _)) => Ok(self.load_found(id, &record)),
+            Ok((record, _)) => self.load_found(id, &record),
             Err(StreamError::NotFound { .. }) => Ok(None),
             Err(error) => Err(error),
         }
@@ -62,7 +62,7 @@ impl Store {
                         stream: id,
                         detail: error.to_string(),
                     })?;
-                    self.load_found(id, &record);
+                    self.load_found(id, &record)?;
                 }
             }
             // What the page has passed over does not exist.
@@ -73,16 +73,31 @@ impl Store {
     }
 
     /// The stream of a record that was just read, unless it is deleted.
-    fn load_found(&self, id: StreamId, record: &StreamRecord) -> Option<Stream> {
+    fn load_found(
+        &self,
+        id: StreamId,
+        record: &StreamRecord,
+    ) -> Result<Option<Stream>, StreamError> {
         if record.lifecycle == Lifecycle::Deleting {
-            return None;
+            return Ok(None);
+        }
+        if self.lacks_bookkeeper(record) {
+            return Err(StreamError::Refused {
+                stream: id,
+                why: crate::error::Refusal::NoBookKeeper { profile: record.profile },
+            });
         }
         let mut unloaded = self.unloaded.lock();
         // What another node has made has no logs here.
         let mut made_elsewhere = Unloaded::default();
         let unloaded = unloaded.as_mut().unwrap_or(&mut made_elsewhere);
         let is_deleted = unloaded.deleted.contains(&id);
-        (!is_deleted).then(|| self.load_one(id, record, unloaded))
+        Ok((!is_deleted).then(|| self.load_one(id, record, unloaded)))
+    }
+
+    /// Such a stream is not loaded: it would seem shorter than it is, and its readers would lose their positions.
+    fn lacks_bookkeeper(&self, record: &StreamRecord) -> bool {
+        record.profile.home() == Home::BookKeeper && !self.shared.engines.has(Home::BookKeeper)
     }
 
     /// Loads all streams that are not loaded yet. Others may use the store meanwhile.
@@ -126,6 +141,13 @@ impl Store {
                 OpenError::Record { what: id.to_string(), detail: error.to_string() }
             })?;
             if record.lifecycle != Lifecycle::Deleting {
+                if self.lacks_bookkeeper(&record) {
+                    let detail = "it is in BookKeeper; set bookkeeper.url again".to_owned();
+                    return Err(OpenError::Record {
+                        what: format!("{id} ({})", record.label),
+                        detail,
+                    });
+                }
                 self.load_one(id, &record, unloaded);
             } else if is_forgotten(&self.shared, id, &record, &mut unloaded.logs) {
                 let its = Condition::Version(item.stored.version);

@@ -73,6 +73,7 @@ struct Sent {
 struct World {
     journal: MemoryWal,
     objects: MemoryWal,
+    ledgers: MemoryWal,
     meta: Arc<MemoryStore>,
     clock: Arc<ManualClock>,
     seed: u64,
@@ -93,13 +94,15 @@ impl World {
         journal.set_at_once(at_once);
         let clock = Arc::new(ManualClock::default());
         let meta = Arc::new(MemoryStore::new(clock.clone()));
-        let store = open(&journal, &objects, &meta, &clock, 1);
+        let ledgers = MemoryWal::default();
+        let store = open(&journal, &objects, &ledgers, &meta, &clock, 1);
         let spec =
             StreamSpec { durability: Some(level), label: "model".into(), ..Default::default() };
         let stream = store.create(&[spec]).expect("memory does not fail").remove(0);
         World {
             journal,
             objects,
+            ledgers,
             meta,
             clock,
             seed: 1,
@@ -268,11 +271,13 @@ impl World {
         // The process ends for both; what is opened again is safe from then on.
         let survives = |power| if power { self.level } else { Durability::Memory };
         self.journal.crash(survives(journal));
+        self.ledgers.crash(survives(journal));
         self.objects.crash(survives(objects));
         self.seed += 1;
         let id: StreamId = self.stream.id();
         let epoch = self.stream.epoch();
-        self.store = open(&self.journal, &self.objects, &self.meta, &self.clock, self.seed);
+        self.store =
+            open(&self.journal, &self.objects, &self.ledgers, &self.meta, &self.clock, self.seed);
         self.stream = self.store.get(id).expect("the stream was created durably");
         assert!(self.stream.epoch() > epoch, "a new opening has a new epoch");
         (self.session, self.earlier) = (None, None);
@@ -302,13 +307,17 @@ impl World {
 fn open(
     journal: &MemoryWal,
     objects: &MemoryWal,
+    ledgers: &MemoryWal,
     meta: &Arc<MemoryStore>,
     clock: &Arc<ManualClock>,
     seed: u64,
 ) -> Store {
     let entropy = Arc::new(SeededEntropy::new(seed));
-    let engines =
-        Engines { journal: Arc::new(journal.clone()), objects: Some(Arc::new(objects.clone())) };
+    let engines = Engines {
+        journal: Some(Arc::new(journal.clone())),
+        bookkeeper: Some(Arc::new(ledgers.clone())),
+        objects: Some(Arc::new(objects.clone())),
+    };
     let for_ever = Lag { records: u64::MAX, bytes: u64::MAX, age: Duration::MAX };
     let materializing = Materializing {
         threads: 0,

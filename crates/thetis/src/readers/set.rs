@@ -199,7 +199,7 @@ impl Registry {
                     }
                     Named::Position(_, name) => {
                         let mut at = record::decode_position(&item.key, value)?;
-                        if at > stream.committed_end() {
+                        if at > stream.committed_end() && stream.is_end_known() {
                             at = stream.committed_end();
                             write(&store, Write::put(item.key, record::encode_position(at)))?;
                         }

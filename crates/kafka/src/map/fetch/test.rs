@@ -40,7 +40,7 @@ struct Client {
 pub(super) fn broker() -> Arc<Broker> {
     let clock = Arc::new(ManualClock::default());
     let meta = Arc::new(MemoryStore::new(clock.clone()));
-    let engines = Engines { journal: Arc::new(MemoryWal::default()), objects: None };
+    let engines = Engines::new(Arc::new(MemoryWal::default()), None);
     let materializing = Materializing { threads: 0, ..Materializing::default() };
     let limits = Limits { materializing, ..Limits::default() };
     let entropy = Arc::new(SeededEntropy::new(1));

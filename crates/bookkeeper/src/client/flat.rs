@@ -1,0 +1,52 @@
+//! BookKeeper's metadata in etcd or Oxia, as the driver of Apache Pulsar keeps it there: each node of the tree is a key.
+
+use bytes::Bytes;
+use thetis_external::{ExternalError, PlainStore};
+
+use super::Error;
+use super::registry::Tree;
+
+/// How often a number is tried for while other clients take theirs.
+const COUNT_TRIES_MAX: usize = 100;
+
+impl From<ExternalError> for Error {
+    fn from(error: ExternalError) -> Error {
+        Error::Away(format!("BookKeeper's metadata store is away ({error})"))
+    }
+}
+
+pub(super) struct Flat(pub(super) PlainStore);
+
+impl Tree for Flat {
+    fn get(&self, path: &str) -> Result<Option<(Vec<u8>, i64)>, Error> {
+        Ok(self.0.get(path)?.map(|it| (it.value.into(), it.version)))
+    }
+
+    fn children(&self, path: &str) -> Result<Vec<String>, Error> {
+        Ok(self.0.children(path)?)
+    }
+
+    fn put(&self, path: &str, value: &[u8], version: Option<i64>) -> Result<Option<i64>, Error> {
+        // SUBTLE: bookies walk the tree from its root, and delete the ledgers that they do not find that way.
+        for (end, _) in path.match_indices('/').skip(1).filter(|_| version.is_none()) {
+            self.0.put(&path[..end], Bytes::new(), None)?;
+        }
+        Ok(self.0.put(path, Bytes::copy_from_slice(value), version)?)
+    }
+
+    fn delete(&self, path: &str) -> Result<(), Error> {
+        Ok(self.0.delete(path)?)
+    }
+
+    /// A number belongs to the client that has replaced the counter's value for that time.
+    fn count(&self, path: &str) -> Result<i64, Error> {
+        for _ in 0..COUNT_TRIES_MAX {
+            let before = self.0.get(path)?;
+            let done = self.0.put(path, Bytes::new(), before.as_ref().map(|it| it.version))?;
+            if let (Some(before), Some(_)) = (before, done) {
+                return Ok(before.changes.saturating_add(1));
+            }
+        }
+        Err(Error::Away(format!("other clients keep changing {path}")))
+    }
+}

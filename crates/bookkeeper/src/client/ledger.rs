@@ -1,0 +1,265 @@
+//! BookKeeper's own formats: the metadata of a ledger (version 3), and the envelope of an entry. No I/O.
+
+use bytes::{Buf as _, BufMut as _, Bytes};
+use prost::Message;
+use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+
+use super::url::ENSEMBLE_MAX;
+use super::{Error, Url};
+
+const PREAMBLE: &[u8] = b"BookieMetadataFormatVersion\t3\n";
+const OPEN: i32 = 1;
+const IN_RECOVERY: i32 = 2;
+const CLOSED: i32 = 3;
+const CRC32C: i32 = 3;
+/// Ledger, entry, last confirmed entry and length; the checksum follows.
+const ENTRY_HEADER_BYTES: usize = 32;
+
+#[derive(Clone, Message)]
+struct Metadata {
+    #[prost(uint64, required, tag = 1)]
+    write_quorum: u64,
+    #[prost(uint64, required, tag = 2)]
+    ensemble_size: u64,
+    #[prost(uint64, required, tag = 3)]
+    length: u64,
+    #[prost(int64, required, tag = 4)]
+    last_entry: i64,
+    #[prost(int32, required, tag = 5)]
+    state: i32,
+    #[prost(message, repeated, tag = 6)]
+    fragments: Vec<Fragment>,
+    #[prost(int32, required, tag = 7)]
+    digest: i32,
+    #[prost(bytes = "vec", required, tag = 8)]
+    password: Vec<u8>,
+    #[prost(uint64, required, tag = 9)]
+    ack_quorum: u64,
+    #[prost(int64, optional, tag = 10)]
+    created_ms: Option<i64>,
+    #[prost(message, repeated, tag = 11)]
+    labels: Vec<Label>,
+    #[prost(int64, optional, tag = 12)]
+    creator_token: Option<i64>,
+}
+
+/// The ensemble that has the entries from `first` on.
+#[derive(Clone, Message)]
+struct Fragment {
+    #[prost(string, repeated, tag = 1)]
+    bookies: Vec<String>,
+    #[prost(int64, required, tag = 2)]
+    first: i64,
+}
+
+#[derive(Clone, Message)]
+struct Label {
+    #[prost(string, required, tag = 1)]
+    name: String,
+    #[prost(bytes = "vec", required, tag = 2)]
+    value: Vec<u8>,
+}
+
+/// What metadata said of a ledger at one time.
+#[derive(Clone, Debug)]
+pub struct Ledger {
+    /// Its id.
+    pub id: i64,
+    /// Of the record; none before it is stored.
+    pub(super) version: Option<i64>,
+    metadata: Metadata,
+}
+
+/// An entry whose checksum is right.
+#[derive(Debug)]
+pub struct Entry {
+    /// Its id.
+    pub id: i64,
+    /// The last entry that was acknowledged when this one was sent.
+    pub confirmed: i64,
+    /// Bytes of the ledger up to the end of this entry.
+    pub length: u64,
+    /// What the writer gave.
+    pub data: Bytes,
+}
+
+impl Ledger {
+    pub(super) fn new(
+        id: i64,
+        bookies: Vec<String>,
+        url: &Url,
+        labels: &[(&str, &str)],
+        now_ms: i64,
+    ) -> Ledger {
+        let metadata = Metadata {
+            ensemble_size: bookies.len() as u64,
+            write_quorum: url.write_quorum.min(bookies.len()) as u64,
+            ack_quorum: url.ack_quorum as u64,
+            last_entry: -1,
+            state: OPEN,
+            fragments: vec![Fragment { bookies, first: 0 }],
+            digest: CRC32C,
+            created_ms: Some(now_ms),
+            labels: labels
+                .iter()
+                .map(|&(name, value)| Label { name: name.into(), value: value.into() })
+                .collect(),
+            ..Metadata::default()
+        };
+        Ledger { id, version: None, metadata }
+    }
+
+    /// The ledger whose record has this value and version.
+    ///
+    /// # Errors
+    /// It is no such record, or the ledger has another checksum than CRC32C.
+    pub fn decode(id: i64, value: &[u8], version: i64) -> Result<Ledger, Error> {
+        let bad = |why| Error::Invalid(format!("ledger {id} cannot be used: {why}"));
+        let message = value
+            .strip_prefix(PREAMBLE)
+            .ok_or_else(|| bad("its metadata does not have version 3"))?;
+        let metadata = Metadata::decode_length_delimited(message).ok().filter(|it| {
+            [1, it.ack_quorum, it.write_quorum, it.ensemble_size, ENSEMBLE_MAX as u64].is_sorted()
+                && it.fragments.first().is_some_and(|first| first.first == 0)
+                && it.fragments.is_sorted_by_key(|fragment| fragment.first)
+                && it
+                    .fragments
+                    .iter()
+                    .all(|fragment| fragment.bookies.len() as u64 == it.ensemble_size)
+        });
+        let metadata = metadata.ok_or_else(|| bad("its metadata is damaged"))?;
+        if metadata.digest != CRC32C {
+            return Err(bad("its digest is not CRC32C"));
+        }
+        Ok(Ledger { id, version: Some(version), metadata })
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        [PREAMBLE, &self.metadata.encode_length_delimited_to_vec()].concat()
+    }
+
+    /// A value of its custom metadata.
+    #[must_use]
+    pub fn label(&self, name: &str) -> Option<&[u8]> {
+        self.metadata.labels.iter().find(|label| label.name == name).map(|label| &*label.value)
+    }
+
+    /// How many entries it has, once it is closed.
+    #[must_use]
+    pub fn entries(&self) -> Option<i64> {
+        (self.metadata.state == CLOSED).then_some(self.metadata.last_entry.saturating_add(1))
+    }
+
+    /// The first entry of its last ensemble, and that ensemble.
+    #[must_use]
+    pub fn ensemble(&self) -> (i64, &[String]) {
+        let last = self.metadata.fragments.last().expect("a ledger has a fragment");
+        (last.first, &last.bookies)
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.metadata.state == OPEN
+    }
+
+    pub(super) fn is_in_recovery(&self) -> bool {
+        self.metadata.state == IN_RECOVERY
+    }
+
+    pub(super) fn begin_recovery(&mut self) {
+        self.metadata.state = IN_RECOVERY;
+    }
+
+    pub(super) fn close(&mut self, entries: i64, length: u64) {
+        (self.metadata.state, self.metadata.last_entry, self.metadata.length) =
+            (CLOSED, entries - 1, length);
+    }
+
+    /// The entries from `first` on go to `bookies`.
+    pub(super) fn change_ensemble(&mut self, first: i64, bookies: Vec<String>) {
+        self.metadata.fragments.retain(|fragment| fragment.first < first);
+        self.metadata.fragments.push(Fragment { bookies, first });
+    }
+
+    pub(super) fn ack_quorum(&self) -> usize {
+        usize::try_from(self.metadata.ack_quorum).expect("it is at most ENSEMBLE_MAX")
+    }
+
+    /// The bookies that an entry is sent to.
+    pub(super) fn write_set(&self, entry: i64) -> Vec<&str> {
+        let Metadata { fragments, write_quorum, ensemble_size, .. } = &self.metadata;
+        let fragment = fragments.iter().rfind(|it| it.first <= entry).unwrap_or(&fragments[0]);
+        let places = (0..*write_quorum).map(|step| (entry.unsigned_abs() + step) % ensemble_size);
+        places
+            .filter_map(|place| Some(fragment.bookies[usize::try_from(place).ok()?].as_str()))
+            .collect()
+    }
+
+    /// What bookies ask of a client that writes or fences.
+    pub(super) fn key(&self) -> Bytes {
+        let key =
+            digest(&SHA1_FOR_LEGACY_USE_ONLY, &[b"ledger", &*self.metadata.password].concat());
+        Bytes::copy_from_slice(key.as_ref())
+    }
+
+    /// An entry as bookies store it.
+    pub(super) fn wrap(&self, entry: &Entry) -> Bytes {
+        let mut body = Vec::with_capacity(ENTRY_HEADER_BYTES + 4 + entry.data.len());
+        [self.id, entry.id, entry.confirmed].into_iter().for_each(|number| body.put_i64(number));
+        body.put_u64(entry.length);
+        body.put_u32(crc32c::crc32c_append(crc32c::crc32c(&body), &entry.data));
+        body.put_slice(&entry.data);
+        body.into()
+    }
+
+    /// The entry that a bookie has sent, unless it is damaged or of another ledger.
+    #[must_use]
+    pub fn verify(&self, mut body: Bytes) -> Option<Entry> {
+        let header = crc32c::crc32c(body.get(..ENTRY_HEADER_BYTES)?);
+        let (ledger, id, confirmed, length) =
+            (body.get_i64(), body.get_i64(), body.get_i64(), body.get_u64());
+        let is_whole = body.try_get_u32().ok()? == crc32c::crc32c_append(header, &body);
+        (is_whole && ledger == self.id && confirmed < id).then_some(Entry {
+            id,
+            confirmed,
+            length,
+            data: body,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ledger() -> Ledger {
+        let url = "zk://a:1/l?write_quorum=2".parse().unwrap();
+        Ledger::new(7, ["a", "b", "c"].map(String::from).into(), &url, &[], 0)
+    }
+
+    #[test]
+    fn entries_go_round_the_ensemble_of_their_time() {
+        let mut ledger = ledger();
+        ledger.change_ensemble(3, ["x", "b", "c"].map(String::from).into());
+        ledger.change_ensemble(3, ["d", "b", "c"].map(String::from).into());
+        let ledger = Ledger::decode(7, &ledger.encode(), 0).unwrap();
+        assert_eq!(
+            [0, 2, 3, 5].map(|entry| ledger.write_set(entry).concat()),
+            ["ab", "ca", "db", "cd"]
+        );
+    }
+
+    #[test]
+    fn no_damaged_entry_passes() {
+        let ledger = ledger();
+        let body = ledger.wrap(&Entry { id: 1, confirmed: 0, length: 9, data: "data".into() });
+        assert_eq!(ledger.verify(body.clone()).unwrap().data, "data");
+        for at in 0..body.len() {
+            let mut flipped = body.to_vec();
+            flipped[at] ^= 1;
+            assert!(
+                ledger.verify(flipped.into()).is_none()
+                    && ledger.verify(body.slice(..at)).is_none()
+            );
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! The metadata of a BookKeeper cluster: under which paths it has bookies, ledgers and their ids.
+
+use prost::Message;
+
+use super::url::host_and_port;
+use super::{Error, Ledger};
+
+/// A tree of values with versions. After an error, a change may have happened.
+pub(super) trait Tree: Send + Sync {
+    /// The current value and its version.
+    fn get(&self, path: &str) -> Result<Option<(Vec<u8>, i64)>, Error>;
+    /// The names right below `path`.
+    fn children(&self, path: &str) -> Result<Vec<String>, Error>;
+    /// Replaces the value of this version, or creates one. Returns the new version; `None` if another value is there.
+    fn put(&self, path: &str, value: &[u8], version: Option<i64>) -> Result<Option<i64>, Error>;
+    /// Deletes a value, if it is there.
+    fn delete(&self, path: &str) -> Result<(), Error>;
+    /// The next number of the counter at `path`.
+    fn count(&self, path: &str) -> Result<i64, Error>;
+}
+
+/// What a bookie says of itself.
+#[derive(Message)]
+struct Registration {
+    #[prost(message, repeated, tag = 6)]
+    endpoints: Vec<Endpoint>,
+}
+
+#[derive(Message)]
+struct Endpoint {
+    #[prost(int32, tag = 2)]
+    port: i32,
+    #[prost(string, tag = 3)]
+    host: String,
+    #[prost(string, tag = 4)]
+    protocol: String,
+}
+
+/// Ids below this have short paths, and come from the first counter.
+const SHORT_IDS: i64 = i32::MAX as i64;
+
+pub(super) struct Registry {
+    tree: Box<dyn Tree>,
+    root: String,
+    /// Whether small ids have long paths, too.
+    is_long: bool,
+}
+
+impl Registry {
+    pub(super) fn open(tree: Box<dyn Tree>, root: &str) -> Result<Registry, Error> {
+        if tree.get(&format!("{root}/INSTANCEID"))?.is_none() {
+            return Err(Error::Invalid(format!(
+                "there is no BookKeeper cluster under {root}; take the address from metadataServiceUri of a bookie"
+            )));
+        }
+        // Pulsar's driver writes none.
+        let (layout, _) =
+            tree.get(&format!("{root}/LAYOUT"))?.unwrap_or(("Hierarchical".into(), 0));
+        let layout = String::from_utf8_lossy(&layout);
+        if !layout.contains("Hierarchical") && !layout.contains("PulsarLedgerManager") {
+            return Err(Error::Invalid(format!(
+                "the cluster has the layout {layout:?}; only hierarchical ones are supported"
+            )));
+        }
+        Ok(Registry { tree, root: root.to_owned(), is_long: layout.contains("LongHierarchical") })
+    }
+
+    /// The names of the writable bookies.
+    pub(super) fn bookies(&self) -> Result<Vec<String>, Error> {
+        let mut names = self.tree.children(&format!("{}/available", self.root))?;
+        names.retain(|name| name != "readonly");
+        Ok(names)
+    }
+
+    /// Where a bookie listens. Most are named by that, but one that has moved keeps its name.
+    pub(super) fn address(&self, name: &str) -> Result<(String, u16), Error> {
+        let registered = ["available", "available/readonly"].into_iter().find_map(|list| {
+            let (value, _) = self.tree.get(&format!("{}/{list}/{name}", self.root)).ok()??;
+            let mut endpoints = Registration::decode(&*value).ok()?.endpoints.into_iter();
+            let endpoint = endpoints.find(|endpoint| endpoint.protocol == "bookie-rpc")?;
+            Some((endpoint.host, endpoint.port.try_into().ok()?))
+        });
+        registered
+            .or_else(|| host_and_port(name))
+            .ok_or_else(|| Error::Away("it is not registered".into()))
+    }
+
+    pub(super) fn new_id(&self) -> Result<i64, Error> {
+        let root = &self.root;
+        // A cluster that has used up one counter goes on with another, whose name has the upper half of the ids.
+        let counters = self.tree.children(&format!("{root}/idgen-long"))?;
+        let upper =
+            counters.iter().filter_map(|name| name.strip_prefix("HOB-")?.parse::<i32>().ok()).max();
+        let lower = self.tree.count(&match upper {
+            Some(upper) => format!("{root}/idgen-long/HOB-{upper:010}"),
+            None => format!("{root}/idgen"),
+        })?;
+        if !(0..SHORT_IDS).contains(&lower) {
+            return Err(Error::Away(
+                "BookKeeper's counter of ledgers is used up; `bookkeeper shell simpletest` begins the next one".into(),
+            ));
+        }
+        Ok(i64::from(upper.unwrap_or(0)) << 32 | lower)
+    }
+
+    fn path(&self, id: i64) -> String {
+        let digits = format!("{id:019}");
+        let first = match self.is_long || id >= SHORT_IDS {
+            true => format!("{}/{}/{}", &digits[..3], &digits[3..7], &digits[7..11]),
+            false => digits[9..11].to_owned(),
+        };
+        format!("{}/{first}/{}/L{}", self.root, &digits[11..15], &digits[15..])
+    }
+
+    pub(super) fn ledger(&self, id: i64) -> Result<Ledger, Error> {
+        let (value, version) = self.tree.get(&self.path(id))?.ok_or(Error::NoLedger(id))?;
+        Ledger::decode(id, &value, version)
+    }
+
+    /// Stores a ledger that was changed; false if another change came first.
+    pub(super) fn save(&self, ledger: &mut Ledger) -> Result<bool, Error> {
+        let version = self.tree.put(&self.path(ledger.id), &ledger.encode(), ledger.version)?;
+        ledger.version = version.or(ledger.version);
+        Ok(version.is_some())
+    }
+
+    pub(super) fn delete(&self, id: i64) -> Result<(), Error> {
+        self.tree.delete(&self.path(id))
+    }
+}

@@ -1,0 +1,143 @@
+//! The messages of version 3 of the bookies' protocol that this client uses. A frame is a length of four bytes and one
+//! message.
+
+use bytes::Bytes;
+use prost::Message;
+
+use super::Ledger;
+
+/// The largest frame that bookies take by default, and a little for its envelope.
+pub(super) const FRAME_BYTES_MAX: u32 = 6 << 20;
+
+pub(super) const OK: i32 = 0;
+pub(super) const NO_LEDGER: i32 = 402;
+pub(super) const NO_ENTRY: i32 = 403;
+pub(super) const FENCED: i32 = 504;
+
+/// In place of an entry's id: the last one that a bookie has.
+pub(super) const LAST_ENTRY: i64 = -1;
+
+/// What a status says of the bookie, unless it only says something of a ledger.
+pub(super) fn complaint(status: i32) -> Option<String> {
+    Some(match status {
+        OK | NO_LEDGER | NO_ENTRY | FENCED => return None,
+        501 => "its disk failed".into(),
+        502 => "it does not accept this client; check login_file and certificate".into(),
+        505 => "it is read-only; is its disk full?".into(),
+        506 => "it has too many requests".into(),
+        status => format!("it answers with status {status}"),
+    })
+}
+
+#[derive(Clone, Message)]
+pub(super) struct Header {
+    #[prost(int32, required, tag = 1)]
+    version: i32,
+    #[prost(int32, required, tag = 2)]
+    operation: i32,
+    #[prost(uint64, required, tag = 3)]
+    pub(super) number: u64,
+}
+
+/// Both what is read and what is added.
+#[derive(Clone, Message)]
+struct Entry {
+    #[prost(int64, required, tag = 1)]
+    ledger: i64,
+    #[prost(int64, required, tag = 2)]
+    entry: i64,
+    #[prost(bytes = "bytes", optional, tag = 3)]
+    key: Option<Bytes>,
+    #[prost(bytes = "bytes", optional, tag = 4)]
+    body: Option<Bytes>,
+    /// 1 during a recovery: a read fences, and an add passes the fence.
+    #[prost(int32, optional, tag = 100)]
+    flag: Option<i32>,
+}
+
+#[derive(Clone, Message)]
+pub(super) struct Token {
+    #[prost(string, required, tag = 1)]
+    pub(super) plugin: String,
+    #[prost(bytes = "vec", required, tag = 2)]
+    pub(super) bytes: Vec<u8>,
+}
+
+#[derive(Clone, Message)]
+struct Empty {}
+
+#[derive(Clone, Message)]
+pub(super) struct Request {
+    #[prost(message, required, tag = 1)]
+    header: Header,
+    #[prost(message, optional, tag = 100)]
+    read: Option<Entry>,
+    #[prost(message, optional, tag = 101)]
+    add: Option<Entry>,
+    #[prost(message, optional, tag = 102)]
+    token: Option<Token>,
+    #[prost(message, optional, tag = 105)]
+    info: Option<Empty>,
+    #[prost(message, optional, tag = 106)]
+    start_tls: Option<Empty>,
+}
+
+impl Request {
+    fn of(operation: i32) -> Request {
+        Request { header: Header { version: 3, operation, number: 0 }, ..Request::default() }
+    }
+
+    pub(super) fn read(ledger: &Ledger, entry: i64) -> Request {
+        Request { read: Some(Entry::of(ledger, entry, None)), ..Request::of(1) }
+    }
+
+    pub(super) fn add(ledger: &Ledger, entry: i64, body: Bytes) -> Request {
+        Request { add: Some(Entry::of(ledger, entry, Some(body))), ..Request::of(2) }
+    }
+
+    pub(super) fn sasl(bytes: Vec<u8>) -> Request {
+        Request { token: Some(Token { plugin: "sasl".into(), bytes }), ..Request::of(5) }
+    }
+
+    pub(super) fn info() -> Request {
+        Request { info: Some(Empty {}), ..Request::of(8) }
+    }
+
+    pub(super) fn start_tls() -> Request {
+        Request { start_tls: Some(Empty {}), ..Request::of(9) }
+    }
+
+    /// Its frame. The response will have the same `number`.
+    pub(super) fn frame(mut self, number: u64) -> Vec<u8> {
+        self.header.number = number;
+        let mut frame = Vec::with_capacity(4 + self.encoded_len());
+        frame.extend(u32::try_from(self.encoded_len()).unwrap_or(u32::MAX).to_be_bytes());
+        self.encode(&mut frame).expect("a vector grows");
+        frame
+    }
+}
+
+impl Entry {
+    fn of(ledger: &Ledger, entry: i64, body: Option<Bytes>) -> Entry {
+        let flag = ledger.is_in_recovery().then_some(1);
+        Entry { ledger: ledger.id, entry, key: Some(ledger.key()), body, flag }
+    }
+}
+
+#[derive(Clone, Message)]
+pub(super) struct Found {
+    #[prost(bytes = "bytes", tag = 4)]
+    pub(super) body: Bytes,
+}
+
+#[derive(Clone, Message)]
+pub(super) struct Response {
+    #[prost(message, required, tag = 1)]
+    pub(super) header: Header,
+    #[prost(int32, required, tag = 2)]
+    pub(super) status: i32,
+    #[prost(message, required, tag = 100)]
+    pub(super) found: Found,
+    #[prost(message, required, tag = 102)]
+    pub(super) token: Token,
+}

@@ -1,0 +1,121 @@
+//! The directory of a journal in BookKeeper: which name stands for which file.
+
+use std::any::Any;
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use thetis_journal::{Disk, File, IoChoice, IoPath};
+
+use crate::file::{Cache, LedgerFile};
+use crate::owned::{Owned, Role};
+
+pub(crate) struct LedgerDisk {
+    owned: Arc<Owned>,
+    cache: Arc<Mutex<Cache>>,
+    names: Mutex<BTreeMap<String, Arc<Named>>>,
+    /// Files whose names metadata does not have yet. Held while names change there.
+    unsynced: Mutex<BTreeMap<String, Arc<LedgerFile>>>,
+}
+
+struct Named {
+    /// The file's first ledger.
+    id: i64,
+    /// A second opening would fence the first.
+    open: Mutex<Weak<LedgerFile>>,
+}
+
+impl LedgerDisk {
+    pub(crate) fn new(owned: Arc<Owned>) -> LedgerDisk {
+        let named = |(name, id)| (name, Arc::new(Named { id, open: Mutex::default() }));
+        let names = Mutex::new(owned.files().into_iter().map(named).collect());
+        LedgerDisk { owned, cache: Arc::default(), names, unsynced: Mutex::default() }
+    }
+
+    fn named(&self, name: &str) -> io::Result<Arc<Named>> {
+        Ok(self.names.lock().get(name).cloned().ok_or(io::ErrorKind::NotFound)?)
+    }
+
+    fn make_way(&self, name: &str) -> io::Result<()> {
+        if self.named(name).is_ok() { self.remove(name) } else { Ok(()) }
+    }
+}
+
+impl Disk for LedgerDisk {
+    fn list(&self) -> io::Result<Vec<String>> {
+        Ok(self.names.lock().keys().cloned().collect())
+    }
+
+    fn create(&self, name: &str, bytes: u64) -> io::Result<Arc<dyn File>> {
+        self.make_way(name)?;
+        let file = Arc::new(LedgerFile::create(bytes, &self.owned, &self.cache)?);
+        let named = Named { id: file.id, open: Mutex::new(Arc::downgrade(&file)) };
+        self.unsynced.lock().insert(name.to_owned(), Arc::clone(&file));
+        self.names.lock().insert(name.to_owned(), Arc::new(named));
+        Ok(file)
+    }
+
+    fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
+        let named = self.named(name)?;
+        let mut open = named.open.lock();
+        if let Some(file) = open.upgrade() {
+            return Ok(file);
+        }
+        let file = Arc::new(LedgerFile::open(named.id, &self.owned, &self.cache)?);
+        *open = Arc::downgrade(&file);
+        Ok(file)
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        let mut unsynced = self.unsynced.lock();
+        self.owned.assign(self.named(name)?.id, Role::Removed)?;
+        unsynced.remove(name);
+        self.names.lock().remove(name);
+        Ok(())
+    }
+
+    /// Replacing a file takes two steps here. The journal replaces only spares, and has none on this medium.
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        let named = self.named(from)?;
+        self.make_way(to)?;
+        let mut unsynced = self.unsynced.lock();
+        self.owned.assign(named.id, Role::File(to.to_owned()))?;
+        unsynced.remove(from);
+        let mut names = self.names.lock();
+        names.remove(from);
+        names.insert(to.to_owned(), named);
+        Ok(())
+    }
+
+    fn sync_dir(&self) -> io::Result<()> {
+        let mut unsynced = self.unsynced.lock();
+        while let Some((name, file)) = unsynced.pop_first() {
+            self.owned.assign(file.id, Role::File(name))?;
+        }
+        Ok(())
+    }
+
+    /// The store's metadata has one owner, and that owns the ledgers.
+    fn lock(&self) -> io::Result<Box<dyn Any + Send + Sync>> {
+        Ok(Box::new(()))
+    }
+
+    /// Full bookies turn read-only, and count as away.
+    fn free_bytes(&self) -> io::Result<u64> {
+        Ok(u64::MAX / 2)
+    }
+
+    fn choose_io(&self, _: IoChoice) -> io::Result<IoPath> {
+        Ok(IoPath { direct: true, why: "bookies flush each entry".to_owned() })
+    }
+
+    fn random(&self) -> u64 {
+        self.owned.client.entropy.next_u64()
+    }
+
+    fn elapsed(&self) -> Duration {
+        self.owned.client.clock.monotonic()
+    }
+}

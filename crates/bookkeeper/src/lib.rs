@@ -1,0 +1,20 @@
+//! Apache BookKeeper as the medium of a journal: a file of the journal is a ledger, and a flush is an entry. Quorum and
+//! fencing are BookKeeper's own. Knows neither streams nor what the journal's files mean.
+//!
+//! | module | contains | uses |
+//! |---|---|---|
+//! | `wal` | the engine that the stream core sees | `disk` |
+//! | `disk` | the journal's directory | `file`, `owned` |
+//! | `file` | one file: writing its changes, reading its bytes | `layout`, `owned` |
+//! | [`layout`] | what entries say, and where the bytes of a file are | |
+//! | `owned` | which ledgers belong to a store, in its metadata; deleting them | `client` |
+//! | [`client`] | a client of BookKeeper, which knows nothing of Thetis's data | |
+
+pub mod client;
+mod disk;
+mod file;
+pub mod layout;
+mod owned;
+mod wal;
+
+pub use wal::open;

@@ -1,0 +1,241 @@
+//! Which ledgers belong to a store and what for, as its metadata has it (docs/formats/ledgers.md).
+//!
+//! A ledger is recorded before it is created, so what a crash leaves is found without a look at the ledgers of others. In
+//! a cluster the metadata refuses a node that was taken over: it can neither begin a ledger nor delete one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use thetis_meta::record::RecordKind;
+use thetis_meta::{
+    Condition, Key, KeyRange, MetaStore, PAGE_ITEMS_MAX, Version, Write, WriteOutcome,
+};
+use thetis_types::ErrorKind;
+
+use crate::client::{Client, Error, Ledger, Writer};
+
+const LEDGER: RecordKind = RecordKind { kind: 0x0b01, schema: 1 };
+
+/// The custom metadata of a ledger that has the mark of its record.
+const MARK: &str = "thetis-mark";
+/// How long the record of a ledger that does not exist is kept: a node that was stopped may still create it.
+const LATE_CREATION_MS: i64 = 3_600_000;
+/// Pause between two tries while something is away.
+const RETRY_AFTER: Duration = Duration::from_millis(250);
+
+/// What a ledger is for.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Role {
+    /// It is being created, since this time in milliseconds.
+    Planned(i64),
+    /// It is the first of the file with this name.
+    File(String),
+    /// It has later changes of the file whose first ledger this is.
+    Continues(i64),
+    /// It is to be deleted.
+    Removed,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Record {
+    /// Random. The same id in another BookKeeper cluster is another ledger, and lacks it.
+    mark: u64,
+    role: Role,
+}
+
+pub(crate) struct Owned {
+    pub(crate) client: Arc<Client>,
+    meta: Arc<dyn MetaStore>,
+    records: Mutex<BTreeMap<i64, (Record, Version)>>,
+    /// Ledgers that are being created, or that a file in memory uses.
+    pub(crate) in_use: Mutex<BTreeSet<i64>>,
+    /// Held by the one thread that deletes.
+    collecting: Mutex<()>,
+    /// Until when, by the monotonic clock, a change waits for what is away; for ever if none.
+    pub(crate) deadline: Mutex<Option<Duration>>,
+    /// What a change has waited for last.
+    pub(crate) awaited: Mutex<Option<String>>,
+    /// Why `records` may differ from metadata. Nothing is changed then.
+    pub(crate) failure: OnceLock<String>,
+}
+
+fn all() -> Key {
+    Key::of("ledger")
+}
+
+impl Owned {
+    pub(crate) fn load(client: &Arc<Client>, meta: Arc<dyn MetaStore>) -> io::Result<Owned> {
+        let mut records = BTreeMap::new();
+        let mut range = Some(KeyRange::under(all()));
+        while let Some(part) = range {
+            let page = meta.range(&part, PAGE_ITEMS_MAX).map_err(io::Error::other)?;
+            for item in page.items {
+                let Some(id) = item.key.number_under(&all()) else { continue };
+                let (_, json) = LEDGER.open(&item.stored.value).map_err(io::Error::other)?;
+                records.insert(
+                    id.cast_signed(),
+                    (serde_json::from_slice(&json)?, item.stored.version),
+                );
+            }
+            range = page.next;
+        }
+        let (in_use, collecting, deadline, awaited, failure) = Default::default();
+        let (client, records) = (Arc::clone(client), Mutex::new(records));
+        Ok(Owned { client, meta, records, in_use, collecting, deadline, awaited, failure })
+    }
+
+    /// The first ledger of each file, by its name.
+    pub(crate) fn files(&self) -> Vec<(String, i64)> {
+        let named = |(id, (record, _)): (&i64, &(Record, _))| match &record.role {
+            Role::File(name) => Some((name.clone(), *id)),
+            _ => None,
+        };
+        self.records.lock().iter().filter_map(named).collect()
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.records.lock().len()
+    }
+
+    /// Fences and closes all ledgers of a file, and returns them in order.
+    pub(crate) fn recover(&self, first: i64) -> Result<Vec<Ledger>, Error> {
+        let records = self.records.lock();
+        let its = records
+            .range(first..)
+            .filter(|(id, (it, _))| **id == first || it.role == Role::Continues(first));
+        let its: Vec<(i64, u64)> = its.map(|(id, (record, _))| (*id, record.mark)).collect();
+        drop(records);
+        its.into_iter().map(|(id, mark)| self.client.recover(self.find(id, mark)?)).collect()
+    }
+
+    fn find(&self, id: i64, mark: u64) -> Result<Ledger, Error> {
+        let ledger = self.client.ledger(id)?;
+        let is_ours = ledger.label(MARK) == Some(mark.to_string().as_bytes());
+        if is_ours { Ok(ledger) } else { Err(Error::NoLedger(id)) }
+    }
+
+    /// Whether a change that failed for this reason is to be tried again.
+    pub(crate) fn insists(&self, why: &dyn ToString) -> bool {
+        *self.awaited.lock() = Some(why.to_string());
+        self.deadline.lock().is_none_or(|deadline| self.client.clock.monotonic() < deadline)
+    }
+
+    /// What `ask` gives once BookKeeper is there.
+    fn patiently<T>(&self, ask: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
+        loop {
+            match ask() {
+                Err(error @ Error::Away(_)) if self.insists(&error) => {
+                    std::thread::sleep(RETRY_AFTER)
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// Creates a ledger, which is [in use](Owned::in_use). If it `waits`, then also for a BookKeeper that is away.
+    pub(crate) fn create(&self, waits: bool) -> io::Result<Writer> {
+        let create = || {
+            let (id, mark) = (self.client.new_id()?, self.client.entropy.next_u64());
+            if self.records.lock().contains_key(&id) {
+                return Err(Error::NoLedger(id));
+            }
+            self.in_use.lock().insert(id);
+            let record = Record { mark, role: Role::Planned(self.client.clock.wall_ms()) };
+            let planned = self
+                .save(id, record, Condition::Absent)
+                .map_err(|it| Error::Invalid(it.to_string()));
+            let labels = [("application", "thetis"), (MARK, &mark.to_string())];
+            planned.and_then(|()| self.client.create(id, &labels)).inspect_err(|_| {
+                self.in_use.lock().remove(&id);
+            })
+        };
+        // While bookies are away, each try would leave a record.
+        let checked = || {
+            if self.awaited.lock().is_some() {
+                self.client.check()?;
+            }
+            create().inspect_err(|error| *self.awaited.lock() = Some(error.to_string()))
+        };
+        Ok(if waits { self.patiently(checked) } else { checked() }?)
+    }
+
+    /// Gives a ledger another role, durably.
+    pub(crate) fn assign(&self, id: i64, role: Role) -> io::Result<()> {
+        let (record, version) =
+            self.records.lock().get(&id).cloned().ok_or(io::ErrorKind::NotFound)?;
+        self.save(id, Record { role, ..record }, Condition::Version(version))
+    }
+
+    fn save(&self, id: i64, record: Record, condition: Condition) -> io::Result<()> {
+        let value = LEDGER.seal(&serde_json::to_vec(&record)?);
+        let write = Write::put(all().number(id.cast_unsigned()), value.clone()).only_if(condition);
+        let version = loop {
+            if let Some(why) = self.failure.get() {
+                return Err(io::Error::other(why.clone()));
+            }
+            match self.meta.write(write.clone()) {
+                Ok(WriteOutcome::Done { version }) => break version,
+                // An earlier try did it.
+                Ok(WriteOutcome::Lost { current: Some(it) }) if it.value == value => {
+                    break it.version;
+                }
+                Err(error) if error.kind() == ErrorKind::Unavailable && self.insists(&error) => {
+                    std::thread::sleep(RETRY_AFTER)
+                }
+                Ok(_) => drop(
+                    self.failure.set(format!("another node has changed the record of ledger {id}")),
+                ),
+                Err(error) => {
+                    drop(self.failure.set(format!("ledger {id} cannot be recorded: {error}")))
+                }
+            }
+        };
+        self.records.lock().insert(id, (record, version));
+        Ok(())
+    }
+
+    /// Deletes the ledgers that are part of no file (law COLLECT-SAFE).
+    pub(crate) fn collect(&self) -> io::Result<()> {
+        let _alone = self.collecting.lock();
+        for (id, record, version) in self.unused() {
+            let key = all().number(id.cast_unsigned());
+            let mut its = Condition::Version(version);
+            match (self.find(id, record.mark), &record.role) {
+                (Ok(_), Role::Removed) => self.client.delete(id)?,
+                (Ok(_), _) => {
+                    // Refused if it is the ledger that a newer owner is creating.
+                    self.assign(id, Role::Removed)?;
+                    its = Condition::Any;
+                    self.client.delete(id)?;
+                }
+                (Err(Error::NoLedger(_)), Role::Planned(at))
+                    if self.client.clock.wall_ms() < at.saturating_add(LATE_CREATION_MS) =>
+                {
+                    continue;
+                }
+                (Err(Error::NoLedger(_)), _) => {}
+                (Err(error), _) => return Err(error.into()),
+            }
+            let _ = self.meta.delete_if(key, its).map_err(io::Error::other)?;
+            self.records.lock().remove(&id);
+        }
+        Ok(())
+    }
+
+    fn unused(&self) -> Vec<(i64, Record, Version)> {
+        let (records, in_use) = (self.records.lock(), self.in_use.lock());
+        let lives = |id: &i64| {
+            in_use.contains(id)
+                || records.get(id).is_some_and(|(it, _)| matches!(it.role, Role::File(_)))
+        };
+        let unused = records.iter().filter(|(id, (record, _))| {
+            !lives(id) && !matches!(&record.role, Role::Continues(first) if lives(first))
+        });
+        unused.map(|(id, (record, version))| (*id, record.clone(), *version)).collect()
+    }
+}

@@ -1,0 +1,139 @@
+//! The journal in BookKeeper as a WAL engine: its opening and closing, its figures and its health.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use thetis_journal::Options;
+use thetis_meta::MetaStore;
+use thetis_types::measure::{Figure, Samples};
+use thetis_types::{Durability, Fault, StreamId};
+use thetis_wal::journal::{JournalWal, Medium};
+use thetis_wal::{AppendError, Candidate, FlushError, Log, LogId, Reclaimed, RecoveredLog, Wal};
+
+use crate::client::Client;
+use crate::disk::LedgerDisk;
+use crate::owned::Owned;
+
+/// How long an opening and a closing wait for bookies or metadata that are away. In between, flushes wait for them
+/// without end: one that failed would stop the journal.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// No setting of a topic weakens the quorum.
+const MEDIUM: Medium = Medium { name: "bookkeeper", level_min: Durability::Disk };
+
+struct LedgerWal {
+    journal: JournalWal,
+    owned: Arc<Owned>,
+    /// What was wrong at the last round of upkeep.
+    checked: Mutex<Option<String>>,
+}
+
+/// Opens the journal that the store with this metadata has in BookKeeper, and fences its earlier writers.
+///
+/// # Errors
+/// BookKeeper or the metadata is away, or a ledger is missing. Nothing is lost; call again.
+pub fn open(
+    client: &Arc<Client>,
+    meta: Arc<dyn MetaStore>,
+    options: Options,
+) -> io::Result<Arc<dyn Wal>> {
+    let owned = Arc::new(Owned::load(client, meta)?);
+    *owned.deadline.lock() = Some(client.clock.monotonic() + PATIENCE);
+    // A large file costs no more to begin than a small one, and a file takes one change at a time.
+    let options =
+        Options { first_file_bytes: options.file_bytes, flushes_in_flight_max: 1, ..options };
+    let opened = JournalWal::open(Arc::new(LedgerDisk::new(Arc::clone(&owned))), options);
+    let (journal, _) =
+        opened.map_err(|error| io::Error::other(format!("its journal in BookKeeper: {error}")))?;
+    *owned.deadline.lock() = None;
+    Ok(Arc::new(LedgerWal { journal: journal.on(&MEDIUM), owned, checked: Mutex::default() }))
+}
+
+impl Drop for LedgerWal {
+    /// The journal waits for its threads.
+    fn drop(&mut self) {
+        *self.owned.deadline.lock() = Some(Duration::ZERO);
+    }
+}
+
+impl Wal for LedgerWal {
+    fn recovered(&self) -> Vec<RecoveredLog> {
+        self.journal.recovered()
+    }
+
+    fn log(&self, log: LogId, stream: StreamId) -> Arc<dyn Log> {
+        self.journal.log(log, stream)
+    }
+
+    fn keep_pace(&self, _: Durability) -> Result<(), AppendError> {
+        self.journal.keep_pace(MEDIUM.level_min)
+    }
+
+    fn reclaim(&self) -> Result<Reclaimed, AppendError> {
+        // First, because what follows would wait for BookKeeper, and other engines have space to give back too.
+        let away = self.owned.client.check().err().map(|error| error.to_string());
+        self.checked.lock().clone_from(&away);
+        if let Some(detail) = away {
+            return Err(AppendError::Io { detail });
+        }
+        *self.owned.awaited.lock() = None;
+        let reclaimed = self.journal.reclaim()?;
+        self.owned.collect().map_err(|error| AppendError::Io { detail: error.to_string() })?;
+        Ok(reclaimed)
+    }
+
+    fn candidates(&self, candidates_max: usize) -> Result<Vec<Candidate>, AppendError> {
+        self.journal.candidates(candidates_max)
+    }
+
+    fn measure(&self, into: &mut Samples) {
+        let journal = self.journal.journal();
+        let stats = journal.stats();
+        into.gauge(
+            "bookkeeper_ledgers",
+            "Ledgers, those that wait to be deleted included",
+            self.owned.count() as u64,
+        );
+        into.gauge(
+            "bookkeeper_file_bytes",
+            "Bytes of the journal files in ledgers",
+            stats.file_bytes,
+        );
+        into.gauge(
+            "bookkeeper_live_bytes",
+            "Bytes of frames in ledgers that are live",
+            stats.live_bytes,
+        );
+        into.gauge(
+            "bookkeeper_unflushed_bytes",
+            "Bytes that wait for a quorum of bookies",
+            stats.unflushed_bytes,
+        );
+        let help = "Time until a quorum of bookies has a part of the journal";
+        into.add("bookkeeper_flush_seconds", help, &[], Figure::Latency(journal.flush_times()));
+    }
+
+    fn fault(&self) -> Option<Fault> {
+        if let Some(why) = self.owned.failure.get() {
+            return Some(Fault {
+                what: format!("the journal in BookKeeper stopped: {why}; restart"),
+                passes: false,
+            });
+        }
+        self.journal.fault().or_else(|| {
+            let awaited = self.owned.awaited.lock().clone();
+            let awaited =
+                awaited.map(|why| format!("the journal in BookKeeper waits (ACK-DURABLE): {why}"));
+            let what = awaited.or_else(|| self.checked.lock().clone());
+            let what = what.unwrap_or_else(|| self.owned.client.troubles().join("; "));
+            (!what.is_empty()).then_some(Fault { what, passes: true })
+        })
+    }
+
+    fn close(&self) -> Result<(), FlushError> {
+        *self.owned.deadline.lock() = Some(self.owned.client.clock.monotonic() + PATIENCE);
+        self.journal.close()
+    }
+}

@@ -1,0 +1,21 @@
+//! The value of `bookkeeper.url`. What it means is the business of BookKeeper's client.
+
+use thetis_bookkeeper::client::Url;
+
+use super::value::{Value, ValueError};
+
+/// Where BookKeeper is, if there is one.
+#[derive(Clone, Debug, PartialEq, PartialOrd)]
+pub(crate) struct BookKeeperUrl(pub(crate) Option<Url>);
+
+impl Value for BookKeeperUrl {
+    const UNIT: &'static str = "url|empty";
+
+    fn parse(text: &str) -> Result<Self, ValueError> {
+        Ok(BookKeeperUrl((!text.is_empty()).then(|| text.parse()).transpose()?))
+    }
+
+    fn show(&self) -> String {
+        self.0.as_ref().map(Url::to_string).unwrap_or_default()
+    }
+}

@@ -1,0 +1,54 @@
+//! The keys of other programs in etcd.
+
+use async_trait::async_trait;
+use bytes::Bytes;
+
+use super::wire::{self, Compare, KeyValue, Op, Txn, TxnResponse};
+use super::{Etcd, found};
+use crate::Trouble;
+use crate::plain::{Plain, PlainValue};
+
+impl Etcd {
+    async fn plainly(&self, compare: Vec<Compare>, operation: Op) -> Result<TxnResponse, Trouble> {
+        self.call(wire::TXN, Txn { compare, success: vec![operation], failure: Vec::new() }).await
+    }
+
+    async fn rows(&self, read: Op) -> Result<Vec<KeyValue>, Trouble> {
+        Ok(found(self.plainly(Vec::new(), read).await?.responses.pop())?.rows)
+    }
+}
+
+#[async_trait]
+impl Plain for Etcd {
+    async fn get(&self, key: String) -> Result<Option<PlainValue>, Trouble> {
+        let row = self.rows(Op::get(key)).await?.pop();
+        Ok(row.map(|it| PlainValue {
+            value: it.value,
+            version: it.revision,
+            changes: it.writes.saturating_sub(1),
+        }))
+    }
+
+    async fn below(&self, parent: String) -> Result<Vec<String>, Trouble> {
+        // The digit zero follows the slash.
+        let rows = self.rows(Op::scan(format!("{parent}/")..format!("{parent}0"), 0)).await?;
+        Ok(rows.into_iter().map(|row| row.key).collect())
+    }
+
+    async fn put(
+        &self,
+        key: String,
+        value: Bytes,
+        version: Option<i64>,
+    ) -> Result<Option<i64>, Trouble> {
+        let compare = vec![Compare::changed_at(key.clone(), version.unwrap_or(0))];
+        let answer = self.plainly(compare, Op::put(key, value, 0)).await?;
+        Ok(answer.succeeded.then_some(answer.header.ok_or_else(Trouble::incomplete)?.revision))
+    }
+
+    async fn delete(&self, key: String) -> Result<(), Trouble> {
+        self.plainly(Vec::new(), Op { delete: Some(wire::Delete { key }), ..Op::default() })
+            .await
+            .map(drop)
+    }
+}

@@ -1,0 +1,53 @@
+//! The thread that talks to a store for callers that block.
+
+use std::sync::mpsc::sync_channel;
+
+use tokio::runtime::{Builder, Runtime};
+
+use crate::{ExternalError, StoreUrl, Trouble};
+
+pub(crate) struct Worker {
+    place: String,
+    runtime: Option<Runtime>,
+}
+
+impl Worker {
+    pub(crate) fn start(url: &StoreUrl) -> Result<Worker, ExternalError> {
+        let mut worker = Worker { place: url.place().to_owned(), runtime: None };
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(1)
+            .thread_name("metadata")
+            .enable_all()
+            .build();
+        worker.runtime =
+            Some(runtime.map_err(|error| worker.error(Trouble::Setup(error.to_string())))?);
+        Ok(worker)
+    }
+
+    pub(crate) fn error(&self, trouble: Trouble) -> ExternalError {
+        ExternalError { store: self.place.clone(), trouble }
+    }
+
+    pub(crate) fn runtime(&self) -> &Runtime {
+        self.runtime.as_ref().expect("it ends with the worker")
+    }
+
+    /// Blocks until the work is done. Unlike `block_on`, this may be called on the thread of another runtime.
+    pub(crate) fn run<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = Result<T, Trouble>> + Send + 'static,
+    ) -> Result<T, ExternalError> {
+        let (sender, receiver) = sync_channel(1);
+        self.runtime().spawn(async move { drop(sender.send(work.await)) });
+        receiver.recv().unwrap_or_else(|_| Err(Trouble::incomplete())).map_err(|it| self.error(it))
+    }
+}
+
+impl Drop for Worker {
+    /// Does not wait, which the thread of another runtime must not.
+    fn drop(&mut self) {
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}

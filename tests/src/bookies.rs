@@ -1,0 +1,236 @@
+//! A real BookKeeper cluster: ZooKeeper and each bookie as a process, on free loopback ports and in a directory of their
+//! own. `cargo xtask test` installs it under `.tools/`; `THETIS_E2E_BOOKKEEPER` names another directory of jars.
+
+use std::fs::{self, File};
+use std::io::{self, Read as _, Write as _};
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use tempfile::TempDir;
+
+use crate::server::free_address;
+use crate::{say, tool};
+
+/// How often a server is asked whether it is ready, and the pause between.
+const READY_TRIES: u32 = 1800;
+const READY_PAUSE: Duration = Duration::from_millis(100);
+
+const JAVA: &str = "-Xmx256m -XX:MaxDirectMemorySize=512m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Djava.net.preferIPv4Stack=true";
+const ZOOKEEPER: &str = "tickTime=500\nmaxSessionTimeout=60000\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\n\
+                         4lw.commands.whitelist=srvr,dump\npreAllocSize=1024";
+/// A bookie that was killed starts again only after `zkTimeout`.
+const BOOKIE: &str = "advertisedAddress=127.0.0.1\nlisteningInterface=lo\nallowLoopback=true\nzkTimeout=6000\n\
+                      diskUsageThreshold=0.99\ndiskUsageWarnThreshold=0.98\njournalPreAllocSizeMB=1\n\
+                      ledgerStorageClass=org.apache.bookkeeper.bookie.storage.ldb.DbLedgerStorage";
+
+/// What a cluster has besides the usual.
+#[derive(Debug, Default)]
+pub struct Setup {
+    /// Options of each JVM.
+    pub java: Vec<String>,
+    /// Lines of ZooKeeper's configuration.
+    pub zookeeper: String,
+    /// Lines of each bookie's configuration. They come first, and so count.
+    pub bookie: String,
+}
+
+/// The cluster. Dropping it kills its processes and deletes its data.
+#[derive(Debug)]
+pub struct Bookies {
+    /// The address of each bookie.
+    pub names: Vec<String>,
+    bookies: Vec<Option<Process>>,
+    zookeeper: Option<Process>,
+    address: String,
+    setup: Setup,
+    home: TempDir,
+}
+
+#[derive(Debug)]
+struct Process(Child);
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        // Already ended is as good as killed.
+        let _ignored = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+impl Bookies {
+    /// A running, empty cluster with so many bookies.
+    #[must_use]
+    pub fn start(count: usize) -> Bookies {
+        Bookies::start_with(count, Setup::default())
+    }
+
+    /// The same with other settings.
+    ///
+    /// # Panics
+    /// When it does not start.
+    #[must_use]
+    pub fn start_with(count: usize, setup: Setup) -> Bookies {
+        let home =
+            TempDir::with_prefix("thetis-bookies-").expect("a temporary directory can be made");
+        let (names, bookies) = (0..count).map(|_| (free_address(), None)).unzip();
+        let mut new =
+            Bookies { names, bookies, zookeeper: None, address: free_address(), setup, home };
+        let (home, url, Setup { zookeeper, bookie, .. }) =
+            (new.home.path().display(), new.url(), &new.setup);
+        let port = |address: &str| address.replace("127.0.0.1:", "");
+        let write =
+            |name: &str, text: String| fs::write(new.path(name), text).expect("it can be written");
+        write(
+            "zoo.cfg",
+            format!(
+                "{ZOOKEEPER}\n{zookeeper}\ndataDir={home}/zoo\nclientPort={}",
+                port(&new.address)
+            ),
+        );
+        for (at, name) in new.names.iter().enumerate() {
+            let places = format!("journalDirectories={home}/{at}\nledgerDirectories={home}/{at}");
+            write(
+                &format!("{at}.conf"),
+                format!(
+                    "{bookie}\n{BOOKIE}\n{places}\nmetadataServiceUri={url}\nbookiePort={}",
+                    port(name)
+                ),
+            );
+        }
+        new.start_zookeeper();
+        let mut shell = new.spawn(&[
+            "org.apache.bookkeeper.bookie.BookieShell",
+            "-conf",
+            "0.conf",
+            "initnewcluster",
+        ]);
+        assert!(
+            shell.0.wait().expect("it was started").success(),
+            "the cluster is not initialised"
+        );
+        new.start_again();
+        new
+    }
+
+    /// The address for `thetis serve --bookkeeper`.
+    #[must_use]
+    pub fn url(&self) -> String {
+        format!("zk+hierarchical://{}/ledgers", self.address)
+    }
+
+    /// Java with BookKeeper's classes.
+    #[must_use]
+    pub fn java(&self) -> Command {
+        let mut java = Command::new("java");
+        java.args(JAVA.split(' ')).args(&self.setup.java).current_dir(self.home.path());
+        java.arg(format!("-Djava.io.tmpdir={}", self.home.path().display()));
+        java.arg("-cp").arg(tool("bookkeeper", "THETIS_E2E_BOOKKEEPER").join("*"));
+        java
+    }
+
+    /// The process of a bookie.
+    ///
+    /// # Panics
+    /// When it was killed.
+    #[must_use]
+    pub fn process(&self, bookie: usize) -> u32 {
+        self.bookies[bookie].as_ref().expect("it runs").0.id()
+    }
+
+    /// Kills a bookie; its data stay.
+    pub fn kill(&mut self, bookie: usize) {
+        self.bookies[bookie] = None;
+    }
+
+    /// Waits until only the bookies that run are registered.
+    pub fn await_registry(&self) {
+        let running = self.bookies.iter().flatten().count();
+        self.await_answer("dump", |dump| dump.matches("/ledgers/available/").count() == running);
+    }
+
+    /// Starts the bookies that do not run, and waits for them.
+    pub fn start_again(&mut self) {
+        self.await_registry();
+        for at in 0..self.bookies.len() {
+            if self.bookies[at].is_none() {
+                self.bookies[at] = Some(self.spawn(&[
+                    "org.apache.bookkeeper.server.Main",
+                    "--conf",
+                    &format!("{at}.conf"),
+                ]));
+            }
+        }
+        self.await_registry();
+    }
+
+    /// Kills ZooKeeper; its data stay.
+    pub fn kill_zookeeper(&mut self) {
+        self.zookeeper = None;
+    }
+
+    /// Starts ZooKeeper, and waits for it.
+    pub fn start_zookeeper(&mut self) {
+        self.zookeeper =
+            Some(self.spawn(&["org.apache.zookeeper.server.ZooKeeperServerMain", "zoo.cfg"]));
+        self.await_answer("srvr", |answer| answer.contains("Mode:"));
+    }
+
+    /// Requests to ZooKeeper since it started, those of bookies too.
+    ///
+    /// # Panics
+    /// When it does not run.
+    #[must_use]
+    pub fn requests(&self) -> u64 {
+        let answer = self.ask("srvr").expect("ZooKeeper answers");
+        answer
+            .lines()
+            .find_map(|line| line.strip_prefix("Received: ")?.parse().ok())
+            .expect("it counts them")
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.home.path().join(name)
+    }
+
+    fn spawn(&self, arguments: &[&str]) -> Process {
+        let log = || {
+            File::options()
+                .create(true)
+                .append(true)
+                .open(self.path("log"))
+                .expect("it can be opened")
+        };
+        let child =
+            self.java().args(arguments).stdin(Stdio::null()).stdout(log()).stderr(log()).spawn();
+        Process(child.expect("java can be started"))
+    }
+
+    fn ask(&self, word: &str) -> io::Result<String> {
+        let (mut socket, mut answer) = (TcpStream::connect(&self.address)?, String::new());
+        // While it starts, ZooKeeper may accept a connection and never answer.
+        socket.set_read_timeout(Some(Duration::from_secs(2)))?;
+        socket.write_all(word.as_bytes())?;
+        socket.read_to_string(&mut answer)?;
+        Ok(answer)
+    }
+
+    fn await_answer(&self, word: &str, is_right: impl Fn(&str) -> bool) {
+        for _ in 0..READY_TRIES {
+            if self.ask(word).is_ok_and(|answer| is_right(&answer)) {
+                return;
+            }
+            std::thread::sleep(READY_PAUSE);
+        }
+        panic!("BookKeeper is not ready; ZooKeeper says {:?}", self.ask(word));
+    }
+}
+
+impl Drop for Bookies {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let log = fs::read_to_string(self.path("log")).unwrap_or_default();
+            log.lines().skip(log.lines().count().saturating_sub(20)).for_each(say);
+        }
+    }
+}
