@@ -105,6 +105,15 @@ fn transactions_outlive_a_kill() {
 }
 
 #[test]
+fn kafka_consumers_see_only_what_is_committed() {
+    let Some(mut node) = Node::start("pulsar::kafka_consumers_see_only_what_is_committed", &[])
+    else {
+        return;
+    };
+    node.run("transactions_for_kafka");
+}
+
+#[test]
 fn kills_under_load_keep_acknowledgements_and_order() {
     let Some(mut node) =
         Node::start("pulsar::kills_under_load_keep_acknowledgements_and_order", &[])

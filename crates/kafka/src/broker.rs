@@ -3,7 +3,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use event_listener::Event;
@@ -122,6 +122,7 @@ pub struct Broker {
     pub(crate) peers: Peers,
     pub(crate) request_times: RequestTimes,
     pub(crate) fetch_sessions: Mutex<Sessions<FetchPartitions>>,
+    pub(crate) foreign_transactions: OnceLock<crate::committed::Foreign>,
     /// Tells that streams have come or gone, or are about to.
     pub(crate) moved: Arc<Event>,
     partitions: Mutex<HashMap<StreamId, Arc<Partition>>>,
@@ -157,6 +158,7 @@ impl Broker {
             peers: Peers::default(),
             request_times: RequestTimes::default(),
             fetch_sessions: Mutex::default(),
+            foreign_transactions: OnceLock::new(),
             moved: Arc::default(),
             partitions: Mutex::new(HashMap::new()),
             producer_ids: Mutex::new(0..0),

@@ -83,6 +83,23 @@ def transactions():
         same(reader.values(5), ["b", "d", "A", "C", "end"])
 
 
+def transactions_for_kafka():
+    """A Kafka consumer reads up to two open transactions before they end."""
+    writer = producer("mixed")
+    aborted, committed = writer.begin(), writer.begin()
+    writer.send("before")
+    writer.send("aborted", aborted)
+    writer.send("committed", committed)
+    writer.send("after")
+    reader = confluent_kafka.Consumer({"bootstrap.servers": kafka, "group.id": "g", "isolation.level": "read_committed"})
+    reader.assign([confluent_kafka.TopicPartition("mixed", 0, 0)])
+    same(reader.poll(PATIENCE_S).value(), b"before")
+    writer.end(aborted, aborts=True)
+    writer.end(committed)
+    same([(it.offset(), it.value()) for it in reader.consume(2, PATIENCE_S)], [(2, b"committed"), (3, b"after")])
+    reader.close()
+
+
 def kills():
     """Pulsar's own producer writes without pause, and three consumers share the keys, while the server is killed."""
     keys, rounds, each_round = 16, 3, 400

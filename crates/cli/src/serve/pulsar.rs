@@ -111,6 +111,7 @@ impl Listeners {
             (tls, _) => tls,
         };
         let secret = settings.pulsar_token_secret_file.0.as_deref().map(TokenSecret::read);
+        let kafka = Arc::clone(&broker);
         let front = Front::new(
             storage.catalog().clone(),
             thetis_pulsar::Settings {
@@ -126,9 +127,10 @@ impl Listeners {
                 silence_max: SILENCE_MAX,
             },
             Arc::new(move |stream, entries| {
-                broker.keep_committed(stream, entries).map_err(|error| error.to_string())
+                kafka.keep_committed(stream, entries).map_err(|error| error.to_string())
             }),
         );
+        broker.respect(front.committed());
         let mut served = JoinSet::new();
         if !self.0.is_empty() {
             served.spawn(keep_up(front.clone(), settings.upkeep_interval, stopped.clone()));

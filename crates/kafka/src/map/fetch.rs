@@ -26,6 +26,7 @@ use super::metadata::wire_epoch;
 use super::nodes::Leaders;
 use super::{arrivals, blocking, error};
 use crate::broker::Broker;
+use crate::committed::Foreign;
 use crate::fetch_sessions::{FINAL_EPOCH, NO_SESSION, OPENING_EPOCH};
 use crate::isolation::Aborted;
 use crate::partition::Partition;
@@ -43,6 +44,9 @@ pub(super) const READ_COMMITTED: i8 = 1;
 
 /// What takes longer to read was not in memory.
 const NEAR_MAX: Duration = Duration::from_millis(2);
+
+/// How long an empty answer is held back behind an open transaction of another protocol, whose end wakes no fetch.
+const FOREIGN_PAUSE: Duration = Duration::from_millis(50);
 
 /// Partitions read at once for one answer.
 const SIDE_BY_SIDE_MAX: usize = 16;
@@ -70,12 +74,19 @@ pub(super) async fn fetch(
     };
     let asked = usize::try_from(request.max_bytes).unwrap_or(0);
     let bytes_max = asked.min(broker.settings.fetch_bytes_max);
+    let deadline =
+        Instant::now() + Duration::from_millis(request.max_wait_ms.try_into().unwrap_or(0));
     session.partitions.wait(broker, &request, bytes_max).await;
     let is_committed = request.isolation_level == READ_COMMITTED;
     let reads = Arc::new(consumer.begin().await);
-    let wanted = Wanted { partitions: session.partitions.queued(), is_committed, reads };
+    let foreign = broker.foreign_transactions.get().filter(|_| is_committed).cloned();
+    let wanted = Wanted { partitions: session.partitions.queued(), is_committed, foreign, reads };
     let (answers, held) = wanted.read_in_memory(broker, bytes_max, &consumer.pace).await;
     consumer.end(&wanted.reads, bytes_max, &broker.settings.clients).await;
+    let is_held_up = answers.iter().flatten().any(|it| it.last_stable_offset < it.high_watermark);
+    if wanted.foreign.is_some() && is_held_up && held.is_none() && request.min_bytes > 0 {
+        tokio::time::sleep_until(deadline.min(Instant::now() + FOREIGN_PAUSE)).await;
+    }
     let answers = match version < ZSTD_VERSION_MIN {
         true => answers.into_iter().map(without_zstd).collect(),
         false => answers,
@@ -149,6 +160,8 @@ impl Drop for Session<'_> {
 struct Wanted {
     partitions: Vec<WantedPartition>,
     is_committed: bool,
+    /// Only for a reader of what is committed.
+    foreign: Option<Foreign>,
     reads: Arc<Reads>,
 }
 
@@ -205,7 +218,12 @@ impl Wanted {
         let read = || {
             let started = Instant::now();
             for partition in &self.partitions {
-                answers.push(budget.take(partition.read(&self.reads, budget, is_committed)));
+                answers.push(budget.take(partition.read(
+                    &self.reads,
+                    budget,
+                    is_committed,
+                    self.foreign.as_ref(),
+                )));
                 if started.elapsed() > NEAR_MAX && budget.left > 0 {
                     break;
                 }
@@ -223,9 +241,9 @@ impl Wanted {
             let reads: Vec<_> = fitting
                 .cloned()
                 .map(|partition| {
-                    let reads = Arc::clone(&self.reads);
+                    let (reads, foreign) = (Arc::clone(&self.reads), self.foreign.clone());
                     tokio::task::spawn_blocking(move || {
-                        partition.read(&reads, budget, is_committed)
+                        partition.read(&reads, budget, is_committed, foreign.as_ref())
                     })
                 })
                 .collect();
@@ -357,7 +375,13 @@ impl WantedPartition {
         Some(usize::try_from(bytes).unwrap_or(usize::MAX).min(self.bytes_max()))
     }
 
-    fn read(&self, reads: &Reads, budget: Budget, is_committed: bool) -> PartitionAnswer {
+    fn read(
+        &self,
+        reads: &Reads,
+        budget: Budget,
+        is_committed: bool,
+        foreign: Option<&Foreign>,
+    ) -> PartitionAnswer {
         let found = self.found.as_ref().map_err(|code| *code)?;
         let stream = found.stream();
         check_epoch(stream, self.asked.current_leader_epoch)?;
@@ -365,10 +389,11 @@ impl WantedPartition {
         let mut response = FetchPartitionResponse::default();
         let bytes_max = self.bytes_max().min(budget.left);
         // Where nobody can say what is decided, only who asks for that gets nothing.
-        let stable_end = found.stable_end().map_err(|unknown| {
-            tracing::warn!(stream = %stream.id(), error = %unknown, "the last stable offset is not known");
+        let unknown = |error: String| {
+            tracing::warn!(stream = %stream.id(), error, "the last stable offset is not known");
             ErrorCode::KafkaStorageError
-        });
+        };
+        let mut stable_end = found.stable_end().map_err(|error| unknown(error.to_string()));
         let until = if is_committed { stable_end? } else { Offset(u64::MAX) };
         if let Some(diverging) = self.divergence(stream) {
             response.diverging_epoch = diverging;
@@ -379,6 +404,10 @@ impl WantedPartition {
             {
                 Read::Entries(mut entries) => {
                     entries.truncate(entries.partition_point(|entry| entry.base_offset < until));
+                    if let Some(foreign) = foreign {
+                        let open = foreign.keep_committed(stream, &mut entries).map_err(unknown)?;
+                        stable_end = open.map_or(stable_end, Ok);
+                    }
                     if let (true, Some(last)) = (is_committed, entries.last()) {
                         response.aborted_transactions =
                             Some(aborted(found, Offset(from), last.range().end)?);
