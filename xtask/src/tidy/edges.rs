@@ -13,11 +13,6 @@ const TABLE: &[(&str, &[&str])] = &[
     ("thetis-meta", &["thetis-types"]),
     ("thetis-access", &["thetis-types", "thetis-meta"]),
     ("thetis-wal", &["thetis-types", "thetis-journal", "thetis-object", "thetis-meta"]),
-    (
-        "thetis-bookkeeper",
-        &["thetis-types", "thetis-net", "thetis-journal", "thetis-meta", "thetis-wal"],
-    ),
-    ("thetis-bookkeeper", &["thetis-external"]),
     ("thetis-stream", &["thetis-types", "thetis-object", "thetis-meta", "thetis-wal"]),
     ("thetis-catalog", &["thetis-types", "thetis-object", "thetis-meta", "thetis-stream"]),
     ("thetis-cursor", &["thetis-types", "thetis-meta", "thetis-stream"]),
@@ -25,6 +20,11 @@ const TABLE: &[(&str, &[&str])] = &[
     ("thetis-raft", &["thetis-types", "thetis-meta", "thetis-net"]),
     // Its own crate, so that the library needs neither HTTP/2 nor a runtime.
     ("thetis-external", &["thetis-meta", "thetis-net"]),
+    (
+        "thetis-bookkeeper",
+        &["thetis-types", "thetis-net", "thetis-journal", "thetis-meta", "thetis-wal"],
+    ),
+    ("thetis-bookkeeper", &["thetis-external"]),
     ("thetis-records", &["thetis-types"]),
     ("thetis-kafka", FRONT),
     ("thetis-pulsar", FRONT),
