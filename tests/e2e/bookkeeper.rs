@@ -40,7 +40,7 @@ fn node(
 ) -> Option<Server> {
     let url = bookies.url();
     let mut flags = vec!["--bookkeeper", &url, "--topic-profile", PROFILES[0].0, "--admin", admin];
-    flags.extend(["--journal-file-bytes=1MiB", "--upkeep-interval=500ms", "--objects-linger=20ms"]);
+    flags.extend(["--journal-file-bytes=1MiB", "--upkeep-interval=500ms"]);
     let flags: Vec<String> = flags.iter().chain(more).map(ToString::to_string).collect();
     Server::start_with_objects(test, objects, &flags)
 }
