@@ -114,6 +114,12 @@ impl Profile {
         }
     }
 
+    /// Whether what is committed is rewritten into objects made for reading. Programs of release 0.1.0 may call this.
+    #[must_use]
+    pub const fn is_materialized(self) -> bool {
+        self.needs_objects() && !matches!(self, Profile::ObjectWalSyncObject)
+    }
+
     /// Whether an acknowledgement waits for the copy in objects.
     #[must_use]
     pub const fn awaits_copy(self) -> bool {
@@ -178,6 +184,14 @@ mod tests {
             assert_eq!(Profile::from_ordinal(profile as u8), Some(profile));
         }
         assert_eq!(Profile::from_ordinal(0), None);
+    }
+
+    #[test]
+    fn released_profiles_are_materialized_as_before() {
+        assert_eq!(
+            Profile::BUILT_IN.map(Profile::is_materialized),
+            [false, true, true, false, true]
+        );
     }
 
     #[test]
