@@ -16,7 +16,7 @@ use thetis_e2e::{reproduce, say};
 
 use crate::admin::metric;
 use crate::cluster::{Writer, seen};
-use crate::device_errors::health;
+use crate::cluster_drills::await_health;
 use crate::ledgers::{connect, existing};
 use crate::writers;
 
@@ -52,10 +52,6 @@ fn open(server: &Server) -> Connection {
 fn set_running(process: u32, runs: bool) {
     let process = Pid::from_raw(process.cast_signed()).expect("it is a process");
     kill_process(process, if runs { Signal::CONT } else { Signal::STOP }).expect("it is ours");
-}
-
-fn await_health(admin: &str, words: &str) {
-    eventually(&format!("health says {words}"), || health(admin).contains(words).then_some(()));
 }
 
 /// Waits until the first two partitions of each topic have taken more records at one of `nodes`.

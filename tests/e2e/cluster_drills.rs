@@ -21,7 +21,7 @@ fn ask(act: &str, arguments: &[&str], admin: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-fn await_health(admin: &str, words: &str) {
+pub(crate) fn await_health(admin: &str, words: &str) {
     eventually(words, || health(admin).contains(words).then_some(()));
 }
 

@@ -10,18 +10,12 @@ use thetis_e2e::reproduce;
 use thetis_e2e::server::{Server, Stop, free_address, run, serve};
 use thetis_e2e::wire::requests::eventually;
 
-use crate::admin::get;
 use crate::cluster::{Writer, await_copies, await_takeover, seen};
+use crate::cluster_drills::await_health;
 
 fn node(test: &str, url: &str, admin: &str) -> Option<Server> {
     let flags = ["--metadata", url, "--admin", admin, "--upkeep-interval", "1s"];
     Server::start_ours_with(test, &flags.map(str::to_owned))
-}
-
-fn await_health(admin: &str, words: &str) {
-    eventually(&format!("health says {words}"), || {
-        get(admin, "/health").1.contains(words).then_some(())
-    });
 }
 
 /// What `thetis cluster` prints.
