@@ -1,8 +1,8 @@
 //! Writes with guards on a store whose conditions see only the key that is written.
 //!
 //! A writer reads its keys, decides, and changes each only if it still has the *stamp* that was read. Before that, a
-//! guarded writer *announces* keys and stamps in the guard's row, which works only while the guard holds. Whoever
-//! changes a row with announcements *cancels* them in the same request, by giving those keys new stamps. So a guarded
+//! guarded writer *announces* keys and stamps in the guard's row, which works only while the guard holds. A writer
+//! that changes a row with announcements *cancels* them in the same request, by giving those keys new stamps. So a guarded
 //! write happens before its guard changes, or never.
 //!
 //! SUBTLE: an absent key has no stamp that could be changed for good. The old owner's creation is delayed, the new owner
