@@ -58,6 +58,60 @@ pub(crate) struct Member {
     pub(crate) assigned: Vec<(String, Vec<i32>)>,
 }
 
+/// A method that describes groups whose partitions the server assigns. The answers for consumer groups and share groups
+/// are different types with the same fields.
+macro_rules! describe_assigned {
+    ($name:ident, $request:ident, |$member:ident| $instance:expr) => {
+        fn $name(&mut self, node: i32, group_ids: Vec<String>) -> Result<Vec<Group>, ClientError> {
+            if group_ids.is_empty() {
+                return Ok(Vec::new());
+            }
+            let request = $request { group_ids, ..Default::default() };
+            self.retrying(|client| {
+                let answer = client.ask_node(node, &request, i16::MAX, Duration::ZERO)?;
+                let groups = answer.groups.into_iter().map(|group| {
+                    let what = || format!("describe group {}", group.group_id);
+                    ClientError::check(group.error_code, group.error_message.as_deref(), what)?;
+                    let members = group.members.into_iter().map(|$member| {
+                        let assigned = $member.assignment.topic_partitions.into_iter();
+                        Member {
+                            id: $member.member_id,
+                            instance: $instance,
+                            client: $member.client_id,
+                            host: $member.client_host.trim_start_matches('/').to_owned(),
+                            assigned: assigned.map(|it| (it.topic_name, it.partitions)).collect(),
+                        }
+                    });
+                    Ok(Group {
+                        name: group.group_id,
+                        coordinator: node,
+                        state: group.group_state,
+                        assignor: group.assignor_name,
+                        members: members.collect(),
+                    })
+                });
+                groups.collect()
+            })
+        }
+    };
+}
+
+/// Adds the listed groups of types that this client cannot describe, with what the list says of them.
+fn with_others(mut described: Vec<Group>, node: i32, listed: &[ListedGroup]) -> Vec<Group> {
+    for group in listed {
+        if described.iter().all(|known| known.name != group.group_id) {
+            described.push(Group {
+                name: group.group_id.clone(),
+                coordinator: node,
+                state: group.group_state.clone(),
+                assignor: String::new(),
+                members: Vec::new(),
+            });
+        }
+    }
+    described
+}
+
 impl Client {
     /// All groups, by name.
     pub(crate) fn groups(&mut self) -> Result<Vec<Group>, ClientError> {
@@ -116,81 +170,12 @@ impl Client {
         described.extend(self.describe_shares(node, names(&["share"]))?);
         // Older servers tell no type.
         described.extend(self.describe_classic(node, names(&["classic", ""]))?);
-        Ok(described)
+        Ok(with_others(described, node, groups))
     }
 
-    /// Groups of the consumer protocol.
-    fn describe_consumers(
-        &mut self,
-        node: i32,
-        group_ids: Vec<String>,
-    ) -> Result<Vec<Group>, ClientError> {
-        if group_ids.is_empty() {
-            return Ok(Vec::new());
-        }
-        let request = ConsumerGroupDescribeRequest { group_ids, ..Default::default() };
-        self.retrying(|client| {
-            let answer = client.ask_node(node, &request, i16::MAX, Duration::ZERO)?;
-            let groups = answer.groups.into_iter().map(|group| {
-                let what = || format!("describe group {}", group.group_id);
-                ClientError::check(group.error_code, group.error_message.as_deref(), what)?;
-                let members = group.members.into_iter().map(|member| {
-                    let assigned = member.assignment.topic_partitions.into_iter();
-                    Member {
-                        id: member.member_id,
-                        instance: member.instance_id,
-                        client: member.client_id,
-                        host: member.client_host.trim_start_matches('/').to_owned(),
-                        assigned: assigned.map(|it| (it.topic_name, it.partitions)).collect(),
-                    }
-                });
-                Ok(Group {
-                    name: group.group_id,
-                    coordinator: node,
-                    state: group.group_state,
-                    assignor: group.assignor_name,
-                    members: members.collect(),
-                })
-            });
-            groups.collect()
-        })
-    }
-
-    fn describe_shares(
-        &mut self,
-        node: i32,
-        group_ids: Vec<String>,
-    ) -> Result<Vec<Group>, ClientError> {
-        if group_ids.is_empty() {
-            return Ok(Vec::new());
-        }
-        let request = ShareGroupDescribeRequest { group_ids, ..Default::default() };
-        self.retrying(|client| {
-            let answer = client.ask_node(node, &request, i16::MAX, Duration::ZERO)?;
-            let groups = answer.groups.into_iter().map(|group| {
-                let what = || format!("describe group {}", group.group_id);
-                ClientError::check(group.error_code, group.error_message.as_deref(), what)?;
-                let members = group.members.into_iter().map(|member| {
-                    let assigned = member.assignment.topic_partitions.into_iter();
-                    Member {
-                        id: member.member_id,
-                        instance: None,
-                        client: member.client_id,
-                        host: member.client_host.trim_start_matches('/').to_owned(),
-                        assigned: assigned.map(|it| (it.topic_name, it.partitions)).collect(),
-                    }
-                });
-                Ok(Group {
-                    name: group.group_id,
-                    coordinator: node,
-                    state: group.group_state,
-                    assignor: group.assignor_name,
-                    members: members.collect(),
-                })
-            });
-            groups.collect()
-        })
-    }
+    describe_assigned!(describe_consumers, ConsumerGroupDescribeRequest, |member| member
+        .instance_id);
+    describe_assigned!(describe_shares, ShareGroupDescribeRequest, |member| None);
 
     fn describe_classic(
         &mut self,
@@ -363,5 +348,23 @@ impl Client {
         let answer = self.ask_node(group.coordinator, &request, i16::MAX, Duration::ZERO)?;
         let Some(result) = answer.results.first() else { return Ok(()) };
         ClientError::check(result.error_code, None, || format!("delete group {}", group.name))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_of_an_unknown_type_is_listed_once() {
+        let listed = [ListedGroup {
+            group_id: "counts".into(),
+            protocol_type: "streams".into(),
+            group_state: "Stable".into(),
+            group_type: "streams".into(),
+        }];
+        let groups = with_others(Vec::new(), 1, &listed);
+        assert_eq!([&groups[0].name, &groups[0].state], ["counts", "Stable"]);
+        assert_eq!(with_others(groups.clone(), 1, &listed), groups);
     }
 }
