@@ -196,3 +196,17 @@ fn an_empty_bucket_is_no_store() {
     let refused = recover(dir.path(), &*bucket(), Default::default(), |_, _| {});
     assert!(matches!(refused, Err(RecoverError::Empty)));
 }
+
+/// Without its objects the stream looks empty, but has lost nothing.
+#[test]
+fn readers_keep_their_positions_while_the_bucket_is_missing() {
+    let (dir, bucket) = (tempfile::tempdir().unwrap(), bucket());
+    let reader = |thetis: &Thetis| thetis.stream("orders").unwrap().reader("billing").unwrap();
+    let thetis = open(dir.path(), &bucket).unwrap();
+    thetis.stream("orders").unwrap().append_batch(["a", "b"]).unwrap();
+    reader(&thetis).read_next().unwrap();
+    thetis.close().unwrap();
+    Thetis::open(dir.path()).unwrap().close().unwrap();
+    let thetis = open(dir.path(), &bucket).unwrap();
+    assert_eq!(reader(&thetis).read_next().unwrap().unwrap().value, "b");
+}
