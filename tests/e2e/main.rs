@@ -34,6 +34,7 @@ mod many_updates;
 mod metadata_stores;
 mod neighbours;
 mod object;
+mod one_topic;
 mod packages;
 mod power_cuts;
 mod profiles;

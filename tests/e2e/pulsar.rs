@@ -146,13 +146,17 @@ fn transactions_outlive_the_loss_of_a_node() {
 #[test]
 fn forty_thousand_holes_take_little_memory() {
     const GROWTH_BYTES_MAX: f64 = 64e6;
-    let Some(mut node) = Node::start("pulsar::forty_thousand_holes_take_little_memory", &[]) else {
+    let admin = free_address();
+    let Some(mut node) =
+        Node::start("pulsar::forty_thousand_holes_take_little_memory", &["--admin", &admin])
+    else {
         return;
     };
     let empty = memory_bytes(node.server.process());
     node.run("holes");
     let growth = memory_bytes(node.server.process()) - empty;
     assert!(growth < GROWTH_BYTES_MAX, "{growth} bytes more than an empty server");
+    assert_eq!(crate::admin::metric(&admin, "thetis_subscription_ranges"), 40_000.0);
 }
 
 #[test]

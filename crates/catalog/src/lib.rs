@@ -56,7 +56,7 @@ pub struct TopicSpec {
     pub name: String,
     /// Its partitions, at least one.
     pub partitions: u32,
-    /// Who writes it: the form of its entries.
+    /// Who creates it.
     pub format: Format,
     /// Configuration that differs from the defaults.
     pub configs: BTreeMap<String, String>,

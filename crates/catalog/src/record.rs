@@ -18,7 +18,7 @@ use crate::{stream_spec, topic_key};
 /// The envelope of topic records.
 const TOPIC: RecordKind = RecordKind { kind: 0x0201, schema: 1 };
 
-/// Who writes a topic: the form of its entries.
+/// Who created a topic. Its entries may also be those of other protocols.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Format {

@@ -189,6 +189,12 @@ impl Topic {
         is_internal(&self.name) && self.format == Format::Kafka
     }
 
+    /// Whether it refuses plain records: they have no keys, so compaction would never remove them.
+    #[must_use]
+    pub fn needs_keys(&self) -> bool {
+        self.format != Format::Plain && self.configs.cleans_by("compact")
+    }
+
     /// Refuses `act` on a topic of the server's own.
     pub(crate) fn check_not_internal(&self, act: &'static str) -> Result<(), CatalogError> {
         match self.is_internal() {

@@ -5,6 +5,10 @@ use std::collections::BTreeMap;
 
 use thetis_types::{Offset, OffsetRange};
 
+/// Ranges at which a subscription gets no new messages, until some gaps are closed. No acknowledgement is dropped, so
+/// messages that consumers have already may add more.
+pub const RANGES_MAX: usize = 500_000;
+
 /// Finished offsets. A cumulative acknowledgement, one of a single message and one within a batch are the same here.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Cursor {
@@ -27,8 +31,14 @@ impl Cursor {
     }
 
     /// The finished ranges above the mark.
-    pub fn ranges(&self) -> impl Iterator<Item = OffsetRange> + '_ {
+    pub fn ranges(&self) -> impl ExactSizeIterator<Item = OffsetRange> + '_ {
         self.finished.iter().map(|(start, end)| OffsetRange::new(*start, *end))
+    }
+
+    /// Whether the message at `offset` may be delivered: with [`RANGES_MAX`] ranges, only those in the gaps are.
+    #[must_use]
+    pub fn admits(&self, offset: Offset) -> bool {
+        self.finished.len() < RANGES_MAX || self.finished.range(offset..).next().is_some()
     }
 
     /// Takes `range` as finished. Whether that changes anything.
@@ -110,6 +120,17 @@ mod tests {
         assert_eq!(cursor.backlog(Offset(25)), 7);
         assert!(cursor.finish(range(0, 12)));
         assert_eq!(cursor, Cursor::at(Offset(20)));
+    }
+
+    #[test]
+    fn a_full_cursor_admits_only_its_gaps_and_forgets_nothing() {
+        let (mut cursor, end) = (Cursor::default(), 2 * RANGES_MAX as u64);
+        for at in (1..end).step_by(2) {
+            assert!(cursor.admits(Offset(at)) && cursor.finish(range(at, at + 1)));
+        }
+        assert!(cursor.admits(Offset(end - 2)) && !cursor.admits(Offset(end)));
+        assert!(cursor.finish(range(end + 1, end + 2)) && cursor.finish(range(0, 3)));
+        assert!(cursor.is_finished(range(end + 1, end + 2)) && cursor.admits(Offset(end + 2)));
     }
 
     proptest! {

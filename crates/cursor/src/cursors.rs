@@ -176,6 +176,12 @@ impl Cursors {
         its.map(|(_, kept)| kept.lock().cursor.mark()).min()
     }
 
+    /// The most ranges that one cursor has.
+    #[must_use]
+    pub fn most_ranges(&self) -> usize {
+        self.all.read().values().map(|kept| kept.lock().cursor.ranges().len()).max().unwrap_or(0)
+    }
+
     fn append_of(&self, change: &Change<'_>) -> Append {
         self.written.fetch_add(1, Ordering::Relaxed);
         entry_of(change)

@@ -1,18 +1,21 @@
-//! Subscriptions, for every protocol that has them: what somebody has finished with, and who gets what next.
+//! Subscriptions, queues and named readers, for every protocol and the library: what somebody has finished with, and who gets
+//! what next.
 //!
 //! ```text
 //! front -> delivery    decides which consumer gets an entry; a pure state machine
 //!       -> cursors     what is finished with, durably, in a stream of its own (docs/formats/cursor-log.md)
 //!            |
 //!          cursor      a mark, and finished ranges above it
+//!       -> bookmark    a mark alone, durably, in metadata
 //! ```
 
+pub mod bookmark;
 mod cursor;
 mod cursors;
 mod delivery;
 #[cfg(test)]
 mod keys_test;
 
-pub use cursor::Cursor;
+pub use cursor::{Cursor, RANGES_MAX};
 pub use cursors::{Cursors, CursorsError, Position};
 pub use delivery::{Consumer, ConsumerId, Delivery, Given, LOOK_AHEAD_MAX, Mode, UNFINISHED_MAX};

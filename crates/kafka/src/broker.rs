@@ -3,7 +3,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use event_listener::Event;
@@ -12,6 +12,7 @@ use thetis_access::Access;
 use thetis_catalog::{
     Catalog, CatalogError, Change, Environment, Format, Topic, TopicId, TopicSpec,
 };
+use thetis_committed::Committed;
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Condition, Key, MetaError, Refusal, Write, write_all};
 use thetis_net::Clients;
@@ -20,6 +21,7 @@ use thetis_stream::Stream;
 use thetis_types::StreamId;
 use tokio::sync::mpsc::unbounded_channel;
 
+use crate::committed::Live;
 use crate::coordinators::{Groups, Transactions};
 use crate::fetch_sessions::Sessions;
 use crate::group;
@@ -122,7 +124,7 @@ pub struct Broker {
     pub(crate) peers: Peers,
     pub(crate) request_times: RequestTimes,
     pub(crate) fetch_sessions: Mutex<Sessions<FetchPartitions>>,
-    pub(crate) foreign_transactions: OnceLock<crate::committed::Foreign>,
+    pub(crate) committed: Arc<Committed>,
     /// Tells that streams have come or gone, or are about to.
     pub(crate) moved: Arc<Event>,
     partitions: Mutex<HashMap<StreamId, Arc<Partition>>>,
@@ -146,7 +148,8 @@ impl Broker {
                 Access::open(meta.clone(), entropy.clone(), thetis_access::Settings::default())?
             }
         };
-        let broker = Arc::new(Broker {
+        let Environment { meta, clock, .. } = catalog.environment().clone();
+        let broker = Arc::new_cyclic(|broker| Broker {
             cluster_id,
             access,
             catalog,
@@ -158,7 +161,7 @@ impl Broker {
             peers: Peers::default(),
             request_times: RequestTimes::default(),
             fetch_sessions: Mutex::default(),
-            foreign_transactions: OnceLock::new(),
+            committed: Arc::new(Committed::new(meta, clock, Live(broker.clone()))),
             moved: Arc::default(),
             partitions: Mutex::new(HashMap::new()),
             producer_ids: Mutex::new(0..0),
@@ -176,7 +179,11 @@ impl Broker {
         // Whoever told nothing yet may have changed something.
         let _ = tell.send(Change::Moved);
         let moved = Arc::clone(&self.moved);
+        let committed = Arc::clone(&self.committed);
         self.catalog.listen(move |change| {
+            if matches!(change, Change::Moved) {
+                committed.pulsar().streams_moved();
+            }
             moved.notify(usize::MAX);
             let _ = tell.send(change.clone());
         });

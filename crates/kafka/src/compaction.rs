@@ -19,7 +19,7 @@ use bytes::Bytes;
 use thetis_types::{Offset, planted};
 
 use crate::isolation::Aborted;
-use crate::records::{Attributes, Batch, BatchBuilder, BatchError, Codec, Record};
+use crate::records::{Batch, BatchBuilder, BatchError, Record};
 
 /// Keys, at about 50 bytes each, at which a round ends. The next one goes on from there.
 pub(crate) const KEYS_MAX: usize = if cfg!(test) { 100 } else { 4_000_000 };
@@ -149,15 +149,6 @@ fn write(batch: &Batch, left: &[Record], horizon: Option<i64>) -> Result<Bytes, 
     builder.until(header.last_offset_delta).build()
 }
 
-/// A batch without records that stands for this many offsets.
-///
-/// # Errors
-/// For none.
-pub fn empty(offsets: u32) -> Result<Bytes, BatchError> {
-    let last = i32::try_from(offsets).unwrap_or(i32::MAX) - 1;
-    BatchBuilder::new(Attributes::new(Codec::None)).until(last).build()
-}
-
 /// The batch is stored as its producer sent it, counting from its own base offset.
 fn offset_of(record: &Record, batch: &Batch, base: Offset) -> u64 {
     base.0 + (record.offset - batch.header.base_offset).unsigned_abs()
@@ -176,7 +167,7 @@ fn hash(key: &[u8]) -> (u64, u64) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::records::BatchHeader;
+    use crate::records::{Attributes, BatchHeader, Codec, empty};
 
     const DAY_MS: i64 = 24 * 3_600 * 1_000;
 

@@ -7,9 +7,9 @@ use thetis_stream::{Read, ReadError, Stream, StreamError};
 use thetis_types::{Entry, EntryFormat, Epoch, Offset, StoredEntry, planted};
 
 use crate::broker::Broker;
-use crate::compaction::{Latest, empty};
+use crate::compaction::Latest;
 use crate::partition::{Partition, Refused};
-use crate::records::{Batch, BatchError, BatchHeader};
+use crate::records::{Batch, BatchError, BatchHeader, empty};
 
 /// Bytes of batches after which the caller may pause or stop.
 const STEP_BYTES: usize = 128 << 10;

@@ -12,16 +12,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
+use thetis_committed::kafka::walk;
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Key, MetaError, MetaStore, Write, write_all};
-use thetis_stream::{Append, AppendError, Appending, Patience, Read, ReadError, Stream};
+use thetis_stream::{Append, AppendError, Appending, Patience, Stream};
 use thetis_types::sync::Mutex;
-use thetis_types::{EntryFormat, Offset, StoredEntry, StreamId, planted};
+use thetis_types::{Offset, StreamId, planted};
 
 use crate::compactor::Progress;
-use crate::isolation::{Confirmation, Ends, Isolation, Marker, Saved};
+use crate::isolation::{Confirmation, Ends, Isolation, Saved};
 use crate::producers::{BatchFacts, Producers, Refusal, Settings, Verdict};
-use crate::records::{Batch, BatchError, BatchHeader};
+use crate::records::{BatchError, BatchHeader};
 
 pub(crate) use transactions::ActiveProducer;
 pub use transactions::End;
@@ -40,9 +41,6 @@ const SNAPSHOT_AFTER_BYTES: u64 = 256 << 20;
 
 /// Bytes of a log that is read instead of its snapshot.
 const SHORT_BYTES_MAX: u64 = 64 << 10;
-
-/// Bytes of one read while the state is loaded.
-const LOAD_READ_BYTES: usize = 4 << 20;
 
 /// How long a batch waits for the one in flight that it may repeat.
 const IN_FLIGHT_WAIT_MAX: Duration = Duration::from_secs(30);
@@ -311,7 +309,7 @@ impl Partition {
             true => None,
             false => Saved::load(&*self.meta, stream).map_err(|error| fault(&error))?,
         };
-        let (saved, mut isolation, mut covered) = match loaded {
+        let (saved, mut isolation, covered) = match loaded {
             // There were none yet when the producers were saved.
             None => (Saved::default(), Isolation::default(), from),
             Some(found) if known.contains(&found.2) => found,
@@ -323,25 +321,15 @@ impl Partition {
         if !stale.is_empty() {
             write_all(&*self.meta, stale).map_err(|error| fault(&error))?;
         }
-        // Compaction may have removed the markers of transactions that were open then. Only their batches still tell.
-        if covered < sealed_until {
-            covered = isolation.stable_end(covered);
-        }
-        isolation.forget_open_from(covered);
+        let covered = isolation.resume(covered, sealed_until);
         let mut walked = Walked::default();
         walk(&self.stream, from.min(covered).max(trim), |batch, entry| {
             let (header, offset) = (&batch.header, entry.base_offset);
             if offset >= from {
                 producers.replay(&facts(header, entry.max_timestamp), offset, now_ms);
             }
-            if header.attributes.is_transactional() && offset >= covered {
-                let producer_id = header.producer_id;
-                if let Some(commits) = batch.ends_transaction() {
-                    isolation.marked(Marker { offset, producer_id, commits });
-                    isolation.confirm(entry.range().end);
-                } else if !header.attributes.is_control() {
-                    isolation.wrote(producer_id, offset);
-                }
+            if offset >= covered {
+                isolation.replay(batch, entry.range());
             }
             walked.batches += 1;
             walked.bytes += entry.payload.len() as u64;
@@ -463,36 +451,6 @@ fn facts(header: &BatchHeader, timestamp_ms: i64) -> BatchFacts {
         // As many as were sent: compaction may have taken some away.
         record_count: u32::try_from(header.last_offset_delta).map_or(0, |last| last + 1),
         timestamp_ms,
-    }
-}
-
-/// Shows every batch from `at` to the committed end that can be read. One that is damaged for good takes no part: a
-/// partition that refused all producers for it would lose more than it protects. Whoever wrote the lost batch
-/// last is told that the next one is out of order, and begins anew.
-fn walk(
-    stream: &Stream,
-    mut at: Offset,
-    mut show: impl FnMut(&Batch, &StoredEntry),
-) -> Result<(), ReadError> {
-    loop {
-        match stream.read(at, LOAD_READ_BYTES) {
-            Err(error) => {
-                at = error.behind().ok_or_else(|| error.clone())?;
-                tracing::warn!(stream = %stream.id(), %error, "producers are known without a lost batch");
-            }
-            Ok(Read::End(_)) => return Ok(()),
-            Ok(Read::Trimmed(start)) => at = start,
-            Ok(Read::Entries(entries)) => {
-                for entry in entries {
-                    at = entry.range().end;
-                    if entry.format == EntryFormat::KafkaBatch
-                        && let Ok(header) = BatchHeader::read(&entry.payload)
-                    {
-                        show(&Batch { header, bytes: entry.payload.clone() }, &entry);
-                    }
-                }
-            }
-        }
     }
 }
 

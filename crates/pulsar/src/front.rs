@@ -9,6 +9,7 @@ use parking_lot::{Mutex, RwLock};
 use thetis_access::{Access, Caller, Operation, Resource, TokenSecret};
 use thetis_catalog::config::{DURABILITY, PARTITIONED, RETENTION_MS};
 use thetis_catalog::{Catalog, CatalogError, Configs, Format, Partitions, Topic, TopicSpec};
+use thetis_committed::Committed;
 use thetis_cursor::Cursors;
 use thetis_net::Clients;
 use thetis_stream::{Append, AppendError, Appending, Patience, Stream};
@@ -17,7 +18,7 @@ use tokio::sync::mpsc::unbounded_channel;
 
 use crate::error::Refused;
 use crate::names::TopicName;
-use crate::partition::{KeepCommitted, Partition};
+use crate::partition::Partition;
 use crate::transactions::Transactions;
 use crate::wire::ServerError;
 
@@ -57,7 +58,6 @@ pub struct Front {
     pub(crate) settings: Settings,
     pub(crate) cursors: Mutex<HashMap<ShardId, Arc<Cursors>>>,
     partitions: Mutex<HashMap<StreamId, Arc<Partition>>>,
-    pub(crate) keep_committed: KeepCommitted,
     pub(crate) transactions: Arc<Transactions>,
     next_number: AtomicU64,
     /// Those that are known to be there.
@@ -67,18 +67,13 @@ pub struct Front {
 impl Front {
     /// The front over the topics of `catalog`. Needs tokio's runtime of several threads.
     #[must_use]
-    pub fn new(
-        catalog: Arc<Catalog>,
-        settings: Settings,
-        keep_committed: KeepCommitted,
-    ) -> Arc<Front> {
+    pub fn new(catalog: Arc<Catalog>, settings: Settings, committed: Arc<Committed>) -> Arc<Front> {
         let front = Arc::new(Front {
-            transactions: Arc::new(Transactions::new(catalog.clone())),
+            transactions: Arc::new(Transactions::new(catalog.clone(), committed)),
             catalog,
             settings,
             cursors: Mutex::default(),
             partitions: Mutex::default(),
-            keep_committed,
             next_number: AtomicU64::new(1),
             namespaces: RwLock::default(),
         });
@@ -86,15 +81,6 @@ impl Front {
             front.follow_catalog();
         }
         front
-    }
-
-    /// The same as [`KeepCommitted`] for Pulsar's own transactions, for readers of other protocols.
-    #[must_use]
-    pub fn committed(&self) -> KeepCommitted {
-        let transactions = Arc::clone(&self.transactions);
-        Arc::new(move |stream, entries| {
-            transactions.keep_committed(stream, entries).map(drop).map_err(|it| it.message)
-        })
     }
 
     /// Has clients look again for partitions that other nodes serve from now on.

@@ -33,5 +33,4 @@ pub mod wire;
 
 pub use front::{ENCRYPTED, Front, PLAIN, Settings};
 pub use http::serve_http;
-pub use partition::KeepCommitted;
 pub use session::serve;

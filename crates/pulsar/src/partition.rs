@@ -19,11 +19,6 @@ use crate::subscription::Subscription;
 use crate::transactions::{TransactionId, Transactions, acks_key};
 use crate::wire::{AccessMode, Close, Command, ProducerSuccess, ServerError};
 
-/// Cuts entries of a stream off where an open transaction of Kafka begins, and empties those of aborted ones; or says why
-/// that is not known. May block.
-pub type KeepCommitted =
-    Arc<dyn Fn(&Stream, &mut Vec<StoredEntry>) -> Result<(), String> + Send + Sync>;
-
 /// What statistics show of a producer or consumer.
 pub(crate) struct Peer {
     pub(crate) host: String,
@@ -71,7 +66,6 @@ pub(crate) struct Partition {
     /// None of a topic that nothing outlives.
     cursors: Option<Arc<Cursors>>,
     pub(crate) clock: Arc<dyn Clock>,
-    keep_committed: KeepCommitted,
     pub(crate) transactions: Arc<Transactions>,
     /// Whether the library or the text protocol reads it, so that it takes plain records only.
     pub(crate) is_plain: bool,
@@ -96,7 +90,6 @@ impl Partition {
             index,
             cursors,
             clock: front.catalog.environment().clock.clone(),
-            keep_committed: front.keep_committed.clone(),
             transactions: front.transactions.clone(),
             is_plain,
             producers: Mutex::default(),
@@ -115,10 +108,10 @@ impl Partition {
         &self,
         mut entries: Vec<StoredEntry>,
     ) -> Result<(Vec<StoredEntry>, Option<TransactionId>), Refused> {
-        tokio::task::block_in_place(|| (self.keep_committed)(&self.stream, &mut entries))
-            .map_err(|why| Refused::new(ServerError::ServiceNotReady, why))?;
-        let open = self.transactions.keep_committed(&self.stream, &mut entries)?;
-        Ok((entries, open))
+        let keep = || self.transactions.committed.keep(&self.stream, &mut entries);
+        let undecided = tokio::task::block_in_place(keep)
+            .map_err(|why| Refused::new(ServerError::ServiceNotReady, why.to_string()))?;
+        Ok((entries, undecided.and_then(|it| it.pulsar)))
     }
 
     /// Lets a producer write, or has it wait. What it is told goes to its outbox.

@@ -1,29 +1,28 @@
 //! Transactions: one record in metadata decides each of them (docs/formats/pulsar-transactions.md).
 //!
-//! Messages and pending acknowledgements carry the id of their transaction, and their reader asks here for its state. So
+//! Messages and pending acknowledgements carry the id of their transaction, and their reader looks up its state. So
 //! partitions need no markers and no recovery, and any node can coordinate any transaction. A commit deletes the record:
 //! an id without one counts as committed. The record of an aborted transaction stays while anything carries its id.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use thetis_catalog::{Catalog, Partition as Place};
+use thetis_committed::Committed;
+pub(crate) use thetis_committed::State;
+pub(crate) use thetis_committed::pulsar::{Part, Transaction, TransactionId};
+use thetis_committed::pulsar::{TRANSACTION, abort, all_key, key};
 use thetis_meta::Key;
 use thetis_meta::record::RecordKind;
-use thetis_records::pulsar::metadata_of;
-use thetis_stream::Stream;
-use thetis_types::{EntryFormat, StoredEntry};
+use thetis_types::{Offset, StreamId};
 use tokio::sync::Notify;
+use tokio::task::block_in_place;
 
 use crate::error::Refused;
 use crate::stored::Stored;
 use crate::wire::ServerError;
 
-const TRANSACTION: RecordKind = RecordKind { kind: 0x0a03, schema: 1 };
 const PENDING_ACKS: RecordKind = RecordKind { kind: 0x0a04, schema: 1 };
 
 /// How long a transaction may stay open if its client names no time-out, and at most.
@@ -33,46 +32,12 @@ const TIMEOUT_MS_MAX: u64 = 86_400_000;
 /// How long after an abort messages may still reach a stream, because they were accepted just before it.
 const LATE_MS_MAX: i64 = 3_600_000;
 
-/// States of ended transactions that are cached.
-const CACHED_MAX: usize = 100_000;
-
 /// First and longest pause between two looks at an open transaction. It may time out, or end on another node.
 const LOOK_PAUSE_MIN: Duration = Duration::from_millis(10);
 const LOOK_PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// Random bits in an id. The time is above them, so that the id of a committed transaction is not given out again.
 const RANDOM_BITS: u32 = 20;
-
-/// The lower half of a transaction's id in the protocol. The upper half numbers the coordinator, and is 0.
-pub(crate) type TransactionId = u64;
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum State {
-    Open,
-    Committed,
-    Aborted,
-}
-
-/// A transaction that is open or aborted.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub(crate) struct Transaction {
-    id: TransactionId,
-    /// The principal that began it; no other may use it.
-    pub(crate) owner: String,
-    pub(crate) deadline_ms: i64,
-    pub(crate) aborted_ms: Option<i64>,
-    pub(crate) parts: Vec<Part>,
-}
-
-/// A partition that a transaction writes to, or a subscription in which it acknowledges.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub(crate) struct Part {
-    pub(crate) topic: String,
-    pub(crate) stream: u64,
-    pub(crate) subscription: Option<String>,
-    /// An offset behind all messages of an aborted transaction, once that is known.
-    pub(crate) end: Option<u64>,
-}
 
 /// What a transaction has acknowledged in one subscription.
 #[derive(PartialEq, Debug, Serialize, Deserialize)]
@@ -85,17 +50,9 @@ pub(crate) struct PendingAcks {
 /// The transactions of all nodes. Every function blocks.
 pub(crate) struct Transactions {
     catalog: Arc<Catalog>,
-    cached: Mutex<HashMap<TransactionId, State>>,
+    pub(crate) committed: Arc<Committed>,
     /// Told when one ends on this node.
     ends: Notify,
-}
-
-fn all_key() -> Key {
-    Key::of("pulsar").word("transactions")
-}
-
-fn key(id: TransactionId) -> Key {
-    all_key().number(id)
 }
 
 /// The pending acknowledgements of a subscription are below this key, by transaction.
@@ -111,29 +68,19 @@ fn owned<'a>(
     record.as_mut().filter(|it| it.owner == owner).ok_or_else(unknown)
 }
 
-fn abort(record: &mut Option<Transaction>, now_ms: i64) {
-    // Nothing carries the id of one without parts.
-    record.take_if(|it| it.parts.is_empty());
-    if let Some(transaction) = record {
-        transaction.aborted_ms.get_or_insert(now_ms);
-    }
-}
-
-impl Transaction {
-    fn check_open(&self, now_ms: i64) -> Result<(), Refused> {
-        match self.aborted_ms.is_none() && now_ms < self.deadline_ms {
-            true => Ok(()),
-            false => Err(Refused::new(
-                ServerError::InvalidTxnStatus,
-                "the transaction was aborted or has timed out",
-            )),
-        }
+fn check_open(transaction: &Transaction, now_ms: i64) -> Result<(), Refused> {
+    match transaction.aborted_ms.is_none() && now_ms < transaction.deadline_ms {
+        true => Ok(()),
+        false => Err(Refused::new(
+            ServerError::InvalidTxnStatus,
+            "the transaction was aborted or has timed out",
+        )),
     }
 }
 
 impl Transactions {
-    pub(crate) fn new(catalog: Arc<Catalog>) -> Transactions {
-        Transactions { catalog, cached: Mutex::default(), ends: Notify::new() }
+    pub(crate) fn new(catalog: Arc<Catalog>, committed: Arc<Committed>) -> Transactions {
+        Transactions { catalog, committed, ends: Notify::new() }
     }
 
     fn records(&self) -> Stored<'_> {
@@ -180,16 +127,26 @@ impl Transactions {
 
     /// Adds a part to an open transaction. Nothing may carry the id before that.
     pub(crate) fn join(&self, id: TransactionId, owner: &str, part: &Part) -> Result<(), Refused> {
+        let written =
+            self.catalog.stream(StreamId(part.stream)).filter(|_| part.subscription.is_none());
+        let start = written.map(|stream| stream.committed_end().0);
         self.records().change(&key(id), |record| {
             let transaction = owned(record, owner)?;
-            transaction.check_open(self.now_ms())?;
+            check_open(transaction, self.now_ms())?;
             let is_same =
-                |it: &Part| it.stream == part.stream && it.subscription == part.subscription;
-            if !transaction.parts.iter().any(is_same) {
-                transaction.parts.push(part.clone());
+                |it: &&mut Part| it.stream == part.stream && it.subscription == part.subscription;
+            match transaction.parts.iter_mut().find(is_same) {
+                Some(known) => known.start = known.start.or(start),
+                None => transaction.parts.push(Part { start, ..part.clone() }),
             }
             Ok(())
-        })
+        })?;
+        if let Some(start) = start {
+            block_in_place(|| {
+                self.committed.pulsar().joined(StreamId(part.stream), id, Offset(start))
+            });
+        }
+        Ok(())
     }
 
     pub(crate) fn end(&self, id: TransactionId, owner: &str, aborts: bool) -> Result<(), Refused> {
@@ -198,7 +155,7 @@ impl Transactions {
             if aborts {
                 abort(record, self.now_ms());
             } else {
-                transaction.check_open(self.now_ms())?;
+                check_open(transaction, self.now_ms())?;
                 *record = None;
             }
             Ok(())
@@ -207,33 +164,14 @@ impl Transactions {
         Ok(())
     }
 
-    /// The record of a transaction. Aborts one that has timed out: clocks differ, so only that write decides.
+    /// The record of a transaction. Aborts one that has timed out.
     pub(crate) fn get(&self, id: TransactionId) -> Result<Option<Transaction>, Refused> {
-        self.records().change(&key(id), |record: &mut Option<Transaction>| {
-            let now_ms = self.now_ms();
-            if record.as_ref().is_some_and(|it| it.deadline_ms <= now_ms) {
-                abort(record, now_ms);
-            }
-            Ok(record.clone())
-        })
+        Ok(block_in_place(|| self.committed.pulsar().get(id))?)
     }
 
     /// The state of a transaction whose id a message or an acknowledgement carries.
     pub(crate) fn state(&self, id: TransactionId) -> Result<State, Refused> {
-        if let Some(state) = self.cached.lock().get(&id) {
-            return Ok(*state);
-        }
-        let state = match self.get(id)? {
-            None => State::Committed,
-            Some(Transaction { aborted_ms: Some(_), .. }) => State::Aborted,
-            Some(_) => return Ok(State::Open),
-        };
-        let mut cached = self.cached.lock();
-        if cached.len() >= CACHED_MAX {
-            cached.clear();
-        }
-        cached.insert(id, state);
-        Ok(state)
+        Ok(block_in_place(|| self.committed.pulsar().state(id))?)
     }
 
     /// Waits until a transaction has ended. Cancel safe.
@@ -247,29 +185,6 @@ impl Transactions {
             let _ = tokio::time::timeout(pause, any_ends).await;
             pause = (2 * pause).min(LOOK_PAUSE_MAX);
         }
-    }
-
-    /// Empties the entries of aborted transactions, and cuts `entries` off at the first of an open one, which it returns.
-    pub(crate) fn keep_committed(
-        &self,
-        stream: &Stream,
-        entries: &mut Vec<StoredEntry>,
-    ) -> Result<Option<TransactionId>, Refused> {
-        for (at, entry) in entries.iter_mut().enumerate() {
-            let metadata =
-                (entry.format == EntryFormat::PulsarMessage).then(|| metadata_of(&entry.payload));
-            let Some(id) = metadata.and_then(|it| it.ok()?.txnid_least_bits) else { continue };
-            match self.state(id)? {
-                State::Open => {
-                    entries.truncate(at);
-                    return Ok(Some(id));
-                }
-                // If it was trimmed since it was read, the record of its abort may be gone.
-                State::Committed if entry.range().end > stream.trim_offset() => {}
-                State::Committed | State::Aborted => entry.payload = Bytes::new(),
-            }
-        }
-        Ok(None)
     }
 
     /// Aborts transactions that have timed out, and forgets aborted ones whose id nothing carries any more.
@@ -329,14 +244,14 @@ mod tests {
     use thetis_catalog::{Defaults, Format, TopicSpec};
     use thetis_meta::MemoryStore;
     use thetis_stream::{Append, Limits, Store};
+    use thetis_types::Entry;
     use thetis_types::clock::{ManualClock, SeededEntropy};
-    use thetis_types::{Entry, Offset};
     use thetis_wal::memory::MemoryWal;
 
     use super::*;
 
     fn part(stream: u64, end: Option<u64>) -> Part {
-        Part { topic: "orders".into(), stream, subscription: None, end }
+        Part { topic: "orders".into(), stream, subscription: None, start: None, end }
     }
 
     #[test]
@@ -365,7 +280,9 @@ mod tests {
             configs: [].into(),
         };
         let stream = catalog.create(spec).unwrap().partition(0).unwrap().clone();
-        let transactions = Transactions::new(Arc::new(catalog));
+        let committed =
+            Committed::without_broker(catalog.environment().meta.clone(), clock.clone());
+        let transactions = Transactions::new(Arc::new(catalog), Arc::new(committed));
         let id = transactions.begin("alice", None).unwrap();
         transactions.join(id, "alice", &part(stream.id().0, None)).unwrap();
         let append =

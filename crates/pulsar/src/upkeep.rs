@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use thetis_catalog::config::RETENTION_MS;
 use thetis_catalog::{Configs, Format, Topic};
+use thetis_cursor::RANGES_MAX;
+use thetis_types::measure::Samples;
 
 use crate::backlog;
 use crate::error::Refused;
@@ -34,6 +36,19 @@ impl Front {
                 tracing::warn!(%error, "the log of cursors was not shortened");
             }
         }
+    }
+
+    /// Adds how near subscriptions are to their limit of ranges.
+    pub fn measure_cursors(&self, samples: &mut Samples) {
+        let mut all: Vec<_> = self.cursors.lock().values().cloned().collect();
+        all.retain(|it| {
+            self.catalog.stream(it.log().id()).is_some_and(|log| log.is_same(it.log()))
+        });
+        let most = all.iter().map(|cursors| cursors.most_ranges()).max().unwrap_or(0);
+        let help = "Separate ranges of acknowledged messages in the subscription that has most";
+        samples.gauge("subscription_ranges", help, most as u64);
+        let help = "Ranges at which a subscription gets no new messages";
+        samples.gauge("subscription_ranges_max", help, RANGES_MAX as u64);
     }
 
     fn apply_policies(self: &Arc<Self>) -> Result<(), Refused> {

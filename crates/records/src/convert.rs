@@ -7,7 +7,7 @@
 //! | a key that is no text | the key in base64, marked so |
 //! | no value | null value |
 //!
-//! A plain record, as the library and the text protocol write it, is a value with a time.
+//! A plain record, as the library and the text protocol write it, is a value with a time. No value becomes an empty one.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -41,6 +41,9 @@ pub enum ConvertError {
         "a topic of plain records takes no transactions, chunks, delays, encrypted or damaged messages"
     )]
     NotPlain,
+    /// The producer has numbered the records of its batch wrongly.
+    #[error("the offsets of the records do not ascend within their batch")]
+    Offsets,
     /// The entry does not come apart into plain records.
     #[error("an entry of {0:?} has no form for other protocols")]
     Foreign(EntryFormat),
@@ -67,6 +70,38 @@ pub fn to_kafka(entry: &StoredEntry) -> Result<Bytes, ConvertError> {
 fn values(entry: &StoredEntry) -> Result<impl Iterator<Item = Bytes>, ConvertError> {
     let records = entry.clone().into_records().map_err(|_| ConvertError::Foreign(entry.format))?;
     Ok(records.map(|(_, value)| value))
+}
+
+/// The records of an entry for readers of values: one plain entry for each, with its own offset and time. The end of a
+/// transaction has none, and a compacted batch has fewer than offsets.
+///
+/// # Errors
+/// The entry cannot be read.
+pub fn to_values(entry: &StoredEntry) -> Result<Vec<StoredEntry>, ConvertError> {
+    let bytes = to_kafka(entry)?;
+    let header = BatchHeader::read(&bytes)?;
+    if header.attributes.is_control() {
+        return Ok(Vec::new());
+    }
+    let mut left = 0..u64::from(entry.record_count);
+    let value = |record: Result<Record, BatchError>| {
+        let record = record?;
+        // The batch counts from the base offset that its producer gave it.
+        let index = record.offset.wrapping_sub(header.base_offset).cast_unsigned();
+        if !left.contains(&index) {
+            return Err(ConvertError::Offsets);
+        }
+        left.start = index + 1;
+        Ok(StoredEntry {
+            base_offset: entry.base_offset.plus(index),
+            record_count: 1,
+            max_timestamp: record.timestamp,
+            format: EntryFormat::Record,
+            payload: record.value.unwrap_or_default(),
+            ..*entry
+        })
+    };
+    Batch { header, bytes }.records(EXPANDED_BYTES_MAX)?.map(value).collect()
 }
 
 /// The entry of plain records that has the values of a message or batch.
@@ -127,10 +162,7 @@ fn batch_of(message: &Bytes, count: u32) -> Result<Bytes, ConvertError> {
 /// The entry cannot be read.
 pub fn to_pulsar(entry: &StoredEntry) -> Result<Option<Bytes>, ConvertError> {
     match entry.format {
-        // Its reader empties one of an aborted transaction.
-        EntryFormat::PulsarMessage => {
-            Ok((!entry.payload.is_empty()).then(|| entry.payload.clone()))
-        }
+        EntryFormat::PulsarMessage => Ok(Some(entry.payload.clone())),
         EntryFormat::KafkaBatch => message_of(&entry.payload, entry.record_count),
         EntryFormat::Record | EntryFormat::Records => {
             let single = |value: Bytes| {

@@ -30,7 +30,7 @@ use bytes::Bytes;
 use thetis_types::ErrorKind;
 
 pub use build::{BatchBuilder, recompress};
-pub use control::end_marker;
+pub use control::{empty, end_marker};
 pub use read::{Header, Record, RecordReader};
 pub use varint::{read_varint, write_varint};
 

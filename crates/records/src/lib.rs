@@ -5,7 +5,7 @@
 //! |---|---|
 //! | [`kafka`] | record batches |
 //! | [`pulsar`] | messages, and batches of them |
-//! | [`convert`] | from one to the other, with the same offsets |
+//! | [`convert`] | from one to the other and to plain values, with the same offsets |
 
 pub mod convert;
 pub mod kafka;

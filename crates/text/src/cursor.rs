@@ -1,23 +1,17 @@
-//! Cursors: durable positions in streams, by name. Owns where they are kept
-//! (docs/formats/text-cursor.md) and when a position is durable; what a position is for is the
-//! caller's: acknowledgements of clients, and the shared position of GET.
-//!
-//! The process that serves a stream is the only one that moves its cursors, so puts need no condition: after a lost
-//! answer the same cursor is simply saved again. Should another node have taken the stream over meanwhile, a late put
-//! moves a cursor back, and some records are given out again.
+//! The cursors of a node by stream and name: their keys (docs/formats/text-cursor.md), their limit, and which are loaded.
+//! Each is a bookmark of `thetis_cursor`, which saves it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
-use bytes::Bytes;
 use parking_lot::Mutex;
+use thetis_cursor::bookmark::{Bookmark, Bookmarks};
 use thetis_meta::record::RecordKind;
-use thetis_meta::{Component, Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Write};
+use thetis_meta::{Component, Key, MetaError};
 use thetis_types::{Offset, StreamId};
 
 /// The envelope of a cursor's record.
-const CURSOR: RecordKind = RecordKind { kind: 0x0501, schema: 1 };
+pub(crate) const CURSOR: RecordKind = RecordKind { kind: 0x0501, schema: 1 };
 
 /// Cursors of one node, GET's own included: all are in memory.
 pub(crate) const CURSORS_MAX: usize = 100_000;
@@ -30,30 +24,11 @@ pub(crate) const QUEUE: &str = "";
 
 /// All cursors of a node.
 pub(crate) struct Cursors {
-    meta: Arc<dyn MetaStore>,
+    home: Bookmarks,
     all: Mutex<All>,
 }
 
-type All = BTreeMap<(StreamId, String), Arc<Cursor>>;
-
-/// One position.
-pub(crate) struct Cursor {
-    key: Key,
-    meta: Arc<dyn MetaStore>,
-    state: Mutex<State>,
-    /// The newest change known to be durable. Held while writing, so that an older position never
-    /// lands after a newer one, and many who wait share one write.
-    saved: Mutex<u64>,
-    /// Whether a save behind the caller's back is on its way and has not looked yet.
-    is_scheduled: AtomicBool,
-}
-
-#[derive(Clone, Copy)]
-struct State {
-    position: Offset,
-    /// Counts changes; a position may go back, this never does.
-    change: u64,
-}
+type All = BTreeMap<(StreamId, String), Arc<Bookmark>>;
 
 /// There are as many as there may be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -63,24 +38,23 @@ pub(crate) struct TooMany;
 impl Cursors {
     /// Loads all; deletes those of streams that `exists` does not know.
     pub(crate) fn open(
-        meta: Arc<dyn MetaStore>,
+        home: Bookmarks,
         exists: impl Fn(StreamId) -> bool,
     ) -> Result<Cursors, MetaError> {
-        let mut all = read(&meta, root())?;
+        let mut all = read(&home, root())?;
         let orphans = all.extract_if(.., |(stream, _), _| !exists(*stream));
-        let orphans = orphans.map(|(_, cursor)| cursor.key.clone()).collect();
-        delete_all(&*meta, orphans)?;
-        Ok(Cursors { meta, all: Mutex::new(all) })
+        home.delete_all(orphans.map(|(_, cursor)| cursor.key().clone()))?;
+        Ok(Cursors { home, all: Mutex::new(all) })
     }
 
     /// Those of a node in a cluster, which takes them with their streams: [`Cursors::load`].
-    pub(crate) fn none(meta: Arc<dyn MetaStore>) -> Cursors {
-        Cursors { meta, all: Mutex::default() }
+    pub(crate) fn none(home: Bookmarks) -> Cursors {
+        Cursors { home, all: Mutex::default() }
     }
 
     /// Takes the cursors of a stream as metadata has them: another node may have moved them. Blocks.
     pub(crate) fn load(&self, stream: StreamId) -> Result<(), MetaError> {
-        let mut found = read(&self.meta, root().number(stream.0))?;
+        let mut found = read(&self.home, root().number(stream.0))?;
         let mut all = self.all.lock();
         take_all(&mut all, stream);
         all.append(&mut found);
@@ -93,7 +67,7 @@ impl Cursors {
     }
 
     /// The cursor of this name.
-    pub(crate) fn get(&self, stream: StreamId, name: &str) -> Option<Arc<Cursor>> {
+    pub(crate) fn get(&self, stream: StreamId, name: &str) -> Option<Arc<Bookmark>> {
         self.all.lock().get(&(stream, name.to_owned())).cloned()
     }
 
@@ -103,7 +77,7 @@ impl Cursors {
         stream: StreamId,
         name: &str,
         position: Offset,
-    ) -> Result<Arc<Cursor>, TooMany> {
+    ) -> Result<Arc<Bookmark>, TooMany> {
         let mut all = self.all.lock();
         if let Some(cursor) = all.get(&(stream, name.to_owned())) {
             return Ok(cursor.clone());
@@ -111,7 +85,7 @@ impl Cursors {
         if all.len() >= CURSORS_MAX {
             return Err(TooMany);
         }
-        let cursor = Arc::new(Cursor::new(key(stream, name), self.meta.clone(), position, 1));
+        let cursor = Arc::new(self.home.create(key(stream, name), position));
         all.insert((stream, name.to_owned()), cursor.clone());
         Ok(cursor)
     }
@@ -144,91 +118,24 @@ impl Cursors {
 
     /// Makes every position durable. Blocks.
     pub(crate) fn save_all(&self) -> Result<(), MetaError> {
-        let all: Vec<Arc<Cursor>> = self.all.lock().values().cloned().collect();
+        let all: Vec<Arc<Bookmark>> = self.all.lock().values().cloned().collect();
         all.iter().try_for_each(|cursor| cursor.save())
     }
 }
 
-impl Cursor {
-    fn new(key: Key, meta: Arc<dyn MetaStore>, position: Offset, change: u64) -> Cursor {
-        let state = Mutex::new(State { position, change });
-        Cursor { key, meta, state, saved: Mutex::new(0), is_scheduled: AtomicBool::new(false) }
-    }
-
-    /// Where it is.
-    pub(crate) fn position(&self) -> Offset {
-        self.state.lock().position
-    }
-
-    /// Moves it, not durably yet. Returns where it is.
-    pub(crate) fn set(&self, to: Offset) -> Offset {
-        let mut state = self.state.lock();
-        state.position = to;
-        state.change += 1;
-        to
-    }
-
-    /// Moves it forward or not at all, not durably yet. Returns where it is.
-    pub(crate) fn advance(&self, to: Offset) -> Offset {
-        let mut state = self.state.lock();
-        if to > state.position {
-            state.position = to;
-            state.change += 1;
-        }
-        state.position
-    }
-
-    /// Makes its position durable, unless it is. Blocks.
-    pub(crate) fn save(&self) -> Result<(), MetaError> {
-        let mut saved = self.saved.lock();
-        let State { position, change } = *self.state.lock();
-        if *saved < change {
-            let value = CURSOR.seal(&position.0.to_le_bytes());
-            let _ = self.meta.write(Write::put(self.key.clone(), value))?;
-            *saved = change;
-        }
-        Ok(())
-    }
-
-    /// Makes its position durable soon, without making anybody wait. Failing costs that after a
-    /// crash the cursor stands where it was saved last.
-    pub(crate) fn save_soon(self: &Arc<Self>) {
-        if self.is_scheduled.swap(true, Ordering::AcqRel) {
-            return;
-        }
-        let cursor = self.clone();
-        tokio::task::spawn_blocking(move || {
-            // Cleared before the position is looked at: a later change schedules again.
-            cursor.is_scheduled.store(false, Ordering::Release);
-            if let Err(error) = cursor.save() {
-                tracing::warn!(%error, "a cursor was not saved; the next change tries again");
-            }
-        });
-    }
-
-    /// Deletes its record. No save that is on its way brings it back.
-    fn delete(&self) -> Result<(), MetaError> {
-        let mut saved = self.saved.lock();
-        let _ = self.meta.write(Write::delete(self.key.clone()))?;
-        *saved = u64::MAX;
-        Ok(())
+/// Makes a position durable soon, without making anybody wait.
+pub(crate) fn save_soon(cursor: &Arc<Bookmark>) {
+    if let Some(save) = cursor.save_later() {
+        tokio::task::spawn_blocking(save);
     }
 }
 
 /// The cursors under a key, as they are stored.
-fn read(meta: &Arc<dyn MetaStore>, under: Key) -> Result<All, MetaError> {
-    let mut all = BTreeMap::new();
-    let mut range = Some(KeyRange::under(under));
-    while let Some(part) = range {
-        let page = meta.range(&part, PAGE_ITEMS_MAX)?;
-        for item in page.items {
-            let name = parts(&item.key)?;
-            let position = decode(&item.stored.value)?;
-            all.insert(name, Arc::new(Cursor::new(item.key, meta.clone(), position, 0)));
-        }
-        range = page.next;
-    }
-    Ok(all)
+fn read(home: &Bookmarks, under: Key) -> Result<All, MetaError> {
+    let items = home.records(under)?.into_iter();
+    items
+        .map(|item| Ok((parts(&item.key)?, Arc::new(home.load(&item).map_err(corrupt)?))))
+        .collect()
 }
 
 /// Takes the cursors of a stream out of `all`.
@@ -257,36 +164,24 @@ fn parts(key: &Key) -> Result<(StreamId, String), MetaError> {
     }
 }
 
-fn decode(value: &Bytes) -> Result<Offset, MetaError> {
-    let (_, payload) = CURSOR.open(value).map_err(|error| corrupt(error.to_string()))?;
-    let bytes: [u8; 8] = payload[..].try_into().map_err(|_| {
-        corrupt(format!("a cursor's record of {} bytes; it takes 8", payload.len()))
-    })?;
-    Ok(Offset(u64::from_le_bytes(bytes)))
-}
-
 fn corrupt(what: String) -> MetaError {
     thetis_meta::Refusal::Corrupt { what }.into()
 }
 
-fn delete_all(meta: &dyn MetaStore, keys: Vec<Key>) -> Result<(), MetaError> {
-    for chunk in keys.chunks(thetis_meta::BATCH_WRITES_MAX) {
-        let _ = meta.batch(chunk.iter().cloned().map(Write::delete).collect())?;
-    }
-    Ok(())
-}
-
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
+    use bytes::Bytes;
+    use thetis_cursor::bookmark::{decode, encode};
     use thetis_meta::MemoryStore;
-    use thetis_types::clock::ManualClock;
+    use thetis_types::clock::{ManualClock, SeededEntropy};
 
     use super::*;
 
     const STREAM: StreamId = StreamId(3);
 
-    fn meta() -> Arc<dyn MetaStore> {
-        Arc::new(MemoryStore::new(Arc::new(ManualClock::default())))
+    pub(crate) fn meta() -> Bookmarks {
+        let meta = Arc::new(MemoryStore::new(Arc::new(ManualClock::default())));
+        Bookmarks::new(meta, Arc::new(SeededEntropy::new(1)), CURSOR)
     }
 
     #[test]
@@ -331,16 +226,17 @@ mod tests {
         let cursors = Cursors::open(meta(), |_| true).unwrap();
         let cursor = cursors.get_or_make(STREAM, "a", Offset(5)).unwrap();
         assert_eq!(cursor.advance(Offset(2)), Offset(5));
-        assert_eq!(cursor.set(Offset(2)), Offset(2));
+        cursor.set(Offset(2));
+        assert_eq!(cursor.position(), Offset(2));
     }
 
     #[test]
     fn the_record_is_the_golden_one_and_others_are_refused() {
         let golden: &[u8] = include_bytes!("../golden/text-cursor-v1.bin");
-        assert_eq!(decode(&Bytes::from_static(golden)).unwrap(), Offset(0x0102_0304));
-        assert_eq!(CURSOR.seal(&0x0102_0304_u64.to_le_bytes()), golden);
+        assert_eq!(decode(CURSOR, &Bytes::from_static(golden)).unwrap(), Offset(0x0102_0304));
+        assert_eq!(encode(CURSOR, Offset(0x0102_0304)), golden);
         for cut in 0..golden.len() {
-            assert!(decode(&Bytes::from_static(golden).slice(..cut)).is_err());
+            assert!(decode(CURSOR, &Bytes::from_static(golden).slice(..cut)).is_err());
         }
     }
 }

@@ -3,8 +3,9 @@
 use std::io;
 
 use thetis_catalog::CatalogError;
+use thetis_committed::CommittedError;
 use thetis_meta::MetaError;
-use thetis_stream::{AppendError, ReadError, StreamError};
+use thetis_stream::{AppendError, StreamError};
 use thetis_types::{BatchError, ErrorKind, Offset, Outcome, SplitError};
 
 use crate::cursor::TooMany;
@@ -19,13 +20,27 @@ pub(crate) enum Error {
         /// The name.
         name: String,
     },
-    /// The topic is another protocol's.
-    #[error("topic {name} has {partitions} partitions or records of another protocol; use that")]
+    /// The topic has several partitions, or is the server's own.
+    #[error(
+        "topic {name} has {partitions} partitions or is the server's own; use a Kafka or Pulsar client"
+    )]
     Unserved {
         /// The topic.
         name: String,
         /// Its partitions.
         partitions: u32,
+    },
+    /// The command would take something away from the protocol that created the topic.
+    #[error("topic {name} was created by a Kafka or Pulsar client; manage it with one")]
+    NotPlain {
+        /// The topic.
+        name: String,
+    },
+    /// The topic is compacted.
+    #[error("topic {name} is compacted, and takes only records with keys")]
+    NeedsKeys {
+        /// The topic.
+        name: String,
     },
     /// The topic changes its node, or that node has no text listener.
     #[error(
@@ -125,7 +140,7 @@ pub(crate) enum Error {
     #[error(transparent)]
     Append(#[from] AppendError),
     #[error(transparent)]
-    Read(#[from] ReadError),
+    Read(#[from] CommittedError),
     #[error(transparent)]
     Batch(#[from] BatchError),
     #[error(transparent)]
@@ -146,6 +161,8 @@ impl Error {
         match self {
             Error::UnknownTopic { .. } | Error::UnknownCursor { .. } => ErrorKind::NotFound,
             Error::Unserved { .. }
+            | Error::NotPlain { .. }
+            | Error::NeedsKeys { .. }
             | Error::Segmented { .. }
             | Error::PastEnd { .. }
             | Error::Batch(_) => ErrorKind::Invalid,

@@ -8,6 +8,8 @@ use parking_lot::Mutex;
 use subtle::ConstantTimeEq;
 use thetis_access::{ANONYMOUS, Access, Caller};
 use thetis_catalog::{Catalog, Change, Environment, Format, Partition, Partitions, Topic};
+use thetis_committed::Committed;
+use thetis_cursor::bookmark::{Bookmark, Bookmarks};
 use thetis_meta::MetaError;
 use thetis_net::Clients;
 use thetis_net::tls::{NodeTls, Tls};
@@ -16,7 +18,7 @@ use thetis_types::{ErrorKind, Offset, StreamId};
 use tokio::sync::mpsc::unbounded_channel;
 
 use crate::command::{Command, Secret};
-use crate::cursor::{Cursor, Cursors, QUEUE};
+use crate::cursor::{CURSOR, Cursors, QUEUE};
 use crate::error::Error;
 use crate::forward::{Address, Peers};
 use crate::queue::Queue;
@@ -35,6 +37,8 @@ pub struct Settings {
     pub authenticates: bool,
     /// Users and rules; those in metadata, and no others, where there is none.
     pub access: Option<Arc<Access>>,
+    /// The node's filter of transactions. Needed if the process also serves Kafka's producers.
+    pub committed: Option<Arc<Committed>>,
     /// The listener's certificate; without one nothing is encrypted.
     pub tls: Option<Tls>,
     /// What this node shows other nodes of its cluster; without it they are asked in the clear.
@@ -57,6 +61,7 @@ impl Default for Settings {
             token: None,
             authenticates: false,
             access: None,
+            committed: None,
             tls: None,
             nodes: None,
             connections_max: 10_000,
@@ -97,6 +102,7 @@ pub struct Front {
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) settings: Settings,
     pub(crate) access: Arc<Access>,
+    pub(crate) committed: Arc<Committed>,
     pub(crate) cursors: Cursors,
     /// The queues of the topics that GET was asked about since the start.
     queues: Mutex<HashMap<StreamId, Arc<Queue>>>,
@@ -111,26 +117,29 @@ impl Front {
     /// # Errors
     /// Metadata failed or cannot be understood.
     pub fn open(catalog: Arc<Catalog>, settings: Settings) -> Result<Arc<Front>, OpenError> {
-        let meta = catalog.environment().meta.clone();
+        let Environment { meta, entropy, clock, .. } = catalog.environment();
+        let home = Bookmarks::new(meta.clone(), entropy.clone(), CURSOR);
         let cursors = if catalog.is_clustered() {
-            Cursors::none(meta)
+            Cursors::none(home)
         } else {
             // One that cannot be read is not gone.
             let exists = |stream| !matches!(catalog.store().find(stream), Ok(None));
-            Cursors::open(meta, exists)?
+            Cursors::open(home, exists)?
         };
         let access = match &settings.access {
             Some(access) => Arc::clone(access),
             None => {
-                let Environment { meta, entropy, .. } = catalog.environment();
                 Access::open(meta.clone(), entropy.clone(), thetis_access::Settings::default())?
             }
         };
+        let own = || Arc::new(Committed::without_broker(meta.clone(), clock.clone()));
+        let committed = settings.committed.clone().unwrap_or_else(own);
         let peers = Peers::new(settings.nodes.clone());
         let front = Arc::new(Front {
             catalog,
             settings,
             access,
+            committed,
             cursors,
             queues: Mutex::default(),
             peers,
@@ -201,7 +210,7 @@ impl Front {
         // What fails here fails again where the command is done, and is told there.
         let Ok(topic) = self.find(name) else { return Place::Here };
         let is_elsewhere = match &topic.partitions {
-            Partitions::One(only) => only.here().is_none() && topic.format == Format::Plain,
+            Partitions::One(only) => only.here().is_none() && !topic.is_internal(),
             Partitions::Many(_) => false,
             Partitions::Segments(all) => match command.is_for_first_segment() {
                 true if all.streams()[0].here().is_none() => true,
@@ -239,16 +248,20 @@ impl Front {
     }
 
     /// The topic of this name, if this protocol serves it.
-    pub(crate) fn plain(&self, name: &str) -> Result<Arc<Topic>, Error> {
+    fn served(&self, name: &str) -> Result<Arc<Topic>, Error> {
         let topic = self.find(name)?;
-        match &topic.partitions {
-            Partitions::One(_) | Partitions::Segments(_) if topic.format == Format::Plain => {
-                Ok(topic)
-            }
+        match topic.partitions {
+            Partitions::One(_) | Partitions::Segments(_) if !topic.is_internal() => Ok(topic),
             _ => {
                 Err(Error::Unserved { name: name.to_owned(), partitions: topic.partition_count() })
             }
         }
+    }
+
+    /// The same, if it was created here or by the library.
+    pub(crate) fn plain(&self, name: &str) -> Result<Arc<Topic>, Error> {
+        let topic = Some(self.served(name)?).filter(|topic| topic.format == Format::Plain);
+        topic.ok_or_else(|| Error::NotPlain { name: name.to_owned() })
     }
 
     /// Makes the positions of all cursors durable. Blocks. What fails here is only that records are
@@ -261,9 +274,14 @@ impl Front {
 
     /// The stream of the topic, or the segment, of this name.
     pub(crate) fn stream(&self, name: &str) -> Result<Stream, Error> {
+        Ok(self.topic_and_stream(name)?.1)
+    }
+
+    /// The same with its topic.
+    pub(crate) fn topic_and_stream(&self, name: &str) -> Result<(Arc<Topic>, Stream), Error> {
         let (topic, stream) = match segments::split(name) {
             None => {
-                let topic = self.plain(name)?;
+                let topic = self.served(name)?;
                 let stream = topic.partition(0).cloned();
                 (topic, stream)
             }
@@ -279,7 +297,8 @@ impl Front {
                 }
             }
         };
-        stream.ok_or_else(|| Error::Elsewhere { name: topic.name.clone() })
+        let stream = stream.ok_or_else(|| Error::Elsewhere { name: topic.name.clone() })?;
+        Ok((topic, stream))
     }
 
     /// The topic of this name as it is now, whatever other nodes have done.
@@ -289,7 +308,7 @@ impl Front {
     }
 
     /// The cursor of this name.
-    pub(crate) fn cursor(&self, topic: &str, name: &str) -> Result<(Stream, Arc<Cursor>), Error> {
+    pub(crate) fn cursor(&self, topic: &str, name: &str) -> Result<(Stream, Arc<Bookmark>), Error> {
         let stream = self.stream(topic)?;
         let cursor = self.cursors_of(&stream)?.get(stream.id(), name);
         let unknown = || Error::UnknownCursor {

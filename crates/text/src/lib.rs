@@ -10,7 +10,7 @@
 //!                    +-> segments -> map, forward          topics whose records are spread over nodes
 //! ```
 //!
-//! It serves topics with one partition that were created here or by the library. Rust programs that talk to a
+//! It serves topics with one partition, whichever protocol writes them. Rust programs that talk to a
 //! server use [`client`].
 
 mod allowed;

@@ -1,5 +1,7 @@
 //! From commands to the core and back: what each command does.
 
+mod reading;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
@@ -10,19 +12,19 @@ use serde_json::{Map, Value, json};
 use thetis_access::{Caller, Operation, Resource};
 use thetis_catalog::config::{DURABILITY, SEGMENT_RECORDS};
 use thetis_catalog::{CatalogError, FOLLOWED_WITHIN, Format, TopicSpec};
-use thetis_net::memory::{Held, Pace};
-use thetis_net::{Clients, told_to_stop};
+use thetis_cursor::bookmark::Bookmark;
+use thetis_net::told_to_stop;
 use thetis_stream::{Appending, Fate, Patience, Stream};
 use thetis_types::{Durability, Entry, Offset, Receipt};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::command::{self, Append, Command, From, Read};
-use crate::cursor::{CURSORS_MAX, Cursor};
+pub(crate) use self::reading::{Reader, get, read};
+use crate::command::{self, Append, Command, From};
+use crate::cursor::{CURSORS_MAX, save_soon};
 use crate::error::Error;
 use crate::forward::{Address, Failure, Peer};
 use crate::front::Front;
-use crate::queue::Handed;
 use crate::reply::Reply;
 use crate::segments;
 use crate::wire::{REQUEST_BYTES_MAX, REQUEST_BYTES_MAX_FIRST};
@@ -94,7 +96,10 @@ pub(crate) fn appended(receipt: &Receipt) -> Reply {
 }
 
 async fn place(front: &Front, append: &Append, before: &mut [Placed]) -> Result<Appending, Error> {
-    let stream = front.stream(&append.topic)?;
+    let (topic, stream) = front.topic_and_stream(&append.topic)?;
+    if topic.needs_keys() {
+        return Err(Error::NeedsKeys { name: topic.name.clone() });
+    }
     let now_ms = front.catalog.environment().clock.wall_ms();
     let entry = match append.values.as_slice() {
         [only] => Entry::of_record(only.clone(), now_ms),
@@ -122,7 +127,7 @@ pub(crate) fn act(front: &Front, command: Command) -> Result<Reply, Error> {
         }
         Command::State { topic } => state(front, &topic),
         Command::Metrics => Ok(metrics(front)),
-        Command::Fetch { topic, offset } => fetch(front, &topic, offset),
+        Command::Fetch { topic, offset } => reading::fetch(front, &topic, offset),
         Command::Cursor { topic, name, at } => {
             let stream = front.stream(&topic)?;
             let at = place_of(front, &topic, &stream, &at)?;
@@ -158,6 +163,7 @@ pub(crate) fn act(front: &Front, command: Command) -> Result<Reply, Error> {
             }
         }
         Command::Trim { topic, before } => {
+            front.plain(segments::topic_of(&topic))?;
             Ok(Reply::ok_with(front.stream(&topic)?.trim(before)?.0))
         }
         Command::Drop { topic } => {
@@ -190,6 +196,7 @@ pub(crate) fn topics(front: &Front, caller: &Caller) -> Reply {
 fn exclusive(front: &Front, command: Command) -> Result<Reply, Error> {
     match command {
         Command::Acquire { topic, lease } => {
+            front.plain(segments::topic_of(&topic))?;
             let session = front.stream(&topic)?.acquire(lease)?;
             Ok(Reply::ok_with(command::show_session(session)))
         }
@@ -306,10 +313,10 @@ fn check_within(topic: &str, stream: &Stream, at: Offset) -> Result<(), Error> {
     }
 }
 
-fn acknowledge(cursor: &Arc<Cursor>, offset: Offset, is_relaxed: bool) -> Result<Reply, Error> {
+fn acknowledge(cursor: &Arc<Bookmark>, offset: Offset, is_relaxed: bool) -> Result<Reply, Error> {
     let position = cursor.advance(offset);
     if is_relaxed {
-        cursor.save_soon();
+        save_soon(cursor);
     } else {
         cursor.save()?;
     }
@@ -325,146 +332,6 @@ fn place_of(front: &Front, topic: &str, stream: &Stream, from: &From) -> Result<
         From::Cursor(name) => {
             let (_, cursor) = front.cursor(topic, name)?;
             Ok(cursor.position().max(stream.trim_offset()))
-        }
-    }
-}
-
-/// Does a READ. Returns the memory that the reply holds until it is written, too.
-pub(crate) async fn read(
-    front: &Front,
-    read: &Read,
-    pace: &Pace,
-    stop: &mut watch::Receiver<bool>,
-) -> Result<(Reply, Held), Error> {
-    let mut reader = Reader::new(front, read)?;
-    if !read.wait.is_zero() {
-        tokio::select! {
-            () = told_to_stop(stop) => {}
-            () = reader.ready_within(read.wait) => {}
-        }
-    }
-    reader.read(&front.settings.clients, pace).await
-}
-
-/// A place to read from, for READ and FOLLOW. It goes on where it stopped.
-#[derive(Clone)]
-pub(crate) struct Reader {
-    stream: Stream,
-    at: Offset,
-    records_max: usize,
-    bytes_max: usize,
-}
-
-impl Reader {
-    pub(crate) fn new(front: &Front, read: &Read) -> Result<Reader, Error> {
-        let stream = front.stream(&read.topic)?;
-        let at = place_of(front, &read.topic, &stream, &read.from)?;
-        Ok(Reader { stream, at, records_max: read.records_max, bytes_max: read.bytes_max })
-    }
-
-    /// The offset read next.
-    pub(crate) fn at(&self) -> Offset {
-        self.at
-    }
-
-    /// Waits until there is something to read, or never will be: then false. Cancel safe.
-    pub(crate) async fn ready(&self) -> bool {
-        self.stream.wait_beyond(self.at).await > self.at
-    }
-
-    /// [`Reader::ready`], but no longer than `wait`. Cancel safe.
-    pub(crate) async fn ready_within(&self, wait: Duration) {
-        // What has not come by then is answered with EMPTY.
-        let _ = tokio::time::timeout(wait, self.ready()).await;
-    }
-
-    /// What there is to read, and the memory that it holds until it is written: for the reply and for its frame.
-    pub(crate) async fn read(
-        &mut self,
-        clients: &Clients,
-        pace: &Pace,
-    ) -> Result<(Reply, Held), Error> {
-        let Clients { memory, turns, .. } = clients;
-        let mut held = memory.some_answer(2 * self.bytes_max, pace);
-        let mut room = held.bytes();
-        loop {
-            let mut ahead = self.clone();
-            let reply = turns.read(|| ahead.read_within(room / 2)).await?;
-            let bytes = 2 * reply.body().len();
-            if bytes <= 2 * room {
-                held.keep(bytes);
-                *self = ahead;
-                return Ok((reply, held));
-            }
-            // One record that is larger than what was free. It is read again when there is room for it.
-            drop((reply, held));
-            held = memory.whole_answer(bytes).await;
-            room = bytes;
-        }
-    }
-
-    fn read_within(&mut self, bytes_max: usize) -> Result<Reply, Error> {
-        let bytes_max = bytes_max.min(self.bytes_max);
-        let entries = match self.stream.read(self.at, bytes_max)? {
-            thetis_stream::Read::Entries(entries) => entries,
-            thetis_stream::Read::End(end) => return Ok(Reply::empty_at(end)),
-            thetis_stream::Read::Trimmed(start) => {
-                return Err(Error::Trimmed { at: self.at, start });
-            }
-        };
-        let first = self.at;
-        let (mut values, mut bytes) = (Vec::new(), 0);
-        'full: for entry in entries {
-            for (offset, value) in entry.into_records()? {
-                if offset < self.at {
-                    continue;
-                }
-                bytes += value.len();
-                if !values.is_empty() && (values.len() == self.records_max || bytes > bytes_max) {
-                    break 'full;
-                }
-                values.push(value);
-                self.at = offset.plus(1);
-            }
-        }
-        Ok(Reply::ok_records(first, &values))
-    }
-}
-
-/// The record at an offset, and where the topic begins if it is not there any more.
-fn record_at(stream: &Stream, offset: Offset) -> Result<Option<Bytes>, Error> {
-    match stream.read(offset, 1)? {
-        thetis_stream::Read::End(_) => Ok(None),
-        thetis_stream::Read::Trimmed(start) => Err(Error::Trimmed { at: offset, start }),
-        thetis_stream::Read::Entries(entries) => {
-            let entry = entries.into_iter().next();
-            let entry = entry.expect("a read that is not at the end has an entry");
-            let found = entry.into_records()?.find(|(at, _)| *at == offset);
-            Ok(found.map(|(_, value)| value))
-        }
-    }
-}
-
-fn fetch(front: &Front, topic: &str, offset: Offset) -> Result<Reply, Error> {
-    Ok(match record_at(&front.stream(topic)?, offset)? {
-        Some(value) => Reply::ok_record(&format!("{} ", offset.0 + 1), &value),
-        None => Reply::empty(),
-    })
-}
-
-/// What GET answers; with a record, the record to be told of once the reply is written.
-pub(crate) fn get(front: &Front, topic: &str) -> Result<(Reply, Option<Handed>), Error> {
-    let stream = front.stream(topic)?;
-    let queue = front.queue(&stream, stream.committed_end())?;
-    loop {
-        let (start, end) = (stream.trim_offset(), stream.committed_end());
-        let Some(handed) = queue.take(start, end) else { return Ok((Reply::empty(), None)) };
-        match record_at(&stream, handed.offset()) {
-            Ok(Some(value)) => return Ok((Reply::ok_record("", &value), Some(handed))),
-            Ok(None) => return Ok((Reply::empty(), None)),
-            // Trimmed meanwhile; the next take passes over it.
-            Err(Error::Trimmed { .. }) => {}
-            Err(error) => return Err(error),
         }
     }
 }

@@ -4,27 +4,27 @@
 //! when the write fails it is handed out again, first of all. The durable position (a cursor) is
 //! below everything that is not delivered, so a crash gives some records again and loses none.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use thetis_types::Offset;
+use thetis_cursor::bookmark::Bookmark;
+use thetis_cursor::{Consumer, ConsumerId, Cursor, Delivery, Mode};
+use thetis_types::{Offset, OffsetRange};
 
-use crate::cursor::Cursor;
+use crate::cursor::save_soon;
+
+/// All connections count as one consumer of a shared subscription: each GET is a permit for one record.
+const CLIENTS: ConsumerId = ConsumerId(0);
 
 /// The queue of one topic.
 pub(crate) struct Queue {
-    cursor: Arc<Cursor>,
+    cursor: Arc<Bookmark>,
     state: Mutex<State>,
 }
 
 struct State {
-    /// First offset that was never handed out.
-    next: Offset,
-    /// Handed out, reply not written yet; at most one for each connection.
-    out: BTreeSet<Offset>,
-    /// Handed out once, reply not written: to be handed out again.
-    again: BTreeSet<Offset>,
+    delivery: Delivery,
+    delivered: Cursor,
 }
 
 /// A record on its way to a client. Dropped, it goes back to the queue.
@@ -37,56 +37,47 @@ pub(crate) struct Handed {
 impl Queue {
     /// The queue from where `cursor` stands, `end` being the end of the stream: records of a weak
     /// durability may be gone that were delivered once.
-    pub(crate) fn new(cursor: Arc<Cursor>, end: Offset) -> Queue {
+    pub(crate) fn new(cursor: Arc<Bookmark>, end: Offset) -> Queue {
         let next = cursor.position().min(end);
-        let state = State { next, out: BTreeSet::new(), again: BTreeSet::new() };
+        let mut delivery = Delivery::new(Mode::Any, next);
+        delivery.join(CLIENTS, Consumer::default(), next);
+        let state = State { delivery, delivered: Cursor::at(next) };
         Queue { cursor, state: Mutex::new(state) }
     }
 
     /// Everything below is delivered.
     pub(crate) fn position(&self) -> Offset {
-        self.state.lock().delivered_below()
+        self.state.lock().delivered.mark()
     }
 
     /// The next record to deliver of those in `[start, end)`; `None` when there is none.
     pub(crate) fn take(self: &Arc<Self>, start: Offset, end: Offset) -> Option<Handed> {
-        let mut state = self.state.lock();
-        state.again = state.again.split_off(&start);
-        state.next = state.next.max(start);
-        let offset = match state.again.pop_first() {
-            Some(offset) => offset,
-            None if state.next < end => {
-                let offset = state.next;
-                state.next = offset.plus(1);
-                offset
-            }
-            None => return None,
-        };
-        state.out.insert(offset);
+        let State { delivery, delivered } = &mut *self.state.lock();
+        let trimmed = OffsetRange::new(Offset(0), start);
+        if delivered.finish(trimmed) {
+            delivery.finish_until(start);
+            delivery.pass(trimmed);
+        }
+        delivery.permit(CLIENTS, 1);
+        let offset = delivery.wanted().filter(|offset| *offset < end)?;
+        delivery.offer(OffsetRange::at(offset, 1), 0, 1)?;
         Some(Handed { queue: self.clone(), offset, is_delivered: false })
     }
 
     fn give_back(&self, offset: Offset) {
+        let State { delivery, delivered } = &mut *self.state.lock();
+        delivery.refuse(CLIENTS, Some(&[offset]), delivered.mark());
+    }
+
+    /// The first offset of `range` was handed out; the others have no records.
+    fn finish(&self, range: OffsetRange) {
         let mut state = self.state.lock();
-        state.out.remove(&offset);
-        state.again.insert(offset);
-    }
-
-    fn delivered(&self, offset: Offset) {
-        let below = {
-            let mut state = self.state.lock();
-            state.out.remove(&offset);
-            state.delivered_below()
-        };
-        self.cursor.advance(below);
-        self.cursor.save_soon();
-    }
-}
-
-impl State {
-    fn delivered_below(&self) -> Offset {
-        let waiting = self.out.first().into_iter().chain(self.again.first());
-        waiting.copied().fold(self.next, Offset::min)
+        state.delivery.finish(range.start);
+        state.delivery.pass(range);
+        state.delivered.finish(range);
+        self.cursor.advance(state.delivered.mark());
+        drop(state);
+        save_soon(&self.cursor);
     }
 }
 
@@ -96,10 +87,16 @@ impl Handed {
         self.offset
     }
 
+    /// There is no record from here to `next`.
+    pub(crate) fn skip_to(mut self, next: Offset) {
+        self.is_delivered = true;
+        self.queue.finish(OffsetRange::new(self.offset, next));
+    }
+
     /// Its reply is written.
     pub(crate) fn delivered(mut self) {
         self.is_delivered = true;
-        self.queue.delivered(self.offset);
+        self.queue.finish(OffsetRange::at(self.offset, 1));
     }
 }
 
@@ -113,16 +110,13 @@ impl Drop for Handed {
 
 #[cfg(test)]
 mod tests {
-    use thetis_meta::MemoryStore;
     use thetis_types::StreamId;
-    use thetis_types::clock::ManualClock;
 
     use super::*;
     use crate::cursor::{Cursors, QUEUE};
 
     fn queue() -> Arc<Queue> {
-        let meta = Arc::new(MemoryStore::new(Arc::new(ManualClock::default())));
-        let cursors = Cursors::open(meta, |_| true).unwrap();
+        let cursors = Cursors::open(crate::cursor::tests::meta(), |_| true).unwrap();
         let cursor = cursors.get_or_make(StreamId(1), QUEUE, Offset(0)).unwrap();
         Arc::new(Queue::new(cursor, Offset(10)))
     }

@@ -510,7 +510,9 @@ impl Session {
         }
         match reader.read(&self.front.settings.clients, &self.pace).await {
             Ok((reply, _held)) => {
-                self.write(&reply).await?;
+                if !reply.is_empty_answer() {
+                    self.write(&reply).await?;
+                }
                 self.following = Some(reader);
                 Ok(())
             }

@@ -103,14 +103,30 @@ pub enum Error {
         /// The entry.
         offset: Offset,
     },
-    /// The stream is a topic of Kafka clients.
-    #[error("the entry at {offset} is a Kafka record batch; read it with a Kafka client")]
+    /// A Kafka client wrote the entry, and the feature `convert` is off.
+    #[error(
+        "the entry at {offset} is a Kafka record batch; read it with a Kafka client or the feature `convert`"
+    )]
     Foreign {
         /// The entry.
         offset: Offset,
     },
-    /// The name belongs to a topic that Kafka clients write.
-    #[error("{name:?} is a topic of Kafka clients, which write it alone; use one")]
+    /// Records of a Kafka or Pulsar client are malformed, or the state of their transaction cannot be loaded.
+    #[error("{detail}")]
+    Convert {
+        /// What to do.
+        kind: ErrorKind,
+        /// What failed.
+        detail: String,
+    },
+    /// The stream belongs to a compacted topic.
+    #[error(
+        "the topic is compacted, and takes only records with keys; use a Kafka or Pulsar client"
+    )]
+    NeedsKeys,
+    /// The name belongs to a topic of the server's own; or to one of Kafka or Pulsar clients, which needs the feature
+    /// `convert` and is not for [`crate::walrus`].
+    #[error("{name:?} is a topic of Kafka or Pulsar clients; use one")]
     NotPlain {
         /// The name.
         name: String,
@@ -219,7 +235,9 @@ impl Error {
             Error::Append(error) => error.kind(),
             Error::Read(error) => error.kind(),
             Error::Stream(error) => error.kind(),
+            Error::Convert { kind, .. } => *kind,
             Error::EmptyBatch
+            | Error::NeedsKeys
             | Error::RecordTooLarge { .. }
             | Error::TooManyRecords
             | Error::Foreign { .. }

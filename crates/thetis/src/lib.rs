@@ -29,10 +29,23 @@
 //!
 //! A server can open the same directory later.
 //!
+//! # Topics of Kafka and Pulsar
+//!
+//! In a directory that a server has used, [`Thetis::stream`] and [`Thetis::partition`] also open the topics of its clients.
+//!
+//! - A [`Record`] has the value, offset and time that a Kafka consumer gets, without key and headers. A null value is empty.
+//! - Aborted records, the markers of transactions and records that compaction has removed leave gaps in the offsets.
+//!   [`Reader::unread`] counts offsets, so it includes the gaps.
+//! - Reading ends at a transaction that the server left open. Only a server ends one of Kafka; one of Pulsar also times out here.
+//! - Appended records have no key, so compacted topics refuse them.
+//!
 //! # Features
 //!
-//! `s3`, on by default, opens addresses such as `s3://bucket/prefix` as object stores. Without it, the library is a
-//! log on local disks with a third of the dependencies.
+//! Both are on by default. Without them, the library is a log on local disks with a third of the dependencies.
+//!
+//! - `s3` opens addresses such as `s3://bucket/prefix` as object stores.
+//! - `convert` reads what Kafka and Pulsar clients have written, with all their codecs. Without it, their topics are
+//!   [`Error::NotPlain`], and a batch that a Kafka producer has added to a stream of the library is [`Error::Foreign`].
 //!
 //! # Limits
 //!
@@ -53,6 +66,7 @@ mod open;
 mod readers;
 mod records;
 mod recover;
+mod source;
 mod stream;
 pub mod walrus;
 

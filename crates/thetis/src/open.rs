@@ -14,7 +14,9 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use thetis_catalog::{Catalog, CatalogError, Defaults, Format, Partition, Partitions, TopicSpec};
+use thetis_catalog::{
+    Catalog, CatalogError, Defaults, Format, Partition, Partitions, Topic, TopicSpec,
+};
 use thetis_journal::{Journal, OpenError, OsDisk, Recovery};
 use thetis_meta::{EMBEDDED_FILE, EmbeddedStore, MetaError, MetaStore, Refusal};
 use thetis_object::ObjectStore;
@@ -220,7 +222,7 @@ impl Thetis {
     /// Returns the stream of this name, and creates it if it does not exist.
     ///
     /// # Errors
-    /// The name is not allowed, it is a topic of Kafka clients or with several partitions, or the metadata
+    /// The name is not allowed, it is [`Error::NotPlain`] or has several partitions, or the metadata
     /// store failed.
     pub fn stream(&self, name: &str) -> Result<Stream, Error> {
         let topic = match self.catalog.find(name)? {
@@ -238,13 +240,10 @@ impl Thetis {
                 }
             }
         };
-        // One protocol writes a topic: entries of another would be unreadable to its clients.
-        if topic.format != Format::Plain {
-            return Err(Error::NotPlain { name: name.to_owned() });
-        }
+        check_served(&topic)?;
         match &topic.partitions {
             Partitions::One(Partition::Here(only)) => {
-                Ok(Stream::new(only.clone(), topic.id, &self.catalog, &self.readers))
+                Ok(Stream::new(only.clone(), &topic, &self.catalog, &self.readers))
             }
             _ => Err(Error::Partitioned {
                 name: name.to_owned(),
@@ -256,9 +255,20 @@ impl Thetis {
     /// Returns the stream of this name if it exists.
     ///
     /// # Errors
-    /// The name is a topic of Kafka clients or with several partitions.
+    /// As [`Thetis::stream`].
     pub fn find(&self, name: &str) -> Result<Option<Stream>, Error> {
         self.catalog.find(name)?.map(|topic| self.stream(&topic.name)).transpose()
+    }
+
+    /// Returns one partition of a topic, if both exist. Partitions are numbered from 0.
+    ///
+    /// # Errors
+    /// [`Error::NotPlain`], the topic has segments, or the metadata store failed.
+    pub fn partition(&self, name: &str, index: u32) -> Result<Option<Stream>, Error> {
+        let Some(topic) = self.catalog.find(name)? else { return Ok(None) };
+        check_served(&topic)?;
+        let stream = i32::try_from(index).ok().and_then(|index| topic.partition(index));
+        Ok(stream.map(|stream| Stream::new(stream.clone(), &topic, &self.catalog, &self.readers)))
     }
 
     /// Returns the names of all streams, sorted.
@@ -326,6 +336,20 @@ impl Thetis {
     pub fn journal(&self) -> &Journal {
         self.wal.journal()
     }
+}
+
+/// Refuses topics whose streams the library must not use.
+fn check_served(topic: &Topic) -> Result<(), Error> {
+    if topic.is_internal() || topic.format != Format::Plain && !cfg!(feature = "convert") {
+        return Err(Error::NotPlain { name: topic.name.clone() });
+    }
+    if topic.segments().is_some() {
+        return Err(Error::Partitioned {
+            name: topic.name.clone(),
+            partitions: topic.partition_count(),
+        });
+    }
+    Ok(())
 }
 
 /// Refuses a bucket that has what another directory wrote: a new one would give the same numbers to

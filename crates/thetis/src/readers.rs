@@ -12,7 +12,7 @@ mod set;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_meta::{MetaError, Resolved, Write, resolve};
+use thetis_cursor::bookmark::Bookmarks;
 use thetis_stream::Store;
 use thetis_types::Offset;
 
@@ -186,18 +186,7 @@ impl Reader {
     }
 }
 
-/// Makes one unconditional write. A lost answer is resolved by reading back (law CERTAIN).
-pub(crate) fn write(store: &Store, write: Write) -> Result<(), MetaError> {
-    let write = write.with_token(store.entropy().next_u64() | 1);
-    match store.meta().write(write.clone()) {
-        Ok(_) => Ok(()),
-        Err(MetaError::Unknown { cause }) => match resolve(&**store.meta(), &write) {
-            Ok(Resolved::Done { .. } | Resolved::Gone) => Ok(()),
-            // That a read was refused says nothing of the write.
-            Ok(Resolved::NotDone { .. } | Resolved::Overtaken { .. }) | Err(_) => {
-                Err(MetaError::Unknown { cause })
-            }
-        },
-        Err(refused) => Err(refused),
-    }
+/// Where a store keeps the records of readers.
+pub(crate) fn bookmarks(store: &Store) -> Bookmarks {
+    Bookmarks::new(store.meta().clone(), store.entropy().clone(), record::POSITION)
 }

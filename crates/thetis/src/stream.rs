@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use thetis_catalog::{Catalog, TopicId, config};
+use thetis_catalog::{Catalog, Format, Topic, config};
 use thetis_stream::{Append, Fate, Read, Session};
 use thetis_types::{AttemptId, Durability, Entry, Offset, OffsetRange, Receipt};
 
@@ -38,17 +38,25 @@ pub struct Stream {
     inner: thetis_stream::Stream,
     readers: Arc<Readers>,
     catalog: Arc<Catalog>,
-    topic: TopicId,
+    /// As it was when this handle was made.
+    topic: Arc<Topic>,
 }
 
 impl Stream {
     pub(crate) fn new(
         inner: thetis_stream::Stream,
-        topic: TopicId,
+        topic: &Arc<Topic>,
         catalog: &Arc<Catalog>,
         readers: &Arc<Readers>,
     ) -> Stream {
-        Stream { inner, readers: readers.clone(), catalog: catalog.clone(), topic }
+        Stream { inner, readers: readers.clone(), catalog: catalog.clone(), topic: topic.clone() }
+    }
+
+    /// Refuses a topic that a Kafka or Pulsar client has created.
+    pub(crate) fn only_plain(self, name: &str) -> Result<Stream, Error> {
+        (self.topic.format == Format::Plain)
+            .then_some(self)
+            .ok_or_else(|| Error::NotPlain { name: name.to_owned() })
     }
 
     pub(crate) fn inner(&self) -> &thetis_stream::Stream {
@@ -106,8 +114,7 @@ impl Stream {
         attempt: AttemptId,
     ) -> Result<Receipt, Error> {
         let entry = records::batch(values, self.now_ms())?;
-        let inner = self.inner.append(&Append { entry, expected, session, attempt })?;
-        Appending { inner }.wait()
+        self.submit(&Append { entry, expected, session, attempt })?.wait()
     }
 
     /// [`Stream::append`] for async code.
@@ -143,8 +150,14 @@ impl Stream {
     }
 
     fn place(&self, entry: Entry, expected: Option<Offset>) -> Result<Appending, Error> {
-        let append = Append { expected, ..Append::of(entry) };
-        Ok(Appending { inner: self.inner.append(&append)? })
+        self.submit(&Append { expected, ..Append::of(entry) })
+    }
+
+    fn submit(&self, append: &Append) -> Result<Appending, Error> {
+        if self.topic.needs_keys() {
+            return Err(Error::NeedsKeys);
+        }
+        Ok(Appending { inner: self.inner.append(append)? })
     }
 
     /// Returns an id for one call of [`Stream::append_with`], whose outcome [`Stream::recover_append`] then
@@ -334,7 +347,7 @@ impl Stream {
     /// The stream was deleted, or the metadata store failed: call again.
     pub fn set_durability(&self, durability: Option<Durability>) -> Result<(), Error> {
         let value = durability.map(Durability::name);
-        self.catalog.change_configs(self.topic, &[(config::DURABILITY, value)])?;
+        self.catalog.change_configs(self.topic.id, &[(config::DURABILITY, value)])?;
         Ok(())
     }
 
@@ -355,7 +368,7 @@ impl Stream {
             (config::RETENTION_MS, Some(age_ms.as_str())),
             (config::RETENTION_BYTES, Some(bytes.as_str())),
         ];
-        self.catalog.change_configs(self.topic, &changes)?;
+        self.catalog.change_configs(self.topic.id, &changes)?;
         Ok(())
     }
 }
@@ -412,7 +425,7 @@ impl Records {
     /// silence.
     fn fetch(&mut self) -> Result<(), Error> {
         let from = self.at;
-        match self.stream.inner.read(from, self.bytes)? {
+        match self.stream.readers.registry().source.read(&self.stream.inner, from, self.bytes)? {
             Read::Entries(entries) => {
                 let bytes = entries.iter().map(|entry| entry.payload.len() as u64).sum();
                 self.bytes = bytes_to_fetch(bytes, entries.len() as u64);
@@ -420,7 +433,8 @@ impl Records {
                 self.fetched = Fetched::open(entries, from)?;
                 Ok(())
             }
-            Read::End(_) => {
+            Read::End(next) => {
+                self.at = from.max(next);
                 // Who follows may wait here for long, and needs no room for what was read.
                 self.fetched = Fetched::default();
                 Ok(())
@@ -464,12 +478,25 @@ impl Follow {
     }
 
     fn next_before(&mut self, timeout: Option<Duration>) -> Option<Result<Record, Error>> {
-        if let Some(next) = self.records.next_or_end() {
-            return Some(next);
+        let (mut seen, mut began) = (Offset(0), None);
+        loop {
+            let next = self.records.next_or_end();
+            if next.is_some() || self.records.has_failed {
+                return next;
+            }
+            let Stream { inner, catalog, .. } = &self.records.stream;
+            let left = timeout.map(|timeout| {
+                let now = catalog.store().clock().monotonic();
+                timeout.saturating_sub(now.saturating_sub(*began.get_or_insert(now)))
+            });
+            // At an open transaction the stream goes on, but has nothing to read.
+            let at = self.records.at.max(seen);
+            let is_over = seen > self.records.at && left == Some(Duration::ZERO);
+            seen = inner.block_beyond(at, left);
+            if seen <= at || is_over {
+                return None;
+            }
         }
-        let at = self.records.at;
-        let end = self.records.stream.inner.block_beyond(at, timeout);
-        if end > at { self.records.next_or_end() } else { None }
     }
 }
 
@@ -492,11 +519,17 @@ impl FollowAsync {
     ///
     /// Cancel safety: no record is lost if the future is dropped.
     pub async fn next(&mut self) -> Option<Result<Record, Error>> {
-        if let Some(next) = self.records.next_or_end() {
-            return Some(next);
+        let mut seen = Offset(0);
+        loop {
+            let next = self.records.next_or_end();
+            if next.is_some() || self.records.has_failed {
+                return next;
+            }
+            let at = self.records.at.max(seen);
+            seen = self.records.stream.inner.wait_beyond(at).await;
+            if seen <= at {
+                return None;
+            }
         }
-        let at = self.records.at;
-        let end = self.records.stream.inner.wait_beyond(at).await;
-        if end > at { self.records.next_or_end() } else { None }
     }
 }

@@ -301,6 +301,8 @@ impl Walrus {
         // Under the lock, so that a topic deleted meanwhile is not remembered.
         let mut topics = self.topics.write();
         let Some(stream) = self.thetis.find(name).map_err(to_io)? else { return Ok(None) };
+        // Reading would delete records that the consumers of another protocol need.
+        let stream = stream.only_plain(name).map_err(to_io)?;
         let new = || Arc::new(Topic::new(stream));
         Ok(Some(topics.entry(name.into()).or_insert_with(new).clone()))
     }
@@ -311,7 +313,7 @@ impl Walrus {
             return Ok(topic.clone());
         }
         let mut topics = self.topics.write();
-        let stream = self.thetis.stream(name).map_err(to_io)?;
+        let stream = self.thetis.stream(name).and_then(|it| it.only_plain(name)).map_err(to_io)?;
         Ok(topics.entry(name.into()).or_insert_with(|| Arc::new(Topic::new(stream))).clone())
     }
 }

@@ -324,14 +324,15 @@ fn a_batch_is_seen_whole_or_not_at_all() {
     }
 }
 
-/// Plain entries in a topic of Kafka clients would be unreadable to them, and take offsets of theirs.
 #[test]
-fn a_topic_of_kafka_clients_is_theirs_alone() {
+fn internal_and_partitioned_topics_are_not_streams() {
     let dir = tempfile::tempdir().unwrap();
     let thetis = Thetis::open(dir.path()).unwrap();
-    for (name, format, partitions) in
-        [("kafka", Format::Kafka, 1), ("both", Format::Kafka, 3), ("wide", Format::Plain, 3)]
-    {
+    for (name, format, partitions) in [
+        ("__consumer_offsets", Format::Kafka, 1),
+        ("both", Format::Kafka, 3),
+        ("wide", Format::Plain, 3),
+    ] {
         let spec = TopicSpec { name: name.into(), partitions, format, configs: [].into() };
         thetis.catalog().create(spec).unwrap();
         assert_eq!(thetis.stream(name).err().unwrap().kind(), ErrorKind::Invalid, "{name}");

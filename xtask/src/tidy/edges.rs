@@ -26,6 +26,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ),
     ("thetis-bookkeeper", &["thetis-external"]),
     ("thetis-records", &["thetis-types"]),
+    ("thetis-committed", &["thetis-types", "thetis-meta", "thetis-stream", "thetis-records"]),
     ("thetis-kafka", FRONT),
     ("thetis-pulsar", FRONT),
     ("thetis-text", FRONT),
@@ -33,6 +34,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ("thetis-cluster", CORE),
     ("thetis-cluster", &["thetis-mirror"]),
     ("thetis", CORE),
+    ("thetis", &["thetis-committed"]),
     ("thetis-cli", ANY),
     ("thetis-sim", ANY),
     // From outside only.
@@ -53,6 +55,7 @@ const FRONT: &[&str] = &[
     "thetis-catalog",
     "thetis-cursor",
     "thetis-records",
+    "thetis-committed",
     "thetis-net",
     "thetis-access",
 ];
@@ -80,6 +83,7 @@ const ANY: &[&str] = &[
     "thetis-catalog",
     "thetis-cursor",
     "thetis-records",
+    "thetis-committed",
     "thetis-net",
     "thetis-access",
     "thetis-raft",

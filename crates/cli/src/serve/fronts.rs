@@ -151,13 +151,19 @@ pub(super) fn text_settings(
 pub(super) fn text_front(
     storage: &Storage,
     access: &Arc<Access>,
+    broker: &thetis_kafka::Broker,
     bound: SocketAddr,
     settings: thetis_text::Settings,
 ) -> Result<Arc<Front>, Failure> {
     let access = Some(Arc::clone(access));
     let node_id = storage.node().unsigned_abs();
-    let settings =
-        thetis_text::Settings { address: bound.to_string(), node_id, access, ..settings };
+    let settings = thetis_text::Settings {
+        address: bound.to_string(),
+        node_id,
+        access,
+        committed: Some(broker.committed().clone()),
+        ..settings
+    };
     let opened = tokio::task::block_in_place(|| Front::open(storage.catalog().clone(), settings));
     opened.map_err(|error| Failure::new(Exit::Failed, format!("the text front: {error}")))
 }

@@ -109,24 +109,21 @@ impl Node {
         let text = match text {
             None => None,
             Some(((listener, bound), settings)) => {
-                let front = text_front(&storage, &access, bound, settings)?;
+                let front = text_front(&storage, &access, &broker, bound, settings)?;
                 let server = serve_text(front.clone(), listener, text_for_nodes, stopped.clone());
                 Some(Text { front, server: tokio::spawn(server) })
             }
         };
-        let (pulsar, at) = pulsar.serve(settings, &storage, &access, broker.clone(), &stopped)?;
+        let (pulsar, front, at) =
+            pulsar.serve(settings, &storage, &access, broker.clone(), &stopped)?;
         if let Some(listener) = kafka_for_nodes {
             tokio::spawn(thetis_kafka::serve_nodes(broker.clone(), listener, stopped.clone()));
         }
         let listeners = further.iter().map(|it| (it.name.clone(), it.bound)).collect();
         let kafka = tokio::spawn(serve_kafka(broker.clone(), listener, further, stopped.clone()));
         let admin = admin.map(|(listener, _)| {
-            let sight = Sight {
-                storage: storage.clone(),
-                settings: settings.clone(),
-                broker: broker.clone(),
-                clients: clients.clone(),
-            };
+            let (storage, settings, broker) = (storage.clone(), settings.clone(), broker.clone());
+            let sight = Sight { storage, settings, broker, pulsar: front, clients };
             tokio::spawn(serve_admin(sight, access, listener, stopped.clone()))
         });
         tokio::spawn(compact(broker.clone(), settings.upkeep_interval, stopped.clone()));

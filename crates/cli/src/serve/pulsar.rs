@@ -21,6 +21,9 @@ use crate::exit::{Exit, Failure};
 /// How long a client may say nothing before it is asked whether it is there.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
+/// The task of the listeners, the front, and the addresses as clients write them.
+type Served = (JoinHandle<()>, Arc<Front>, Vec<String>);
+
 /// What is spoken at an address.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Speaks {
@@ -86,7 +89,7 @@ impl Listeners {
         Some((host, bound.port()))
     }
 
-    /// Serves Pulsar clients until told to stop. Returns the addresses, too, as clients write them.
+    /// Serves Pulsar clients until told to stop.
     pub(super) fn serve(
         self,
         settings: &Settings,
@@ -94,7 +97,7 @@ impl Listeners {
         access: &Arc<Access>,
         broker: Arc<Broker>,
         stopped: &watch::Receiver<bool>,
-    ) -> Result<(JoinHandle<()>, Vec<String>), Failure> {
+    ) -> Result<Served, Failure> {
         let all = self.0.iter();
         let bound = all.map(|(speaks, _, bound)| format!("{}{bound}", speaks.scheme())).collect();
         let tls = tls(&settings.pulsar_tls_certificate_file, &settings.pulsar_tls_key_file)?;
@@ -111,7 +114,6 @@ impl Listeners {
             (tls, _) => tls,
         };
         let secret = settings.pulsar_token_secret_file.0.as_deref().map(TokenSecret::read);
-        let kafka = Arc::clone(&broker);
         let front = Front::new(
             storage.catalog().clone(),
             thetis_pulsar::Settings {
@@ -126,11 +128,8 @@ impl Listeners {
                 clients: broker.settings().clients.clone(),
                 silence_max: SILENCE_MAX,
             },
-            Arc::new(move |stream, entries| {
-                kafka.keep_committed(stream, entries).map_err(|error| error.to_string())
-            }),
+            broker.committed().clone(),
         );
-        broker.respect(front.committed());
         let mut served = JoinSet::new();
         if !self.0.is_empty() {
             served.spawn(keep_up(front.clone(), settings.upkeep_interval, stopped.clone()));
@@ -148,7 +147,7 @@ impl Listeners {
             }
         }
         let served = tokio::spawn(async move { while served.join_next().await.is_some() {} });
-        Ok((served, bound))
+        Ok((served, front, bound))
     }
 }
 

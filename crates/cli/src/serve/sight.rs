@@ -28,6 +28,7 @@ pub(super) struct Sight {
     pub(super) storage: Storage,
     pub(super) settings: Settings,
     pub(super) broker: Arc<Broker>,
+    pub(super) pulsar: Arc<thetis_pulsar::Front>,
     pub(super) clients: Clients,
 }
 
@@ -61,6 +62,7 @@ impl thetis_admin::Node for Sight {
         self.storage.measure(&mut samples);
         samples.gauge("topics", "Topics", topics);
         self.broker.measure(&mut samples);
+        self.pulsar.measure_cursors(&mut samples);
         measure_clients(&self.clients, &mut samples);
         let version = [("version", env!("CARGO_PKG_VERSION"))];
         samples.add("build_info", "The program that runs; always 1", &version, Figure::Gauge(1.0));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use regex::Regex;
 use thetis_access::{Operation, Resource};
-use thetis_catalog::{Format, TopicId};
+use thetis_catalog::TopicId;
 
 use super::groups::{unasked, wire};
 use super::metadata::{operations, wire_id};
@@ -192,9 +192,7 @@ fn matches(broker: &Broker, client: &Client, pattern: &str) -> Result<Matches, F
     let whole = whole_match(pattern)?;
     let seen = broker.catalog.changes();
     let topics = broker.catalog.list().into_iter().filter(|topic| {
-        topic.format == Format::Kafka
-            && whole.is_match(&topic.name)
-            && client.may(Operation::Describe, Resource::Topic, &topic.name)
+        whole.is_match(&topic.name) && client.may(Operation::Describe, Resource::Topic, &topic.name)
     });
     Ok(Matches { seen, topics: topics.map(|topic| topic.name.clone()).collect() })
 }

@@ -11,9 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use thetis_committed::Committed;
 use thetis_net::memory::{Held, Pace};
 use thetis_net::{Clients, Turns};
-use thetis_records::convert::{ConvertError, to_kafka};
+use thetis_records::convert::to_kafka;
 use thetis_stream::{Read, Stream};
 use thetis_types::{Epoch, Offset, StoredEntry};
 use tokio::time::Instant;
@@ -26,7 +27,6 @@ use super::metadata::wire_epoch;
 use super::nodes::Leaders;
 use super::{arrivals, blocking, error};
 use crate::broker::Broker;
-use crate::committed::Foreign;
 use crate::fetch_sessions::{FINAL_EPOCH, NO_SESSION, OPENING_EPOCH};
 use crate::isolation::Aborted;
 use crate::partition::Partition;
@@ -79,12 +79,12 @@ pub(super) async fn fetch(
     session.partitions.wait(broker, &request, bytes_max).await;
     let is_committed = request.isolation_level == READ_COMMITTED;
     let reads = Arc::new(consumer.begin().await);
-    let foreign = broker.foreign_transactions.get().filter(|_| is_committed).cloned();
-    let wanted = Wanted { partitions: session.partitions.queued(), is_committed, foreign, reads };
+    let committed = is_committed.then(|| broker.committed.clone());
+    let wanted = Wanted { partitions: session.partitions.queued(), committed, reads };
     let (answers, held) = wanted.read_in_memory(broker, bytes_max, &consumer.pace).await;
     consumer.end(&wanted.reads, bytes_max, &broker.settings.clients).await;
     let is_held_up = answers.iter().flatten().any(|it| it.last_stable_offset < it.high_watermark);
-    if wanted.foreign.is_some() && is_held_up && held.is_none() && request.min_bytes > 0 {
+    if is_committed && is_held_up && held.is_none() && request.min_bytes > 0 {
         tokio::time::sleep_until(deadline.min(Instant::now() + FOREIGN_PAUSE)).await;
     }
     let answers = match version < ZSTD_VERSION_MIN {
@@ -159,9 +159,8 @@ impl Drop for Session<'_> {
 /// The partitions to look at for one answer.
 struct Wanted {
     partitions: Vec<WantedPartition>,
-    is_committed: bool,
     /// Only for a reader of what is committed.
-    foreign: Option<Foreign>,
+    committed: Option<Arc<Committed>>,
     reads: Arc<Reads>,
 }
 
@@ -212,7 +211,6 @@ impl Wanted {
     /// Reads in the order of the request, `bytes_max` in all, but one batch whatever its size (KIP-74). As
     /// soon as a device or an object store must be waited for, partitions are read side by side.
     async fn read(&self, bytes_max: usize, turns: &Turns) -> (Vec<PartitionAnswer>, usize) {
-        let is_committed = self.is_committed;
         let mut budget = Budget { left: bytes_max, read: 0 };
         let mut answers = Vec::with_capacity(self.partitions.len());
         let read = || {
@@ -221,8 +219,7 @@ impl Wanted {
                 answers.push(budget.take(partition.read(
                     &self.reads,
                     budget,
-                    is_committed,
-                    self.foreign.as_ref(),
+                    self.committed.as_deref(),
                 )));
                 if started.elapsed() > NEAR_MAX && budget.left > 0 {
                     break;
@@ -241,9 +238,9 @@ impl Wanted {
             let reads: Vec<_> = fitting
                 .cloned()
                 .map(|partition| {
-                    let (reads, foreign) = (Arc::clone(&self.reads), self.foreign.clone());
+                    let (reads, committed) = (Arc::clone(&self.reads), self.committed.clone());
                     tokio::task::spawn_blocking(move || {
-                        partition.read(&reads, budget, is_committed, foreign.as_ref())
+                        partition.read(&reads, budget, committed.as_deref())
                     })
                 })
                 .collect();
@@ -379,9 +376,9 @@ impl WantedPartition {
         &self,
         reads: &Reads,
         budget: Budget,
-        is_committed: bool,
-        foreign: Option<&Foreign>,
+        committed: Option<&Committed>,
     ) -> PartitionAnswer {
+        let is_committed = committed.is_some();
         let found = self.found.as_ref().map_err(|code| *code)?;
         let stream = found.stream();
         check_epoch(stream, self.asked.current_leader_epoch)?;
@@ -404,9 +401,10 @@ impl WantedPartition {
             {
                 Read::Entries(mut entries) => {
                     entries.truncate(entries.partition_point(|entry| entry.base_offset < until));
-                    if let Some(foreign) = foreign {
-                        let open = foreign.keep_committed(stream, &mut entries).map_err(unknown)?;
-                        stable_end = open.map_or(stable_end, Ok);
+                    if let Some(committed) = committed {
+                        let kept = committed.keep_for_fetch(stream, &mut entries);
+                        let undecided = kept.map_err(|error| unknown(error.to_string()))?;
+                        stable_end = undecided.map_or(stable_end, |it| Ok(it.at));
                     }
                     if let (true, Some(last)) = (is_committed, entries.last()) {
                         response.aborted_transactions =
@@ -474,11 +472,7 @@ pub(super) fn batches(stream: &Stream, entries: Vec<StoredEntry>) -> Result<Reco
             tracing::error!(stream = %stream.id(), offset = %entry.base_offset, error = %fault, "a stored batch cannot be read");
             ErrorCode::KafkaStorageError
         };
-        let payload = to_kafka(&entry).map_err(|fault| match fault {
-            // Topics of the library are read through the library.
-            ConvertError::Foreign(_) => ErrorCode::UnsupportedForMessageFormat,
-            fault => unreadable(&fault),
-        })?;
+        let payload = to_kafka(&entry).map_err(|fault| unreadable(&fault))?;
         let header = BatchHeader::read(&payload).map_err(|fault| unreadable(&fault))?;
         let base_offset = entry.base_offset.0.cast_signed();
         let prefix = header.patched_prefix(base_offset, wire_epoch(entry.epoch));

@@ -63,7 +63,7 @@ fn list_now(broker: &Broker, request: ListOffsetsRequest, version: i16) -> ListO
                 .and_then(|()| stream_of(topic.as_ref(), partition.partition_index));
             let found = stream.and_then(|stream| {
                 let end = match is_committed || !stream.is_end_known() {
-                    true => broker.partition(stream).stable_end(),
+                    true => broker.committed.stable_end(stream),
                     false => Ok(stream.committed_end()),
                 };
                 let end = end.map_err(|_unknown| ErrorCode::KafkaStorageError)?;

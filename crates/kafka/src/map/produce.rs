@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use thetis_catalog::Topic;
 use thetis_catalog::config::RETENTION_MS;
-use thetis_catalog::{Format, Topic};
 use thetis_stream::{Append, Appending, Stream};
 use thetis_types::{Entry, EntryFormat, OffsetRange, Outcome, ShardId};
 
@@ -271,8 +271,8 @@ fn is_outdated(topic: &Topic, max_timestamp: i64, now_ms: i64) -> bool {
 
 /// Whether producers may write to a topic at all.
 fn check_writable(topic: &Topic) -> Result<(), Refused> {
-    if topic.format == Format::Plain {
-        let message = Some("the topic is written by the library, not by Kafka clients".to_owned());
+    if topic.segments().is_some() {
+        let message = Some("a topic with segments is written through the text protocol".to_owned());
         return Err(Refused { code: ErrorCode::InvalidRequest, message, records: Vec::new() });
     }
     if topic.is_internal() {

@@ -79,7 +79,7 @@ impl Session {
         let operation = if subscription.is_some() { Operation::Read } else { Operation::Write };
         Front::allow(caller, operation, &name)?;
         let stream = self.front.place_of(&name)?.ok_or_else(|| Refused::topic(topic))?.id().0;
-        let part = Part { topic: topic.to_owned(), stream, subscription, end: None };
+        let part = Part { topic: topic.to_owned(), stream, subscription, start: None, end: None };
         self.front.transactions.join(id, caller.principal(), &part)
     }
 
@@ -106,7 +106,13 @@ impl Session {
         if self.joined.get(&key).is_some_and(|ms| ms.abs_diff(now_ms) < JOINED_MS_MAX) {
             return Ok(());
         }
-        let part = Part { topic: partition.name.to_string(), stream, subscription, end: None };
+        let part = Part {
+            topic: partition.name.to_string(),
+            stream,
+            subscription,
+            start: None,
+            end: None,
+        };
         self.front.transactions.join(id, caller.principal(), &part)?;
         if self.joined.len() >= JOINED_MAX {
             self.joined.clear();

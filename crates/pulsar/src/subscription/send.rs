@@ -61,6 +61,9 @@ impl Subscription {
                 inner.delivery.pass(OffsetRange::new(at, next));
                 continue;
             }
+            if inner.delivery.is_unread(at) && !self.look(|cursor| cursor.admits(at)) {
+                return Ok(Step::Wait(due));
+            }
             while inner.ahead.front().is_some_and(|entry| entry.range().end <= at) {
                 inner.ahead.pop_front();
             }

@@ -1,4 +1,4 @@
-//! The batch by which a partition says that a transaction has ended: one record that consumers do not see.
+//! Batches of which consumers see nothing: the end of a transaction, and one that stands for records that are gone.
 
 use bytes::{Buf, BufMut, Bytes};
 
@@ -33,6 +33,15 @@ pub fn end_marker(
     value.put_i32(coordinator_epoch);
     batch.push(now_ms, Some(&key), Some(&value), &[])?;
     batch.build()
+}
+
+/// A batch without records that stands for this many offsets.
+///
+/// # Errors
+/// For none.
+pub fn empty(offsets: u32) -> Result<Bytes, BatchError> {
+    let last = i32::try_from(offsets).unwrap_or(i32::MAX) - 1;
+    BatchBuilder::new(Attributes::new(Codec::None)).until(last).build()
 }
 
 impl Batch {

@@ -12,18 +12,17 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use thetis_meta::Write;
-use thetis_stream::{Read, Store, Stream};
+use thetis_cursor::bookmark::Bookmark;
+use thetis_stream::{Read, Stream};
 use thetis_types::Offset;
 
-use super::record::{encode_position, position_key};
-use super::{Saves, write};
+use super::Saves;
 use crate::error::Error;
 use crate::records::{Fetched, Record};
+use crate::source::Source;
 
 /// Payload bytes read ahead of a reader; a larger entry is fetched alone.
 const AHEAD_BYTES: usize = 1 << 20;
@@ -51,14 +50,14 @@ impl Want {
 pub(crate) struct Cursor {
     name: String,
     stream: Stream,
-    store: Arc<Store>,
-    saved: AtomicU64,
+    source: Arc<Source>,
+    /// Its position is `next`, and moves only under the lock.
+    pub(crate) bookmark: Bookmark,
     state: Mutex<State>,
 }
 
 /// What the lock guards.
 pub(crate) struct State {
-    next: Offset,
     /// Records from `next` on.
     ahead: VecDeque<Record>,
     /// When the oldest advance was made that is not saved.
@@ -77,16 +76,20 @@ pub(crate) struct Taken {
 }
 
 impl Cursor {
-    pub(crate) fn new(name: String, stream: Stream, store: Arc<Store>, at: Offset) -> Cursor {
+    pub(crate) fn new(
+        name: String,
+        stream: Stream,
+        source: Arc<Source>,
+        bookmark: Bookmark,
+    ) -> Cursor {
         let state = State {
-            next: at,
             ahead: VecDeque::new(),
             unsaved_since: None,
             interval: None,
             passed_bytes: 0,
             is_dropped: false,
         };
-        Cursor { name, stream, store, saved: AtomicU64::new(at.0), state: Mutex::new(state) }
+        Cursor { name, stream, source, bookmark, state: Mutex::new(state) }
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -94,11 +97,12 @@ impl Cursor {
     }
 
     pub(crate) fn saved(&self) -> Offset {
-        Offset(self.saved.load(Ordering::Acquire))
+        self.bookmark.saved()
     }
 
     pub(crate) fn next(&self) -> Offset {
-        self.state.lock().next
+        let _not_moving = self.state.lock();
+        self.bookmark.position()
     }
 
     pub(crate) fn state(&self) -> &Mutex<State> {
@@ -125,21 +129,21 @@ impl Cursor {
         if count == 0 {
             return Ok(Taken { records: Vec::new(), wants_trim: false });
         }
-        let after = state.next.plus(count as u64);
+        let after = state.ahead[count - 1].offset.plus(1);
         match saves {
             Saves::Each => self.save_at(&mut state, after)?,
             Saves::Every { records, .. } => {
-                let unsaved = state.next.since(self.saved());
+                let unsaved = self.bookmark.position().since(self.saved());
                 if unsaved > 0 && unsaved + count as u64 > u64::from(records.max(1)) {
-                    let near_side = state.next;
+                    let near_side = self.bookmark.position();
                     self.save_at(&mut state, near_side)?;
                 }
                 if state.unsaved_since.is_none() {
-                    state.unsaved_since = Some(self.store.clock().monotonic());
+                    state.unsaved_since = Some(self.source.store.clock().monotonic());
                 }
             }
         }
-        state.next = after;
+        self.bookmark.set(after);
         let overhead = RECORD_OVERHEAD_BYTES * count as u64;
         state.passed_bytes = state.passed_bytes.saturating_add(bytes as u64 + overhead);
         let wants_trim = state.passed_bytes >= TRIM_AFTER_BYTES;
@@ -154,9 +158,9 @@ impl Cursor {
     /// `ahead`. Damage behind good records is told when it is next.
     fn gather(&self, state: &mut State, want: Want) -> Result<(usize, usize), Error> {
         let start = self.stream.trim_offset();
-        if state.next < start {
+        if self.bookmark.position() < start {
             state.ahead.clear();
-            return Err(Error::Trimmed { at: state.next, start });
+            return Err(Error::Trimmed { at: self.bookmark.position(), start });
         }
         let records_max = want.records_max.min(READER_BATCH_RECORDS_MAX);
         let (mut count, mut bytes) = (0_usize, 0_usize);
@@ -182,15 +186,21 @@ impl Cursor {
 
     /// Reads further ahead; false at the end of the stream.
     fn fetch(&self, state: &mut State) -> Result<bool, Error> {
-        let at = state.ahead.back().map_or(state.next, |last| last.offset.plus(1));
-        match self.stream.read(at, AHEAD_BYTES)? {
+        let at = state.ahead.back().map_or(self.bookmark.position(), |last| last.offset.plus(1));
+        match self.source.read(&self.stream, at, AHEAD_BYTES)? {
             Read::Entries(entries) => {
                 // Damage behind good records is told when it is next.
                 let records = Fetched::open(entries, at)?.map_while(Result::ok);
                 state.ahead.extend(records);
                 Ok(true)
             }
-            Read::End(_) => Ok(false),
+            Read::End(end) => {
+                // Offsets without records, such as the marker of the last transaction, are not left as lag.
+                if state.ahead.is_empty() {
+                    self.bookmark.advance(end);
+                }
+                Ok(false)
+            }
             Read::Trimmed(start) => Err(Error::Trimmed { at, start }),
         }
     }
@@ -198,7 +208,6 @@ impl Cursor {
     /// Goes elsewhere, durably.
     pub(crate) fn move_to(&self, state: &mut State, to: Offset) -> Result<(), Error> {
         self.save_at(state, to)?;
-        state.next = to;
         state.ahead.clear();
         Ok(())
     }
@@ -206,10 +215,7 @@ impl Cursor {
     /// Saves everything handed out.
     pub(crate) fn save(&self) -> Result<(), Error> {
         let mut state = self.live()?;
-        if self.saved() == state.next {
-            return Ok(());
-        }
-        let next = state.next;
+        let next = self.bookmark.position();
         self.save_at(&mut state, next)
     }
 
@@ -219,7 +225,7 @@ impl Cursor {
         let mut state = self.state.lock();
         let (Some(since), Some(interval)) = (state.unsaved_since, state.interval) else { return };
         if !state.is_dropped && now.saturating_sub(since) >= interval {
-            let next = state.next;
+            let next = self.bookmark.position();
             let _ = self.save_at(&mut state, next);
         }
     }
@@ -230,9 +236,7 @@ impl Cursor {
     }
 
     fn save_at(&self, state: &mut State, at: Offset) -> Result<(), Error> {
-        let key = position_key(self.stream.id(), &self.name);
-        write(&self.store, Write::put(key, encode_position(at)))?;
-        self.saved.store(at.0, Ordering::Release);
+        self.bookmark.save_at(at)?;
         state.unsaved_since = None;
         Ok(())
     }

@@ -4,12 +4,12 @@
 use bytes::Bytes;
 use thetis_meta::record::{RecordError, RecordKind};
 use thetis_meta::{Component, Key};
-use thetis_types::{Epoch, HeadVersion, Offset, StreamId};
+use thetis_types::{Epoch, HeadVersion, StreamId};
 
 use crate::error::Error;
 
 /// The envelope of a reader's position.
-const POSITION: RecordKind = RecordKind { kind: 0x0601, schema: 1 };
+pub(crate) const POSITION: RecordKind = RecordKind { kind: 0x0601, schema: 1 };
 /// The envelope of what holds for all readers of a stream.
 const POLICY: RecordKind = RecordKind { kind: 0x0602, schema: 1 };
 /// The envelope of a mark on a stream.
@@ -75,17 +75,6 @@ pub(crate) fn named(key: &Key) -> Result<Named, Error> {
     }
 }
 
-pub(crate) fn encode_position(position: Offset) -> Bytes {
-    POSITION.seal(&position.0.to_le_bytes())
-}
-
-pub(crate) fn decode_position(key: &Key, value: &Bytes) -> Result<Offset, Error> {
-    let payload = open(POSITION, key, value)?;
-    let bytes = payload[..].try_into();
-    let bytes = bytes.map_err(|_| damaged(key, format!("{} bytes, not 8", payload.len())))?;
-    Ok(Offset(u64::from_le_bytes(bytes)))
-}
-
 pub(crate) fn encode_policy(trims: bool) -> Bytes {
     POLICY.seal(&[if trims { TRIMS } else { KEEPS }])
 }
@@ -132,12 +121,15 @@ fn open(kind: RecordKind, key: &Key, value: &Bytes) -> Result<Bytes, Error> {
     Ok(payload)
 }
 
-fn damaged(key: &Key, detail: String) -> Error {
+pub(crate) fn damaged(key: &Key, detail: String) -> Error {
     Error::ReaderRecord { key: key.to_string(), detail }
 }
 
 #[cfg(test)]
 mod tests {
+    use thetis_cursor::bookmark::{decode, encode};
+    use thetis_types::Offset;
+
     use super::*;
 
     /// The golden file is the three records one after another.
@@ -147,8 +139,8 @@ mod tests {
         let (position, policy, mark) =
             (golden.slice(..12), golden.slice(12..17), golden.slice(17..));
         let key = position_key(StreamId(7), "billing");
-        assert_eq!(decode_position(&key, &position).unwrap(), Offset(500));
-        assert_eq!(encode_position(Offset(500)), position);
+        assert_eq!(decode(POSITION, &position).unwrap(), Offset(500));
+        assert_eq!(encode(POSITION, Offset(500)), position);
         assert!(decode_policy(&key, &policy).unwrap());
         assert_eq!(encode_policy(true), policy);
         let clean = Mark::Clean(HeadVersion(258), Epoch(3));
@@ -159,16 +151,16 @@ mod tests {
     #[test]
     fn what_is_cut_or_newer_is_refused() {
         let key = policy_key(StreamId(7));
-        for full in [encode_position(Offset(1)), encode_policy(false), encode_mark(Mark::Dirty)] {
+        for full in [encode(POSITION, Offset(1)), encode_policy(false), encode_mark(Mark::Dirty)] {
             for cut in 0..full.len() {
                 let value = full.slice(..cut);
-                assert!(decode_position(&key, &value).is_err());
+                assert!(decode(POSITION, &value).is_err());
                 assert!(decode_policy(&key, &value).is_err());
                 assert!(decode_mark(&key, &value).is_err());
             }
         }
         let newer = RecordKind { schema: 2, ..POSITION }.seal(&[0; 8]);
-        assert!(decode_position(&key, &newer).unwrap_err().to_string().contains("schema 2"));
+        assert!(decode(POSITION, &newer).unwrap_err().contains("schema 2"));
     }
 
     #[test]

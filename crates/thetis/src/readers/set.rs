@@ -8,14 +8,15 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use thetis_meta::{BATCH_WRITES_MAX, KeyRange, PAGE_ITEMS_MAX, Write};
+use thetis_meta::Write;
 use thetis_stream::{Lifecycle, Store, Stream, StreamError};
 use thetis_types::{Offset, StreamId};
 
 use super::cursor::Cursor;
 use super::record::{self, Named};
-use super::{ReaderInfo, write};
+use super::{ReaderInfo, bookmarks};
 use crate::error::Error;
+use crate::source::Source;
 
 /// The most readers of one stream.
 pub const READERS_MAX: usize = 1_000;
@@ -25,7 +26,7 @@ pub const READER_NAME_BYTES_MAX: usize = 249;
 /// All readers of one stream.
 pub(crate) struct ReaderSet {
     stream: Stream,
-    store: Arc<Store>,
+    source: Arc<Source>,
     members: Mutex<Members>,
 }
 
@@ -38,8 +39,8 @@ struct Members {
 }
 
 impl ReaderSet {
-    fn new(stream: Stream, store: Arc<Store>, members: Members) -> ReaderSet {
-        ReaderSet { stream, store, members: Mutex::new(members) }
+    fn new(stream: Stream, source: Arc<Source>, members: Members) -> ReaderSet {
+        ReaderSet { stream, source, members: Mutex::new(members) }
     }
 
     /// The reader of this name; a new one begins at the stream's start, durably.
@@ -50,16 +51,16 @@ impl ReaderSet {
             return Ok(cursor.clone());
         }
         let id = self.stream.id();
-        if members.is_deleted || self.store.get(id).is_none() {
+        if members.is_deleted || self.source.store.get(id).is_none() {
             return Err(StreamError::NotFound { stream: id }.into());
         }
         if members.by_name.len() >= READERS_MAX {
             return Err(Error::TooManyReaders { max: READERS_MAX });
         }
         let at = self.stream.trim_offset();
-        let put = Write::put(record::position_key(id, name), record::encode_position(at));
-        write(&self.store, put)?;
-        let cursor = Cursor::new(name.into(), self.stream.clone(), self.store.clone(), at);
+        let bookmark = bookmarks(&self.source.store).create(record::position_key(id, name), at);
+        bookmark.save()?;
+        let cursor = Cursor::new(name.into(), self.stream.clone(), self.source.clone(), bookmark);
         let cursor = Arc::new(cursor);
         members.by_name.insert(name.into(), cursor.clone());
         Ok(cursor)
@@ -82,7 +83,7 @@ impl ReaderSet {
         let cursor = found.ok_or_else(|| Error::NoReader { name: name.into() })?;
         let mut state = cursor.live()?;
         let mut members = self.members.lock();
-        write(&self.store, Write::delete(record::position_key(self.stream.id(), name)))?;
+        cursor.bookmark.delete()?;
         state.is_dropped = true;
         members.by_name.remove(name);
         Ok(())
@@ -105,7 +106,7 @@ impl ReaderSet {
         let mut members = self.members.lock();
         if members.trims != trims {
             let key = record::policy_key(self.stream.id());
-            write(&self.store, Write::put(key, record::encode_policy(trims)))?;
+            bookmarks(&self.source.store).write(Write::put(key, record::encode_policy(trims)))?;
             members.trims = trims;
         }
         Ok(())
@@ -147,7 +148,7 @@ impl ReaderSet {
             cursor.state().lock().is_dropped = true;
             keys.push(record::position_key(id, &name));
         }
-        delete_all(&self.store, keys)
+        Ok(bookmarks(&self.source.store).delete_all(keys)?)
     }
 }
 
@@ -160,17 +161,9 @@ fn check_name(name: &str) -> Result<(), Error> {
     Err(Error::ReaderName { name: name.into(), fault })
 }
 
-fn delete_all(store: &Store, keys: Vec<thetis_meta::Key>) -> Result<(), Error> {
-    for chunk in keys.chunks(BATCH_WRITES_MAX) {
-        let deletes = chunk.iter().cloned().map(Write::delete).collect();
-        store.meta().batch(deletes)?;
-    }
-    Ok(())
-}
-
 /// The readers of all streams of a store.
 pub(crate) struct Registry {
-    store: Arc<Store>,
+    pub(crate) source: Arc<Source>,
     sets: Mutex<HashMap<StreamId, Arc<ReaderSet>>>,
 }
 
@@ -181,51 +174,47 @@ impl Registry {
     pub(crate) fn open(store: Arc<Store>) -> Result<Registry, Error> {
         let mut found: HashMap<StreamId, Members> = HashMap::new();
         let mut gone = Vec::new();
-        let mut range = Some(KeyRange::under(record::root_key()));
-        while let Some(part) = range {
-            let page = store.meta().range(&part, PAGE_ITEMS_MAX)?;
-            for item in page.items {
-                let named = record::named(&item.key)?;
-                let (Named::Position(id, _) | Named::Policy(id) | Named::Mark(id)) = named;
-                let Some(stream) = store.find(id)? else {
-                    gone.push(item.key);
-                    continue;
-                };
-                let value = &item.stored.value;
-                match named {
-                    Named::Policy(_) => {
-                        found.entry(id).or_default().trims =
-                            record::decode_policy(&item.key, value)?;
-                    }
-                    Named::Position(_, name) => {
-                        let mut at = record::decode_position(&item.key, value)?;
-                        if at > stream.committed_end() && stream.is_end_known() {
-                            at = stream.committed_end();
-                            write(&store, Write::put(item.key, record::encode_position(at)))?;
-                        }
-                        let cursor = Cursor::new(name.clone(), stream, store.clone(), at);
-                        let by_name = &mut found.entry(id).or_default().by_name;
-                        by_name.insert(name, Arc::new(cursor));
-                    }
-                    Named::Mark(_) => {}
+        let source = Arc::new(Source::new(store.clone()));
+        let home = bookmarks(&store);
+        for item in home.records(record::root_key())? {
+            let named = record::named(&item.key)?;
+            let (Named::Position(id, _) | Named::Policy(id) | Named::Mark(id)) = named;
+            let Some(stream) = store.find(id)? else {
+                gone.push(item.key);
+                continue;
+            };
+            let value = &item.stored.value;
+            match named {
+                Named::Policy(_) => {
+                    found.entry(id).or_default().trims = record::decode_policy(&item.key, value)?;
                 }
+                Named::Position(_, name) => {
+                    let bookmark =
+                        home.load(&item).map_err(|why| record::damaged(&item.key, why))?;
+                    if bookmark.position() > stream.committed_end() && stream.is_end_known() {
+                        bookmark.save_at(stream.committed_end())?;
+                    }
+                    let cursor = Cursor::new(name.clone(), stream, source.clone(), bookmark);
+                    let by_name = &mut found.entry(id).or_default().by_name;
+                    by_name.insert(name, Arc::new(cursor));
+                }
+                Named::Mark(_) => {}
             }
-            range = page.next;
         }
-        delete_all(&store, gone)?;
+        home.delete_all(gone)?;
         let set = |(id, members)| {
             let stream = store.get(id)?;
-            Some((id, Arc::new(ReaderSet::new(stream, store.clone(), members))))
+            Some((id, Arc::new(ReaderSet::new(stream, source.clone(), members))))
         };
         let sets = found.into_iter().filter_map(set).collect();
-        Ok(Registry { store, sets: Mutex::new(sets) })
+        Ok(Registry { source, sets: Mutex::new(sets) })
     }
 
     /// The readers of a stream.
     pub(crate) fn of(&self, stream: &Stream) -> Arc<ReaderSet> {
         let new = || {
-            let (stream, store) = (stream.clone(), self.store.clone());
-            Arc::new(ReaderSet::new(stream, store, Members::default()))
+            let (stream, source) = (stream.clone(), self.source.clone());
+            Arc::new(ReaderSet::new(stream, source, Members::default()))
         };
         self.sets.lock().entry(stream.id()).or_insert_with(new).clone()
     }
@@ -260,7 +249,7 @@ impl Registry {
 
     /// Saves every reader whose interval is over.
     pub(crate) fn save_due(&self) {
-        let now = self.store.clock().monotonic();
+        let now = self.source.store.clock().monotonic();
         for set in self.all() {
             let cursors: Vec<_> = set.members.lock().by_name.values().cloned().collect();
             cursors.iter().for_each(|cursor| cursor.save_if_due(now));

@@ -9,8 +9,8 @@ use thetis_meta::Write;
 use super::topic::Topic;
 use super::{Walrus, to_io};
 use crate::error::Error;
+use crate::readers::bookmarks;
 use crate::readers::record::{Mark, decode_mark, encode_mark, mark_key};
-use crate::readers::write;
 
 impl Walrus {
     /// Says that something of the topic is to be done. Creates the topic. Durable when it returns
@@ -44,7 +44,7 @@ impl Walrus {
 
     fn mark(&self, topic: &Topic, mark: Mark) -> Result<(), Error> {
         let key = mark_key(topic.stream.inner().id());
-        Ok(write(self.thetis.catalog().store(), Write::put(key, encode_mark(mark)))?)
+        Ok(bookmarks(self.thetis.catalog().store()).write(Write::put(key, encode_mark(mark)))?)
     }
 
     fn is_clean(&self, topic: &Topic) -> Result<bool, Error> {

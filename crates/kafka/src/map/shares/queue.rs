@@ -191,7 +191,8 @@ impl Queue {
         {
             member
                 .broker
-                .keep_committed(&self.stream, &mut entries)
+                .committed
+                .keep(&self.stream, &mut entries)
                 .map_err(|_unknown| ErrorCode::KafkaStorageError)?;
         }
         Ok(entries)

@@ -1,15 +1,16 @@
 //! What readers of committed records see of a partition: everything below its oldest open transaction, but for the
 //! records of aborted ones.
 //!
-//! Pure, as [`crate::producers`]. The front tells of batches and markers in the order of their offsets.
+//! Pure, and about Kafka's transactions only. The caller tells of batches and markers in the order of their offsets.
 
 mod saved;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use thetis_types::{Offset, planted};
+use thetis_records::kafka::Batch;
+use thetis_types::{Offset, OffsetRange, planted};
 
-pub(crate) use saved::{Confirmation, Saved};
+pub use saved::{Confirmation, LoadError, Saved};
 
 /// Transactions that ended lately, and by which a question is judged whose answer was on its way meanwhile.
 const ENDS_KEPT: usize = 1_000;
@@ -129,10 +130,28 @@ impl Isolation {
         found
     }
 
-    /// Forgets open transactions that begin at `from` or later, before the log is replayed from there: a crash may have lost
-    /// their batches, which then come again at other offsets.
-    pub fn forget_open_from(&mut self, from: Offset) {
+    /// Prepares state that was saved at `covered` for a replay of the log, and returns where that begins. The log may be
+    /// compacted below `sealed_until`.
+    pub fn resume(&mut self, covered: Offset, sealed_until: Offset) -> Offset {
+        // Compaction may have removed the markers of transactions that were open then. Only their batches still tell.
+        let from = if covered < sealed_until { self.stable_end(covered) } else { covered };
+        // A crash may have lost the batches of later ones, which then come again at other offsets.
         self.open.retain(|_, first| *first < from);
+        from
+    }
+
+    /// Takes note of the next batch of the log.
+    pub fn replay(&mut self, batch: &Batch, offsets: OffsetRange) {
+        let (attributes, producer_id) = (batch.header.attributes, batch.header.producer_id);
+        if !attributes.is_transactional() {
+            return;
+        }
+        if let Some(commits) = batch.ends_transaction() {
+            self.marked(Marker { offset: offsets.start, producer_id, commits });
+            self.confirm(offsets.end);
+        } else if !attributes.is_control() {
+            self.wrote(producer_id, offsets.start);
+        }
     }
 
     /// Forgets what nobody can read any more.

@@ -30,7 +30,7 @@ const ABORTED_BYTES: usize = 4 * 8;
 
 /// Why the records cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum LoadError {
+pub enum LoadError {
     /// They cannot be read.
     #[error(transparent)]
     Meta(#[from] MetaError),
@@ -44,7 +44,7 @@ pub(crate) enum LoadError {
 
 /// Which records there are.
 #[derive(Debug, Default)]
-pub(crate) struct Saved {
+pub struct Saved {
     is_there: bool,
     /// The last marker of each page.
     pages: VecDeque<Offset>,
@@ -54,20 +54,21 @@ pub(crate) struct Saved {
 }
 
 /// Tells [`Saved`] that an update was written.
-pub(crate) struct Confirmation {
+pub struct Confirmation {
     certain_until: Arc<AtomicU64>,
     covered: Offset,
 }
 
 impl Confirmation {
-    pub(crate) fn confirm(self) {
+    /// The update is in metadata.
+    pub fn confirm(self) {
         self.certain_until.fetch_max(self.covered.0, Ordering::Relaxed);
     }
 }
 
 impl Saved {
     /// What is there of a stream, and the offset from which on the log is to be replayed.
-    pub(crate) fn load(
+    pub fn load(
         meta: &dyn MetaStore,
         stream: StreamId,
     ) -> Result<Option<(Saved, Isolation, Offset)>, LoadError> {
@@ -93,7 +94,7 @@ impl Saved {
     }
 
     /// What brings the records up to `covered`, below which everything is confirmed, and forgets what lies before `trim`.
-    pub(crate) fn update(
+    pub fn update(
         &mut self,
         stream: StreamId,
         isolation: &mut Isolation,
@@ -125,18 +126,18 @@ impl Saved {
     }
 
     /// To be confirmed once the update up to `covered` is written.
-    pub(crate) fn confirmation(&self, covered: Offset) -> Confirmation {
+    pub fn confirmation(&self, covered: Offset) -> Confirmation {
         Confirmation { certain_until: self.certain_until.clone(), covered }
     }
 
     /// What removes the records.
-    pub(crate) fn removal(self, stream: StreamId) -> impl Iterator<Item = Write> {
+    pub fn removal(self, stream: StreamId) -> impl Iterator<Item = Write> {
         let pages = self.pages.into_iter().map(move |marker| key(stream).number(marker.0));
         std::iter::once(key(stream)).chain(pages).map(Write::delete)
     }
 
     /// What removes the records of streams that are deleted.
-    pub(crate) fn removals(
+    pub fn removals(
         meta: &dyn MetaStore,
         streams: &HashSet<StreamId>,
     ) -> Result<Vec<Write>, MetaError> {

@@ -1,0 +1,152 @@
+//! How Kafka's transactions stand in a stream. A server asks the state that it keeps for its producers; other processes
+//! load that state themselves.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use thetis_meta::MetaStore;
+use thetis_records::kafka::{Batch, BatchHeader};
+use thetis_stream::{Read, ReadError, Stream};
+use thetis_types::{EntryFormat, Offset, OffsetRange, StoredEntry, StreamId};
+
+use crate::isolation::{Aborted, Isolation, Saved};
+use crate::{CommittedError, SCAN_BYTES, State};
+
+/// Streams whose transactions a process without a broker keeps in memory.
+const LOADED_MAX: usize = 10_000;
+
+/// Knows the [`Isolation`] of each stream. Both functions may block, and fail if it cannot be loaded.
+pub trait Transactions: Send + Sync {
+    /// The offset below which all transactions have ended.
+    fn stable_end(&self, stream: &Stream) -> Result<Offset, CommittedError>;
+
+    /// Aborted transactions with records in `range`, in the order of their markers.
+    fn aborted_in(
+        &self,
+        stream: &Stream,
+        range: OffsetRange,
+    ) -> Result<Vec<Aborted>, CommittedError>;
+}
+
+/// The producer of a batch that belongs to a transaction.
+fn producer_of(entry: &StoredEntry) -> Option<i64> {
+    let header =
+        (entry.format == EntryFormat::KafkaBatch).then(|| BatchHeader::read(&entry.payload));
+    header?.ok().filter(|it| it.attributes.is_transactional()).map(|it| it.producer_id)
+}
+
+/// What became of the transactions in the entries of one read.
+pub(crate) struct Outcomes {
+    stable_end: Offset,
+    /// Sorted by producer and marker.
+    aborted: Vec<Aborted>,
+}
+
+impl Outcomes {
+    /// None if no entry belongs to a transaction.
+    pub(crate) fn of(
+        transactions: &dyn Transactions,
+        stream: &Stream,
+        entries: &[StoredEntry],
+    ) -> Result<Option<Outcomes>, CommittedError> {
+        let first = entries.iter().find(|entry| producer_of(entry).is_some());
+        let (Some(first), Some(last)) = (first, entries.last()) else { return Ok(None) };
+        // In this order, a transaction that aborts between the two calls counts as open.
+        let stable_end = transactions.stable_end(stream)?;
+        let range = OffsetRange::new(first.base_offset, last.range().end);
+        let mut aborted = transactions.aborted_in(stream, range)?;
+        aborted.sort_by_key(|it| it.producer_id);
+        Ok(Some(Outcomes { stable_end, aborted }))
+    }
+
+    /// The state of an entry's transaction, if it has one.
+    pub(crate) fn state(&self, entry: &StoredEntry) -> Option<State> {
+        let (producer, at) = (producer_of(entry)?, entry.base_offset);
+        let next = self.aborted.partition_point(|it| (it.producer_id, it.marker) <= (producer, at));
+        Some(match self.aborted.get(next) {
+            _ if entry.range().end > self.stable_end => State::Open,
+            Some(it) if it.producer_id == producer && it.first <= at => State::Aborted,
+            _ => State::Committed,
+        })
+    }
+}
+
+/// The transactions of streams to which no Kafka producer writes.
+pub(crate) struct AtRest {
+    meta: Arc<dyn MetaStore>,
+    /// With the end of the stream at that time.
+    loaded: Mutex<HashMap<StreamId, (Arc<Isolation>, Offset)>>,
+}
+
+impl AtRest {
+    pub(crate) fn new(meta: Arc<dyn MetaStore>) -> AtRest {
+        AtRest { meta, loaded: Mutex::default() }
+    }
+
+    fn of(&self, stream: &Stream) -> Result<(Arc<Isolation>, Offset), CommittedError> {
+        if let Some(known) = self.loaded.lock().get(&stream.id()) {
+            return Ok(known.clone());
+        }
+        let (start, end) = (stream.trim_offset(), stream.committed_end());
+        let saved = Saved::load(&*self.meta, stream.id());
+        let (_, mut isolation, covered) = saved
+            .map_err(|error| CommittedError::Unknown(error.to_string()))?
+            .filter(|(.., covered)| (start..=end).contains(covered))
+            .unwrap_or_default();
+        let from = isolation.resume(covered, stream.open_from());
+        walk(stream, from, |batch, entry| isolation.replay(batch, entry.range()))?;
+        let mut loaded = self.loaded.lock();
+        if loaded.len() >= LOADED_MAX {
+            loaded.clear();
+        }
+        Ok(loaded.entry(stream.id()).or_insert((Arc::new(isolation), end)).clone())
+    }
+}
+
+impl Transactions for AtRest {
+    fn stable_end(&self, stream: &Stream) -> Result<Offset, CommittedError> {
+        self.of(stream).map(|(isolation, end)| isolation.stable_end(end))
+    }
+
+    fn aborted_in(
+        &self,
+        stream: &Stream,
+        range: OffsetRange,
+    ) -> Result<Vec<Aborted>, CommittedError> {
+        self.of(stream).map(|(isolation, _)| isolation.aborted_in(range.start, range.end))
+    }
+}
+
+/// Shows every batch from `at` to the committed end that can be read. One that is damaged for good takes no part: a
+/// partition that refused all producers for it would lose more than it protects. Whoever wrote the lost batch
+/// last is told that the next one is out of order, and begins anew.
+///
+/// # Errors
+/// The stream cannot be read now.
+pub fn walk(
+    stream: &Stream,
+    mut at: Offset,
+    mut show: impl FnMut(&Batch, &StoredEntry),
+) -> Result<(), ReadError> {
+    loop {
+        match stream.read(at, SCAN_BYTES) {
+            Err(error) => {
+                at = error.behind().ok_or_else(|| error.clone())?;
+                tracing::warn!(stream = %stream.id(), %error, "producers are known without a lost batch");
+            }
+            Ok(Read::End(_)) => return Ok(()),
+            Ok(Read::Trimmed(start)) => at = start,
+            Ok(Read::Entries(entries)) => {
+                for entry in entries {
+                    at = entry.range().end;
+                    if entry.format == EntryFormat::KafkaBatch
+                        && let Ok(header) = BatchHeader::read(&entry.payload)
+                    {
+                        show(&Batch { header, bytes: entry.payload.clone() }, &entry);
+                    }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! The one filter of transactions, for every way to read a stream: a reader stops at an open transaction, and gets no
+//! records of aborted ones. The protocol servers begin and end transactions; this crate finds out how they stand.
+//!
+//! | reader | calls |
+//! |---|---|
+//! | Pulsar's subscriptions, Kafka's share groups | [`Committed::keep`] |
+//! | Kafka's Fetch | [`Committed::keep_for_fetch`] |
+//! | Kafka's ListOffsets | [`Committed::stable_end`] |
+//! | the library, the text protocol | [`Committed::read_plain`] |
+
+pub mod isolation;
+pub mod kafka;
+pub mod pulsar;
+
+use std::sync::Arc;
+
+use thetis_meta::{MetaError, MetaStore};
+use thetis_records::convert::{ConvertError, to_values};
+use thetis_records::kafka::empty;
+use thetis_stream::{Read, ReadError, Stream};
+use thetis_types::clock::Clock;
+use thetis_types::{EntryFormat, ErrorKind, Offset, OffsetRange, StoredEntry};
+
+/// Why a reader gets nothing.
+#[derive(Debug, thiserror::Error)]
+pub enum CommittedError {
+    /// The stream cannot be read.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    /// Metadata failed or cannot be understood.
+    #[error(transparent)]
+    Meta(#[from] MetaError),
+    /// The state of Kafka's transactions cannot be loaded.
+    #[error("the transactions of the stream are not known: {0}")]
+    Unknown(String),
+    /// A producer has sent an entry whose records cannot be read.
+    #[error("the records at {offsets} are malformed: {source}")]
+    Malformed {
+        /// Those of the entry.
+        offsets: OffsetRange,
+        /// What is wrong.
+        source: ConvertError,
+    },
+}
+
+impl CommittedError {
+    /// What the caller should do.
+    #[must_use]
+    pub fn kind(&self) -> ErrorKind {
+        match self {
+            CommittedError::Read(error) => error.kind(),
+            CommittedError::Meta(error) => error.kind(),
+            CommittedError::Unknown(_) => ErrorKind::Unavailable,
+            CommittedError::Malformed { .. } => ErrorKind::Corrupt,
+        }
+    }
+}
+
+/// How a transaction stands.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum State {
+    /// Readers wait for it.
+    Open,
+    /// Readers get its records.
+    Committed,
+    /// Readers skip its records.
+    Aborted,
+}
+
+/// An entry at which a reader has to wait.
+#[derive(Clone, Copy, Debug)]
+pub struct Undecided {
+    /// Where it begins.
+    pub at: Offset,
+    /// Its transaction, if that is Pulsar's: nothing is appended to the stream when it ends.
+    pub pulsar: Option<pulsar::TransactionId>,
+}
+
+/// The filter. A process has one for all its streams. Every function may block.
+pub struct Committed {
+    kafka: Box<dyn kafka::Transactions>,
+    pulsar: pulsar::Transactions,
+}
+
+impl std::fmt::Debug for Committed {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Committed").finish_non_exhaustive()
+    }
+}
+
+impl Committed {
+    /// The filter of a process that serves Kafka's producers.
+    pub fn new(
+        meta: Arc<dyn MetaStore>,
+        clock: Arc<dyn Clock>,
+        kafka: impl kafka::Transactions + 'static,
+    ) -> Committed {
+        Committed { kafka: Box::new(kafka), pulsar: pulsar::Transactions::new(meta, clock) }
+    }
+
+    /// The filter of a process that does not. Kafka's transactions stay as the last server left them.
+    #[must_use]
+    pub fn without_broker(meta: Arc<dyn MetaStore>, clock: Arc<dyn Clock>) -> Committed {
+        Committed::new(meta.clone(), clock, kafka::AtRest::new(meta))
+    }
+
+    /// Pulsar's transactions.
+    #[must_use]
+    pub fn pulsar(&self) -> &pulsar::Transactions {
+        &self.pulsar
+    }
+
+    /// Cuts `entries` off at the first that is undecided, and replaces aborted ones with Kafka batches that have no records.
+    ///
+    /// # Errors
+    /// The state of a transaction is not known. No entry may be given out then.
+    pub fn keep(
+        &self,
+        stream: &Stream,
+        entries: &mut Vec<StoredEntry>,
+    ) -> Result<Option<Undecided>, CommittedError> {
+        let kafka = kafka::Outcomes::of(&*self.kafka, stream, entries)?;
+        self.filter(stream, entries, kafka.as_ref())
+    }
+
+    /// [`Committed::keep`] without Kafka's transactions, which a client of Fetch is told of and filters itself.
+    ///
+    /// # Errors
+    /// As [`Committed::keep`].
+    pub fn keep_for_fetch(
+        &self,
+        stream: &Stream,
+        entries: &mut Vec<StoredEntry>,
+    ) -> Result<Option<Undecided>, CommittedError> {
+        self.filter(stream, entries, None)
+    }
+
+    fn filter(
+        &self,
+        stream: &Stream,
+        entries: &mut Vec<StoredEntry>,
+        kafka: Option<&kafka::Outcomes>,
+    ) -> Result<Option<Undecided>, CommittedError> {
+        for (index, entry) in entries.iter_mut().enumerate() {
+            let pulsar = pulsar::transaction_of(entry);
+            let state = match pulsar {
+                Some(id) => Some(self.pulsar.state(id)?),
+                None => kafka.and_then(|outcomes| outcomes.state(entry)),
+            };
+            match state {
+                None => {}
+                Some(State::Open) => {
+                    let at = entry.base_offset;
+                    entries.truncate(index);
+                    return Ok(Some(Undecided { at, pulsar }));
+                }
+                // If it was trimmed since it was read, its abort may be forgotten.
+                Some(State::Committed) if entry.range().end > stream.trim_offset() => {}
+                Some(State::Committed | State::Aborted) => {
+                    entry.payload = empty(entry.record_count).expect("an entry has an offset");
+                    entry.format = EntryFormat::KafkaBatch;
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// The first offset of the oldest open transaction; without one, the end of the stream.
+    ///
+    /// # Errors
+    /// The state of a transaction is not known.
+    pub fn stable_end(&self, stream: &Stream) -> Result<Offset, CommittedError> {
+        let end = self.kafka.stable_end(stream)?;
+        Ok(self.pulsar.stable_end(stream, end)?.max(stream.trim_offset()))
+    }
+
+    /// [`Stream::read`] for readers of values. The entries are plain, and there may be gaps before and between them.
+    /// [`Read::End`] says where to go on: at the end of the stream, or at an open transaction.
+    ///
+    /// # Errors
+    /// The next entry cannot be read, or the state of a transaction is not known.
+    pub fn read_plain(
+        &self,
+        stream: &Stream,
+        mut from: Offset,
+        mut bytes_max: usize,
+    ) -> Result<Read, CommittedError> {
+        let values_bytes_max = bytes_max;
+        loop {
+            let mut entries = match stream.read(from, bytes_max)? {
+                Read::Entries(entries) if !entries.iter().all(is_plain) => entries,
+                read => return Ok(read),
+            };
+            let undecided = self.keep(stream, &mut entries)?;
+            let end = entries.last().map_or(from, |last| last.range().end);
+            let plain = plain_entries(entries, from, values_bytes_max)?;
+            if !plain.is_empty() {
+                return Ok(Read::Entries(plain));
+            }
+            if undecided.is_some() {
+                return Ok(Read::End(end));
+            }
+            // An aborted transaction may be long.
+            (from, bytes_max) = (end, bytes_max.saturating_mul(2).min(SCAN_BYTES));
+        }
+    }
+}
+
+/// Bytes of one read while a stream is searched.
+const SCAN_BYTES: usize = 4 << 20;
+
+fn is_plain(entry: &StoredEntry) -> bool {
+    matches!(entry.format, EntryFormat::Record | EntryFormat::Records)
+}
+
+/// Converts entries until there are `bytes_max`, since compressed ones grow. A malformed one is reported when it is next.
+fn plain_entries(
+    entries: Vec<StoredEntry>,
+    from: Offset,
+    bytes_max: usize,
+) -> Result<Vec<StoredEntry>, CommittedError> {
+    let (mut plain, mut bytes) = (Vec::new(), 0);
+    for entry in entries {
+        let offsets = entry.range();
+        let values = match if is_plain(&entry) { Ok(vec![entry]) } else { to_values(&entry) } {
+            Ok(values) => values,
+            Err(_) if !plain.is_empty() => break,
+            Err(source) => return Err(CommittedError::Malformed { offsets, source }),
+        };
+        for value in values.into_iter().filter(|value| value.range().end > from) {
+            bytes += size_of::<StoredEntry>() + value.payload.len();
+            plain.push(value);
+        }
+        if bytes > bytes_max {
+            break;
+        }
+    }
+    Ok(plain)
+}
