@@ -151,3 +151,18 @@ fn plain_readers_see_only_what_is_committed() {
         assert_eq!(through_text(&mut text(&server), "mixed"), seen);
     }
 }
+
+#[test]
+fn a_full_subscription_gets_only_its_gaps() {
+    let fill = |server: &Server| {
+        let mut text = text(server);
+        text.register("gaps", None).unwrap();
+        for _ in 0..245 {
+            text.append("gaps", &[""; 4_096]).unwrap();
+        }
+        text.put("gaps", "new").unwrap();
+    };
+    let started = start("a_full_subscription_gets_only_its_gaps", "ranges", fill);
+    let Some((_server, clients)) = started else { return };
+    clients.finish();
+}

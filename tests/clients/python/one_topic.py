@@ -148,4 +148,18 @@ def transactions():
     writer.send(f"{9:020}")
 
 
+def ranges():
+    """The consumer's first permits cover 245 batches of 4 096 records. It acknowledges every second record."""
+    reader = wire.Consumer(address, "gaps", wire.SHARED)
+    ids = [reader.receive()[0] for _ in range(245)]
+    halves = [it | {5: [int("01" * 32, 2)] * 64} for it in ids]
+    reader.acknowledge(halves)
+    reader.tell(wire.FLOW, {1: 1, 2: 100_000})
+    for place in ids[:3]:
+        reader.tell(wire.REDELIVER, {1: 1, 2: place})
+        same(reader.receive()[0], place)
+    reader.acknowledge(ids[0])
+    assert reader.receive()[1].endswith("new")
+
+
 globals()[case]()
