@@ -11,11 +11,11 @@ use crate::cluster::await_copies;
 use crate::tls::{Files, await_log, thetis};
 
 /// An authority, and certificates for the nodes one, two and three.
-struct Authority(TempDir);
+pub(crate) struct Authority(TempDir);
 
 impl Authority {
     /// Runs the commands of `docs/operations/cluster.md`.
-    fn new() -> Authority {
+    pub(crate) fn new() -> Authority {
         let page = repository().join("docs/operations/cluster.md");
         let page = std::fs::read_to_string(page).expect("the page is there");
         let blocks = page.split("```sh\n").filter_map(|block| block.split("```").next());
@@ -29,7 +29,7 @@ impl Authority {
     }
 
     /// The flags of a node that trusts `authority`.
-    fn flags(&self, node: &str, authority: &Authority) -> Vec<String> {
+    pub(crate) fn flags(&self, node: &str, authority: &Authority) -> Vec<String> {
         let path = |directory: &Path, name: &str| directory.join(name).display().to_string();
         let own = self.0.path();
         vec![

@@ -10,6 +10,7 @@ use thetis_e2e::server::{Server, Stop, free_address};
 use thetis_e2e::{pulsar, repository, reproduce, say};
 
 use crate::cluster::{await_copies, await_takeover};
+use crate::cluster_tls::Authority;
 use crate::soak::memory_bytes;
 
 /// Messages of one batch, as the client program sends them.
@@ -130,13 +131,17 @@ fn policies_limit_backlogs() {
 }
 
 #[test]
-fn transactions_outlive_the_loss_of_a_node() {
-    const TEST: &str = "pulsar::transactions_outlive_the_loss_of_a_node";
+fn any_node_administers_and_transactions_outlive_one() {
+    const TEST: &str = "pulsar::any_node_administers_and_transactions_outlive_one";
     let (meeting, admins) = (free_address(), [free_address(), free_address(), free_address()]);
-    let nodes = [("--cluster", 0), ("--join", 1), ("--join", 2)]
-        .map(|(flag, n)| Node::start(TEST, &[flag, &meeting, "--admin", &admins[n]]));
+    let authority = Authority::new();
+    let nodes = [("--cluster", 0), ("--join", 1), ("--join", 2)].map(|(flag, n)| {
+        let tls = authority.flags(["one", "two", "three"][n], &authority);
+        Node::start(TEST, &[flag, &meeting, "--admin", &admins[n], &tls[0], &tls[1], &tls[2]])
+    });
     let [Some(mut first), Some(mut second), Some(_third)] = nodes else { return };
     await_copies(&admins);
+    first.run("any_node");
     first.run_with("transactions", |_| {
         second.server.stop(Stop::Kill);
         await_takeover(&admins[0]);
@@ -172,6 +177,33 @@ fn tokens_are_signed_with_the_secret() {
         return;
     };
     node.run("tokens");
+}
+
+#[test]
+fn permissions_are_rules() {
+    let secret = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&secret, [b's'; 32]).unwrap();
+    let secret = format!("--pulsar-token-secret-file={}", secret.path().display());
+    let flags = ["--access-obey-rules=true", "--access-super-users=User:root", &secret];
+    let Some(mut node) = Node::start("pulsar::permissions_are_rules", &flags) else { return };
+    node.run("permissions");
+}
+
+#[test]
+fn dynamic_settings_take_effect() {
+    let Some(mut node) = Node::start("pulsar::dynamic_settings_take_effect", &[]) else { return };
+    node.run("configuration");
+}
+
+#[test]
+fn positions_are_exact() {
+    let flags = ["--pulsar-message-size-max=64KiB"];
+    let Some(mut node) = Node::start("pulsar::positions_are_exact", &flags) else { return };
+    let mut stops = [Stop::Kill, Stop::Term].into_iter();
+    node.run_with("positions_after_reload", |server| server.restart(stops.next().unwrap()));
+    for case in ["skipping", "last_message", "unordered_times", "refused_chunks"] {
+        node.run(case);
+    }
 }
 
 #[test]
@@ -222,14 +254,15 @@ fn both_answer_alike() {
 }
 
 fn check_with_java(address: &str) {
+    java("client", "Checks", &[&format!("pulsar://{address}")]);
+}
+
+/// Runs a program with the jars of a part of Pulsar.
+fn java(part: &str, program: &str, arguments: &[&str]) {
     let mut java = Command::new("java");
-    java.args([
-        "-XX:TieredStopAtLevel=1",
-        "-cp",
-        ".tools/pulsar-client/*",
-        "tests/clients/pulsar/Checks.java",
-    ]);
-    java.arg(format!("pulsar://{address}")).current_dir(repository());
+    java.args(["-XX:TieredStopAtLevel=1", "-cp", &format!(".tools/pulsar-{part}/*")]);
+    java.arg(format!("tests/clients/pulsar/{program}.java"));
+    java.args(arguments).current_dir(repository());
     Driver::spawn(&mut java).finish().iter().for_each(|line| say(line));
 }
 
@@ -238,4 +271,13 @@ fn check_with_java(address: &str) {
 fn the_java_client_works() {
     let Some(node) = Node::start("pulsar::the_java_client_works", &[]) else { return };
     check_with_java(&node.address);
+}
+
+#[test]
+#[ignore = "needs pulsar-admin: cargo xtask conformance pulsar"]
+fn pulsar_admin_works() {
+    let flags = ["--access-obey-rules=true", "--access-super-users=User:ANONYMOUS"];
+    let Some(node) = Node::start("pulsar::pulsar_admin_works", &flags) else { return };
+    let (service, http) = (format!("pulsar://{}", node.address), format!("http://{}", node.http));
+    java("tools", "Admin", &[&service, &http, "tests/clients/pulsar/admin.txt"]);
 }

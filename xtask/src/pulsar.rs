@@ -12,6 +12,7 @@ const COMPARISON: &str = "pulsar::both_answer_alike";
 
 /// Runs all tests with Pulsar's clients. True when they pass.
 pub(crate) fn conformance(repository: &Path) -> Result<bool> {
+    tools::pulsar(repository, "tools")?;
     run(repository, &["pulsar::", "--skip", COMPARISON])
 }
 

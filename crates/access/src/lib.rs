@@ -192,7 +192,11 @@ impl Access {
         written.and(self.read())
     }
 
-    fn read(&self) -> Result<(), MetaError> {
+    /// Takes over the changes of other nodes now.
+    ///
+    /// # Errors
+    /// Metadata failed, or has records that this release does not understand.
+    pub fn read(&self) -> Result<(), MetaError> {
         let _reading = self.reading.lock();
         let state = record::read(&*self.meta, self.settings.allows_without_rules)?;
         self.has_quotas.store(!state.quotas.is_empty(), Ordering::Relaxed);

@@ -256,7 +256,20 @@ impl Rules {
             let ends = name.char_indices().map(|(at, letter)| at + letter.len_utf8());
             let prefixes = ends.filter_map(|end| prefixed.get(&name[..end]));
             let whole = [name, ANY_NAME].into_iter().filter_map(|name| literal.get(name));
-            whole.chain(prefixes).flatten()
+            let path = if resource == Resource::Topic { hidden_path(name) } else { "" };
+            let spaces = path.match_indices('/').filter_map(|(at, _)| prefixed.get(&path[..=at]));
+            whole.chain(prefixes).chain(spaces).flatten()
         })
+    }
+}
+
+/// Pulsar's `TENANT/NAMESPACE/` of a topic whose name does not begin with it, so that a rule about a tenant or a namespace
+/// covers all of its topics. Kafka's names have no slash, so its rules keep their meaning. The server's own topics, which
+/// begin with two underscores, are in no namespace.
+fn hidden_path(topic: &str) -> &str {
+    match topic.strip_prefix("non-persistent://") {
+        Some(path) => path,
+        None if topic.contains('/') || topic.starts_with("__") => "",
+        None => "public/default/",
     }
 }

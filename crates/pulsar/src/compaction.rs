@@ -2,7 +2,6 @@
 //! compacted. Nothing is rewritten: a subscription that asks for this view begins with the superseded messages finished.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use serde_json::Value;
@@ -13,8 +12,6 @@ use thetis_types::{Offset, OffsetRange};
 
 use crate::error::Refused;
 use crate::front::Front;
-use crate::http::each;
-use crate::names::TopicName;
 use crate::partition::Partition;
 use crate::policies::Kind;
 
@@ -24,25 +21,26 @@ const HORIZON: &str = "compactedTo";
 /// Bytes read at a time.
 const READ_BYTES: usize = 4 << 20;
 
-/// Compacts a topic, all that is there now.
-pub(crate) fn compact(front: &Arc<Front>, name: &TopicName) -> Result<(), Refused> {
-    for partition in each(front, name)? {
-        let end = Value::from(partition.stream.committed_end().0);
-        front.change_policies(Kind::Topic, &partition.name.to_string(), |policies| {
-            policies.insert(HORIZON.to_owned(), end.clone());
-        })?;
-    }
-    Ok(())
+/// Compacts a partition, all that is there now.
+pub(crate) fn compact(front: &Front, partition: &Partition) -> Result<(), Refused> {
+    let end = Value::from(partition.stream.committed_end().0);
+    front.change_policies(Kind::Topic, &partition.name.to_string(), |policies| {
+        policies.insert(HORIZON.to_owned(), end.clone());
+    })
 }
 
-/// The messages of a partition that its compacted view does not have. Blocks.
+/// How far a partition is compacted, if at all. Blocks.
+pub(crate) fn horizon(front: &Front, partition: &Partition) -> Result<Option<Offset>, Refused> {
+    let policies = front.policies(Kind::Topic, &partition.name.to_string())?;
+    Ok(policies.and_then(|policies| policies.get(HORIZON)?.as_u64()).map(Offset))
+}
+
+/// The messages of a partition that its compacted view does not have, in order. Blocks.
 pub(crate) fn superseded(
     front: &Front,
     partition: &Partition,
 ) -> Result<Vec<OffsetRange>, Refused> {
-    let policies = front.policies(Kind::Topic, &partition.name.to_string())?;
-    let horizon = policies.and_then(|policies| policies.get(HORIZON)?.as_u64());
-    let Some(horizon) = horizon.map(Offset) else { return Ok(Vec::new()) };
+    let Some(horizon) = horizon(front, partition)? else { return Ok(Vec::new()) };
     let mut last: HashMap<Bytes, Offset> = HashMap::new();
     let mut gone = Vec::new();
     let mut at = partition.stream.trim_offset();
@@ -77,5 +75,7 @@ pub(crate) fn superseded(
             }
         }
     }
-    Ok(gone.into_iter().map(|offset| OffsetRange::at(offset, 1)).collect())
+    gone.sort_unstable();
+    let runs = gone.chunk_by(|a, b| a.plus(1) == *b);
+    Ok(runs.map(|run| OffsetRange::at(run[0], run.len() as u64)).collect())
 }

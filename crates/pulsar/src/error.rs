@@ -26,6 +26,11 @@ impl Refused {
         Refused::new(ServerError::TopicNotFound, format!("there is no topic {name}"))
     }
 
+    /// There is no such subscription.
+    pub(crate) fn subscription(name: &str) -> Refused {
+        Refused::new(ServerError::SubscriptionNotFound, format!("there is no subscription {name}"))
+    }
+
     /// The client has to look for the topic again.
     pub(crate) fn elsewhere() -> Refused {
         Refused::new(

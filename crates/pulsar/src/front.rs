@@ -1,17 +1,18 @@
 //! What all connections of the node share: topics, their partitions as this protocol sees them, cursors, settings.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use thetis_access::{Access, Caller, Operation, Resource, TokenSecret};
 use thetis_catalog::config::{DURABILITY, PARTITIONED, RETENTION_MS};
 use thetis_catalog::{Catalog, CatalogError, Configs, Format, Partitions, Topic, TopicSpec};
 use thetis_committed::Committed;
 use thetis_cursor::Cursors;
 use thetis_net::Clients;
+use thetis_net::tls::NodeTls;
 use thetis_stream::{Append, AppendError, Appending, Patience, Stream};
 use thetis_types::{ShardId, StreamId};
 use tokio::sync::mpsc::unbounded_channel;
@@ -34,6 +35,8 @@ pub struct Settings {
     pub advertised: Option<(String, u16)>,
     /// Where they are told to connect if they want TLS.
     pub advertised_tls: Option<(String, u16)>,
+    /// What this node shows the other nodes of its cluster, if they have certificates.
+    pub nodes: Option<NodeTls>,
     /// Users and rules.
     pub access: Arc<Access>,
     /// Whether clients have to prove that they are a user.
@@ -42,7 +45,8 @@ pub struct Settings {
     pub token_secret: Option<TokenSecret>,
     /// Bytes of a message that clients are told to stay within; at most [`crate::wire::MESSAGE_BYTES_MAX`].
     pub message_bytes_max: u64,
-    /// Whether a topic that does not exist is made when somebody writes to it or reads it.
+    /// Whether a topic that does not exist is made when somebody writes to it or reads it, unless administrators say
+    /// otherwise.
     pub auto_create_topics: bool,
     /// Connections at a time.
     pub connections_max: usize,
@@ -60,8 +64,6 @@ pub struct Front {
     partitions: Mutex<HashMap<StreamId, Arc<Partition>>>,
     pub(crate) transactions: Arc<Transactions>,
     next_number: AtomicU64,
-    /// Those that are known to be there.
-    pub(crate) namespaces: RwLock<HashSet<String>>,
 }
 
 impl Front {
@@ -75,7 +77,6 @@ impl Front {
             cursors: Mutex::default(),
             partitions: Mutex::default(),
             next_number: AtomicU64::new(1),
-            namespaces: RwLock::default(),
         });
         if front.catalog.is_clustered() {
             front.follow_catalog();
@@ -124,13 +125,27 @@ impl Front {
         Ok(found.filter(|topic| Front::serves(topic)))
     }
 
+    /// Takes over what other nodes have just done to a topic.
+    pub(crate) fn refresh(&self, name: &TopicName) -> Result<(), Refused> {
+        tokio::task::block_in_place(|| self.catalog.look(&name.whole().stored()))?;
+        Ok(())
+    }
+
+    /// The same for all topics.
+    pub(crate) fn refresh_all(&self) -> Result<(), Refused> {
+        if self.catalog.is_clustered() {
+            tokio::task::block_in_place(|| self.catalog.refresh())?;
+        }
+        Ok(())
+    }
+
     /// Whether clients of this protocol see a topic.
     pub(crate) fn serves(topic: &Topic) -> bool {
         !topic.is_internal() && !matches!(topic.partitions, Partitions::Segments(_))
     }
 
     /// The topics that `is_wanted`, and how many partitions each has for clients.
-    fn counts(&self, is_wanted: impl Fn(&TopicName) -> bool) -> Vec<(TopicName, u32)> {
+    pub(crate) fn counts(&self, is_wanted: impl Fn(&TopicName) -> bool) -> Vec<(TopicName, u32)> {
         let topics = self.catalog.list();
         let served = topics.iter().filter(|it| Front::serves(it));
         let named = served
@@ -181,9 +196,9 @@ impl Front {
                 Some(topic) if Front::partition_count(&topic) > 0 => {
                     return Err(Refused::topic(name));
                 }
-                _ => (self.make(name, creates)?, None),
+                _ => (self.make(name, creates, None)?, None),
             },
-            (None, None) => (self.make(name, creates)?, None),
+            (None, None) => (self.make(name, creates, None)?, None),
         };
         let place = index.unwrap_or(0).cast_signed();
         let stream = topic.partition(place).ok_or_else(Refused::elsewhere)?;
@@ -209,11 +224,16 @@ impl Front {
         Ok(partition.clone())
     }
 
-    fn make(&self, name: &TopicName, creates: bool) -> Result<Arc<Topic>, Refused> {
-        if !creates || !self.settings.auto_create_topics {
+    fn make(
+        &self,
+        name: &TopicName,
+        creates: bool,
+        partitions: Option<u32>,
+    ) -> Result<Arc<Topic>, Refused> {
+        if !creates || !self.configuration_of(name)?.get::<bool>("allowAutoTopicCreation") {
             return Err(Refused::topic(name));
         }
-        match self.create(name, None)? {
+        match self.create(name, partitions)? {
             Some(made) => Ok(made),
             // Somebody else was faster.
             None => self.topic(name)?.ok_or_else(|| Refused::topic(name)),
@@ -224,7 +244,7 @@ impl Front {
     pub(crate) fn create_if_missing(&self, name: &TopicName) -> Result<(), Refused> {
         let whole = name.partition().map(|(topic, _)| self.topic(&topic)).transpose()?.flatten();
         if whole.is_none() && self.topic(name)?.is_none() {
-            self.make(name, true)?;
+            self.make(name, true, self.configuration_of(name)?.partitions(name))?;
         }
         Ok(())
     }
@@ -237,6 +257,7 @@ impl Front {
         partitions: Option<u32>,
     ) -> Result<Option<Arc<Topic>>, Refused> {
         self.check_namespace(name)?;
+        self.check_room(name, partitions.unwrap_or(1))?;
         let mut configs = vec![(RETENTION_MS.to_owned(), "-1".to_owned())];
         if !name.is_persistent {
             configs.push((DURABILITY.to_owned(), "memory".to_owned()));
@@ -287,13 +308,26 @@ impl Front {
         if name.is_coordinator() {
             return Ok(1);
         }
-        Front::allow(caller, Operation::Describe, name)?;
         self.check_namespace(name)?;
-        match self.topic(name)? {
-            Some(topic) => Ok(Front::partition_count(&topic)),
-            None if may_create && self.settings.auto_create_topics => Ok(0),
-            None => self.place_of(name)?.map(|_| 0).ok_or_else(|| Refused::topic(name)),
+        Front::allow(caller, Operation::Describe, name)?;
+        if let Some(topic) = self.topic(name)? {
+            return Ok(Front::partition_count(&topic));
         }
+        if self.place_of(name)?.is_some() {
+            return Ok(0);
+        }
+        let configuration = self.configuration_of(name)?;
+        if !(may_create && configuration.get("allowAutoTopicCreation")) {
+            return Err(Refused::topic(name));
+        }
+        let Some(count) = configuration.partitions(name) else { return Ok(0) };
+        // From here on the client names only the partitions, so this is the first use of the topic.
+        Front::allow(caller, Operation::Read, name).or(Front::allow(
+            caller,
+            Operation::Write,
+            name,
+        ))?;
+        Ok(Front::partition_count(&*self.make(name, true, Some(count))?))
     }
 
     /// The stream of a topic or partition, on whichever node it is.
@@ -328,8 +362,8 @@ impl Front {
         if name.is_coordinator() {
             return Ok(self.service_urls());
         }
-        Front::allow(caller, Operation::Describe, name)?;
         self.check_namespace(name)?;
+        Front::allow(caller, Operation::Describe, name)?;
         // One that does not exist may be made anywhere.
         let Some(thetis_catalog::Partition::Elsewhere(stream)) = self.place_of(name)? else {
             return Ok(self.service_urls());

@@ -3,17 +3,21 @@
 //! | path | module |
 //! |---|---|
 //! | `/lookup/v2/topic/...` | here |
-//! | `/admin/v2/persistent/...`, `non-persistent` | `topics`, `subscriptions` |
+//! | `/admin/v2/persistent/...`, `non-persistent` | `topics`, and through `forward`, `partitions` |
 //! | `/admin/v2/schemas/...` | `schemas` |
-//! | `/admin/v2/clusters`, `tenants`, `namespaces`, `brokers` | `spaces` |
-//! | policies of all these | `policies` |
+//! | `/admin/v2/clusters`, `tenants`, `namespaces` | `spaces` |
+//! | `/admin/v2/brokers` | `brokers` |
+//! | policies and permissions of namespaces and topics | `policies`, `permissions` |
 //! | `/admin/v3/transactions/transactionMetadata/...` | `stats` |
 
+mod brokers;
+mod forward;
+mod partitions;
+mod permissions;
 mod policies;
 mod schemas;
 mod spaces;
 mod stats;
-mod subscriptions;
 mod topics;
 
 use std::net::SocketAddr;
@@ -23,7 +27,7 @@ use axum::Json;
 use axum::body::{Bytes, to_bytes};
 use axum::extract::Request;
 use axum::http::header::AUTHORIZATION;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use axum::http::{Extensions, HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -32,8 +36,9 @@ use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use percent_encoding::percent_decode_str;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use thetis_access::{Caller, Operation};
+use thetis_access::Caller;
 use thetis_net::tls::Tls;
 use thetis_net::{Connection, told_to_stop};
 use tokio::net::TcpListener;
@@ -50,18 +55,31 @@ const BODY_BYTES_MAX: usize = 1 << 20;
 /// A request taken apart.
 struct Asked<'a> {
     method: Method,
-    /// The parts of its path behind `/admin/v2`, decoded.
+    /// The parts of its path that are still to be matched, decoded.
     path: &'a [&'a str],
     query: Vec<(String, String)>,
     body: Bytes,
 }
 
-impl Asked<'_> {
+impl<'a> Asked<'a> {
+    /// A request without parameters and body.
+    fn plain(method: Method, path: &'a [&'a str]) -> Asked<'a> {
+        Asked { method, path, query: Vec::new(), body: Bytes::new() }
+    }
+
+    /// The same request with another path.
+    fn at<'b>(&self, path: &'b [&'b str]) -> Asked<'b> {
+        Asked {
+            method: self.method.clone(),
+            path,
+            query: self.query.clone(),
+            body: self.body.clone(),
+        }
+    }
+
     /// What the body says.
     fn read<T: DeserializeOwned>(&self) -> Result<T, Failure> {
-        serde_json::from_slice(&self.body).map_err(|error| {
-            Failure::new(StatusCode::BAD_REQUEST, format!("the body cannot be read: {error}"))
-        })
+        serde_json::from_slice(&self.body).map_err(|error| Failure::unreadable(&error))
     }
 
     fn parameter(&self, name: &str) -> Option<&str> {
@@ -74,15 +92,18 @@ impl Asked<'_> {
 }
 
 /// What is answered.
+#[derive(Serialize, Deserialize)]
 enum Answer {
     /// It is done.
     Done,
+    /// The same for a setting, where tools expect 200 and no content type.
+    Set,
     /// This is it.
     Is(Value),
     /// This is it, and it is not JSON.
-    Text(&'static str),
+    Text(String),
     /// A message, and what is said of it.
-    Message(Vec<(String, String)>, Bytes),
+    Message(Vec<(String, String)>, Vec<u8>),
 }
 
 /// Why not.
@@ -94,6 +115,10 @@ struct Failure {
 impl Failure {
     fn new(status: StatusCode, reason: impl Into<String>) -> Failure {
         Failure { status, reason: reason.into() }
+    }
+
+    fn unreadable(error: &serde_json::Error) -> Failure {
+        Failure::new(StatusCode::BAD_REQUEST, format!("the body cannot be read: {error}"))
     }
 
     /// There is no such path.
@@ -119,7 +144,7 @@ impl From<Refused> for Failure {
     }
 }
 
-pub(crate) use topics::each;
+pub use forward::{NODES, serve_nodes};
 
 type Answered = Result<Answer, Failure>;
 
@@ -178,6 +203,7 @@ async fn answer(
         |Failure { status, reason }| (status, Json(json!({ "reason": reason }))).into_response();
     match act(front, host, subject, request).await {
         Ok(Answer::Done) => StatusCode::NO_CONTENT.into_response(),
+        Ok(Answer::Set) => StatusCode::OK.into_response(),
         Ok(Answer::Is(value)) => Json(value).into_response(),
         Ok(Answer::Text(text)) => text.into_response(),
         Ok(Answer::Message(said, payload)) => {
@@ -187,10 +213,26 @@ async fn answer(
                 Some((HeaderName::try_from(name).ok()?, HeaderValue::try_from(value).ok()?))
             });
             response.headers_mut().extend(said);
+            *response.extensions_mut() = spelling().await;
             response
         }
         Err(failure) => failed(failure),
     }
+}
+
+/// Has a response write `X-Pulsar-PROPERTY` in this case: `pulsar-admin` overlooks any other. hyper writes lower case
+/// unless it has a note of the spelling, and makes such a note only for a message that it parses.
+async fn spelling() -> Extensions {
+    let sample: &[u8] = b"GET / HTTP/1.0\r\nX-Pulsar-PROPERTY: {}\r\n\r\n";
+    let noted = parking_lot::Mutex::new(Extensions::new());
+    let note = hyper::service::service_fn(|request: Request<hyper::body::Incoming>| {
+        *noted.lock() = request.extensions().clone();
+        std::future::ready(Ok::<_, std::convert::Infallible>(().into_response()))
+    });
+    let sample = TokioIo::new(tokio::io::join(sample, tokio::io::sink()));
+    // Without the note, other tools still understand the answer.
+    let _ = http1::Builder::new().preserve_header_case(true).serve_connection(sample, note).await;
+    noted.into_inner()
 }
 
 async fn act(
@@ -217,19 +259,15 @@ async fn act(
             topics::act(front, &caller, asked(&parts[2..])).await
         }
         ["admin", "v3", "transactions", "transactionMetadata", "0", id] => {
-            stats::of_transaction(front, &caller, topics::number(id)?).map(Answer::Is)
+            stats::of_transaction(front, &caller, number(id)?).map(Answer::Is)
         }
         ["admin", "v2", "schemas", rest @ ..] => schemas::act(front, &caller, &asked(rest)),
-        ["admin", "v2", rest @ ..] => {
-            let is_question = head.method == Method::GET;
-            let operation = if is_question { Operation::Describe } else { Operation::Alter };
-            if !caller.may_all(operation) {
-                let who = caller.principal();
-                let reason = format!("{who} lacks the right to {operation:?} for the cluster");
-                return Err(Failure::new(StatusCode::FORBIDDEN, reason));
-            }
-            tokio::task::block_in_place(|| spaces::act(front, &asked(rest)))
+        ["admin", "v2", "brokers", rest @ ..] => {
+            let asked = asked(rest);
+            permissions::allow_cluster(&caller, &asked)?;
+            brokers::act(front, &asked)
         }
+        ["admin", "v2", rest @ ..] => spaces::act(front, &caller, &asked(rest)).await,
         _ => Err(Failure::nothing()),
     }
 }
@@ -279,4 +317,9 @@ fn topic_name(path: &[&str]) -> Result<TopicName, Failure> {
         _ => None,
     };
     name.ok_or_else(|| Failure::new(StatusCode::BAD_REQUEST, "the path names no topic"))
+}
+
+fn number<T: std::str::FromStr>(text: &str) -> Result<T, Failure> {
+    let failed = |_| Failure::new(StatusCode::BAD_REQUEST, format!("{text:?} is not a number"));
+    text.parse().map_err(failed)
 }

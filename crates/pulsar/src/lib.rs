@@ -12,7 +12,9 @@
 
 mod acks;
 mod backlog;
+mod chunks;
 mod compaction;
+mod configuration;
 mod dedup;
 mod error;
 mod front;
@@ -21,6 +23,7 @@ mod login;
 mod names;
 mod outbox;
 mod partition;
+mod permissions;
 mod places;
 mod policies;
 mod schemas;
@@ -32,5 +35,5 @@ mod upkeep;
 pub mod wire;
 
 pub use front::{ENCRYPTED, Front, PLAIN, Settings};
-pub use http::serve_http;
+pub use http::{NODES, serve_http, serve_nodes};
 pub use session::serve;

@@ -30,6 +30,32 @@ pub(crate) fn user(
             let by_secret = token_secret.as_ref().and_then(|secret| secret.check(token).ok());
             by_secret.or_else(|| block_in_place(|| access.issuer()?.check(token).ok()))
         }
-        _ => Some((subject.or((!authenticates).then_some(ANONYMOUS))?.to_owned(), NEVER)),
+        _ => Some((
+            subject.map(role_of).or((!authenticates).then_some(ANONYMOUS))?.to_owned(),
+            NEVER,
+        )),
+    }
+}
+
+/// The role of a certificate, as in Pulsar: the common name in its subject. Without one, the whole subject.
+fn role_of(subject: &str) -> &str {
+    let mut is_escaped = false;
+    let mut parts = subject.split(|letter| {
+        let ends = !is_escaped && matches!(letter, ',' | '+');
+        is_escaped = !is_escaped && letter == '\\';
+        ends
+    });
+    parts.find_map(|part| part.strip_prefix("CN=")).unwrap_or(subject)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_role_of_a_certificate_is_its_cn() {
+        assert_eq!(role_of("CN=alice,O=Example"), "alice");
+        assert_eq!(role_of(r"OU=a\,CN=admin,CN=bob"), "bob");
+        assert_eq!(role_of("O=Example"), "O=Example");
     }
 }

@@ -49,6 +49,10 @@ impl TopicName {
         is_whole.then(|| TopicName { is_persistent, namespace, local: local.to_owned() })
     }
 
+    pub(crate) fn tenant(&self) -> &str {
+        self.namespace.split('/').next().unwrap_or_default()
+    }
+
     /// What the topic is called here.
     pub(crate) fn stored(&self) -> String {
         let TopicName { is_persistent, namespace, local } = self;

@@ -4,7 +4,7 @@ use thetis_cursor::Cursor;
 use thetis_records::convert::to_pulsar;
 use thetis_records::pulsar::parse;
 use thetis_stream::Read;
-use thetis_types::{Offset, StoredEntry};
+use thetis_types::{Offset, OffsetRange, StoredEntry};
 
 use crate::acks;
 use crate::error::Refused;
@@ -60,30 +60,38 @@ impl Partition {
         Ok(cursor)
     }
 
-    /// The last entry that consumers get; none if there is nothing. A reader waits until it has come that far.
-    fn last_entry(&self) -> Result<Option<StoredEntry>, Refused> {
+    /// The last entry that consumers get, and where they stop in it; none if there is nothing.
+    /// A reader waits until it has come that far.
+    fn last_entry(
+        &self,
+        hidden: Option<OffsetRange>,
+    ) -> Result<Option<(StoredEntry, Offset)>, Refused> {
         let (start, mut end) = (self.stream.trim_offset(), self.stream.committed_end());
         let mut passed = 0;
         while start < end {
+            if let Some(hidden) = hidden.filter(|it| it.contains(Offset(end.0 - 1))) {
+                end = hidden.start;
+                continue;
+            }
             let read = tokio::task::block_in_place(|| self.stream.read(Offset(end.0 - 1), 1))?;
             let Read::Entries(entries) = read else { break };
             let Some(entry) = entries.first().cloned() else { break };
             let is_shown =
                 self.committed(entries)?.iter().any(|it| !matches!(to_pulsar(it), Ok(None)));
             if is_shown || passed == PASSED_ENTRIES_MAX {
-                return Ok(Some(entry));
+                return Ok(Some((entry, end)));
             }
             (end, passed) = (entry.base_offset, passed + 1);
         }
         Ok(None)
     }
 
-    /// The id of the last message; all ones if there is none.
-    pub(crate) fn last_id(&self) -> Result<MessageId, Refused> {
-        let Some(entry) = self.last_entry()? else {
+    /// The id of the last message outside `hidden`; all ones if there is none.
+    pub(crate) fn last_id(&self, hidden: Option<OffsetRange>) -> Result<MessageId, Refused> {
+        let Some((entry, end)) = self.last_entry(hidden)? else {
             return Ok(MessageId { ledger: u64::MAX, entry: u64::MAX, ..MessageId::default() });
         };
-        let range = entry.range();
+        let range = OffsetRange::new(entry.base_offset, end);
         let message = to_pulsar(&entry).ok().flatten();
         let parsed = message.and_then(|message| parse(&message).ok());
         let is_batch = parsed.is_some_and(|it| it.metadata.num_messages_in_batch.is_some());

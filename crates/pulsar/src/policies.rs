@@ -1,4 +1,4 @@
-//! What administrators have said about clusters, tenants, namespaces and topics: a JSON object for each, in metadata
+//! What administrators have said about brokers, clusters, tenants, namespaces and topics: a JSON object for each, in metadata
 //! (docs/formats/pulsar-policies.md). Which of it has an effect, docs/protocols/pulsar.md says.
 
 use std::collections::BTreeMap;
@@ -19,6 +19,7 @@ const POLICIES: RecordKind = RecordKind { kind: 0x0a02, schema: 1 };
 /// Whose policies they are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
+    Broker,
     Cluster,
     Tenant,
     Namespace,
@@ -29,6 +30,7 @@ impl Kind {
     fn key(self) -> Key {
         let policies = Key::of("pulsar").word("policies");
         match self {
+            Kind::Broker => policies.word("broker"),
             Kind::Cluster => policies.word("cluster"),
             Kind::Tenant => policies.word("tenant"),
             Kind::Namespace => policies.word("namespace"),
@@ -85,6 +87,20 @@ impl Front {
         })
     }
 
+    /// Stores the first policies of this name; false if it has some. Blocks.
+    pub(crate) fn create_policies(
+        &self,
+        kind: Kind,
+        name: &str,
+        first: &Policies,
+    ) -> Result<bool, Refused> {
+        self.stored_policies().change(&kind.key().text(name), |policies| {
+            let is_new = policies.is_none();
+            policies.get_or_insert_with(|| first.clone());
+            Ok(is_new)
+        })
+    }
+
     /// Forgets policies. Blocks.
     pub(crate) fn forget_policies(&self, kind: Kind, name: &str) -> Result<(), Refused> {
         self.stored_policies().delete(kind.key().text(name))
@@ -105,19 +121,11 @@ impl Front {
     /// Refuses a topic whose namespace nobody has made.
     pub(crate) fn check_namespace(&self, name: &TopicName) -> Result<(), Refused> {
         let namespace = &name.namespace;
-        if namespace == DEFAULT_NAMESPACE || self.namespaces.read().contains(namespace) {
+        if namespace == DEFAULT_NAMESPACE || self.policies(Kind::Namespace, namespace)?.is_some() {
             return Ok(());
         }
-        match tokio::task::block_in_place(|| self.policies(Kind::Namespace, namespace))? {
-            Some(_) => {
-                self.namespaces.write().insert(namespace.clone());
-                Ok(())
-            }
-            None => {
-                let message = format!("there is no namespace {namespace}: create it first");
-                Err(Refused::new(ServerError::TopicNotFound, message))
-            }
-        }
+        let message = format!("there is no namespace {namespace}: create it first");
+        Err(Refused::new(ServerError::TopicNotFound, message))
     }
 
     /// The policies that hold for a topic or partition. Blocks.

@@ -53,6 +53,17 @@ impl Front {
         name: &TopicName,
         schema: Option<&Schema>,
     ) -> Result<Bytes, Refused> {
+        let may_add = || Ok(self.configuration_of(name)?.get("isAllowAutoUpdateSchemaEnabled"));
+        self.add_schema(name, schema, may_add)
+    }
+
+    /// The same for anybody. `may_add` says whether an unknown schema is accepted.
+    pub(crate) fn add_schema(
+        &self,
+        name: &TopicName,
+        schema: Option<&Schema>,
+        may_add: impl Fn() -> Result<bool, Refused>,
+    ) -> Result<Bytes, Refused> {
         let Some(schema) = schema.filter(|schema| !ANY_TYPES.contains(&schema.r#type)) else {
             return Ok(Bytes::new());
         };
@@ -65,6 +76,10 @@ impl Front {
                 };
                 if let Some(at) = known.iter().position(|kept| is_same(&kept)) {
                     return Ok(version(at));
+                }
+                if !may_add()? {
+                    let message = "clients may not add schemas here: upload it first";
+                    return Err(Refused::new(ServerError::IncompatibleSchema, message));
                 }
                 self.strategy(name)?.check(&known, schema)?;
                 if known.len() >= VERSIONS_MAX {

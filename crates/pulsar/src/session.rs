@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use thetis_access::{Caller, principal_of};
+use thetis_access::{Caller, Operation, principal_of};
 use thetis_cursor::ConsumerId;
 use thetis_net::memory::{Held, STALL_MAX};
 use thetis_net::tls::Tls;
@@ -32,8 +32,8 @@ use crate::outbox::Outbox;
 use crate::partition::Peer;
 use crate::subscription::Subscription;
 use crate::wire::{
-    AuthChallenge, AuthData, Command, Connect, Connected, Error, FeatureFlags, Frame, FrameError,
-    Nothing, ServerError, missing, split,
+    AuthChallenge, AuthData, Close, Command, Connect, Connected, Error, FeatureFlags, Frame,
+    FrameError, Nothing, ServerError, missing, split,
 };
 use produce::Writer;
 
@@ -113,6 +113,7 @@ async fn run(
         answers,
         host: peer.ip().to_canonical().to_string(),
         caller: None,
+        rules_checked: 0,
         subject,
         version: String::new(),
         proof: Proof::default(),
@@ -168,6 +169,8 @@ struct Session {
     host: String,
     /// Who it is; none before it has said so.
     caller: Option<Arc<Caller>>,
+    /// The generation of the rules under which its producers and consumers were last checked.
+    rules_checked: u64,
     /// The name in its certificate.
     subject: Option<String>,
     /// Which client it is.
@@ -192,6 +195,7 @@ impl Session {
         let mut was_asked = false;
         loop {
             self.check_proof()?;
+            self.check_rights();
             while let Some(frame) = split(&mut buffer)? {
                 self.take(frame).await?;
                 held = None;
@@ -301,6 +305,35 @@ impl Session {
         };
         self.outbox.send(&Command::AuthChallenge(AuthChallenge { challenge: Some(challenge) }));
         Ok(())
+    }
+
+    /// Closes producers and consumers whose right was revoked. The client hears why when it opens them again.
+    fn check_rights(&mut self) {
+        let Some(caller) = self.caller.as_ref().filter(|it| !it.is_free()) else { return };
+        let generation = caller.generation();
+        if std::mem::replace(&mut self.rules_checked, generation) == generation {
+            return;
+        }
+        let close = |id| Close { id, request_id: u64::MAX };
+        for (id, Writer { partition, .. }) in &self.producers {
+            if Front::allow(caller, Operation::Write, &partition.name).is_err() {
+                partition.leave(&self.outbox, *id);
+                self.outbox.send(&Command::CloseProducer(close(*id)));
+            }
+        }
+        self.consumers.retain(|id, (consumer, subscription)| {
+            let may_read = subscription.show(*consumer, |link, _, _| link.may_read());
+            match may_read {
+                // It may have been without the right for a while.
+                Some(true) => subscription.permit(*consumer, 0),
+                Some(false) => {
+                    subscription.leave(*consumer);
+                    self.outbox.send(&Command::CloseConsumer(close(*id)));
+                }
+                None => {}
+            }
+            may_read == Some(true)
+        });
     }
 
     /// Takes a new token of the same user.

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
+use thetis_access::{Caller, Operation, Resource};
 use thetis_cursor::{Consumer, ConsumerId, Cursor, Delivery, Mode, Position};
 use thetis_records::pulsar::KeyValue;
 use thetis_stream::{Append, Appending, Stream};
@@ -15,7 +16,6 @@ use thetis_types::clock::Clock;
 use thetis_types::{Offset, OffsetRange, StoredEntry};
 use tokio::sync::Notify;
 
-use crate::acks;
 use crate::error::Refused;
 use crate::front::place;
 use crate::outbox::Outbox;
@@ -24,6 +24,7 @@ use crate::transactions::{PendingAcks, TransactionId, Transactions};
 use crate::wire::{
     Ack, ActiveConsumerChange, Close, Command, ReachedEnd, Redeliver, ServerError, SubscriptionType,
 };
+use crate::{acks, chunks};
 
 /// A consumer that is connected.
 pub(crate) struct Link {
@@ -43,12 +44,21 @@ pub(crate) struct Link {
     /// With so many unacknowledged entries it gets no more.
     pub(crate) unacked_max: usize,
     pub(crate) has_reached_end: bool,
+    pub(crate) caller: Arc<Caller>,
+    /// The topic as rules name it.
+    pub(crate) topic: String,
+    /// The last messages that its compacted view does not have, if it reads that.
+    pub(crate) hidden: Option<OffsetRange>,
 }
 
 impl Link {
     /// Whether it gets nothing for now, with so many unacknowledged entries.
     fn is_held(&self, unacked: usize) -> bool {
-        self.outbox.is_full() || unacked >= self.unacked_max
+        self.outbox.is_full() || unacked >= self.unacked_max || !self.may_read()
+    }
+
+    pub(crate) fn may_read(&self) -> bool {
+        self.caller.may(Operation::Read, Resource::Topic, &self.topic)
     }
 }
 
@@ -280,13 +290,14 @@ impl Subscription {
 
     /// Messages are to come again: these, or all that the consumer has.
     pub(crate) fn refuse(&self, id: ConsumerId, redeliver: &Redeliver) {
+        let starts: Vec<Offset> = redeliver.message_ids.iter().map(|id| Offset(id.entry)).collect();
+        let starts = tokio::task::block_in_place(|| chunks::completed(&self.stream, &starts));
         let mut inner = self.inner.lock();
         if let Some(link) = inner.links.get_mut(&id)
             && redeliver.consumer_epoch.is_some()
         {
             link.epoch = redeliver.consumer_epoch;
         }
-        let starts: Vec<Offset> = redeliver.message_ids.iter().map(|id| Offset(id.entry)).collect();
         let starts = (!starts.is_empty()).then_some(&starts[..]);
         let mark = self.position.look(Cursor::mark);
         inner.delivery.refuse(id, starts, mark);

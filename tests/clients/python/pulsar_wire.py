@@ -82,14 +82,17 @@ def full(topic):
     return topic if "://" in topic else f"persistent://public/default/{topic}"
 
 
-def admin(address, method, path, body=None):
-    """The status and the JSON of an answer of the admin API. A path without a leading slash begins with a topic."""
+def admin(address, method, path, body=None, token=None):
+    """The status and the JSON or bytes of an answer. A path without a leading slash begins with a topic."""
     path = path if path.startswith("/") else f"/persistent/public/default/{path}"
     data = None if body is None else json.dumps(body).encode()
     request = urllib.request.Request(f"http://{address}/admin/v2{path}", data, {"Content-Type": "application/json"}, method=method)
+    if token:
+        request.add_header("Authorization", f"Bearer {token}")
     try:
         with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=PATIENCE_S) as answer:
-            return answer.status, json.loads(answer.read() or "null")
+            data, is_json = answer.read() or None, answer.headers.get_content_subtype() == "json"
+            return answer.status, json.loads(data) if data and is_json else data
     except urllib.error.HTTPError as error:
         return error.code, None
 
@@ -159,8 +162,8 @@ class Connection:
         self.ask(END, {1: next(numbers), 2: transaction, 3: 0, 4: aborts})
 
 
-def owner(address, topic):
-    connection = Connection(address)
+def owner(address, topic, token=None):
+    connection = Connection(address, token)
     try:
         return connection.owner(topic)
     finally:
@@ -170,13 +173,13 @@ def owner(address, topic):
 class Producer(Connection):
     """A producer on a connection of its own. `more` are further fields of its command."""
 
-    def __init__(self, address, topic, more=None):
-        super().__init__(owner(address, topic))
+    def __init__(self, address, topic, more=None, token=None):
+        super().__init__(owner(address, topic, token), token)
         self.topic = full(topic)
         self.success = self.ask(PRODUCER, {1: self.topic, 2: 1, 3: next(numbers)} | (more or {}))
 
-    def send(self, value, transaction=None, sequence=None, key=None):
-        """Sends a text, or a list of them as a batch. Returns the id."""
+    def send(self, value, transaction=None, sequence=None, key=None, more=None):
+        """Sends a text, or a list of them as a batch. `more` are further fields of its metadata. Returns the id."""
         sequence, count, high = sequence or next(numbers), None, None
         if isinstance(value, list):
             singles = [(encode({3: len(it)}), it.encode()) for it in value]
@@ -187,7 +190,7 @@ class Producer(Connection):
             high = 0
             self.ask(ADD_PARTITION, {1: next(numbers), 2: transaction, 3: high, 4: self.topic})
         name, now = self.success[2].decode(), int(time.time() * 1000)
-        metadata = encode({1: name, 2: sequence, 3: now, 6: key, 9: len(payload), 11: count, 22: transaction, 23: high})
+        metadata = encode({1: name, 2: sequence, 3: now, 6: key, 9: len(payload), 11: count, 22: transaction, 23: high} | (more or {}))
         message = struct.pack(">I", len(metadata)) + metadata + payload
         place = decode(self.ask(SEND, {1: 1, 2: sequence, 3: count, 4: transaction, 5: high}, message)[3])
         return {1: place[1], 2: place[2]}
@@ -196,8 +199,8 @@ class Producer(Connection):
 class Consumer(Connection):
     """A consumer on a connection of its own. A new subscription begins at the first message."""
 
-    def __init__(self, address, topic, kind=EXCLUSIVE, more=None, name="s"):
-        super().__init__(owner(address, topic))
+    def __init__(self, address, topic, kind=EXCLUSIVE, more=None, name="s", token=None):
+        super().__init__(owner(address, topic, token), token)
         self.topic, self.name, self.last = full(topic), name, None
         self.ask(SUBSCRIBE, {1: self.topic, 2: name, 3: kind, 4: 1, 5: next(numbers), 13: 1} | (more or {}))
         self.tell(FLOW, {1: 1, 2: 1_000_000})

@@ -235,6 +235,11 @@ struct ForNodes {
     text: Option<TcpListener>,
 }
 
+pub(super) fn is_clustered(settings: &Settings) -> bool {
+    let cluster = (&settings.cluster_listen, &settings.cluster_join, &settings.metadata_url);
+    cluster != (&Listen::Off, &Listen::Off, &None)
+}
+
 /// Opens the data directory, or becomes part of a cluster.
 async fn join(
     settings: &Settings,
@@ -243,8 +248,7 @@ async fn join(
     text: Option<SocketAddr>,
     tls: Option<NodeTls>,
 ) -> Result<(Storage, Option<ForNodes>), Failure> {
-    let cluster = (&settings.cluster_listen, &settings.cluster_join, &settings.metadata_url);
-    if cluster == (&Listen::Off, &Listen::Off, &None) {
+    if !is_clustered(settings) {
         return Ok((Storage::Alone(open(settings)?), None));
     }
     let any_port = Address { port: 0, ..clustered::listen(settings) };
@@ -359,7 +363,10 @@ pub(super) async fn bind_if(
 }
 
 /// Binds a listener, the flag being the one that chooses its address.
-async fn bind(listen: &Address, flag: &str) -> Result<(TcpListener, SocketAddr), Failure> {
+pub(super) async fn bind(
+    listen: &Address,
+    flag: &str,
+) -> Result<(TcpListener, SocketAddr), Failure> {
     let bound = async {
         let listener = TcpListener::bind((listen.host.as_str(), listen.port)).await?;
         let address = listener.local_addr()?;

@@ -11,11 +11,12 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
-use super::fronts::tls;
-use super::node::bind_if;
+use super::clustered;
+use super::fronts::{node_tls, tls};
+use super::node::{bind, bind_if, is_clustered};
 use super::storage::Storage;
 use crate::config::settings::Settings;
-use crate::config::value::Listen;
+use crate::config::value::{Address, Listen};
 use crate::exit::{Exit, Failure};
 
 /// How long a client may say nothing before it is asked whether it is there.
@@ -31,6 +32,8 @@ enum Speaks {
     Tls,
     Http,
     Https,
+    /// Admin requests that other nodes forward.
+    Nodes,
 }
 
 impl Speaks {
@@ -41,6 +44,7 @@ impl Speaks {
             Speaks::Tls => thetis_pulsar::ENCRYPTED,
             Speaks::Http => "http://",
             Speaks::Https => "https://",
+            Speaks::Nodes => thetis_pulsar::NODES,
         }
     }
 
@@ -66,23 +70,33 @@ impl Listeners {
                 listeners.push((speaks, listener, bound));
             }
         }
+        if !listeners.is_empty() && is_clustered(settings) {
+            let any_port = Address { port: 0, ..clustered::listen(settings) };
+            let (listener, bound) = bind(&any_port, "cluster").await?;
+            listeners.push((Speaks::Nodes, listener, bound));
+        }
         Ok(Listeners(listeners))
     }
 
-    /// Where clients are told to connect, by what the addresses begin with.
+    /// Where clients and other nodes are told to connect, by what the addresses begin with.
     pub(super) fn advertised_all(
         &self,
         settings: &Settings,
     ) -> impl Iterator<Item = (String, (String, u16))> {
         let place =
             |speaks| Some((Speaks::scheme(speaks).to_owned(), self.advertised(settings, speaks)?));
-        [Speaks::Plain, Speaks::Tls].into_iter().filter_map(place).collect::<Vec<_>>().into_iter()
+        [Speaks::Plain, Speaks::Tls, Speaks::Nodes]
+            .into_iter()
+            .filter_map(place)
+            .collect::<Vec<_>>()
+            .into_iter()
     }
 
     /// Where clients of this listener are told to connect.
     fn advertised(&self, settings: &Settings, of: Speaks) -> Option<(String, u16)> {
         let (_, _, bound) = self.0.iter().find(|(speaks, ..)| *speaks == of)?;
         let host = match &settings.pulsar_advertised_host[..] {
+            _ if of == Speaks::Nodes => clustered::listen(settings).host,
             "" => bound.ip().to_string(),
             host => host.to_owned(),
         };
@@ -98,7 +112,7 @@ impl Listeners {
         broker: Arc<Broker>,
         stopped: &watch::Receiver<bool>,
     ) -> Result<Served, Failure> {
-        let all = self.0.iter();
+        let all = self.0.iter().filter(|(speaks, ..)| *speaks != Speaks::Nodes);
         let bound = all.map(|(speaks, _, bound)| format!("{}{bound}", speaks.scheme())).collect();
         let tls = tls(&settings.pulsar_tls_certificate_file, &settings.pulsar_tls_key_file)?;
         if tls.is_none() && self.0.iter().any(|(speaks, ..)| speaks.is_encrypted()) {
@@ -119,6 +133,7 @@ impl Listeners {
             thetis_pulsar::Settings {
                 advertised: self.advertised(settings, Speaks::Plain),
                 advertised_tls: self.advertised(settings, Speaks::Tls),
+                nodes: node_tls(settings)?,
                 access: access.clone(),
                 authenticates: settings.pulsar_authenticate,
                 token_secret: secret.transpose().map_err(|it| failed(&it))?,
@@ -140,6 +155,9 @@ impl Listeners {
             match speaks {
                 Speaks::Plain | Speaks::Tls => {
                     served.spawn(thetis_pulsar::serve(front, listener, tls, stopped));
+                }
+                Speaks::Nodes => {
+                    drop(served.spawn(thetis_pulsar::serve_nodes(front, listener, stopped)))
                 }
                 Speaks::Http | Speaks::Https => {
                     served.spawn(thetis_pulsar::serve_http(front, listener, tls, stopped));

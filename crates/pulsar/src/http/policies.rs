@@ -1,7 +1,7 @@
 //! Requests that set, show or remove one policy. They have the same form for namespaces and topics.
 
 use axum::http::Method;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::{Answer, Answered, Asked, Failure};
 use crate::front::Front;
@@ -9,8 +9,82 @@ use crate::names::TopicName;
 use crate::policies::{Kind, Policies};
 
 /// Policies with several values. Each is kept as `NAME/KEY`, and they are asked for all at once.
-const MAPS: [&str; 4] =
-    ["permissions", "permissions/subscription", "backlogQuotaMap", "properties"];
+const MAPS: [&str; 3] = ["permissions/subscription", "backlogQuotaMap", "properties"];
+
+/// The words with which the paths of policies begin. Other paths may be actions, which must not seem to succeed.
+const POLICIES: &str = "allowedClusters antiAffinity autoSubscriptionCreation autoTopicCreation \
+    backlogQuota backlogQuotaMap compactionThreshold deduplication deduplicationEnabled \
+    deduplicationSnapshotInterval delayedDelivery dispatchRate dispatcherPauseOnAckStatePersistent \
+    encryptionRequired entryFilters inactiveTopicPolicies isAllowAutoUpdateSchema maxConsumers \
+    maxConsumersPerSubscription maxConsumersPerTopic maxMessageSize maxProducers \
+    maxProducersPerTopic maxSubscriptionsPerTopic maxTopicsPerNamespace \
+    maxUnackedMessagesOnConsumer maxUnackedMessagesOnSubscription maxUnackedMessagesPerConsumer \
+    maxUnackedMessagesPerSubscription messageTTL offloadDeletionLagMs offloadPolicies \
+    offloadThreshold offloadThresholdInSeconds permissions persistence properties property \
+    publishRate removeOffloadPolicies replication replicatorDispatchRate retention \
+    schemaAutoUpdateCompatibilityStrategy schemaCompatibilityStrategy schemaValidationEnforced \
+    subscribeRate subscriptionAuthMode subscriptionDispatchRate subscriptionExpirationTime \
+    subscriptionTypesEnabled";
+
+/// Policies, and their fields in the document that describes a whole namespace.
+const FIELDS: [(&str, &str); 14] = [
+    ("autoSubscriptionCreation", "autoSubscriptionCreationOverride"),
+    ("autoTopicCreation", "autoTopicCreationOverride"),
+    ("backlogQuotaMap", "backlog_quota_map"),
+    ("deduplication", "deduplicationEnabled"),
+    ("isAllowAutoUpdateSchema", "is_allow_auto_update_schema"),
+    ("maxTopicsPerNamespace", "max_topics_per_namespace"),
+    ("maxUnackedMessagesPerConsumer", "max_unacked_messages_per_consumer"),
+    ("messageTTL", "message_ttl_in_seconds"),
+    ("permissions/subscription", "auth_policies/subscription_auth_roles"),
+    ("properties", "properties"),
+    ("replication", "replication_clusters"),
+    ("retention", "retention_policies"),
+    ("schemaCompatibilityStrategy", "schema_compatibility_strategy"),
+    ("subscriptionTypesEnabled", "subscription_types_enabled"),
+];
+
+pub(super) fn is_policy(word: &str) -> bool {
+    POLICIES.split(' ').any(|it| it == word)
+}
+
+fn value_of(policies: &Policies, name: &str) -> Option<Value> {
+    if !MAPS.contains(&name) {
+        return policies.get(name).cloned();
+    }
+    let part = |(key, value): (&String, &Value)| {
+        Some((key.strip_prefix(name)?.strip_prefix('/')?.to_owned(), value.clone()))
+    };
+    Some(Map::from_iter(policies.iter().filter_map(part)).into())
+}
+
+/// The policies of a namespace as one document.
+pub(super) fn to_document(policies: &Policies) -> Value {
+    let mut document = json!({});
+    for (name, field) in FIELDS {
+        if let Some(value) = value_of(policies, name) {
+            *field.split('/').fold(&mut document, |it, key| &mut it[key]) = value;
+        }
+    }
+    document
+}
+
+/// The policies in such a document.
+pub(super) fn of_document(document: &Value) -> Policies {
+    let mut policies = Policies::new();
+    for (name, field) in FIELDS {
+        match field.split('/').fold(document, |it, key| &it[key]) {
+            Value::Null => {}
+            Value::Array(all) if all.is_empty() => {}
+            Value::Object(parts) if MAPS.contains(&name) => {
+                policies
+                    .extend(parts.iter().map(|(key, it)| (format!("{name}/{key}"), it.clone())));
+            }
+            value => drop(policies.insert(name.to_owned(), value.clone())),
+        }
+    }
+    policies
+}
 
 /// Adds the properties of a JSON object to those that there are.
 pub(super) fn add_properties(policies: &mut Policies, said: &Value) {
@@ -34,33 +108,25 @@ fn name_of(path: &[&str], asked: &Asked<'_>) -> String {
     }
 }
 
-pub(super) fn policy(
-    front: &Front,
-    kind: Kind,
-    of: &str,
-    path: &[&str],
-    asked: &Asked<'_>,
-) -> Answered {
+pub(super) fn policy(front: &Front, kind: Kind, of: &str, asked: &Asked<'_>) -> Answered {
+    let path = asked.path;
+    if !path.first().is_some_and(|it| is_policy(it)) {
+        return Err(Failure::nothing());
+    }
     let name = name_of(path, asked);
     let prefix = format!("{name}/");
     match asked.method {
         Method::GET => {
-            let mut policies = match TopicName::parse(of) {
+            let policies = match TopicName::parse(of) {
                 Some(topic) if kind == Kind::Topic && asked.says("applied") => {
                     front.applied(&topic)?
                 }
                 _ => front.policies(kind, of)?.unwrap_or_default(),
             };
-            if !MAPS.contains(&&name[..]) {
-                return Ok(policies.remove(&name).map_or(Answer::Done, Answer::Is));
-            }
-            policies.retain(|key, _| {
-                name != "permissions" || !key.starts_with("permissions/subscription/")
+            return Ok(match (path, value_of(&policies, &name)) {
+                (["property", _], Some(Value::String(text))) => Answer::Text(text),
+                (_, value) => value.map_or(Answer::Done, Answer::Is),
             });
-            let part = |(key, value): (String, Value)| {
-                Some((key.strip_prefix(&prefix)?.to_owned(), value))
-            };
-            return Ok(Answer::Is(Map::from_iter(policies.into_iter().filter_map(part)).into()));
         }
         Method::POST | Method::PUT => {
             let said = match (path, asked.parameter(&name)) {

@@ -54,7 +54,7 @@ pub(super) fn act(front: &Front, caller: &Caller, asked: &Asked<'_>) -> Answered
         }
         (&Method::GET, ["schema"]) => Ok(Answer::Is(told(&front.schema(&name, None)?))),
         (&Method::GET, ["schema", version]) => {
-            let version: u64 = super::topics::number(version)?;
+            let version: u64 = super::number(version)?;
             let version = version.to_be_bytes().to_vec().into();
             Ok(Answer::Is(told(&front.schema(&name, Some(&version))?)))
         }
@@ -66,7 +66,7 @@ pub(super) fn act(front: &Front, caller: &Caller, asked: &Asked<'_>) -> Answered
             let schema = read(&asked.read()?)?;
             // A schema may be there before its topic is used.
             front.create_if_missing(&name)?;
-            let version = front.register_schema(&name, Some(&schema))?;
+            let version = front.add_schema(&name, Some(&schema), || Ok(true))?;
             Ok(Answer::Is(json!({ "version": { "version": number_of(&version) } })))
         }
         (&Method::POST, ["compatibility"]) => {
@@ -80,7 +80,7 @@ pub(super) fn act(front: &Front, caller: &Caller, asked: &Asked<'_>) -> Answered
         (&Method::DELETE, ["schema"]) => {
             let last = front.schema(&name, None).map_or(-1, |(_, version, _)| number_of(&version));
             front.forget_schemas(&name)?;
-            Ok(Answer::Is(json!({ "version": { "version": last } })))
+            Ok(Answer::Is(json!({ "version": last })))
         }
         _ => Err(Failure::nothing()),
     }

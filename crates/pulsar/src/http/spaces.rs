@@ -1,129 +1,262 @@
-//! `/admin/v2/clusters`, `tenants`, `namespaces` and `brokers`.
+//! `/admin/v2/clusters`, `tenants` and `namespaces`.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use axum::http::{Method, StatusCode};
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use thetis_access::{Caller, Operation};
 
-use super::policies::policy;
-use super::{Answer, Answered, Asked, Failure};
-use crate::front::{Front, Settings};
+use super::permissions::{self, allow_cluster, allow_tenant};
+use super::{Answer, Answered, Asked, Failure, forward, policies, topics};
+use crate::front::Front;
 use crate::names::{DEFAULT_NAMESPACE, TopicName};
-use crate::policies::Kind;
+use crate::permissions::{ADMINISTER, Grants, Scope};
+use crate::policies::{Kind, Policies};
 
 /// What this server is called among the clusters.
-const CLUSTER: &str = "standalone";
+pub(super) const CLUSTER: &str = "standalone";
 
-/// The tenant that is there without anybody having made it.
-const DEFAULT_TENANT: &str = "public";
-
-pub(super) fn act(front: &Front, asked: &Asked<'_>) -> Answered {
+pub(super) async fn act(front: &Arc<Front>, caller: &Caller, asked: &Asked<'_>) -> Answered {
+    let list = |kind, prefix: &str| Ok(Answer::Is(json!(names(front, kind, prefix)?)));
     match asked.path {
-        ["clusters"] => names(front, Kind::Cluster, CLUSTER),
-        ["clusters", name, rest @ ..] => thing(front, Kind::Cluster, name, rest, asked),
-        ["tenants"] => names(front, Kind::Tenant, DEFAULT_TENANT),
-        ["tenants", name, rest @ ..] => thing(front, Kind::Tenant, name, rest, asked),
-        ["namespaces", tenant] => {
-            let prefix = format!("{tenant}/");
-            let mut names = Vec::from_iter(front.all_policies(Kind::Namespace)?.into_keys());
-            names.push(DEFAULT_NAMESPACE.to_owned());
-            names.retain(|name| name.starts_with(&prefix));
-            names.sort_unstable();
-            names.dedup();
-            Ok(Answer::Is(names.into()))
-        }
+        ["clusters"] => list(Kind::Cluster, ""),
         ["namespaces", tenant, namespace, "topics"] => {
-            let namespace = format!("{tenant}/{namespace}");
-            front.check_namespace(&TopicName {
-                is_persistent: true,
-                namespace: namespace.clone(),
-                local: String::new(),
-            })?;
-            let mode = asked.parameter("mode");
-            let is_its = |name: &TopicName| {
-                let is_wanted = match mode {
-                    Some("ALL") => true,
-                    Some("NON_PERSISTENT") => !name.is_persistent,
-                    _ => name.is_persistent,
-                };
-                name.namespace == namespace && is_wanted
+            topics_of(front, caller, &format!("{tenant}/{namespace}"), asked)
+        }
+        ["namespaces", tenant, rest @ ..] => {
+            existing(front, Kind::Tenant, tenant)?;
+            allow_tenant(front, caller, tenant, asked)?;
+            let [name, rest @ ..] = rest else {
+                return list(Kind::Namespace, &format!("{tenant}/"));
             };
-            Ok(Answer::Is(front.names(is_its).iter().map(ToString::to_string).collect()))
+            namespace(front, tenant, checked(name)?, &asked.at(rest)).await
         }
-        ["namespaces", tenant, namespace, rest @ ..] => {
-            thing(front, Kind::Namespace, &format!("{tenant}/{namespace}"), rest, asked)
+        path => {
+            allow_cluster(caller, asked)?;
+            match path {
+                ["clusters", name] => cluster(front, checked(name)?, asked),
+                ["tenants"] => list(Kind::Tenant, ""),
+                ["tenants", name] => tenant(front, checked(name)?, asked).await,
+                _ => Err(Failure::nothing()),
+            }
         }
-        ["brokers", "health"] => Ok(Answer::Text("ok")),
-        ["brokers", "leaderBroker"] => {
-            let (plain, encrypted) = front.service_urls();
-            Ok(Answer::Is(json!({ "serviceUrl": plain.or(encrypted), "brokerId": address(front) })))
+    }
+}
+
+/// Refuses a name with other characters than Pulsar allows. Names become prefixes in rules, so none may reach into another.
+fn checked(name: &str) -> Result<&str, Failure> {
+    let is_allowed = |it: char| it.is_ascii_alphanumeric() || "-_=:.".contains(it);
+    if name.chars().all(is_allowed) && !name.ends_with(':') {
+        return Ok(name);
+    }
+    let reason = format!("{name:?} is not a valid name; use letters, digits and -_=.");
+    Err(Failure::new(StatusCode::PRECONDITION_FAILED, reason))
+}
+
+/// The one that exists without anybody having made it.
+fn built_in(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Cluster => CLUSTER,
+        Kind::Tenant => "public",
+        _ => DEFAULT_NAMESPACE,
+    }
+}
+
+fn names(front: &Front, kind: Kind, prefix: &str) -> Result<BTreeSet<String>, Failure> {
+    let all = front.all_policies(kind)?.into_keys().chain([built_in(kind).to_owned()]);
+    Ok(all.filter(|name| name.starts_with(prefix)).collect())
+}
+
+pub(super) fn existing(front: &Front, kind: Kind, name: &str) -> Result<Policies, Failure> {
+    let found = front.policies(kind, name)?.or((name == built_in(kind)).then(Policies::new));
+    // In the words that tools know.
+    found.ok_or_else(|| Failure::new(StatusCode::NOT_FOUND, format!("{kind:?} does not exist")))
+}
+
+/// The object in the body of a request, which may have none.
+fn body(asked: &Asked<'_>) -> Result<Policies, Failure> {
+    let said: Option<Policies> = if asked.body.is_empty() { None } else { asked.read()? };
+    Ok(said.unwrap_or_default())
+}
+
+/// A field of a request, which may be missing.
+fn field<T: DeserializeOwned + Default>(value: &Value) -> Result<T, Failure> {
+    let read: Result<Option<T>, _> = serde_json::from_value(value.clone());
+    Ok(read.map_err(|error| Failure::unreadable(&error))?.unwrap_or_default())
+}
+
+/// Creates a record with PUT, or changes it with POST.
+fn save(front: &Front, kind: Kind, name: &str, method: &Method, said: &Policies) -> Answered {
+    if method == Method::POST {
+        existing(front, kind, name)?;
+        front.change_policies(kind, name, |all| all.extend(said.clone()))?;
+    } else if !front.create_policies(kind, name, said)? {
+        let reason = format!("there is a {kind:?} {name} already");
+        return Err(Failure::new(StatusCode::CONFLICT, reason));
+    }
+    Ok(Answer::Done)
+}
+
+/// Refuses another name beside `others` if the setting `limit` forbids so many.
+fn check_room(
+    front: &Front,
+    limit: &str,
+    others: &BTreeSet<String>,
+    name: &str,
+) -> Result<(), Failure> {
+    let count = || if others.contains(name) { 0 } else { others.len() + 1 };
+    let checked = front.configuration()?.check_limit(limit, count);
+    checked.map_err(|it| Failure::new(StatusCode::PRECONDITION_FAILED, it.message))
+}
+
+/// Refuses to delete what is not empty, unless the request forces it and the setting `permit` allows that.
+fn check_deletion(
+    front: &Front,
+    is_empty: bool,
+    permit: &str,
+    asked: &Asked<'_>,
+) -> Result<(), Failure> {
+    if is_empty {
+        Ok(())
+    } else if !asked.says("force") {
+        Err(Failure::new(StatusCode::CONFLICT, "it is not empty: delete what is in it first"))
+    } else if front.configuration()?.get(permit) {
+        Ok(())
+    } else {
+        Err(Failure::new(StatusCode::METHOD_NOT_ALLOWED, format!("{permit} is false")))
+    }
+}
+
+fn cluster(front: &Front, name: &str, asked: &Asked<'_>) -> Answered {
+    match asked.method {
+        Method::PUT | Method::POST => {
+            save(front, Kind::Cluster, name, &asked.method, &body(asked)?)
         }
-        ["brokers"] | ["brokers", CLUSTER] => Ok(Answer::Is(json!([address(front)]))),
-        ["brokers", "configuration", ..] if asked.method != Method::GET => {
-            let reason = "settings do not change while Thetis runs; see `thetis config explain`";
-            Err(Failure::new(StatusCode::PRECONDITION_FAILED, reason))
+        Method::GET => Ok(Answer::Is(existing(front, Kind::Cluster, name)?.into())),
+        Method::DELETE => {
+            existing(front, Kind::Cluster, name)?;
+            front.forget_policies(Kind::Cluster, name)?;
+            Ok(Answer::Done)
         }
-        ["brokers", "configuration"] => Ok(Answer::Is(json!([]))),
-        ["brokers", "configuration", ..] => Ok(Answer::Is(json!({}))),
         _ => Err(Failure::nothing()),
     }
 }
 
-fn address(front: &Front) -> String {
-    let Settings { advertised, advertised_tls, .. } = &front.settings;
-    let place = advertised.as_ref().or(advertised_tls.as_ref());
-    place.map_or_else(String::new, |(host, port)| format!("{host}:{port}"))
-}
-
-fn names(front: &Front, kind: Kind, own: &str) -> Answered {
-    let mut names = Vec::from_iter(front.all_policies(kind)?.into_keys());
-    names.push(own.to_owned());
-    names.sort_unstable();
-    names.dedup();
-    Ok(Answer::Is(names.into()))
-}
-
-/// A cluster, a tenant or a namespace, or one of its policies.
-fn thing(front: &Front, kind: Kind, name: &str, rest: &[&str], asked: &Asked<'_>) -> Answered {
-    let known = front.policies(kind, name)?;
-    let is_own = [CLUSTER, DEFAULT_TENANT, DEFAULT_NAMESPACE].contains(&name);
-    let is_there = known.is_some() || is_own;
-    // In the words that tools know.
-    let missing = |kind| Failure::new(StatusCode::NOT_FOUND, format!("{kind:?} does not exist"));
-    if let Some((tenant, _)) = name.split_once('/')
-        && !is_there
-        && tenant != DEFAULT_TENANT
-        && front.policies(Kind::Tenant, tenant)?.is_none()
-    {
-        return Err(missing(Kind::Tenant));
-    }
-    match (&asked.method, rest) {
-        (&Method::PUT, []) if known.is_some() => {
-            Err(Failure::new(StatusCode::CONFLICT, format!("there is a {kind:?} {name} already")))
+async fn tenant(front: &Arc<Front>, name: &str, asked: &Asked<'_>) -> Answered {
+    let scope = Scope::tenant(name);
+    match asked.method {
+        Method::PUT | Method::POST => {
+            let mut said = body(asked)?;
+            let roles: Vec<String> = field(&said.remove("adminRoles").unwrap_or_default())?;
+            let grants = roles.into_iter().map(|role| (role, vec![ADMINISTER.to_owned()]));
+            check_room(front, "maxTenants", &names(front, Kind::Tenant, "")?, name)?;
+            save(front, Kind::Tenant, name, &asked.method, &said)?;
+            front.grant_only(&scope, grants.collect())?;
         }
-        (&Method::PUT | &Method::POST, []) => {
-            let said = asked.read::<Value>().ok();
-            front.change_policies(kind, name, |policies| {
-                if let Some(Value::Object(said)) = &said {
-                    policies.extend(said.clone());
-                }
-            })?;
-            Ok(Answer::Done)
+        Method::GET => {
+            let mut all = existing(front, Kind::Tenant, name)?;
+            all.insert("adminRoles".to_owned(), front.grants(&scope)?.into_keys().collect());
+            all.entry("allowedClusters").or_insert(json!([CLUSTER]));
+            return Ok(Answer::Is(all.into()));
         }
-        _ if !is_there => Err(missing(kind)),
-        (&Method::GET, []) => Ok(Answer::Is(Value::Object(known.unwrap_or_default()))),
-        (&Method::DELETE, []) => {
-            let is_its = |namespace: &String| namespace.split('/').next() == Some(name);
-            let is_used = match kind {
-                Kind::Tenant => front.all_policies(Kind::Namespace)?.keys().any(is_its),
-                _ => !front.names(|topic| topic.namespace == name).is_empty(),
-            };
-            if is_used {
-                let reason = format!("{name} is not empty: delete what is in it first");
-                return Err(Failure::new(StatusCode::CONFLICT, reason));
+        Method::DELETE => {
+            existing(front, Kind::Tenant, name)?;
+            let namespaces = names(front, Kind::Namespace, &format!("{name}/"))?;
+            check_deletion(front, namespaces.is_empty(), "forceDeleteTenantAllowed", asked)?;
+            for namespace in namespaces {
+                delete_namespace(front, &namespace, asked).await?;
             }
-            front.forget_policies(kind, name)?;
-            front.namespaces.write().remove(name);
-            Ok(Answer::Done)
+            front.grant_only(&scope, Grants::new())?;
+            front.forget_policies(Kind::Tenant, name)?;
         }
-        _ => policy(front, kind, name, rest, asked),
+        _ => return Err(Failure::nothing()),
     }
+    Ok(Answer::Done)
+}
+
+async fn namespace(front: &Arc<Front>, tenant: &str, local: &str, asked: &Asked<'_>) -> Answered {
+    let name = &format!("{tenant}/{local}");
+    if asked.method == Method::PUT && asked.path.is_empty() {
+        let others = names(front, Kind::Namespace, &format!("{tenant}/"))?;
+        check_room(front, "maxNamespacesPerTenant", &others, name)?;
+        return create_namespace(front, name, &body(asked)?.into());
+    }
+    let (mut known, scope) = (existing(front, Kind::Namespace, name)?, Scope::namespace(name));
+    let clusters = known.entry("replication").or_insert(json!([CLUSTER])).clone();
+    let (method, path) = match (&asked.method, asked.path) {
+        (&Method::GET, []) => {
+            let mut all = policies::to_document(&known);
+            all["auth_policies"]["namespace_auth"] = json!(front.grants(&scope)?);
+            return Ok(Answer::Is(all));
+        }
+        (&Method::GET, ["replication"]) => return Ok(Answer::Is(clusters)),
+        (&Method::DELETE, []) => return delete_namespace(front, name, asked).await,
+        (method, ["permissions", role @ ..])
+            if role.len() == usize::from(method != Method::GET) =>
+        {
+            return permissions::act(front, &scope, None, role, asked);
+        }
+        (&Method::PUT, ["unload"]) => (Method::PUT, vec!["unload"]),
+        (&Method::POST, ["clearBacklog"]) => (Method::POST, vec!["all_subscription", "skip_all"]),
+        (&Method::POST, ["clearBacklog", of]) => {
+            (Method::POST, vec!["subscription", of, "skip_all"])
+        }
+        (&Method::POST, ["unsubscribe", of]) => (Method::DELETE, vec!["subscription", of]),
+        _ => return policies::policy(front, Kind::Namespace, name, asked),
+    };
+    let asked = Asked::plain(method, &path);
+    front.refresh_all()?;
+    for partition in front.names(|it| it.namespace == *name) {
+        match forward::ask(front, &partition, &asked).await {
+            Err(failure) if failure.status != StatusCode::NOT_FOUND => return Err(failure),
+            _ => {}
+        }
+    }
+    Ok(Answer::Done)
+}
+
+fn create_namespace(front: &Front, name: &str, said: &Value) -> Answered {
+    let auth = &said["auth_policies"];
+    let mut all: Vec<(_, Grants)> = vec![(Scope::namespace(name), field(&auth["namespace_auth"])?)];
+    for (topic, grants) in field::<Policies>(&auth["destination_auth"])? {
+        let foreign = || Failure::new(StatusCode::BAD_REQUEST, format!("{topic} is not in {name}"));
+        let topic =
+            TopicName::parse(&topic).filter(|it| it.namespace == name).ok_or_else(foreign)?;
+        all.push((Scope::topic(&topic)?, field(&grants)?));
+    }
+    // A bad request leaves nothing behind.
+    all.iter().try_for_each(|(scope, grants)| scope.changes(grants).map(drop))?;
+    save(front, Kind::Namespace, name, &Method::PUT, &policies::of_document(said))?;
+    all.iter().try_for_each(|(scope, grants)| front.grant(scope, grants))?;
+    Ok(Answer::Done)
+}
+
+async fn delete_namespace(front: &Arc<Front>, name: &str, asked: &Asked<'_>) -> Answered {
+    front.refresh_all()?;
+    let topics = front.counts(|topic| topic.namespace == name);
+    check_deletion(front, topics.is_empty(), "forceDeleteNamespaceAllowed", asked)?;
+    for (topic, _) in topics {
+        topics::delete(front, &topic, true).await?;
+    }
+    front.grant_only(&Scope::namespace(name), Grants::new())?;
+    front.forget_policies(Kind::Namespace, name)?;
+    Ok(Answer::Done)
+}
+
+/// The topics and partitions of a namespace that the caller may know of.
+fn topics_of(front: &Front, caller: &Caller, namespace: &str, asked: &Asked<'_>) -> Answered {
+    existing(front, Kind::Namespace, namespace)?;
+    let is_its = |name: &TopicName| {
+        let is_wanted = match asked.parameter("mode") {
+            Some("ALL") => true,
+            Some("NON_PERSISTENT") => !name.is_persistent,
+            _ => name.is_persistent,
+        };
+        name.namespace == namespace
+            && is_wanted
+            && Front::allow(caller, Operation::Describe, name).is_ok()
+    };
+    Ok(Answer::Is(front.names(is_its).iter().map(ToString::to_string).collect()))
 }

@@ -1,15 +1,12 @@
 //! Figures of topics and transactions, in the form that Pulsar's tools read.
 
-use std::sync::Arc;
-
 use axum::http::StatusCode;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use thetis_access::{Caller, Operation};
 use thetis_records::pulsar::KeyValue;
 use thetis_types::Offset;
 use tokio::task::block_in_place;
 
-use super::topics::each;
 use super::{Asked, Failure};
 use crate::front::Front;
 use crate::names::TopicName;
@@ -20,7 +17,7 @@ use crate::wire::SubscriptionType;
 /// When an administrator created a topic: the name of the figure, and of the policy that keeps it.
 pub(super) const CREATED: &str = "topicCreationTimeStamp";
 
-fn object(pairs: &[KeyValue]) -> Value {
+pub(super) fn object(pairs: &[KeyValue]) -> Value {
     pairs.iter().map(|it| (it.key.clone(), it.value.clone())).collect()
 }
 
@@ -31,7 +28,7 @@ fn with_peer(peer: &Peer, mut figures: Value) -> Value {
     figures
 }
 
-fn bytes_from(partition: &Partition, from: Offset) -> u64 {
+pub(super) fn bytes_from(partition: &Partition, from: Offset) -> u64 {
     block_in_place(|| partition.stream.bytes_between(from, Offset(u64::MAX))).unwrap_or_default()
 }
 
@@ -115,20 +112,11 @@ fn of_subscription(partition: &Partition, name: &str, asked: &Asked<'_>) -> Valu
 }
 
 /// Of a topic with partitions: each, and their sums.
-pub(super) fn of_topic(
-    front: &Arc<Front>,
-    name: &TopicName,
-    asked: &Asked<'_>,
-) -> Result<Value, Failure> {
-    let (mut sums, mut all) = (json!({}), Map::new());
-    for partition in each(front, name)? {
-        let figures = of_partition(front, &partition, asked)?;
-        add(&mut sums, &figures, false);
-        all.insert(partition.name.to_string(), figures);
-    }
-    sums["metadata"] = json!({ "partitions": all.len() });
-    sums["partitions"] = all.into();
-    Ok(sums)
+pub(super) fn of_topic(partitions: Vec<(String, Value)>) -> Value {
+    let mut sums = json!({ "metadata": { "partitions": partitions.len() } });
+    partitions.iter().for_each(|(_, figures)| add(&mut sums, figures, false));
+    sums["partitions"] = partitions.into_iter().collect();
+    sums
 }
 
 /// Adds numbers, joins lists, and takes the later of two times.
@@ -148,15 +136,20 @@ fn add(sum: &mut Value, more: &Value, is_time: bool) {
     }
 }
 
-/// Of a transaction that is open or aborted.
+/// Of a transaction that is open or aborted. A caller who may describe all its topics sees it, but not whose it is.
 pub(super) fn of_transaction(
     front: &Front,
     caller: &Caller,
     id: TransactionId,
 ) -> Result<Value, Failure> {
     let found = front.transactions.get(id)?;
+    let knows = |owner: &str| owner == caller.principal() || caller.may_all(Operation::Describe);
+    let sees = |topic: &str| {
+        TopicName::parse(topic)
+            .is_some_and(|it| Front::allow(caller, Operation::Describe, &it).is_ok())
+    };
     let found =
-        found.filter(|it| it.owner == caller.principal() || caller.may_all(Operation::Describe));
+        found.filter(|it| knows(&it.owner) || it.parts.iter().all(|part| sees(&part.topic)));
     let found =
         found.ok_or_else(|| Failure::new(StatusCode::NOT_FOUND, "there is no such transaction"))?;
     let (mut produced, mut acked) = (json!({}), json!({}));
@@ -169,7 +162,7 @@ pub(super) fn of_transaction(
     Ok(json!({
         "txnId": format!("(0,{id})"),
         "status": if found.aborted_ms.is_some() { "ABORTED" } else { "OPEN" },
-        "owner": found.owner,
+        "owner": knows(&found.owner).then_some(&found.owner),
         "producedPartitions": produced,
         "ackedPartitions": acked,
     }))
@@ -180,12 +173,23 @@ pub(super) fn internal(partition: &Partition) -> Value {
     let stream = &partition.stream;
     let (start, end) = (stream.trim_offset(), stream.committed_end());
     let bytes = stream.readable_bytes().unwrap_or_default();
+    let before = |at: Offset| format!("{}:{}", partition.ledger(), at.0.cast_signed() - 1);
+    let cursor = |name: String| {
+        let (mark, holes) = partition.look(&name, |it| (it.mark(), it.ranges().count()))?;
+        let figures = json!({
+            "markDeletePosition": before(mark),
+            "totalNonContiguousDeletedMessagesRange": holes,
+        });
+        Some((name, figures))
+    };
+    let cursors: Value = partition.subscription_names().into_iter().filter_map(cursor).collect();
     json!({
+        "lastConfirmedEntry": before(end),
         "entriesAddedCounter": end.0,
         "numberOfEntries": end.0 - start.0,
         "totalSize": bytes,
         "state": format!("{:?}", stream.lifecycle()),
         "ledgers": [{ "ledgerId": partition.ledger(), "entries": end.0 - start.0, "size": bytes }],
-        "cursors": {},
+        "cursors": cursors,
     })
 }

@@ -1,20 +1,20 @@
 //! `/admin/v2/persistent/TENANT/NAMESPACE/TOPIC/...`: topics, their partitions, and what can be done with them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::http::{Method, StatusCode};
 use serde_json::{Value, json};
 use thetis_access::{Caller, Operation};
-use thetis_cursor::Cursor;
-use thetis_types::Offset;
+use tokio::task::block_in_place;
 
-use super::{Answer, Answered, Asked, Failure, policies, stats, subscriptions, topic_name};
+use super::forward::ask;
+use super::{Answer, Answered, Asked, Failure, permissions, policies, spaces, stats, topic_name};
 use crate::error::Refused;
 use crate::front::Front;
 use crate::names::TopicName;
-use crate::partition::Partition;
+use crate::permissions::{Grants, Scope};
 use crate::policies::Kind;
-use crate::wire::MessageId;
 
 /// Parts of a path that name a topic: domain, tenant, namespace and its own name.
 const NAME_PARTS: usize = 4;
@@ -26,88 +26,132 @@ pub(super) async fn act(front: &Arc<Front>, caller: &Caller, asked: Asked<'_>) -
         return list(front, caller, &asked);
     }
     let (name, rest) = asked.path.split_at(NAME_PARTS);
-    let name = topic_name(name)?;
+    let (name, asked) = (topic_name(name)?, asked.at(rest));
     if let (&Method::GET, ["partitions"]) = (&asked.method, rest) {
         let partitions =
             front.partitions_of(caller, &name, asked.says("checkAllowAutoCreation"))?;
         return Ok(Answer::Is(json!({ "partitions": partitions, "deleted": false })));
     }
-    Front::allow(caller, operation(&asked.method, rest), &name)?;
+    allow(front, caller, &name, &asked)?;
     front.check_namespace(&name)?;
+    front.refresh(&name)?;
     match (&asked.method, rest) {
         (&Method::PUT, ["partitions"]) => {
             let said = asked.read()?;
             create(front, &name, Some(wanted_count(&said)?), &said["properties"])
         }
         (&Method::PUT, []) => create(front, &name, None, &asked.read().unwrap_or_default()),
-        (&Method::POST, ["partitions"]) => {
-            let total = wanted_count(&asked.read()?)?;
-            tokio::task::block_in_place(|| front.catalog.add_partitions(&name.stored(), total))
-                .map_err(Refused::from)?;
-            Ok(Answer::Done)
+        (&Method::POST, ["partitions"]) => grow(front, &name, wanted_count(&asked.read()?)?).await,
+        (&Method::DELETE, [] | ["partitions"]) => delete(front, &name, asked.says("force")).await,
+        // A topic has all its partitions from the start.
+        (&Method::POST, ["createMissedPartitions"]) => each(front, &name).map(|_| Answer::Done),
+        (_, ["permissions", role @ ..]) => {
+            let inherited = Scope::namespace(&name.namespace);
+            permissions::act(front, &Scope::topic(&name)?, Some(&inherited), role, &asked)
         }
-        (&Method::DELETE, [] | ["partitions"]) => delete(front, &name, asked.says("force")),
-        (&Method::PUT, ["unload"]) => {
-            each(front, &name)?.iter().for_each(|partition| partition.disconnect());
-            Ok(Answer::Done)
-        }
-        (&Method::POST, ["terminate"]) => terminate(front, &name),
-        (&Method::PUT, ["compaction"]) => {
-            crate::compaction::compact(front, &name)?;
-            Ok(Answer::Done)
-        }
-        (&Method::GET, ["compaction"]) => {
-            Ok(Answer::Is(json!({ "status": "SUCCESS", "lastError": "" })))
-        }
-        (&Method::GET, ["stats"]) => {
-            stats::of_partition(front, &*front.partition(&name, false)?, &asked).map(Answer::Is)
-        }
-        (&Method::GET, ["partitioned-stats"]) => {
-            stats::of_topic(front, &name, &asked).map(Answer::Is)
-        }
-        (&Method::GET, ["internalStats" | "internal-info"]) => {
-            Ok(Answer::Is(stats::internal(&*front.partition(&name, false)?)))
-        }
-        (&Method::GET, ["lastMessageId"]) => {
-            Ok(Answer::Is(id_json(&front.partition(&name, false)?.last_id()?)))
-        }
-        (&Method::GET, ["messageid", ms]) => {
-            let partition = front.partition(&name, false)?;
-            let at = partition.offset_at(number(ms)?)?;
-            Ok(Answer::Is(id_json(&partition.id_of(at))))
-        }
-        (_, ["subscriptions" | "subscription" | "ledger", ..]) => {
-            subscriptions::act(front, &name, rest, &asked).await
-        }
-        _ => {
+        (_, [first, ..]) if policies::is_policy(first) => {
             front.topic(&name.whole())?.ok_or_else(|| Refused::topic(&name))?;
-            policies::policy(front, Kind::Topic, &name.whole().to_string(), rest, &asked)
+            policies::policy(front, Kind::Topic, &name.whole().to_string(), &asked)
+        }
+        _ => of_partitions(front, &name, &asked).await,
+    }
+}
+
+/// Refuses a caller without the right that the request needs.
+fn allow(
+    front: &Front,
+    caller: &Caller,
+    name: &TopicName,
+    asked: &Asked<'_>,
+) -> Result<(), Failure> {
+    let operation = match (&asked.method, asked.path) {
+        (_, ["permissions", ..]) => {
+            return permissions::allow_tenant(front, caller, name.tenant(), asked);
+        }
+        (_, ["subscription", of, ..]) => {
+            front.allow_subscription(caller, name, of)?;
+            Operation::Read
+        }
+        // These show messages.
+        (_, ["ledger" | "examinemessage", ..]) => Operation::Read,
+        (&Method::GET, _) | (_, ["backlogSize"]) => Operation::Describe,
+        (&Method::PUT, [] | ["partitions"]) => Operation::Create,
+        (&Method::DELETE, [] | ["partitions" | "truncate"]) => Operation::Delete,
+        _ => Operation::Alter,
+    };
+    Ok(Front::allow(caller, operation, name)?)
+}
+
+/// Has the owners of the partitions do a request, and puts their answers together.
+async fn of_partitions(front: &Arc<Front>, name: &TopicName, asked: &Asked<'_>) -> Answered {
+    Ok(Answer::Is(match (&asked.method, asked.path) {
+        (&Method::GET, ["partitioned-stats"]) => {
+            stats::of_topic(gather(front, name, &asked.at(&["stats"])).await?)
+        }
+        (&Method::GET, ["partitioned-internalStats"]) => {
+            let all = gather(front, name, &asked.at(&["internalStats"])).await?;
+            json!({ "metadata": { "partitions": all.len() }, "partitions": Value::from_iter(all) })
+        }
+        (&Method::GET, ["subscriptions"]) => {
+            let all = gather(front, name, asked).await?;
+            let names = all.iter().filter_map(|(_, names)| names.as_array()).flatten();
+            json!(BTreeSet::from_iter(names.filter_map(Value::as_str)))
+        }
+        (&Method::GET, ["compaction"]) | (&Method::POST, ["terminate"]) => {
+            gather(front, name, asked).await?.pop().unwrap_or_default().1
+        }
+        (&Method::POST, ["terminate", "partitions"]) => {
+            let ids = gather(front, name, asked).await?.into_iter().enumerate();
+            ids.map(|(index, (_, id))| (index.to_string(), id)).collect()
+        }
+        // These are about one partition: an id means nothing in the others.
+        (&Method::GET, _)
+        | (_, ["backlogSize"] | ["subscription", _, "resetcursor" | "expireMessages"]) => {
+            return ask(front, name, asked).await;
+        }
+        _ => return change_all(front, name, asked).await,
+    }))
+}
+
+/// The name and the answer of each partition.
+async fn gather(
+    front: &Arc<Front>,
+    name: &TopicName,
+    asked: &Asked<'_>,
+) -> Result<Vec<(String, Value)>, Failure> {
+    let mut all = Vec::new();
+    for partition in each(front, name)? {
+        if let Answer::Is(value) = ask(front, &partition, asked).await? {
+            all.push((partition.to_string(), value));
         }
     }
+    Ok(all)
 }
 
-/// The right that a request needs.
-fn operation(method: &Method, rest: &[&str]) -> Operation {
-    match (method, rest) {
-        // These show messages.
-        (_, ["ledger", ..] | ["subscription", _, "position", ..]) => Operation::Read,
-        (&Method::GET, _) => Operation::Describe,
-        (&Method::PUT, [] | ["partitions"]) => Operation::Create,
-        (&Method::DELETE, [] | ["partitions"]) => Operation::Delete,
-        (_, ["subscription", ..]) => Operation::Read,
-        _ => Operation::Alter,
+/// Changes each partition. A subscription that exists or is missing only in some of them is no failure, so a request that
+/// failed halfway can be repeated.
+async fn change_all(front: &Arc<Front>, name: &TopicName, asked: &Asked<'_>) -> Answered {
+    if let (&Method::PUT, ["subscription", _]) = (&asked.method, asked.path) {
+        // One may be made before its topic is used.
+        front.create_if_missing(name)?;
     }
-}
-
-pub(super) fn number<T: std::str::FromStr>(text: &str) -> Result<T, Failure> {
-    let failed = |_| Failure::new(StatusCode::BAD_REQUEST, format!("{text:?} is not a number"));
-    text.parse().map_err(failed)
+    let mut outcome = Err(Failure::nothing());
+    for partition in each(front, name)? {
+        match ask(front, &partition, asked).await {
+            Err(it) if ![StatusCode::NOT_FOUND, StatusCode::CONFLICT].contains(&it.status) => {
+                return Err(it);
+            }
+            answered => outcome = outcome.or(answered),
+        }
+    }
+    outcome
 }
 
 /// The topics of a namespace; those with partitions, or those that are one.
 fn list(front: &Front, caller: &Caller, asked: &Asked<'_>) -> Answered {
     let [domain, tenant, namespace, rest @ ..] = asked.path else { return Err(Failure::nothing()) };
     let namespace = format!("{tenant}/{namespace}");
+    spaces::existing(front, Kind::Namespace, &namespace)?;
     let is_persistent = *domain == "persistent";
     let is_its = |name: &TopicName| {
         name.namespace == namespace
@@ -146,59 +190,61 @@ fn create(
     Ok(Answer::Done)
 }
 
-fn delete(front: &Arc<Front>, name: &TopicName, forces: bool) -> Answered {
-    let partitions = each(front, name)?;
-    if !forces && partitions.iter().any(|partition| partition.is_used()) {
-        let reason = format!("{name} has producers or consumers; close them, or add ?force=true");
-        return Err(Failure::new(StatusCode::PRECONDITION_FAILED, reason));
+/// Adds partitions. They get the subscriptions of the first, or consumers would miss what is sent before they notice them.
+async fn grow(front: &Arc<Front>, name: &TopicName, total: u32) -> Answered {
+    let before = each(front, name)?;
+    if before.contains(name) {
+        return Err(Failure::new(StatusCode::CONFLICT, format!("{name} has no partitions")));
     }
-    tokio::task::block_in_place(|| front.catalog.delete(&name.stored())).map_err(Refused::from)?;
-    partitions.iter().for_each(|partition| partition.disconnect());
-    front.forget_policies(Kind::Topic, &name.to_string())?;
+    front.check_room(name, total)?;
+    let first =
+        gather(front, &name.with_partition(0), &Asked::plain(Method::GET, &["stats"])).await?;
+    // With the same number, it completes a request that failed halfway.
+    if total as usize != before.len() {
+        block_in_place(|| front.catalog.add_partitions(&name.stored(), total))
+            .map_err(Refused::from)?;
+    }
+    let subscriptions = first.first().and_then(|(_, it)| it["subscriptions"].as_object().cloned());
+    for (of, figures) in subscriptions.unwrap_or_default() {
+        let path = ["subscription", &of];
+        let asked = Asked { body: r#""earliest""#.into(), ..Asked::plain(Method::PUT, &path) };
+        if figures["isDurable"] == true
+            && let Err(failure) = change_all(front, name, &asked).await
+            && failure.status != StatusCode::CONFLICT
+        {
+            return Err(failure);
+        }
+    }
     Ok(Answer::Done)
 }
 
-/// Takes no more messages; consumers get what is there.
-fn terminate(front: &Arc<Front>, name: &TopicName) -> Answered {
-    let mut last = None;
-    for partition in each(front, name)? {
-        tokio::task::block_in_place(|| partition.stream.seal()).map_err(Refused::from)?;
-        last = Some(partition.last_id()?);
-        partition.disconnect_producers();
+pub(super) async fn delete(front: &Arc<Front>, name: &TopicName, forces: bool) -> Answered {
+    let partitions = each(front, name)?;
+    let used = Asked::plain(Method::GET, &["used"]);
+    if !forces && gather(front, name, &used).await?.iter().any(|(_, is_used)| is_used == true) {
+        let reason = format!("{name} has producers or consumers; close them, or add ?force=true");
+        return Err(Failure::new(StatusCode::PRECONDITION_FAILED, reason));
     }
-    Ok(last.map_or(Answer::Done, |id| Answer::Is(id_json(&id))))
+    // Other nodes disconnect their clients when they hear of the deletion.
+    let here = Vec::from_iter(partitions.iter().filter_map(|it| front.partition(it, false).ok()));
+    block_in_place(|| front.catalog.delete(&name.stored())).map_err(Refused::from)?;
+    here.iter().for_each(|partition| partition.disconnect());
+    if let (Ok(scope), None) = (Scope::topic(name), name.partition()) {
+        front.grant_only(&scope, Grants::new())?;
+    }
+    for it in partitions.iter().chain([name]).map(ToString::to_string) {
+        if front.policies(Kind::Topic, &it)?.is_some() {
+            front.forget_policies(Kind::Topic, &it)?;
+        }
+    }
+    Ok(Answer::Done)
 }
 
 /// The partitions of a topic, or the topic itself.
-pub(crate) fn each(front: &Arc<Front>, name: &TopicName) -> Result<Vec<Arc<Partition>>, Refused> {
-    let topic = front.topic(name)?;
-    match topic.map(|topic| Front::partition_count(&topic)) {
-        None | Some(0) => Ok(vec![front.partition(name, false)?]),
-        Some(count) => {
-            (0..count).map(|index| front.partition(&name.with_partition(index), false)).collect()
-        }
-    }
-}
-
-/// An id as the interface writes it.
-pub(super) fn id_json(id: &MessageId) -> Value {
-    json!({
-        "ledgerId": id.ledger.cast_signed(),
-        "entryId": id.entry.cast_signed(),
-        "partitionIndex": id.partition.unwrap_or(-1),
-        "batchIndex": id.batch_index.unwrap_or(-1),
+fn each(front: &Front, name: &TopicName) -> Result<Vec<TopicName>, Failure> {
+    front.place_of(name)?.ok_or_else(|| Refused::topic(name))?;
+    Ok(match front.topic(name)?.map(|topic| Front::partition_count(&topic)) {
+        None | Some(0) => vec![name.clone()],
+        Some(count) => (0..count).map(|index| name.with_partition(index)).collect(),
     })
-}
-
-/// The place that an id of the interface means, or one of its two words for places.
-pub(super) fn cursor_of(partition: &Partition, id: &Value) -> Result<Cursor, Refused> {
-    let field = |name: &str| id.get(name).and_then(Value::as_i64).map(i64::cast_unsigned);
-    if id.as_str() == Some("latest") {
-        return Ok(Cursor::at(partition.stream.committed_end()));
-    }
-    let (ledger, entry) = (field("ledgerId"), field("entryId"));
-    let (Some(ledger), Some(entry)) = (ledger, entry) else {
-        return Ok(Cursor::at(Offset(0).max(partition.stream.trim_offset())));
-    };
-    partition.cursor_at(&MessageId { ledger, entry, ..MessageId::default() })
 }

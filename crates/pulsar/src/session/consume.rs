@@ -27,10 +27,12 @@ impl Session {
     pub(super) async fn add_consumer(
         &mut self,
         subscribe: Subscribe,
-        caller: &Caller,
+        caller: &Arc<Caller>,
     ) -> Result<(), Refused> {
         let name = name_of(&subscribe.topic)?;
         Front::allow(caller, Operation::Read, &name)?;
+        self.front.allow_subscription(caller, &name, &subscribe.subscription)?;
+        self.front.configuration_of(&name)?.check_type(subscribe.sub_type())?;
         let is_shared =
             matches!(subscribe.sub_type(), SubscriptionType::Shared | SubscriptionType::KeyShared);
         if subscribe.read_compacted() && (is_shared || !name.is_persistent) {
@@ -45,12 +47,17 @@ impl Session {
         let partition = self.front.partition(&name, creates)?;
         self.front.register_schema(&name, subscribe.schema.as_ref())?;
         let is_durable = subscribe.durable.unwrap_or(true) && name.is_persistent;
+        if is_durable {
+            self.front.check_subscription(&partition, &subscribe.subscription)?;
+        }
         let now_ms = self.now_ms();
         let start = || first_offset(&partition, &subscribe, now_ms);
         let subscription = partition.subscribe(&subscribe.subscription, is_durable, start).await?;
+        let mut hidden = None;
         if subscribe.read_compacted.unwrap_or(false) {
             let gone = tokio::task::block_in_place(|| superseded(&self.front, &partition))?;
             subscription.finish(&gone).await?;
+            hidden = gone.last().copied();
         }
         let id = ConsumerId(self.front.number());
         let consumer_name = subscribe.consumer_name.clone().filter(|name| !name.is_empty());
@@ -72,6 +79,9 @@ impl Session {
             number: 0,
             unacked_max: unacked_max.filter(|max| is_shared && *max > 0).unwrap_or(usize::MAX),
             has_reached_end: false,
+            caller: caller.clone(),
+            topic: name.whole().stored(),
+            hidden,
         };
         subscription.join(id, kind, consumer, link, partition.index.unwrap_or(0))?;
         self.consumers.insert(subscribe.consumer_id, (id, subscription));
@@ -159,14 +169,18 @@ impl Session {
 
     /// The last message of a consumer's topic, and how far the subscription is.
     pub(super) fn last_message_id(&self, id: u64, request_id: u64) -> Result<Command, Refused> {
-        let (_, subscription) = self.consumer(id)?;
+        let (consumer, subscription) = self.consumer(id)?;
+        let hidden = subscription.show(consumer, |link, _, _| link.hidden).flatten();
         let partition = subscription.partition()?;
         let mark = subscription.look(Cursor::mark);
         // In the middle of an entry: it is not finished.
         let begun = acks::entry_at(&partition.stream, mark)?.start.min(mark);
-        let before = MessageId { entry: begun.0.wrapping_sub(1), ..partition.id_of(begun) };
+        // Clients compare the two entries, so the end of the last batch must not seem to lie behind it.
+        let last = partition.last_id(hidden)?;
+        let entry = begun.0.checked_sub(1).map_or(u64::MAX, |it| it.min(last.entry));
+        let before = MessageId { entry, ..partition.id_of(begun) };
         Ok(Command::LastMessageIdResponse(LastMessageIdResponse {
-            last_message_id: partition.last_id()?,
+            last_message_id: last,
             request_id,
             consumer_mark_delete_position: Some(before),
         }))

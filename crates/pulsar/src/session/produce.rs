@@ -50,6 +50,7 @@ impl Session {
         if let Some(first) =
             producer.initial_subscription_name.as_deref().filter(|it| !it.is_empty())
         {
+            self.front.check_subscription(&partition, first)?;
             let start = partition.stream.trim_offset();
             partition.subscribe(first, true, || Ok(start)).await?;
         }

@@ -1,0 +1,148 @@
+//! Pulsar's dynamic broker configuration, and what it decides together with the policies that override it. It is one record
+//! in metadata that is read at each use, so a change holds on all nodes at once. Nothing here runs for each message.
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+
+use serde_json::Value;
+
+use crate::error::Refused;
+use crate::front::Front;
+use crate::names::TopicName;
+use crate::partition::Partition;
+use crate::policies::Kind;
+use crate::wire::{ServerError, SubscriptionType};
+
+/// The name of the record.
+pub(crate) const RECORD: &str = "configuration";
+
+/// The settings that Apache Pulsar 4.2 can change while it runs.
+pub(crate) fn names() -> impl Iterator<Item = &'static str> {
+    include_str!("configuration-names.txt").lines()
+}
+
+/// The settings that have an effect, with their values.
+pub(crate) struct Configuration(pub(crate) BTreeMap<&'static str, String>);
+
+impl Configuration {
+    pub(crate) fn get<T: FromStr + Default>(&self, name: &str) -> T {
+        self.0.get(name).and_then(|it| it.parse().ok()).unwrap_or_default()
+    }
+
+    /// Refuses a count above the limit of this name. A limit of 0 is none.
+    pub(crate) fn check_limit(
+        &self,
+        name: &str,
+        count: impl FnOnce() -> usize,
+    ) -> Result<(), Refused> {
+        match self.get::<usize>(name) {
+            max if max > 0 && count() > max => {
+                Err(Refused::new(ServerError::NotAllowedError, format!("{name} is {max}")))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Ignores a value of another type than the current one. Pulsar, too, stores such values and does not apply them.
+    fn set(&mut self, name: &str, said: &Value) {
+        let text = match said {
+            Value::String(text) => text.trim().to_lowercase(),
+            Value::Array(all) if !all.is_empty() => {
+                Vec::from_iter(all.iter().filter_map(Value::as_str)).join(",").to_lowercase()
+            }
+            Value::Bool(_) | Value::Number(_) => said.to_string(),
+            _ => return,
+        };
+        let kind = |it: &str| (it.parse::<bool>().is_ok(), it.parse::<u32>().is_ok());
+        if let Some(value) = self.0.get_mut(name).filter(|it| kind(it) == kind(&text)) {
+            *value = text;
+        }
+    }
+
+    /// Refuses a type of subscription that is turned off.
+    pub(crate) fn check_type(&self, kind: SubscriptionType) -> Result<(), Refused> {
+        let enabled: String = self.get("subscriptionTypesEnabled");
+        if enabled.split(',').any(|it| it.trim().eq_ignore_ascii_case(kind.name()))
+            && (kind != SubscriptionType::KeyShared || self.get("subscriptionKeySharedEnable"))
+        {
+            return Ok(());
+        }
+        let message = format!("subscriptions of the type {} are turned off", kind.name());
+        Err(Refused::new(ServerError::NotAllowedError, message))
+    }
+
+    /// The partitions of a topic that is created on first use.
+    pub(crate) fn partitions(&self, name: &TopicName) -> Option<u32> {
+        let is_partitioned = self.get::<String>("allowAutoTopicCreationType") == "partitioned"
+            && name.partition().is_none();
+        is_partitioned.then(|| self.get::<u32>("defaultNumPartitions").max(1))
+    }
+}
+
+impl Front {
+    /// The configuration of the cluster. Blocks.
+    pub(crate) fn configuration(&self) -> Result<Configuration, Refused> {
+        let defaults = [
+            ("allowAutoSubscriptionCreation", "true"),
+            ("allowAutoTopicCreation", &self.settings.auto_create_topics.to_string()),
+            ("allowAutoTopicCreationType", "non-partitioned"),
+            ("defaultNumPartitions", "1"),
+            ("forceDeleteNamespaceAllowed", "false"),
+            ("forceDeleteTenantAllowed", "false"),
+            ("isAllowAutoUpdateSchemaEnabled", "true"),
+            ("maxNamespacesPerTenant", "0"),
+            ("maxNumPartitionsPerPartitionedTopic", "0"),
+            ("maxTenants", "0"),
+            ("maxTopicsPerNamespace", "0"),
+            ("subscriptionKeySharedEnable", "true"),
+            ("subscriptionTypesEnabled", "Exclusive,Shared,Failover,Key_Shared"),
+        ];
+        let mut all = Configuration(defaults.map(|(name, it)| (name, it.to_owned())).into());
+        for (name, value) in self.policies(Kind::Broker, RECORD)?.unwrap_or_default() {
+            all.set(&name, &value);
+        }
+        Ok(all)
+    }
+
+    /// The same under the policies of a topic and its namespace. Blocks.
+    pub(crate) fn configuration_of(&self, topic: &TopicName) -> Result<Configuration, Refused> {
+        let (mut all, policies) = (self.configuration()?, Value::Object(self.applied(topic)?));
+        for (name, policy) in [
+            (
+                "allowAutoSubscriptionCreation",
+                "/autoSubscriptionCreation/allowAutoSubscriptionCreation",
+            ),
+            ("allowAutoTopicCreation", "/autoTopicCreation/allowAutoTopicCreation"),
+            ("allowAutoTopicCreationType", "/autoTopicCreation/topicType"),
+            ("defaultNumPartitions", "/autoTopicCreation/defaultNumPartitions"),
+            ("isAllowAutoUpdateSchemaEnabled", "/isAllowAutoUpdateSchema"),
+            ("maxTopicsPerNamespace", "/maxTopicsPerNamespace"),
+            ("subscriptionTypesEnabled", "/subscriptionTypesEnabled"),
+        ] {
+            all.set(name, policies.pointer(policy).unwrap_or(&Value::Null));
+        }
+        Ok(all)
+    }
+
+    /// Refuses a topic of so many partitions if it would exceed a limit. Concurrent requests can together exceed one.
+    pub(crate) fn check_room(&self, name: &TopicName, partitions: u32) -> Result<(), Refused> {
+        let (limits, partitions) = (self.configuration_of(name)?, partitions as usize);
+        limits.check_limit("maxNumPartitionsPerPartitionedTopic", || partitions)?;
+        let others = || self.names(|it| it.namespace == name.namespace && it != name).len();
+        limits.check_limit("maxTopicsPerNamespace", || others() + partitions)
+    }
+
+    /// Refuses a durable subscription that nobody has created, unless it may be created on first use.
+    pub(crate) fn check_subscription(
+        &self,
+        partition: &Partition,
+        name: &str,
+    ) -> Result<(), Refused> {
+        if partition.look(name, |_| ()).is_some()
+            || self.configuration_of(&partition.name)?.get("allowAutoSubscriptionCreation")
+        {
+            return Ok(());
+        }
+        Err(Refused::subscription(name))
+    }
+}

@@ -1,0 +1,68 @@
+//! `/admin/v2/brokers/...`: the nodes, and their dynamic configuration.
+
+use axum::http::{Method, StatusCode};
+use serde_json::json;
+
+use super::{Answer, Answered, Asked, Failure};
+use crate::configuration::{RECORD, names};
+use crate::front::{ENCRYPTED, Front, PLAIN, Settings};
+use crate::policies::Kind;
+
+pub(super) fn act(front: &Front, asked: &Asked<'_>) -> Answered {
+    let set = || front.policies(Kind::Broker, RECORD).map(Option::unwrap_or_default);
+    match (&asked.method, asked.path) {
+        (&Method::GET, ["health" | "ready"]) => Ok(Answer::Text("ok".into())),
+        (&Method::GET, ["version"]) => {
+            Ok(Answer::Text(format!("Thetis {}", env!("CARGO_PKG_VERSION"))))
+        }
+        (&Method::GET, ["leaderBroker"]) => {
+            let (scheme, address) = addresses(front).into_iter().next().unwrap_or_default();
+            Ok(Answer::Is(
+                json!({ "serviceUrl": format!("{scheme}{address}"), "brokerId": address }),
+            ))
+        }
+        (&Method::GET, [] | [super::spaces::CLUSTER]) => {
+            Ok(Answer::Is(addresses(front).into_iter().map(|(_, address)| address).collect()))
+        }
+        (&Method::GET, ["configuration"]) => Ok(Answer::Is(names().collect())),
+        (&Method::GET, ["configuration", "values"]) => Ok(Answer::Is(set()?.into())),
+        (&Method::GET, ["configuration", "runtime"]) => {
+            Ok(Answer::Is(json!(front.configuration()?.0)))
+        }
+        (&Method::POST, ["configuration", name, value]) => change(front, name, Some(value)),
+        (&Method::DELETE, ["configuration", name]) => change(front, name, None),
+        _ => Err(Failure::nothing()),
+    }
+}
+
+fn change(front: &Front, name: &str, value: Option<&str>) -> Answered {
+    let refuse = |reason: &str| Err(Failure::new(StatusCode::PRECONDITION_FAILED, reason));
+    if !names().any(|it| it == name) {
+        return refuse(&format!("{name} is not a dynamic setting"));
+    }
+    // To store it without effect would mislead about who has rights.
+    if name == "superUserRoles" {
+        return refuse("super-users are the same for all protocols: set access.super_users");
+    }
+    front.change_policies(Kind::Broker, RECORD, |all| match value {
+        Some(value) => drop(all.insert(name.to_owned(), value.into())),
+        None => drop(all.remove(name)),
+    })?;
+    Ok(Answer::Set)
+}
+
+/// Scheme and address of each node that serves Pulsar's clients.
+fn addresses(front: &Front) -> Vec<(&'static str, String)> {
+    type Place<'a> = Option<&'a (String, u16)>;
+    let address = |plain: Place<'_>, encrypted: Place<'_>| {
+        let (host, port) = plain.or(encrypted)?;
+        Some((if plain.is_some() { PLAIN } else { ENCRYPTED }, format!("{host}:{port}")))
+    };
+    if !front.catalog.is_clustered() {
+        let Settings { advertised, advertised_tls, .. } = &front.settings;
+        return Vec::from_iter(address(advertised.as_ref(), advertised_tls.as_ref()));
+    }
+    let view = front.catalog.view();
+    let listeners = view.nodes.values().map(|node| &node.listeners);
+    listeners.filter_map(|it| address(it.get(PLAIN), it.get(ENCRYPTED))).collect()
+}

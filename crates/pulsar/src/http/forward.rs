@@ -1,0 +1,162 @@
+//! Takes a request about a partition to the node that serves it. The node that the client has asked checks the rights;
+//! nodes trust each other. A connection carries one request and its answer, each a line of JSON.
+//!
+//! A redirect would not do: a topic's partitions are on several nodes, and their answers have to be put together.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use thetis_catalog::Partition;
+use thetis_net::tls::NodeTls;
+use thetis_net::{Connection, connect_to_node};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::{Answer, Answered, Asked, Failure, partitions};
+use crate::error::Refused;
+use crate::front::Front;
+use crate::names::TopicName;
+use crate::wire::ServerError;
+
+/// The name under which a node publishes the address of [`serve_nodes`].
+pub const NODES: &str = "pulsar-nodes://";
+
+/// Bytes of a request or an answer.
+const LINE_BYTES_MAX: u64 = 64 << 20;
+
+/// How long the other node may take to send its line.
+const LINE_WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// How long a request waits for a partition that is new or changes hands, and how often it tries.
+const OWNER_WAIT_MAX: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+
+#[derive(Serialize, Deserialize)]
+struct Request {
+    partition: String,
+    method: String,
+    path: Vec<String>,
+    query: Vec<(String, String)>,
+    body: String,
+}
+
+/// An answer, or status and reason; none if the node does not serve the partition and has done nothing.
+type Reply = Option<Result<Answer, (u16, String)>>;
+
+/// Has the partition's owner do a request, whose path begins behind the name of the topic.
+pub(super) async fn ask(front: &Arc<Front>, name: &TopicName, asked: &Asked<'_>) -> Answered {
+    let patience = tokio::time::sleep(OWNER_WAIT_MAX);
+    let mut patience = std::pin::pin!(patience);
+    loop {
+        let answered = match front.place_of(name)? {
+            Some(Partition::Elsewhere(stream)) => {
+                let view = front.catalog.view();
+                match view.owner(stream.shard()).and_then(|node| node.listeners.get(NODES)) {
+                    Some(address) => ask_at(front, address, name, asked).await,
+                    None => None,
+                }
+            }
+            _ => ask_here(front, name, asked).await,
+        };
+        if let Some(answered) = answered {
+            return answered;
+        }
+        tokio::select! {
+            () = &mut patience => break,
+            () = tokio::time::sleep(RETRY_DELAY) => {}
+        }
+    }
+    let reason = format!("no node with a Pulsar listener serves {name} now; ask again");
+    Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, reason))
+}
+
+async fn ask_here(front: &Arc<Front>, name: &TopicName, asked: &Asked<'_>) -> Option<Answered> {
+    match front.partition(name, false) {
+        Ok(partition) => Some(partitions::act(front, &partition, asked).await),
+        Err(Refused { error: ServerError::ServiceNotReady, .. })
+            if front.catalog.is_clustered() =>
+        {
+            None
+        }
+        Err(refused) => Some(Err(refused.into())),
+    }
+}
+
+async fn ask_at(
+    front: &Front,
+    (host, port): &(String, u16),
+    name: &TopicName,
+    asked: &Asked<'_>,
+) -> Option<Answered> {
+    let connecting = connect_to_node((host.as_str(), *port), front.settings.nodes.as_ref());
+    let mut connection = timeout(OWNER_WAIT_MAX, connecting).await.ok()?.ok()?;
+    let request = Request {
+        partition: name.to_string(),
+        method: asked.method.to_string(),
+        path: asked.path.iter().map(ToString::to_string).collect(),
+        query: asked.query.clone(),
+        body: String::from_utf8_lossy(&asked.body).into_owned(),
+    };
+    let reply = async {
+        write(&mut connection, &request).await?;
+        read::<Reply>(&mut connection).await
+    };
+    Some(match reply.await {
+        Ok(reply) => reply?.map_err(|(status, reason)| {
+            Failure::new(StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY), reason)
+        }),
+        // Not sent again: a skip, for one, must not happen twice.
+        Err(error) => Err(Failure::new(
+            StatusCode::BAD_GATEWAY,
+            format!("the node that serves {name} did not answer, and may have done it: {error}"),
+        )),
+    })
+}
+
+/// Serves the admin requests that other nodes of the cluster forward, until told to stop.
+pub async fn serve_nodes(front: Arc<Front>, socket: TcpListener, stop: watch::Receiver<bool>) {
+    let options = thetis_net::Options {
+        protocol: "pulsar-nodes",
+        connections_max: front.settings.connections_max,
+        clients: front.settings.clients.clone(),
+        is_reserved: true,
+        tls: front.settings.nodes.as_ref().map(NodeTls::listener),
+        plain_refusal: b"",
+    };
+    let session = move |connection, _, _| answer(front.clone(), connection);
+    thetis_net::serve(socket, options, stop, session).await;
+}
+
+async fn answer(front: Arc<Front>, mut connection: Connection) -> io::Result<()> {
+    let Request { partition, method, path, query, body } = read(&mut connection).await?;
+    let name = TopicName::parse(&partition).ok_or(io::ErrorKind::InvalidData)?;
+    let method = method.parse().map_err(io::Error::other)?;
+    let path: Vec<&str> = path.iter().map(String::as_str).collect();
+    let asked = Asked { method, path: &path, query, body: body.into() };
+    let answered = match front.refresh(&name) {
+        Ok(()) => ask_here(&front, &name, &asked).await,
+        Err(_) => None,
+    };
+    let reply: Reply = answered.map(|it| it.map_err(|it| (it.status.as_u16(), it.reason)));
+    write(&mut connection, &reply).await
+}
+
+async fn write(connection: &mut Connection, value: &impl Serialize) -> io::Result<()> {
+    let mut line = serde_json::to_vec(value)?;
+    line.push(b'\n');
+    thetis_net::count_message();
+    timeout(LINE_WAIT_MAX, connection.write_all(&line)).await??;
+    timeout(LINE_WAIT_MAX, connection.flush()).await?
+}
+
+async fn read<T: DeserializeOwned>(connection: &mut Connection) -> io::Result<T> {
+    let (mut reader, mut line) = (BufReader::new(connection.take(LINE_BYTES_MAX)), Vec::new());
+    timeout(LINE_WAIT_MAX, reader.read_until(b'\n', &mut line)).await??;
+    Ok(serde_json::from_slice(&line)?)
+}

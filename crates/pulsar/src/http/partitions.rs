@@ -1,0 +1,242 @@
+//! Requests about one partition, or a topic without partitions, on the node that serves it: figures, subscriptions, and
+//! looking at messages. Rights are checked before, in `topics`.
+
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use axum::http::{Method, StatusCode};
+use serde_json::{Value, json};
+use thetis_cursor::Cursor;
+use thetis_records::convert::to_pulsar;
+use thetis_records::pulsar::{Parsed, parse, payload};
+use thetis_stream::Read;
+use thetis_types::{Offset, OffsetRange};
+use tokio::task::block_in_place;
+
+use super::{Answer, Answered, Asked, Failure, number, stats};
+use crate::error::Refused;
+use crate::front::Front;
+use crate::partition::Partition;
+use crate::wire::MessageId;
+use crate::{acks, compaction};
+
+/// How far a request can count entries to find the one to show.
+const POSITION_MAX: u64 = 100_000;
+
+/// The end of the year 9999, in milliseconds since 1970. Later times cannot be written.
+const TIME_MS_MAX: u64 = 253_402_300_799_999;
+
+pub(super) async fn act(front: &Front, partition: &Arc<Partition>, asked: &Asked<'_>) -> Answered {
+    let (stream, end) = (&partition.stream, partition.stream.committed_end());
+    match (&asked.method, asked.path) {
+        (&Method::GET, _) => return show(front, partition, asked),
+        (&Method::PUT, ["backlogSize"]) => {
+            let from = offset_of(partition, &asked.read()?)?;
+            return Ok(Answer::Is(stats::bytes_from(partition, from).into()));
+        }
+        (&Method::PUT, ["unload"]) => partition.disconnect(),
+        (&Method::PUT, ["compaction"]) => compaction::compact(front, partition)?,
+        (&Method::POST, ["terminate"] | ["terminate", "partitions"]) => {
+            block_in_place(|| stream.seal()).map_err(Refused::from)?;
+            partition.disconnect_producers();
+            return Ok(Answer::Is(id_json(&partition.last_id(None)?)));
+        }
+        (&Method::DELETE, ["truncate"]) => {
+            partition.expire(end).await?;
+            block_in_place(|| stream.trim(end)).map_err(Refused::from)?;
+        }
+        (&Method::POST, ["all_subscription", "skip_all"]) => partition.expire(end).await?,
+        (&Method::POST, ["all_subscription", "expireMessages", seconds]) => {
+            partition.expire(younger_than(partition, number(seconds)?)?).await?;
+        }
+        (&Method::PUT, ["subscription", of]) => {
+            if partition.look(of, |_| ()).is_some() {
+                let reason = format!("there is a subscription {of} already");
+                return Err(Failure::new(StatusCode::CONFLICT, reason));
+            }
+            let at = offset_of(partition, &asked.read().unwrap_or(Value::from("latest")))?;
+            partition.subscribe(of, true, || Ok(at)).await?;
+        }
+        (_, ["subscription", of, rest @ ..]) => change(partition, of, rest, asked).await?,
+        _ => return Err(Failure::nothing()),
+    }
+    Ok(Answer::Done)
+}
+
+fn show(front: &Front, partition: &Partition, asked: &Asked<'_>) -> Answered {
+    let all = || Cursor::at(partition.stream.trim_offset());
+    Ok(Answer::Is(match asked.path {
+        ["stats"] => stats::of_partition(front, partition, asked)?,
+        ["internalStats" | "internal-info"] => stats::internal(partition),
+        ["used"] => partition.is_used().into(),
+        ["subscriptions"] => partition.subscription_names().into(),
+        ["lastMessageId"] => id_json(&partition.last_id(None)?),
+        ["messageid", ms] => id_json(&partition.id_of(partition.offset_at(number(ms)?)?)),
+        ["compaction"] => {
+            let has_run = compaction::horizon(front, partition)?.is_some();
+            json!({ "status": if has_run { "SUCCESS" } else { "NOT_RUN" }, "lastError": "" })
+        }
+        ["ledger", ledger, "entry", entry] if number::<u64>(ledger)? == partition.ledger() => {
+            return message_at(partition, Offset(number(entry)?));
+        }
+        ["ledger", _, "entry", _] => return Err(no_message()),
+        ["subscription", of, "position", position] => {
+            front.check_subscription(partition, of)?;
+            let cursor = partition.look(of, Clone::clone).unwrap_or_else(all);
+            return message_at(partition, from_start(partition, &cursor, position)?);
+        }
+        ["examinemessage"] => {
+            let position = asked.parameter("messagePosition").unwrap_or("1");
+            let at = match asked.parameter("initialPosition") {
+                Some("earliest") => from_start(partition, &all(), position)?,
+                _ => from_end(partition, position)?,
+            };
+            return message_at(partition, at);
+        }
+        _ => return Err(Failure::nothing()),
+    }))
+}
+
+/// Moves or deletes a subscription.
+async fn change(
+    partition: &Arc<Partition>,
+    of: &str,
+    act: &[&str],
+    asked: &Asked<'_>,
+) -> Result<(), Failure> {
+    let subscription = partition.subscribe(of, true, || Err(Refused::subscription(of))).await?;
+    let until = match (&asked.method, act) {
+        (&Method::DELETE, []) => {
+            if !subscription.is_idle() && !asked.says("force") {
+                let reason = format!("{of} has consumers; close them, or add ?force=true");
+                return Err(Failure::new(StatusCode::PRECONDITION_FAILED, reason));
+            }
+            return Ok(partition.unsubscribe(of).await?);
+        }
+        (&Method::POST, ["resetcursor", time @ ..]) => {
+            let at = match time {
+                [ms] => partition.offset_at(number(ms)?)?,
+                _ => offset_of(partition, &asked.read()?)?,
+            };
+            return Ok(subscription.seek(Cursor::at(at)).await?);
+        }
+        (&Method::POST, ["skip_all"]) => partition.stream.committed_end(),
+        (&Method::POST, ["skip", count]) => {
+            skipped(partition, &subscription.look(Clone::clone), number(count)?)
+        }
+        (&Method::POST, ["expireMessages"]) => {
+            // Up to and including the entry.
+            acks::entry_at(&partition.stream, offset_of(partition, &asked.read()?)?)?.end
+        }
+        (&Method::POST, ["expireMessages", seconds]) => younger_than(partition, number(seconds)?)?,
+        _ => return Err(Failure::nothing()),
+    };
+    // Not a seek, which would forget the acknowledgements behind it.
+    Ok(subscription.finish(&[OffsetRange::new(Offset(0), until)]).await?)
+}
+
+fn younger_than(partition: &Partition, seconds: u64) -> Result<Offset, Refused> {
+    let now_ms = partition.stream.believed_ms().cast_unsigned();
+    partition.offset_at(now_ms.saturating_sub(seconds.saturating_mul(1_000)))
+}
+
+/// Where a subscription is after `count` more messages.
+fn skipped(partition: &Partition, cursor: &Cursor, mut count: u64) -> Offset {
+    let (start, end) = (partition.stream.trim_offset(), partition.stream.committed_end());
+    for part in cursor.unfinished(OffsetRange::new(start, end)) {
+        if part.count() > count {
+            return part.start.plus(count);
+        }
+        count -= part.count();
+    }
+    end
+}
+
+fn steps(position: &str) -> Result<u64, Failure> {
+    match number(position)? {
+        count @ 1..=POSITION_MAX => Ok(count),
+        _ => {
+            Err(Failure::new(StatusCode::BAD_REQUEST, format!("a position is 1 to {POSITION_MAX}")))
+        }
+    }
+}
+
+/// The entry at a position among the unfinished ones. Tools count a batch as one.
+fn from_start(partition: &Partition, cursor: &Cursor, position: &str) -> Result<Offset, Failure> {
+    let mut entry = OffsetRange::at(partition.stream.trim_offset(), 0);
+    for _ in 0..steps(position)? {
+        let rest = OffsetRange::new(entry.end, partition.stream.committed_end());
+        let next = cursor.unfinished(rest).next().ok_or_else(no_message)?;
+        entry = acks::entry_at(&partition.stream, next.start)?;
+    }
+    Ok(entry.start)
+}
+
+fn from_end(partition: &Partition, position: &str) -> Result<Offset, Failure> {
+    let mut at = partition.stream.committed_end();
+    for _ in 0..steps(position)? {
+        let before = at.0.checked_sub(1).ok_or_else(no_message)?;
+        at = acks::entry_at(&partition.stream, Offset(before))?.start;
+    }
+    Ok(at)
+}
+
+fn no_message() -> Failure {
+    Failure::new(StatusCode::NOT_FOUND, "there is no such message")
+}
+
+/// The entry that covers an offset, in the form that tools read.
+fn message_at(partition: &Partition, at: Offset) -> Answered {
+    let read = block_in_place(|| partition.stream.read(at, 1)).map_err(Refused::from)?;
+    let Read::Entries(entries) = read else { return Err(no_message()) };
+    let entries = partition.committed(entries)?;
+    let entry = entries.first().ok_or_else(no_message)?;
+    let parsed = to_pulsar(entry).ok().flatten().and_then(|message| parse(&message).ok());
+    let Parsed { metadata, payload: stored } = parsed.as_ref().ok_or_else(no_message)?;
+    // Only its reader can take an encrypted one apart.
+    let body = parsed.as_ref().and_then(|parsed| payload(parsed).ok()).unwrap_or(stored.clone());
+    let time = |ms: u64| {
+        let time = UNIX_EPOCH + Duration::from_millis(ms.min(TIME_MS_MAX));
+        humantime::format_rfc3339_millis(time).to_string()
+    };
+    let headers = [
+        ("Message-ID", Some(format!("{}:{}", partition.ledger(), entry.base_offset.0))),
+        ("publish-time", Some(time(metadata.publish_time))),
+        ("event-time", metadata.event_time.map(time)),
+        ("producer-name", Some(metadata.producer_name.clone())),
+        ("partition-key", metadata.partition_key.clone()),
+        ("num-batch-message", metadata.num_messages_in_batch.map(|it| it.to_string())),
+        ("PROPERTY", Some(stats::object(&metadata.properties).to_string())),
+    ];
+    let named = |(name, value): (_, Option<_>)| Some((format!("X-Pulsar-{name}"), value?));
+    Ok(Answer::Message(headers.into_iter().filter_map(named).collect(), body.into()))
+}
+
+/// An id as the interface writes it.
+fn id_json(id: &MessageId) -> Value {
+    json!({
+        "ledgerId": id.ledger.cast_signed(),
+        "entryId": id.entry.cast_signed(),
+        "partitionIndex": id.partition.unwrap_or(-1),
+        "batchIndex": id.batch_index.unwrap_or(-1),
+    })
+}
+
+/// The offset that an id of the interface means, or one of its two words for places.
+fn offset_of(partition: &Partition, id: &Value) -> Result<Offset, Refused> {
+    let stream = &partition.stream;
+    let field = |name: &str| id[name].as_i64().map(i64::cast_unsigned);
+    let (Some(ledger), Some(entry)) = (field("ledgerId"), field("entryId")) else {
+        return Ok(if id == "latest" { stream.committed_end() } else { stream.trim_offset() });
+    };
+    let at = partition.cursor_at(&MessageId { ledger, entry, ..MessageId::default() })?.mark();
+    if (ledger, entry) != (partition.ledger(), at.0) {
+        return Ok(at);
+    }
+    let (end, is_excluded) = (acks::entry_at(stream, at)?.end, id["excluded"] == true);
+    Ok(match id["batchIndex"].as_u64() {
+        Some(index) => at.plus(index.saturating_add(is_excluded.into()).min(end.0 - at.0)),
+        None if is_excluded => end,
+        None => at,
+    })
+}

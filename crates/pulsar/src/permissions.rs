@@ -1,0 +1,173 @@
+//! Pulsar's permissions as rules of `thetis_access`. The rules are the only record of them, so what is granted here holds
+//! for all protocols, and an equal rule made with Kafka's tools shows as a permission.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+use thetis_access::{
+    ANONYMOUS, ANY_NAME, Caller, Change, Operation, Pattern, Permission, Resource, Rule,
+    principal_of,
+};
+use tokio::task::block_in_place;
+
+use crate::error::Refused;
+use crate::front::Front;
+use crate::names::TopicName;
+use crate::policies::Kind;
+use crate::wire::ServerError;
+
+/// The role of clients that do not authenticate.
+const ANONYMOUS_ROLE: &str = "anonymous";
+
+/// The one action on a tenant.
+pub(crate) const ADMINISTER: &str = "administer";
+
+/// Actions on parts of Pulsar that Thetis does not have. They are accepted and not kept.
+const IDLE_ACTIONS: [&str; 4] = ["functions", "sources", "sinks", "packages"];
+
+/// The actions of each role.
+pub(crate) type Grants = BTreeMap<String, Vec<String>>;
+
+/// The topics that a permission is about.
+pub(crate) struct Scope {
+    pattern: Pattern,
+    name: String,
+    actions: &'static [(&'static str, Operation)],
+}
+
+impl Scope {
+    const USE: &[(&str, Operation)] =
+        &[("produce", Operation::Write), ("consume", Operation::Read)];
+
+    pub(crate) fn tenant(name: &str) -> Scope {
+        Scope { actions: &[(ADMINISTER, Operation::All)], ..Scope::namespace(name) }
+    }
+
+    pub(crate) fn namespace(name: &str) -> Scope {
+        Scope { pattern: Pattern::Prefixed, name: format!("{name}/"), actions: Scope::USE }
+    }
+
+    pub(crate) fn topic(name: &TopicName) -> Result<Scope, Refused> {
+        let name = name.whole().stored();
+        if name == ANY_NAME {
+            let message = "a rule about this name would be about all topics";
+            return Err(Refused::new(ServerError::NotAllowedError, message));
+        }
+        Ok(Scope { pattern: Pattern::Literal, name, actions: Scope::USE })
+    }
+
+    fn rule(&self, principal: &str, operation: Operation) -> Rule {
+        Rule {
+            resource: Resource::Topic,
+            pattern: self.pattern,
+            name: self.name.clone(),
+            principal: principal.to_owned(),
+            host: ANY_NAME.to_owned(),
+            operation,
+            permission: Permission::Allow,
+        }
+    }
+
+    /// The changes after which these roles have exactly these actions.
+    pub(crate) fn changes(&self, grants: &Grants) -> Result<Vec<Change>, Refused> {
+        let is_known = |action: &str| {
+            IDLE_ACTIONS.contains(&action) || self.actions.iter().any(|(name, _)| *name == action)
+        };
+        if let Some(unknown) = grants.values().flatten().find(|it| !is_known(it)) {
+            let message = format!("{unknown:?} is no action; use produce or consume");
+            return Err(Refused::new(ServerError::NotAllowedError, message));
+        }
+        let mut changes = Vec::new();
+        for (role, wanted) in grants {
+            for (action, operation) in self.actions {
+                let rule = self.rule(&principal(role), *operation);
+                let is_wanted = wanted.iter().any(|it| it == action);
+                changes.push(if is_wanted {
+                    Change::AddRule(rule)
+                } else {
+                    Change::RemoveRule(rule)
+                });
+            }
+        }
+        Ok(changes)
+    }
+
+    fn grants<'a>(&self, rules: impl Iterator<Item = &'a Rule>) -> Grants {
+        let mut grants = Grants::new();
+        for rule in rules.filter(|it| it.name == self.name) {
+            let action = self.actions.iter().find(|it| *rule == self.rule(&rule.principal, it.1));
+            if let (Some(user), Some((action, _))) = (rule.principal.strip_prefix("User:"), action)
+            {
+                let role = if user == ANONYMOUS { ANONYMOUS_ROLE } else { user };
+                grants.entry(role.to_owned()).or_default().push((*action).to_owned());
+            }
+        }
+        grants
+    }
+}
+
+fn principal(role: &str) -> String {
+    principal_of(if role == ANONYMOUS_ROLE { ANONYMOUS } else { role })
+}
+
+fn has_role(caller: &Caller, role: &str) -> bool {
+    role == ANY_NAME || principal(role) == caller.principal()
+}
+
+impl Front {
+    /// The permissions on a scope, including those that another node has just granted.
+    pub(crate) fn grants(&self, scope: &Scope) -> Result<Grants, Refused> {
+        if self.catalog.is_clustered() {
+            block_in_place(|| self.settings.access.read())?;
+        }
+        Ok(scope.grants(self.settings.access.state().rules.iter()))
+    }
+
+    /// Gives these roles exactly these actions.
+    pub(crate) fn grant(&self, scope: &Scope, grants: &Grants) -> Result<(), Refused> {
+        let changes = scope.changes(grants)?;
+        if !changes.is_empty() {
+            block_in_place(|| self.settings.access.change(changes))?;
+        }
+        Ok(())
+    }
+
+    /// The same, and revokes the permissions of all other roles.
+    pub(crate) fn grant_only(&self, scope: &Scope, mut grants: Grants) -> Result<(), Refused> {
+        for role in self.grants(scope)?.into_keys() {
+            grants.entry(role).or_default();
+        }
+        self.grant(scope, &grants)
+    }
+
+    /// Whether `caller` is an administrator of a tenant. Other rights on its topics do not count, however wide: an
+    /// administrator can pass rights on.
+    pub(crate) fn administers(&self, caller: &Caller, tenant: &str) -> bool {
+        let scope = Scope::tenant(tenant);
+        let roles = scope.grants(self.settings.access.state().rules.iter());
+        roles.keys().any(|role| has_role(caller, role))
+            && caller.may(Operation::Alter, Resource::Topic, &scope.name)
+    }
+
+    /// Refuses a subscription that its namespace reserves for other roles.
+    pub(crate) fn allow_subscription(
+        &self,
+        caller: &Caller,
+        topic: &TopicName,
+        subscription: &str,
+    ) -> Result<(), Refused> {
+        if caller.is_free() {
+            return Ok(());
+        }
+        let policies = self.policies(Kind::Namespace, &topic.namespace)?.unwrap_or_default();
+        let roles = policies.get(&format!("permissions/subscription/{subscription}"));
+        let roles = roles.and_then(Value::as_array).filter(|it| !it.is_empty());
+        let is_own = |role: &Value| role.as_str().is_some_and(|it| has_role(caller, it));
+        if roles.is_none_or(|it| it.iter().any(is_own)) || self.administers(caller, topic.tenant())
+        {
+            return Ok(());
+        }
+        let message = format!("{} may not use the subscription {subscription}", caller.principal());
+        Err(Refused::new(ServerError::AuthorizationError, message))
+    }
+}
