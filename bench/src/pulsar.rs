@@ -78,6 +78,8 @@ pub(crate) fn run(args: &PulsarArgs) -> Result<()> {
         let mut sides = vec![Vec::new(); brokers.len()];
         for round in 0..=args.rounds {
             for (broker, rounds) in brokers.iter().zip(&mut sides) {
+                // What one broker has left in the page cache must not be written in the other's turn.
+                rustix::fs::sync();
                 rounds.push(load.run(broker.address, &format!("load-{number}-{round}"))?);
             }
         }

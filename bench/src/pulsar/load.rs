@@ -1,7 +1,7 @@
 //! One load in the Pulsar protocol: produces prepared frames, then consumes, compares and acknowledges them. There is no
 //! client library, so that the broker gets most of the machine.
 
-use std::io::{BufReader, Read as _, Write as _};
+use std::io::{BufWriter, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::mpsc::sync_channel;
 use std::thread;
@@ -44,7 +44,17 @@ pub(super) struct Measured {
     pub(super) receipt_p99_us: f64,
 }
 
-struct Connection(BufReader<TcpStream>);
+/// Bytes that are read at once.
+const READ_BYTES: usize = 256 << 10;
+
+/// Bytes of sends that are written together if none of them has to wait, as clients do it.
+const WRITE_BYTES: usize = 32 << 10;
+
+struct Connection {
+    socket: TcpStream,
+    arrived: BytesMut,
+    room: Vec<u8>,
+}
 
 impl Connection {
     fn open(address: SocketAddr, topic: String) -> Result<Connection> {
@@ -52,7 +62,8 @@ impl Connection {
         socket.set_nodelay(true)?;
         socket.set_read_timeout(Some(PATIENCE))?;
         socket.set_write_timeout(Some(PATIENCE))?;
-        let mut connection = Connection(BufReader::with_capacity(64 << 10, socket));
+        let mut connection =
+            Connection { socket, arrived: BytesMut::new(), room: vec![0; READ_BYTES] };
         for command in [
             Command::Connect(Connect { protocol_version: Some(21), ..Connect::default() }),
             Command::LookupTopic(LookupTopic { topic: topic.clone(), ..LookupTopic::default() }),
@@ -70,16 +81,18 @@ impl Connection {
     }
 
     fn tell(&mut self, command: &Command) -> Result<()> {
-        Ok(self.0.get_mut().write_all(&command.frame(0))?)
+        Ok(self.socket.write_all(&command.frame(0))?)
     }
 
     fn next(&mut self) -> Result<(Command, Bytes)> {
         loop {
-            let mut bytes = BytesMut::zeroed(4);
-            self.0.read_exact(&mut bytes)?;
-            bytes.resize(4 + wire::missing(&bytes), 0);
-            self.0.read_exact(&mut bytes[4..])?;
-            match wire::split(&mut bytes)?.and_then(|it| Some((it.command?, it.message))) {
+            let Some(frame) = wire::split(&mut self.arrived)? else {
+                let count = self.socket.read(&mut self.room)?;
+                ensure!(count > 0, "the broker has closed the connection");
+                self.arrived.extend_from_slice(&self.room[..count]);
+                continue;
+            };
+            match frame.command.map(|command| (command, frame.message)) {
                 // Any command shows the broker that the client is there.
                 None | Some((Command::Ping(Nothing {}), _)) => {}
                 Some((refusal @ (Command::Error(_) | Command::SendError(_)), _)) => {
@@ -150,18 +163,27 @@ impl Load {
     /// Returns how many microseconds each receipt took.
     fn produce(&self, connection: &mut Connection, frames: &[Vec<u8>]) -> Result<Vec<f64>> {
         let (sent, in_flight) = sync_channel(WINDOW / self.batch);
-        let (mut socket, watch) = (connection.0.get_ref().try_clone()?, Watch::default());
+        let (mut socket, watch) = (
+            BufWriter::with_capacity(WRITE_BYTES, connection.socket.try_clone()?),
+            Watch::default(),
+        );
         thread::scope(|scope| {
             let sender = scope.spawn(move || {
                 for (n, frame) in frames.iter().enumerate() {
                     let due = self.rate.map_or(watch.elapsed(), |rate| {
                         Duration::from_secs_f64(n as f64 / rate as f64)
                     });
-                    thread::sleep(due.saturating_sub(watch.elapsed()));
-                    sent.send(due)?;
+                    if due > watch.elapsed() {
+                        socket.flush()?;
+                        thread::sleep(due.saturating_sub(watch.elapsed()));
+                    }
+                    if sent.try_send(due).is_err() {
+                        socket.flush()?;
+                        sent.send(due)?;
+                    }
                     socket.write_all(frame)?;
                 }
-                anyhow::Ok(())
+                anyhow::Ok(socket.flush()?)
             });
             let mut waits = Vec::with_capacity(frames.len());
             for due in in_flight {

@@ -15,7 +15,7 @@ use crate::wire::Command;
 const WAITING_BYTES_MAX: usize = 1 << 20;
 
 /// Parts handed to the system in one write.
-const WRITE_PARTS_MAX: usize = 64;
+const WRITE_PARTS_MAX: usize = 512;
 
 /// Where what is for a client goes.
 pub(crate) struct Outbox {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use thetis_cursor::{Cursor, Cursors, Position};
+use thetis_net::memory::Memory;
 use thetis_records::pulsar::KeyValue;
 use thetis_stream::Stream;
 use thetis_types::clock::Clock;
@@ -70,6 +71,8 @@ pub(crate) struct Partition {
     /// Whether the library or the text protocol reads it, so that it takes plain records only.
     pub(crate) is_plain: bool,
     producers: Mutex<Producers>,
+    /// The budget for what its subscriptions read ahead.
+    pub(crate) memory: Memory,
     subscriptions: Mutex<HashMap<String, Arc<Subscription>>>,
     /// What producers have sent, if messages that come twice are dropped.
     pub(crate) sequences: Mutex<Option<Sequences>>,
@@ -93,6 +96,7 @@ impl Partition {
             transactions: front.transactions.clone(),
             is_plain,
             producers: Mutex::default(),
+            memory: front.settings.clients.memory.clone(),
             subscriptions: Mutex::default(),
             sequences: Mutex::default(),
         })

@@ -1,5 +1,6 @@
 //! A subscription: its consumers, and what they acknowledge. `send` gives them their messages.
 
+mod ahead;
 mod pending;
 mod send;
 
@@ -126,7 +127,8 @@ impl Subscription {
             pending_turn: tokio::sync::Mutex::default(),
         });
         subscription.restore(pending);
-        tokio::spawn(send::run(Arc::downgrade(&subscription), subscription.wake.clone()));
+        let reader = ahead::Reader::new(partition.stream.clone(), partition.memory.clone());
+        tokio::spawn(send::run(Arc::downgrade(&subscription), subscription.wake.clone(), reader));
         subscription
     }
 
@@ -232,6 +234,14 @@ impl Subscription {
             ids.map(|id| acks::finished(&self.stream, id, known)).collect::<Result<_, _>>()?;
         let mut ranges: Vec<OffsetRange> =
             finished.iter().flat_map(|it| it.ranges.iter().copied()).collect();
+        // Mostly they follow each other, and the cursor and its log need only one.
+        ranges.dedup_by(|next, before| {
+            let follows = before.end == next.start;
+            if follows {
+                before.end = next.end;
+            }
+            follows
+        });
         if is_cumulative {
             let mark = self.position.look(Cursor::mark);
             let before = finished.iter().map(|it| it.entry.start).max();
@@ -248,8 +258,9 @@ impl Subscription {
         entries: &[OffsetRange],
     ) -> Option<Append> {
         let record = self.position.finish(ranges);
-        inner.delivery.finish_until(self.position.look(Cursor::mark));
-        for entry in entries {
+        let mark = self.position.look(Cursor::mark);
+        inner.delivery.finish_until(mark);
+        for entry in entries.iter().filter(|entry| entry.start >= mark) {
             if self.position.look(|cursor| cursor.is_finished(*entry)) {
                 inner.delivery.finish(entry.start);
             }

@@ -89,20 +89,20 @@ impl Command {
     /// The frame of this command, up to where a message of `message_bytes` follows.
     #[must_use]
     pub fn frame(&self, message_bytes: usize) -> Bytes {
-        let mut command = BytesMut::with_capacity(self.encoded_len());
-        self.encode(&mut command);
-        // The field's key, whose number is that of the type.
-        let key = prost::encoding::decode_varint(&mut &command[..]).expect("written just now");
-        let mut kind = BytesMut::new();
-        prost::encoding::int32::encode(1, &i32::try_from(key >> 3).expect("small"), &mut kind);
-        let command_bytes = kind.len() + command.len();
+        /// The key of the field that holds the type, and the type.
+        const TYPE_BYTES: usize = 2;
+        let command_bytes = TYPE_BYTES + self.encoded_len();
         let length = |bytes: usize| u32::try_from(bytes).expect("frames are far below 4 GiB");
-        let mut frame = BytesMut::with_capacity(2 * LENGTH_BYTES + command_bytes);
+        let mut frame = Vec::with_capacity(2 * LENGTH_BYTES + command_bytes);
         frame.put_u32(length(LENGTH_BYTES + command_bytes + message_bytes));
         frame.put_u32(length(command_bytes));
-        frame.put(kind);
-        frame.put(command);
-        frame.freeze()
+        frame.put_slice(&[1 << 3, 0]);
+        let start = frame.len();
+        self.encode(&mut frame);
+        // The number of the command's field is that of its type.
+        let key = prost::encoding::decode_varint(&mut &frame[start..]).expect("written just now");
+        frame[start - 1] = i8::try_from(key >> 3).expect("types are below 128").cast_unsigned();
+        frame.into()
     }
 }
 

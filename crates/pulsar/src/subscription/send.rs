@@ -1,5 +1,6 @@
 //! The task of a subscription: reads entries and sends them to the consumers that `thetis_cursor` chooses.
 
+use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -10,15 +11,13 @@ use thetis_stream::{Lifecycle, Read};
 use thetis_types::{Offset, OffsetRange, StoredEntry};
 use tokio::sync::Notify;
 
+use super::ahead::Reader;
 use super::{Inner, Subscription};
 use crate::acks;
 use crate::error::Refused;
 use crate::partition::Partition;
 use crate::transactions::TransactionId;
 use crate::wire::{Command, Message};
-
-/// Bytes read from the stream at a time.
-const READ_BYTES: usize = 256 << 10;
 
 /// Entries sent before others get the subscription's lock.
 const SENT_AT_ONCE: usize = 256;
@@ -45,15 +44,28 @@ enum Step {
 }
 
 impl Subscription {
-    /// Sends what can be sent.
-    fn step(&self, partition: &Partition) -> Result<Step, Refused> {
+    /// Sends what can be sent, and reads more if that is needed.
+    async fn step(&self, partition: &Partition, reader: &mut Reader) -> Result<Step, Refused> {
+        match self.send(partition) {
+            Step::WaitBeyond(at, due) => self.read(partition, reader, at, due).await,
+            step => {
+                if reader.let_go() {
+                    self.inner.lock().ahead = VecDeque::new();
+                }
+                Ok(step)
+            }
+        }
+    }
+
+    /// Sends entries that were read.
+    fn send(&self, partition: &Partition) -> Step {
         let now_ms = self.clock.wall_ms();
         let mut inner = self.inner.lock();
         inner.hold_slow();
         for _ in 0..SENT_AT_ONCE {
             let due = inner.delivery.pass_time(now_ms);
             let due = due.map(|ms| Duration::from_millis(u64::try_from(ms - now_ms).unwrap_or(0)));
-            let Some(at) = inner.delivery.wanted() else { return Ok(Step::Wait(due)) };
+            let Some(at) = inner.delivery.wanted() else { return Step::Wait(due) };
             // Finished messages need not be read.
             let rest = OffsetRange::new(at, Offset(u64::MAX));
             let next = self.look(|cursor| cursor.unfinished(rest).next()).map_or(at, |it| it.start);
@@ -62,7 +74,7 @@ impl Subscription {
                 continue;
             }
             if inner.delivery.is_unread(at) && !self.look(|cursor| cursor.admits(at)) {
-                return Ok(Step::Wait(due));
+                return Step::Wait(due);
             }
             while inner.ahead.front().is_some_and(|entry| entry.range().end <= at) {
                 inner.ahead.pop_front();
@@ -76,28 +88,26 @@ impl Subscription {
                         inner.delivery.postpone(entry.range(), 0, now_ms + PENDING_DELAY_MS);
                     } else {
                         // If the transaction aborts, this entry comes before those behind it.
-                        return Ok(Step::Wait(due));
+                        return Step::Wait(due);
                     }
                 }
-                _ => {
-                    drop(inner);
-                    return self.read(partition, at, due);
-                }
+                _ => return Step::WaitBeyond(at, due),
             }
         }
-        Ok(Step::Again)
+        Step::Again
     }
 
     /// Reads what lies at `at`.
-    fn read(
+    async fn read(
         &self,
         partition: &Partition,
+        reader: &mut Reader,
         at: Offset,
         due: Option<Duration>,
     ) -> Result<Step, Refused> {
         // The marker of a transaction that is found open lies behind this.
         let end = self.stream.committed_end();
-        match tokio::task::block_in_place(|| self.stream.read(at, READ_BYTES)) {
+        match reader.read(at).await {
             Ok(Read::Entries(entries)) => {
                 let (entries, open) = partition.committed_until_open(entries)?;
                 if entries.is_empty() {
@@ -148,7 +158,7 @@ impl Subscription {
             inner.delivery.pass(range);
             return;
         };
-        let key = key_of(&metadata);
+        let key = if inner.delivery.mode() == Mode::ByKey { key_of(&metadata) } else { 0 };
         let is_in_order = matches!(inner.delivery.mode(), Mode::One(_));
         if let Some(due) = metadata.deliver_at_time
             && due > self.clock.wall_ms()
@@ -194,19 +204,20 @@ fn key_of(metadata: &Metadata) -> u32 {
 }
 
 /// Sends what comes until the subscription is gone.
-pub(super) async fn run(subscription: Weak<Subscription>, wake: Arc<Notify>) {
+pub(super) async fn run(subscription: Weak<Subscription>, wake: Arc<Notify>, mut reader: Reader) {
     loop {
         let (step, stream, transactions) = {
             let Some(subscription) = subscription.upgrade() else { return };
             let Some(partition) = subscription.partition.upgrade() else { return };
-            let step = subscription.step(&partition).unwrap_or_else(|refused| {
+            let step = subscription.step(&partition, &mut reader).await.unwrap_or_else(|refused| {
                 let (name, why) = (&subscription.name, &refused.message);
                 tracing::warn!(topic = %partition.name, name, why, "messages cannot be read now");
                 Step::Wait(Some(RETRY_DELAY))
             });
             (step, subscription.stream.clone(), subscription.transactions.clone())
         };
-        let sleep = async |due: Option<Duration>| match due {
+        let patience = reader.patience();
+        let sleep = async |due: Option<Duration>| match due.into_iter().chain(patience).min() {
             Some(due) => tokio::time::sleep(due).await,
             None => std::future::pending().await,
         };
