@@ -94,8 +94,7 @@ fn replay(records: &[Record]) -> Vec<Record> {
         coordinator.apply(now, Event::Tick);
         coordinator.validate();
     }
-    // A group with too many members begins a rebalance, which writes; nothing else may.
-    live.unwrap_or_default()
+    live
 }
 
 /// One byte saying whether the checksum is to be made right, then a snapshot.

@@ -23,6 +23,10 @@ const HEADERS_AT_ONCE: usize = 1_024;
 /// Offsets that one empty batch stands for.
 const EMPTY_OFFSETS_MAX: u64 = i32::MAX as u64;
 
+/// New bytes before a partition of an internal topic is compacted. Idle consumers keep committing, and each round costs writes
+/// of metadata.
+const INTERNAL_NEW_BYTES_MIN: u64 = 1 << 20;
+
 /// Why a partition was not compacted. It is as it was.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
@@ -60,12 +64,15 @@ impl Broker {
     pub fn compact(&self, mut goes_on: impl FnMut() -> bool) -> usize {
         let mut compacted = 0;
         for topic in self.catalog.list() {
-            if topic.is_internal() || !topic.configs().cleans_by("compact") {
+            if !topic.is_internal() && !topic.configs().cleans_by("compact") {
                 continue;
             }
             for stream in topic.here() {
                 if !goes_on() {
                     return compacted;
+                }
+                if topic.is_internal() && has_little_new(stream) {
+                    continue;
                 }
                 match compact(&self.partition(stream), topic.configs(), &mut goes_on) {
                     Err(Failure::Stopped) => return compacted,
@@ -78,6 +85,11 @@ impl Broker {
         }
         compacted
     }
+}
+
+fn has_little_new(stream: &Stream) -> bool {
+    let new = stream.bytes_between(stream.open_from(), stream.committed_end());
+    new.is_ok_and(|bytes| bytes < INTERNAL_NEW_BYTES_MIN)
 }
 
 /// One round for a partition, if it is time; true if it has a new form. `goes_on` as for [`Broker::compact`].

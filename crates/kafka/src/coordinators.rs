@@ -27,7 +27,8 @@ pub(crate) use groups::{Groups, OFFSETS_TOPIC};
 use running::Running;
 pub(crate) use transactions::{Transactions, end_here};
 
-/// A state machine that is a replay of a partition of its topic.
+/// A state machine that is a replay of a partition of its topic. The topic is compacted, so the last value of each key alone
+/// must give the same state.
 pub(crate) trait Machine: Sized + Send + 'static {
     /// The topic.
     const TOPIC: &'static str;
@@ -51,8 +52,6 @@ pub(crate) trait Machine: Sized + Send + 'static {
     ) -> Vec<Effect<Self::Response, Self::Task>>;
     /// When the next [`Event::Tick`] is wanted, on the monotonic clock.
     fn next_deadline(&self) -> Duration;
-    /// All live records; `None` while there can be no snapshot.
-    fn snapshot(&self) -> Option<Vec<Record>>;
 }
 
 /// The machines of this node: those whose partitions it serves.

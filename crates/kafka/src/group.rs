@@ -65,7 +65,7 @@ mod scene;
 pub use code::Code;
 pub use consumers::{ASSIGNORS, Classic, Consumer, LEAVING, LEAVING_FOR_NOW, Share, Topics};
 pub use message::{Effect, Event, Now, Record, ReplyTo, Request, Response, Token, Written};
-pub use replay::{InFlight, Loading};
+pub use replay::Loading;
 pub use settings::Settings;
 pub(crate) use shares::{SHARE_LEADER, SHARE_TOOL};
 

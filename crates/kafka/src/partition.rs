@@ -39,6 +39,11 @@ const SNAPSHOT_AFTER_BATCHES: u64 = 10_000;
 /// Bytes of batches after which the state is saved, likewise.
 const SNAPSHOT_AFTER_BYTES: u64 = 256 << 20;
 
+/// In objects each batch may take a request to read, so there the state is saved after so many batches, if it was not saved
+/// within so many milliseconds.
+const OBJECT_SNAPSHOT_AFTER_BATCHES: u64 = 200;
+const OBJECT_SNAPSHOT_AFTER_MS: i64 = 5_000;
+
 /// Bytes of a log that is read instead of its snapshot.
 const SHORT_BYTES_MAX: u64 = 64 << 10;
 
@@ -75,6 +80,8 @@ struct State {
     in_flight: VecDeque<(i64, Offset)>,
     batches_since_snapshot: u64,
     bytes_since_snapshot: u64,
+    /// When it was loaded or saved, in milliseconds since 1970.
+    snapshot_ms: i64,
 }
 
 /// What became of a batch.
@@ -279,6 +286,9 @@ impl Partition {
         state.bytes_since_snapshot += append.entry.payload.len() as u64;
         if state.batches_since_snapshot >= SNAPSHOT_AFTER_BATCHES
             || state.bytes_since_snapshot >= SNAPSHOT_AFTER_BYTES
+            || (state.batches_since_snapshot.is_multiple_of(OBJECT_SNAPSHOT_AFTER_BATCHES)
+                && self.stream.profile().needs_objects()
+                && self.stream.believed_ms() - state.snapshot_ms >= OBJECT_SNAPSHOT_AFTER_MS)
         {
             save(self.meta.clone(), state.snapshot(&self.stream));
         }
@@ -343,6 +353,7 @@ impl Partition {
             in_flight: VecDeque::new(),
             batches_since_snapshot: walked.batches,
             bytes_since_snapshot: walked.bytes,
+            snapshot_ms: self.stream.believed_ms(),
         })
     }
 
@@ -429,7 +440,8 @@ impl State {
     fn snapshot(&mut self, stream: &Stream) -> Snapshot {
         let covered = stream.committed_end();
         self.confirm(covered);
-        self.producers.expire(stream.believed_ms());
+        self.snapshot_ms = stream.believed_ms();
+        self.producers.expire(self.snapshot_ms);
         self.batches_since_snapshot = 0;
         self.bytes_since_snapshot = 0;
         let (id, trim) = (stream.id(), stream.trim_offset());
@@ -456,7 +468,9 @@ fn facts(header: &BatchHeader, timestamp_ms: i64) -> BatchFacts {
 
 /// Saves a snapshot without making anybody wait. Losing one costs a longer walk.
 fn save(meta: Arc<dyn MetaStore>, snapshot: Snapshot) {
-    tokio::task::spawn_blocking(move || {
+    // The simulator has no runtime, and saves at times of its own.
+    let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+    runtime.spawn_blocking(move || {
         if let Err(error) = snapshot.write(&*meta) {
             tracing::warn!(%error, "a snapshot of producers was not saved");
         }

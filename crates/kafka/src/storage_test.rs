@@ -19,7 +19,7 @@ use thetis_types::{Durability, Entry, EntryFormat, Home, Offset, Profile};
 use thetis_wal::memory::MemoryWal;
 
 use crate::coordinators::OFFSETS_TOPIC;
-use crate::group::message::{Commit, CommitPartition};
+use crate::group::message::{Commit, CommitPartition, FetchOffsets};
 use crate::group::{Code, Request, Response};
 use crate::map;
 use crate::records::{Attributes, BatchBuilder, Codec};
@@ -348,6 +348,45 @@ async fn a_coordinator_goes_on_when_objects_are_late() {
     assert!(is_pending(&mut second).await);
     node.broker.catalog.store().materialize();
     assert_eq!(second.await, committed());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn committed_offsets_are_compacted_once_there_are_many() {
+    let node = Node::new(Profile::WalOnly);
+    node.create(TOPIC, &[]);
+    let compact = || tokio::task::block_in_place(|| node.broker.compact(|| true));
+    let mut commits = 0;
+    while compact() == 0 {
+        assert!(commits < 20_000);
+        for _ in 0..1_000 {
+            commits += 1;
+            assert_eq!(node.commit(commits).await, committed());
+        }
+    }
+    assert!(commits > 1_000, "a few are not worth it");
+    let meta = node.meta.clone();
+    let node = node.reopen(meta);
+    let topic = node.broker.catalog.get(OFFSETS_TOPIC).unwrap();
+    let stream = topic.partition(0).unwrap();
+    assert!(stream.bytes_between(Offset(0), stream.committed_end()).unwrap() < 1_000);
+    let group_id = "billing".into();
+    let fetch = FetchOffsets { group_id, topics: None, requires_stable: false, member: None };
+    let found = node.broker.groups.ask(&node.broker, Request::FetchOffsets(fetch)).await;
+    let Ok(Response::FetchOffsets(topics)) = found else { panic!("{found:?}") };
+    assert_eq!(topics[0].1[0].offset, commits);
+}
+
+/// A node that took a partition over read up to 10 000 small objects before it took a batch.
+#[tokio::test(flavor = "multi_thread")]
+async fn producers_of_a_topic_in_objects_are_saved_early() {
+    let node = Node::new(Profile::ObjectWalSyncObject);
+    let topic = node.create(TOPIC, &[]);
+    let partition = node.broker.partition(topic.partition(0).unwrap());
+    for sequence in 0..200 {
+        assert_eq!(node.produce(sequence).await.await.base_offset, i64::from(sequence));
+        node.clock.advance(Duration::from_millis(50));
+    }
+    assert!(partition.snapshot().is_empty(), "nothing is left to save");
 }
 
 /// What had come was read again after each commit, and dropped again.

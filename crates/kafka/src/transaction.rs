@@ -200,9 +200,9 @@ impl Coordinator {
         self.timers.first().map_or(Duration::MAX, |(at, _)| *at)
     }
 
-    /// All live records. What is on its way to the log counts: the log keeps the order, so it is durable if the snapshot is.
-    #[must_use]
-    pub fn snapshot(&self) -> Vec<Record> {
+    /// The state as records, including those on their way to the log.
+    #[cfg(test)]
+    fn snapshot(&self) -> Vec<Record> {
         let live = self.slots.iter().filter_map(|(id, slot)| {
             let transaction = match &slot.step {
                 Step::Logs { next, .. } => next.as_ref(),

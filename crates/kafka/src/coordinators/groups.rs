@@ -46,10 +46,6 @@ impl Machine for Coordinator {
     fn next_deadline(&self) -> Duration {
         self.next_deadline()
     }
-
-    fn snapshot(&self) -> Option<Vec<Record>> {
-        self.snapshot().ok()
-    }
 }
 
 impl Topics for Catalog {

@@ -1,12 +1,5 @@
 //! One coordinator at work: performs its effects on the partition, keeps its timers, and brings each answer to who
 //! asked. Decides nothing.
-//!
-//! When much has been appended since the last time, all live records are written again and what is before them is
-//! trimmed, so that a replay is bounded by what lives. Some machines can do so only while no batch is on its way; if
-//! none comes to rest by itself, requests wait for a moment until one does.
-
-#[cfg(test)]
-mod test;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,18 +18,6 @@ use tokio::sync::{Notify, oneshot};
 use super::Machine;
 use crate::machine::{Effect, Event, Now, Record, ReplyTo, Token, Written};
 use crate::records::{Attributes, BatchBuilder, BatchError, Batches, Codec};
-
-/// Records appended to a partition before its live records are written again.
-const SNAPSHOT_AFTER_RECORDS: u64 = 50_000;
-
-/// How long requests wait for batches on their way when the live records are long due.
-const REST_WAIT_MAX: Duration = Duration::from_secs(1);
-
-/// How often they look.
-const REST_POLL: Duration = Duration::from_millis(1);
-
-/// Records of one batch of a snapshot.
-const SNAPSHOT_BATCH_RECORDS: usize = 1_000;
 
 /// Bytes of one read while a partition is loaded.
 const LOAD_READ_BYTES: usize = 4 << 20;
@@ -65,9 +46,6 @@ struct Inner<M: Machine> {
     /// Gone when the log has failed under it, or has left this node: only a replay knows its state.
     machine: Option<M>,
     waiting: HashMap<ReplyTo, oneshot::Sender<M::Response>>,
-    records_since_snapshot: u64,
-    /// The number of them at which the live records are written again.
-    snapshot_at: u64,
 }
 
 impl<M: Machine> Running<M> {
@@ -78,14 +56,9 @@ impl<M: Machine> Running<M> {
         clock: Arc<dyn Clock>,
         tasks: UnboundedSender<M::Task>,
     ) -> Result<Arc<Running<M>>, CatalogError> {
-        let records_since_snapshot = replay::<M>(&stream, &mut loading)?;
+        replay::<M>(&stream, &mut loading)?;
         let machine = Some(M::start(loading, now(&*clock, &stream)));
-        let inner = Inner {
-            machine,
-            waiting: HashMap::new(),
-            records_since_snapshot,
-            snapshot_at: SNAPSHOT_AFTER_RECORDS,
-        };
+        let inner = Inner { machine, waiting: HashMap::new() };
         let running = Arc::new(Running {
             stream,
             clock,
@@ -120,17 +93,6 @@ impl<M: Machine> Running<M> {
         }
     }
 
-    /// The same for a request, which may have to wait until the live records are written again.
-    async fn inner_for_request(&self) -> MutexGuard<'_, Inner<M>> {
-        let until = self.clock.monotonic() + REST_WAIT_MAX;
-        loop {
-            if let Some(inner) = at_rest(self.inner().await, self.clock.monotonic() >= until) {
-                return inner;
-            }
-            tokio::time::sleep(REST_POLL).await;
-        }
-    }
-
     /// The answer to come; an error when the machine is gone.
     pub(super) async fn ask(
         self: &Arc<Self>,
@@ -138,7 +100,7 @@ impl<M: Machine> Running<M> {
     ) -> oneshot::Receiver<M::Response> {
         let (send, receive) = oneshot::channel();
         let reply_to = ReplyTo(self.next_reply.fetch_add(1, Ordering::Relaxed));
-        let mut inner = self.inner_for_request().await;
+        let mut inner = self.inner().await;
         if inner.machine.is_some() {
             inner.waiting.insert(reply_to, send);
             self.apply(&mut inner, Event::Request { reply_to, request });
@@ -167,10 +129,7 @@ impl<M: Machine> Running<M> {
                     // Who would do it is gone when the node stops.
                     Effect::Do(task) => drop(self.tasks.send(task)),
                     Effect::Persist { token, records } => match self.append(&records) {
-                        Ok(appending) => {
-                            inner.records_since_snapshot += records.len() as u64;
-                            self.report(token, appending);
-                        }
+                        Ok(appending) => self.report(token, appending),
                         Err(outcome) => match outcome {
                             Outcome::NotCommitted => {
                                 events.push(Event::Persisted { token, written: Written::Not });
@@ -182,9 +141,6 @@ impl<M: Machine> Running<M> {
                     },
                 }
             }
-        }
-        if inner.records_since_snapshot >= inner.snapshot_at {
-            self.snapshot(inner);
         }
     }
 
@@ -222,7 +178,8 @@ impl<M: Machine> Running<M> {
     fn report(self: &Arc<Self>, token: Token, appending: Appending) {
         let running = self.clone();
         tokio::spawn(async move {
-            let outcome = outcome(appending).await;
+            let outcome =
+                appending.await.map_or_else(|error| error.outcome(), |_| Outcome::Committed);
             let mut inner = running.inner().await;
             let written = match outcome {
                 // Also when objects are late with their copy, should the topic have been made to wait.
@@ -231,44 +188,6 @@ impl<M: Machine> Running<M> {
                 Outcome::MayHaveCommitted => return inner.give_up(&running.stream),
             };
             running.apply(&mut inner, Event::Persisted { token, written });
-        });
-    }
-
-    /// Writes all live records again, and trims what is before them once they are safe.
-    fn snapshot(self: &Arc<Self>, inner: &mut Inner<M>) {
-        let Some(machine) = &inner.machine else { return };
-        // While batches are on their way there is none; a later event tries again.
-        let Some(records) = machine.snapshot() else { return };
-        let live = records.len() as u64;
-        inner.snapshot_at = SNAPSHOT_AFTER_RECORDS.max(2 * live);
-        if inner.records_since_snapshot < inner.snapshot_at {
-            return;
-        }
-        let start = self.stream.committed_end();
-        let mut last = None;
-        for chunk in records.chunks(SNAPSHOT_BATCH_RECORDS) {
-            match self.append(chunk) {
-                Ok(appending) => last = Some(appending),
-                // Nothing is trimmed, so nothing is lost: the live records stand where they stood.
-                Err(_outcome) => {
-                    inner.snapshot_at = inner.records_since_snapshot + SNAPSHOT_AFTER_RECORDS;
-                    return;
-                }
-            }
-        }
-        inner.records_since_snapshot = live;
-        let stream = self.stream.clone();
-        tokio::spawn(async move {
-            let safe = match last {
-                Some(appending) => outcome(appending).await == Outcome::Committed,
-                None => true,
-            };
-            if safe {
-                let trimmed = tokio::task::spawn_blocking(move || stream.trim(start)).await;
-                if let Ok(Err(error)) = trimmed {
-                    tracing::warn!(topic = M::TOPIC, %error, "a partition was not trimmed");
-                }
-            }
         });
     }
 }
@@ -285,26 +204,6 @@ impl<M: Machine> Inner<M> {
         self.machine = None;
         self.waiting.clear();
     }
-}
-
-/// Gives the state back unless its live records are long due, and it is not `too_late` to wait for them.
-fn at_rest<M: Machine>(
-    mut inner: MutexGuard<'_, Inner<M>>,
-    too_late: bool,
-) -> Option<MutexGuard<'_, Inner<M>>> {
-    let written = inner.records_since_snapshot;
-    if inner.machine.is_some() && written >= inner.snapshot_at + SNAPSHOT_AFTER_RECORDS {
-        if !too_late {
-            return None;
-        }
-        inner.snapshot_at = written;
-    }
-    Some(inner)
-}
-
-/// Whether an append happened.
-async fn outcome(appending: Appending) -> Outcome {
-    appending.await.map_or_else(|error| error.outcome(), |_receipt| Outcome::Committed)
 }
 
 fn now(clock: &dyn Clock, stream: &Stream) -> Now {
@@ -334,15 +233,14 @@ async fn keep_time<M: Machine>(running: Weak<Running<M>>, moved: Arc<Notify>) {
     }
 }
 
-/// Reads a partition from its start; returns the number of records. What is damaged for good is passed over: its keys
+/// Reads a partition from its start. What is damaged for good is passed over: its keys
 /// are as they were before, all others are whole.
-fn replay<M: Machine>(stream: &Stream, loading: &mut M::Loading) -> Result<u64, CatalogError> {
+fn replay<M: Machine>(stream: &Stream, loading: &mut M::Loading) -> Result<(), CatalogError> {
     let mut at = stream.trim_offset();
-    let mut count = 0;
     loop {
         let entries = match stream.read(at, LOAD_READ_BYTES) {
             Ok(Read::Entries(entries)) => entries,
-            Ok(Read::End(_)) => return Ok(count),
+            Ok(Read::End(_)) => return Ok(()),
             Ok(Read::Trimmed(to)) => {
                 at = to;
                 continue;
@@ -356,7 +254,6 @@ fn replay<M: Machine>(stream: &Stream, loading: &mut M::Loading) -> Result<u64, 
         for entry in entries {
             at = entry.range().end;
             for record in records_of(entry.payload) {
-                count += 1;
                 let replayed = record
                     .map_err(|error| error.to_string())
                     .and_then(|record| M::replay(loading, &record));

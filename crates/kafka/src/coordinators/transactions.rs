@@ -61,10 +61,6 @@ impl Machine for Coordinator {
     fn next_deadline(&self) -> Duration {
         self.next_deadline()
     }
-
-    fn snapshot(&self) -> Option<Vec<Record>> {
-        Some(self.snapshot())
-    }
 }
 
 /// All transactions of this node: those whose partitions of the topic it serves.

@@ -193,11 +193,15 @@ impl Group {
     ) {
         let before = self.consumers.as_ref();
         let is_new = before.is_none() && next.members.is_empty();
-        let records = if is_new { Vec::new() } else { record::changes(&self.id, before, &next) };
+        let mut records =
+            if is_new { Vec::new() } else { record::changes(&self.id, before, &next) };
         if records.is_empty() {
             let next = (!is_new).then_some(next);
             self.consumers_replaced(turn, next, heard);
             return;
+        }
+        if self.durable.is_some() {
+            records.insert(0, super::record::tombstone(super::record::group_key(&self.id)));
         }
         self.is_settling = true;
         let group_id = self.id.clone();

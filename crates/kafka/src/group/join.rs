@@ -287,8 +287,10 @@ impl Group {
     pub(super) fn persist_group(&mut self, turn: &mut Turn<'_>, value: Bytes, pending: Pending) {
         assert!(!self.is_settling, "{}: two records of one group under way", self.id);
         self.is_settling = true;
-        let record = Record { key: record::group_key(&self.id), value: Some(value) };
-        turn.outbox.persist(vec![record], pending);
+        let removal = |consumers| super::consumers::record::removal(&self.id, consumers);
+        let mut records: Vec<Record> = self.consumers.iter().flat_map(removal).collect();
+        records.push(Record { key: record::group_key(&self.id), value: Some(value) });
+        turn.outbox.persist(records, pending);
     }
 
     /// Answers whatever a member waits for with an error.

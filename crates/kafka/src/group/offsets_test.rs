@@ -1,9 +1,9 @@
 //! Committing, reading, deleting and expiring offsets, as transcripts.
 
-use super::message::{Commit, CommitPartition, InTransaction, Join, Request, Token, Written};
+use super::Event;
+use super::message::{Commit, CommitPartition, InTransaction, Request, Token, Written};
 use super::scene::*;
 use super::settings::{Settings, TOMBSTONES_PER_BATCH_MAX};
-use super::{Event, InFlight};
 
 fn ask_commit(scene: &mut Scene, commit: Commit) -> String {
     scene.ask("c", Request::Commit(commit))
@@ -339,24 +339,4 @@ fn offsets_expire_by_steps() {
     ask_commit(&mut s, Commit { group_id: "h".into(), ..own(0, 0) });
     assert_eq!(s.pass(7 * DAY_MS + 600_000).matches("log: ").count(), 3, "two for g, one for h");
     assert_eq!(s.ask("?", Request::List), "?: groups \n");
-}
-
-#[test]
-fn a_snapshot_replays_to_the_same_state_and_waits_for_the_log() {
-    let mut s = Scene::new();
-    s.stable(&["a"]);
-    ask_commit(&mut s, commit("a#1", 1, 0, 5));
-    ask_commit(&mut s, commit("a#1", 1, 0, 6));
-    s.ask("b", Request::Join(Join { requires_known_member_id: false, ..join("b") }));
-    s.log = Log::Holds;
-    ask_commit(&mut s, commit("a#1", 1, 1, 7));
-    assert_eq!(s.coordinator.snapshot(), Err(InFlight { count: 1 }));
-    s.settle(Written::Durable);
-    let snapshot = s.coordinator.snapshot().unwrap();
-    assert_eq!(snapshot.len(), 3, "one group, two offsets");
-    s.durable = snapshot.clone();
-    s.restart();
-    assert_eq!(s.coordinator.snapshot(), Ok(snapshot));
-    assert_eq!(s.ask("?", describe()), "?: Stable consumer range [a#1=for a#1]\n");
-    assert_eq!(s.ask("f", fetch_all()), "f: offsets t-0=6/-1\"\" t-1=7/-1\"\"\n");
 }

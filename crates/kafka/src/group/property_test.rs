@@ -307,10 +307,10 @@ proptest! {
         prop_assert!(world.open.is_empty(), "never answered: {:?}", world.open);
         prop_assert_eq!(world.scene.coordinator.in_flight_count(), 0);
         // State is a pure replay of the log, and so is the snapshot.
-        let live = world.scene.coordinator.snapshot().unwrap();
-        prop_assert_eq!(&live, &world.scene.replayed().snapshot().unwrap());
+        let live = world.scene.coordinator.snapshot();
+        prop_assert_eq!(&live, &world.scene.replayed().snapshot());
         world.scene.durable.clone_from(&live);
-        prop_assert_eq!(&live, &world.scene.replayed().snapshot().unwrap());
+        prop_assert_eq!(&live, &world.scene.replayed().snapshot());
         world.crash();
     }
 
@@ -337,7 +337,7 @@ proptest! {
                     };
                     live
                 });
-            let snapshot = replayed.snapshot().unwrap();
+            let snapshot = replayed.snapshot();
             let found: BTreeMap<&Bytes, &Bytes> = snapshot
                 .iter()
                 .map(|record| (&record.key, record.value.as_ref().unwrap()))

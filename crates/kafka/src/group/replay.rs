@@ -1,11 +1,9 @@
-//! State from the log, and the log from state.
+//! State from the log.
 //!
-//! Owns the rule that the coordinator's durable state is a pure replay of its log: nothing else is
-//! read at start, and [`Coordinator::snapshot`] is a log that replays to the same state.
+//! Owns the rule that the coordinator's durable state is a pure replay of its log, compacted or not.
 
 use std::sync::Arc;
 
-use thetis_types::ErrorKind;
 use thetis_types::clock::Entropy;
 
 use super::Coordinator;
@@ -21,23 +19,6 @@ pub struct Loading {
     coordinator: Coordinator,
 }
 
-/// A snapshot was asked for while batches were under way: it would be appended after them and
-/// hide them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{count} batches are on their way to the log; take the snapshot when they have settled")]
-pub struct InFlight {
-    /// How many.
-    pub count: usize,
-}
-
-impl InFlight {
-    /// What the caller should do.
-    #[must_use]
-    pub const fn kind(&self) -> ErrorKind {
-        ErrorKind::Conflict
-    }
-}
-
 impl Loading {
     /// An empty coordinator. `entropy` makes member ids; `topics` are shared out among consumers.
     #[must_use]
@@ -45,8 +26,7 @@ impl Loading {
         Loading { coordinator: Coordinator::empty(settings, entropy, topics) }
     }
 
-    /// Takes the next record of the log, from its beginning (or from the beginning of a snapshot)
-    /// to its end, in order.
+    /// Takes the next record of the log, from its beginning to its end, in order.
     ///
     /// # Errors
     /// When it is not a record of the offsets log; then nothing is taken over. The caller decides
@@ -90,12 +70,14 @@ impl Loading {
             Key::Consumer { group_id, member_id } => {
                 let value =
                     record.value.as_ref().map(consumers::record::decode_member).transpose()?;
-                let group = groups.get_mut(&group_id);
-                if let Some(consumers) = group.and_then(|group| group.consumers.as_mut()) {
-                    match value {
-                        Some(member) => drop(consumers.members.insert(member_id, member)),
-                        None => drop(consumers.members.remove(&member_id)),
-                    }
+                let group =
+                    groups.entry(group_id).or_insert_with_key(|group_id| Group::new(group_id));
+                if let Some(member) = value {
+                    // Compaction may have left only a later record of the group itself.
+                    group.forget_classic();
+                    group.consumers.get_or_insert_default().members.insert(member_id, member);
+                } else if let Some(consumers) = &mut group.consumers {
+                    consumers.members.remove(&member_id);
                 }
             }
         }
@@ -127,19 +109,9 @@ impl Loading {
 }
 
 impl Coordinator {
-    /// All live records. The caller appends them to the log before the records of any later event;
-    /// once they are durable, everything before them may be trimmed.
-    ///
-    /// A group in the middle of a rebalance is given as its last durable record: the rebalance
-    /// itself is not in the log and does not survive a restart, with a snapshot or without.
-    ///
-    /// # Errors
-    /// [`InFlight`] while batches are not settled.
-    pub fn snapshot(&self) -> Result<Vec<Record>, InFlight> {
-        let count = self.outbox.in_flight_count();
-        if count > 0 {
-            return Err(InFlight { count });
-        }
+    /// The durable state as records, by which tests and fuzzing compare coordinators.
+    #[must_use]
+    pub fn snapshot(&self) -> Vec<Record> {
         let mut records = Vec::new();
         for (group_id, group) in &self.groups {
             if let Some(value) = &group.durable {
@@ -158,6 +130,6 @@ impl Coordinator {
             }));
             records.extend(group.pending_records());
         }
-        Ok(records)
+        records
     }
 }

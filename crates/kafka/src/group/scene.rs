@@ -147,11 +147,22 @@ impl Scene {
         self.coordinator = self.replayed();
     }
 
-    /// Another coordinator from the same log.
+    /// Another coordinator from the same log. Checks that compaction would change nothing, and leave no dead key.
     pub(super) fn replayed(&self) -> Coordinator {
+        let last: BTreeMap<_, _> = self.durable.iter().map(|it| &it.key).zip(0..).collect();
+        let stays = |(it, at): &(&Record, i32)| last[&it.key] == *at && it.value.is_some();
+        let left = self.durable.iter().zip(0..).filter(stays).map(|(it, _)| it.clone());
+        let left: Vec<Record> = left.collect();
+        let whole = self.replay(&self.durable);
+        assert_eq!(whole.snapshot(), self.replay(&left).snapshot());
+        assert_eq!(whole.snapshot().len(), left.len(), "{left:?}");
+        whole
+    }
+
+    fn replay(&self, records: &[Record]) -> Coordinator {
         let mut loading =
             Loading::new(self.settings.clone(), self.entropy.clone(), self.topics.clone());
-        for record in &self.durable {
+        for record in records {
             loading.replay(record).unwrap();
         }
         loading.start(self.now)

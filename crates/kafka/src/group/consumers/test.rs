@@ -354,8 +354,8 @@ proptest! {
         prop_assert_eq!(loads.iter().sum::<usize>(), usize::try_from(partitions).unwrap());
         prop_assert!(loads.iter().max().unwrap() - loads.iter().min().unwrap() <= 1, "{loads:?}");
         // State is a replay of the log, and so is the snapshot.
-        let live = world.scene.coordinator.snapshot().unwrap();
-        prop_assert_eq!(&live, &world.scene.replayed().snapshot().unwrap());
+        let live = world.scene.coordinator.snapshot();
+        prop_assert_eq!(&live, &world.scene.replayed().snapshot());
     }
 
     /// Members that subscribe to different topics have shares that no single move would make more even.
