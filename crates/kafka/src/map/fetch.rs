@@ -168,9 +168,6 @@ struct Wanted {
 struct WantedPartition {
     found: Result<Arc<Partition>, ErrorCode>,
     asked: FetchPartition,
-    /// The server's own topics are trimmed after their live records were written again. Consumers are to take that for
-    /// compaction: a gap in the offsets, and no error.
-    skips_trimmed: bool,
 }
 
 impl Wanted {
@@ -343,9 +340,8 @@ impl Budget {
 }
 
 impl WantedPartition {
-    fn start(&self, stream: &Stream) -> Option<Offset> {
-        let asked = Offset(u64::try_from(self.asked.fetch_offset).ok()?);
-        Some(if self.skips_trimmed { asked.max(stream.trim_offset()) } else { asked })
+    fn start(&self) -> Option<Offset> {
+        u64::try_from(self.asked.fetch_offset).ok().map(Offset)
     }
 
     fn bytes_max(&self) -> usize {
@@ -357,7 +353,7 @@ impl WantedPartition {
     fn waiting_bytes(&self, enough: usize, is_committed: bool) -> Option<usize> {
         let found = self.found.as_ref().ok()?;
         let stream = found.stream();
-        let from = self.start(stream)?;
+        let from = self.start()?;
         let end = stream.committed_end();
         let is_in_step = check_epoch(stream, self.asked.current_leader_epoch).is_ok()
             && self.divergence(stream).is_none();
@@ -382,7 +378,7 @@ impl WantedPartition {
         let found = self.found.as_ref().map_err(|code| *code)?;
         let stream = found.stream();
         check_epoch(stream, self.asked.current_leader_epoch)?;
-        let Offset(from) = self.start(stream).ok_or(ErrorCode::OffsetOutOfRange)?;
+        let Offset(from) = self.start().ok_or(ErrorCode::OffsetOutOfRange)?;
         let mut response = FetchPartitionResponse::default();
         let bytes_max = self.bytes_max().min(budget.left);
         // Where nobody can say what is decided, only who asks for that gets nothing.
@@ -414,7 +410,6 @@ impl WantedPartition {
                 }
                 Read::End(end) if from > end.0 => return Err(ErrorCode::OffsetOutOfRange),
                 Read::End(_) => {}
-                Read::Trimmed(_) if self.skips_trimmed => {}
                 Read::Trimmed(_) => return Err(ErrorCode::OffsetOutOfRange),
             }
         }

@@ -122,12 +122,11 @@ impl Partitions {
         for topic in &request.topics {
             let key = topic_key(&topic.topic, topic.topic_id);
             let find = key.partitions(broker);
-            let skips_trimmed = key.topic(broker).is_some_and(|topic| topic.is_internal());
             for asked in &topic.partitions {
                 let key = (key.clone(), asked.partition);
                 let mut asked = asked.clone();
                 asked.current_leader_epoch = known_epoch(broker, asked.current_leader_epoch);
-                let wanted = WantedPartition { found: find(asked.partition), asked, skips_trimmed };
+                let wanted = WantedPartition { found: find(asked.partition), asked };
                 if let Some(known) = self.all.get_mut(&key) {
                     known.find(wanted.found);
                     known.wanted.asked = wanted.asked;
