@@ -104,3 +104,24 @@ fn place(work: &Path, target: &Path, make: impl FnOnce(&Path) -> Result<()>) -> 
 fn cargo() -> Command {
     Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
 }
+
+/// Makes a link to `target`. One that is there is replaced: it leads nowhere if the repository was moved.
+pub(super) fn link(target: &Path, link: &Path) -> Result<()> {
+    if link.is_symlink() {
+        fs::remove_file(link)?;
+    }
+    std::os::unix::fs::symlink(fs::canonicalize(target)?, link)
+        .with_context(|| format!("could not make the link {}", link.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_link_that_leads_nowhere_is_replaced() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("link");
+        std::os::unix::fs::symlink("gone", &path).unwrap();
+        super::link(directory.path(), &path).unwrap();
+        assert!(path.is_dir());
+    }
+}

@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::Result;
 
 use super::Outcome;
-use super::packages::rust_crate;
+use super::packages::{link, rust_crate};
 use super::servers::Servers;
 use super::suites::{librdkafka, limited, outcome};
 
@@ -56,10 +56,7 @@ uuid = { version = "1", features = ["v4"] }
 pub(super) fn install_rdkafka(work: &Path) -> Result<PathBuf> {
     let directory = package(work, "rdkafka", "0.40.0", RDKAFKA_NEEDS)?;
     fs::write(directory.join("tests/utils/containers.rs"), RDKAFKA_SERVER)?;
-    let (library, link) = (librdkafka(work)?.join("src"), directory.join("library"));
-    if !link.exists() {
-        std::os::unix::fs::symlink(fs::canonicalize(library)?, link)?;
-    }
+    link(&librdkafka(work)?.join("src"), &directory.join("library"))?;
     Ok(directory)
 }
 

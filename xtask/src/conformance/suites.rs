@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use super::packages::{go_module, python_package, rust_crate};
+use super::packages::{go_module, link, python_package, rust_crate};
 use super::servers::{LOGIN, Servers, Setup};
 use super::{Outcome, rust};
 use crate::{command, tools};
@@ -306,9 +306,7 @@ fn librdkafka_with_scripts(work: &Path) -> Result<PathBuf> {
     tools::kafka(&repository)?;
     let (directory, jars) = (librdkafka(work)?, repository.join(".tools/kafka"));
     fs::create_dir_all(directory.join("bin"))?;
-    if !directory.join("libs").exists() {
-        std::os::unix::fs::symlink(fs::canonicalize(jars)?, directory.join("libs"))?;
-    }
+    link(&jars, &directory.join("libs"))?;
     let java = r#"exec java -XX:TieredStopAtLevel=1 -cp "$KAFKA_PATH/libs/*:$CLASSPATH""#;
     for (script, class) in [
         ("kafka-acls.sh", "org.apache.kafka.tools.AclCommand"),
