@@ -355,12 +355,11 @@ impl ConfigKey {
         ConfigKey::among(KEYS, name)
     }
 
-    /// The key of this name among `keys`, which are in order of their names.
+    /// The key of this name among `keys`.
     #[must_use]
     pub fn among(keys: &'static [ConfigKey], name: &str) -> Option<&'static ConfigKey> {
-        // Every topic looks up its profile when the store opens.
-        let place = keys.binary_search_by(|key| key.name.cmp(name)).ok()?;
-        Some(&keys[place])
+        // PERF: each batch needs several. Most names differ in length, so this compares less text than a binary search.
+        keys.iter().find(|key| key.name == name)
     }
 
     /// Whether `value` suits the key.
@@ -439,7 +438,7 @@ impl Defaults {
     }
 }
 
-/// Checks `values` by `keys`, which are in order of their names.
+/// Checks `values` by `keys`.
 ///
 /// # Errors
 /// An unknown key, with the nearest known one, or a value that does not suit its key.

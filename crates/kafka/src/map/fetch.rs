@@ -10,7 +10,7 @@ mod test;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes, BytesMut};
 use thetis_committed::Committed;
 use thetis_net::memory::{Held, Pace};
 use thetis_net::{Clients, Turns};
@@ -462,17 +462,20 @@ pub(super) fn damaged(stream: &Stream, failed: &thetis_stream::ReadError) -> Err
 
 pub(super) fn batches(stream: &Stream, entries: Vec<StoredEntry>) -> Result<Records, ErrorCode> {
     let mut parts = Vec::with_capacity(2 * entries.len());
+    // One allocation for all.
+    let mut prefixes = BytesMut::with_capacity(PATCHED_PREFIX_BYTES * entries.len());
     for entry in entries {
         let unreadable = |fault: &dyn std::fmt::Display| {
             tracing::error!(stream = %stream.id(), offset = %entry.base_offset, error = %fault, "a stored batch cannot be read");
             ErrorCode::KafkaStorageError
         };
-        let payload = to_kafka(&entry).map_err(|fault| unreadable(&fault))?;
+        let mut payload = to_kafka(&entry).map_err(|fault| unreadable(&fault))?;
         let header = BatchHeader::read(&payload).map_err(|fault| unreadable(&fault))?;
         let base_offset = entry.base_offset.0.cast_signed();
         let prefix = header.patched_prefix(base_offset, wire_epoch(entry.epoch));
-        parts.push(Bytes::copy_from_slice(&prefix));
-        parts.push(payload.slice(PATCHED_PREFIX_BYTES..));
+        prefixes.extend_from_slice(&prefix);
+        payload.advance(PATCHED_PREFIX_BYTES);
+        parts.extend([prefixes.split().freeze(), payload]);
     }
     Ok(Records { parts })
 }

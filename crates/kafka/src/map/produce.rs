@@ -195,12 +195,8 @@ async fn place_one(
         return Err(ErrorCode::UnsupportedCompressionType.into());
     }
     let now_ms = broker.catalog.environment().clock.wall_ms();
-    let (header, bytes) = dated(topic, header, bytes, now_ms)?;
-    check_topic_rules(topic, &header, &bytes, now_ms)?;
-    let (header, bytes) = compressed(topic, header, bytes)?;
-    let (payload, max_timestamp, log_append_time_ms) = stamp(topic, &header, bytes, now_ms)?;
-    let record_count = header.record_count.cast_unsigned();
-    let entry = Entry { record_count, max_timestamp, format: EntryFormat::KafkaBatch, payload };
+    let (header, entry, log_append_time_ms) = entry_of(topic, header, bytes, now_ms)?;
+    let Entry { record_count, max_timestamp, .. } = entry;
     let kept = broker.partition(stream);
     let verify = async || {
         let producer = Producer { id: header.producer_id, epoch: header.producer_epoch };
@@ -217,7 +213,8 @@ async fn place_one(
         let placed = kept.append(&header, &append, verified, now_ms, || before.start()).await;
         match placed.map_err(|refused| Refused::from_partition(&refused))? {
             Placed::Unverified { ends } => {
-                verify().await?;
+                // Boxed: it is large, and the future of every request would have room for it.
+                Box::pin(verify()).await?;
                 verified = Some(ends);
             }
             placed => break placed,
@@ -243,6 +240,27 @@ async fn place_one(
             log_append_time_ms: if log_append_time_ms < 0 { -1 } else { timestamp_ms },
         },
     })
+}
+
+/// The batch as the topic stores it, and the time of the append if that is the time of its records (else -1).
+fn entry_of(
+    topic: &Topic,
+    header: BatchHeader,
+    bytes: Bytes,
+    now_ms: i64,
+) -> Result<(BatchHeader, Entry, i64), Refused> {
+    let is_stamped = topic.configs().get("message.timestamp.type") == "LogAppendTime";
+    let (header, bytes) =
+        if is_stamped { (header, bytes) } else { dated(topic, header, bytes, now_ms)? };
+    check_topic_rules(topic, &header, &bytes, (!is_stamped).then_some(now_ms))?;
+    let (header, bytes) = compressed(topic, header, bytes)?;
+    let (payload, max_timestamp, log_append_time_ms) = match is_stamped {
+        true => (stamp(&bytes, now_ms)?, now_ms, now_ms),
+        false => (bytes, header.max_timestamp, -1),
+    };
+    let record_count = header.record_count.cast_unsigned();
+    let entry = Entry { record_count, max_timestamp, format: EntryFormat::KafkaBatch, payload };
+    Ok((header, entry, log_append_time_ms))
 }
 
 impl Refused {
@@ -304,13 +322,9 @@ fn dated(
     bytes: Bytes,
     now_ms: i64,
 ) -> Result<(BatchHeader, Bytes), Refused> {
-    let configs = topic.configs();
-    if configs.get("message.timestamp.type") != "CreateTime" {
-        return Ok((header, bytes));
-    }
     let after = header.max_timestamp.saturating_sub(now_ms);
     let is_impossible = header.max_timestamp < header.base_timestamp
-        || after > configs.number("message.timestamp.after.max.ms");
+        || (after > 0 && after > topic.configs().number("message.timestamp.after.max.ms"));
     if !is_impossible && header.attributes.codec()? != Codec::None {
         return Ok((header, bytes));
     }
@@ -331,16 +345,18 @@ fn dated(
     Ok((BatchHeader::read(&bytes)?, bytes))
 }
 
-/// What the topic's configuration demands of a batch.
+/// What the topic's configuration demands of a batch. Its timestamps are compared with `now_ms`, if they are kept.
 fn check_topic_rules(
     topic: &Topic,
     header: &BatchHeader,
     bytes: &Bytes,
-    now_ms: i64,
+    now_ms: Option<i64>,
 ) -> Result<(), Refused> {
     check_size(topic, bytes)?;
     let configs = topic.configs();
-    if configs.get("message.timestamp.type") == "CreateTime" && header.max_timestamp >= 0 {
+    if let Some(now_ms) = now_ms
+        && header.max_timestamp >= 0
+    {
         let after = header.max_timestamp.saturating_sub(now_ms);
         let before = now_ms.saturating_sub(header.base_timestamp);
         if after > configs.number("message.timestamp.after.max.ms")
@@ -417,20 +433,11 @@ fn compressed(
     Ok((header, bytes))
 }
 
-/// The bytes to store, their largest timestamp, and the time of the append where the topic's
-/// configuration makes that the time of the records (else -1).
-fn stamp(
-    topic: &Topic,
-    header: &BatchHeader,
-    bytes: Bytes,
-    now_ms: i64,
-) -> Result<(Bytes, i64, i64), Refused> {
-    if topic.configs().get("message.timestamp.type") != "LogAppendTime" {
-        return Ok((bytes, header.max_timestamp, -1));
-    }
-    let mut stamped = BytesMut::from(&bytes[..]);
+/// The batch with the time of the append as that of its records.
+fn stamp(bytes: &[u8], now_ms: i64) -> Result<Bytes, Refused> {
+    let mut stamped = BytesMut::from(bytes);
     records::stamp_append_time(&mut stamped, now_ms)?;
-    Ok((stamped.freeze(), now_ms, now_ms))
+    Ok(stamped.freeze())
 }
 
 impl PlacedProduce {

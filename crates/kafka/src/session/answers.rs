@@ -20,7 +20,7 @@ use crate::server::Listener;
 use crate::wire::{ErrorCode, Response, SaslAuthenticateResponse};
 
 /// Segments handed to the system in one write.
-const WRITE_SEGMENTS_MAX: usize = 64;
+const WRITE_SEGMENTS_MAX: usize = 256;
 
 /// The way back to the client.
 pub(super) struct Answers {

@@ -94,6 +94,7 @@ impl RecordReader {
     }
 
     /// The end of the next record and its timestamp delta; what follows is its offset delta.
+    #[inline]
     fn begin(&mut self) -> Field<(usize, i64)> {
         let length = self.varint(self.body.len())?;
         let length =

@@ -5,6 +5,7 @@ use bytes::{BufMut, BytesMut};
 /// Reads an unsigned variable-length integer of at most `bytes_max` bytes: value and bytes taken.
 /// `None` when it does not end in time, or does not fit 64 bits.
 #[must_use]
+#[inline]
 pub fn read_varint(bytes: &[u8], bytes_max: usize) -> Option<(u64, usize)> {
     let mut value = 0u64;
     for (index, &byte) in bytes.iter().take(bytes_max).enumerate() {
