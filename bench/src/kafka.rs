@@ -10,7 +10,7 @@ pub(crate) mod connection;
 pub(crate) mod load;
 pub(crate) mod overhead;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use clap::Args;
@@ -38,6 +38,9 @@ pub(crate) struct KafkaArgs {
     /// `dependency:build-classpath` writes it. Needs `java`.
     #[arg(long, value_name = "FILE")]
     kafka_classpath: Option<PathBuf>,
+    /// Compare with this other build of the server, and with nothing else.
+    #[arg(long, value_name = "BINARY", conflicts_with = "kafka_classpath")]
+    before: Option<PathBuf>,
     /// Where to write; beside this program unless given. Its file system is what is measured.
     #[arg(long)]
     dir: Option<PathBuf>,
@@ -99,6 +102,12 @@ struct Ours {
 /// Runs all loads against brokers that live as long as the bench.
 pub(crate) fn run(args: &KafkaArgs) -> Result<()> {
     let base = crate::base_dir(args.dir.as_deref())?;
+    let mut loads = loads(args.mib);
+    loads.retain(|load| name(load).contains(&args.only));
+    anyhow::ensure!(!loads.is_empty(), "no load has {:?} in its name", args.only);
+    if let Some(before) = &args.before {
+        return loads.iter().try_for_each(|load| beside_build(before, load, &base, args));
+    }
     let temporary = |prefix| tempfile::Builder::new().prefix(prefix).tempdir_in(&base);
     let (our_dirs, their_dir, plain_dir) =
         ([temporary("disk-")?, temporary("os-")?], temporary("kafka-")?, temporary("plain-")?);
@@ -114,9 +123,6 @@ pub(crate) fn run(args: &KafkaArgs) -> Result<()> {
             None
         }
     };
-    let mut loads = loads(args.mib);
-    loads.retain(|load| name(load).contains(&args.only));
-    anyhow::ensure!(!loads.is_empty(), "no load has {:?} in its name", args.only);
     for load in loads {
         let batches = load.prepare()?;
         let (mut plain, mut their) = (Vec::new(), Vec::new());
@@ -141,6 +147,38 @@ pub(crate) fn run(args: &KafkaArgs) -> Result<()> {
     for Ours { broker, durability, .. } in sides {
         memory(&broker, durability, apache.as_ref(), args.json)?;
         broker.process.stop()?;
+    }
+    Ok(())
+}
+
+/// Carries a load beside another build. Differences are small, so the two take turns at going first.
+fn beside_build(before: &Path, load: &Load, base: &Path, args: &KafkaArgs) -> Result<()> {
+    let batches = load.prepare()?;
+    for durability in ["disk", "os"] {
+        let (our_dir, their_dir) = (tempfile::tempdir_in(base)?, tempfile::tempdir_in(base)?);
+        let flags = ["--durability", durability];
+        let brokers = [
+            broker::ours(our_dir.path(), &flags)?,
+            broker::build(before, their_dir.path(), &flags, &[])?,
+        ];
+        let mut sides = [Vec::new(), Vec::new()];
+        for round in 0..=args.rounds {
+            for side in [round % 2, 1 - round % 2] {
+                rustix::fs::sync();
+                sides[side].push(load.broker(
+                    brokers[side].address,
+                    &format!("r{round}"),
+                    &batches,
+                )?);
+            }
+        }
+        for View { what, unit, better, figure } in &VIEWS {
+            let work = format!("{}, {what}", name(load));
+            let subject = Subject { work: &work, durability, unit, better: *better };
+            let [ours, theirs] =
+                sides.each_ref().map(|it| Vec::from_iter(it[1..].iter().map(figure)));
+            Line::beside(&subject, &ours, "before", &theirs, None).print(args.json)?;
+        }
     }
     Ok(())
 }

@@ -48,8 +48,17 @@ pub(crate) fn ours(dir: &Path, flags: &[&str]) -> Result<Broker> {
 
 /// The same with further variables in its environment.
 pub(crate) fn ours_with(dir: &Path, flags: &[&str], variables: &[(&str, &str)]) -> Result<Broker> {
-    let binary = std::env::current_exe()?.with_file_name("thetis");
-    let mut command = Command::new(&binary);
+    build(&std::env::current_exe()?.with_file_name("thetis"), dir, flags, variables)
+}
+
+/// The same for any build of our server.
+pub(crate) fn build(
+    binary: &Path,
+    dir: &Path,
+    flags: &[&str],
+    variables: &[(&str, &str)],
+) -> Result<Broker> {
+    let mut command = Command::new(binary);
     command.args(["serve", "--json", "--kafka", "127.0.0.1:0", "--log-level", "warn", "--data"]);
     command.arg(dir.join("data")).args(flags).envs(variables.iter().copied());
     let (process, address) = Process::start(&mut command, &dir.join("log"), |log| {
