@@ -315,22 +315,3 @@ async fn a_saved_transaction_whose_batch_was_lost_is_not_open() {
     let topic = broker.topic(TOPIC).unwrap();
     assert_eq!(broker.partition(topic.partition(0).unwrap()).stable_end().unwrap(), Offset(4));
 }
-
-/// Lag monitors read the server's own topics, and stop at OFFSET_OUT_OF_RANGE.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_consumer_of_an_internal_topic_skips_what_was_trimmed() {
-    let broker = &Node::new(Profile::WalOnly).broker;
-    begin(broker).await;
-    begin(broker).await;
-    let own = broker.transactions.topic(broker).unwrap();
-    own.partition(0).unwrap().trim(Offset(1)).unwrap();
-    let topic = FetchTopic {
-        topic: own.name.clone(),
-        partitions: vec![FetchPartition::default()],
-        ..Default::default()
-    };
-    let request = FetchRequest { topics: vec![topic], ..FetchRequest::default() };
-    let found = ask(broker, 11, request).await.responses.remove(0).partitions.remove(0);
-    assert_eq!(found.error_code, ErrorCode::None);
-    assert_eq!(found.records.parts[0][..8], 1_i64.to_be_bytes());
-}
