@@ -119,8 +119,8 @@ impl Transactions for AtRest {
 }
 
 /// Shows every batch from `at` to the committed end that can be read. One that is damaged for good takes no part: a
-/// partition that refused all producers for it would lose more than it protects. Whoever wrote the lost batch
-/// last is told that the next one is out of order, and begins anew.
+/// partition that refused all producers for it would lose more than it protects. A producer whose last batch is
+/// lost is told that its next one is out of order, and begins anew.
 ///
 /// # Errors
 /// The stream cannot be read now.

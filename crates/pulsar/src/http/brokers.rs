@@ -40,7 +40,7 @@ fn change(front: &Front, name: &str, value: Option<&str>) -> Answered {
     if !names().any(|it| it == name) {
         return refuse(&format!("{name} is not a dynamic setting"));
     }
-    // To store it without effect would mislead about who has rights.
+    // If this were stored and ignored, an administrator would take these roles for super-users.
     if name == "superUserRoles" {
         return refuse("super-users are the same for all protocols: set access.super_users");
     }
