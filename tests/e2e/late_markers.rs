@@ -1,0 +1,1 @@
+//! Markers of a transaction coordinator that was replaced end no later transaction.

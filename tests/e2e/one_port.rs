@@ -1,0 +1,1 @@
+//! A cluster with all protocols needs one port between its nodes.
