@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use event_listener::Event;
 use parking_lot::Mutex;
 use thetis_access::Access;
 use thetis_catalog::{
@@ -17,7 +16,7 @@ use thetis_meta::record::RecordKind;
 use thetis_meta::{Condition, Key, MetaError, Refusal, Write, write_all};
 use thetis_net::Clients;
 use thetis_net::tls::NodeTls;
-use thetis_stream::Stream;
+use thetis_stream::{Signal, Stream};
 use thetis_types::StreamId;
 use tokio::sync::mpsc::unbounded_channel;
 
@@ -126,7 +125,7 @@ pub struct Broker {
     pub(crate) fetch_sessions: Mutex<Sessions<FetchPartitions>>,
     pub(crate) committed: Arc<Committed>,
     /// Tells that streams have come or gone, or are about to.
-    pub(crate) moved: Arc<Event>,
+    pub(crate) moved: Arc<Signal>,
     partitions: Mutex<HashMap<StreamId, Arc<Partition>>>,
     producer_ids: Mutex<std::ops::Range<i64>>,
 }
@@ -184,7 +183,7 @@ impl Broker {
             if matches!(change, Change::Moved) {
                 committed.pulsar().streams_moved();
             }
-            moved.notify(usize::MAX);
+            moved.raise();
             let _ = tell.send(change.clone());
         });
         let broker = Arc::downgrade(self);

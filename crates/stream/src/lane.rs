@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use event_listener::{Event, EventListener};
 use thetis_types::sync::Mutex;
 use thetis_types::{AttemptId, Durability, Entry, Epoch, Head, Offset, Profile, StreamId, planted};
 use thetis_wal::{Append as WalAppend, FlushError, Log, Position};
 
+use crate::signal::{Listener, Signal};
 use crate::error::{AppendError, Refusal, StreamError};
 use crate::record::Lifecycle;
 use crate::state::{Refused, Session, StreamState};
@@ -101,7 +101,7 @@ pub(crate) struct Lane {
     profile: AtomicU8,
     /// Notified when the head advances or the lifecycle moves on. Shared, so that whoever notifies
     /// may let go of the lane first.
-    moved: Arc<Event>,
+    moved: Arc<Signal>,
     /// Serialises the acts that write the stream's record.
     acts: Mutex<()>,
     /// Appends that nobody blocks for; made with the first, since most streams are idle.
@@ -157,7 +157,7 @@ impl Lane {
     fn settle(&self, mark: &Mark, result: Result<&(), &FlushError>) -> Head {
         let (head, advances) = self.settle_quietly(mark, result);
         if advances {
-            self.moved.notify(usize::MAX);
+            self.moved.raise();
         }
         head
     }
@@ -338,7 +338,7 @@ impl Stream {
         let head = guard.state.head;
         drop(guard);
         if advances {
-            lane.moved.notify(usize::MAX);
+            lane.moved.raise();
         }
         Ok(Some(Appending::safe(lane.clone(), placement, level, asked, head)))
     }
@@ -374,8 +374,7 @@ impl Stream {
     /// A listener that fires when the stream changes after this call: more is committed, or the
     /// stream is trimmed, sealed or deleted. Create it, look at [`Stream::committed_end`], then await it.
     /// Cancel safe.
-    #[must_use]
-    pub fn listen(&self) -> EventListener {
+    pub fn listen(&self) -> Listener {
         self.lane.moved.listen()
     }
 
@@ -414,7 +413,7 @@ impl Stream {
 
     /// Tells those who wait to look.
     pub(crate) fn tell(&self) {
-        self.lane.moved.notify(usize::MAX);
+        self.lane.moved.raise();
     }
 
     fn settled_beyond(&self, offset: Offset) -> Option<Offset> {

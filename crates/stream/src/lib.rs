@@ -29,6 +29,7 @@
 //! | [`state`] | the state of a stream and all decisions about it |
 //! | [`invariants`] | the invariants as predicates |
 //! | [`record`] | the stream's record in the metadata store |
+//! | `signal` | waking the readers that wait for a change |
 //! | [`error`] | errors, each with its outcome |
 
 mod engines;
@@ -40,6 +41,7 @@ mod plan;
 pub mod rebuild;
 pub mod record;
 mod recover;
+mod signal;
 pub mod state;
 mod store;
 
@@ -50,5 +52,6 @@ pub use lane::{
 };
 pub use materialize::{Lag, Materializing};
 pub use record::{Lifecycle, Segment, StreamRecord};
+pub use signal::{Listener, Signal};
 pub use state::Session;
 pub use store::{Limits, NewStream, OpenError, OpenReport, Store, StreamSpec, plan_elsewhere};

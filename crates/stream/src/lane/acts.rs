@@ -121,7 +121,7 @@ impl Stream {
         })?;
         lane.open.lock().state.moved_to(next);
         drop(paused);
-        lane.moved.notify(usize::MAX);
+        lane.moved.raise();
         Ok(())
     }
 

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-use event_listener::EventListener;
 use thetis_types::thread::{self, Thread};
 use thetis_types::{Durability, Head, OffsetRange, Receipt};
 use thetis_wal::FlushError;
@@ -15,6 +14,7 @@ use super::calls::{Ask, Calls};
 use super::{Lane, Mark};
 use crate::error::AppendError;
 use crate::invariants;
+use crate::signal::Listener;
 use crate::state::Placement;
 
 /// An append that has its place and is not yet known to be committed. Wait for it as a future or
@@ -50,7 +50,7 @@ impl Wake for Unpark {
 }
 
 /// Blocks until `listener` is told, or about for `most`. Whether it was told.
-pub(super) fn block_on(mut listener: EventListener, most: Option<Duration>) -> bool {
+pub(super) fn block_on(mut listener: Listener, most: Option<Duration>) -> bool {
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
     let mut context = Context::from_waker(&waker);
     // A wake-up may be left from an earlier wait.
@@ -93,7 +93,7 @@ impl Lane {
         drop((lane, mark));
         calls.answer(head.end.min(end), result.err());
         if advances {
-            moved.notify(usize::MAX);
+            moved.raise();
         }
     }
 }

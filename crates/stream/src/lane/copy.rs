@@ -103,7 +103,7 @@ impl Lane {
         }
         self.put_on_agenda(copy, state.head);
         drop(open);
-        self.moved.notify(usize::MAX);
+        self.moved.raise();
     }
 }
 
@@ -185,7 +185,7 @@ impl Stream {
         lane.put_on_agenda(copy, state.head);
         drop(open);
         if is_late {
-            lane.moved.notify(usize::MAX);
+            lane.moved.raise();
         }
         step
     }

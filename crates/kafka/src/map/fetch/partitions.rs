@@ -11,9 +11,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-use event_listener::EventListener;
 use thetis_catalog::{Topic, TopicId};
-use thetis_stream::Lifecycle;
+use thetis_stream::{Lifecycle, Listener};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::{PartitionAnswer, READ_COMMITTED, WantedPartition};
@@ -58,7 +57,7 @@ struct Partition {
     /// Bytes for the reader, when last looked at during this request.
     waiting: usize,
     /// Fires when the stream changes. A partition outside the queue always has one.
-    listener: Option<EventListener>,
+    listener: Option<Listener>,
 }
 
 /// Partitions whose streams have changed: at most one message for each listener.

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::Poll;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
 
 use thetis_catalog::{Catalog, Defaults, Format, Topic, TopicSpec};
 use thetis_meta::MemoryStore;
@@ -237,4 +238,39 @@ async fn a_session_belongs_to_no_connection() {
         assert_eq!(refused.error_code, ErrorCode::FetchSessionIdNotFound);
         client.session = session;
     }
+}
+
+/// Notes that a task was woken.
+#[derive(Default)]
+struct Woken(AtomicBool);
+
+impl Wake for Woken {
+    fn wake(self: Arc<Self>) {
+        self.0.store(true, Ordering::SeqCst);
+    }
+}
+
+/// Consumers that waited on the same partition passed one notification back and forth, and kept a core busy.
+#[tokio::test(flavor = "multi_thread")]
+async fn one_append_wakes_each_waiting_fetch_once() {
+    const ROUNDS: usize = 10;
+    let client = Client::new(BY_ID);
+    let waiting = || (client.send(&[(0, 0)], &[], 1 << 16), Arc::new(Woken::default()));
+    let mut fetches = [waiting(), waiting(), waiting()];
+    let poll = |(fetch, woken): &mut (Answer, Arc<Woken>)| {
+        let waker = Waker::from(woken.clone());
+        assert!(fetch.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+    };
+    fetches.iter_mut().for_each(poll);
+    append(&client.topic, 0);
+    let mut wake_ups = [0; 3];
+    for _ in 0..ROUNDS {
+        for (fetch, count) in fetches.iter_mut().zip(&mut wake_ups) {
+            if fetch.1.0.swap(false, Ordering::SeqCst) {
+                *count += 1;
+                poll(fetch);
+            }
+        }
+    }
+    assert_eq!(wake_ups, [1; 3]);
 }

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use event_listener::Event;
-use thetis_stream::{Read, Stream};
+use thetis_stream::{Signal, Read, Stream};
 use thetis_types::{EntryFormat, Offset, OffsetRange, ShardId, StoredEntry};
 
 use crate::broker::Broker;
@@ -79,7 +78,7 @@ pub(super) struct Queue {
     index: i32,
     pub(super) stream: Stream,
     /// Records may have become available.
-    pub(super) changed: Event,
+    pub(super) changed: Signal,
     is_doubted: AtomicBool,
     /// Held while progress is loaded or stored.
     progress: tokio::sync::Mutex<Progress>,
@@ -103,7 +102,7 @@ impl Queue {
             topic: topic.to_owned(),
             index,
             stream: stream.clone(),
-            changed: Event::new(),
+            changed: Signal::default(),
             is_doubted: AtomicBool::new(true),
             progress: Default::default(),
         }
@@ -294,7 +293,7 @@ impl Queue {
             return Err(UNAVAILABLE);
         }
         (progress.revision, progress.sharing.is_changed) = (revision, false);
-        self.changed.notify(usize::MAX);
+        self.changed.raise();
         Ok(())
     }
 }

@@ -1,0 +1,58 @@
+//! A signal that wakes all of its listeners, and wakes them only when it is raised.
+//!
+//! SUBTLE: `event_listener` is made for locks. A listener that is dropped after it was notified passes its notification
+//! on to the next one. Two tasks that each replace their listener when it wakes them then wake each other without end.
+//! A [`Listener`] passes nothing on, which loses nothing because a signal always notifies all.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use event_listener::{Event, EventListener, Listener as _};
+
+/// Tells any number of tasks and threads that something has changed.
+#[derive(Debug, Default)]
+pub struct Signal(Event);
+
+/// A future that completes when its signal is next raised. It may be dropped at any time.
+#[derive(Debug)]
+#[must_use = "a listener does nothing unless it is awaited"]
+pub struct Listener(Option<EventListener>);
+
+impl Signal {
+    /// Starts to listen. Call this before checking the state, so that no change falls between the check and the wait.
+    pub fn listen(&self) -> Listener {
+        Listener(Some(self.0.listen()))
+    }
+
+    /// Wakes all listeners that exist now.
+    pub fn raise(&self) {
+        self.0.notify(usize::MAX);
+    }
+
+    /// How many listeners exist now.
+    #[must_use]
+    pub fn listener_count(&self) -> usize {
+        self.0.total_listeners()
+    }
+}
+
+impl Future for Listener {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        if let Some(listener) = &mut self.0 {
+            std::task::ready!(Pin::new(listener).poll(context));
+            self.0 = None;
+        }
+        Poll::Ready(())
+    }
+}
+
+impl Drop for Listener {
+    fn drop(&mut self) {
+        if let Some(listener) = self.0.take() {
+            listener.discard();
+        }
+    }
+}
