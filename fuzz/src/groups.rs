@@ -47,6 +47,7 @@ fn read_alone(record: &Record) {
         Key::Pending { producer_id, group_id, topic, partition } => {
             record::pending_key(*producer_id, group_id, topic, *partition)
         }
+        Key::Fence { producer_id } => record::fence_key(*producer_id),
         Key::Group { group_id } => record::group_key(group_id),
         Key::Consumers { .. } | Key::Consumer { .. } => return,
     };

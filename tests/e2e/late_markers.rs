@@ -1,1 +1,34 @@
-//! Markers of a transaction coordinator that was replaced end no later transaction.
+//! Markers of a transaction coordinator that was replaced end no later transaction. Here the coordinator is a process that
+//! is frozen at about the right moment; the tests of the Kafka crate hold a marker back at exactly that moment.
+
+use serde_json::json;
+use thetis_e2e::driver::Driver;
+use thetis_e2e::reproduce;
+use thetis_e2e::seed::unique;
+use thetis_e2e::wire::Connection;
+
+use crate::cluster::{await_copies, three};
+
+/// So many that the coordinator is still writing markers when it is frozen.
+const PARTITIONS: i32 = 120;
+
+#[test]
+#[ignore = "ci: slow"]
+fn a_frozen_coordinator_commits_no_later_transaction() {
+    let test = "late_markers::a_frozen_coordinator_commits_no_later_transaction";
+    reproduce(test);
+    let Some((nodes, admins)) = three(test) else { return };
+    let topic = unique("late");
+    let mut connection = Connection::open(nodes[0].bootstrap()).expect("the server listens");
+    connection.create_topic(&topic, PARTITIONS, &[]);
+    let nodes = nodes.each_ref().map(|node| format!("{}={}", node.bootstrap(), node.process()));
+    let mut producer =
+        Driver::python("late_markers.py", &[&topic, &nodes[0], &nodes[1], &nodes[2]]);
+    producer.await_word("resumed");
+    await_copies(&admins);
+    producer.send("abort");
+    let seen = producer.finish_json().remove(0);
+    let partitions = &seen["partitions"];
+    assert!(partitions.as_u64() > Some(0), "{seen}");
+    assert_eq!(seen["read"], json!({ "first": partitions, "last": partitions }));
+}

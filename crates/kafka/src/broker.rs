@@ -281,7 +281,7 @@ impl Broker {
             tracing::warn!(topic = name, %error, "what was saved of its transactions stays");
             Vec::new()
         });
-        removals.extend(ids.into_iter().map(Partition::removal));
+        removals.extend(ids.into_iter().flat_map(Partition::removal));
         self.write_all(removals);
         Ok(topic)
     }

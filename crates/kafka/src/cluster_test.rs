@@ -26,6 +26,7 @@ use crate::wire::{
 use crate::{Broker, Settings, serve_nodes, transactions_test};
 
 mod assignments;
+mod markers;
 #[path = "../../catalog/tests/house/nodes.rs"]
 mod nodes;
 mod shares;

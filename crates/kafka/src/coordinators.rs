@@ -24,7 +24,7 @@ use crate::broker::{Broker, Settings};
 use crate::machine::{Effect, Event, Now, Record};
 
 pub(crate) use groups::{Groups, OFFSETS_TOPIC};
-use running::Running;
+use running::{Running, Task};
 pub(crate) use transactions::{Transactions, end_here};
 
 /// A state machine that is a replay of a partition of its topic. The topic is compacted, so the last value of each key alone
@@ -59,7 +59,7 @@ pub(crate) struct Seats<M: Machine> {
     /// By partition of the topic.
     seats: Mutex<HashMap<usize, Arc<Seat<M>>>>,
     creating: Mutex<()>,
-    tasks: UnboundedSender<M::Task>,
+    tasks: UnboundedSender<Task<M>>,
 }
 
 /// Where the machine of a partition is, once it is loaded.
@@ -84,7 +84,7 @@ impl<M: Machine> Seats<M> {
     pub(crate) fn open(
         catalog: &Arc<Catalog>,
         settings: &Settings,
-        tasks: UnboundedSender<M::Task>,
+        tasks: UnboundedSender<Task<M>>,
     ) -> Result<Seats<M>, CatalogError> {
         let seats = Seats { seats: Mutex::default(), creating: Mutex::default(), tasks };
         // From now on it is known here.

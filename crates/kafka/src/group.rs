@@ -71,6 +71,7 @@ pub(crate) use shares::{SHARE_LEADER, SHARE_TOOL};
 
 use message::{Commit, Description, InTransaction, Joined, Left, State, Synced};
 
+use crate::fence::Fences;
 use crate::isolation::Ends;
 use outbox::{OffsetName, Outbox, Pending};
 use settings::{
@@ -88,7 +89,11 @@ pub struct Coordinator {
     outbox: Outbox,
     /// Groups with offsets in open transactions, by producer.
     in_transactions: BTreeMap<i64, BTreeSet<String>>,
+    /// The producer epochs of those transactions, unless they were loaded from the log.
+    open_epochs: BTreeMap<i64, i16>,
     ends: Ends,
+    /// As the log has them.
+    fences: Fences,
     /// When to look at which group's timers; one entry for each group that has any.
     timers: BTreeSet<(Duration, String)>,
     /// When to look for expired offsets next.
@@ -119,7 +124,9 @@ impl Coordinator {
             groups: BTreeMap::new(),
             outbox: Outbox::default(),
             in_transactions: BTreeMap::new(),
+            open_epochs: BTreeMap::new(),
             ends: Ends::default(),
+            fences: Fences::default(),
             timers: BTreeSet::new(),
             retention_due: Duration::ZERO,
             retention_cursor: None,
@@ -236,9 +243,7 @@ impl Coordinator {
             Request::CountEnds { .. } => {
                 self.outbox.reply(to, Response::Ends(self.ends.count()));
             }
-            Request::EndTransaction { producer_id, commits } => {
-                self.end_transaction(to, producer_id, commits);
-            }
+            Request::EndTransaction(end) => self.end_transaction(now, to, end),
             request => self.request_of_existing(now, to, request),
         }
     }
@@ -308,7 +313,7 @@ impl Coordinator {
             | Request::List
             | Request::ForgetTopic { .. }
             | Request::CountEnds { .. }
-            | Request::EndTransaction { .. } => {
+            | Request::EndTransaction(_) => {
                 unreachable!("handled before")
             }
         });
@@ -397,6 +402,9 @@ impl Coordinator {
             self.with_group(now, &group_id, |group, turn| group.fire_timers(turn));
         }
         if self.retention_due <= now.monotonic {
+            if self.retention_cursor.is_none() {
+                self.expire_fences(now);
+            }
             self.expire_offsets(now);
         }
     }
@@ -533,7 +541,7 @@ fn refuse(request: Request, code: Code) -> Response {
         | Request::List
         | Request::ForgetTopic { .. }
         | Request::CountEnds { .. }
-        | Request::EndTransaction { .. } => {
+        | Request::EndTransaction(_) => {
             unreachable!("waits for no group, so is never refused")
         }
     }

@@ -24,6 +24,7 @@ pub mod compactor;
 #[cfg(test)]
 mod compactor_test;
 mod coordinators;
+pub mod fence;
 mod fetch_sessions;
 pub mod group;
 pub mod machine;

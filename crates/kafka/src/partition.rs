@@ -20,6 +20,7 @@ use thetis_types::sync::Mutex;
 use thetis_types::{Offset, StreamId, planted};
 
 use crate::compactor::Progress;
+use crate::fence::{Fence, Fences};
 use crate::isolation::{Confirmation, Ends, Isolation, Saved};
 use crate::producers::{BatchFacts, Producers, Refusal, Settings, Verdict};
 use crate::records::{BatchError, BatchHeader};
@@ -29,6 +30,9 @@ pub use transactions::End;
 
 /// The envelope of snapshots.
 const PRODUCERS: RecordKind = RecordKind { kind: 0x0403, schema: 1 };
+
+/// The envelope of the coordinator epochs.
+const FENCES: RecordKind = RecordKind { kind: 0x0406, schema: 1 };
 
 /// Producers remembered for one partition; their snapshot must fit a metadata value.
 const PRODUCERS_MAX: usize = 4_000;
@@ -76,6 +80,7 @@ struct State {
     isolation: Isolation,
     saved: Saved,
     ends: Ends,
+    fences: Fences,
     /// Batches of idempotent producers that have their offsets and are not known to be committed.
     in_flight: VecDeque<(i64, Offset)>,
     batches_since_snapshot: u64,
@@ -125,6 +130,9 @@ pub enum Refused {
     /// The producer's transaction is open, and the batch does not belong to it.
     #[error("the producer has a transaction open here, and the batch is outside of it")]
     OutsideTransaction,
+    /// A later coordinator, or a later attempt of the same one, has written a marker of this producer.
+    #[error("a marker with a later coordinator epoch is written already; stop")]
+    CoordinatorFenced,
     /// The end of a transaction that makes no batch.
     #[error(transparent)]
     Marker(#[from] BatchError),
@@ -331,6 +339,7 @@ impl Partition {
         if !stale.is_empty() {
             write_all(&*self.meta, stale).map_err(|error| fault(&error))?;
         }
+        let mut fences = if is_short { Fences::default() } else { self.load_fences()? };
         let covered = isolation.resume(covered, sealed_until);
         let mut walked = Walked::default();
         walk(&self.stream, from.min(covered).max(trim), |batch, entry| {
@@ -341,6 +350,9 @@ impl Partition {
             if offset >= covered {
                 isolation.replay(batch, entry.range());
             }
+            if let Some(coordinator_epoch) = batch.coordinator_epoch() {
+                fences.raise(header.producer_id, Fence { coordinator_epoch, written_ms: now_ms });
+            }
             walked.batches += 1;
             walked.bytes += entry.payload.len() as u64;
         })
@@ -350,6 +362,7 @@ impl Partition {
             isolation,
             saved,
             ends: Ends::default(),
+            fences,
             in_flight: VecDeque::new(),
             batches_since_snapshot: walked.batches,
             bytes_since_snapshot: walked.bytes,
@@ -367,7 +380,7 @@ impl Partition {
             match Producers::decode(&payload, self.settings.clone()) {
                 Ok(found) if found.1 <= self.stream.committed_end() => return Ok(found),
                 // The log lost what the snapshot knew: records of a level that did not survive. Others take their offsets.
-                Ok(_) => stale.push(Partition::removal(self.stream.id())),
+                Ok(_) => stale.push(Write::delete(key(self.stream.id()))),
                 Err(error @ crate::producers::SnapshotError::Unsupported { .. }) => {
                     return Err(fault(&error));
                 }
@@ -377,6 +390,18 @@ impl Partition {
             }
         }
         Ok((Producers::new(self.settings.clone()), Offset(0)))
+    }
+
+    /// The coordinator epochs as they were saved.
+    fn load_fences(&self) -> Result<Fences, Refused> {
+        let fault = |fault: &dyn std::fmt::Display| Refused::Load(fault.to_string());
+        let stored = self.meta.get(&fences_key(self.stream.id())).map_err(|error| fault(&error))?;
+        let Some(stored) = stored else { return Ok(Fences::default()) };
+        let (_, payload) = FENCES.open(&stored.value).map_err(|error| fault(&error))?;
+        Ok(Fences::decode(&payload).unwrap_or_else(|| {
+            tracing::warn!(stream = %self.stream.id(), "damaged coordinator epochs are ignored");
+            Fences::default()
+        }))
     }
 
     /// What saves the state, if anything has changed since it was last saved.
@@ -395,9 +420,9 @@ impl Partition {
         snapshot.map_or(Ok(()), |snapshot| snapshot.write(&*self.meta))
     }
 
-    /// What removes the saved producers of a stream that is deleted.
-    pub(crate) fn removal(stream: StreamId) -> Write {
-        Write::delete(key(stream))
+    /// What removes the saved producers and coordinator epochs of a stream that is deleted.
+    pub(crate) fn removal(stream: StreamId) -> [Write; 2] {
+        [key(stream), fences_key(stream)].map(Write::delete)
     }
 }
 
@@ -445,7 +470,13 @@ impl State {
         self.batches_since_snapshot = 0;
         self.bytes_since_snapshot = 0;
         let (id, trim) = (stream.id(), stream.trim_offset());
-        let mut writes = self.saved.update(id, &mut self.isolation, covered, trim);
+        let mut writes = Vec::new();
+        // First: once the other records are written, the markers below `covered` are not replayed.
+        if self.fences.iter().next().is_some() {
+            self.fences.expire(self.snapshot_ms.saturating_sub(self.producers.expiration_ms()));
+            writes.push(Write::put(fences_key(id), FENCES.seal(&self.fences.encode())));
+        }
+        writes.extend(self.saved.update(id, &mut self.isolation, covered, trim));
         writes.push(Write::put(key(id), PRODUCERS.seal(&self.producers.encode(covered))));
         Snapshot { writes, confirmation: self.saved.confirmation(covered) }
     }
@@ -453,6 +484,10 @@ impl State {
 
 fn key(stream: StreamId) -> Key {
     Key::of("kafka").word("producers").number(stream.0)
+}
+
+fn fences_key(stream: StreamId) -> Key {
+    Key::of("kafka").word("coordinator-epochs").number(stream.0)
 }
 
 fn facts(header: &BatchHeader, timestamp_ms: i64) -> BatchFacts {

@@ -307,7 +307,7 @@ impl Producers {
     /// Forgets producers that have been silent for the expiration; those with batches in flight
     /// stay. Returns how many went.
     pub fn expire(&mut self, now_ms: i64) -> usize {
-        let kept = i64::try_from(self.settings.expiration.as_millis()).unwrap_or(i64::MAX);
+        let kept = self.expiration_ms();
         let is_over = |(last, _): &&(i64, i64)| last.saturating_add(kept) <= now_ms;
         let old: Vec<(i64, i64)> = self.by_age.iter().take_while(is_over).copied().collect();
         let before = self.count();
@@ -317,6 +317,11 @@ impl Producers {
             }
         }
         before - self.count()
+    }
+
+    /// How long a silent producer is remembered.
+    pub(crate) fn expiration_ms(&self) -> i64 {
+        i64::try_from(self.settings.expiration.as_millis()).unwrap_or(i64::MAX)
     }
 
     fn make_room(&mut self, producer_id: i64) {

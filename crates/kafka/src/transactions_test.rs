@@ -67,7 +67,11 @@ pub(crate) async fn end(broker: &Arc<Broker>, producer: Producer, committed: boo
         committed,
     };
     for _ in 0..2 {
-        assert_eq!(ask(broker, 3, request.clone()).await.error_code, ErrorCode::None);
+        let mut code = ErrorCode::ConcurrentTransactions;
+        while code == ErrorCode::ConcurrentTransactions {
+            code = ask(broker, 3, request.clone()).await.error_code;
+        }
+        assert_eq!(code, ErrorCode::None);
     }
 }
 
@@ -314,4 +318,79 @@ async fn a_saved_transaction_whose_batch_was_lost_is_not_open() {
     end(broker, producer, true).await;
     let topic = broker.topic(TOPIC).unwrap();
     assert_eq!(broker.partition(topic.partition(0).unwrap()).stable_end().unwrap(), Offset(4));
+}
+
+/// Sends the commit marker of a producer to the first partition.
+pub(crate) async fn write_marker(
+    broker: &Arc<Broker>,
+    producer: Producer,
+    coordinator_epoch: i32,
+    transaction_version: i8,
+) -> ErrorCode {
+    let marker = WritableTxnMarker {
+        producer_id: producer.id,
+        producer_epoch: producer.epoch,
+        transaction_result: true,
+        topics: vec![WritableTxnMarkerTopic { name: TOPIC.into(), partition_indexes: vec![0] }],
+        coordinator_epoch,
+        transaction_version,
+    };
+    let written = ask(broker, 2, WriteTxnMarkersRequest { markers: vec![marker] }).await;
+    written.markers[0].topics[0].partitions[0].error_code
+}
+
+/// The coordinator epoch of the last marker in the first partition.
+pub(crate) async fn coordinator_epoch(broker: &Arc<Broker>) -> i32 {
+    let batches = fetch(broker, 0, 0).await.records.parts.into_iter();
+    let batches = batches.flat_map(crate::records::Batches::new);
+    batches.filter_map(|batch| batch.unwrap().coordinator_epoch()).last().unwrap()
+}
+
+/// The markers of a coordinator that had been replaced committed the producer's next transaction.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_marker_ends_no_later_transaction() {
+    for is_compacted in [false, true] {
+        let node = Node::new(Profile::WalOnly);
+        node.create(TOPIC, &[("cleanup.policy", "compact")]);
+        let producer = begin(&node.broker).await;
+        let commit = async |broker: Arc<Broker>, sequence| {
+            let broker = &broker;
+            add(broker, producer, vec![0]).await;
+            produce(broker, producer, 0, sequence).await;
+            end(broker, producer, true).await;
+            coordinator_epoch(broker).await
+        };
+        let deposed = commit(node.broker.clone(), 0).await;
+        let meta = node.meta.clone();
+        let node = node.reopen(meta.clone());
+        assert!(commit(node.broker.clone(), 1).await > deposed);
+        if is_compacted {
+            // The markers of commits go, so only the snapshot knows their epochs.
+            assert_eq!(tokio::task::block_in_place(|| node.broker.compact(|| true)), 1);
+        }
+        add(&node.broker, producer, vec![0]).await;
+        assert_eq!(produce(&node.broker, producer, 0, 2).await.base_offset, 4);
+        let fenced = ErrorCode::TransactionCoordinatorFenced;
+        assert_eq!(write_marker(&node.broker, producer, deposed, 0).await, fenced);
+        let broker = &node.reopen(meta).broker;
+        assert_eq!(write_marker(broker, producer, deposed, 0).await, fenced);
+        assert_eq!(seen(broker, 0).await.2, 4, "the transaction is still open");
+        // During an upgrade, a coordinator without epochs may follow one that has them.
+        assert_eq!(write_marker(broker, producer, 0, 0).await, ErrorCode::None);
+        assert_eq!(seen(broker, 0).await.2, 6);
+    }
+}
+
+/// Under KIP-890 a marker has the producer epoch of the next transaction.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_marker_does_not_end_the_transaction_of_its_own_epoch() {
+    let node = Node::new(Profile::WalOnly);
+    node.create(TOPIC, &[]);
+    let broker = &node.broker;
+    let producer = begin(broker).await;
+    produce_as(broker, 12, producer, 0, 0).await;
+    assert_eq!(write_marker(broker, producer, 0, 2).await, ErrorCode::InvalidProducerEpoch);
+    assert_eq!(seen(broker, 0).await.2, 0, "the transaction is still open");
+    let next = Producer { epoch: producer.epoch + 1, ..producer };
+    assert_eq!(write_marker(broker, next, 0, 2).await, ErrorCode::None);
 }

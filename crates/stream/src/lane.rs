@@ -11,9 +11,9 @@ use thetis_types::sync::Mutex;
 use thetis_types::{AttemptId, Durability, Entry, Epoch, Head, Offset, Profile, StreamId, planted};
 use thetis_wal::{Append as WalAppend, FlushError, Log, Position};
 
-use crate::signal::{Listener, Signal};
 use crate::error::{AppendError, Refusal, StreamError};
 use crate::record::Lifecycle;
+use crate::signal::{Listener, Signal};
 use crate::state::{Refused, Session, StreamState};
 use crate::store::Shared;
 

@@ -130,8 +130,12 @@ impl Front {
         self.apply(Event::Tick);
         let wanted = std::mem::take(&mut self.coordinating.lock().markers);
         for markers in wanted {
-            let end =
-                End { producer: markers.producer, coordinator_epoch: 0, commits: markers.commits };
+            let end = End {
+                producer: markers.producer,
+                coordinator_epoch: self.log.epoch().0.cast_signed() + 1,
+                commits: markers.commits,
+                is_epoch_bumped: false,
+            };
             if markers.partitions.values().flatten().all(|index| self.mark(*index, end)) {
                 self.ask(Request::Marked { id: markers.id });
             } else {

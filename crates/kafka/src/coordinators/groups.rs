@@ -93,10 +93,14 @@ impl Groups {
         end: End,
     ) -> Result<(), ErrorCode> {
         let index = usize::try_from(index).map_err(|_| ErrorCode::UnknownTopicOrPartition)?;
-        let End { producer, commits, .. } = end;
-        let request = Request::EndTransaction { producer_id: producer.id, commits };
-        match self.seats.ask_partition(broker, index, request).await {
+        match self.seats.ask_partition(broker, index, Request::EndTransaction(end)).await {
             Ok(Response::EndTransaction(Code::None)) => Ok(()),
+            Ok(Response::EndTransaction(Code::InvalidProducerEpoch)) => {
+                Err(ErrorCode::InvalidProducerEpoch)
+            }
+            Ok(Response::EndTransaction(Code::TransactionCoordinatorFenced)) => {
+                Err(ErrorCode::TransactionCoordinatorFenced)
+            }
             Ok(_) | Err(Unasked::NotAvailable) => Err(ErrorCode::CoordinatorNotAvailable),
             Err(Unasked::Elsewhere) => Err(ErrorCode::NotLeaderOrFollower),
         }

@@ -2,20 +2,20 @@
 //! asked. Decides nothing.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
-use thetis_catalog::CatalogError;
+use thetis_catalog::{Catalog, CatalogError};
 use thetis_stream::{Append, AppendError, Appending, Patience, Read, Stream, StreamError};
 use thetis_types::clock::Clock;
 use thetis_types::{Entry, EntryFormat, Outcome};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{Notify, oneshot};
 
-use super::Machine;
+use super::{Machine, is_served};
 use crate::machine::{Effect, Event, Now, Record, ReplyTo, Token, Written};
 use crate::records::{Attributes, BatchBuilder, BatchError, Batches, Codec};
 
@@ -31,11 +31,19 @@ const INNER_WAIT_MAX: Duration = Duration::from_millis(1);
 /// Longest sleep of a machine's timer.
 const SLEEP_MAX: Duration = Duration::from_secs(3_600);
 
+/// Coordinator epochs for each epoch of the log's stream, which rises whenever the stream is opened.
+const EPOCHS_PER_OPENING: i32 = 1 << 10;
+
+/// Work that a machine has asked for, and that machine.
+pub(crate) type Task<M> = (Weak<Running<M>>, <M as Machine>::Task);
+
 /// One partition of the topic and its machine.
-pub(super) struct Running<M: Machine> {
+pub(crate) struct Running<M: Machine> {
     stream: Stream,
     clock: Arc<dyn Clock>,
-    tasks: UnboundedSender<M::Task>,
+    tasks: UnboundedSender<Task<M>>,
+    /// Above 0, and lower than that of every later coordinator of the partition.
+    epoch: AtomicI32,
     next_reply: AtomicU64,
     inner: Mutex<Inner<M>>,
     /// The machine's next deadline has come nearer.
@@ -54,12 +62,14 @@ impl<M: Machine> Running<M> {
         stream: Stream,
         mut loading: M::Loading,
         clock: Arc<dyn Clock>,
-        tasks: UnboundedSender<M::Task>,
+        tasks: UnboundedSender<Task<M>>,
     ) -> Result<Arc<Running<M>>, CatalogError> {
         replay::<M>(&stream, &mut loading)?;
         let machine = Some(M::start(loading, now(&*clock, &stream)));
         let inner = Inner { machine, waiting: HashMap::new() };
+        let opening = i32::try_from(stream.epoch().0).unwrap_or(i32::MAX);
         let running = Arc::new(Running {
+            epoch: AtomicI32::new(opening.saturating_mul(EPOCHS_PER_OPENING).max(1)),
             stream,
             clock,
             tasks,
@@ -69,6 +79,18 @@ impl<M: Machine> Running<M> {
         });
         tokio::spawn(keep_time(Arc::downgrade(&running), running.deadline_moved.clone()));
         Ok(running)
+    }
+
+    /// The coordinator epoch; `None` once this node knows that it is no longer the coordinator.
+    pub(super) fn epoch(&self, catalog: &Catalog) -> Option<i32> {
+        is_served(catalog, &self.stream).then(|| self.epoch.load(Ordering::SeqCst))
+    }
+
+    /// Moves on from an epoch under which a message may still be under way, unless this opening has no epoch left.
+    pub(super) fn supersede(&self, epoch: i32) {
+        if epoch % EPOCHS_PER_OPENING < EPOCHS_PER_OPENING - 1 {
+            self.epoch.fetch_max(epoch + 1, Ordering::SeqCst);
+        }
     }
 
     /// Shows the machine, if it is there.
@@ -127,7 +149,7 @@ impl<M: Machine> Running<M> {
                         }
                     }
                     // Who would do it is gone when the node stops.
-                    Effect::Do(task) => drop(self.tasks.send(task)),
+                    Effect::Do(task) => drop(self.tasks.send((Arc::downgrade(self), task))),
                     Effect::Persist { token, records } => match self.append(&records) {
                         Ok(appending) => self.report(token, appending),
                         Err(outcome) => match outcome {

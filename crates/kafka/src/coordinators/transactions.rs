@@ -2,6 +2,7 @@
 //! transactions on their way to all partitions.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use thetis_catalog::{Catalog, CatalogError, Partition, Topic};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::task::{JoinSet, block_in_place};
 
-use super::{Machine, OFFSETS_TOPIC, Seats, Unasked};
+use super::{Machine, OFFSETS_TOPIC, Running, Seats, Task, Unasked};
 use crate::broker::{Broker, Settings};
 use crate::machine::{Effect, Event, Now, Record};
 use crate::partition::{End, Refused};
@@ -74,7 +75,7 @@ impl Transactions {
     pub(crate) fn open(
         catalog: &Arc<Catalog>,
         settings: &Settings,
-    ) -> Result<(Transactions, UnboundedReceiver<Markers>), CatalogError> {
+    ) -> Result<(Transactions, UnboundedReceiver<Task<Coordinator>>), CatalogError> {
         let (tasks, ends) = unbounded_channel();
         Ok((Transactions { seats: Seats::open(catalog, settings, tasks)? }, ends))
     }
@@ -192,9 +193,12 @@ impl Transactions {
     }
 
     /// Brings the ends of transactions to their partitions, as long as the node is there.
-    pub(crate) async fn end_all(broker: Weak<Broker>, mut ends: UnboundedReceiver<Markers>) {
-        while let Some(markers) = ends.recv().await {
-            tokio::spawn(end(broker.clone(), markers));
+    pub(crate) async fn end_all(
+        broker: Weak<Broker>,
+        mut ends: UnboundedReceiver<Task<Coordinator>>,
+    ) {
+        while let Some((coordinator, markers)) = ends.recv().await {
+            tokio::spawn(end(broker.clone(), coordinator, markers));
         }
     }
 }
@@ -215,16 +219,20 @@ fn with_partition(
     }
 }
 
-/// Brings the end of a transaction to all of its partitions, however often that takes, and tells its coordinator.
-async fn end(broker: Weak<Broker>, markers: Markers) {
+/// Brings the end of a transaction to all of its partitions, however often that takes, and tells its coordinator. Stops
+/// when that coordinator is deposed: its successor finds the decision in the log and writes all markers again.
+async fn end(broker: Weak<Broker>, coordinator: Weak<Running<Coordinator>>, markers: Markers) {
     let Markers { id, producer, commits, partitions } = markers;
-    let end = End { producer, coordinator_epoch: 0, commits };
     let named = partitions.into_iter();
     let mut left: Vec<(String, i32)> =
         named.flat_map(|(topic, of)| of.into_iter().map(move |it| (topic.clone(), it))).collect();
     let mut pause = RETRY_DELAY_MIN;
     loop {
         let Some(broker) = broker.upgrade() else { return };
+        let Some(coordinator) = coordinator.upgrade() else { return };
+        let Some(coordinator_epoch) = coordinator.epoch(&broker.catalog) else { return };
+        // The log does not say whether the producer epoch rose; the coordinator epoch is enough.
+        let end = End { producer, coordinator_epoch, commits, is_epoch_bumped: false };
         let mut tries = JoinSet::new();
         for (topic, partition) in left.drain(..) {
             let broker = broker.clone();
@@ -238,12 +246,27 @@ async fn end(broker: Weak<Broker>, markers: Markers) {
                 (topic, partition, told)
             });
         }
-        while let Some(Ok((topic, partition, told))) = tries.join_next().await {
+        while let Some(tried) = tries.join_next().await {
+            // The runtime stops. The transaction must not count as complete.
+            let Ok((topic, partition, told)) = tried else { return };
             match told {
                 // Gone, or a later life of the producer has gone on there.
                 Ok(())
                 | Err(ErrorCode::UnknownTopicOrPartition | ErrorCode::InvalidProducerEpoch) => {}
+                Err(ErrorCode::TransactionCoordinatorFenced) => {
+                    tracing::warn!(
+                        topic,
+                        partition,
+                        id,
+                        coordinator_epoch,
+                        "a later coordinator has taken over; this one writes no more markers of the transaction"
+                    );
+                    return;
+                }
                 Err(code) => {
+                    if code == ErrorCode::RequestTimedOut {
+                        coordinator.supersede(coordinator_epoch);
+                    }
                     tracing::debug!(
                         topic,
                         partition,
@@ -256,17 +279,18 @@ async fn end(broker: Weak<Broker>, markers: Markers) {
             }
         }
         if left.is_empty() {
-            // A coordinator that has moved meanwhile does all this again.
-            let _ = broker.transactions.ask(&broker, &id, Request::Marked { id: id.clone() }).await;
+            // Not the present coordinator of the id, which may be writing the markers of a later transaction.
+            drop(coordinator.ask(Request::Marked { id }).await);
             return;
         }
-        drop(broker);
+        drop((broker, coordinator));
         tokio::time::sleep(pause).await;
         pause = RETRY_DELAY_MAX.min(2 * pause);
     }
 }
 
-/// Has another node write into one of its partitions that a transaction has ended.
+/// Has another node write into one of its partitions that a transaction has ended. After `RequestTimedOut` the
+/// marker may still arrive.
 async fn end_elsewhere(
     broker: &Broker,
     topic: &str,
@@ -291,7 +315,12 @@ async fn end_elsewhere(
     let answer = broker.peers.ask(broker, shard, MARKERS_VERSION, &request).await;
     let answer = answer.map_err(|error| {
         tracing::debug!(topic, partition = index, %error, "its node does not answer");
-        ErrorCode::NotLeaderOrFollower
+        match error.kind() {
+            io::ErrorKind::AddrNotAvailable | io::ErrorKind::ConnectionRefused => {
+                ErrorCode::NotLeaderOrFollower
+            }
+            _ => ErrorCode::RequestTimedOut,
+        }
     })?;
     let topics = answer.markers.into_iter().flat_map(|marker| marker.topics);
     let code = topics.flat_map(|topic| topic.partitions).next().map(|it| it.error_code);
@@ -321,6 +350,7 @@ pub(crate) async fn end_here(
     let now_ms = broker.catalog.environment().clock.wall_ms();
     broker.partition(stream).end_transaction(end, now_ms).await.map_err(|refused| match refused {
         Refused::Sequence(Refusal::InvalidProducerEpoch) => ErrorCode::InvalidProducerEpoch,
+        Refused::CoordinatorFenced => ErrorCode::TransactionCoordinatorFenced,
         refused => {
             tracing::warn!(topic, partition = index, error = %refused, "the end of a transaction was not written");
             ErrorCode::KafkaStorageError

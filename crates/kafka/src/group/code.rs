@@ -32,6 +32,10 @@ pub enum Code {
     InvalidSessionTimeout = 26,
     /// The group is gathering members; join again.
     RebalanceInProgress = 27,
+    /// The marker is of an earlier transaction than the open one.
+    InvalidProducerEpoch = 47,
+    /// A marker with a later coordinator epoch is written already.
+    TransactionCoordinatorFenced = 52,
     /// The group has members, so it cannot be deleted.
     NonEmptyGroup = 68,
     /// There is no such group.
@@ -77,6 +81,8 @@ impl Code {
                 ErrorKind::NotFound
             }
             Code::IllegalGeneration
+            | Code::InvalidProducerEpoch
+            | Code::TransactionCoordinatorFenced
             | Code::FencedInstanceId
             | Code::FencedMemberEpoch
             | Code::StaleMemberEpoch => ErrorKind::Fenced,

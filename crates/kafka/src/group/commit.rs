@@ -67,8 +67,8 @@ impl Group {
             turn.outbox.reply(to, Response::Commit(codes));
         } else {
             let group_id = self.id.clone();
-            let producer_id = commit.transaction.map(|transaction| transaction.producer_id);
-            let pending = Pending::Commit { group_id, reply_to: to, offsets, producer_id, codes };
+            let transaction = commit.transaction;
+            let pending = Pending::Commit { group_id, reply_to: to, offsets, transaction, codes };
             turn.outbox.persist(records, pending);
         }
     }

@@ -12,6 +12,7 @@ use bytes::Bytes;
 
 use super::Code;
 use super::consumers::{Consumer, Share};
+use crate::partition::End;
 
 pub use crate::machine::{Now, Record, ReplyTo, Token, Written};
 
@@ -45,12 +46,7 @@ pub enum Request {
         group_id: String,
     },
     /// A transaction has ended: the offsets that were committed in it count, or never will.
-    EndTransaction {
-        /// Whose transaction.
-        producer_id: i64,
-        /// Whether it was committed.
-        commits: bool,
-    },
+    EndTransaction(End),
     /// Name all groups.
     List,
     /// Show one group.
@@ -100,7 +96,7 @@ impl Request {
             | Request::DescribeConsumers { group_id }
             | Request::DeleteGroup { group_id }
             | Request::DeleteOffsets { group_id, .. } => Some(group_id),
-            Request::List | Request::ForgetTopic { .. } | Request::EndTransaction { .. } => None,
+            Request::List | Request::ForgetTopic { .. } | Request::EndTransaction(_) => None,
         }
     }
 }
@@ -277,6 +273,8 @@ pub struct Commit {
 pub struct InTransaction {
     /// Whose transaction.
     pub producer_id: i64,
+    /// The producer's epoch.
+    pub producer_epoch: i16,
     /// What [`Request::CountEnds`] was answered with.
     pub ends: u64,
 }

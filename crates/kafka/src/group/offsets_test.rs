@@ -4,6 +4,8 @@ use super::Event;
 use super::message::{Commit, CommitPartition, InTransaction, Request, Token, Written};
 use super::scene::*;
 use super::settings::{Settings, TOMBSTONES_PER_BATCH_MAX};
+use crate::partition::End;
+use crate::transaction::Producer;
 
 fn ask_commit(scene: &mut Scene, commit: Commit) -> String {
     scene.ask("c", Request::Commit(commit))
@@ -71,11 +73,52 @@ fn reports_out_of_order_do_not_turn_an_offset_back() {
 
 /// A commit within the transaction of producer 7.
 fn pending(at: i64, ends: u64) -> Commit {
-    Commit { transaction: Some(InTransaction { producer_id: 7, ends }), ..own(0, at) }
+    Commit {
+        transaction: Some(InTransaction { producer_id: 7, producer_epoch: 0, ends }),
+        ..own(0, at)
+    }
 }
 
 fn end(commits: bool) -> Request {
-    Request::EndTransaction { producer_id: 7, commits }
+    end_by(0, commits)
+}
+
+fn end_by(coordinator_epoch: i32, commits: bool) -> Request {
+    let producer = Producer { id: 7, epoch: 0 };
+    Request::EndTransaction(End { producer, coordinator_epoch, commits, is_epoch_bumped: false })
+}
+
+#[test]
+fn a_marker_of_a_deposed_coordinator_is_refused() {
+    let mut s = Scene::new();
+    assert_eq!(s.ask("m", end_by(2, true)), "log: fence of 7=2\nm: ended None\n");
+    assert_eq!(s.ask("m", end_by(2, true)), "m: ended None\n", "the log has this fence");
+    s.restart();
+    ask_commit(&mut s, pending(5, 0));
+    assert_eq!(s.ask("m", end_by(1, true)), "m: ended TransactionCoordinatorFenced\n");
+    let aborted = "log: g/t-0 of 7 gone\nm: ended None\n";
+    assert_eq!(s.ask("m", end_by(0, false)), aborted, "a coordinator of an earlier release");
+}
+
+#[test]
+fn a_fence_expires() {
+    let mut s = Scene::new();
+    s.ask("m", end_by(2, true));
+    assert_eq!(s.pass(47 * 3_600_000), "");
+    assert_eq!(s.pass(2 * 3_600_000), "log: fence of 7 gone\n");
+    assert_eq!(s.ask("m", end_by(1, true)), "log: fence of 7=1\nm: ended None\n");
+}
+
+/// The offsets stayed pending after an abort, and the next transaction committed them.
+#[test]
+fn a_marker_does_not_overtake_offsets_on_their_way_to_the_log() {
+    let mut s = Scene::new();
+    s.log = Log::Holds;
+    ask_commit(&mut s, pending(5, 0));
+    assert_eq!(s.ask("m", end(false)), "m: ended CoordinatorNotAvailable\n");
+    s.settle(Written::Durable);
+    s.log = Log::Takes;
+    assert_eq!(s.ask("m", end(false)), "log: g/t-0 of 7 gone\nm: ended None\n");
 }
 
 #[test]

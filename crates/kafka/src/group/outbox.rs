@@ -9,8 +9,9 @@ use bytes::Bytes;
 use super::consume::Heard;
 use super::consumers::Consumers;
 use super::member::Member;
-use super::message::{Effect, Record, ReplyTo, Response, Token, Written};
+use super::message::{Effect, InTransaction, Record, ReplyTo, Response, Token, Written};
 use super::record::OffsetValue;
+use crate::fence::Fence;
 
 /// One partition of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,8 +37,7 @@ pub(super) enum Pending {
         group_id: String,
         reply_to: ReplyTo,
         offsets: Vec<(OffsetName, OffsetValue)>,
-        /// The producer in whose transaction.
-        producer_id: Option<i64>,
+        transaction: Option<InTransaction>,
         /// The answer when the batch is durable.
         codes: Vec<(String, Vec<(i32, super::Code)>)>,
     },
@@ -47,7 +47,11 @@ pub(super) enum Pending {
         producer_id: i64,
         commits: bool,
         offsets: Vec<(OffsetName, OffsetValue)>,
+        /// The producer's new fence, if the batch has one.
+        fence: Option<Fence>,
     },
+    /// The fences of these producers have expired.
+    FencesExpired { producer_ids: Vec<i64> },
     /// A group with all its offsets.
     DeleteGroup { group_id: String, reply_to: Option<ReplyTo> },
     /// Offsets that expired.
@@ -113,6 +117,24 @@ impl Outbox {
         let oldest = self.in_flight.first_entry()?;
         let written = oldest.get().1?;
         Some((oldest.remove().0, written))
+    }
+
+    /// Whether offsets or the end of this producer's transaction are on their way to the log.
+    pub(super) fn has_in_flight(&self, producer_id: i64) -> bool {
+        self.in_flight.values().any(|(pending, _)| match pending {
+            Pending::Commit { transaction: Some(it), .. } => it.producer_id == producer_id,
+            Pending::EndTransaction { producer_id: id, .. } => *id == producer_id,
+            _ => false,
+        })
+    }
+
+    /// Producers whose fence is on its way to the log.
+    pub(super) fn producers_with_new_fences(&self) -> Vec<i64> {
+        let producers = self.in_flight.values().filter_map(|(pending, _)| match pending {
+            Pending::EndTransaction { producer_id, fence: Some(_), .. } => Some(*producer_id),
+            _ => None,
+        });
+        producers.collect()
     }
 
     pub(super) fn in_flight_count(&self) -> usize {

@@ -10,6 +10,7 @@ use thetis_types::ErrorKind;
 
 use super::embedded::{Assignment, Subscription};
 use super::message::Record;
+use crate::fence::Fence;
 
 /// Version of a key about an offset in an open transaction. Kafka has none such: there the batch says to which
 /// transaction it belongs.
@@ -18,6 +19,10 @@ const PENDING_KEY_VERSION: i16 = 1_000;
 pub(super) const CONSUMERS_KEY_VERSION: i16 = 1_001;
 /// Version of a key about a member of such a group.
 pub(super) const CONSUMER_KEY_VERSION: i16 = 1_002;
+/// Version of a key about the last marker of a producer. Kafka has the markers themselves in this log.
+const FENCE_KEY_VERSION: i16 = 1_003;
+/// Version written of its value; the newest one read.
+const FENCE_VALUE_VERSION: i16 = 0;
 /// Newest version of a key about an offset that is read; the one written.
 const OFFSET_KEY_VERSION: i16 = 1;
 /// Version of a key about a group.
@@ -96,6 +101,11 @@ pub enum Key {
         topic: String,
         /// The partition.
         partition: i32,
+    },
+    /// The coordinator epoch of a producer's last marker.
+    Fence {
+        /// The producer.
+        producer_id: i64,
     },
     /// A group's generation and members.
     Group {
@@ -199,6 +209,33 @@ pub fn pending_key(producer_id: i64, group_id: &str, topic: &str, partition: i32
     out.freeze()
 }
 
+/// Encodes the key of a producer's fence.
+#[must_use]
+pub fn fence_key(producer_id: i64) -> Bytes {
+    let mut out = BytesMut::with_capacity(10);
+    out.put_i16(FENCE_KEY_VERSION);
+    out.put_i64(producer_id);
+    out.freeze()
+}
+
+/// Encodes a producer's fence.
+pub(super) fn fence(producer_id: i64, fence: Fence) -> Record {
+    let mut out = BytesMut::with_capacity(14);
+    out.put_i16(FENCE_VALUE_VERSION);
+    out.put_i32(fence.coordinator_epoch);
+    out.put_i64(fence.written_ms);
+    Record { key: fence_key(producer_id), value: Some(out.freeze()) }
+}
+
+/// Reads the value of a producer's fence.
+pub(super) fn decode_fence(bytes: &Bytes) -> Result<Fence, RecordError> {
+    let mut from = Reader::new(bytes);
+    from.version("fence value", FENCE_VALUE_VERSION)?;
+    let fence = Fence { coordinator_epoch: from.i32()?, written_ms: from.i64()? };
+    from.end()?;
+    Ok(fence)
+}
+
 /// Encodes the key of a group.
 ///
 /// # Panics
@@ -294,6 +331,7 @@ pub fn decode_key(bytes: &Bytes) -> Result<Key, RecordError> {
         CONSUMER_KEY_VERSION => {
             Key::Consumer { group_id: from.string()?, member_id: from.string()? }
         }
+        FENCE_KEY_VERSION => Key::Fence { producer_id: from.i64()? },
         PENDING_KEY_VERSION => Key::Pending {
             producer_id: from.i64()?,
             group_id: from.string()?,

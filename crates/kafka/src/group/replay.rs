@@ -44,6 +44,12 @@ impl Loading {
                 let value = record.value.as_ref().map(record::decode_offset_value).transpose()?;
                 self.coordinator.set_pending(producer_id, &group_id, (topic, partition), value);
             }
+            Key::Fence { producer_id } => match &record.value {
+                Some(value) => {
+                    self.coordinator.fences.raise(producer_id, record::decode_fence(value)?);
+                }
+                None => self.coordinator.fences.remove(producer_id),
+            },
             Key::Group { group_id } => {
                 let value = record.value.as_ref().map(record::decode_group_value).transpose()?;
                 let group =
@@ -130,6 +136,7 @@ impl Coordinator {
             }));
             records.extend(group.pending_records());
         }
+        records.extend(self.fences.iter().map(|(id, fence)| record::fence(id, fence)));
         records
     }
 }

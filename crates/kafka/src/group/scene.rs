@@ -478,6 +478,13 @@ fn show_records(records: &[Record]) -> String {
                 Some(value) => format!("{what}={}", decode_offset_value(value).unwrap().offset),
             }
         }
+        Key::Fence { producer_id } => match &record.value {
+            Some(value) => {
+                let fence = super::record::decode_fence(value).unwrap();
+                format!("fence of {producer_id}={}", fence.coordinator_epoch)
+            }
+            None => format!("fence of {producer_id} gone"),
+        },
         Key::Consumers { group_id } => match &record.value {
             None => format!("consumers {group_id} gone"),
             Some(value) => format!("consumers {group_id} epoch {}", decode_group(value).unwrap().0),

@@ -45,19 +45,26 @@ impl Coordinator {
             Pending::Consumers { group_id, next, heard } => {
                 self.settle_consumers(now, &group_id, *next, heard, durable);
             }
-            Pending::Commit { group_id, reply_to, offsets, producer_id, codes } => {
-                match producer_id {
+            Pending::Commit { group_id, reply_to, offsets, transaction, codes } => {
+                match transaction {
                     None => self.settle_commit(now, &group_id, offsets, durable),
-                    Some(id) => self.settle_pending(now, &group_id, id, offsets, durable),
+                    Some(it) => self.settle_pending(now, &group_id, it, offsets, durable),
                 }
                 let codes = if durable { codes } else { refused(codes) };
                 self.outbox.reply(reply_to, Response::Commit(codes));
             }
-            Pending::EndTransaction { reply_to, producer_id, commits, offsets } => {
+            Pending::EndTransaction { reply_to, producer_id, commits, offsets, fence } => {
+                if let Some(fence) = fence.filter(|_| durable) {
+                    self.fences.raise(producer_id, fence);
+                }
                 self.settle_end(now, producer_id, commits, offsets, durable);
                 let code = if durable { Code::None } else { Code::CoordinatorNotAvailable };
                 self.outbox.reply(reply_to, Response::EndTransaction(code));
             }
+            Pending::FencesExpired { producer_ids } if durable => {
+                producer_ids.into_iter().for_each(|id| self.fences.remove(id));
+            }
+            Pending::FencesExpired { .. } => {}
             Pending::DeleteGroup { group_id, reply_to } => {
                 self.settle_delete(now, &group_id, reply_to, durable);
             }

@@ -5,11 +5,21 @@
 
 use std::collections::BTreeMap;
 
-use super::message::{FetchedOffset, Now, Record, ReplyTo, Response};
+use super::message::{FetchedOffset, InTransaction, Now, Record, ReplyTo, Response};
 use super::outbox::{OffsetName, Pending};
 use super::record::{self, OffsetValue};
+use super::settings::TOMBSTONES_PER_BATCH_MAX;
 use super::state::Group;
 use super::{Code, Coordinator};
+use crate::fence::{Fence, has_epoch};
+use crate::partition::End;
+use crate::transaction::Producer;
+
+/// How long a producer's fence is kept after it was written.
+const FENCE_KEPT_MS: i64 = 2 * FENCE_RENEWED_AFTER_MS;
+
+/// Age from which a fence is written again although its epoch is the same.
+const FENCE_RENEWED_AFTER_MS: i64 = 24 * 3_600 * 1_000;
 
 /// Offsets by topic and partition.
 pub(super) type PendingOffsets = BTreeMap<(String, i32), OffsetValue>;
@@ -65,6 +75,7 @@ impl Coordinator {
         }
         if groups.is_empty() {
             self.in_transactions.remove(&producer_id);
+            self.open_epochs.remove(&producer_id);
         }
     }
 
@@ -73,10 +84,13 @@ impl Coordinator {
         &mut self,
         now: Now,
         group_id: &str,
-        producer_id: i64,
+        InTransaction { producer_id, producer_epoch, .. }: InTransaction,
         offsets: Vec<(OffsetName, OffsetValue)>,
         durable: bool,
     ) {
+        if durable {
+            self.open_epochs.insert(producer_id, producer_epoch);
+        }
         for (OffsetName { topic, partition, .. }, value) in offsets {
             if durable {
                 self.set_pending(producer_id, group_id, (topic.clone(), partition), Some(value));
@@ -86,8 +100,17 @@ impl Coordinator {
     }
 
     /// A transaction has ended. Its offsets stay as they are until the log says the same.
-    pub(super) fn end_transaction(&mut self, to: ReplyTo, producer_id: i64, commits: bool) {
+    pub(super) fn end_transaction(&mut self, now: Now, to: ReplyTo, end: End) {
+        let End { producer: Producer { id: producer_id, .. }, commits, .. } = end;
+        if let Err(code) = self.check_end(end) {
+            return self.outbox.reply(to, Response::EndTransaction(code));
+        }
         self.ends.add(producer_id);
+        if self.outbox.has_in_flight(producer_id) {
+            // Offsets in flight would outlive the marker and end with the next transaction, and a fence in flight may be
+            // higher than this one. The sender tries again.
+            return self.outbox.reply(to, Response::EndTransaction(Code::CoordinatorNotAvailable));
+        }
         let (mut records, mut offsets) = (Vec::new(), Vec::new());
         for group_id in self.in_transactions.get(&producer_id).into_iter().flatten() {
             let Some(group) = self.groups.get_mut(group_id) else { continue };
@@ -105,12 +128,54 @@ impl Coordinator {
                 offsets.push((name, value.clone()));
             }
         }
+        let fence = self.new_fence(now, end);
+        records.extend(fence.map(|fence| record::fence(producer_id, fence)));
         if records.is_empty() {
             self.outbox.reply(to, Response::EndTransaction(Code::None));
             return;
         }
-        let pending = Pending::EndTransaction { reply_to: to, producer_id, commits, offsets };
+        let pending =
+            Pending::EndTransaction { reply_to: to, producer_id, commits, offsets, fence };
         self.outbox.persist(records, pending);
+    }
+
+    /// Refuses the marker of an earlier transaction.
+    fn check_end(&self, end: End) -> Result<(), Code> {
+        if self.open_epochs.get(&end.producer.id).is_some_and(|open| end.precedes(*open)) {
+            return Err(Code::InvalidProducerEpoch);
+        }
+        if self.fences.refuses(end.producer.id, end.coordinator_epoch) {
+            return Err(Code::TransactionCoordinatorFenced);
+        }
+        Ok(())
+    }
+
+    /// The fence that a marker leaves, unless the log has it already.
+    fn new_fence(&self, now: Now, end: End) -> Option<Fence> {
+        let is_current = |fence: Fence| {
+            fence.coordinator_epoch == end.coordinator_epoch
+                && now.believed_ms.saturating_sub(fence.written_ms) < FENCE_RENEWED_AFTER_MS
+        };
+        let is_needed = has_epoch(end.coordinator_epoch)
+            && !self.fences.get(end.producer.id).is_some_and(is_current);
+        let coordinator_epoch = end.coordinator_epoch;
+        is_needed.then_some(Fence { coordinator_epoch, written_ms: now.believed_ms })
+    }
+
+    /// Removes the fences of producers that have ended no transaction for long.
+    pub(super) fn expire_fences(&mut self, now: Now) {
+        let before_ms = now.believed_ms.saturating_sub(FENCE_KEPT_MS);
+        let renewed = self.outbox.producers_with_new_fences();
+        let expired = self
+            .fences
+            .iter()
+            .filter(|(id, fence)| fence.written_ms < before_ms && !renewed.contains(id));
+        let expired: Vec<i64> = expired.map(|(id, _)| id).collect();
+        for producer_ids in expired.chunks(TOMBSTONES_PER_BATCH_MAX) {
+            let keys = producer_ids.iter().map(|id| record::fence_key(*id));
+            let pending = Pending::FencesExpired { producer_ids: producer_ids.to_vec() };
+            self.outbox.persist(keys.map(record::tombstone).collect(), pending);
+        }
     }
 
     /// The log says that a transaction with these offsets has ended, or does not.

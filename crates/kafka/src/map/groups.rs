@@ -287,7 +287,8 @@ async fn ask_to_commit(
             ErrorCode::NotEnoughReplicas => ErrorCode::CoordinatorLoadInProgress,
             code => code,
         })?;
-        commit.transaction = Some(InTransaction { producer_id: producer.id, ends });
+        commit.transaction =
+            Some(InTransaction { producer_id: producer.id, producer_epoch: producer.epoch, ends });
         match broker.groups.ask(broker, Request::Commit(commit.clone())).await {
             Ok(Response::Commit(codes)) => return Ok(codes),
             Ok(_) => {}

@@ -272,6 +272,7 @@ impl Refused {
             }
             Partition::Append(failed) => error::of_append(failed),
             Partition::OutsideTransaction => ErrorCode::InvalidTxnState,
+            Partition::CoordinatorFenced => ErrorCode::TransactionCoordinatorFenced,
             Partition::Marker(fault) => error::of_batch(fault),
             Partition::Load(_) => ErrorCode::KafkaStorageError,
             Partition::InFlight => ErrorCode::RequestTimedOut,

@@ -30,6 +30,9 @@ const BEGIN_FENCED_VERSION_MIN: i16 = 4;
 /// First version of EndTxn that gives the producer its next epoch (KIP-890).
 const RENEWING_VERSION_MIN: i16 = 5;
 
+/// First value of the feature `transaction.version` under which the producer epoch rises with each end.
+const BUMPING_TRANSACTION_VERSION_MIN: i8 = 2;
+
 pub(super) async fn begin(
     broker: &Broker,
     request: InitProducerIdRequest,
@@ -256,6 +259,7 @@ pub(super) async fn write_markers(
             producer: Producer { id: marker.producer_id, epoch: marker.producer_epoch },
             coordinator_epoch: marker.coordinator_epoch,
             commits: marker.transaction_result,
+            is_epoch_bumped: marker.transaction_version >= BUMPING_TRANSACTION_VERSION_MIN,
         };
         let mut topics = Vec::new();
         for topic in marker.topics {
@@ -310,7 +314,7 @@ fn of_active(active: Active) -> ActiveProducer {
         producer_epoch: active.producer.epoch.into(),
         last_sequence: active.last_sequence,
         last_timestamp: active.last_append_ms,
-        coordinator_epoch: 0,
+        coordinator_epoch: active.coordinator_epoch,
         current_txn_start_offset: active.transaction_from.map_or(-1, |from| from.0.cast_signed()),
     }
 }

@@ -6,20 +6,33 @@ use thetis_stream::{Append, Appending, Patience};
 use thetis_types::{Entry, EntryFormat, Offset, Outcome};
 
 use super::{Partition, Refused, STATE_WAIT_MAX, State, blocking};
+use crate::fence::Fence;
 use crate::isolation::{Aborted, Marker};
 use crate::producers::Refusal;
 use crate::records::end_marker;
 use crate::transaction::Producer;
 
 /// The end of a transaction, as its coordinator wants it written.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct End {
     /// Whose transaction it is.
     pub producer: Producer,
-    /// Stands in the marker.
+    /// See [`crate::fence`].
     pub coordinator_epoch: i32,
     /// Whether it was committed.
     pub commits: bool,
+    /// The sender says that the producer epoch rose with this end (KIP-890).
+    pub is_epoch_bumped: bool,
+}
+
+impl End {
+    /// Whether a transaction that is open under this producer epoch began after the one that this ends.
+    pub(crate) fn precedes(&self, open_epoch: i16) -> bool {
+        match self.is_epoch_bumped && open_epoch < i16::MAX {
+            true => self.producer.epoch <= open_epoch,
+            false => self.producer.epoch < open_epoch,
+        }
+    }
 }
 
 /// A producer as operators see it.
@@ -27,11 +40,12 @@ pub(crate) struct ActiveProducer {
     pub(crate) producer: Producer,
     pub(crate) last_sequence: i32,
     pub(crate) last_append_ms: i64,
+    pub(crate) coordinator_epoch: i32,
     pub(crate) transaction_from: Option<Offset>,
 }
 
 impl Partition {
-    /// Writes that a transaction has ended, and waits until that is committed. Done twice, it changes nothing more.
+    /// Writes that a transaction has ended, and waits until that is committed. A repeated or late marker ends no later transaction.
     pub(crate) async fn end_transaction(&self, end: End, now_ms: i64) -> Result<(), Refused> {
         let mut patience = Patience::default();
         let mut appending = loop {
@@ -58,7 +72,7 @@ impl Partition {
         patience: &mut Patience,
         now_ms: i64,
     ) -> Result<Option<Appending>, Refused> {
-        let End { producer, coordinator_epoch, commits } = end;
+        let End { producer, coordinator_epoch, commits, .. } = end;
         let producer_facts = (producer.id, producer.epoch);
         let payload = end_marker(producer_facts, coordinator_epoch, commits, now_ms)?;
         let format = EntryFormat::KafkaBatch;
@@ -69,13 +83,21 @@ impl Partition {
             return Ok(None);
         };
         let state = self.loaded(&mut slot, now_ms)?;
-        if state.producers.epoch(producer.id).is_some_and(|known| known > producer.epoch) {
+        let is_stale = |known| match state.isolation.has_open(producer.id) {
+            true => end.precedes(known),
+            false => producer.epoch < known,
+        };
+        if state.producers.epoch(producer.id).is_some_and(is_stale) {
             return Err(Refusal::InvalidProducerEpoch.into());
+        }
+        if state.fences.refuses(producer.id, coordinator_epoch) {
+            return Err(Refused::CoordinatorFenced);
         }
         let Some(appending) = self.stream.try_append(&append, patience)? else { return Ok(None) };
         let offset = appending.range().start;
         state.isolation.marked(Marker { offset, producer_id: producer.id, commits });
         state.ends.add(producer.id);
+        state.fences.raise(producer.id, Fence { coordinator_epoch, written_ms: now_ms });
         self.count(state, &append);
         Ok(Some(appending))
     }
@@ -113,9 +135,16 @@ impl Partition {
         self.look(|state| {
             let active =
                 state.producers.each().map(|(id, epoch, last_sequence, last_append_ms)| {
-                    let transaction_from = state.isolation.open_from(id);
-                    let producer = Producer { id, epoch };
-                    ActiveProducer { producer, last_sequence, last_append_ms, transaction_from }
+                    ActiveProducer {
+                        producer: Producer { id, epoch },
+                        last_sequence,
+                        last_append_ms,
+                        coordinator_epoch: state
+                            .fences
+                            .get(id)
+                            .map_or(0, |it| it.coordinator_epoch),
+                        transaction_from: state.isolation.open_from(id),
+                    }
                 });
             active.collect()
         })

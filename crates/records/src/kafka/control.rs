@@ -60,4 +60,15 @@ impl Batch {
             _ => None,
         }
     }
+
+    /// The epoch of the coordinator that sent it, if this is the end of a transaction.
+    #[must_use]
+    pub fn coordinator_epoch(&self) -> Option<i32> {
+        if !self.header.attributes.is_control() {
+            return None;
+        }
+        let mut value = self.records(RECORD_BYTES_MAX).ok()?.next()?.ok()?.value?;
+        let _version = value.try_get_i16().ok()?;
+        value.try_get_i32().ok()
+    }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use thetis_stream::{Signal, Read, Stream};
+use thetis_stream::{Read, Signal, Stream};
 use thetis_types::{EntryFormat, Offset, OffsetRange, ShardId, StoredEntry};
 
 use crate::broker::Broker;
