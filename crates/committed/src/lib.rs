@@ -12,7 +12,7 @@ pub mod isolation;
 pub mod kafka;
 pub mod pulsar;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use thetis_meta::{MetaError, MetaStore};
 use thetis_records::convert::{ConvertError, to_values};
@@ -78,7 +78,9 @@ pub struct Undecided {
 
 /// The filter. A process has one for all its streams. Every function may block.
 pub struct Committed {
-    kafka: Box<dyn kafka::Transactions>,
+    /// The source of Kafka's transactions, once a Kafka server has registered.
+    live: OnceLock<Arc<dyn kafka::Transactions>>,
+    at_rest: kafka::AtRest,
     pulsar: pulsar::Transactions,
 }
 
@@ -89,19 +91,26 @@ impl std::fmt::Debug for Committed {
 }
 
 impl Committed {
-    /// The filter of a process that serves Kafka's producers.
-    pub fn new(
-        meta: Arc<dyn MetaStore>,
-        clock: Arc<dyn Clock>,
-        kafka: impl kafka::Transactions + 'static,
-    ) -> Committed {
-        Committed { kafka: Box::new(kafka), pulsar: pulsar::Transactions::new(meta, clock) }
-    }
-
-    /// The filter of a process that does not. Kafka's transactions stay as the last server left them.
+    /// The filter of a process. Kafka's transactions stay as the last server left them, until one registers.
     #[must_use]
     pub fn without_broker(meta: Arc<dyn MetaStore>, clock: Arc<dyn Clock>) -> Committed {
-        Committed::new(meta.clone(), clock, kafka::AtRest::new(meta))
+        Committed {
+            live: OnceLock::new(),
+            at_rest: kafka::AtRest::new(meta.clone()),
+            pulsar: pulsar::Transactions::new(meta, clock),
+        }
+    }
+
+    /// Takes Kafka's transactions from `source` from now on. A Kafka server calls this before it accepts a batch.
+    ///
+    /// # Panics
+    /// If a source is registered already: a process has one Kafka server.
+    pub fn register_kafka(&self, source: Arc<dyn kafka::Transactions>) {
+        assert!(self.live.set(source).is_ok(), "a second Kafka server for the same streams");
+    }
+
+    fn kafka(&self) -> &dyn kafka::Transactions {
+        self.live.get().map_or(&self.at_rest, Arc::as_ref)
     }
 
     /// Pulsar's transactions.
@@ -119,7 +128,7 @@ impl Committed {
         stream: &Stream,
         entries: &mut Vec<StoredEntry>,
     ) -> Result<Option<Undecided>, CommittedError> {
-        let kafka = kafka::Outcomes::of(&*self.kafka, stream, entries)?;
+        let kafka = kafka::Outcomes::of(self.kafka(), stream, entries)?;
         self.filter(stream, entries, kafka.as_ref())
     }
 
@@ -170,7 +179,7 @@ impl Committed {
     /// # Errors
     /// The state of a transaction is not known.
     pub fn stable_end(&self, stream: &Stream) -> Result<Offset, CommittedError> {
-        let end = self.kafka.stable_end(stream)?;
+        let end = self.kafka().stable_end(stream)?;
         Ok(self.pulsar.stable_end(stream, end)?.max(stream.trim_offset()))
     }
 

@@ -1,7 +1,7 @@
 //! What all connections of one node share: the catalog, the settings a client can see, the state of
 //! producers and groups. Owns no socket and no bytes of the wire.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,21 +13,18 @@ use thetis_catalog::{
 };
 use thetis_committed::Committed;
 use thetis_meta::record::RecordKind;
-use thetis_meta::{Condition, Key, MetaError, Refusal, Write, write_all};
+use thetis_meta::{Condition, Key, MetaError, Refusal, Write};
 use thetis_net::Clients;
 use thetis_net::tls::NodeTls;
 use thetis_stream::{Signal, Stream};
-use thetis_types::StreamId;
 use tokio::sync::mpsc::unbounded_channel;
 
-use crate::committed::Live;
 use crate::coordinators::{Groups, Transactions};
 use crate::fetch_sessions::Sessions;
 use crate::group;
-use crate::isolation::Saved;
 use crate::map::{FetchPartitions, GroupSettings, Shares};
 use crate::measure::RequestTimes;
-use crate::partition::Partition;
+use crate::partition::{Partition, Registry};
 use crate::peers::Peers;
 use crate::server::Listener;
 use crate::transaction;
@@ -71,6 +68,8 @@ pub struct Settings {
     pub listener: Listener,
     /// Users and rules; those in metadata, and no others, where there is none.
     pub access: Option<Arc<Access>>,
+    /// The node's filter of transactions, with which the broker registers; without one it makes its own.
+    pub committed: Option<Arc<Committed>>,
     /// By what nodes of a cluster prove themselves to each other; without it they do not.
     pub nodes: Option<NodeTls>,
     /// Bytes of one request.
@@ -100,6 +99,7 @@ impl Default for Settings {
             nodes: None,
             listener: Listener::default(),
             access: None,
+            committed: None,
             request_bytes_max: 100 << 20,
             fetch_bytes_max: 55 << 20,
             groups: group::Settings::default(),
@@ -126,7 +126,7 @@ pub struct Broker {
     pub(crate) committed: Arc<Committed>,
     /// Tells that streams have come or gone, or are about to.
     pub(crate) moved: Arc<Signal>,
-    partitions: Mutex<HashMap<StreamId, Arc<Partition>>>,
+    pub(crate) partitions: Arc<Registry>,
     producer_ids: Mutex<std::ops::Range<i64>>,
 }
 
@@ -148,7 +148,11 @@ impl Broker {
             }
         };
         let Environment { meta, clock, .. } = catalog.environment().clone();
-        let broker = Arc::new_cyclic(|broker| Broker {
+        let partitions = Arc::new(Registry::new(meta.clone(), settings.producer_expiration));
+        let own = || Arc::new(Committed::without_broker(meta, clock));
+        let committed = settings.committed.clone().unwrap_or_else(own);
+        committed.register_kafka(partitions.clone());
+        let broker = Arc::new(Broker {
             cluster_id,
             access,
             catalog,
@@ -160,9 +164,9 @@ impl Broker {
             peers: Peers::default(),
             request_times: RequestTimes::default(),
             fetch_sessions: Mutex::default(),
-            committed: Arc::new(Committed::new(meta, clock, Live(broker.clone()))),
+            committed,
             moved: Arc::default(),
-            partitions: Mutex::new(HashMap::new()),
+            partitions,
             producer_ids: Mutex::new(0..0),
         });
         tokio::spawn(Transactions::end_all(Arc::downgrade(&broker), ends));
@@ -203,9 +207,7 @@ impl Broker {
 
     /// Lets go of all that was kept for streams which this node serves no more.
     async fn follow_streams(&self) {
-        self.partitions.lock().retain(|id, partition| {
-            self.catalog.stream(*id).is_some_and(|stream| partition.is_of(&stream))
-        });
+        self.partitions.retain_served(&self.catalog);
         // Clients name all their partitions again, and are told which of them have left.
         *self.fetch_sessions.lock() = Sessions::default();
         self.groups.follow(self).await;
@@ -214,16 +216,7 @@ impl Broker {
 
     /// What this front keeps beside a partition's stream.
     pub(crate) fn partition(&self, stream: &Stream) -> Arc<Partition> {
-        let mut partitions = self.partitions.lock();
-        let meta = || self.catalog.environment().meta.clone();
-        let expiration = self.settings.producer_expiration;
-        let made = || Arc::new(Partition::new(stream.clone(), meta(), expiration));
-        let partition = partitions.entry(stream.id()).or_insert_with(made);
-        // The stream was away, and others have written to it.
-        if !partition.is_of(stream) {
-            *partition = made();
-        }
-        partition.clone()
+        self.partitions.of(stream)
     }
 
     /// The topic of this name, also if it is not known here yet.
@@ -270,27 +263,10 @@ impl Broker {
     /// Deletes a topic and what this front keeps beside it.
     pub(crate) fn delete_topic(&self, name: &str) -> Result<Arc<Topic>, CatalogError> {
         let topic = self.catalog.delete(name)?;
-        let ids: HashSet<StreamId> =
-            topic.partitions.iter().map(thetis_catalog::Partition::id).collect();
-        {
-            let mut partitions = self.partitions.lock();
-            ids.iter().for_each(|id| drop(partitions.remove(id)));
+        if let Err(error) = self.partitions.remove(&topic) {
+            tracing::warn!(topic = name, %error, "the snapshots of a deleted topic stay");
         }
-        let of_transactions = Saved::removals(&*self.catalog.environment().meta, &ids);
-        let mut removals = of_transactions.unwrap_or_else(|error| {
-            tracing::warn!(topic = name, %error, "what was saved of its transactions stays");
-            Vec::new()
-        });
-        removals.extend(ids.into_iter().flat_map(Partition::removal));
-        self.write_all(removals);
         Ok(topic)
-    }
-
-    /// Saves or removes snapshots; a failure costs a longer walk at the next start, or a few bytes.
-    fn write_all(&self, writes: Vec<Write>) {
-        if let Err(error) = write_all(&*self.catalog.environment().meta, writes) {
-            tracing::warn!(%error, "what is kept beside partitions was not written");
-        }
     }
 
     /// A producer id that nobody had before, across restarts too.
@@ -347,9 +323,15 @@ impl Broker {
 
     /// Saves what would otherwise have to be found by walking the log at the next start.
     pub fn close(&self) {
-        let partitions: Vec<_> = self.partitions.lock().values().cloned().collect();
-        let writes = partitions.iter().flat_map(|partition| partition.snapshot());
-        self.write_all(writes.collect());
+        if let Err(error) = self.partitions.save() {
+            tracing::warn!(%error, "the snapshots of partitions were not saved");
+        }
+    }
+
+    /// The node's filter of transactions.
+    #[must_use]
+    pub fn committed(&self) -> &Arc<Committed> {
+        &self.committed
     }
 }
 

@@ -18,7 +18,6 @@ mod answers_test;
 mod broker;
 #[cfg(test)]
 mod cluster_test;
-mod committed;
 pub mod compaction;
 pub mod compactor;
 #[cfg(test)]

@@ -5,6 +5,7 @@
 //! The state is what was saved in metadata (docs/formats/producer-snapshot.md, partition-transactions.md) and a walk over
 //! the batches behind it, done at the first append or read after a start.
 
+mod registry;
 mod transactions;
 
 use std::collections::VecDeque;
@@ -25,6 +26,7 @@ use crate::isolation::{Confirmation, Ends, Isolation, Saved};
 use crate::producers::{BatchFacts, Producers, Refusal, Settings, Verdict};
 use crate::records::{BatchError, BatchHeader};
 
+pub(crate) use registry::Registry;
 pub(crate) use transactions::ActiveProducer;
 pub use transactions::End;
 
