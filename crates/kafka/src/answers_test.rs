@@ -363,6 +363,7 @@ where
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "ci: java"]
 async fn both_answer_alike() {
     let apache = match Apache::start() {
         Ok(apache) => apache,

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, mpsc};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -441,17 +441,21 @@ async fn partitions_that_are_far_away_are_read_side_by_side() {
         node.look_for_transactions(&topic);
         append(&topic, 10)
     });
-    let (told, hears) = mpsc::channel();
     let journal = node.journal.clone();
+    let all_begun = journal.reads() + names.len();
     let is_together = Arc::new(AtomicBool::new(false));
     let seen = is_together.clone();
     node.journal.interrupt_next_read(move || {
+        // Long enough for the first partition to count as far away.
         std::thread::sleep(Duration::from_millis(10));
-        let next = journal.clone();
+        let counted = journal.clone();
+        // One of the other two reads ends only when both have begun. Read one after the other, they never do.
         journal.interrupt_next_read(move || {
-            next.interrupt_next_read(move || told.send(()).unwrap());
-            // The second of them ends when the third has begun.
-            seen.store(hears.recv_timeout(Duration::from_secs(60)).is_ok(), Ordering::SeqCst);
+            let has_both = (0..60_000).any(|_| {
+                std::thread::sleep(Duration::from_millis(1));
+                counted.reads() >= all_begun
+            });
+            seen.store(has_both, Ordering::SeqCst);
         });
     });
     assert_eq!(sizes(&node.fetch(&names, 1).await), batches);
