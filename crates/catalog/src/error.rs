@@ -27,6 +27,17 @@ pub enum CatalogError {
         /// Why not.
         fault: &'static str,
     },
+    /// A topic and a partition would have the same name.
+    #[error(
+        "{:?} cannot be the name of both a topic and partition {index} of {topic:?}; choose another name, or delete the topic that exists",
+        crate::partition_name(topic, *index)
+    )]
+    NameClash {
+        /// The topic of the partition.
+        topic: String,
+        /// The index of the partition.
+        index: u32,
+    },
     /// The topic is the server's own: clients read it and nothing else.
     #[error("{name} is the server's own topic: it cannot be {act}")]
     Internal {
@@ -113,6 +124,7 @@ impl CatalogError {
             CatalogError::NotFound { .. } => ErrorKind::NotFound,
             CatalogError::Exists { .. } => ErrorKind::Exists,
             CatalogError::Name { .. }
+            | CatalogError::NameClash { .. }
             | CatalogError::Internal { .. }
             | CatalogError::PartitionCount { .. }
             | CatalogError::PartitionsNotMore { .. }

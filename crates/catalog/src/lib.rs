@@ -11,6 +11,7 @@ mod configure;
 mod error;
 mod follow;
 mod load;
+mod names;
 mod record;
 mod retain;
 mod segments;
@@ -27,7 +28,6 @@ use thetis_meta::{
 };
 use thetis_object::ObjectStore;
 use thetis_stream::{Store, Stream, StreamError, StreamSpec};
-use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
 use thetis_types::sync::{Mutex, RwLock};
 use thetis_types::{Head, Profile, StreamId};
 
@@ -37,7 +37,9 @@ pub use config::{ConfigKey, Configs, Defaults};
 pub use error::CatalogError;
 pub use follow::{Change, FOLLOWED_WITHIN};
 use load::Loading;
-use record::record_at;
+use names::{Claimed, check_name};
+pub use names::{Named, partition_name, split_partition_name};
+use record::{record_at, topic_key};
 pub use record::{Format, TopicRecord};
 pub use segments::{SEGMENTS_MAX, Segments, TopicSegment};
 pub use shards::{Environment, shard_key};
@@ -261,7 +263,7 @@ impl Catalog {
         admit(&self.shards, &Configs::parse(&spec.configs, &self.defaults)?)?;
         match self.get(&spec.name) {
             Some(_) => Err(CatalogError::Exists { name: spec.name.clone() }),
-            None => Ok(()),
+            None => self.check_no_clash(spec),
         }
     }
 
@@ -276,15 +278,13 @@ impl Catalog {
     /// Creates many topics with few flushes, each with its own outcome, in order.
     pub fn create_all(&self, specs: Vec<TopicSpec>) -> Vec<Result<Arc<Topic>, CatalogError>> {
         let _act = self.acts.lock();
-        let mut names = HashSet::new();
+        let mut claimed = Claimed::default();
         let checked: Vec<Result<TopicSpec, CatalogError>> = specs
             .into_iter()
             .map(|spec| {
                 self.check_known(&spec)?;
-                match names.insert(spec.name.clone()) {
-                    true => Ok(spec),
-                    false => Err(CatalogError::Exists { name: spec.name }),
-                }
+                claimed.claim(&spec)?;
+                Ok(spec)
             })
             .collect();
         let good: Vec<&TopicSpec> = checked.iter().flatten().collect();
@@ -436,6 +436,7 @@ impl Catalog {
         if total > PARTITIONS_MAX {
             return Err(CatalogError::PartitionCount { count: total, max: PARTITIONS_MAX });
         }
+        self.check_partition_names(name, &(have..total))?;
         Ok(topic)
     }
 
@@ -526,10 +527,6 @@ fn topic_at(
     Topic::new(record_at(key, stored)?, stored.version, shards, defaults)
 }
 
-pub(crate) fn topic_key(name: &str) -> Key {
-    Key::of("topic").text(name)
-}
-
 pub(crate) fn stream_spec(topic: TopicId, index: u32, configs: &Configs) -> StreamSpec {
     StreamSpec {
         profile: configs.profile(),
@@ -560,16 +557,6 @@ fn keep_profile(topic: &Topic) {
     if let Err(error) = set_profile(topic, topic.configs().profile()) {
         tracing::warn!(topic = topic.name, %error, "its streams keep their profile for now");
     }
-}
-
-fn check_name(name: &str) -> Result<(), CatalogError> {
-    let fault = match name {
-        "" => "it is empty",
-        _ if name.len() > TOPIC_NAME_BYTES_MAX => "it is longer than 249 bytes",
-        _ if name.chars().any(char::is_control) => "it has control characters",
-        _ => return Ok(()),
-    };
-    Err(CatalogError::Name { name: name.into(), fault })
 }
 
 /// Abandons streams whose label names a topic that does not have them: what a crash left between

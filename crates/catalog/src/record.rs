@@ -12,8 +12,8 @@ use thetis_types::StreamId;
 use crate::config::{Configs, Defaults};
 use crate::error::CatalogError;
 use crate::segments::TopicSegment;
+use crate::stream_spec;
 use crate::topic::TopicId;
-use crate::{stream_spec, topic_key};
 
 /// The envelope of topic records.
 const TOPIC: RecordKind = RecordKind { kind: 0x0201, schema: 1 };
@@ -88,6 +88,10 @@ impl TopicRecord {
         serde_json::from_slice(&payload)
             .map_err(|error| CatalogError::Record { detail: error.to_string() })
     }
+}
+
+pub(crate) fn topic_key(name: &str) -> Key {
+    Key::of("topic").text(name)
 }
 
 /// The record at `key`, which is that of its topic.

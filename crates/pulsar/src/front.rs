@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use thetis_access::{Access, Caller, Operation, Resource, TokenSecret};
 use thetis_catalog::config::{DURABILITY, PARTITIONED, RETENTION_MS};
-use thetis_catalog::{Catalog, CatalogError, Configs, Format, Partitions, Topic, TopicSpec};
+use thetis_catalog::{Catalog, CatalogError, Configs, Format, Named, Partitions, Topic, TopicSpec};
 use thetis_committed::Committed;
 use thetis_cursor::Cursors;
 use thetis_net::Clients;
@@ -125,9 +125,44 @@ impl Front {
         Ok(found.filter(|topic| Front::serves(topic)))
     }
 
+    /// The topic or partition of this name.
+    pub(crate) fn resolve(&self, name: &TopicName) -> Result<Option<Named>, Refused> {
+        let stored = name.stored();
+        let found = match self.catalog.get(&stored) {
+            Some(topic) => Some(Named { topic, partition: None }),
+            None => tokio::task::block_in_place(|| self.catalog.resolve(&stored))?,
+        };
+        Ok(found.filter(|named| Front::serves(&named.topic)))
+    }
+
+    /// The name of the topic that `name` is a partition of; `name` itself if it is none.
+    pub(crate) fn topic_of(&self, name: &TopicName) -> Result<TopicName, Refused> {
+        let Some((topic, _)) = name.partition() else { return Ok(name.clone()) };
+        let is_partition = self.resolve(name)?.is_some_and(|named| named.partition.is_some());
+        Ok(if is_partition { topic } else { name.clone() })
+    }
+
+    /// Refuses a topic that hides a partition: clients of the partitioned topic would write to it without knowing.
+    pub(crate) fn check_hides_nothing(&self, topic: &str) -> Result<(), Refused> {
+        let hidden = tokio::task::block_in_place(|| self.catalog.find_partition(topic))?;
+        let Some(hidden) = hidden.filter(|it| Front::partition_count(&it.topic) > 0) else {
+            return Ok(());
+        };
+        let message = format!(
+            "{topic} is both a topic and a partition of {}; read what you need from the former, then delete it",
+            hidden.topic.name
+        );
+        Err(Refused::new(ServerError::NotAllowedError, message))
+    }
+
     /// Takes over what other nodes have just done to a topic.
     pub(crate) fn refresh(&self, name: &TopicName) -> Result<(), Refused> {
-        tokio::task::block_in_place(|| self.catalog.look(&name.whole().stored()))?;
+        let look = |name: &TopicName| tokio::task::block_in_place(|| self.catalog.look(&name.stored()));
+        if look(name)?.is_none()
+            && let Some((topic, _)) = name.partition()
+        {
+            look(&topic)?;
+        }
         Ok(())
     }
 
@@ -185,21 +220,16 @@ impl Front {
         name: &TopicName,
         creates: bool,
     ) -> Result<Arc<Partition>, Refused> {
-        let (topic, index) = match (self.topic(name)?, name.partition()) {
-            (Some(topic), _) if Front::partition_count(&topic) == 0 => (topic, None),
-            (Some(_), _) => {
-                let message = format!("{name} has partitions: name one of them");
-                return Err(Refused::new(ServerError::NotAllowedError, message));
-            }
-            (None, Some((whole, index))) => match self.topic(&whole)? {
-                Some(topic) if index < topic.partition_count() => (topic, Some(index)),
-                Some(topic) if Front::partition_count(&topic) > 0 => {
-                    return Err(Refused::topic(name));
-                }
-                _ => (self.make(name, creates, None)?, None),
-            },
-            (None, None) => (self.make(name, creates, None)?, None),
+        // A client of a deleted topic reconnects to its partitions. Topics of those names would keep it from being created again.
+        let creates = creates && name.partition().is_none();
+        let Named { topic, partition: index } = match self.resolve(name)? {
+            Some(named) => named,
+            None => Named { topic: self.make(name, creates, None)?, partition: None },
         };
+        if index.is_none() && Front::partition_count(&topic) > 0 {
+            let message = format!("{name} has partitions: name one of them");
+            return Err(Refused::new(ServerError::NotAllowedError, message));
+        }
         let place = index.unwrap_or(0).cast_signed();
         let stream = topic.partition(place).ok_or_else(Refused::elsewhere)?;
         let mut partitions = self.partitions.lock();
@@ -214,8 +244,7 @@ impl Front {
             false => None,
         };
         partitions = self.partitions.lock();
-        let is_plain = topic.format == Format::Plain;
-        let made = Partition::new(stream.clone(), name.clone(), index, cursors, is_plain, self);
+        let made = Partition::new(stream.clone(), &topic, name.clone(), index, cursors, self);
         let partition = partitions.entry(stream.id()).or_insert_with(|| made.clone());
         // The stream was away, and others have written to it.
         if !partition.stream.is_same(stream) {
@@ -233,6 +262,12 @@ impl Front {
         if !creates || !self.configuration_of(name)?.get::<bool>("allowAutoTopicCreation") {
             return Err(Refused::topic(name));
         }
+        if let Some((whole, _)) = name.partition()
+            && self.topic(&whole)?.is_some_and(|topic| Front::partition_count(&topic) > 0)
+        {
+            // The client means a partition that the topic does not have.
+            return Err(Refused::topic(name));
+        }
         match self.create(name, partitions)? {
             Some(made) => Ok(made),
             // Somebody else was faster.
@@ -242,8 +277,7 @@ impl Front {
 
     /// Makes a topic, unless it is there or none may be made.
     pub(crate) fn create_if_missing(&self, name: &TopicName) -> Result<(), Refused> {
-        let whole = name.partition().map(|(topic, _)| self.topic(&topic)).transpose()?.flatten();
-        if whole.is_none() && self.topic(name)?.is_none() {
+        if self.resolve(name)?.is_none() {
             self.make(name, true, self.configuration_of(name)?.partitions(name))?;
         }
         Ok(())
@@ -309,25 +343,22 @@ impl Front {
             return Ok(1);
         }
         self.check_namespace(name)?;
-        Front::allow(caller, Operation::Describe, name)?;
-        if let Some(topic) = self.topic(name)? {
-            return Ok(Front::partition_count(&topic));
-        }
-        if self.place_of(name)?.is_some() {
-            return Ok(0);
+        self.allow(caller, Operation::Describe, name)?;
+        if let Some(Named { topic, partition }) = self.resolve(name)? {
+            return Ok(if partition.is_some() { 0 } else { Front::partition_count(&topic) });
         }
         let configuration = self.configuration_of(name)?;
         if !(may_create && configuration.get("allowAutoTopicCreation")) {
             return Err(Refused::topic(name));
         }
-        let Some(count) = configuration.partitions(name) else { return Ok(0) };
-        // From here on the client names only the partitions, so this is the first use of the topic.
-        Front::allow(caller, Operation::Read, name).or(Front::allow(
-            caller,
-            Operation::Write,
-            name,
-        ))?;
-        Ok(Front::partition_count(&*self.make(name, true, Some(count))?))
+        let count = configuration.partitions(name);
+        if count.is_none() && name.partition().is_none() {
+            return Ok(0);
+        }
+        // From here on the client uses names that create nothing, so this is the first use of the topic.
+        let may = |operation| self.allow(caller, operation, name);
+        may(Operation::Read).or_else(|_| may(Operation::Write))?;
+        Ok(Front::partition_count(&*self.make(name, true, count)?))
     }
 
     /// The stream of a topic or partition, on whichever node it is.
@@ -335,13 +366,8 @@ impl Front {
         &self,
         name: &TopicName,
     ) -> Result<Option<thetis_catalog::Partition>, Refused> {
-        Ok(match (self.topic(name)?, name.partition()) {
-            (Some(topic), _) => topic.place(0).cloned(),
-            (None, Some((whole, index))) => {
-                self.topic(&whole)?.and_then(|topic| topic.place(index.cast_signed()).cloned())
-            }
-            (None, None) => None,
-        })
+        let Some(Named { topic, partition }) = self.resolve(name)? else { return Ok(None) };
+        Ok(topic.place(partition.unwrap_or(0).cast_signed()).cloned())
     }
 
     /// Where clients connect: in the clear, and encrypted.
@@ -363,7 +389,7 @@ impl Front {
             return Ok(self.service_urls());
         }
         self.check_namespace(name)?;
-        Front::allow(caller, Operation::Describe, name)?;
+        self.allow(caller, Operation::Describe, name)?;
         // One that does not exist may be made anywhere.
         let Some(thetis_catalog::Partition::Elsewhere(stream)) = self.place_of(name)? else {
             return Ok(self.service_urls());
@@ -379,21 +405,30 @@ impl Front {
         }
     }
 
-    /// Whether `caller` may do this with a topic.
+    /// Whether `caller` may do this with the topic that `name` resolves to, or else with a new one of this name.
     pub(crate) fn allow(
+        &self,
         caller: &Caller,
         operation: Operation,
         name: &TopicName,
     ) -> Result<(), Refused> {
-        let whole = name.whole();
-        match caller.may(operation, Resource::Topic, &whole.stored()) {
-            true => Ok(()),
-            false => {
-                let who = caller.principal();
-                let message = format!("{who} lacks the right to {operation:?} for {whole}");
-                Err(Refused::new(ServerError::AuthorizationError, message))
-            }
+        if caller.is_free() {
+            return Ok(());
         }
+        Front::allow_topic(caller, operation, &self.topic_of(name)?.stored())
+    }
+
+    /// Whether `caller` may do this with the topic that has this name in the catalog.
+    pub(crate) fn allow_topic(
+        caller: &Caller,
+        operation: Operation,
+        topic: &str,
+    ) -> Result<(), Refused> {
+        if caller.may(operation, Resource::Topic, topic) {
+            return Ok(());
+        }
+        let message = format!("{} lacks the right to {operation:?} for {topic}", caller.principal());
+        Err(Refused::new(ServerError::AuthorizationError, message))
     }
 }
 

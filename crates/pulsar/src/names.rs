@@ -8,14 +8,13 @@
 
 use std::fmt;
 
+use thetis_catalog::{partition_name, split_partition_name};
+
 /// The namespace of topics that name none.
 pub(crate) const DEFAULT_NAMESPACE: &str = "public/default";
 
 /// What begins the name of a topic that nothing outlives.
 const PASSING: &str = "non-persistent://";
-
-/// What stands before the number of a partition.
-const PARTITION: &str = "-partition-";
 
 /// The name of a topic, or of one of its partitions.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -63,38 +62,26 @@ impl TopicName {
         }
     }
 
-    /// The name of the topic that is called this here.
+    /// The name of the topic that is called this here. None if clients cannot name it: `public/default/a` means `a` to them.
     pub(crate) fn of_stored(stored: &str) -> Option<TopicName> {
-        match stored.rsplit_once('/') {
-            Some((namespace, local)) if !stored.starts_with(PASSING) => Some(TopicName {
-                is_persistent: true,
-                namespace: namespace.to_owned(),
-                local: local.to_owned(),
-            }),
-            _ => TopicName::parse(stored),
-        }
+        TopicName::parse(stored).filter(|name| name.stored() == stored)
     }
 
-    /// The topic and the number, of a name that may be a partition's.
+    /// The topic and the index, if the name has the form of a partition's. Only the catalog knows whether it is one.
     pub(crate) fn partition(&self) -> Option<(TopicName, u32)> {
-        let (local, number) = self.local.rsplit_once(PARTITION)?;
-        let topic = TopicName { local: local.to_owned(), ..self.clone() };
-        Some((topic, number.parse().ok()?))
-    }
-
-    /// The topic of a partition, or the topic itself.
-    pub(crate) fn whole(&self) -> TopicName {
-        self.partition().map_or_else(|| self.clone(), |(topic, _)| topic)
+        let (local, index) = split_partition_name(&self.local)?;
+        Some((TopicName { local: local.to_owned(), ..self.clone() }, index))
     }
 
     /// Whether clients look this name up to find a transaction coordinator. It has one partition, and every node serves it.
     pub(crate) fn is_coordinator(&self) -> bool {
-        self.namespace == "pulsar/system" && self.whole().local == "transaction_coordinator_assign"
+        let topic = split_partition_name(&self.local).map_or(&self.local[..], |(topic, _)| topic);
+        self.namespace == "pulsar/system" && topic == "transaction_coordinator_assign"
     }
 
     /// The name of one of its partitions.
     pub(crate) fn with_partition(&self, index: u32) -> TopicName {
-        TopicName { local: format!("{}{PARTITION}{index}", self.local), ..self.clone() }
+        TopicName { local: partition_name(&self.local, index), ..self.clone() }
     }
 }
 
@@ -129,5 +116,6 @@ mod tests {
         let (topic, index) = name.partition().unwrap();
         assert_eq!((topic.stored(), index, topic.with_partition(3)), ("a".to_owned(), 3, name));
         assert_eq!(topic.partition(), None);
+        assert_eq!(TopicName::of_stored("public/default/a"), None);
     }
 }

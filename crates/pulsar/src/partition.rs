@@ -4,6 +4,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use thetis_catalog::{Format, Topic};
 use thetis_cursor::{Cursor, Cursors, Position};
 use thetis_net::memory::Memory;
 use thetis_records::pulsar::KeyValue;
@@ -61,6 +62,8 @@ impl Producers {
 /// One stream as this protocol sees it.
 pub(crate) struct Partition {
     pub(crate) stream: Stream,
+    /// The name of its topic in the catalog, on which ACLs are checked.
+    pub(crate) topic: String,
     pub(crate) name: TopicName,
     /// Its number, if the topic has partitions.
     pub(crate) index: Option<u32>,
@@ -81,20 +84,21 @@ pub(crate) struct Partition {
 impl Partition {
     pub(crate) fn new(
         stream: Stream,
+        topic: &Topic,
         name: TopicName,
         index: Option<u32>,
         cursors: Option<Arc<Cursors>>,
-        is_plain: bool,
         front: &Front,
     ) -> Arc<Partition> {
         Arc::new(Partition {
             stream,
+            topic: topic.name.clone(),
             name,
             index,
             cursors,
             clock: front.catalog.environment().clock.clone(),
             transactions: front.transactions.clone(),
-            is_plain,
+            is_plain: topic.format == Format::Plain,
             producers: Mutex::default(),
             memory: front.settings.clients.memory.clone(),
             subscriptions: Mutex::default(),

@@ -47,8 +47,9 @@ impl Scope {
         Scope { pattern: Pattern::Prefixed, name: format!("{name}/"), actions: Scope::USE }
     }
 
+    /// `name` is that of a topic, not of a partition.
     pub(crate) fn topic(name: &TopicName) -> Result<Scope, Refused> {
-        let name = name.whole().stored();
+        let name = name.stored();
         if name == ANY_NAME {
             let message = "a rule about this name would be about all topics";
             return Err(Refused::new(ServerError::NotAllowedError, message));

@@ -130,7 +130,7 @@ impl Front {
 
     /// The policies that hold for a topic or partition. Blocks.
     pub(crate) fn applied(&self, name: &TopicName) -> Result<Policies, Refused> {
-        let own = self.policies(Kind::Topic, &name.whole().to_string())?;
+        let own = self.policies(Kind::Topic, &self.topic_of(name)?.to_string())?;
         Ok(merged(own, self.policies(Kind::Namespace, &name.namespace)?))
     }
 }

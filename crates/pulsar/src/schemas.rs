@@ -152,12 +152,7 @@ impl Front {
 
     /// Where the schemas of a topic are; those of a partition are its topic's.
     fn schemas_key(&self, name: &TopicName) -> Result<Key, Refused> {
-        let whole = name.partition().map(|(topic, _)| topic);
-        let found = match self.topic(name)? {
-            None => whole.map(|topic| self.topic(&topic)).transpose()?.flatten(),
-            found => found,
-        };
-        Ok(schemas_key(&*found.ok_or_else(|| Refused::topic(name))?))
+        Ok(schemas_key(&self.resolve(name)?.ok_or_else(|| Refused::topic(name))?.topic))
     }
 
     fn schemas_at(&self, key: &Key) -> Result<(Vec<Kept>, Condition), Refused> {

@@ -316,7 +316,7 @@ impl Session {
         }
         let close = |id| Close { id, request_id: u64::MAX };
         for (id, Writer { partition, .. }) in &self.producers {
-            if Front::allow(caller, Operation::Write, &partition.name).is_err() {
+            if Front::allow_topic(caller, Operation::Write, &partition.topic).is_err() {
                 partition.leave(&self.outbox, *id);
                 self.outbox.send(&Command::CloseProducer(close(*id)));
             }

@@ -40,7 +40,7 @@ pub(super) fn act(front: &Front, caller: &Caller, asked: &Asked<'_>) -> Answered
     let name = topic_name(&["persistent", tenant, namespace, topic])?;
     let is_question = asked.method == Method::GET;
     let operation = if is_question { Operation::Describe } else { Operation::Alter };
-    Front::allow(caller, operation, &name)?;
+    front.allow(caller, operation, &name)?;
     match (&asked.method, rest) {
         (&Method::POST, ["version"]) => {
             let schema = read(&asked.read()?)?;

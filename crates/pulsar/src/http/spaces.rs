@@ -224,7 +224,7 @@ fn create_namespace(front: &Front, name: &str, said: &Value) -> Answered {
         let foreign = || Failure::new(StatusCode::BAD_REQUEST, format!("{topic} is not in {name}"));
         let topic =
             TopicName::parse(&topic).filter(|it| it.namespace == name).ok_or_else(foreign)?;
-        all.push((Scope::topic(&topic)?, field(&grants)?));
+        all.push((Scope::topic(&front.topic_of(&topic)?)?, field(&grants)?));
     }
     // A bad request leaves nothing behind.
     all.iter().try_for_each(|(scope, grants)| scope.changes(grants).map(drop))?;
@@ -256,7 +256,7 @@ fn topics_of(front: &Front, caller: &Caller, namespace: &str, asked: &Asked<'_>)
         };
         name.namespace == namespace
             && is_wanted
-            && Front::allow(caller, Operation::Describe, name).is_ok()
+            && Front::allow_topic(caller, Operation::Describe, &name.stored()).is_ok()
     };
     Ok(Answer::Is(front.names(is_its).iter().map(ToString::to_string).collect()))
 }

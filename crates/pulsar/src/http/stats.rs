@@ -146,7 +146,7 @@ pub(super) fn of_transaction(
     let knows = |owner: &str| owner == caller.principal() || caller.may_all(Operation::Describe);
     let sees = |topic: &str| {
         TopicName::parse(topic)
-            .is_some_and(|it| Front::allow(caller, Operation::Describe, &it).is_ok())
+            .is_some_and(|it| front.allow(caller, Operation::Describe, &it).is_ok())
     };
     let found =
         found.filter(|it| knows(&it.owner) || it.parts.iter().all(|part| sees(&part.topic)));

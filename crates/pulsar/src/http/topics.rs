@@ -32,9 +32,10 @@ pub(super) async fn act(front: &Arc<Front>, caller: &Caller, asked: Asked<'_>) -
             front.partitions_of(caller, &name, asked.says("checkAllowAutoCreation"))?;
         return Ok(Answer::Is(json!({ "partitions": partitions, "deleted": false })));
     }
+    // First, so that the rights are checked on what the name means now.
+    front.refresh(&name)?;
     allow(front, caller, &name, &asked)?;
     front.check_namespace(&name)?;
-    front.refresh(&name)?;
     match (&asked.method, rest) {
         (&Method::PUT, ["partitions"]) => {
             let said = asked.read()?;
@@ -47,11 +48,12 @@ pub(super) async fn act(front: &Arc<Front>, caller: &Caller, asked: Asked<'_>) -
         (&Method::POST, ["createMissedPartitions"]) => each(front, &name).map(|_| Answer::Done),
         (_, ["permissions", role @ ..]) => {
             let inherited = Scope::namespace(&name.namespace);
-            permissions::act(front, &Scope::topic(&name)?, Some(&inherited), role, &asked)
+            permissions::act(front, &Scope::topic(&front.topic_of(&name)?)?, Some(&inherited), role, &asked)
         }
         (_, [first, ..]) if policies::is_policy(first) => {
-            front.topic(&name.whole())?.ok_or_else(|| Refused::topic(&name))?;
-            policies::policy(front, Kind::Topic, &name.whole().to_string(), &asked)
+            let topic = front.topic_of(&name)?;
+            front.topic(&topic)?.ok_or_else(|| Refused::topic(&name))?;
+            policies::policy(front, Kind::Topic, &topic.to_string(), &asked)
         }
         _ => of_partitions(front, &name, &asked).await,
     }
@@ -79,7 +81,11 @@ fn allow(
         (&Method::DELETE, [] | ["partitions" | "truncate"]) => Operation::Delete,
         _ => Operation::Alter,
     };
-    Ok(Front::allow(caller, operation, name)?)
+    Ok(match operation {
+        // What is created is a topic, never a partition.
+        Operation::Create => Front::allow_topic(caller, operation, &name.stored()),
+        _ => front.allow(caller, operation, name),
+    }?)
 }
 
 /// Has the owners of the partitions do a request, and puts their answers together.
@@ -156,7 +162,7 @@ fn list(front: &Front, caller: &Caller, asked: &Asked<'_>) -> Answered {
     let is_its = |name: &TopicName| {
         name.namespace == namespace
             && name.is_persistent == is_persistent
-            && Front::allow(caller, Operation::Describe, name).is_ok()
+            && Front::allow_topic(caller, Operation::Describe, &name.stored()).is_ok()
     };
     let names = match rest {
         [] => front.names(is_its),
@@ -197,10 +203,11 @@ async fn grow(front: &Arc<Front>, name: &TopicName, total: u32) -> Answered {
         return Err(Failure::new(StatusCode::CONFLICT, format!("{name} has no partitions")));
     }
     front.check_room(name, total)?;
+    let have = front.topic(name)?.ok_or_else(|| Refused::topic(name))?.partition_count();
     let first =
-        gather(front, &name.with_partition(0), &Asked::plain(Method::GET, &["stats"])).await?;
+        gather(front, before.first().unwrap_or(name), &Asked::plain(Method::GET, &["stats"])).await?;
     // With the same number, it completes a request that failed halfway.
-    if total as usize != before.len() {
+    if total != have {
         block_in_place(|| front.catalog.add_partitions(&name.stored(), total))
             .map_err(Refused::from)?;
     }
@@ -229,7 +236,7 @@ pub(super) async fn delete(front: &Arc<Front>, name: &TopicName, forces: bool) -
     let here = Vec::from_iter(partitions.iter().filter_map(|it| front.partition(it, false).ok()));
     block_in_place(|| front.catalog.delete(&name.stored())).map_err(Refused::from)?;
     here.iter().for_each(|partition| partition.disconnect());
-    if let (Ok(scope), None) = (Scope::topic(name), name.partition()) {
+    if let Ok(scope) = Scope::topic(name) {
         front.grant_only(&scope, Grants::new())?;
     }
     for it in partitions.iter().chain([name]).map(ToString::to_string) {
@@ -242,9 +249,12 @@ pub(super) async fn delete(front: &Arc<Front>, name: &TopicName, forces: bool) -
 
 /// The partitions of a topic, or the topic itself.
 fn each(front: &Front, name: &TopicName) -> Result<Vec<TopicName>, Failure> {
-    front.place_of(name)?.ok_or_else(|| Refused::topic(name))?;
-    Ok(match front.topic(name)?.map(|topic| Front::partition_count(&topic)) {
-        None | Some(0) => vec![name.clone()],
-        Some(count) => (0..count).map(|index| name.with_partition(index)).collect(),
-    })
+    let named = front.resolve(name)?.ok_or_else(|| Refused::topic(name))?;
+    let count = Front::partition_count(&named.topic);
+    if count == 0 || named.partition.is_some() {
+        return Ok(vec![name.clone()]);
+    }
+    let names = (0..count).map(|index| name.with_partition(index));
+    // A topic that hides a partition is another topic, with ACLs of its own.
+    Ok(names.filter(|it| front.catalog.get(&it.stored()).is_none()).collect())
 }

@@ -30,7 +30,7 @@ impl Session {
         caller: &Arc<Caller>,
     ) -> Result<(), Refused> {
         let name = name_of(&subscribe.topic)?;
-        Front::allow(caller, Operation::Read, &name)?;
+        self.front.allow(caller, Operation::Read, &name)?;
         self.front.allow_subscription(caller, &name, &subscribe.subscription)?;
         self.front.configuration_of(&name)?.check_type(subscribe.sub_type())?;
         let is_shared =
@@ -45,6 +45,8 @@ impl Session {
         self.close_consumer(subscribe.consumer_id);
         let creates = subscribe.force_topic_creation.unwrap_or(true);
         let partition = self.front.partition(&name, creates)?;
+        // The name may have got its meaning since the first check.
+        Front::allow_topic(caller, Operation::Read, &partition.topic)?;
         self.front.register_schema(&name, subscribe.schema.as_ref())?;
         let is_durable = subscribe.durable.unwrap_or(true) && name.is_persistent;
         if is_durable {
@@ -80,7 +82,7 @@ impl Session {
             unacked_max: unacked_max.filter(|max| is_shared && *max > 0).unwrap_or(usize::MAX),
             has_reached_end: false,
             caller: caller.clone(),
-            topic: name.whole().stored(),
+            topic: partition.topic.clone(),
             hidden,
         };
         subscription.join(id, kind, consumer, link, partition.index.unwrap_or(0))?;

@@ -33,9 +33,14 @@ impl Session {
         caller: &Caller,
     ) -> Result<(), Refused> {
         let name = name_of(&producer.topic)?;
-        Front::allow(caller, Operation::Write, &name)?;
+        self.front.allow(caller, Operation::Write, &name)?;
         let mode = producer.producer_access_mode();
         let partition = self.front.partition(&name, true)?;
+        // The name may have got its meaning since the first check.
+        Front::allow_topic(caller, Operation::Write, &partition.topic)?;
+        if partition.index.is_none() && name.partition().is_some() {
+            self.front.check_hides_nothing(&partition.topic)?;
+        }
         if partition.stream.lifecycle() == Lifecycle::Sealed {
             return Err(Refused::new(
                 ServerError::TopicTerminatedError,

@@ -6,7 +6,6 @@ use thetis_access::{Caller, Operation, Resource};
 
 use super::Session;
 use crate::error::Refused;
-use crate::front::Front;
 use crate::names::TopicName;
 use crate::wire::{
     Command, GetOrCreateSchema, GetOrCreateSchemaResponse, GetSchema, GetSchemaResponse, GetTopics,
@@ -145,7 +144,7 @@ impl Session {
         let request_id = of.request_id;
         let name = TopicName::parse(&of.topic).ok_or_else(|| Refused::topic(&of.topic));
         let found = name.and_then(|name| {
-            Front::allow(caller, Operation::Describe, &name)?;
+            self.front.allow(caller, Operation::Describe, &name)?;
             self.front.schema(&name, of.schema_version.as_ref())
         });
         match found {
@@ -168,7 +167,7 @@ impl Session {
         let request_id = of.request_id;
         let name = TopicName::parse(&of.topic).ok_or_else(|| Refused::topic(&of.topic));
         let made = name.and_then(|name| {
-            Front::allow(caller, Operation::Write, &name)?;
+            self.front.allow(caller, Operation::Write, &name)?;
             self.front.register_schema(&name, Some(&of.schema))
         });
         match made {

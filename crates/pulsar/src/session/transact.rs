@@ -6,7 +6,6 @@ use thetis_access::{Caller, Operation, Resource};
 
 use super::Session;
 use crate::error::Refused;
-use crate::front::Front;
 use crate::names::TopicName;
 use crate::partition::Partition;
 use crate::transactions::{Part, TransactionId};
@@ -77,7 +76,7 @@ impl Session {
     ) -> Result<(), Refused> {
         let name = TopicName::parse(topic).ok_or_else(|| Refused::topic(topic))?;
         let operation = if subscription.is_some() { Operation::Read } else { Operation::Write };
-        Front::allow(caller, operation, &name)?;
+        self.front.allow(caller, operation, &name)?;
         let stream = self.front.place_of(&name)?.ok_or_else(|| Refused::topic(topic))?.id().0;
         let part = Part { topic: topic.to_owned(), stream, subscription, start: None, end: None };
         self.front.transactions.join(id, caller.principal(), &part)

@@ -43,7 +43,7 @@ impl Session {
             let is_wanted = |name: &TopicName| {
                 name.namespace == namespace
                     && pattern.is_match(&name.to_string())
-                    && Front::allow(&caller, Operation::Describe, name).is_ok()
+                    && Front::allow_topic(&caller, Operation::Describe, &name.stored()).is_ok()
             };
             tokio::task::block_in_place(|| front.names(is_wanted))
                 .iter()

@@ -1,0 +1,174 @@
+//! Names of topics and partitions. Owns which names are allowed, and that each name has one meaning in all protocols.
+//!
+//! Partition 3 of `orders` has the name `orders-partition-3`, by which Pulsar clients address it. So no topic may have that
+//! name while the partition exists, and the partition is not created while such a topic exists.
+//!
+//! Both exist if an earlier release created them, or two nodes at the same moment. Then the name means the topic.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use thetis_meta::{Component, Key, KeyRange, PAGE_ITEMS_MAX};
+use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
+
+use crate::record::{record_at, topic_key};
+use crate::topic::is_internal;
+use crate::{Catalog, CatalogError, Topic, TopicSpec, segments};
+
+/// What stands between the name of a topic and the index of a partition.
+const SEPARATOR: &str = "-partition-";
+
+/// The name of a partition of `topic`.
+#[must_use]
+pub fn partition_name(topic: &str, index: u32) -> String {
+    format!("{topic}{SEPARATOR}{index}")
+}
+
+/// The topic and the index, if `name` has the form of a partition's name. An index has one spelling: `07` and `+7` are none.
+#[must_use]
+pub fn split_partition_name(name: &str) -> Option<(&str, u32)> {
+    let (topic, digits) = name.rsplit_once(SEPARATOR)?;
+    let index: u32 = digits.parse().ok()?;
+    (!topic.is_empty() && index.to_string() == digits).then_some((topic, index))
+}
+
+/// What a name means.
+#[derive(Clone, Debug)]
+pub struct Named {
+    /// The topic. ACLs are checked on its name.
+    pub topic: Arc<Topic>,
+    /// The index of the partition, if the name is a partition's.
+    pub partition: Option<u32>,
+}
+
+impl Topic {
+    fn has_named_partition(&self, index: u32) -> bool {
+        index < self.partition_count() && self.segments().is_none() && !is_internal(&self.name)
+    }
+}
+
+/// How many partitions of a new topic have names.
+fn named_partitions(spec: &TopicSpec) -> u32 {
+    let is_unnamed = is_internal(&spec.name) || !segments::first_of(spec).is_empty();
+    if is_unnamed { 0 } else { spec.partitions }
+}
+
+fn clash(topic: &str, index: u32) -> CatalogError {
+    CatalogError::NameClash { topic: topic.to_owned(), index }
+}
+
+/// Refuses a name that no topic may have.
+pub(crate) fn check_name(name: &str) -> Result<(), CatalogError> {
+    let fault = match name {
+        "" => "it is empty",
+        _ if name.len() > TOPIC_NAME_BYTES_MAX => "it is longer than 249 bytes",
+        _ if name.chars().any(char::is_control) => "it has control characters",
+        _ => return Ok(()),
+    };
+    Err(CatalogError::Name { name: name.into(), fault })
+}
+
+/// The names that the topics of one call take, before they are in metadata.
+#[derive(Default)]
+pub(crate) struct Claimed(BTreeMap<String, u32>);
+
+impl Claimed {
+    /// Takes the names of a topic and its partitions, unless one of them is taken.
+    pub(crate) fn claim(&mut self, spec: &TopicSpec) -> Result<(), CatalogError> {
+        if self.0.contains_key(&spec.name) {
+            return Err(CatalogError::Exists { name: spec.name.clone() });
+        }
+        if let Some((topic, index)) = split_partition_name(&spec.name)
+            && self.0.get(topic).is_some_and(|count| index < *count)
+        {
+            return Err(clash(topic, index));
+        }
+        let count = named_partitions(spec);
+        let prefix = format!("{}{SEPARATOR}", spec.name);
+        let later = self.0.range(prefix.clone()..).map(|(name, _)| name);
+        for name in later.take_while(|name| name.starts_with(&prefix)) {
+            check_other(name, &spec.name, &(0..count))?;
+        }
+        self.0.insert(spec.name.clone(), count);
+        Ok(())
+    }
+}
+
+/// Refuses these partitions of `topic` if the topic `other` has the name of one.
+fn check_other(other: &str, topic: &str, indexes: &Range<u32>) -> Result<(), CatalogError> {
+    match split_partition_name(other) {
+        Some((of, index)) if of == topic && indexes.contains(&index) => Err(clash(topic, index)),
+        _ => Ok(()),
+    }
+}
+
+impl Catalog {
+    /// The topic or partition of this name, also if another node has created it a moment ago. Blocks unless the name is that
+    /// of a topic which is known here.
+    ///
+    /// # Errors
+    /// Metadata failed or cannot be understood.
+    pub fn resolve(&self, name: &str) -> Result<Option<Named>, CatalogError> {
+        match self.find(name)? {
+            Some(topic) => Ok(Some(Named { topic, partition: None })),
+            None => self.find_partition(name),
+        }
+    }
+
+    /// The partition of this name, even if a topic hides it. May block if the name has the form of a partition's.
+    ///
+    /// # Errors
+    /// Metadata failed or cannot be understood.
+    pub fn find_partition(&self, name: &str) -> Result<Option<Named>, CatalogError> {
+        let Some((topic, index)) = split_partition_name(name) else { return Ok(None) };
+        let has_it = |topic: &Arc<Topic>| topic.has_named_partition(index);
+        let found = match self.get(topic).filter(has_it) {
+            None => self.look(topic)?.filter(has_it),
+            known => known,
+        };
+        Ok(found.map(|topic| Named { topic, partition: Some(index) }))
+    }
+
+    /// Refuses a new topic that has the name of a partition, or whose partitions have the name of a topic. It asks metadata:
+    /// not all topics may be known here.
+    pub(crate) fn check_no_clash(&self, spec: &TopicSpec) -> Result<(), CatalogError> {
+        if let Some((topic, index)) = split_partition_name(&spec.name) {
+            let key = topic_key(topic);
+            if let Some(stored) = self.environment().meta.get(&key)? {
+                let record = record_at(&key, &stored)?;
+                let has_names = record.segments.is_empty() && !is_internal(topic);
+                if has_names && (index as usize) < record.partitions.len() {
+                    return Err(clash(topic, index));
+                }
+            }
+        }
+        self.check_partition_names(&spec.name, &(0..named_partitions(spec)))
+    }
+
+    /// Refuses new partitions of `topic` if another topic has the name of one.
+    pub(crate) fn check_partition_names(
+        &self,
+        topic: &str,
+        indexes: &Range<u32>,
+    ) -> Result<(), CatalogError> {
+        let prefix = format!("{topic}{SEPARATOR}");
+        let mut range = Some(KeyRange::under(Key::of("topic")).starting_at(topic_key(&prefix)));
+        // Almost always the first key shows that there is no such topic.
+        let mut limit = 1;
+        while let Some(part) = range {
+            let page = self.environment().meta.range(&part, limit)?;
+            for item in page.items {
+                match item.key.components().pop() {
+                    Some(Component::Text(name)) if name.starts_with(&prefix) => {
+                        check_other(&name, topic, indexes)?;
+                    }
+                    _ => return Ok(()),
+                }
+            }
+            range = page.next;
+            limit = PAGE_ITEMS_MAX;
+        }
+        Ok(())
+    }
+}
