@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::config::CLEANUP_POLICY;
+use crate::retention::mark_as_chosen;
 use crate::{Catalog, CatalogError, Configs, Topic, TopicId, admit, set_profile};
 
 impl Catalog {
@@ -69,8 +70,9 @@ impl Catalog {
     fn replace_configs(
         &self,
         topic: &Arc<Topic>,
-        configs: BTreeMap<String, String>,
+        mut configs: BTreeMap<String, String>,
     ) -> Result<Arc<Topic>, CatalogError> {
+        mark_as_chosen(topic, &mut configs);
         let parsed = self.check_configs(topic, &configs)?;
         let profile = parsed.profile();
         if profile != topic.configs().profile() {

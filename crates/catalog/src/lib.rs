@@ -10,10 +10,12 @@ pub mod config;
 mod configure;
 mod error;
 mod follow;
+mod hooks;
 mod load;
 mod names;
 mod record;
 mod retain;
+mod retention;
 mod segments;
 mod shards;
 mod topic;
@@ -21,7 +23,7 @@ mod topics;
 mod view;
 
 use std::collections::{BTreeMap, HashSet};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use thetis_meta::{
     Condition, Key, MetaError, Refusal, Resolved, Version, Versioned, Write, batches, resolve,
@@ -36,11 +38,13 @@ use config::PROFILE;
 pub use config::{ConfigKey, Configs, Defaults};
 pub use error::CatalogError;
 pub use follow::{Change, FOLLOWED_WITHIN};
+pub use hooks::{HookError, TopicHooks};
 use load::Loading;
 use names::{Claimed, check_name};
 pub use names::{Named, partition_name, split_partition_name};
-use record::{record_at, topic_key};
 pub use record::{Format, TopicRecord};
+use record::{record_at, topic_key};
+pub use retention::{Retention, RetentionPolicies, RetentionPolicy};
 pub use segments::{SEGMENTS_MAX, Segments, TopicSegment};
 pub use shards::{Environment, shard_key};
 use shards::{Planned, Shards};
@@ -80,6 +84,7 @@ pub struct Catalog {
     bucket: OnceLock<Bucket>,
     /// Told of what others change.
     listeners: RwLock<Vec<follow::Listener>>,
+    hooks: RwLock<Vec<Weak<dyn TopicHooks>>>,
 }
 
 impl Catalog {
@@ -119,6 +124,7 @@ impl Catalog {
             objects: None,
             bucket: OnceLock::new(),
             listeners: RwLock::default(),
+            hooks: RwLock::default(),
         })
     }
 

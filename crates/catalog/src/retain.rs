@@ -1,15 +1,16 @@
-//! Retention: how far each stream may be trimmed by its topic's age and size limits.
+//! Applies retention: trims each stream as far as its topic's age and size limits allow. Nothing else trims by age or size.
 //!
 //! Decides from frame headers alone and only ever moves a trim offset. Every entry that goes was
 //! looked at: there is no bound that could be missing. What cannot be judged stays: an entry without a
 //! timestamp goes only with a later one that is old. What time it is, the store says: a system clock that jumps ahead
 //! makes no record old.
 
+use std::sync::Arc;
+
 use thetis_stream::{ReadError, Stream, StreamError};
 use thetis_types::Offset;
 
-use crate::config::{Configs, RETENTION_BYTES, RETENTION_MS};
-use crate::{Catalog, CatalogError};
+use crate::{Catalog, CatalogError, Format, HookError, Retention, RetentionPolicies, Topic};
 
 /// Entries judged at a time.
 const PAGE_ENTRIES: usize = 1_024;
@@ -27,14 +28,11 @@ struct Limits {
 }
 
 impl Limits {
-    fn of(configs: &Configs, now_ms: i64) -> Option<Limits> {
-        let age_ms = configs.number(RETENTION_MS);
-        let limits = Limits {
-            keep_from_ms: (age_ms >= 0).then(|| now_ms.saturating_sub(age_ms)),
-            keep_bytes: u64::try_from(configs.number(RETENTION_BYTES)).ok(),
-        };
-        let limited = limits.keep_from_ms.is_some() || limits.keep_bytes.is_some();
-        (configs.cleans_by("delete") && limited).then_some(limits)
+    fn of(retention: Retention, now_ms: i64) -> Limits {
+        Limits {
+            keep_from_ms: retention.age_ms.map(|age_ms| now_ms.saturating_sub_unsigned(age_ms)),
+            keep_bytes: retention.bytes,
+        }
     }
 
     /// Whether an entry goes, with `bytes_after` bytes remaining without it.
@@ -54,41 +52,78 @@ impl Catalog {
     /// [`Catalog::retain`] for the topics that set limits of their own; those that take the
     /// defaults keep everything.
     pub fn retain_chosen(&self) -> usize {
-        let chooses = |key: &str| key == RETENTION_MS || key == RETENTION_BYTES;
-        self.retain_where(|configs| configs.set().keys().any(|key| chooses(key)))
+        self.retain_where(Topic::sets_retention)
     }
 
-    fn retain_where(&self, applies: impl Fn(&Configs) -> bool) -> usize {
+    fn retain_where(&self, applies: impl Fn(&Topic) -> bool) -> usize {
         for store in self.stores() {
             store.delete_abandoned();
             store.keep_calendar();
         }
-        let mut trimmed = 0;
-        for topic in self.list().into_iter().filter(|topic| applies(topic.configs())) {
-            for stream in topic.here() {
-                let Some(limits) = Limits::of(topic.configs(), stream.believed_ms()) else { break };
-                match retain(stream, limits) {
-                    Ok(cut) => trimmed += usize::from(cut),
-                    Err(error) => {
-                        tracing::warn!(topic = topic.name, stream = %stream.id(), %error, "not trimmed by retention");
-                    }
-                }
-            }
-            if let Err(error) = self.drop_trimmed(&topic) {
+        let mut topics = self.list();
+        topics.retain(|topic| applies(topic));
+        let trimmed = self.trim_all(&topics).unwrap_or_else(|error| {
+            tracing::warn!(%error, "retention policies cannot be read, so nothing is trimmed");
+            0
+        });
+        for topic in &topics {
+            if let Err(error) = self.drop_trimmed(topic) {
                 tracing::debug!(topic = topic.name, %error, "trimmed segments stay for now");
             }
         }
         trimmed
     }
+
+    fn trim_all(&self, topics: &[Arc<Topic>]) -> Result<usize, HookError> {
+        let has_records = |stream: &&Stream| stream.trim_offset() < stream.committed_end();
+        if !topics.iter().any(|topic| topic.here().any(|stream| has_records(&stream))) {
+            return Ok(0);
+        }
+        // SUBTLE: read after the topics. A protocol protects the backlog before it shortens the settings.
+        let hooks = self.hooks();
+        let policies = hooks.iter().find_map(|it| it.retention().transpose()).transpose()?;
+        let mut trimmed = 0;
+        for topic in topics {
+            let policy = policies.as_ref().map(|it| it.of(topic)).unwrap_or_default();
+            let retention = topic.retention(&policy);
+            // Without the Pulsar server, nobody here knows its policies and subscriptions.
+            let is_unknown = policies.is_none() && topic.format == Format::Pulsar;
+            if retention == Retention::FOREVER || is_unknown {
+                continue;
+            }
+            let backlogs = policies.as_deref().filter(|_| topic.keeps_backlog(&policy));
+            for stream in topic.here().filter(has_records) {
+                match trim(stream, retention, backlogs) {
+                    Ok(is_cut) => trimmed += usize::from(is_cut),
+                    Err(error) => {
+                        tracing::warn!(topic = topic.name, stream = %stream.id(), %error, "not trimmed by retention");
+                    }
+                }
+            }
+        }
+        Ok(trimmed)
+    }
 }
 
-fn retain(stream: &Stream, limits: Limits) -> Result<bool, CatalogError> {
-    let start = stream.trim_offset();
+/// Trims what is beyond `retention` and in none of the `backlogs`; returns whether that was anything.
+fn trim(
+    stream: &Stream,
+    retention: Retention,
+    backlogs: Option<&dyn RetentionPolicies>,
+) -> Result<bool, HookError> {
     let end = stream.committed_end();
+    let needed = backlogs.map(|it| it.backlog_from(stream)).transpose()?.flatten();
+    let limits = Limits::of(retention, stream.believed_ms());
+    Ok(retain(stream, limits, needed.map_or(end, |needed| needed.min(end)))?)
+}
+
+/// Trims what `limits` let go of the entries below `end`.
+fn retain(stream: &Stream, limits: Limits, end: Offset) -> Result<bool, CatalogError> {
+    let start = stream.trim_offset();
     if start >= end {
         return Ok(false);
     }
-    let mut cut = behind_undated(stream, start, limits).map_err(StreamError::from)?;
+    let mut cut = behind_undated(stream, start, limits).map_err(StreamError::from)?.min(end);
     let mut bytes = match limits.keep_bytes {
         Some(_) => stream.bytes_between(cut, Offset(u64::MAX)).map_err(StreamError::from)?,
         None => 0,
@@ -151,14 +186,9 @@ mod tests {
 
     #[test]
     fn a_clock_before_1970_and_an_endless_age_keep_everything() {
-        let configs = |ms: &str| {
-            let set = [("retention.ms".to_string(), ms.to_string())].into();
-            Configs::parse(&set, &crate::Defaults::default()).unwrap()
-        };
-        assert!(Limits::of(&configs("-1"), 5).is_none());
-        let early = Limits::of(&configs("604800000"), -5).unwrap();
+        let early = Limits::of(Retention::of(604_800_000, -1), -5);
         assert!(!early.lets_go(0, 0));
-        let longest = Limits::of(&configs("9223372036854775807"), i64::MIN).unwrap();
+        let longest = Limits::of(Retention::of(i64::MAX, -1), i64::MIN);
         assert!(!longest.lets_go(0, 0));
     }
 }

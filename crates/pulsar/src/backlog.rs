@@ -1,4 +1,4 @@
-//! Policies that limit how long messages stay: time to live, backlog quotas and retention. `upkeep` applies them at intervals.
+//! Policies that limit backlogs: time to live and backlog quotas. `upkeep` applies them at intervals.
 
 use std::sync::Arc;
 
@@ -38,20 +38,6 @@ fn smaller_than(stream: &Stream, bytes: i64) -> Result<Offset, Refused> {
         }
     }
     Ok(low)
-}
-
-/// The first message that is kept although it is acknowledged. `default_ms` counts without a policy. Blocks.
-pub(crate) fn retained_from(
-    stream: &Stream,
-    policies: &Policies,
-    default_ms: i64,
-) -> Result<Offset, Refused> {
-    let Some(retention) = policies.get("retention") else {
-        return younger_than(stream, default_ms);
-    };
-    let limit = |field, unit| number(&retention[field]).unwrap_or(-1).saturating_mul(unit);
-    let by_age = younger_than(stream, limit("retentionTimeInMinutes", 60_000))?;
-    Ok(by_age.max(smaller_than(stream, limit("retentionSizeInMB", 1 << 20))?))
 }
 
 /// Whether the policies limit what subscriptions have not acknowledged.

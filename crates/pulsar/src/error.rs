@@ -10,7 +10,8 @@ use thetis_types::{ErrorKind, Outcome};
 use crate::wire::ServerError;
 
 /// A refusal.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{message}")]
 pub(crate) struct Refused {
     pub(crate) error: ServerError,
     pub(crate) message: String,

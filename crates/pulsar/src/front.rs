@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use thetis_access::{Access, Caller, Operation, Resource, TokenSecret};
-use thetis_catalog::config::{DURABILITY, PARTITIONED, RETENTION_MS};
+use thetis_catalog::config::{DURABILITY, PARTITIONED};
 use thetis_catalog::{Catalog, CatalogError, Configs, Format, Named, Partitions, Topic, TopicSpec};
 use thetis_committed::Committed;
 use thetis_cursor::Cursors;
@@ -78,6 +78,7 @@ impl Front {
             partitions: Mutex::default(),
             next_number: AtomicU64::new(1),
         });
+        front.catalog.register(Arc::<Front>::downgrade(&front));
         if front.catalog.is_clustered() {
             front.follow_catalog();
         }
@@ -157,7 +158,8 @@ impl Front {
 
     /// Takes over what other nodes have just done to a topic.
     pub(crate) fn refresh(&self, name: &TopicName) -> Result<(), Refused> {
-        let look = |name: &TopicName| tokio::task::block_in_place(|| self.catalog.look(&name.stored()));
+        let look =
+            |name: &TopicName| tokio::task::block_in_place(|| self.catalog.look(&name.stored()));
         if look(name)?.is_none()
             && let Some((topic, _)) = name.partition()
         {
@@ -283,8 +285,7 @@ impl Front {
         Ok(())
     }
 
-    /// Makes a topic, with partitions or as one; none if there is one of the name. What is not acknowledged is kept,
-    /// however old it is.
+    /// Makes a topic, with partitions or as one; none if there is one of the name.
     pub(crate) fn create(
         &self,
         name: &TopicName,
@@ -292,7 +293,7 @@ impl Front {
     ) -> Result<Option<Arc<Topic>>, Refused> {
         self.check_namespace(name)?;
         self.check_room(name, partitions.unwrap_or(1))?;
-        let mut configs = vec![(RETENTION_MS.to_owned(), "-1".to_owned())];
+        let mut configs = Vec::new();
         if !name.is_persistent {
             configs.push((DURABILITY.to_owned(), "memory".to_owned()));
         }
@@ -427,7 +428,8 @@ impl Front {
         if caller.may(operation, Resource::Topic, topic) {
             return Ok(());
         }
-        let message = format!("{} lacks the right to {operation:?} for {topic}", caller.principal());
+        let message =
+            format!("{} lacks the right to {operation:?} for {topic}", caller.principal());
         Err(Refused::new(ServerError::AuthorizationError, message))
     }
 }

@@ -1,11 +1,9 @@
-//! What the front does at intervals: forgets partitions and transactions that are gone, keeps the logs of cursors short,
-//! limits backlogs, and trims topics of its own as far as every subscription has finished with them.
+//! Maintenance at intervals: forgets partitions and transactions that are gone, keeps the logs of cursors short, and limits
+//! backlogs. The catalog trims.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use thetis_catalog::config::RETENTION_MS;
-use thetis_catalog::{Configs, Format, Topic};
+use thetis_catalog::Topic;
 use thetis_cursor::RANGES_MAX;
 use thetis_types::measure::Samples;
 
@@ -15,15 +13,12 @@ use crate::front::Front;
 use crate::names::TopicName;
 use crate::policies::{Kind, Policies, merged};
 
-/// The retention of topics that were made here: age alone deletes nothing.
-const ENDLESS: &str = "-1";
-
 impl Front {
     /// Does all of it. Blocks: it is for tokio's blocking threads.
     pub fn keep_up(self: &Arc<Self>) {
         self.let_go();
         if let Err(refused) = self.apply_policies() {
-            tracing::warn!(why = refused.message, "acknowledged messages are kept for now");
+            tracing::warn!(why = refused.message, "backlogs are not limited for now");
         }
         let place_of =
             |topic: &str| TopicName::parse(topic).map_or(Ok(None), |name| self.place_of(&name));
@@ -52,8 +47,6 @@ impl Front {
     }
 
     fn apply_policies(self: &Arc<Self>) -> Result<(), Refused> {
-        let kept_ms =
-            Configs::parse(&BTreeMap::new(), self.catalog.defaults())?.number(RETENTION_MS);
         let mut of_topics = self.all_policies(Kind::Topic)?;
         let of_namespaces = self.all_policies(Kind::Namespace)?;
         for topic in self.catalog.list().iter().filter(|topic| Front::serves(topic)) {
@@ -62,7 +55,7 @@ impl Front {
                 of_topics.remove(&name.to_string()),
                 of_namespaces.get(&name.namespace).cloned(),
             );
-            if let Err(refused) = self.apply(topic, &name, &policies, kept_ms) {
+            if let Err(refused) = self.apply(topic, &name, &policies) {
                 tracing::warn!(
                     topic = topic.name,
                     why = refused.message,
@@ -78,28 +71,26 @@ impl Front {
         topic: &Topic,
         name: &TopicName,
         policies: &Policies,
-        kept_ms: i64,
     ) -> Result<(), Refused> {
-        let is_own = topic.format == Format::Pulsar && topic.configs().get(RETENTION_MS) == ENDLESS;
+        if !backlog::is_limited(policies) {
+            return Ok(());
+        }
         for (index, place) in (0..).zip(&topic.partitions) {
             let Some(stream) = place.here().filter(|it| it.trim_offset() < it.committed_end())
             else {
                 continue;
             };
-            let needed = || self.cursors_of(stream).map(|it| it.needed_from(stream.id()));
-            if backlog::is_limited(policies) && needed()?.is_some() {
-                let name = match Front::partition_count(topic) {
-                    0 => name.clone(),
-                    _ => name.with_partition(index),
-                };
-                backlog::enforce(&self.partition(&name, false)?, policies)?;
+            if self.cursors_of(stream)?.needed_from(stream.id()).is_none() {
+                continue;
             }
-            if is_own {
-                let retained = backlog::retained_from(stream, policies, kept_ms)?;
-                let cut = needed()?.map_or(retained, |needed| needed.min(retained));
-                if cut > stream.trim_offset() {
-                    stream.trim(cut)?;
-                }
+            let name = match Front::partition_count(topic) {
+                0 => name.clone(),
+                _ => name.with_partition(index),
+            };
+            let partition = self.partition(&name, false)?;
+            // Otherwise a topic hides the partition, and has policies of its own.
+            if partition.topic == topic.name {
+                backlog::enforce(&partition, policies)?;
             }
         }
         Ok(())

@@ -2,6 +2,7 @@
 
 use axum::http::Method;
 use serde_json::{Map, Value, json};
+use thetis_catalog::Topic;
 
 use super::{Answer, Answered, Asked, Failure};
 use crate::front::Front;
@@ -106,6 +107,28 @@ fn name_of(path: &[&str], asked: &Asked<'_>) -> String {
         }
         _ => path.join("/"),
     }
+}
+
+/// The retention of a topic, which all protocols share.
+pub(super) fn retention(
+    front: &Front,
+    topic: &Topic,
+    name: &TopicName,
+    asked: &Asked<'_>,
+) -> Answered {
+    match asked.method {
+        Method::GET => {
+            let policy = front.retention_of(topic, name, asked.says("applied"))?;
+            return Ok(policy.map_or(Answer::Done, Answer::Is));
+        }
+        Method::POST | Method::PUT => {
+            let policy: Policies = asked.read()?;
+            front.set_retention(topic, name, Some(&policy.into()))?;
+        }
+        Method::DELETE => front.set_retention(topic, name, None)?,
+        _ => return Err(Failure::nothing()),
+    }
+    Ok(Answer::Done)
 }
 
 pub(super) fn policy(front: &Front, kind: Kind, of: &str, asked: &Asked<'_>) -> Answered {

@@ -15,6 +15,7 @@ use crate::front::Front;
 use crate::names::TopicName;
 use crate::permissions::{Grants, Scope};
 use crate::policies::Kind;
+use crate::retention::RETENTION;
 
 /// Parts of a path that name a topic: domain, tenant, namespace and its own name.
 const NAME_PARTS: usize = 4;
@@ -48,12 +49,21 @@ pub(super) async fn act(front: &Arc<Front>, caller: &Caller, asked: Asked<'_>) -
         (&Method::POST, ["createMissedPartitions"]) => each(front, &name).map(|_| Answer::Done),
         (_, ["permissions", role @ ..]) => {
             let inherited = Scope::namespace(&name.namespace);
-            permissions::act(front, &Scope::topic(&front.topic_of(&name)?)?, Some(&inherited), role, &asked)
+            permissions::act(
+                front,
+                &Scope::topic(&front.topic_of(&name)?)?,
+                Some(&inherited),
+                role,
+                &asked,
+            )
         }
         (_, [first, ..]) if policies::is_policy(first) => {
-            let topic = front.topic_of(&name)?;
-            front.topic(&topic)?.ok_or_else(|| Refused::topic(&name))?;
-            policies::policy(front, Kind::Topic, &topic.to_string(), &asked)
+            let name = front.topic_of(&name)?;
+            let topic = front.topic(&name)?.ok_or_else(|| Refused::topic(&name))?;
+            match rest {
+                [RETENTION] => policies::retention(front, &topic, &name, &asked),
+                _ => policies::policy(front, Kind::Topic, &name.to_string(), &asked),
+            }
         }
         _ => of_partitions(front, &name, &asked).await,
     }
@@ -205,7 +215,8 @@ async fn grow(front: &Arc<Front>, name: &TopicName, total: u32) -> Answered {
     front.check_room(name, total)?;
     let have = front.topic(name)?.ok_or_else(|| Refused::topic(name))?.partition_count();
     let first =
-        gather(front, before.first().unwrap_or(name), &Asked::plain(Method::GET, &["stats"])).await?;
+        gather(front, before.first().unwrap_or(name), &Asked::plain(Method::GET, &["stats"]))
+            .await?;
     // With the same number, it completes a request that failed halfway.
     if total != have {
         block_in_place(|| front.catalog.add_partitions(&name.stored(), total))

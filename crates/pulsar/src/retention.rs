@@ -1,0 +1,126 @@
+//! Pulsar's retention policies in the catalog's terms. A topic's policy is its settings `retention.ms` and `retention.bytes`;
+//! the catalog combines them with the namespace's policy and trims.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+use thetis_catalog::config::{RETENTION_BYTES, RETENTION_MS};
+use thetis_catalog::{HookError, Retention, RetentionPolicies, RetentionPolicy, Topic};
+use thetis_stream::Stream;
+use thetis_types::Offset;
+use tokio::task::block_in_place;
+
+use crate::error::Refused;
+use crate::front::Front;
+use crate::names::TopicName;
+use crate::policies::{Kind, Policies, number};
+
+/// The name of the policy.
+pub(crate) const RETENTION: &str = "retention";
+
+/// The policy as it was last put into the topic's settings. One that differs from this was stored by an earlier release.
+const IN_SETTINGS: &str = "retentionInSettings";
+
+const MINUTES: &str = "retentionTimeInMinutes";
+const MEGABYTES: &str = "retentionSizeInMB";
+const MINUTE_MS: u32 = 60_000;
+const MEGABYTE_BYTES: u32 = 1 << 20;
+
+/// The age in milliseconds and the bytes that a policy names; -1 for no limit.
+fn limits(policy: &Value) -> [i64; 2] {
+    [(MINUTES, MINUTE_MS), (MEGABYTES, MEGABYTE_BYTES)].map(|(field, unit)| {
+        number(&policy[field]).unwrap_or(-1).saturating_mul(unit.into()).max(-1)
+    })
+}
+
+fn parse(policy: &Value) -> Retention {
+    let [age_ms, bytes] = limits(policy);
+    Retention::of(age_ms, bytes)
+}
+
+fn policy_of(topic: Option<&Policies>, namespace: Option<&Policies>) -> RetentionPolicy {
+    let own = topic.and_then(|it| it.get(RETENTION));
+    let in_settings = topic.and_then(|it| it.get(IN_SETTINGS));
+    RetentionPolicy {
+        of_topic: own.filter(|_| own != in_settings).map(parse),
+        of_namespace: namespace.and_then(|it| it.get(RETENTION)).map(parse),
+        keeps_backlog: own.or(in_settings).is_some(),
+    }
+}
+
+/// The policies of all topics and namespaces.
+pub(crate) struct AllPolicies<'a> {
+    front: &'a Front,
+    of_topics: BTreeMap<String, Policies>,
+    of_namespaces: BTreeMap<String, Policies>,
+}
+
+impl AllPolicies<'_> {
+    /// Blocks.
+    pub(crate) fn read(front: &Front) -> Result<AllPolicies<'_>, Refused> {
+        Ok(AllPolicies {
+            front,
+            of_topics: front.all_policies(Kind::Topic)?,
+            of_namespaces: front.all_policies(Kind::Namespace)?,
+        })
+    }
+}
+
+impl RetentionPolicies for AllPolicies<'_> {
+    fn of(&self, topic: &Topic) -> RetentionPolicy {
+        let has_any = !self.of_topics.is_empty() || !self.of_namespaces.is_empty();
+        let name = (has_any && Front::serves(topic)).then(|| TopicName::of_stored(&topic.name));
+        let Some(name) = name.flatten() else { return RetentionPolicy::default() };
+        policy_of(self.of_topics.get(&name.to_string()), self.of_namespaces.get(&name.namespace))
+    }
+
+    fn backlog_from(&self, stream: &Stream) -> Result<Option<Offset>, HookError> {
+        Ok(self.front.cursors_of(stream)?.needed_from(stream.id()))
+    }
+}
+
+impl Front {
+    /// The retention of a topic as a policy, rounded up; none if it has none of its own. With `inherits`, also if only its
+    /// namespace has one.
+    pub(crate) fn retention_of(
+        &self,
+        topic: &Topic,
+        name: &TopicName,
+        inherits: bool,
+    ) -> Result<Option<Value>, Refused> {
+        let policy = policy_of(
+            self.policies(Kind::Topic, &name.to_string())?.as_ref(),
+            self.policies(Kind::Namespace, &name.namespace)?.as_ref(),
+        );
+        let is_own = topic.sets_retention() || policy.of_topic.is_some();
+        let is_shown = is_own || (inherits && policy.of_namespace.is_some());
+        let Retention { age_ms, bytes } = topic.retention(&policy);
+        let shown = |limit: Option<u64>, unit: u32| {
+            limit.map_or(json!(-1), |limit| json!(limit.div_ceil(unit.into())))
+        };
+        Ok(is_shown.then(
+            || json!({ MINUTES: shown(age_ms, MINUTE_MS), MEGABYTES: shown(bytes, MEGABYTE_BYTES) }),
+        ))
+    }
+
+    /// Sets the retention of a topic, or removes it.
+    pub(crate) fn set_retention(
+        &self,
+        topic: &Topic,
+        name: &TopicName,
+        policy: Option<&Value>,
+    ) -> Result<(), Refused> {
+        // First, so that the backlog is protected before a short retention counts.
+        self.change_policies(Kind::Topic, &name.to_string(), |all| match policy {
+            Some(policy) => {
+                all.extend([RETENTION, IN_SETTINGS].map(|it| (it.into(), policy.clone())))
+            }
+            None => drop(all.remove(RETENTION)),
+        })?;
+        let values = policy.map(|policy| limits(policy).map(|limit| limit.to_string()));
+        let value = |index: usize| values.as_ref().map(|values| values[index].as_str());
+        let changes = [(RETENTION_MS, value(0)), (RETENTION_BYTES, value(1))];
+        block_in_place(|| self.catalog.change_configs(topic.id, &changes))?;
+        Ok(())
+    }
+}

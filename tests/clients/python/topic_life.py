@@ -1,0 +1,194 @@
+"""The life of a topic through several protocols, one case in each function. Fails by an assertion.
+
+    topic_life.py CASE PULSAR_ADDRESS HTTP_ADDRESS KAFKA_ADDRESS TEXT_ADDRESS"""
+
+import base64
+import hmac
+import json
+import logging
+import socket
+import sys
+import time
+from functools import partial
+
+import pulsar
+from confluent_kafka import KafkaException, Producer, TopicPartition
+from confluent_kafka.admin import (
+    AdminClient,
+    AlterConfigOpType,
+    ConfigEntry,
+    ConfigResource,
+    NewPartitions,
+    NewTopic,
+    OffsetSpec,
+)
+
+import pulsar_wire as wire
+from pulsar_wire import PATIENCE_S, outcome
+
+AUTHORIZATION = 4
+FOREVER = {"retentionTimeInMinutes": -1, "retentionSizeInMB": -1}
+
+case, address, http, bootstrap, text_address = sys.argv[1:]
+producer, consumer = partial(wire.Producer, address), partial(wire.Consumer, address)
+admin = partial(wire.admin, http)
+kafka = AdminClient({"bootstrap.servers": bootstrap})
+logging.getLogger("pulsar").disabled = True
+
+
+def same(found, expected):
+    assert found == expected, f"{found!r:.500} instead of {expected!r:.500}"
+
+
+def eventually(holds):
+    deadline = time.monotonic() + PATIENCE_S
+    while not holds():
+        assert time.monotonic() < deadline, "waited in vain"
+        time.sleep(0.05)
+
+
+def done(method, path, body=None, **named):
+    status, response = admin(method, path, body, **named)
+    assert status < 300, f"{method} {path}: {status}"
+    return response
+
+
+def result(futures):
+    (future,) = futures.values()
+    return future.result(PATIENCE_S)
+
+
+def is_refused(futures):
+    try:
+        result(futures)
+    except KafkaException as error:
+        return "both a topic and partition" in str(error)
+    return False
+
+
+def text(command):
+    host, port = text_address.split(":")
+    with socket.create_connection((host, int(port)), PATIENCE_S) as connection:
+        connection.sendall(len(command).to_bytes(4, "little") + command.encode())
+        replies = connection.makefile("rb")
+        return replies.read(int.from_bytes(replies.read(4), "little")).decode()
+
+
+def create(topic, partitions=1, config=None):
+    return kafka.create_topics([NewTopic(topic, partitions, config=config or {})])
+
+
+def configure(topic, name, value):
+    change = ConfigEntry(name, value, incremental_operation=AlterConfigOpType.SET)
+    result(kafka.incremental_alter_configs([ConfigResource("topic", topic, incremental_configs=[change])]))
+
+
+def count(topic, partition=0):
+    ends = [OffsetSpec.earliest(), OffsetSpec.latest()]
+    first, end = (result(kafka.list_offsets({TopicPartition(topic, partition): it})).offset for it in ends)
+    return end - first
+
+
+def fill(topic, partition=0):
+    writer = Producer({"bootstrap.servers": bootstrap})
+    writer.produce(topic, b"value", b"key", partition, timestamp=1_000)
+    same(writer.flush(PATIENCE_S), 0)
+
+
+def real_client():
+    return pulsar.Client(f"pulsar://{address}", logger=logging.getLogger("pulsar"))
+
+
+def one_name():
+    done("PUT", "pay/partitions", 2)
+    assert text("REGISTER pay-partition-0").startswith("ERR")
+    assert is_refused(create("pay-partition-1"))
+    same(admin("PUT", "pay-partition-1")[0], 400)
+    client = real_client()
+    writer = client.create_producer("pay", batching_enabled=False)
+    for _ in range(10):
+        writer.send(b"card")
+    same(count("pay", 0) + count("pay", 1), 10)
+
+    # The other order.
+    client.create_producer("bills-partition-1").send(b"apart")
+    client.close()
+    assert is_refused(create("bills", 2))
+    same(admin("PUT", "bills/partitions", 2)[0], 400)
+    result(create("bills", 1))
+    assert is_refused(kafka.create_partitions([NewPartitions("bills", 2)]))
+
+    # A client that reconnects to a deleted topic does not take its name.
+    done("DELETE", "pay/partitions?force=true")
+    assert outcome(producer, "pay-partition-0") != "ok"
+    done("PUT", "pay/partitions", 2)
+
+
+def token(user):
+    """The server's secret is 32 times the letter s."""
+    def part(data):
+        return base64.urlsafe_b64encode(data).rstrip(b"=")
+
+    signed = b".".join(part(json.dumps(it).encode()) for it in ({"alg": "HS256"}, {"sub": user}))
+    return {"token": (signed + b"." + part(hmac.digest(b"s" * 32, signed, "sha256"))).decode()}
+
+
+def rights():
+    root, bob, eve = token("root"), token("bob"), token("eve")
+    done("PUT", "orders/partitions", 2, **root)
+    done("POST", "orders/permissions/bob", ["produce", "consume"], **root)
+    for apart in ("orders-partition-7", "orders-partition-01"):
+        done("PUT", apart, **root)
+        done("POST", f"{apart}/permissions/eve", ["produce"], **root)
+        same([outcome(it, apart, **bob) for it in (producer, consumer)], [AUTHORIZATION] * 2)
+        same([admin("GET", f"{apart}/{it}", **bob)[0] for it in ("examinemessage", "stats")], [403, 403])
+        same(outcome(producer, apart, **eve), "ok")
+    same([outcome(producer, "orders-partition-1", **it) for it in (bob, eve)], ["ok", AUTHORIZATION])
+
+
+def await_retention(name):
+    """Returns when retention has run, and has judged all records that were written before."""
+    result(create(name, config={"retention.ms": "1"}))
+    for _ in range(2):
+        fill(name)
+        eventually(lambda: count(name) == 0)
+
+
+def one_retention():
+    """The server's default retention is an hour, and records are from 1970."""
+    for topic in ("ms", "compact", "plain", "backlog"):
+        producer(topic)
+    configure("ms", "retention.ms", "-1")
+    configure("compact", "cleanup.policy", "compact")
+    done("PUT", "backlog/subscription/s")
+    for topic in ("policy", "short"):
+        result(create(topic))
+    done("POST", "policy/retention", FOREVER)
+    done("PUT", "short/subscription/s")
+    done("POST", "short/retention", {"retentionTimeInMinutes": 0, "retentionSizeInMB": 0})
+    kept = ["ms", "compact", "backlog", "policy", "short"]
+    for topic in [*kept, "plain"]:
+        fill(topic)
+    await_retention("first")
+    same([count(it) for it in [*kept, "plain"]], [1, 1, 1, 1, 1, 0])
+
+    # Each protocol shows what the other has set, and the last change counts.
+    same(done("GET", "ms/retention"), FOREVER)
+    same(result(kafka.describe_configs([ConfigResource("topic", "policy")]))["retention.ms"].value, "-1")
+    configure("policy", "retention.ms", "1")
+    same(done("GET", "policy/retention")["retentionTimeInMinutes"], 1)
+    eventually(lambda: count("policy") == 0)
+
+    # A namespace keeps the records of Kafka's topics, and does not take those of a topic that has chosen.
+    done("POST", "/namespaces/public/default/retention", FOREVER)
+    result(create("inherits"))
+    await_retention("second")
+    fill("inherits")
+    await_retention("third")
+    same(count("inherits"), 1)
+    done("POST", "/namespaces/public/default/retention", {"retentionTimeInMinutes": 0, "retentionSizeInMB": 0})
+    await_retention("fourth")
+    same([count("ms"), count("inherits")], [1, 0])
+
+
+globals()[case]()
