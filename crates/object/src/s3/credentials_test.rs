@@ -43,6 +43,8 @@ fn half_of_a_way_is_told_and_not_replaced_by_another() {
 
 #[test]
 fn each_way_has_its_provider() {
+    // As `Client::new` does. Fails where another test was first, which is as good.
+    let _installed = rustls::crypto::ring::default_provider().install_default();
     let home = tempfile::tempdir().unwrap();
     let file = home.path().join(".aws/credentials");
     std::fs::create_dir(home.path().join(".aws")).unwrap();
