@@ -48,6 +48,7 @@ fn kill_after_a_while(server: &mut Server, dice: &mut Dice) {
 }
 
 #[test]
+#[ignore = "ci: java"]
 fn streams_count_each_word_once() {
     const TEST: &str = "apache::streams_count_each_word_once";
     const LINES: usize = 100;
@@ -187,6 +188,7 @@ fn change_offsets(rest: &str, from: &Path, to: &Path) {
 }
 
 #[test]
+#[ignore = "ci: java"]
 fn connect_copies_each_line_once() {
     const TEST: &str = "apache::connect_copies_each_line_once";
     const LINES: usize = 200;
@@ -239,6 +241,7 @@ fn connect_copies_each_line_once() {
 /// Topics with settings and records, users, and offsets of groups: from Thetis to Apache Kafka and from there to another
 /// Thetis.
 #[test]
+#[ignore = "ci: java"]
 fn all_is_carried_both_ways() {
     const TEST: &str = "apache::all_is_carried_both_ways";
     reproduce(TEST);

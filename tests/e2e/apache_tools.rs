@@ -12,6 +12,7 @@ const SHARES: &str = "consumer.group.ShareGroupCommand";
 const REASSIGN: &str = "reassign.ReassignPartitionsCommand";
 
 #[test]
+#[ignore = "ci: java"]
 fn every_tool_does_its_work() {
     const TEST: &str = "apache_tools::every_tool_does_its_work";
     reproduce(TEST);

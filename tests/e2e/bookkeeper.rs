@@ -71,6 +71,7 @@ fn await_progress(nodes: &[&Server], writers: &[Writer]) {
 }
 
 #[test]
+#[ignore = "ci: bookkeeper, etcd, s3"]
 fn five_profiles_outlast_a_bookie_a_node_and_etcd() {
     let test = "bookkeeper::five_profiles_outlast_a_bookie_a_node_and_etcd";
     reproduce(test);
@@ -158,6 +159,7 @@ fn answers_wait_for_their_steps(node: &Server, objects: &S3Server, bookies: &Boo
 }
 
 #[test]
+#[ignore = "ci: bookkeeper, s3"]
 fn one_node_is_killed_changes_profiles_and_gives_ledgers_back() {
     let test = "bookkeeper::one_node_is_killed_changes_profiles_and_gives_ledgers_back";
     reproduce(test);

@@ -167,8 +167,9 @@ fn no_acknowledged_record_is_lost_with_a_node() {
     text.check(nodes[0].text());
 }
 
-/// What an upgrade does. `tests/README.md` says how to begin it with an earlier release.
+/// What an upgrade does, with one version. `upgrade.rs` begins with the last release.
 #[test]
+#[ignore = "ci: slow"]
 fn nodes_are_restarted_one_after_the_other_under_load() {
     let test = "cluster::nodes_are_restarted_one_after_the_other_under_load";
     reproduce(test);

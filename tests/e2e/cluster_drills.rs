@@ -26,6 +26,7 @@ pub(crate) fn await_health(admin: &str, words: &str) {
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn commands_move_shards_and_health_names_what_is_missing() {
     let test = "cluster_drills::commands_move_shards_and_health_names_what_is_missing";
     reproduce(test);
@@ -66,6 +67,7 @@ fn commands_move_shards_and_health_names_what_is_missing() {
 
 /// All start at once, as in the README. The disk of one fills to its last byte.
 #[test]
+#[ignore = "ci: root, alone"]
 fn a_full_disk_of_one_node_loses_nothing() {
     let test = "cluster_drills::a_full_disk_of_one_node_loses_nothing";
     reproduce(test);

@@ -9,6 +9,7 @@ use crate::cluster::{Writer, await_copies, await_takeover};
 use crate::profiles::PROFILES;
 
 #[test]
+#[ignore = "ci: s3"]
 fn no_acknowledged_record_is_lost_with_an_owner() {
     let test = "cluster_objects::no_acknowledged_record_is_lost_with_an_owner";
     reproduce(test);

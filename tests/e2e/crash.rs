@@ -19,6 +19,7 @@ const LOSSES: u64 = 3;
 const LOAD_MS: std::ops::Range<u64> = 5..400;
 
 #[test]
+#[ignore = "ci: slow"]
 fn killed_under_load() {
     let test = "crash::killed_under_load";
     reproduce(test);
@@ -53,6 +54,7 @@ fn killed_under_load() {
 /// The machine is lost under load, several times: each time an empty one is made the same from the bucket
 /// alone, and the producers go on.
 #[test]
+#[ignore = "ci: s3"]
 fn machine_lost_under_load() {
     let test = "crash::machine_lost_under_load";
     reproduce(test);

@@ -29,6 +29,7 @@ const HEALTH_WAIT: Duration = Duration::from_secs(30);
 /// `THETIS_E2E_DEVICE_ERRORS` tries every request up to that number, and ends earlier where a whole load needs
 /// fewer.
 #[test]
+#[ignore = "ci: root, alone"]
 fn whatever_request_fails_nothing_acknowledged_is_lost() {
     const TEST: &str = "device_errors::whatever_request_fails_nothing_acknowledged_is_lost";
     reproduce(TEST);
@@ -91,6 +92,7 @@ fn whatever_request_fails_nothing_acknowledged_is_lost() {
 /// After one failed flush every producer is refused, `/health` and the log name it, and a start on a device that
 /// works finds everything acknowledged before.
 #[test]
+#[ignore = "ci: root, alone"]
 fn a_failed_flush_is_said_and_never_acknowledged_over() {
     const TEST: &str = "device_errors::a_failed_flush_is_said_and_never_acknowledged_over";
     reproduce(TEST);

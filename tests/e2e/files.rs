@@ -18,24 +18,28 @@ const PARTITIONS: i32 = 8;
 const CHUNKS: u64 = 1454;
 
 #[test]
+#[ignore = "ci: slow"]
 fn confluent_gzip() {
     reproduce("files::confluent_gzip");
     confluent("gzip");
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn confluent_snappy() {
     reproduce("files::confluent_snappy");
     confluent("snappy");
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn confluent_lz4() {
     reproduce("files::confluent_lz4");
     confluent("lz4");
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn confluent_zstd() {
     reproduce("files::confluent_zstd");
     confluent("zstd");
@@ -66,12 +70,14 @@ fn confluent(codec: &str) {
 }
 
 #[test]
+#[ignore = "ci: node"]
 fn kafkajs_uncompressed() {
     reproduce("files::kafkajs_uncompressed");
     kafkajs("none");
 }
 
 #[test]
+#[ignore = "ci: node"]
 fn kafkajs_gzip() {
     reproduce("files::kafkajs_gzip");
     kafkajs("gzip");
@@ -107,6 +113,7 @@ fn carry(server: &mut Server, mut producer: Driver) {
 /// kcat is built on a librdkafka of 2023. It sends whole files as messages, one partition each; its
 /// producer is not told to be idempotent, so the server is not killed under it but between.
 #[test]
+#[ignore = "ci: kcat"]
 fn kcat_zstd() {
     reproduce("files::kcat_zstd");
     let mut server = Server::start();

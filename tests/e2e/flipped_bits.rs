@@ -204,6 +204,7 @@ fn read_topic(
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn nothing_wrong_is_served() {
     const TEST: &str = "flipped_bits::nothing_wrong_is_served";
     reproduce(TEST);

@@ -61,6 +61,7 @@ impl Drop for Mount {
 /// a restart while full; topics can be deleted; writes come back without a restart once there is space.
 /// <https://github.com/apache/bookkeeper/pull/4640>
 #[test]
+#[ignore = "ci: root, alone"]
 fn o24_writes_come_back() {
     let test = "full_disk::o24_writes_come_back";
     reproduce(test);
@@ -102,12 +103,14 @@ fn o24_writes_come_back() {
 /// btrfs may have no room for what is allocated, and the journal stopped until a restart. Something else fills the disk
 /// here, while a journal file is half full.
 #[test]
+#[ignore = "ci: root, alone"]
 fn a_full_disk_that_copies_on_write_is_like_any_other() {
     fill_btrfs("full_disk::a_full_disk_that_copies_on_write_is_like_any_other", "disk");
 }
 
 /// Buffered writes went on there, but each one took the file system seconds: producers gave up waiting.
 #[test]
+#[ignore = "ci: root, alone"]
 fn a_full_disk_that_copies_on_write_refuses_buffered_appends_too() {
     fill_btrfs("full_disk::a_full_disk_that_copies_on_write_refuses_buffered_appends_too", "os");
 }
@@ -159,6 +162,7 @@ const PACE: Duration = Duration::from_millis(20);
 /// A topic that keeps little is written to, and beside it, now and then, one that keeps everything: its few records
 /// are spread over all journal files. With space given back only every `upkeep.interval` the disk filled up.
 #[test]
+#[ignore = "ci: root, alone"]
 fn a_busy_topic_takes_no_more_than_it_keeps() {
     let test = "full_disk::a_busy_topic_takes_no_more_than_it_keeps";
     reproduce(test);

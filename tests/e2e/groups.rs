@@ -98,6 +98,7 @@ fn members_of_the_consumer_protocol() {
 }
 
 #[test]
+#[ignore = "ci: node"]
 fn kafkajs_members() {
     reproduce("groups::kafkajs_members");
     life_of_a_group(|bootstrap: &str, topic: &str, group: &str| {
@@ -107,6 +108,7 @@ fn kafkajs_members() {
 
 /// A member of the consumer protocol joins a classic group and leaves it again, while classic members come and read on.
 #[test]
+#[ignore = "ci: node"]
 fn members_of_both_protocols() {
     reproduce("groups::members_of_both_protocols");
     let migrate = |assignor: &str| {

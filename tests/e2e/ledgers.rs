@@ -51,6 +51,7 @@ pub(crate) fn existing(client: &Client) -> Vec<i64> {
 
 /// One test, because bookies take seconds to start.
 #[test]
+#[ignore = "ci: bookkeeper, etcd"]
 fn ledgers_outlast_bookies_and_writers() {
     reproduce("ledgers::ledgers_outlast_bookies_and_writers");
     let mut bookies = Bookies::start(4);
@@ -245,6 +246,7 @@ fn guarded(files: &Files, secure: &str) -> Bookies {
 }
 
 #[test]
+#[ignore = "ci: bookkeeper"]
 fn certificates_and_passwords_are_shown_and_checked() {
     reproduce("ledgers::certificates_and_passwords_are_shown_and_checked");
     let (files, stranger, secure) =

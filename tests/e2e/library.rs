@@ -13,6 +13,7 @@ const CRATES_MAX: usize = 60;
 
 /// The packages are complete, and a local log needs few crates.
 #[test]
+#[ignore = "ci: packages"]
 fn packages_serve_a_lean_program() {
     reproduce("library::packages_serve_a_lean_program");
     // Compiled dependencies are kept between runs.

@@ -131,6 +131,7 @@ fn by_timestamp_after_a_trim_inside_a_batch() {
 /// The end is one past the last record, also where nothing is; a consumer there sees the end of the
 /// partition and no error. <https://github.com/streamnative/kop/issues/276>
 #[test]
+#[ignore = "ci: slow"]
 fn o11_ends_of_logs() {
     reproduce("lookups::o11_ends_of_logs");
     let mut server = Server::start();

@@ -1,7 +1,6 @@
 //! End-to-end tests: the server is a process of its own, its clients are real ones or raw bytes.
 //!
-//! Run one at a time (`--test-threads=1`): each starts a server and most load the machine. What each
-//! expects was first seen on Apache Kafka 4.1.1; how to do that again is in `tests/README.md`.
+//! `tests/README.md` says how to run them, also against Apache Kafka, and how a test says what it needs.
 
 mod admin;
 mod admin_tls;

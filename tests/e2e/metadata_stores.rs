@@ -61,6 +61,7 @@ fn outlast(test: &str, url: &str, mut set_running: impl FnMut(bool)) -> Option<(
 }
 
 #[test]
+#[ignore = "ci: etcd"]
 fn nodes_outlast_etcd_and_each_other() {
     let test = "metadata_stores::nodes_outlast_etcd_and_each_other";
     reproduce(test);
@@ -79,6 +80,7 @@ fn nodes_outlast_oxia_and_each_other() {
 }
 
 #[test]
+#[ignore = "ci: etcd"]
 fn other_metadata_is_refused_and_nothing_is_lost() {
     let test = "metadata_stores::other_metadata_is_refused_and_nothing_is_lost";
     reproduce(test);

@@ -23,6 +23,7 @@ fn open(server: &str, prefix: &str) -> Arc<dyn ObjectStore> {
 }
 
 #[test]
+#[ignore = "ci: s3"]
 fn the_s3_engine_keeps_the_contract() {
     reproduce("object::the_s3_engine_keeps_the_contract");
     let server = S3Server::start();
@@ -33,6 +34,7 @@ fn the_s3_engine_keeps_the_contract() {
 }
 
 #[test]
+#[ignore = "ci: s3"]
 fn a_large_object_goes_in_parts_and_is_created_once() {
     reproduce("object::a_large_object_goes_in_parts_and_is_created_once");
     const MIB: u64 = 1 << 20;
@@ -56,6 +58,7 @@ fn a_large_object_goes_in_parts_and_is_created_once() {
 }
 
 #[test]
+#[ignore = "ci: s3"]
 fn a_lost_answer_and_a_server_that_is_away_are_told_apart() {
     reproduce("object::a_lost_answer_and_a_server_that_is_away_are_told_apart");
     let mut server = S3Server::start();

@@ -29,6 +29,7 @@ refuse() {
 
 /// Installed, used, upgraded and removed. An upgrade keeps the settings; nothing deletes records.
 #[test]
+#[ignore = "ci: packages, root, kcat, man"]
 fn debian_package() {
     reproduce("packages::debian_package");
     let home = shared_directory();
@@ -103,6 +104,7 @@ fn debian_package() {
 
 /// The image's files are all there is in the server's root directory; it is started as the image says.
 #[test]
+#[ignore = "ci: packages, root, kcat"]
 fn container_image() {
     reproduce("packages::container_image");
     let home = shared_directory();

@@ -25,6 +25,7 @@ const LOAD_MS: std::ops::Range<u64> = 5..250;
 const FLAGS: [&str; 4] = ["--durability", "disk", "--journal-file-bytes", "2MiB"];
 
 #[test]
+#[ignore = "ci: root, alone"]
 fn nothing_acknowledged_is_lost() {
     const TEST: &str = "power_cuts::nothing_acknowledged_is_lost";
     reproduce(TEST);
@@ -46,6 +47,7 @@ fn nothing_acknowledged_is_lost() {
 
 /// Files for large flushes have no zeros written ahead, so that here each flush changes metadata of the file system.
 #[test]
+#[ignore = "ci: root, alone"]
 fn nothing_acknowledged_of_large_batches_is_lost() {
     const TEST: &str = "power_cuts::nothing_acknowledged_of_large_batches_is_lost";
     const CUTS: u64 = 4;
@@ -91,6 +93,7 @@ fn life_of_a_disk(
 /// anything that was acknowledged, although each was flushed for itself.
 /// <https://github.com/apache/bookkeeper/pull/3329>
 #[test]
+#[ignore = "ci: root, alone"]
 fn o21_topics_and_their_records_survive_together() {
     const TEST: &str = "power_cuts::o21_topics_and_their_records_survive_together";
     const TOPICS: usize = 10;

@@ -113,6 +113,7 @@ fn create(server: &Server, name: &str, profile: &str) -> String {
 /// One file through all profiles at once, with readers beside the writers, and SIGKILL at a random moment
 /// of each phase: while it is written, while it is copied to objects, while the journal gives it back.
 #[test]
+#[ignore = "ci: s3"]
 fn one_file_through_each() {
     let test = "profiles::one_file_through_each";
     reproduce(test);
@@ -162,6 +163,7 @@ fn one_file_through_each() {
 
 /// A producer goes on while its topic moves from the journal to objects and back again.
 #[test]
+#[ignore = "ci: s3"]
 fn changed_under_load() {
     let test = "profiles::changed_under_load";
     reproduce(test);
@@ -188,6 +190,7 @@ const LAG_MAX_MIB: u64 = 16;
 /// While the object store is away, topics of the journal go on, one that is copied to its bound; the
 /// others wait. Afterwards all catch up, and nothing is lost or doubled.
 #[test]
+#[ignore = "ci: s3"]
 fn objects_away_under_load() {
     let test = "profiles::objects_away_under_load";
     reproduce(test);

@@ -115,6 +115,7 @@ fn kafka_consumers_see_only_what_is_committed() {
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn kills_under_load_keep_acknowledgements_and_order() {
     let Some(mut node) =
         Node::start("pulsar::kills_under_load_keep_acknowledgements_and_order", &[])
@@ -149,6 +150,7 @@ fn any_node_administers_and_transactions_outlive_one() {
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn forty_thousand_holes_take_little_memory() {
     const GROWTH_BYTES_MAX: f64 = 64e6;
     let admin = free_address();

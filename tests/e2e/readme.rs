@@ -12,6 +12,7 @@ const EXPECTED: [&str; 2] = ["\nhello\n", "\nhello again\n"];
 /// All its shell commands, in order, in one shell, in a new clone, with an empty home directory. In a copy of this
 /// machine, since they listen on Kafka's port and install a program.
 #[test]
+#[ignore = "ci: packages, root"]
 fn every_command_works_as_pasted() {
     reproduce("readme::every_command_works_as_pasted");
     let home = tempfile::tempdir().expect("a temporary directory can be made");
@@ -51,11 +52,11 @@ fn every_command_works_as_pasted() {
     }
 }
 
-/// The blocks marked `sh`, but for the command that runs this test.
+/// The blocks marked `sh`, except those that run tests.
 fn shell_commands(readme: &str) -> String {
     let blocks = readme.split("```sh\n").skip(1);
     let blocks = blocks.map(|block| block.split("```").next().expect("a split has a first part"));
-    let commands: String = blocks.filter(|block| *block != "cargo xtask test\n").collect();
+    let commands: String = blocks.filter(|block| !block.starts_with("cargo xtask ")).collect();
     assert!(
         commands.contains("cargo install"),
         "the README does not say how to install:\n{commands}"

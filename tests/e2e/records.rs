@@ -117,6 +117,7 @@ fn wire_headers(headers: &Value) -> Vec<[String; 2]> {
 /// libraries and from raw batches (snappy in both its forms), read by both libraries.
 /// <https://github.com/dpkp/kafka-python/issues/2414>
 #[test]
+#[ignore = "ci: node"]
 fn o09_codecs() {
     reproduce("records::o09_codecs");
     let server = Server::start();

@@ -45,6 +45,7 @@ fn object_file(objects: &S3Server, name: &str) -> PathBuf {
 }
 
 #[test]
+#[ignore = "ci: s3"]
 fn a_record_is_explained_wherever_it_lives() {
     const TEST: &str = "sight::a_record_is_explained_wherever_it_lives";
     reproduce(TEST);
@@ -95,6 +96,7 @@ fn a_record_is_explained_wherever_it_lives() {
 }
 
 #[test]
+#[ignore = "ci: s3"]
 fn a_flipped_byte_and_a_lost_object_are_found_and_named() {
     const TEST: &str = "sight::a_flipped_byte_and_a_lost_object_are_found_and_named";
     reproduce(TEST);

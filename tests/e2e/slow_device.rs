@@ -24,6 +24,7 @@ const ASKED: i64 = 50;
 /// Two producers that waited for room in the journal held the threads of a machine with two processors, and
 /// nobody was answered.
 #[test]
+#[ignore = "ci: root, alone"]
 fn a_device_that_stalls_stops_only_those_who_wait_for_it() {
     const TEST: &str = "slow_device::a_device_that_stalls_stops_only_those_who_wait_for_it";
     reproduce(TEST);

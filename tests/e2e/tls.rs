@@ -120,6 +120,7 @@ fn the_text_front_under_tls() {
 }
 
 #[test]
+#[ignore = "ci: kcat"]
 fn the_kafka_front_under_tls() {
     const TEST: &str = "tls::the_kafka_front_under_tls";
     reproduce(TEST);
@@ -161,6 +162,7 @@ fn the_kafka_front_under_tls() {
 
 /// What the banner says to paste next is pasted.
 #[test]
+#[ignore = "ci: kcat"]
 fn the_commands_of_the_banner_work_as_printed() {
     const TEST: &str = "tls::the_commands_of_the_banner_work_as_printed";
     reproduce(TEST);

@@ -20,6 +20,7 @@ const KILL_MS: std::ops::Range<u64> = 200..1500;
 /// Topics of all profiles at once. A reader of committed records finds each record once and in order, one of all records
 /// finds those of aborted transactions, too.
 #[test]
+#[ignore = "ci: s3"]
 fn exactly_once_in_every_profile() {
     let test = "transactions::exactly_once_in_every_profile";
     reproduce(test);

@@ -3,13 +3,13 @@
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use tempfile::TempDir;
 
 use crate::repository;
+use crate::server::free_address;
 
 /// The cluster's id: 16 bytes in base 64.
 const CLUSTER_ID: &str = "AAAAAAAAAAAAAAAAAAAAAA";
@@ -123,20 +123,8 @@ impl Apache {
     /// # Panics
     /// When it does not start.
     pub fn start() -> Result<Apache, String> {
-        // Another process may take a port before Apache Kafka does.
-        for _ in 0..3 {
-            if let Some(started) = Apache::start_with(Java::find()?) {
-                return Ok(started);
-            }
-        }
-        panic!("Apache Kafka does not start");
-    }
-
-    fn start_with(java: Java) -> Option<Apache> {
-        let free = || TcpListener::bind("127.0.0.1:0").expect("a port is free");
-        let sockets = [free(), free()];
-        let [address, controller] =
-            sockets.map(|socket| socket.local_addr().expect("it is bound").to_string());
+        let java = Java::find()?;
+        let [address, controller] = [free_address(), free_address()];
         let properties = java.home().join("server.properties");
         fs::write(&properties, settings(java.home(), &address, &controller))
             .expect("the directory can be written to");
@@ -154,13 +142,12 @@ impl Apache {
             if line.contains(READY) {
                 // It must not wait for a reader.
                 std::thread::spawn(move || lines.for_each(drop));
-                return Some(Apache { address, child, _java: java });
+                return Ok(Apache { address, child, _java: java });
             }
             said.push(line);
         }
         child.wait().expect("a child can be waited for");
-        eprintln!("Apache Kafka ended:\n{}", said.join("\n"));
-        None
+        panic!("Apache Kafka ended:\n{}", said.join("\n"));
     }
 }
 

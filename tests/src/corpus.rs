@@ -30,8 +30,8 @@ fn make() -> PathBuf {
     if path.metadata().is_ok_and(|metadata| metadata.len() == CORPUS_BYTES) {
         return path;
     }
-    let unfinished = directory.join("corpus.unfinished");
-    let mut out = File::create(&unfinished).expect("the corpus can be created");
+    // Several tests may make it at the same time; they write the same bytes.
+    let mut out = tempfile::NamedTempFile::new_in(&directory).expect("the corpus can be created");
     let mut left = CORPUS_BYTES;
     let root = sysroot();
     // A toolchain without its books has no `share/doc`; then all of it is machine code.
@@ -55,7 +55,7 @@ fn make() -> PathBuf {
     }
     assert_eq!(left, 0, "the toolchain in {} is too small for the corpus", root.display());
     out.flush().expect("the corpus can be written");
-    std::fs::rename(&unfinished, &path).expect("the corpus can be renamed");
+    out.persist(&path).expect("the corpus can be renamed");
     path
 }
 

@@ -181,12 +181,13 @@ mod tests {
 
     /// Else a crash test on it would pass whatever the server does.
     #[test]
+    #[ignore = "ci: root, alone"]
     fn a_cut_loses_what_was_not_flushed_and_nothing_else() {
         for kind in [Kind::Ext4, Kind::Xfs, Kind::Volatile] {
             let mount = tempfile::tempdir().expect("a temporary directory can be made");
             let disk = match Disk::make(kind, mount.path()) {
                 Ok(disk) => disk,
-                Err(why) => return crate::say(&format!("SKIPPED: {why}")),
+                Err(why) => return crate::say(&format!("SKIPPED {why}")),
             };
             let path = |name: &str| mount.path().join(name);
             fs::write(path("kept"), [1; 10_000]).expect("there is room");

@@ -41,7 +41,7 @@ impl Driver {
         let directory = repository().join("tests/clients/js");
         assert!(
             directory.join("node_modules").is_dir(),
-            "kafkajs is missing: run `cargo xtask test`, or `npm ci` in {}",
+            "kafkajs is missing: run `cargo xtask install`, or `npm ci` in {}",
             directory.display()
         );
         let mut command = Command::new("node");

@@ -44,12 +44,17 @@ pub fn repository() -> std::path::PathBuf {
 /// When this is not a program that cargo built.
 #[must_use]
 pub fn target() -> std::path::PathBuf {
-    let test = std::env::current_exe().expect("a process knows its own path");
-    // The test runs from `<target>/<profile>/deps`.
-    test.ancestors().nth(3).expect("a test is built into a target directory").to_owned()
+    profile_directory().parent().expect("a profile is in a target directory").to_owned()
 }
 
-/// A program under `.tools`, where `cargo xtask test` installs what the tests need, or the one that the
+/// The directory of the profile that this test was built with.
+fn profile_directory() -> std::path::PathBuf {
+    let test = std::env::current_exe().expect("a process knows its own path");
+    // The test runs from `<target>/<profile>/deps`.
+    test.ancestors().nth(2).expect("a test is built into a target directory").to_owned()
+}
+
+/// A program under `.tools`, where `cargo xtask install` puts what the tests need, or the one that the
 /// environment names in `variable`.
 ///
 /// # Panics
@@ -60,15 +65,16 @@ pub fn tool(path: &str, variable: &str) -> std::path::PathBuf {
         return path.into();
     }
     let path = repository().join(".tools").join(path);
-    assert!(path.exists(), "{} is missing: run `cargo xtask test`", path.display());
+    assert!(path.exists(), "{} is missing: run `cargo xtask install`", path.display());
     path
 }
 
 /// The command that runs one test alone; every test prints it first.
 pub fn reproduce(test: &str) {
     let seed = seed::process_seed();
-    say(&format!(
-        "{test}: to reproduce: THETIS_E2E_SEED={seed} cargo test -p thetis-e2e --test e2e -- \
-         --exact {test} --nocapture"
-    ));
+    let server = match std::env::var("THETIS_E2E_BINARY") {
+        Ok(path) => format!(" THETIS_E2E_BINARY={path}"),
+        Err(_) => String::new(),
+    };
+    say(&format!("to reproduce: THETIS_E2E_SEED={seed}{server} cargo xtask test {test}"));
 }

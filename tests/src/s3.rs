@@ -1,6 +1,6 @@
 //! An S3 server as a process: on a free loopback port and a directory of its own, ended by a kill and
 //! started again on the same data, behind a proxy that plays a bad way to it. It is s3s-fs, which
-//! `cargo xtask test` installs under `.tools/`.
+//! `cargo xtask install` puts under `.tools/`.
 
 use std::fs::File;
 use std::net::TcpStream;

@@ -3,13 +3,13 @@
 //!
 //! Which server is decided by the environment:
 //! - `THETIS_E2E_BINARY`: a program that is called as `PROGRAM serve --data DIR --kafka ADDRESS` and
-//!   prints `ready` on a line of standard output. Default: the release binary of this workspace.
+//!   prints `ready` on a line of standard output. Default: the binary that was built with the tests.
 //! - `THETIS_E2E_BOOTSTRAP`: the address of a broker that somebody else runs. It can be neither
 //!   killed nor restarted; what needs that is skipped with a plain message.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
-use std::net::TcpListener;
+use std::net::{TcpListener, UdpSocket};
 use std::ops::Range;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -419,7 +419,8 @@ pub fn run(act: &str) -> Command {
     command
 }
 
-/// A loopback address with a port that is free now, and that nobody else is given while its server is down.
+/// A loopback address with a port that is free now, and that no other test is given as long as this process lives. Port 0
+/// would not do: the kernel could give the port away while its server is restarted.
 ///
 /// # Panics
 /// When all ports are taken.
@@ -432,7 +433,11 @@ pub fn free_address() -> String {
         let number = begin.wrapping_add(GIVEN.fetch_add(1, Ordering::Relaxed));
         let port = PORTS.start + number % (PORTS.end - PORTS.start);
         let address = format!("127.0.0.1:{port}");
-        if TcpListener::bind(&address).is_ok() {
+        // Every test process first takes the UDP port of the same number, and holds it until it ends.
+        if let Ok(reservation) = UdpSocket::bind(&address)
+            && TcpListener::bind(&address).is_ok()
+        {
+            std::mem::forget(reservation);
             return address;
         }
     }
@@ -445,10 +450,10 @@ pub fn program() -> PathBuf {
     if let Some(path) = std::env::var_os("THETIS_E2E_BINARY") {
         return path.into();
     }
-    let path = crate::target().join("release/thetis");
+    let path = crate::profile_directory().join("thetis");
     assert!(
         path.exists(),
-        "{} is missing: run `cargo xtask test`, or first `cargo build --release -p thetis-cli`",
+        "{} is missing: run `cargo xtask test`, which builds it",
         path.display()
     );
     path

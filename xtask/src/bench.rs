@@ -6,9 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result};
-use serde_json::Value;
 
-use crate::{command, tidy, tools};
+use crate::{command, compile, tools};
 
 /// The bench, and the server that it starts from its own directory.
 const BENCH: [&str; 2] = ["--package", "thetis-bench"];
@@ -45,14 +44,11 @@ pub(crate) fn run(repository: &Path, arguments: &[&str]) -> Result<bool> {
         build.args(SERVER);
     }
     command::run(&mut build)?;
-    let metadata: Value = tidy::metadata(repository)?;
-    let target =
-        metadata["target_directory"].as_str().context("cargo names no target directory")?;
-    let target = Path::new(target);
+    let target = compile::target_directory(repository)?;
     let bench = target.join("release/thetis-bench");
     let mut command = Command::new(&bench);
     if arguments.contains(&RIVALS) {
-        command.env(RIVALS_ENV, build_rivals(repository, target, arguments)?);
+        command.env(RIVALS_ENV, build_rivals(repository, &target, arguments)?);
     }
     let error = command.args(arguments.iter().filter(|argument| **argument != RIVALS)).exec();
     Err(error).with_context(|| format!("could not start {}", bench.display()))
@@ -74,7 +70,7 @@ fn build_rivals(repository: &Path, target: &Path, arguments: &[&str]) -> Result<
 }
 
 fn cargo_build(repository: &Path) -> Command {
-    let mut build = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    build.args(["build", "--release"]).current_dir(repository);
+    let mut build = command::cargo(repository);
+    build.args(["build", "--release"]);
     build
 }

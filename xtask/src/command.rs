@@ -2,9 +2,25 @@
 //! callers' business.
 
 use std::io::{BufRead as _, BufReader};
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, bail};
+
+/// The cargo that runs us, in `directory`.
+pub(crate) fn cargo(directory: &Path) -> Command {
+    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    cargo.current_dir(directory);
+    // `cargo run` describes our own package in these. The build script of ring watches them, so with them cargo would
+    // compile ring and all above it again after each `cargo build` in a shell.
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+            cargo.env_remove(&name);
+        }
+    }
+    cargo
+}
 
 /// Runs a program with its output on ours; an error if it fails.
 pub(crate) fn run(command: &mut Command) -> Result<()> {

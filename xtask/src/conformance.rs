@@ -11,11 +11,11 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::{command, test};
+use crate::{command, compile};
 use servers::Servers;
 use suites::{SUITES, Suite};
 
@@ -23,8 +23,6 @@ use suites::{SUITES, Suite};
 const REPORT: &str = "docs/conformance/kafka.md";
 const BEGIN: &str = "<!-- Written by `cargo xtask conformance kafka`. -->\n";
 const END: &str = "<!-- The end of what it writes. -->\n";
-/// Names another server than the release build, as for the end-to-end tests.
-const SERVER_ENV: &str = "THETIS_E2E_BINARY";
 
 /// What became of a test. One that is told of twice has the later of these.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -43,13 +41,7 @@ pub(crate) fn run(repository: &Path, names: &[&str]) -> Result<bool> {
         let known: Vec<&str> = SUITES.iter().map(|suite| suite.name).collect();
         bail!("there is no suite {unknown}, only {}", known.join(", "));
     }
-    let server = match std::env::var_os(SERVER_ENV) {
-        Some(path) => PathBuf::from(path),
-        None => {
-            test::build_server(repository)?;
-            repository.join("target/release/thetis")
-        }
-    };
+    let server = compile::server(repository)?;
     let mut surprises = Vec::new();
     let mut ran = Vec::new();
     for suite in SUITES.iter().filter(|suite| names.is_empty() || names.contains(&suite.name)) {

@@ -1,17 +1,24 @@
 //! `cargo xtask experiment ...`: what the suite does a little of for every change, done much of. Each is a
 //! test of the suite with a variable that says how much; here they are found and named.
 
-use std::path::Path;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 
-use crate::{command, spec, test, tools};
+use crate::compile::{self, BENCH, END_TO_END, SERVER_ENV, SIMULATION};
+use crate::{command, runner, spec, tools};
+
+/// The commit of the last release, and the variable that names its binary.
+const RELEASED_COMMIT: &str = "3401737";
+const RELEASED_ENV: &str = "THETIS_E2E_RELEASED_BINARY";
 
 /// An experiment.
 struct Experiment {
     name: &'static str,
     suite: Suite,
-    /// The test that it is.
+    /// A part of its test's name that no other test has.
     test: &'static str,
     /// What `--times` is given to, and what it is without.
     variable: &'static str,
@@ -123,7 +130,7 @@ const EXPERIMENTS: [Experiment; 15] = [
     Experiment {
         name: "kafka-answers",
         suite: Suite::Unit,
-        test: "answers_test::both_answer_alike",
+        test: "both_answer_alike",
         variable: "THETIS_KAFKA_ANSWERS",
         times: 50,
     },
@@ -141,6 +148,7 @@ pub(crate) fn run(repository: &Path, arguments: &[&str]) -> Result<bool> {
     let (name, times) = match arguments {
         ["spec"] => return spec::run_large(repository),
         ["pulsar-answers"] => return crate::pulsar::answers(repository),
+        ["upgrade"] => return upgrade(repository),
         [name] => (name, None),
         [name, "--times", times] => {
             (name, Some(times.parse().with_context(|| format!("{times} is no number"))?))
@@ -149,21 +157,81 @@ pub(crate) fn run(repository: &Path, arguments: &[&str]) -> Result<bool> {
     };
     let Some(experiment) = EXPERIMENTS.iter().find(|experiment| experiment.name == *name) else {
         let names: Vec<&str> = EXPERIMENTS.iter().map(|experiment| experiment.name).collect();
-        bail!("there is no experiment {name}, only spec, pulsar-answers, {}", names.join(", "));
+        bail!(
+            "there is no experiment {name}, only spec, pulsar-answers, upgrade, {}",
+            names.join(", ")
+        );
     };
     let mut cargo = match experiment.suite {
         Suite::EndToEnd => {
-            tools::disks()?;
-            test::build_server(repository)?;
-            test::end_to_end_tests(repository)
+            tools::for_root()?;
+            end_to_end_tests(repository)?
         }
-        Suite::Simulation => test::simulation(repository)?,
+        Suite::Simulation => tests(repository, &[BENCH], &["--test", "seeds"]),
         Suite::Unit => {
             tools::kafka(repository)?;
-            test::unit_tests(repository)
+            tests(repository, &[BENCH, SIMULATION], &["--lib"])
         }
     };
-    cargo.args(["--exact", experiment.test, "--include-ignored", "--nocapture"]);
     cargo.env(experiment.variable, times.unwrap_or(experiment.times).to_string());
-    command::watch(&mut cargo, |line| println!("{line}"))
+    run_tests(cargo.arg(experiment.test))
+}
+
+/// Upgrades a cluster of the last release to this one, node by node and under load.
+fn upgrade(repository: &Path) -> Result<bool> {
+    let released = match std::env::var_os(RELEASED_ENV) {
+        Some(path) => std::path::absolute(path)?,
+        None => build_released(repository)?,
+    };
+    run_tests(end_to_end_tests(repository)?.env(RELEASED_ENV, released).arg("upgrade::"))
+}
+
+/// Builds the last release from the history of this repository, and returns its binary.
+fn build_released(repository: &Path) -> Result<PathBuf> {
+    let home = compile::target_directory(repository)?.join("released").join(RELEASED_COMMIT);
+    fs::create_dir_all(&home).with_context(|| format!("could not create {}", home.display()))?;
+    let archive = home.join("source.tar");
+    let mut git = Command::new("git");
+    git.args(["archive", RELEASED_COMMIT, "--output"]).arg(&archive).current_dir(repository);
+    command::run(&mut git).context("in a shallow clone, run `git fetch --unshallow` first")?;
+    // The files get the commit's time, so cargo builds them only once.
+    command::run(Command::new("tar").arg("-xf").arg(&archive).current_dir(&home))?;
+    let mut cargo = command::cargo(&home);
+    cargo.args(["build", "--release", "--locked", "--package", "thetis-cli"]);
+    command::run(cargo.args(["--target-dir", "target"]))?;
+    Ok(home.join("target/release/thetis"))
+}
+
+/// The end-to-end tests on the release binary, ready for filters.
+pub(crate) fn end_to_end_tests(repository: &Path) -> Result<Command> {
+    tools::python_clients(repository)?;
+    let mut cargo = tests(repository, &[BENCH, SIMULATION], &["--test", END_TO_END]);
+    cargo.env(SERVER_ENV, compile::server(repository)?);
+    Ok(cargo)
+}
+
+/// Cargo's command for some test targets, ready for filters. It runs ignored tests too, one at a time.
+fn tests(repository: &Path, excluded: &[&str], targets: &[&str]) -> Command {
+    let mut cargo = compile::cargo_test(repository, excluded);
+    cargo.args(targets).args(["--", "--include-ignored", "--nocapture", "--quiet"]);
+    cargo.arg("--test-threads=1");
+    cargo
+}
+
+/// Runs tests and shows their output as it comes. True if they pass; an error if none ran, or one was skipped.
+pub(crate) fn run_tests(cargo: &mut Command) -> Result<bool> {
+    let mut has_run = false;
+    let mut skipped = None;
+    let passed = command::watch(cargo, |line| {
+        println!("{line}");
+        has_run |= line.starts_with("running ") && line != "running 0 tests";
+        if let Some(why) = runner::skip_reason(line) {
+            skipped = Some(why.to_owned());
+        }
+    })?;
+    ensure!(has_run, "no test ran");
+    if let Some(why) = skipped {
+        bail!("skipped: {why}");
+    }
+    Ok(passed)
 }

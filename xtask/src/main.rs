@@ -2,14 +2,19 @@
 //! module. Nothing of the product depends on it, and it depends on nothing of the product.
 
 mod bench;
+mod ci;
 mod command;
+mod compile;
 mod conformance;
-mod count;
 mod experiment;
+mod lint;
+mod needs;
 mod package;
 mod pulsar;
+mod quick;
+mod report;
+mod runner;
 mod spec;
-mod test;
 mod tidy;
 mod tools;
 
@@ -19,14 +24,18 @@ use std::process::ExitCode;
 const USAGE: &str = "\
 usage: cargo xtask COMMAND
 
-  test   install what the tests need, then run every check and every test
-  install  install what the tests need, and nothing more
+  test   run tidy, fmt and the tests that need no root and no other servers
+  test FILTER...  run only the tests, of any stage, whose names contain a filter
+  ci [STAGE...]  run the other stages, or some of them: lint, e2e, packages, bench, sim, spec
+  advisories  look our dependencies up in the list of known vulnerabilities; needs the internet
+  install  install what all stages need, and nothing more
   package  make a release archive, a Debian package and a container image in target/dist
-  tidy   check the house rules that no compiler checks
+  tidy   check the project's rules that no compiler checks
   spec   check the specification of the cluster's protocol, and that each of its rules is needed
   experiment  `kills`, `power-cuts`, `device-errors`, `flipped-bits`, `soak`, `seeds`: what the tests do
          a little of, done much of; --times says how much, or how many minutes. `kafka-answers`: the same requests to
-         Apache Kafka and to Thetis. `spec`: large models of the specification
+         Apache Kafka and to Thetis. `spec`: large models of the specification. `upgrade`: a cluster of
+         the last release is upgraded under load
   conformance kafka  run the test suites of Kafka's clients and write docs/conformance/kafka.md; with names of suites,
          run only these
   conformance pulsar  run the tests with Pulsar's clients for Python and Java; `experiment pulsar-answers` and
@@ -39,9 +48,14 @@ fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let done = match words.as_slice() {
-        ["test"] => test::run(&repository()),
-        ["install"] => tools::install(&repository()).map(|()| true),
-        ["package"] => package::run(&repository()),
+        ["test"] => Ok(quick::run(&repository())),
+        ["test", filters @ ..] if !filters[0].starts_with('-') => {
+            Ok(quick::run_some(&repository(), filters))
+        }
+        ["ci", stages @ ..] => ci::run(&repository(), stages),
+        ["advisories"] => lint::advisories(&repository()).map(|()| true),
+        ["install"] => needs::install_all(&repository()).map(|()| true),
+        ["package"] => package::run(&repository()).map(|()| true),
         ["spec"] => spec::run(&repository()),
         ["tidy"] => tidy::run(&repository()),
         ["experiment", rest @ ..] => experiment::run(&repository(), rest),

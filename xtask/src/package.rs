@@ -12,10 +12,9 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::{command, test};
+use crate::command;
+use crate::compile::{self, SERVER};
 
-/// The crate whose binary is the server.
-const SERVER: &str = "thetis-cli";
 /// Completions: what clap calls the shell, and how its file is named.
 const SHELLS: [(&str, &str); 3] = [("bash", "thetis"), ("zsh", "_thetis"), ("fish", "thetis.fish")];
 /// Modes of files and of programs.
@@ -41,14 +40,8 @@ struct Release<'a> {
 }
 
 /// Builds the server and packs it.
-pub(crate) fn run(repository: &Path) -> Result<bool> {
-    test::build_server(repository)?;
-    make(repository)?;
-    Ok(true)
-}
-
-/// Packs the binary that was built.
-pub(crate) fn make(repository: &Path) -> Result<()> {
+pub(crate) fn run(repository: &Path) -> Result<()> {
+    compile::release_binary(repository)?;
     let release = prepare(repository)?;
     for made in [archive(&release)?, debian::make(&release)?, image::make(&release)?] {
         println!("{} ({} KiB)", made.display(), fs::metadata(&made)?.len() / 1024);
@@ -153,10 +146,4 @@ fn architecture() -> Result<&'static str> {
         "aarch64" => Ok("arm64"),
         other => bail!("packages are made for x86_64 and aarch64, not for {other}"),
     }
-}
-
-fn cargo(repository: &Path) -> Command {
-    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    command.current_dir(repository);
-    command
 }

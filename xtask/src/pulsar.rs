@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::Result;
 
-use crate::{command, test, tools};
+use crate::{experiment, tools};
 
 /// The test that starts a real broker.
 const COMPARISON: &str = "pulsar::both_answer_alike";
@@ -24,9 +24,5 @@ pub(crate) fn answers(repository: &Path) -> Result<bool> {
 
 fn run(repository: &Path, filter: &[&str]) -> Result<bool> {
     tools::pulsar(repository, "client")?;
-    if std::env::var_os("THETIS_E2E_BINARY").is_none() {
-        test::build_server(repository)?;
-    }
-    let mut cargo = test::end_to_end_tests(repository);
-    command::watch(cargo.args(filter).arg("--include-ignored"), |line| println!("{line}"))
+    experiment::run_tests(experiment::end_to_end_tests(repository)?.args(filter))
 }

@@ -8,8 +8,8 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 
-use super::{SERVER, cargo};
 use crate::command;
+use crate::compile::SERVER;
 
 /// How files with licences begin, in capitals.
 const NAMES: [&str; 5] = ["LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTICE"];
@@ -18,7 +18,7 @@ const C_LIBRARY: &str = "/usr/share/doc/libc6/copyright";
 
 /// The text for all packages that the server is linked from.
 pub(super) fn collect(repository: &Path, packages: &[Value]) -> Result<String> {
-    let mut tree = cargo(repository);
+    let mut tree = command::cargo(repository);
     tree.args(["tree", "--package", SERVER, "--edges", "normal,no-proc-macro", "--prefix", "none"]);
     let tree = command::output(tree.args(["--format", "{p}"]))?;
     let linked: BTreeSet<&str> = tree.lines().collect();

@@ -12,11 +12,13 @@ fn server(etcd: &Etcd) -> String {
 }
 
 #[test]
+#[ignore = "ci: etcd"]
 fn it_conforms() {
     checks::conforms(&server(&Etcd::start()));
 }
 
 #[test]
+#[ignore = "ci: etcd"]
 fn any_key_and_the_largest_batches_are_stored() {
     let etcd = Etcd::start();
     checks::keys_keep_their_order(&server(&etcd));
@@ -24,21 +26,25 @@ fn any_key_and_the_largest_batches_are_stored() {
 }
 
 #[test]
+#[ignore = "ci: etcd"]
 fn leases_lapse() {
     checks::leases_lapse(&server(&Etcd::start()));
 }
 
 #[test]
+#[ignore = "ci: etcd"]
 fn lost_answers_are_resolved() {
     checks::lost_answers_are_resolved(&server(&Etcd::start()));
 }
 
 #[test]
+#[ignore = "ci: etcd"]
 fn a_busy_owner_is_fenced() {
     checks::a_busy_owner_is_fenced(&server(&Etcd::start()));
 }
 
 #[test]
+#[ignore = "ci: etcd"]
 fn rows_have_the_documented_bytes() {
     let etcd = Etcd::start();
     let store = open(&etcd.url());
@@ -54,6 +60,7 @@ fn rows_have_the_documented_bytes() {
 }
 
 #[test]
+#[ignore = "ci: etcd"]
 fn a_restart_is_outlasted_and_an_emptied_store_is_noticed() {
     let mut etcd = Etcd::start();
     let url = etcd.url();
@@ -69,6 +76,7 @@ fn a_restart_is_outlasted_and_an_emptied_store_is_noticed() {
 }
 
 #[test]
+#[ignore = "ci: etcd"]
 fn another_member_answers_when_one_is_lost() {
     let mut members = Etcd::start_members(3, &[]);
     let endpoints = Vec::from_iter(members.iter().map(Etcd::address)).join(",");
@@ -76,6 +84,7 @@ fn another_member_answers_when_one_is_lost() {
 }
 
 #[test]
+#[ignore = "ci: etcd"]
 fn a_full_store_is_a_fault() {
     let etcd = Etcd::start_members(1, &["--quota-backend-bytes=500000".to_owned()]).remove(0);
     let store = open(&etcd.url());
@@ -84,6 +93,7 @@ fn a_full_store_is_a_fault() {
 }
 
 #[test]
+#[ignore = "ci: etcd"]
 fn a_user_needs_only_its_prefix_and_logs_in_again() {
     let mut etcd = Etcd::start_members(1, &["--bcrypt-cost=4".to_owned()]).remove(0);
     for command in [
@@ -117,6 +127,7 @@ fn a_user_needs_only_its_prefix_and_logs_in_again() {
 }
 
 #[test]
+#[ignore = "ci: etcd"]
 fn both_ends_show_certificates() {
     let directory = tempfile::tempdir().unwrap();
     let at = directory.path().display();

@@ -1,0 +1,100 @@
+//! The stage `lint`: compilers' and linters' warnings in all languages, and the rules for dependencies. Also
+//! `cargo xtask advisories`, which no stage runs because it needs the internet.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context as _, Result};
+
+use crate::report::Report;
+use crate::{command, compile, tools};
+
+/// A small example. With it, rustdoc compiles all dependencies with the features that tests ask for, as clippy does just
+/// before, so that none is compiled twice.
+const AN_EXAMPLE: [&str; 2] = ["--example", "seed"];
+/// Directories of Java clients, and the jars that each is compiled with.
+const JAVA_CLIENTS: [(&str, &str); 2] =
+    [("tests/clients/java", ".tools/kafka/*"), ("tests/clients/bookkeeper", ".tools/bookkeeper/*")];
+/// All of javac's warnings but those about the jars themselves.
+const JAVA_WARNINGS: &str = "-Xlint:all,-path,-classfile";
+
+/// Runs every linter, also after one has failed.
+pub(crate) fn run(repository: &Path, report: &Report) {
+    report.check("lint: Python", || python(repository));
+    report.check("lint: JavaScript", || javascript(repository));
+    report.check("lint: cargo-deny", || deny(repository, &["bans", "licenses", "sources"]));
+    report.check("lint: clippy", || {
+        let mut clippy = command::cargo(repository);
+        command::run(clippy.args([
+            "clippy",
+            "--workspace",
+            "--all-targets",
+            "--",
+            "-D",
+            "warnings",
+        ]))
+    });
+    report.check("lint: rustdoc", || rustdoc(repository));
+    report.check("lint: Java", || java(repository));
+}
+
+/// Checks our dependencies against RustSec's list of vulnerabilities, which it fetches from GitHub.
+pub(crate) fn advisories(repository: &Path) -> Result<()> {
+    deny(repository, &["advisories"])
+}
+
+fn deny(repository: &Path, checks: &[&str]) -> Result<()> {
+    let mut deny = Command::new(tools::cargo_deny(repository)?);
+    command::run(deny.args(["--workspace", "check"]).args(checks).current_dir(repository))
+}
+
+fn rustdoc(repository: &Path) -> Result<()> {
+    // The binary and the library share the name `thetis`, so their pages must not meet in one run.
+    for targets in [["--lib", "--bin", "xtask"].as_slice(), &["--bin", "thetis"]] {
+        let mut doc = command::cargo(repository);
+        doc.args(["doc", "--workspace", "--no-deps", "--document-private-items"]).args(targets);
+        command::run(doc.args(AN_EXAMPLE).env("RUSTDOCFLAGS", "-D warnings"))?;
+    }
+    Ok(())
+}
+
+fn python(repository: &Path) -> Result<()> {
+    let ruff = tools::ruff(repository)?;
+    for arguments in [["check"].as_slice(), &["format", "--check"]] {
+        command::run(
+            Command::new(&ruff).args(arguments).arg("--no-cache").current_dir(repository),
+        )?;
+    }
+    Ok(())
+}
+
+fn javascript(repository: &Path) -> Result<()> {
+    tools::node()?;
+    for script in sources(&repository.join("tests/clients/js"), "js")? {
+        command::run(Command::new("node").arg("--check").arg(script))?;
+    }
+    Ok(())
+}
+
+fn java(repository: &Path) -> Result<()> {
+    tools::kafka(repository)?;
+    tools::bookkeeper(repository)?;
+    let classes = compile::target_directory(repository)?.join("java-lint");
+    for (directory, jars) in JAVA_CLIENTS {
+        let mut javac = Command::new("javac");
+        javac.args([JAVA_WARNINGS, "-Werror", "-proc:none", "-cp", jars, "-d"]).arg(&classes);
+        javac.args(sources(&repository.join(directory), "java")?);
+        command::run(javac.current_dir(repository))?;
+    }
+    Ok(())
+}
+
+/// The files of a directory that have this extension.
+fn sources(directory: &Path, extension: &str) -> Result<Vec<PathBuf>> {
+    let entries = fs::read_dir(directory)
+        .with_context(|| format!("could not list {}", directory.display()))?;
+    let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
+    paths.retain(|path| path.extension().is_some_and(|found| found == extension));
+    Ok(paths)
+}

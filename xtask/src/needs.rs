@@ -1,0 +1,100 @@
+//! What a test needs beyond Rust and the Python clients. It says so in its attribute: `#[ignore = "ci: java, etcd"]`.
+//! Owns these words and what is installed for each; `tests/README.md` lists them.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use anyhow::{Context as _, Result};
+
+use crate::tools;
+
+/// Begins the reason of an ignored test that `cargo xtask ci` runs.
+const MARK: &str = "ci:";
+
+/// One word of a mark.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Need {
+    Slow,
+    Alone,
+    Root,
+    Packages,
+    Kcat,
+    Man,
+    Node,
+    Etcd,
+    Java,
+    Bookkeeper,
+    S3,
+}
+
+const WORDS: [(&str, Need); 11] = [
+    ("slow", Need::Slow),
+    ("alone", Need::Alone),
+    ("root", Need::Root),
+    ("packages", Need::Packages),
+    ("kcat", Need::Kcat),
+    ("man", Need::Man),
+    ("node", Need::Node),
+    ("etcd", Need::Etcd),
+    ("java", Need::Java),
+    ("bookkeeper", Need::Bookkeeper),
+    ("s3", Need::S3),
+];
+
+/// The needs in the reason of an ignored test; `None` if the reason is not a mark, so that no stage runs the test.
+pub(crate) fn parse(reason: &str) -> Result<Option<BTreeSet<Need>>> {
+    let Some(words) = reason.strip_prefix(MARK) else { return Ok(None) };
+    let need = |word: &str| {
+        let found = WORDS.iter().find(|(known, _)| *known == word.trim());
+        found.map(|(_, need)| *need).with_context(|| {
+            let known = WORDS.map(|(known, _)| known).join(", ");
+            format!("unknown word {:?} in the mark {reason:?}; use {known}", word.trim())
+        })
+    };
+    words.split(',').map(need).collect::<Result<_>>().map(Some)
+}
+
+/// Installs what is missing for these needs.
+pub(crate) fn install(repository: &Path, needs: &BTreeSet<Need>) -> Result<()> {
+    needs.iter().try_for_each(|need| match need {
+        Need::Slow | Need::Alone => Ok(()),
+        Need::Root => tools::for_root(),
+        Need::Packages => tools::programs(&[("systemd-analyze", "systemd")]),
+        Need::Kcat => tools::programs(&[("kcat", "kcat")]),
+        Need::Man => tools::programs(&[("man", "man-db")]),
+        Need::Node => tools::kafkajs(repository),
+        Need::Etcd => tools::etcd(repository),
+        Need::Java => tools::kafka(repository),
+        Need::Bookkeeper => tools::bookkeeper(repository),
+        Need::S3 => tools::s3_server(repository),
+    })
+}
+
+/// `cargo xtask install`: installs what any stage needs.
+pub(crate) fn install_all(repository: &Path) -> Result<()> {
+    tools::python_package()?;
+    tools::python_clients(repository)?;
+    tools::ruff(repository)?;
+    tools::cargo_deny(repository)?;
+    tools::tlc(repository)?;
+    install(repository, &WORDS.map(|(_, need)| need).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mark_lists_needs_and_other_reasons_are_no_marks() {
+        assert_eq!(parse("ci: java, s3").unwrap(), Some([Need::Java, Need::S3].into()));
+        assert_eq!(parse("run by another test").unwrap(), None);
+    }
+
+    /// A misspelled mark must not keep its test from running unnoticed.
+    #[test]
+    fn an_unknown_word_is_an_error() {
+        let error = parse("ci: slow, jvm").unwrap_err().to_string();
+        assert!(error.contains("\"jvm\"") && error.contains("java"), "{error}");
+        assert!(parse("ci:").is_err());
+    }
+}
