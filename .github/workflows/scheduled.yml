@@ -1,0 +1,81 @@
+# Checks whose result can change without a commit, or that take too long for each one.
+name: Scheduled
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+env:
+  CARGO_INCREMENTAL: "0"
+  RUSTUP_TOOLCHAIN: "1.95"
+
+jobs:
+  xtask:
+    name: ${{ matrix.command }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    strategy:
+      fail-fast: false
+      matrix:
+        command:
+          - advisories
+          - experiment seeds --times 60
+          - experiment cluster-seeds --times 60
+          - experiment upgrade
+          - conformance pulsar
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The upgrade builds the last release from the history.
+          fetch-depth: 0
+      - uses: ./.github/actions/setup
+        with:
+          cache: scheduled-${{ strategy.job-index }}
+      - run: cargo xtask ${{ matrix.command }}
+
+  properties:
+    name: property tests with fresh inputs
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    env:
+      PROPTEST_RNG_SEED: ${{ github.run_id }}
+      PROPTEST_CASES: "2000"
+    steps:
+      - uses: actions/checkout@v4
+      - uses: ./.github/actions/setup
+        with:
+          cache: test
+      - run: cargo xtask test
+
+  fuzz:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    env:
+      RUSTUP_TOOLCHAIN: nightly
+    defaults:
+      run:
+        working-directory: fuzz
+    steps:
+      - uses: actions/checkout@v4
+      - uses: ./.github/actions/setup
+        with:
+          cache: fuzz
+      - run: cargo install --locked cargo-fuzz
+      - run: cargo run --example seed
+      - name: Five minutes for each target
+        run: |
+          status=0
+          targets=$(cargo fuzz list)
+          for target in $targets; do
+            cargo fuzz run --features libfuzzer -s none "$target" -- -max_total_time=300 -len_control=0 || status=1
+          done
+          exit $status
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: failing-inputs
+          path: fuzz/artifacts
