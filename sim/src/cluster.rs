@@ -11,8 +11,10 @@
 //! | `storm` | a history of random faults |
 //! | `scenarios` | for each rule of the protocol, the faults that lose a record without it |
 //! | `outages` | faults that last, beside which a shard must be served |
+//! | `damage` | sealed files that are damaged on one node, which then leads |
 
 mod clients;
+mod damage;
 mod machine;
 mod metadata;
 mod network;
@@ -21,6 +23,7 @@ mod scenarios;
 mod site;
 mod storm;
 
+pub use damage::play_damage;
 pub use outages::OUTAGES;
 pub use scenarios::{SCENARIOS, Scenario};
 use site::Site;

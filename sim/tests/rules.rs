@@ -1,7 +1,7 @@
 //! Each rule of the cluster's protocol is needed, and the simulation of several nodes finds when it is broken. Beside
 //! faults that leave a quorum, shards are served.
 
-use thetis_sim::cluster::{OUTAGES, SCENARIOS, Scenario};
+use thetis_sim::cluster::{OUTAGES, SCENARIOS, Scenario, play_damage};
 use thetis_sim::{Setting, play_many, seeds};
 use thetis_types::thread::each;
 
@@ -33,6 +33,16 @@ fn a_planted_fault_is_found_for_each_rule() {
 fn a_quorum_is_enough() {
     let failures = OUTAGES.map(|play| play_many(play, 2, seeds(1, 5), |_, _| {}).failures);
     assert!(failures.iter().all(|it| it.is_empty()), "{failures:#?}");
+}
+
+#[test]
+fn damage_on_one_node_does_not_spread() {
+    let failures = play_many(play_damage, 2, seeds(1, 12), |_, _| {}).failures;
+    assert!(failures.is_empty(), "{failures:#?}");
+    let planted = "mirror: a leader does not check its files";
+    let is_found =
+        |seed| play_damage(Setting { seed, planted, is_recorded: false }).failure.is_some();
+    assert!((1..=SEEDS_MAX).any(is_found), "the fault is not found");
 }
 
 #[test]

@@ -69,6 +69,10 @@ impl Running {
         if fenced.iter().filter(|(copy, _)| is_there(copy.node)).count() >= needed {
             fenced.retain(|(copy, _)| is_there(copy.node));
         }
+        // A damaged replica would first have to fetch files, which nodes of the first release cannot send.
+        if fenced.iter().filter(|(_, reach)| reach.sound).count() >= needed {
+            fenced.retain(|(_, reach)| reach.sound);
+        }
         let best = fenced.into_iter().max_by_key(|(copy, reach)| {
             let node = copy.node;
             (*reach, is_there(node), stays(node), std::cmp::Reverse((owned(node), node)))

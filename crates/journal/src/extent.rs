@@ -148,6 +148,6 @@ pub fn seal_of(disk: &dyn Disk, name: &str) -> std::io::Result<Option<Seal>> {
     id.map(|file| Ok(Seal { file, bytes, crc: last_word(&*io, bytes)? })).transpose()
 }
 
-fn last_word(io: &dyn File, bytes: u64) -> std::io::Result<u32> {
+pub(crate) fn last_word(io: &dyn File, bytes: u64) -> std::io::Result<u32> {
     Ok(u32_at(&io.read_vec(bytes - 4, mem(4))?, 0))
 }

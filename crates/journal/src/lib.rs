@@ -53,6 +53,7 @@
 //! | `recover` | the open: what is torn is cut, what is damaged is kept |
 //! | `journal` | the journal as its callers see it |
 //! | `extent` | how far a directory goes, told without opening it |
+//! | `sealed` | checking one sealed file |
 //! | `append` | appends to a stream |
 //! | `fetch` | the bytes of frames, from memory or file |
 //! | `read` | reads of a stream |
@@ -98,6 +99,7 @@ mod recover;
 mod room;
 mod scan;
 mod seal;
+mod sealed;
 mod shared;
 pub mod sim;
 mod spare;
@@ -116,3 +118,4 @@ pub use options::Options;
 pub use patience::Patience;
 pub use read::{EntryHeader, EntryPlace};
 pub use reclaim::ReclaimReport;
+pub use sealed::{Depth, Integrity, SealedFile};

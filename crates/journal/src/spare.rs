@@ -62,8 +62,12 @@ pub(crate) fn write_or_tell(disk: &dyn Disk, file: &JournalFile, io: &dyn File) 
 /// # Errors
 /// `NotFound` when there is none.
 pub(crate) fn read(disk: &dyn Disk, sequence: u64) -> io::Result<Result<Spare, Flaw>> {
-    let io = disk.open(&file::spare_name(sequence))?;
-    let bytes = read_vec(&*io, 0, io.len()?)?;
+    decode(&*disk.open(&file::spare_name(sequence))?)
+}
+
+/// Reads an open spare.
+pub(crate) fn decode(io: &dyn File) -> io::Result<Result<Spare, Flaw>> {
+    let bytes = read_vec(io, 0, io.len()?)?;
     let decode = || {
         let block = FileHeader::decode(&bytes)?;
         if let Some(flaw) = block.damaged {

@@ -159,6 +159,13 @@ impl Finding {
     }
 }
 
+/// The first thing that is wrong in the frames or the footer of a sealed file.
+pub(crate) fn first_finding(sealed: &Candidate) -> Result<Option<Finding>, OpenError> {
+    let mut report = Report::default();
+    verify_file(sealed, &Verdict::default(), &mut report, &mut BTreeMap::new())?;
+    Ok(report.findings.into_iter().next())
+}
+
 fn verify_file(
     candidate: &Candidate,
     verdict: &Verdict,

@@ -10,13 +10,16 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 
 use thetis_journal::disk::{File, Promise};
-use thetis_journal::{Disk, IoChoice, durable_extent, extent, seal_of};
+use thetis_journal::{
+    Depth, Disk, Integrity, IoChoice, SealedFile, durable_extent, extent, seal_of,
+};
 use thetis_types::ShardId;
 use thetis_types::planted;
 use thetis_types::sync::{Mutex, MutexGuard};
 
 use crate::identity::{self, Identity};
 use crate::ids::{CopyId, Reach};
+use crate::inventory::Inventory;
 use crate::wire::{Change, Placed, Refusal, Sealed};
 
 /// Ending of staged files. An open of the journal removes them, as all that end in `.prepare`.
@@ -41,6 +44,7 @@ pub(crate) type OnFence = Box<dyn Fn(u64) + Send + Sync>;
 /// One shard's directory.
 pub(crate) struct Copy {
     disk: Arc<dyn Disk>,
+    inventory: Arc<Inventory>,
     state: Mutex<State>,
 }
 
@@ -95,7 +99,8 @@ fn staged(file: u64) -> String {
     format!("{file:016x}{STAGED}")
 }
 
-fn found(outcome: io::Result<()>) -> io::Result<()> {
+/// Treats a file that is not there as done with.
+pub(crate) fn found(outcome: io::Result<()>) -> io::Result<()> {
     outcome
         .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
@@ -129,8 +134,9 @@ impl Copy {
         };
         let mut state =
             State { identity, lock: Some(lock), connections: 0, session: None, owner: None };
-        state.finish_switch(&*disk)?;
-        Ok(Copy { disk, state: Mutex::new(state) })
+        let inventory = Arc::new(Inventory::open(Arc::clone(&disk))?);
+        state.finish_switch(&*disk, &inventory)?;
+        Ok(Copy { disk, inventory, state: Mutex::new(state) })
     }
 
     pub(crate) fn shard(&self) -> ShardId {
@@ -145,10 +151,32 @@ impl Copy {
         &self.disk
     }
 
+    pub(crate) fn inventory(&self) -> &Arc<Inventory> {
+        &self.inventory
+    }
+
+    /// Runs `act` while no leader changes the directory, for the node that is to lead in `epoch`.
+    pub(crate) fn while_idle<T>(
+        &self,
+        epoch: u64,
+        act: impl FnOnce() -> io::Result<T>,
+    ) -> Result<T, Refusal> {
+        let mut state = self.state.lock();
+        if epoch < state.identity.fence {
+            return Err(Refusal::Fenced { epoch: state.identity.fence });
+        }
+        if state.owner.is_some() {
+            return Err(Refusal::Owner);
+        }
+        state.hold(&*self.disk)?;
+        state.finish_switch(&*self.disk, &self.inventory)?;
+        Ok(act()?)
+    }
+
     /// Refuses all epochs before `epoch` from now on, and says how far the copy goes.
     pub(crate) fn fence(&self, epoch: u64) -> Result<(CopyId, Reach), Refusal> {
         let mut state = self.state.lock();
-        state.finish_switch(&*self.disk)?;
+        state.finish_switch(&*self.disk, &self.inventory)?;
         let known = state.identity.fence;
         if epoch < known {
             return Err(Refusal::Fenced { epoch: known });
@@ -164,14 +192,22 @@ impl Copy {
         let look =
             if planted("copy: it says more than is durable") { extent } else { durable_extent };
         let extent = look(&*self.disk).map_err(Refusal::failed)?;
+        // A replica that lost its newest sealed file still reports that file's end. Otherwise a replica that never
+        // had those records could win, and have them removed everywhere.
+        let mut end = extent.end;
+        if let Some(newest) = self.inventory.newest().filter(|newest| newest.end > end)
+            && matches!(self.inventory.check(&newest, Depth::Footer)?, Integrity::Broken(_))
+        {
+            end = newest.end;
+        }
         let reach = Reach {
             epoch: if planted("copy: the position alone decides") {
                 0
             } else {
                 state.identity.contents
             },
-            position: extent.end.0,
-            sound: extent.damaged == 0,
+            position: end.0,
+            sound: extent.damaged == 0 && self.inventory.damaged().is_empty(),
         };
         Ok((state.identity.copy, reach))
     }
@@ -199,7 +235,7 @@ impl Copy {
         if state.identity.session != session || state.identity.fence != epoch {
             state.obey(&*self.disk, epoch, session)?;
         }
-        state.finish_switch(&*self.disk)?;
+        state.finish_switch(&*self.disk, &self.inventory)?;
         state.connections += 1;
         let connection = Connection { number: state.connections, epoch, session };
         let applied = state.session.as_ref().and_then(|session| session.applied);
@@ -213,7 +249,9 @@ impl Copy {
     pub(crate) fn sealed(&self) -> Result<Vec<(String, Sealed)>, Refusal> {
         let mut sealed = Vec::new();
         for name in self.disk.list()?.into_iter().filter(|name| is_content(name)) {
-            if let Some(seal) = seal_of(&*self.disk, &name)? {
+            if !self.inventory.is_damaged(&name)
+                && let Some(seal) = seal_of(&*self.disk, &name)?
+            {
                 sealed.push((name, seal.into()));
             }
         }
@@ -254,6 +292,43 @@ impl Copy {
         Ok(())
     }
 
+    /// Refuses a switch that would destroy a sound file. A leader that speaks version 1 does not check its own files.
+    ///
+    /// If the leader has the same spare, it once had the same file.
+    pub(crate) fn check_switch(
+        &self,
+        connection: Connection,
+        files: &[Placed],
+    ) -> Result<(), Refusal> {
+        let mut state = self.state.lock();
+        state.session(connection)?;
+        // Later in a term, a spare without its file is a reclaim in progress.
+        let is_new_term = state.identity.contents < connection.epoch;
+        let disk = &*self.disk;
+        let placed: BTreeMap<&str, &Placed> = files.iter().map(|it| (&*it.name, it)).collect();
+        for own in self.inventory.files() {
+            let name = own.name();
+            let Some(spare) = placed.get(&*own.spare_name()) else { continue };
+            let is_lost = match placed.get(&*name) {
+                Some(file) if file.is_kept => false,
+                Some(file) => {
+                    own.check(disk, &staged(file.file), Depth::Footer)? != Integrity::Sound
+                }
+                None => is_new_term,
+            };
+            if is_lost
+                && (spare.is_kept
+                    || SealedFile::from_spare(disk, &staged(spare.file))? == Some(own))
+                && self.inventory.check(&own, Depth::Whole)? == Integrity::Sound
+            {
+                return Err(Refusal::failed(format!(
+                    "the leader's {name} is damaged or missing, and this replica's is sound; upgrade the leader's node"
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// Puts what was staged in the place of what the copy had.
     ///
     /// CRASH: the new identity is the commit. Before it is durable, staged files are nobody's; after it, the next open
@@ -269,6 +344,10 @@ impl Copy {
         files.iter().try_for_each(|file| check_name(&file.name))?;
         let names: HashSet<&String> = files.iter().map(|file| &file.name).collect();
         let mut removals: Vec<String> = self.disk.list()?;
+        // Files that were lost here leave the inventory, too.
+        removals.extend(self.inventory.files().iter().map(SealedFile::name));
+        removals.sort_unstable();
+        removals.dedup();
         removals.retain(|name| is_content(name) && !names.contains(name));
         let mut moves = Vec::new();
         for file in files.iter().filter(|file| !file.is_kept) {
@@ -292,7 +371,7 @@ impl Copy {
         let new = Identity { contents, moves, removals, ..state.identity.clone() };
         new.write(&*self.disk)?;
         state.identity = new;
-        state.finish_switch(&*self.disk)?;
+        state.finish_switch(&*self.disk, &self.inventory)?;
         state.session(connection)?.applied = Some(number);
         Ok(())
     }
@@ -312,7 +391,7 @@ impl Copy {
             let applied = session.applied;
             return Err(Refusal::failed(format!("change {number} came after {applied:?}")));
         }
-        match session.apply(&*self.disk, change, data) {
+        match session.apply(&*self.disk, &self.inventory, change, data) {
             Ok(()) => {
                 session.applied = Some(number);
                 Ok(())
@@ -333,7 +412,7 @@ impl Copy {
             return Err(Refusal::Owner);
         }
         state.hold(&*self.disk)?;
-        state.finish_switch(&*self.disk)?;
+        state.finish_switch(&*self.disk, &self.inventory)?;
         if state.identity.fence < epoch {
             // The last owner named this node without a fence. See there.
             durable_extent(&*self.disk).map_err(Refusal::failed)?;
@@ -414,10 +493,12 @@ impl State {
         self.session.as_mut().filter(|_| is_last).ok_or_else(replaced)
     }
 
-    fn finish_switch(&mut self, disk: &dyn Disk) -> Result<(), Refusal> {
+    fn finish_switch(&mut self, disk: &dyn Disk, inventory: &Inventory) -> Result<(), Refusal> {
         if self.identity.moves.is_empty() && self.identity.removals.is_empty() {
             return Ok(());
         }
+        let replaced = self.identity.moves.iter().map(|(_, to)| to);
+        inventory.forget(replaced.chain(&self.identity.removals).map(String::as_str))?;
         for (from, to) in &self.identity.moves {
             found(disk.rename(from, to))?;
         }
@@ -425,6 +506,7 @@ impl State {
             found(disk.remove(name))?;
         }
         disk.sync_dir()?;
+        inventory.add_sealed()?;
         self.identity.moves.clear();
         self.identity.removals.clear();
         Ok(self.identity.write(disk)?)
@@ -432,7 +514,13 @@ impl State {
 }
 
 impl Session {
-    fn apply(&mut self, disk: &dyn Disk, change: Change, data: &[u8]) -> io::Result<()> {
+    fn apply(
+        &mut self,
+        disk: &dyn Disk,
+        inventory: &Inventory,
+        change: Change,
+        data: &[u8],
+    ) -> io::Result<()> {
         if let Change::Create { name, .. } | Change::Rename { name, .. } = &change {
             check_name(name)?;
         }
@@ -444,13 +532,13 @@ impl Session {
             }
             Change::Rename { file, name } => {
                 let Some(held) = self.files.get_mut(&file) else { return Ok(()) };
-                disk.rename(&held.name, &name)?;
+                inventory.rename(&held.name, &name)?;
                 held.name.clone_from(&name);
                 self.forget(&name, file);
                 Ok(())
             }
             Change::Remove { file } => match self.files.remove(&file) {
-                Some(held) => disk.remove(&held.name),
+                Some(held) => found(inventory.remove(&held.name)),
                 None => Ok(()),
             },
             Change::SyncDir => disk.sync_dir(),

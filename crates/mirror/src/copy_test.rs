@@ -154,6 +154,33 @@ fn an_owner_names_only_files_of_the_shard() {
     }
 }
 
+#[test]
+fn a_leader_of_version_1_cannot_replace_a_sound_file_by_a_damaged_one() {
+    const FILE: &str = "0000000000000001.journal";
+    const SPARE: &str = "0000000000000001.spare";
+    let disk = SimDisk::new(1);
+    let options = Options { file_bytes: 64 << 10, ..Options::default() };
+    let (journal, _) = Journal::open(Arc::new(disk.clone()), options).unwrap();
+    append_next(&journal.log(StreamId(1)), |_| vec![7; 9000].into()).unwrap();
+    journal.close().unwrap();
+    drop(journal);
+    let file = disk.open(FILE).unwrap();
+    let bytes = file.read_vec(0, usize::try_from(file.len().unwrap()).unwrap()).unwrap();
+    let replica = open(&disk);
+    let place = |file, name: &str, is_kept| Placed { file, name: name.to_owned(), is_kept };
+    let check = |staged: &[u8], files: &[Placed]| {
+        let (leader, _) = replica.attach(replica.id(), 1, 5).unwrap();
+        replica.stage(leader, 1, staged.len() as u64, 0, staged, 0).unwrap();
+        replica.check_switch(leader, files)
+    };
+    let both = [place(1, FILE, false), place(2, SPARE, true)];
+    let refusal = check(&bytes[..4096], &both).unwrap_err().to_string();
+    assert!(refusal.contains(FILE), "{refusal}");
+    assert!(check(&[], &both[1..]).is_err(), "the leader has lost the file");
+    assert_eq!(check(&bytes, &both), Ok(()), "the same file is sent again");
+    assert_eq!(check(&[], &[]), Ok(()), "the file was reclaimed");
+}
+
 /// Wherever the node ends, the copy has all of the old contents or all of the new.
 #[test]
 fn new_contents_replace_the_old_in_one_step() {

@@ -13,16 +13,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use thetis_journal::disk::{File, Promise, ReadBuffer};
-use thetis_journal::{Disk, IoChoice, IoPath};
+use thetis_journal::{Disk, IoChoice, IoPath, SealedFile};
 use thetis_types::sync::{Condvar, Mutex};
 use thetis_types::{ShardId, planted};
 
-use crate::copy::{Copy, is_content};
+use crate::copy::{Copy, found, is_content};
 use crate::cut::pieces;
 use crate::ids::{CopyId, Member};
+use crate::inventory::Inventory;
 use crate::link;
 use crate::network::Network;
 use crate::order::{CONTENTS, Ended, Link, Order};
+use crate::repair;
 use crate::wire::{Change, Data, Refusal};
 
 /// How copies are kept up.
@@ -80,6 +82,9 @@ pub(crate) struct Mirror {
     pub(crate) options: Options,
     pub(crate) network: Arc<dyn Network>,
     pub(crate) local: Arc<dyn Disk>,
+    pub(crate) inventory: Arc<Inventory>,
+    /// Corrupt files that no replica could restore when the term began.
+    pub(crate) unrepaired: Vec<SealedFile>,
     /// Held while a name changes, so that names and their numbers agree.
     pub(crate) names: Mutex<Names>,
     pub(crate) order: Mutex<Order>,
@@ -155,13 +160,17 @@ impl MirrorDisk {
         copy: &Arc<Copy>,
         epoch: u64,
         copies: &[Member],
-        options: Options,
+        mut options: Options,
         network: Arc<dyn Network>,
     ) -> Result<Arc<MirrorDisk>, Refusal> {
         let own = copy.id();
         if !copies.iter().any(|member| member.copy == own) {
             let why = format!("{own} of this node is not among the shard's copies");
             return Err(Refusal::failed(why));
+        }
+        if repair::before_leading(copy, epoch, copies, &network)? {
+            // What is left of a broken file differs from replica to replica.
+            options.equal.clear();
         }
         let local = Arc::clone(copy.disk());
         let mirror = Arc::new(Mirror {
@@ -171,6 +180,8 @@ impl MirrorDisk {
             options,
             network,
             local,
+            inventory: Arc::clone(copy.inventory()),
+            unrepaired: copy.inventory().damaged(),
             names: Mutex::default(),
             order: Mutex::new(Order::behind(CONTENTS)),
             answered: Condvar::new(),
@@ -464,7 +475,11 @@ impl Disk for MirrorDisk {
     fn remove(&self, name: &str) -> io::Result<()> {
         let mut names = self.mirror.names.lock();
         let file = names.number(name);
-        let act = || self.mirror.local.remove(name);
+        let act = || match self.mirror.inventory.remove(name) {
+            // A file that was lost here is still on the other replicas.
+            outcome if file != 0 => found(outcome),
+            outcome => outcome,
+        };
         let ((), number) =
             self.mirror.first_here(None, act, |()| plain(Change::Remove { file }))?;
         names.remove(name);
@@ -476,7 +491,7 @@ impl Disk for MirrorDisk {
         let mut names = self.mirror.names.lock();
         let file = names.number(from);
         let change = Change::Rename { file, name: to.to_owned() };
-        let act = || self.mirror.local.rename(from, to);
+        let act = || self.mirror.inventory.rename(from, to);
         let ((), number) = self.mirror.first_here(None, act, |()| plain(change))?;
         names.put(file, to);
         drop(names);

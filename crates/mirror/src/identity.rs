@@ -1,22 +1,17 @@
 //! The file by which a directory knows which copy it is, whom it obeys and whose contents it has:
 //! `docs/formats/shard-copy.md`.
 
-use std::io::{self, IoSlice};
+use std::io;
 
 use serde::{Deserialize, Serialize};
 use thetis_journal::Disk;
-use thetis_journal::disk::Promise;
 
 use crate::ids::CopyId;
+use crate::state_file::StateFile;
 
 /// Its name.
 pub(crate) const NAME: &str = "copy";
-/// What it is called while it is written. An open of the journal removes every file with this ending.
-const TEMPORARY: &str = "copy.prepare";
-const MAGIC: [u8; 8] = *b"THTSCOPY";
-const VERSION: u16 = 1;
-/// Magic, version, zeros, and the checksum of what follows.
-const HEAD: usize = 16;
+const FILE: StateFile = StateFile { name: NAME, magic: *b"THTSCOPY" };
 
 /// What a directory knows of itself.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -41,29 +36,7 @@ impl Identity {
     /// # Errors
     /// Of the disk; `InvalidData` when the file is damaged or of a newer release.
     pub(crate) fn read(disk: &dyn Disk) -> io::Result<Option<Identity>> {
-        let file = match disk.open(NAME) {
-            Ok(file) => file,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(error),
-        };
-        let bytes = file.read_vec(0, usize::try_from(file.len()?).map_err(io::Error::other)?)?;
-        let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
-        let damaged = || {
-            invalid(format!(
-                "the file {NAME:?} of a shard is damaged; remove the whole directory, and it is copied anew"
-            ))
-        };
-        let (head, fields) = bytes.split_at_checked(HEAD).ok_or_else(damaged)?;
-        if head[..8] != MAGIC || head[12..] != crc32c::crc32c(fields).to_le_bytes() {
-            return Err(damaged());
-        }
-        let version = u16::from_le_bytes([head[8], head[9]]);
-        if version != VERSION {
-            return Err(invalid(format!(
-                "the file {NAME:?} of a shard has format version {version}, this release reads {VERSION}; open it with the release that wrote it"
-            )));
-        }
-        postcard::from_bytes(fields).map(Some).map_err(|_| damaged())
+        FILE.read(disk)
     }
 
     /// Replaces the file, durably: a crash leaves the old one or the new one.
@@ -71,15 +44,7 @@ impl Identity {
     /// # Errors
     /// Of the disk. Then either may be there.
     pub(crate) fn write(&self, disk: &dyn Disk) -> io::Result<()> {
-        let fields = postcard::to_allocvec(self).map_err(io::Error::other)?;
-        let mut head = [0; HEAD];
-        head[..8].copy_from_slice(&MAGIC);
-        head[8..10].copy_from_slice(&VERSION.to_le_bytes());
-        head[12..].copy_from_slice(&crc32c::crc32c(&fields).to_le_bytes());
-        let file = disk.create(TEMPORARY, (HEAD + fields.len()) as u64)?;
-        file.write_at(&[IoSlice::new(&head), IoSlice::new(&fields)], 0, Promise::Handed)?;
-        file.sync()?;
-        disk.rename(TEMPORARY, NAME)?;
+        FILE.write(disk, self)?;
         disk.sync_dir()
     }
 }

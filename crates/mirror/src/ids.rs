@@ -20,7 +20,8 @@ pub struct Reach {
     pub epoch: u64,
     /// The journal position behind its last whole frame.
     pub position: u64,
-    /// Whether no damage was found in its newest files. Of two that go equally far, the sound one is larger.
+    /// Whether its newest files are undamaged, and no check has found damage in older ones.
+    /// Of two that go equally far, the sound one is larger.
     pub sound: bool,
 }
 

@@ -11,8 +11,9 @@
 //! 1. Raise the shard's epoch in metadata.
 //! 2. [`fence`] its copies with that epoch, until [`fences_needed`] have answered with the ids that metadata names.
 //! 3. Name the node with the largest [`Reach`] as the owner, in metadata.
-//! 4. There, [`Copies::own`] gives a disk for [`Journal::open`](thetis_journal::Journal::open), which waits until a
-//!    quorum has what this copy has, and then recovers as after a crash.
+//! 4. There, [`Copies::own`] restores damaged files from other replicas and gives a disk for
+//!    [`Journal::open`](thetis_journal::Journal::open), which waits until a quorum has what this copy has, and then
+//!    recovers as after a crash.
 //!
 //! An owner that was replaced can acknowledge nothing: enough copies refuse it. A restart is no exception: it goes
 //! through all four steps.
@@ -27,13 +28,16 @@ mod cut;
 mod disk;
 mod identity;
 mod ids;
+mod inventory;
 mod link;
 mod network;
 mod order;
 #[cfg(test)]
 mod order_test;
+mod repair;
 mod service;
 mod stage;
+mod state_file;
 mod tcp;
 mod wire;
 

@@ -45,9 +45,20 @@ pub fn fence(
     shard: ShardId,
     epoch: u64,
 ) -> Result<(CopyId, Reach), FenceError> {
+    fence_in(wire::VERSIONS, address, network, shard, epoch)
+}
+
+/// The same in one of `versions`.
+pub(crate) fn fence_in(
+    versions: RangeInclusive<u16>,
+    address: &str,
+    network: &dyn Network,
+    shard: ShardId,
+    epoch: u64,
+) -> Result<(CopyId, Reach), FenceError> {
     let first = |version| Request::Fence { version, shard: shard.0, epoch };
     // It may have to read the newest files first.
-    let answer = begin(address, network, wire::VERSIONS, 2 * SILENCE_MAX, first);
+    let answer = begin(address, network, versions, 2 * SILENCE_MAX, first);
     match answer.map_err(FenceError::Unreached)?.1 {
         Answer::Fenced { copy, reach } => Ok((copy, reach)),
         Answer::Refused(refusal) => Err(FenceError::Refused(refusal)),
@@ -55,7 +66,7 @@ pub fn fence(
     }
 }
 
-fn unexpected(answer: &Answer) -> io::Error {
+pub(crate) fn unexpected(answer: &Answer) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("an answer to another question: {answer:?}"))
 }
 

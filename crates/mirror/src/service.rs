@@ -12,6 +12,7 @@ use crate::copy::Copy;
 use crate::disk::{MirrorDisk, Options};
 use crate::ids::{CopyId, Member, Reach};
 use crate::network::{Network, Socket};
+use crate::repair;
 use crate::wire::{self, Answer, Data, Receiver, Refusal, Request};
 
 /// Bytes read ahead: small messages arrive several at a time.
@@ -63,10 +64,11 @@ impl Copies {
 
     /// Makes this node the owner of a shard, whose journal is to be opened over the returned disk. `copies` are all
     /// that metadata names, this node's among them. The epoch is one that metadata gave to this owner alone; a restart
-    /// needs a new one.
+    /// needs a new one. Damaged files are first restored from the other replicas.
     ///
     /// # Errors
-    /// `Fenced` when the epoch is too old or was used before; `Owner` while an earlier disk of the shard is in use.
+    /// `Fenced` when the epoch is too old or was used before; `Owner` while an earlier disk of the shard is in use;
+    /// `Failed` while a file is damaged that a replica out of reach may have.
     pub fn own(
         self: &Arc<Self>,
         shard: ShardId,
@@ -86,6 +88,14 @@ impl Copies {
         let mut out = socket;
         let mut say = |answer: &Answer| wire::send(&mut out, answer, &Data::default());
         let (first, _) = receiver.receive::<Request>()?;
+        if let Request::Fetch { shard, sequence, id, crc } = first {
+            return match self.copy(ShardId(shard)) {
+                Ok(copy) => repair::send_file(&**copy.disk(), (sequence, id, crc), socket),
+                Err(refusal) => say(&Answer::Refused(refusal)),
+            };
+        }
+        let is_unchecked =
+            matches!(first, Request::Attach { version, .. } if version < wire::FETCH_SINCE);
         let (copy, connection) = match self.begin(first) {
             Ok((answer, None)) => return say(&answer),
             Ok((answer, Some(attached))) => {
@@ -104,10 +114,13 @@ impl Copies {
                     copy.stage(connection, file, len, at, data, zeros).map(|()| None)
                 }
                 Request::Switch { number, files } => {
-                    copy.switch(connection, number, files).map(|()| Some(Answer::Done { number }))
+                    let checked =
+                        if is_unchecked { copy.check_switch(connection, &files) } else { Ok(()) };
+                    let switched = checked.and_then(|()| copy.switch(connection, number, files));
+                    switched.map(|()| Some(Answer::Done { number }))
                 }
                 Request::Ping => Ok(Some(Answer::Alive)),
-                Request::Fence { .. } | Request::Attach { .. } => {
+                Request::Fence { .. } | Request::Attach { .. } | Request::Fetch { .. } => {
                     Err(Refusal::failed("a connection has one purpose"))
                 }
             };

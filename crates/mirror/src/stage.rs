@@ -13,15 +13,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_journal::disk::{File, Promise};
-use thetis_journal::seal_of;
-use thetis_types::thread;
+use thetis_journal::{Depth, Integrity, SealedFile, seal_of};
+use thetis_types::{planted, thread};
 
 use crate::cut::pieces;
 use crate::disk::Mirror;
 use crate::ids::CopyId;
 use crate::link::live;
 use crate::network::Socket;
-use crate::order::{CONTENTS, Ranges, widen};
+use crate::order::{CONTENTS, Ended, Ranges, widen};
 use crate::wire::{self, Change, Data, Placed, Request, Sealed};
 
 /// Bytes left at which a copy begins to follow.
@@ -81,6 +81,7 @@ impl Stager<'_> {
             return Ok(Ranges::new());
         }
         let mut lacking = Ranges::new();
+        let mut last_kept = None;
         for (file, name) in files {
             let here = match sealed.get(&name) {
                 // A file that is gone by now is nobody's.
@@ -89,7 +90,13 @@ impl Stager<'_> {
                 }
                 None => None,
             };
-            if here.is_some() && here.as_ref() == sealed.get(&name) {
+            // A damaged spare does not replace the sound spare of the same file, whose name sorts just before it.
+            let is_better_there = here.is_none()
+                && sealed.contains_key(&name)
+                && last_kept.is_some()
+                && last_kept == SealedFile::sequence_of_spare(&name);
+            if is_better_there || (here.is_some() && here.as_ref() == sealed.get(&name)) {
+                last_kept = SealedFile::sequence_of(&name);
                 self.kept.insert(file);
             } else {
                 lacking.insert(file, 0..u64::MAX);
@@ -134,11 +141,48 @@ impl Stager<'_> {
     /// The local file; `None` when it was removed.
     fn open(&self, file: u64) -> io::Result<Option<Arc<dyn File>>> {
         let names = self.mirror.names.lock();
-        names.name(file).map(|name| self.mirror.local.open(name)).transpose()
+        names.name(file).map(|name| self.open_named(name)).transpose()
+    }
+
+    /// Opens a file that the leader must have.
+    fn open_named(&self, name: &str) -> io::Result<Arc<dyn File>> {
+        self.mirror.local.open(name).map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => self.resign(name, "it is missing"),
+            _ => error,
+        })
+    }
+
+    /// Reads all of a sealed file before it is copied.
+    fn verify(&self, file: u64) -> io::Result<()> {
+        let inventory = &self.mirror.inventory;
+        let sealed = self.mirror.names.lock().name(file).and_then(|name| inventory.get(name));
+        let Some(sealed) = sealed else { return Ok(()) };
+        if planted("mirror: a leader does not check its files") {
+            return Ok(());
+        }
+        let name = sealed.name();
+        match inventory.check(&sealed, Depth::Whole)? {
+            // No sound one was found when the term began. Most of its records are better than none.
+            Integrity::Corrupt(_) if self.mirror.unrepaired.contains(&sealed) => Ok(()),
+            Integrity::Corrupt(why) | Integrity::Broken(why) => Err(self.resign(&name, &why)),
+            Integrity::Sound | Integrity::Replaced => Ok(()),
+        }
+    }
+
+    /// Ends the term because of a damaged file. The next leader has it undamaged, or fetches it before it leads.
+    fn resign(&self, file: &str, why: &str) -> io::Error {
+        let shard = self.mirror.shard;
+        tracing::error!(%shard, file, why, "a journal file is damaged; the leader resigns");
+        let ended = Ended::Local { why: format!("{file} is damaged: {why}") };
+        self.mirror.end(ended.clone());
+        ended.error()
     }
 
     /// Stages a range of a file, and the file itself if that is empty.
     fn stage(&self, file: u64, io: &dyn File, range: Range<u64>) -> io::Result<()> {
+        if range == (0..u64::MAX) {
+            self.verify(file)?;
+        }
         let mut at = range.start;
         loop {
             let len = io.len()?;
@@ -195,7 +239,7 @@ impl Stager<'_> {
         let mut open = BTreeMap::new();
         for file in lacking.keys().copied().chain(unfinished) {
             if let Some(name) = names.name(file) {
-                open.insert(file, self.mirror.local.open(name)?);
+                open.insert(file, self.open_named(name)?);
             }
         }
         let files: Vec<_> = names.all().map(|(file, name)| (file, name.to_owned())).collect();

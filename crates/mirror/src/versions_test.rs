@@ -49,12 +49,27 @@ fn version_1_has_these_bytes() {
         refused(Refusal::Version { version: 1 }),
         refused(Refusal::Failed { why: name() }),
     ];
-    let hex = |bytes: Vec<u8>| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let requests = requests.iter().map(|it| hex(postcard::to_allocvec(it).unwrap()));
     let answers = answers.iter().map(|it| hex(postcard::to_allocvec(it).unwrap()));
     let all: Vec<String> = requests.chain(answers).collect();
     let golden = include_str!("../golden/messages-v1.txt");
     assert_eq!(all, golden.lines().collect::<Vec<_>>());
+}
+
+/// The messages that version 2 adds.
+#[test]
+fn version_2_has_these_bytes() {
+    let request = Request::Fetch { shard: 7, sequence: 300, id: 5, crc: 9 };
+    let all = [
+        hex(postcard::to_allocvec(&request).unwrap()),
+        hex(postcard::to_allocvec(&Answer::Part { len: 300 }).unwrap()),
+        hex(postcard::to_allocvec(&Answer::NoFile).unwrap()),
+    ];
+    assert_eq!(all[..], include_str!("../golden/messages-v2.txt").lines().collect::<Vec<_>>());
+}
+
+fn hex(bytes: Vec<u8>) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn ask(address: SocketAddr, versions: RangeInclusive<u16>) -> Answer {

@@ -13,7 +13,9 @@ use thetis_journal::disk::{Promise, ReadBuffer};
 use crate::ids::{CopyId, Reach};
 
 /// Versions of the protocol that this release speaks. A release speaks those of the one before it, too.
-pub(crate) const VERSIONS: RangeInclusive<u16> = 1..=1;
+pub(crate) const VERSIONS: RangeInclusive<u16> = 1..=2;
+/// The first version with [`Request::Fetch`], and whose leaders check their files.
+pub(crate) const FETCH_SINCE: u16 = 2;
 /// Bytes of files in one message.
 pub(crate) const DATA_BYTES_MAX: usize = 4 << 20;
 /// Bytes of the rest of a message. The longest is the list of all sealed files of a copy.
@@ -41,6 +43,8 @@ pub(crate) enum Request {
     Change { number: u64, change: Change },
     /// Are you there?
     Ping,
+    /// Send the sealed file with this sequence number, id and last checksum.
+    Fetch { shard: u32, sequence: u64, id: u64, crc: u32 },
 }
 
 /// A file of the owner.
@@ -107,6 +111,10 @@ pub(crate) enum Answer {
     Alive,
     /// The connection ends.
     Refused(Refusal),
+    /// To [`Request::Fetch`]: the data are the next bytes of a file that has `len`.
+    Part { len: u64 },
+    /// To [`Request::Fetch`]: the replica does not have that file, or has lost its header or footer.
+    NoFile,
 }
 
 /// Why a copy refuses. Nothing of what was refused happened.

@@ -148,6 +148,8 @@ pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
     pub(crate) epoch: u64,
     pub(crate) members: Vec<Member>,
+    /// The test has damaged a file on every replica.
+    pub(crate) is_damaged: bool,
 }
 
 /// An owner and its journal.
@@ -161,7 +163,7 @@ impl Cluster {
     pub(crate) fn new(directory: &Path) -> Cluster {
         let nodes: Vec<_> =
             (0..3).map(|node| Node::new(directory.join(node.to_string()))).collect();
-        let mut cluster = Cluster { nodes, epoch: 0, members: Vec::new() };
+        let mut cluster = Cluster { nodes, epoch: 0, members: Vec::new(), is_damaged: false };
         cluster.members = (0..3).map(|node| cluster.member(node)).collect();
         cluster
     }
@@ -223,7 +225,7 @@ impl Cluster {
         let mirrored = Options { equal, ..Options::default() };
         let disk = copies.own(SHARD, self.epoch, &self.members, mirrored).unwrap();
         let (journal, recovery) = Journal::open(disk.clone(), options).unwrap();
-        assert_eq!(recovery.damage, [], "a copy is never damaged by what copies do");
+        assert_eq!(!recovery.damage.is_empty(), self.is_damaged, "{:?}", recovery.damage);
         Owned { node, disk, journal }
     }
 

@@ -1,0 +1,69 @@
+//! The framing of the small files in which a replica keeps its own state: `docs/formats/shard-copy.md`.
+
+use std::io::{self, IoSlice};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use thetis_journal::Disk;
+use thetis_journal::disk::Promise;
+
+const VERSION: u16 = 1;
+/// Magic, version, zeros, and the checksum of what follows.
+const HEAD: usize = 16;
+
+/// One such file.
+pub(crate) struct StateFile {
+    pub(crate) name: &'static str,
+    pub(crate) magic: [u8; 8],
+}
+
+impl StateFile {
+    /// Reads the fields; `None` if there is no such file.
+    ///
+    /// # Errors
+    /// Of the disk; `InvalidData` when the file is damaged or of a newer release.
+    pub(crate) fn read<T: DeserializeOwned>(&self, disk: &dyn Disk) -> io::Result<Option<T>> {
+        let name = self.name;
+        let file = match disk.open(name) {
+            Ok(file) => file,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        let bytes = file.read_vec(0, usize::try_from(file.len()?).map_err(io::Error::other)?)?;
+        let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
+        let damaged = || {
+            invalid(format!(
+                "the file {name:?} of a shard is damaged; remove the whole directory, and it is copied anew"
+            ))
+        };
+        let (head, fields) = bytes.split_at_checked(HEAD).ok_or_else(damaged)?;
+        if head[..8] != self.magic || head[12..] != crc32c::crc32c(fields).to_le_bytes() {
+            return Err(damaged());
+        }
+        let version = u16::from_le_bytes([head[8], head[9]]);
+        if version != VERSION {
+            return Err(invalid(format!(
+                "the file {name:?} of a shard has format version {version}, this release reads {VERSION}; open it with the release that wrote it"
+            )));
+        }
+        postcard::from_bytes(fields).map(Some).map_err(|_| damaged())
+    }
+
+    /// Replaces the file. A crash leaves the old one or the new one; after a sync of the directory, the new one.
+    ///
+    /// # Errors
+    /// Of the disk. Then either may be there.
+    pub(crate) fn write(&self, disk: &dyn Disk, fields: &impl Serialize) -> io::Result<()> {
+        let fields = postcard::to_allocvec(fields).map_err(io::Error::other)?;
+        let mut head = [0; HEAD];
+        head[..8].copy_from_slice(&self.magic);
+        head[8..10].copy_from_slice(&VERSION.to_le_bytes());
+        head[12..].copy_from_slice(&crc32c::crc32c(&fields).to_le_bytes());
+        // An open of the journal removes every file with this ending.
+        let temporary = format!("{}.prepare", self.name);
+        let file = disk.create(&temporary, (HEAD + fields.len()) as u64)?;
+        file.write_at(&[IoSlice::new(&head), IoSlice::new(&fields)], 0, Promise::Handed)?;
+        file.sync()?;
+        disk.rename(&temporary, self.name)
+    }
+}
