@@ -188,6 +188,10 @@ struct RowCache {
 impl Handles {
     /// The open file behind `file`, opened when it is not.
     pub(crate) fn io(&self, disk: &dyn Disk, file: &Arc<JournalFile>) -> io::Result<Arc<dyn File>> {
+        if disk.lacks_descriptors() && file.io.lock().is_none() {
+            // Reads alone would use up the reserve, one descriptor for each file.
+            self.close();
+        }
         let mut slot = file.io.lock();
         if let Some(io) = &*slot {
             return Ok(Arc::clone(io));
@@ -217,6 +221,13 @@ impl Handles {
     pub(crate) fn close(&self) {
         let open = std::mem::take(&mut *self.open.lock());
         for file in open.iter().filter_map(Weak::upgrade) {
+            file.io.lock().take();
+        }
+    }
+
+    /// Closes files whose frames are durable and that wait for their footer. Sealing opens them again.
+    pub(crate) fn close_unsealed(files: &[Arc<JournalFile>]) {
+        for file in files {
             file.io.lock().take();
         }
     }

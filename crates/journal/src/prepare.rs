@@ -12,7 +12,7 @@ use thetis_types::thread;
 
 use crate::chunk::{CHUNK, Pen};
 use crate::disk::{Disk, File, Promise, is_full};
-use crate::files::JournalFile;
+use crate::files::{Handles, JournalFile};
 use crate::format::file::{self, FRAMES_AT, FileHeader};
 use crate::format::{block_ceil, mem};
 use crate::marks::{Marks, Use};
@@ -169,7 +169,14 @@ impl Shared {
                 durable: writer.durable,
                 room: writer.active.as_ref().map_or(0, |it| it.file.header.bytes - it.end),
             };
+            let unsealed: Vec<_> = writer.unsealed.iter().cloned().collect();
             drop(writer);
+            if self.disk.lacks_descriptors() {
+                // The sealer may be many files behind, and each of them holds two descriptors.
+                Handles::close_unsealed(&unsealed);
+                self.handles.close();
+            }
+            drop(unsealed);
             let prepare = |header| prepare(&*self.disk, header, made_for, &pace);
             // PERF: half of what one takes is waiting for the device, so several are made side by side.
             thread::scope(|scope| {

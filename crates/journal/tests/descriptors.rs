@@ -31,5 +31,10 @@ fn the_journal_goes_on_when_others_took_all_descriptors() {
         let read = log.read(Offset(entry / 2), Offset(entry / 2 + 1), 1).unwrap();
         assert_eq!(read[0].payload, vec![7; 25_000]);
     }
+    // Nothing is sealed any more, so the reads themselves must close files.
+    for entry in 0..ENTRIES {
+        let read = log.read(Offset(entry), Offset(entry + 1), 1).unwrap();
+        assert_eq!(read[0].payload, vec![7; 25_000]);
+    }
     drop(taken);
 }

@@ -26,12 +26,16 @@ impl Reserve {
         if self.is_used() {
             self.fill();
         }
+        let outcome = open();
+        if !outcome.as_ref().is_err_and(is_short) {
+            return outcome;
+        }
+        // Held to the end, so that `fill` does not take back what is given up here.
+        let mut spare = self.spare.lock();
         loop {
             let outcome = open();
-            let is_short = outcome.as_ref().is_err_and(is_short);
-            // Somebody else may be faster to take it: then the next one.
-            let spare = if is_short { self.spare.lock().pop() } else { None };
-            if spare.is_none() {
+            // Another thread may take the descriptor first: then the next one is given up.
+            if !outcome.as_ref().is_err_and(is_short) || spare.pop().is_none() {
                 return outcome;
             }
             self.used.store(true, Ordering::Relaxed);
