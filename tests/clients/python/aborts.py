@@ -16,8 +16,9 @@ OPEN_MS = [0, 1, 5, 20, 100]
 server, topic = sys.argv[1:]
 producer = Producer({"bootstrap.servers": server, "transactional.id": "aborts"})
 producer.init_transactions(PATIENCE)
-consumer = Consumer({
-    "bootstrap.servers": server, "group.id": "aborts", "isolation.level": "read_committed", "fetch.wait.max.ms": 10})
+consumer = Consumer(
+    {"bootstrap.servers": server, "group.id": "aborts", "isolation.level": "read_committed", "fetch.wait.max.ms": 10}
+)
 consumer.assign([TopicPartition(topic, 0, 0)])
 
 

@@ -49,7 +49,8 @@ def main():
     seen["create"] = create(num_partitions=2, config={"retention.ms": "3600000"})
     seen["create_again"] = create(num_partitions=2)
     seen["create_bad_name"] = outcome(
-        admin.create_topics([NewTopic("no spaces allowed", num_partitions=1)])["no spaces allowed"])
+        admin.create_topics([NewTopic("no spaces allowed", num_partitions=1)])["no spaces allowed"]
+    )
 
     def partitions():
         return len(admin.list_topics(topic, timeout=PATIENCE).topics[topic].partitions)
@@ -71,8 +72,11 @@ def main():
     seen["keys"] = len(before)
 
     def alter(name, value, operation):
-        changed = ConfigResource(ConfigResource.Type.TOPIC, topic, incremental_configs=[
-            ConfigEntry(name, value, incremental_operation=operation)])
+        changed = ConfigResource(
+            ConfigResource.Type.TOPIC,
+            topic,
+            incremental_configs=[ConfigEntry(name, value, incremental_operation=operation)],
+        )
         return outcome(admin.incremental_alter_configs([changed])[changed])
 
     seen["set"] = alter("max.message.bytes", "2000", AlterConfigOpType.SET)
@@ -87,8 +91,9 @@ def main():
 
     producer = Producer({"bootstrap.servers": options.bootstrap})
     failures = []
-    producer.produce(topic, b"x" * 5000, partition=0,
-                     on_delivery=lambda error, _: failures.append(error and error.name()))
+    producer.produce(
+        topic, b"x" * 5000, partition=0, on_delivery=lambda error, _: failures.append(error and error.name())
+    )
     producer.flush(PATIENCE)
     for number in range(10):
         producer.produce(topic, str(number).encode(), partition=0)
@@ -99,8 +104,7 @@ def main():
     deleted = admin.delete_records([TopicPartition(topic, 0, 4)])
     seen["low_watermark"] = deleted[TopicPartition(topic, 0)].result(PATIENCE).low_watermark
 
-    consumer = Consumer({"bootstrap.servers": options.bootstrap, "group.id": group,
-                         "auto.offset.reset": "earliest"})
+    consumer = Consumer({"bootstrap.servers": options.bootstrap, "group.id": group, "auto.offset.reset": "earliest"})
     consumer.subscribe([topic])
     received = []
     deadline = time.monotonic() + PATIENCE

@@ -34,20 +34,33 @@ class Server:
         """The partitions and the changed settings of each topic."""
         topics = {
             name: {"partitions": len(topic.partitions)}
-            for name, topic in self.admin.list_topics(timeout=PATIENCE).topics.items() if not name.startswith("__")}
+            for name, topic in self.admin.list_topics(timeout=PATIENCE).topics.items()
+            if not name.startswith("__")
+        }
         resources = [ConfigResource(ConfigResource.Type.TOPIC, name) for name in topics]
         for resource, entries in done(self.admin.describe_configs(resources)).items():
             changed = {
                 entry.name: entry.value
-                for entry in entries.values() if entry.source == ConfigSource.DYNAMIC_TOPIC_CONFIG.value}
+                for entry in entries.values()
+                if entry.source == ConfigSource.DYNAMIC_TOPIC_CONFIG.value
+            }
             topics[resource.name].update(changed)
         return topics
 
     def make_topics(self, topics):
-        done(self.admin.create_topics([
-            NewTopic(name, settings["partitions"], 1, config={
-                key: value for key, value in settings.items() if key != "partitions"})
-            for name, settings in topics.items()]))
+        done(
+            self.admin.create_topics(
+                [
+                    NewTopic(
+                        name,
+                        settings["partitions"],
+                        1,
+                        config={key: value for key, value in settings.items() if key != "partitions"},
+                    )
+                    for name, settings in topics.items()
+                ]
+            )
+        )
 
     def records(self, topics):
         """All records: topic, partition, offset, time, key, value and headers."""
@@ -62,9 +75,17 @@ class Server:
             if message.error():
                 ended += 1
                 continue
-            records.append((
-                message.topic(), message.partition(), message.offset(), message.timestamp()[1], message.key(),
-                message.value(), message.headers()))
+            records.append(
+                (
+                    message.topic(),
+                    message.partition(),
+                    message.offset(),
+                    message.timestamp()[1],
+                    message.key(),
+                    message.value(),
+                    message.headers(),
+                )
+            )
         consumer.close()
         return sorted(records, key=lambda record: record[:3])
 
@@ -103,7 +124,8 @@ class Server:
         users = self.admin.describe_user_scram_credentials().result(PATIENCE)
         return {
             name: {info.mechanism.name: info.iterations for info in user.scram_credential_infos}
-            for name, user in users.items()}
+            for name, user in users.items()
+        }
 
     def make_users(self, users):
         for name, mechanisms in users.items():
@@ -114,23 +136,30 @@ class Server:
 
 
 servers = [Server(address) for address in sys.argv[1:]]
-servers[0].make_topics({
-    "orders": {"partitions": 3, "cleanup.policy": "compact", "max.message.bytes": "2000000"},
-    "visits": {"partitions": 1, "retention.ms": "-1"},
-})
-servers[0].write([
-    (topic, number % partitions, None, 1000 + number, b"%d" % number, value, [("from", b"a"), ("from", None)])
-    for topic, partitions in [("orders", 3), ("visits", 1)]
-    for number, value in enumerate([b"", None, b"value"] * 10)])
+servers[0].make_topics(
+    {
+        "orders": {"partitions": 3, "cleanup.policy": "compact", "max.message.bytes": "2000000"},
+        "visits": {"partitions": 1, "retention.ms": "-1"},
+    }
+)
+servers[0].write(
+    [
+        (topic, number % partitions, None, 1000 + number, b"%d" % number, value, [("from", b"a"), ("from", None)])
+        for topic, partitions in [("orders", 3), ("visits", 1)]
+        for number, value in enumerate([b"", None, b"value"] * 10)
+    ]
+)
 servers[0].commit({"billing": {"orders 0": 4, "orders 1": 10}, "reports": {"visits 0": 7}})
 servers[0].make_users({"alice": {"SCRAM_SHA_256": 4096, "SCRAM_SHA_512": 8192}})
 for index, server in enumerate(servers):
     topics, offsets, users = server.topics(), server.offsets(), server.users()
     records = server.records(topics)
     digest = hashlib.sha256(repr(records).encode()).hexdigest()
-    print(json.dumps({
-        "topics": topics, "offsets": offsets, "users": users, "records": f"{len(records)} {digest}"}), flush=True)
-    for following in servers[index + 1:index + 2]:
+    print(
+        json.dumps({"topics": topics, "offsets": offsets, "users": users, "records": f"{len(records)} {digest}"}),
+        flush=True,
+    )
+    for following in servers[index + 1 : index + 2]:
         following.make_topics(topics)
         following.write(records)
         following.commit(offsets)

@@ -31,25 +31,27 @@ def produce(options):
         if count % 20 == 0:
             print("acked", count)
 
-    producer = Producer({
-        "bootstrap.servers": options.bootstrap,
-        "enable.idempotence": True,
-        "compression.type": options.codec,
-        "linger.ms": 5,
-        "partitioner": "murmur2_random",
-        "message.timeout.ms": PATIENCE_MS,
-        # Few enough that the acknowledgements seen tell how far the transfer is.
-        "queue.buffering.max.messages": 200,
-        "reconnect.backoff.max.ms": 500,
-    })
+    producer = Producer(
+        {
+            "bootstrap.servers": options.bootstrap,
+            "enable.idempotence": True,
+            "compression.type": options.codec,
+            "linger.ms": 5,
+            "partitioner": "murmur2_random",
+            "message.timeout.ms": PATIENCE_MS,
+            # Few enough that the acknowledgements seen tell how far the transfer is.
+            "queue.buffering.max.messages": 200,
+            "reconnect.backoff.max.ms": 500,
+        }
+    )
     count = 0
     with open(options.file, "rb") as file:
         while chunk := file.read(next(CHUNK_BYTES)):
             while True:
                 try:
                     producer.produce(
-                        options.topic, chunk, key=b"%d" % count,
-                        headers={"chunk": b"%d" % count}, on_delivery=delivered)
+                        options.topic, chunk, key=b"%d" % count, headers={"chunk": b"%d" % count}, on_delivery=delivered
+                    )
                     break
                 except BufferError:
                     producer.poll(0.1)
@@ -64,14 +66,16 @@ def produce(options):
 
 
 def consume(options):
-    consumer = Consumer({
-        "bootstrap.servers": options.bootstrap,
-        "group.id": "chunks",
-        "enable.auto.commit": False,
-        "enable.partition.eof": True,
-        "check.crcs": True,
-        "isolation.level": "read_committed",
-    })
+    consumer = Consumer(
+        {
+            "bootstrap.servers": options.bootstrap,
+            "group.id": "chunks",
+            "enable.auto.commit": False,
+            "enable.partition.eof": True,
+            "check.crcs": True,
+            "isolation.level": "read_committed",
+        }
+    )
     partitions = list(consumer.list_topics(options.topic, 30).topics[options.topic].partitions)
     consumer.assign([TopicPartition(options.topic, partition, 0) for partition in partitions])
     chunks, last, next_offset, ended = {}, {}, {}, set()

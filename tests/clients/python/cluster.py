@@ -18,14 +18,16 @@ def produce(bootstrap: str, topic: str, partitions: int, profile: str) -> None:
     admin = AdminClient({"bootstrap.servers": bootstrap})
     config = {"thetis.profile": profile}
     admin.create_topics([NewTopic(topic, num_partitions=partitions, config=config)])[topic].result(PATIENCE)
-    producer = Producer({
-        "bootstrap.servers": bootstrap,
-        "enable.idempotence": True,
-        "linger.ms": 5,
-        "message.timeout.ms": PATIENCE * 1000,
-        # What a stopped node does not answer is sent again only then.
-        "socket.timeout.ms": 5000,
-    })
+    producer = Producer(
+        {
+            "bootstrap.servers": bootstrap,
+            "enable.idempotence": True,
+            "linger.ms": 5,
+            "message.timeout.ms": PATIENCE * 1000,
+            # What a stopped node does not answer is sent again only then.
+            "socket.timeout.ms": 5000,
+        }
+    )
     acknowledged = [0] * partitions
     failures: list[str] = []
     # Between two answers for a partition, all that took long.
@@ -59,12 +61,14 @@ def produce(bootstrap: str, topic: str, partitions: int, profile: str) -> None:
 
 
 def consume(bootstrap: str, topic: str, partitions: int) -> None:
-    consumer = Consumer({
-        "bootstrap.servers": bootstrap,
-        "group.id": f"{topic}-readers",
-        "auto.offset.reset": "earliest",
-        "enable.partition.eof": True,
-    })
+    consumer = Consumer(
+        {
+            "bootstrap.servers": bootstrap,
+            "group.id": f"{topic}-readers",
+            "auto.offset.reset": "earliest",
+            "enable.partition.eof": True,
+        }
+    )
     consumer.assign([TopicPartition(topic, partition, 0) for partition in range(partitions)])
     found: list[list[int]] = [[] for _ in range(partitions)]
     ended: set[int] = set()
@@ -76,8 +80,10 @@ def consume(bootstrap: str, topic: str, partitions: int) -> None:
             ended.add(message.partition())
         else:
             found[message.partition()].append(int(message.value()))
-    consumer.commit(offsets=[
-        TopicPartition(topic, partition, len(numbers)) for partition, numbers in enumerate(found)], asynchronous=False)
+    consumer.commit(
+        offsets=[TopicPartition(topic, partition, len(numbers)) for partition, numbers in enumerate(found)],
+        asynchronous=False,
+    )
     consumer.close()
     in_order = [numbers == list(range(len(numbers))) for numbers in found]
     print("read", json.dumps({"counts": [len(numbers) for numbers in found], "in_order": in_order}), flush=True)

@@ -77,16 +77,18 @@ classic = {
     "heartbeat.interval.ms": 500,
     "partition.assignment.strategy": arguments.assignor,
 }
-consumer = Consumer({
-    "bootstrap.servers": arguments.bootstrap,
-    "group.id": arguments.group,
-    "auto.offset.reset": "earliest",
-    "enable.auto.commit": False,
-    "group.protocol": arguments.protocol,
-    **(classic if arguments.protocol == "classic" else {}),
-    "reconnect.backoff.max.ms": 500,
-    "topic.metadata.refresh.interval.ms": 1_000,
-})
+consumer = Consumer(
+    {
+        "bootstrap.servers": arguments.bootstrap,
+        "group.id": arguments.group,
+        "auto.offset.reset": "earliest",
+        "enable.auto.commit": False,
+        "group.protocol": arguments.protocol,
+        **(classic if arguments.protocol == "classic" else {}),
+        "reconnect.backoff.max.ms": 500,
+        "topic.metadata.refresh.interval.ms": 1_000,
+    }
+)
 consumer.subscribe([arguments.topic], on_assign=assigned, on_revoke=revoked, on_lost=lost)
 while True:
     message = consumer.poll(0.1)

@@ -20,8 +20,12 @@ for accept, families in [
     with opener.open(request, timeout=PATIENCE) as answer:
         kind, text = answer.headers["Content-Type"], answer.read().decode()
     read = list(families(text))
-    print(json.dumps({
-        "type": kind,
-        "undescribed": [family.name for family in read if not family.documentation or family.type == "unknown"],
-        "samples": [[sample.name, sample.labels, sample.value] for family in read for sample in family.samples],
-    }))
+    print(
+        json.dumps(
+            {
+                "type": kind,
+                "undescribed": [family.name for family in read if not family.documentation or family.type == "unknown"],
+                "samples": [[sample.name, sample.labels, sample.value] for family in read for sample in family.samples],
+            }
+        )
+    )

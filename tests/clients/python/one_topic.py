@@ -54,7 +54,10 @@ def codecs():
     for topic in values:
         reader = client.create_reader(topic, pulsar.MessageId.earliest)
         messages = [reader.read_next(PATIENCE_S * 1_000) for _ in expected]
-        same([(it.message_id().entry_id() + max(it.message_id().batch_index(), 0), it.data()) for it in messages], expected)
+        same(
+            [(it.message_id().entry_id() + max(it.message_id().batch_index(), 0), it.data()) for it in messages],
+            expected,
+        )
     client.close()
     other = Consumer(server | {"group.id": "g", "group.protocol": "consumer", "auto.offset.reset": "earliest"})
     other.subscribe(["^(plain|kafka|pulsar)"])

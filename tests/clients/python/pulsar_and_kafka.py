@@ -30,8 +30,13 @@ def through_kafka(topic, count):
         records += consumer.consume(count - len(records), PATIENCE_MS / 1000)
     consumer.close()
     return [
-        [record.offset(), record.key().decode(), record.value().decode(), dict(record.headers() or []).get("n", b"").decode(),
-         record.timestamp()[1]]
+        [
+            record.offset(),
+            record.key().decode(),
+            record.value().decode(),
+            dict(record.headers() or []).get("n", b"").decode(),
+            record.timestamp()[1],
+        ]
         for record in records
     ]
 
@@ -44,8 +49,15 @@ def through_pulsar(topic, count):
         place = message.message_id()
         offset = place.entry_id() + max(place.batch_index(), 0)
         properties = message.properties()
-        found.append([offset, message.partition_key(), message.data().decode(), properties.get("n", ""),
-                      message.event_timestamp()])
+        found.append(
+            [
+                offset,
+                message.partition_key(),
+                message.data().decode(),
+                properties.get("n", ""),
+                message.event_timestamp(),
+            ]
+        )
     said(more=reader.has_message_available())
     reader.close()
     return found
@@ -53,11 +65,19 @@ def through_pulsar(topic, count):
 
 def write_with_pulsar(topic, codec):
     producer = client.create_producer(
-        topic, compression_type=codec, batching_enabled=True, batching_max_messages=BATCH, batching_max_publish_delay_ms=1000,
+        topic,
+        compression_type=codec,
+        batching_enabled=True,
+        batching_max_messages=BATCH,
+        batching_max_publish_delay_ms=1000,
     )
     for n in range(BATCH):
         producer.send_async(
-            f"pulsar {n}".encode(), None, partition_key=f"k{n}", properties={"n": str(n)}, event_timestamp=1_700_000_000_000 + n,
+            f"pulsar {n}".encode(),
+            None,
+            partition_key=f"k{n}",
+            properties={"n": str(n)},
+            event_timestamp=1_700_000_000_000 + n,
         )
     producer.flush()
     producer.close()
@@ -67,15 +87,23 @@ def write_with_kafka(topic, codec):
     producer = Producer({"bootstrap.servers": kafka, "compression.type": codec, "linger.ms": 100})
     for n in range(BATCH):
         producer.produce(
-            topic, f"kafka {n}".encode(), f"k{n}".encode(), 0, timestamp=1_700_000_000_000 + n, headers={"n": str(n)},
+            topic,
+            f"kafka {n}".encode(),
+            f"k{n}".encode(),
+            0,
+            timestamp=1_700_000_000_000 + n,
+            headers={"n": str(n)},
         )
     producer.flush()
 
 
 if act == "write":
     codecs = [
-        (pulsar.CompressionType.NONE, "none"), (pulsar.CompressionType.LZ4, "lz4"), (pulsar.CompressionType.ZLib, "gzip"),
-        (pulsar.CompressionType.ZSTD, "zstd"), (pulsar.CompressionType.SNAPPY, "snappy"),
+        (pulsar.CompressionType.NONE, "none"),
+        (pulsar.CompressionType.LZ4, "lz4"),
+        (pulsar.CompressionType.ZLib, "gzip"),
+        (pulsar.CompressionType.ZSTD, "zstd"),
+        (pulsar.CompressionType.SNAPPY, "snappy"),
     ]
     subscription = client.subscribe("both", "left", pulsar.ConsumerType.Shared, batch_index_ack_enabled=True)
     for pulsar_codec, kafka_codec in codecs:

@@ -44,7 +44,12 @@ def producers(topic):
     yield "taken name", outcome(producer, topic, {4: "p"})
     yield "the same again", outcome(first.ask, wire.PRODUCER, {1: full(topic), 2: 1, 3: next(numbers), 4: "p"})
     yield "exclusive beside another", outcome(producer, topic, {10: 1})
-    yield "wrong checksum", outcome(first.ask, wire.SEND, {1: 1, 2: 1}, b"\x0e\x01" + bytes(4) + b"\0\0\0\7" + wire.encode({1: "p", 2: 1, 3: 1}))
+    yield (
+        "wrong checksum",
+        outcome(
+            first.ask, wire.SEND, {1: 1, 2: 1}, b"\x0e\x01" + bytes(4) + b"\0\0\0\7" + wire.encode({1: "p", 2: 1, 3: 1})
+        ),
+    )
     yield "close an unknown one", outcome(first.ask, wire.CLOSE_PRODUCER, {1: 7, 2: next(numbers)})
     yield "send for an unknown one", outcome(first.ask, wire.SEND, {1: 9, 2: 1}, bytes(4))
     holder = producer(topic + "-own", {10: 1})
@@ -154,14 +159,27 @@ def transactions(topic):
 
 def administration(topic):
     for method, path, body in [
-        ("GET", f"{topic}/stats", None), ("PUT", topic, None), ("PUT", topic, None), ("PUT", f"{topic}/partitions", 2),
-        ("PUT", f"{topic}/subscription/s", None), ("PUT", f"{topic}/subscription/s", None),
-        ("GET", f"{topic}/subscriptions", None), ("POST", f"{topic}/subscription/none/skip_all", None),
-        ("DELETE", f"{topic}/subscription/s", None), ("DELETE", topic, None), ("DELETE", topic, None),
-        ("PUT", "/namespaces/none/n", {}), ("PUT", "/tenants/t", {"allowedClusters": ["standalone"]}),
-        ("PUT", "/namespaces/t/n", {}), ("PUT", "/namespaces/t/n", {}), ("GET", "/namespaces/t", None),
-        ("POST", "/namespaces/t/n/messageTTL", 60), ("GET", "/namespaces/t/n/messageTTL", None),
-        ("DELETE", "/tenants/t", None), ("DELETE", "/namespaces/t/n", None), ("DELETE", "/tenants/t", None),
+        ("GET", f"{topic}/stats", None),
+        ("PUT", topic, None),
+        ("PUT", topic, None),
+        ("PUT", f"{topic}/partitions", 2),
+        ("PUT", f"{topic}/subscription/s", None),
+        ("PUT", f"{topic}/subscription/s", None),
+        ("GET", f"{topic}/subscriptions", None),
+        ("POST", f"{topic}/subscription/none/skip_all", None),
+        ("DELETE", f"{topic}/subscription/s", None),
+        ("DELETE", topic, None),
+        ("DELETE", topic, None),
+        ("PUT", "/namespaces/none/n", {}),
+        ("PUT", "/tenants/t", {"allowedClusters": ["standalone"]}),
+        ("PUT", "/namespaces/t/n", {}),
+        ("PUT", "/namespaces/t/n", {}),
+        ("GET", "/namespaces/t", None),
+        ("POST", "/namespaces/t/n/messageTTL", 60),
+        ("GET", "/namespaces/t/n/messageTTL", None),
+        ("DELETE", "/tenants/t", None),
+        ("DELETE", "/namespaces/t/n", None),
+        ("DELETE", "/tenants/t", None),
     ]:
         yield f"{method} {path}", admin(method, path, body)
 

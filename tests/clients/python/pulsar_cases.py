@@ -98,7 +98,9 @@ def transactions_for_kafka():
     writer.send("aborted", aborted)
     writer.send("committed", committed)
     writer.send("after")
-    reader = confluent_kafka.Consumer({"bootstrap.servers": kafka, "group.id": "g", "isolation.level": "read_committed"})
+    reader = confluent_kafka.Consumer(
+        {"bootstrap.servers": kafka, "group.id": "g", "isolation.level": "read_committed"}
+    )
     reader.assign([confluent_kafka.TopicPartition("mixed", 0, 0)])
     same(reader.poll(PATIENCE_S).value(), b"before")
     writer.end(aborted, aborts=True)
@@ -112,7 +114,9 @@ def kills():
     keys, rounds, each_round = 16, 3, 400
     admin("POST", "/namespaces/public/default/deduplication", True)
     client, is_over, results, sent = real_client(), threading.Event(), [], []
-    writer = client.create_producer("load", "p", send_timeout_millis=0, block_if_queue_full=True, max_pending_messages=50)
+    writer = client.create_producer(
+        "load", "p", send_timeout_millis=0, block_if_queue_full=True, max_pending_messages=50
+    )
     lock, offsets, acknowledged, newest, faults = threading.Lock(), {}, set(), {}, queue.SimpleQueue()
     threading.excepthook = faults.put
 
@@ -181,6 +185,7 @@ def holes():
 
 def limits():
     """Time to live, backlog quotas, retention, and the limit on unacknowledged messages."""
+
     def filled(topic, policy, value):
         admin("PUT", f"{topic}/subscription/s")
         writer = producer(topic)
@@ -215,6 +220,7 @@ def limits():
 
 def token(secret=b"s" * 32, alg="HS256", **claims):
     """The server's secret is 32 times the letter s."""
+
     def part(data):
         return base64.urlsafe_b64encode(data).rstrip(b"=")
 
@@ -270,7 +276,12 @@ def permissions():
     done("PUT", space, {"auth_policies": {"namespace_auth": {"alice": ["produce"]}}}, **boss)
     done("PUT", f"{space}2", **boss)
     same(admin("PUT", "/namespaces/public/other", **boss)[0], 403)
-    same(admin("PUT", f"{space}3", {"auth_policies": {"destination_auth": {"orders": {"boss": ["consume"]}}}}, **boss)[0], 400)
+    same(
+        admin("PUT", f"{space}3", {"auth_policies": {"destination_auth": {"orders": {"boss": ["consume"]}}}}, **boss)[
+            0
+        ],
+        400,
+    )
     same(admin("POST", f"{space}/permissions/alice", ["fly"], **boss)[0], 400)
     same([admin("POST", f"{it}/permissions/alice", ["consume"], **alice)[0] for it in (space, path)], [403, 403])
     kill()
@@ -335,7 +346,11 @@ def configuration():
     done("PUT", "a")
     same([outcome(consumer, "a"), outcome(consumer, "a", more={8: False}, name="reader")], [NO_SUBSCRIPTION, "ok"])
     done("PUT", "a/subscription/s")
-    change(subscriptionTypesEnabled="Shared,Key_Shared", subscriptionKeySharedEnable="false", isAllowAutoUpdateSchemaEnabled="false")
+    change(
+        subscriptionTypesEnabled="Shared,Key_Shared",
+        subscriptionKeySharedEnable="false",
+        isAllowAutoUpdateSchemaEnabled="false",
+    )
     same([outcome(consumer, "a", it) for it in (wire.EXCLUSIVE, KEY_SHARED, SHARED)], [NOT_ALLOWED, NOT_ALLOWED, "ok"])
     same(outcome(producer, "a", {7: {1: "", 3: "", 4: 1}}), BAD_SCHEMA)
 
@@ -411,10 +426,16 @@ DIGITS = [b"%d" % n for n in range(10)]
 
 def positions_after_reload():
     """apache/pulsar 14982: acknowledgements within a batch. 11547: a subscription that has acknowledged nothing."""
+
     def receive(name, count, acknowledged=()):
         client = real_client()
-        reader = client.subscribe("reload", name, pulsar.ConsumerType.Shared, batch_index_ack_enabled=True,
-                                  initial_position=pulsar.InitialPosition.Earliest if is_new else pulsar.InitialPosition.Latest)
+        reader = client.subscribe(
+            "reload",
+            name,
+            pulsar.ConsumerType.Shared,
+            batch_index_ack_enabled=True,
+            initial_position=pulsar.InitialPosition.Earliest if is_new else pulsar.InitialPosition.Latest,
+        )
         messages = [reader.receive(PATIENCE_S * 1_000) for _ in range(count)]
         for n in acknowledged:
             reader.acknowledge(messages[n])

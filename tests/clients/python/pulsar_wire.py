@@ -14,7 +14,9 @@ import urllib.request
 
 PATIENCE_S = 60
 
-CONNECT, CONNECTED, SUBSCRIBE, PRODUCER, SEND, RECEIPT, SEND_ERROR, MESSAGE, ACK, FLOW, UNSUBSCRIBE, SUCCESS, ERROR = range(2, 15)
+CONNECT, CONNECTED, SUBSCRIBE, PRODUCER, SEND, RECEIPT, SEND_ERROR, MESSAGE, ACK, FLOW, UNSUBSCRIBE, SUCCESS, ERROR = (
+    range(2, 15)
+)
 CLOSE_PRODUCER, CLOSE_CONSUMER, PRODUCER_SUCCESS, PING, PONG, REDELIVER, PARTITIONS = range(15, 22)
 LOOKUP, REACHED_END, SEEK, LAST_ID, ACTIVE, CHALLENGE, RESPONSE, ACKED = 23, 27, 28, 29, 31, 36, 37, 38
 BEGIN, ADD_PARTITION, ADD_SUBSCRIPTION, END, COORDINATOR, WATCH, WATCH_UPDATE = 50, 52, 54, 56, 62, 64, 66
@@ -86,7 +88,9 @@ def admin(address, method, path, body=None, token=None):
     """The status and the JSON or bytes of an answer. A path without a leading slash begins with a topic."""
     path = path if path.startswith("/") else f"/persistent/public/default/{path}"
     data = None if body is None else json.dumps(body).encode()
-    request = urllib.request.Request(f"http://{address}/admin/v2{path}", data, {"Content-Type": "application/json"}, method=method)
+    request = urllib.request.Request(
+        f"http://{address}/admin/v2{path}", data, {"Content-Type": "application/json"}, method=method
+    )
     if token:
         request.add_header("Authorization", f"Bearer {token}")
     try:
@@ -190,7 +194,9 @@ class Producer(Connection):
             high = 0
             self.ask(ADD_PARTITION, {1: next(numbers), 2: transaction, 3: high, 4: self.topic})
         name, now = self.success[2].decode(), int(time.time() * 1000)
-        metadata = encode({1: name, 2: sequence, 3: now, 6: key, 9: len(payload), 11: count, 22: transaction, 23: high} | (more or {}))
+        metadata = encode(
+            {1: name, 2: sequence, 3: now, 6: key, 9: len(payload), 11: count, 22: transaction, 23: high} | (more or {})
+        )
         message = struct.pack(">I", len(metadata)) + metadata + payload
         place = decode(self.ask(SEND, {1: 1, 2: sequence, 3: count, 4: transaction, 5: high}, message)[3])
         return {1: place[1], 2: place[2]}
@@ -210,7 +216,7 @@ class Consumer(Connection):
         _, self.last, message = self.wait(MESSAGE.__eq__)
         message = message[6:] if message.startswith(b"\x0e\x01") else message
         place = decode(self.last[2])
-        return {1: place[1], 2: place[2]}, message[4 + int.from_bytes(message[:4], "big"):].decode("latin-1")
+        return {1: place[1], 2: place[2]}, message[4 + int.from_bytes(message[:4], "big") :].decode("latin-1")
 
     def values(self, count):
         return [self.receive()[1] for _ in range(count)]

@@ -40,15 +40,17 @@ def produce(options):
 
 
 def send_confluent(options, codec, records):
-    producer = confluent.Producer({
-        "bootstrap.servers": options.bootstrap,
-        "compression.type": codec,
-        "acks": options.acks,
-        "linger.ms": 1000,
-        "message.max.bytes": 64 << 20,
-        "message.timeout.ms": PATIENCE_S * 1000,
-        "queue.buffering.max.kbytes": 256 << 10,
-    })
+    producer = confluent.Producer(
+        {
+            "bootstrap.servers": options.bootstrap,
+            "compression.type": codec,
+            "acks": options.acks,
+            "linger.ms": 1000,
+            "message.max.bytes": 64 << 20,
+            "message.timeout.ms": PATIENCE_S * 1000,
+            "queue.buffering.max.kbytes": 256 << 10,
+        }
+    )
 
     def delivered(error, message):
         say(error=error.name() if error else None, offset=message.offset())
@@ -56,20 +58,32 @@ def send_confluent(options, codec, records):
     for record in records:
         value = bytes_of(record["value"]) if "value" in record else bytes(record["size"])
         producer.produce(
-            options.topic, value, key=bytes_of(record.get("key", "null")),
-            partition=options.partition, headers=headers_of(record), on_delivery=delivered)
+            options.topic,
+            value,
+            key=bytes_of(record.get("key", "null")),
+            partition=options.partition,
+            headers=headers_of(record),
+            on_delivery=delivered,
+        )
     if producer.flush(PATIENCE_S):
         sys.exit("not everything was delivered")
 
 
 def send_kafka_python(options, codec, records):
     producer = kafka.KafkaProducer(
-        bootstrap_servers=options.bootstrap, linger_ms=100, acks=options.acks,
-        compression_type=None if codec == "none" else codec)
+        bootstrap_servers=options.bootstrap,
+        linger_ms=100,
+        acks=options.acks,
+        compression_type=None if codec == "none" else codec,
+    )
     sent = [
         producer.send(
-            options.topic, bytes_of(record["value"]), key=bytes_of(record.get("key", "null")),
-            partition=options.partition, headers=headers_of(record))
+            options.topic,
+            bytes_of(record["value"]),
+            key=bytes_of(record.get("key", "null")),
+            partition=options.partition,
+            headers=headers_of(record),
+        )
         for record in records
     ]
     producer.flush(PATIENCE_S)
@@ -83,15 +97,17 @@ def consume(options):
     if options.library == "kafka-python":
         consume_kafka_python(options)
         return
-    consumer = confluent.Consumer({
-        "bootstrap.servers": options.bootstrap,
-        "group.id": "records",
-        "enable.auto.commit": False,
-        "enable.partition.eof": True,
-        "check.crcs": True,
-        "auto.offset.reset": "error",
-        **json.loads(options.settings),
-    })
+    consumer = confluent.Consumer(
+        {
+            "bootstrap.servers": options.bootstrap,
+            "group.id": "records",
+            "enable.auto.commit": False,
+            "enable.partition.eof": True,
+            "check.crcs": True,
+            "auto.offset.reset": "error",
+            **json.loads(options.settings),
+        }
+    )
     consumer.assign([confluent.TopicPartition(options.topic, options.partition, options.offset)])
     while True:
         message = consumer.poll(PATIENCE_S)
@@ -101,15 +117,20 @@ def consume(options):
             if message.error().code() == confluent.KafkaError._PARTITION_EOF:
                 return
             sys.exit(str(message.error()))
-        say(offset=message.offset(), timestamp=message.timestamp()[1], key=text_of(message.key()),
-            value=text_of(message.value()), size=len(message.value() or b""),
-            headers=[[name, text_of(value)] for name, value in message.headers() or []])
+        say(
+            offset=message.offset(),
+            timestamp=message.timestamp()[1],
+            key=text_of(message.key()),
+            value=text_of(message.value()),
+            size=len(message.value() or b""),
+            headers=[[name, text_of(value)] for name, value in message.headers() or []],
+        )
 
 
 def consume_kafka_python(options):
     consumer = kafka.KafkaConsumer(
-        bootstrap_servers=options.bootstrap, enable_auto_commit=False, auto_offset_reset="none",
-        check_crcs=True)
+        bootstrap_servers=options.bootstrap, enable_auto_commit=False, auto_offset_reset="none", check_crcs=True
+    )
     partition = kafka.TopicPartition(options.topic, options.partition)
     consumer.assign([partition])
     consumer.seek(partition, options.offset)
@@ -119,17 +140,25 @@ def consume_kafka_python(options):
         if not polled:
             sys.exit("neither a record nor the end came")
         for record in polled[partition]:
-            say(offset=record.offset, timestamp=record.timestamp, key=text_of(record.key),
-                value=text_of(record.value), size=len(record.value or b""),
-                headers=[[name, text_of(value)] for name, value in record.headers])
+            say(
+                offset=record.offset,
+                timestamp=record.timestamp,
+                key=text_of(record.key),
+                value=text_of(record.value),
+                size=len(record.value or b""),
+                headers=[[name, text_of(value)] for name, value in record.headers],
+            )
     consumer.close()
 
 
 def follow(options):
     """Shows `--count` records of all partitions as they come, and the fetch session at the end."""
     consumer = kafka.KafkaConsumer(
-        bootstrap_servers=options.bootstrap, enable_auto_commit=False, auto_offset_reset="earliest",
-        **json.loads(options.settings))
+        bootstrap_servers=options.bootstrap,
+        enable_auto_commit=False,
+        auto_offset_reset="earliest",
+        **json.loads(options.settings),
+    )
     partitions = consumer.partitions_for_topic(options.topic)
     consumer.assign([kafka.TopicPartition(options.topic, partition) for partition in partitions])
     seen = 0
@@ -184,7 +213,8 @@ def commit(options):
     """Commits an offset with metadata and leader epoch for a group, without joining it."""
     consumer = confluent.Consumer({"bootstrap.servers": options.bootstrap, "group.id": options.group})
     wanted = confluent.TopicPartition(
-        options.topic, options.partition, options.offset, metadata=options.metadata, leader_epoch=0)
+        options.topic, options.partition, options.offset, metadata=options.metadata, leader_epoch=0
+    )
     done = consumer.commit(offsets=[wanted], asynchronous=False)[0]
     if done.error:
         sys.exit(str(done.error))

@@ -26,8 +26,12 @@ server, admin_user, admin_password = sys.argv[1:]
 
 def login(user, password, mechanism="SCRAM-SHA-512"):
     return {
-        "bootstrap.servers": server, "security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": mechanism,
-        "sasl.username": user, "sasl.password": password, "log_level": 0,
+        "bootstrap.servers": server,
+        "security.protocol": "SASL_PLAINTEXT",
+        "sasl.mechanism": mechanism,
+        "sasl.username": user,
+        "sasl.password": password,
+        "log_level": 0,
     }
 
 
@@ -62,7 +66,9 @@ def read(config, topic):
 
 admin = AdminClient(login(admin_user, admin_password))
 done(admin.create_topics([NewTopic("orders", 1), NewTopic("secrets", 1)]))
-info = [ScramCredentialInfo(mechanism, 4096) for mechanism in (ScramMechanism.SCRAM_SHA_256, ScramMechanism.SCRAM_SHA_512)]
+info = [
+    ScramCredentialInfo(mechanism, 4096) for mechanism in (ScramMechanism.SCRAM_SHA_256, ScramMechanism.SCRAM_SHA_512)
+]
 done(admin.alter_user_scram_credentials([UserScramCredentialUpsertion("alice", it, b"alice, secret") for it in info]))
 
 
@@ -76,9 +82,12 @@ rules = [
 ]
 done(admin.create_acls(rules))
 everything = AclBindingFilter(
-    ResourceType.ANY, None, ResourcePatternType.ANY, None, None, AclOperation.ANY, AclPermissionType.ANY)
+    ResourceType.ANY, None, ResourcePatternType.ANY, None, None, AclOperation.ANY, AclPermissionType.ANY
+)
 
-results = {"rules": sorted(str(rule) for rule in admin.describe_acls(everything).result(PATIENCE)) == sorted(map(str, rules))}
+results = {
+    "rules": sorted(str(rule) for rule in admin.describe_acls(everything).result(PATIENCE)) == sorted(map(str, rules))
+}
 results["admin writes"] = write(login(admin_user, admin_password), "orders")
 alice = login("alice", "alice, secret")
 for mechanism in ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"):

@@ -54,7 +54,7 @@ class Client:
 def arguments(client):
     """What is wrong with a request is told in the known words."""
     for body, answer in [
-        (b"HELLO WORLD", b"ERR invalid HELLO: \"WORLD\" is one word too many"),
+        (b"HELLO WORLD", b'ERR invalid HELLO: "WORLD" is one word too many'),
         (b"garbage", b"ERR unknown command"),
         (b"register logs", b"ERR unknown command"),
         (b" REGISTER logs", b"ERR unknown command"),

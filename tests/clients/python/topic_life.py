@@ -1,6 +1,6 @@
 """The life of a topic through several protocols, one case in each function. Fails by an assertion.
 
-    topic_life.py CASE PULSAR_ADDRESS HTTP_ADDRESS KAFKA_ADDRESS TEXT_ADDRESS"""
+topic_life.py CASE PULSAR_ADDRESS HTTP_ADDRESS KAFKA_ADDRESS TEXT_ADDRESS"""
 
 import base64
 import hmac
@@ -126,6 +126,7 @@ def one_name():
 
 def token(user):
     """The server's secret is 32 times the letter s."""
+
     def part(data):
         return base64.urlsafe_b64encode(data).rstrip(b"=")
 
