@@ -1,4 +1,4 @@
-//! The binary's configuration, from its own source: the TOML file with all its layers, and the
+//! The node's configuration: the TOML file with all its layers, and the
 //! texts of single values; and the values of a topic's configuration.
 
 use std::io::Write as _;
@@ -7,19 +7,10 @@ use std::sync::OnceLock;
 use tempfile::NamedTempFile;
 use thetis_catalog::config::{ConfigType, KEYS};
 use thetis_catalog::{Configs, Defaults};
+use thetis_node::config::settings::TABLE;
+use thetis_node::config::{Config, ConfigError, explain};
 
 use crate::input::Input;
-
-/// The binary has no library, so its module is read from where it lies.
-#[allow(dead_code, unreachable_pub, reason = "a part of the binary, of which a part is used")]
-#[path = "../../crates/cli/src"]
-mod cli {
-    pub(crate) mod config;
-    pub(crate) mod encoding;
-}
-
-use cli::config::settings::TABLE;
-use cli::config::{Config, SettingFlags, explain};
 
 /// The text of a configuration file.
 pub fn config_file(data: &[u8]) {
@@ -34,10 +25,10 @@ pub fn config_file(data: &[u8]) {
     }
 }
 
-fn load(text: &[u8]) -> Result<Config, cli::config::ConfigError> {
+fn load(text: &[u8]) -> Result<Config, ConfigError> {
     let mut file = NamedTempFile::new_in(directory()).expect("a directory for temporary files");
     file.write_all(text).expect("a small file");
-    Config::load(Some(file.path()), &SettingFlags::default())
+    Config::load(Some(file.path()), &[])
 }
 
 /// Memory where there is some, since a file is written for each run.

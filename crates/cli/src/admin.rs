@@ -10,11 +10,12 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use serde::de::DeserializeOwned;
 use thetis_net::{Protocol, Socket};
+use thetis_node::config::Config;
+use thetis_node::config::value::{Address, Listen, Value, wait};
+use thetis_node::login::Login;
 
-use crate::config::value::{Address, Listen, Value, wait};
-use crate::config::{Config, SettingFlags};
 use crate::exit::{Exit, Failure};
-use crate::login::{Login, LoginArgs};
+use crate::login::LoginArgs;
 use crate::peer;
 
 /// Bytes of an answer; more is certainly something else.
@@ -64,7 +65,7 @@ impl AdminArgs {
     /// The same, where there is one.
     pub(crate) fn known(&self, config: Option<&Path>) -> Result<Option<Node>, Failure> {
         let configured = || {
-            let settings = Config::load(config, &SettingFlags::default())?.settings;
+            let settings = Config::load(config, &[])?.settings;
             Ok::<_, Failure>(match settings.admin_listen {
                 Listen::At(listen) if listen.is_unspecified() => {
                     Some(Address { host: "localhost".to_owned(), port: listen.port })

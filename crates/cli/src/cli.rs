@@ -4,9 +4,10 @@
 use std::path::PathBuf;
 
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
+use thetis_node::config::{self, Config};
 
-use crate::config::{self, Config, SettingFlags};
 use crate::exit::{self, Exit, Failure};
+use crate::flags::SettingFlags;
 use crate::{
     cluster, consume, cost, explain, gc, group, inspect, manual, output, produce, recover, repl,
     serve, topic, user, verify, version,
@@ -115,7 +116,7 @@ impl Cli {
             Command::Verify(args) => verify::run(file, args),
             Command::Recover(args) => recover::run(file, args),
             Command::Config(ConfigCommand::Explain(args)) => {
-                let config = Config::load(file, &args.settings)?;
+                let config = Config::load(file, &args.settings.given)?;
                 if args.json {
                     output::json(config::explain::rows(&config))?;
                 } else {

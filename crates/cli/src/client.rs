@@ -22,9 +22,9 @@ use std::time::Duration;
 use thetis_access::Mechanism;
 use thetis_kafka::wire::Call;
 use thetis_net::tls::ClientConfig;
+use thetis_node::config::value::Address;
+use thetis_node::login::Login;
 
-use crate::config::value::Address;
-use crate::login::Login;
 use connection::Connection;
 
 pub(crate) use batches::NewRecord;

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use clap::Args;
 use thetis::SystemClock;
+use thetis_node::config::value::Value;
 use thetis_types::clock::Clock as _;
 
 use crate::client::{Consumer, ConsumerOptions, Start};
-use crate::config::value::Value;
 use crate::exit::{Exit, Failure};
 use crate::server::ServerArgs;
 use format::Format;

@@ -7,13 +7,11 @@ use std::path::Path;
 use clap::Args;
 use thetis_journal::OsDisk;
 use thetis_meta::EMBEDDED_FILE;
+use thetis_node::config::Config;
+use thetis_node::config::settings::Settings;
+use thetis_node::storage::JOURNAL;
 
-use crate::config::settings::Settings;
-use crate::config::{Config, SettingFlags};
 use crate::exit::{Exit, Failure};
-
-/// Directory of the journal's files.
-pub(crate) const JOURNAL: &str = "journal";
 
 /// The flag of the offline tools.
 #[derive(Args, Debug)]
@@ -35,7 +33,8 @@ impl DataArgs {
         config: Option<&Path>,
         objects: &Option<String>,
     ) -> Result<Settings, Failure> {
-        let flags = SettingFlags::only(&[("data.dir", &self.data), ("objects.url", objects)]);
+        let flags = [("data.dir", self.data.clone()), ("objects.url", objects.clone())];
+        let flags = Vec::from_iter(flags.into_iter().filter_map(|(key, text)| Some((key, text?))));
         Ok(Config::load(config, &flags)?.settings)
     }
 

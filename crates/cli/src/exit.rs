@@ -4,7 +4,7 @@
 use std::io;
 use std::process::ExitCode;
 
-use crate::config::ConfigError;
+use thetis_node::config::ConfigError;
 
 /// What the process tells its parent. Numbers are never reused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -83,6 +83,16 @@ impl Failure {
 impl From<ConfigError> for Failure {
     fn from(error: ConfigError) -> Failure {
         Failure::new(Exit::Usage, error.to_string())
+    }
+}
+
+impl From<thetis_node::Error> for Failure {
+    fn from(error: thetis_node::Error) -> Failure {
+        let exit = match error.kind() {
+            thetis_node::ErrorKind::Settings => Exit::Usage,
+            _ => Exit::Failed,
+        };
+        Failure { exit, message: error.to_string(), hint: error.remedy().map(str::to_owned) }
     }
 }
 

@@ -6,13 +6,13 @@ use std::path::Path;
 use clap::Args;
 use thetis::SystemClock;
 use thetis_admin::{Candidate, GivenBack, Hold, Space};
+use thetis_node::storage::Storage;
 use thetis_types::clock::Clock;
 
 use crate::admin::{AdminArgs, Node};
 use crate::data::DataArgs;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Table};
-use crate::serve::{self, Storage};
 
 /// Arguments of `thetis gc`.
 #[derive(Args, Debug)]
@@ -52,22 +52,20 @@ impl Asked {
             return Ok(Asked::Node(node));
         }
         let settings = args.data.existing(config, &args.objects)?;
-        let thetis = serve::open(&settings)?;
-        serve::load(&settings, &thetis)?;
-        Ok(Asked::Directory(Storage::Alone(thetis)))
+        Ok(Asked::Directory(Storage::open_directory(&settings)?))
     }
 
     fn space(&self) -> Result<Space, Failure> {
         match self {
             Asked::Node(node) => node.get("/space"),
-            Asked::Directory(storage) => serve::space(storage).map_err(failed),
+            Asked::Directory(storage) => thetis_node::space(storage).map_err(failed),
         }
     }
 
     fn reclaim(&self) -> Result<GivenBack, Failure> {
         match self {
             Asked::Node(node) => node.post("/reclaim"),
-            Asked::Directory(storage) => serve::reclaim(storage).map_err(failed),
+            Asked::Directory(storage) => thetis_node::reclaim(storage).map_err(failed),
         }
     }
 

@@ -2,20 +2,19 @@
 //! `group`, `produce`, `consume`) and the tools that look at a data directory (`inspect`, `verify`).
 //!
 //! This file turns an outcome into an exit code and a message. Data goes to stdout, everything
-//! else to stderr. Commands are one module each; what they share is `output`, `exit`, `config`
-//! and `client`.
+//! else to stderr. Commands are one module each; what they share is `output`, `exit` and
+//! `client`. The node itself and its settings are in `thetis_node`.
 
 mod admin;
 mod cli;
 mod client;
 mod cluster;
-mod config;
 mod consume;
 mod cost;
 mod data;
-mod encoding;
 mod exit;
 mod explain;
+mod flags;
 mod gc;
 mod group;
 mod inspect;

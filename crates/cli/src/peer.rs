@@ -5,8 +5,8 @@ use std::io::{self, Read as _, Write as _};
 use std::time::Duration;
 
 use thetis_net::{FIRST_BYTES, Protocol, Socket};
+use thetis_node::config::value::Address;
 
-use crate::config::value::Address;
 use crate::exit::{Exit, Failure};
 
 /// How long each question may take at most.

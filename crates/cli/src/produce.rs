@@ -11,11 +11,11 @@ use bytes::Bytes;
 use clap::Args;
 use serde::Serialize;
 use thetis_kafka::records::Codec;
+use thetis_node::config::value::{ByteSize, Value, ValueError};
+use thetis_node::encoding::Decoded;
 use thetis_types::clock::Clock;
 
 use crate::client::{NewRecord, Producer, ProducerOptions, Written};
-use crate::config::value::{ByteSize, Value, ValueError};
-use crate::encoding::Decoded;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Table};
 use crate::server::ServerArgs;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 use thetis::{PerhapsLost, RecoverError, Recovered, SystemClock};
+use thetis_node::storage::topic_defaults;
 use thetis_types::clock::Clock;
 use thetis_types::{Offset, OffsetRange, StreamId};
 use thetis_wal::object::verify::Report;
@@ -16,7 +17,6 @@ use thetis_wal::object::verify::Report;
 use crate::data::DataArgs;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Table};
-use crate::serve::topic_defaults;
 use crate::verify::{bar, findings, look_at_metadata, verify_objects};
 
 /// Arguments of `thetis recover`.

@@ -15,13 +15,13 @@ use rustyline::history::DefaultHistory;
 use rustyline::{Context, Editor, Helper, Highlighter, Hinter, Validator};
 use thetis_net::Protocol;
 use thetis_net::tls::TlsFault;
+use thetis_node::config::Config;
+use thetis_node::config::value::{Address, Listen, Value, wait};
+use thetis_node::encoding::{self, Decoded};
 use thetis_text::client::{Client, Error, Refusal};
 use thetis_text::command::COMMANDS;
 use thetis_types::Outcome;
 
-use crate::config::value::{Address, Listen, Value, wait};
-use crate::config::{Config, SettingFlags};
-use crate::encoding::{self, Decoded};
 use crate::exit::{Exit, Failure};
 use crate::login::LoginArgs;
 use crate::tls::{self, TlsArgs};
@@ -174,7 +174,7 @@ fn exit_of(outcome: Outcome) -> Exit {
 
 /// The listener of this directory's configuration.
 fn configured(config: Option<&Path>) -> Result<Address, Failure> {
-    match Config::load(config, &SettingFlags::default())?.settings.text_listen {
+    match Config::load(config, &[])?.settings.text_listen {
         Listen::At(address) if address.is_unspecified() => {
             Ok(Address { host: "localhost".to_owned(), port: address.port })
         }

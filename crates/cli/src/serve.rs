@@ -1,38 +1,26 @@
-//! `thetis serve`: configuration, node, banner, `ready`, orderly stop. Owns the order of these and
-//! what is said; what a node consists of is in `serve/node.rs`.
+//! `thetis serve`: configuration, node, banner, `ready`, orderly stop. Owns the order of these and the output. The node
+//! itself is `thetis_node`.
 
 mod banner;
-mod clustered;
-mod external;
-mod fronts;
 mod logging;
-mod metadata;
-mod node;
-mod pulsar;
-mod sight;
 mod signals;
-mod space;
-mod storage;
-mod store;
 mod trust;
-mod upkeep;
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use clap::Args;
 use serde::Serialize;
+use thetis_node::Node;
+use thetis_node::config::settings::Settings;
+use thetis_node::config::value::LogFormat;
+use thetis_node::config::{Config, unknown_variables};
 
-use crate::config::settings::Settings;
-use crate::config::value::LogFormat;
-use crate::config::{Config, SettingFlags, unknown_variables};
 use crate::exit::{Exit, Failure};
+use crate::flags::SettingFlags;
 use crate::output;
-use node::Node;
+use banner::Facts;
 use signals::Signals;
-pub(crate) use space::{reclaim, space};
-pub(crate) use storage::Storage;
-pub(crate) use store::{load, open, topic_defaults};
 
 /// Arguments of `thetis serve`.
 #[derive(Args, Debug)]
@@ -70,7 +58,7 @@ struct Ready<'a> {
 
 /// Runs a node until it is told to stop.
 pub(crate) fn run(file: Option<&Path>, args: &ServeArgs) -> Result<Exit, Failure> {
-    let config = Config::load(file, &args.settings)?;
+    let config = Config::load(file, &args.settings.given)?;
     logging::start(&config.settings)?;
     for variable in unknown_variables() {
         tracing::warn!("{variable}");
@@ -93,20 +81,20 @@ async fn serve(config: &Config, json: bool) -> Result<Exit, Failure> {
     // Before anything else: a stop that arrives while the node starts is not lost.
     let mut signals = Signals::install()
         .map_err(|error| Failure::new(Exit::Failed, format!("could not watch signals: {error}")))?;
-    let node = tokio::select! {
+    let mut node = tokio::select! {
         node = Node::start(settings) => node?,
         signal = signals.next() => {
             tracing::info!(signal, "stopped before the node was up");
             return Ok(Exit::Done);
         }
     };
+    let facts = Facts::of(&node);
     match settings.log_format {
-        LogFormat::Text => eprint!("{}", banner::text(config, &node.facts)),
-        LogFormat::Json => banner::log(config, &node.facts),
+        LogFormat::Text => eprint!("{}", banner::text(config, &facts)),
+        LogFormat::Json => banner::log(config, &facts),
     }
-    announce(settings, &node, json)?;
+    announce(settings, &facts, json)?;
 
-    let mut node = node;
     let failed = tokio::select! {
         signal = signals.next() => {
             tracing::info!(signal, "stopping; a second signal stops at once");
@@ -122,7 +110,7 @@ async fn serve(config: &Config, json: bool) -> Result<Exit, Failure> {
         }
     }
     match failed {
-        Some(failure) => Err(failure),
+        Some(failure) => Err(failure.into()),
         None => {
             tracing::info!("stopped");
             Ok(Exit::Done)
@@ -131,9 +119,8 @@ async fn serve(config: &Config, json: bool) -> Result<Exit, Failure> {
 }
 
 /// The one line on stdout that says clients are welcome.
-fn announce(settings: &Settings, node: &Node, json: bool) -> Result<(), Failure> {
+fn announce(settings: &Settings, facts: &Facts, json: bool) -> Result<(), Failure> {
     if json {
-        let facts = &node.facts;
         output::json([Ready {
             ready: true,
             kafka: facts.kafka.to_string(),

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use clap::Args;
 use thetis_net::Protocol;
+use thetis_node::config::value::{Address, Value, ValueError, wait};
+use thetis_node::config::{Config, SERVER_VARIABLE};
 
 use crate::client::{Client, ClientError};
-use crate::config::value::{Address, Value, ValueError, wait};
-use crate::config::{Config, SERVER_VARIABLE, SettingFlags};
 use crate::exit::{Exit, Failure};
 use crate::login::LoginArgs;
 use crate::peer;
@@ -65,7 +65,7 @@ impl ServerArgs {
                 Failure::new(Exit::Usage, format!("env {SERVER_VARIABLE}: {error}"))
             });
         }
-        let listen = Config::load(config, &SettingFlags::default())?.settings.kafka_listen;
+        let listen = Config::load(config, &[])?.settings.kafka_listen;
         if listen.is_unspecified() {
             return Ok(Address { host: "localhost".to_owned(), port: listen.port });
         }

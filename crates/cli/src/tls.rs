@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use clap::Args;
 use thetis_net::tls::{self, ClientConfig, TlsFault};
+use thetis_node::config::value::Address;
 
-use crate::config::value::Address;
 use crate::exit::{Exit, Failure};
 
 /// How a server is believed.

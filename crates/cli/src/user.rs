@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
+use thetis_node::login::first_line;
 
 use crate::exit::{Exit, Failure};
-use crate::login::first_line;
 use crate::output::{self, Table};
 use crate::server::ServerArgs;
 

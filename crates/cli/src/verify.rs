@@ -13,11 +13,11 @@ use serde::Serialize;
 use thetis::SystemClock;
 use thetis_journal::verify::{Finding, FindingKind, Progress, Report};
 use thetis_meta::{EMBEDDED_FILE, EmbeddedStore, MetaError};
+use thetis_node::config::settings::Settings;
 use thetis_types::ErrorKind;
 use thetis_types::clock::Clock;
 use thetis_wal::object::verify as objects;
 
-use crate::config::settings::Settings;
 use crate::data::DataArgs;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Table};

@@ -17,11 +17,11 @@ use thetis_kafka::wire::{
 };
 use thetis_net::Socket;
 use thetis_net::tls::ClientConfig;
+use thetis_node::config::value::Address;
+use thetis_node::login::Login;
 use thetis_types::clock::Entropy as _;
 
 use super::error::ClientError;
-use crate::config::value::Address;
-use crate::login::Login;
 
 /// What this client calls itself.
 const CLIENT_ID: &str = "thetis-cli";

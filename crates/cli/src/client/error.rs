@@ -6,9 +6,9 @@ use std::io;
 use thetis_kafka::records::BatchError;
 use thetis_kafka::wire::{ApiKey, DecodeError, EncodeError, ErrorCode, FrameError};
 use thetis_net::tls::TlsFault;
+use thetis_node::config::value::Address;
 use thetis_types::{ErrorKind, Outcome};
 
-use crate::config::value::Address;
 use crate::exit::{Exit, Failure};
 use crate::tls;
 

@@ -11,10 +11,10 @@ use thetis_kafka::wire::{
     OffsetCommitRequest, OffsetCommitTopic, OffsetDeletePartition, OffsetDeleteRequest,
     OffsetDeleteTopic, OffsetFetchRequest, ShareGroupDescribeRequest,
 };
+use thetis_node::config::value::Address;
 use thetis_types::spelling::nearest;
 
 use super::{Client, ClientError};
-use crate::config::value::Address;
 
 /// Groups described with one request.
 const DESCRIBED_MAX: usize = 100;

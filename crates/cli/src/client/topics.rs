@@ -12,9 +12,9 @@ use thetis_kafka::wire::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic, MetadataRequest,
     MetadataRequestTopic, MetadataResponse, MetadataTopic,
 };
+use thetis_node::config::value::Address;
 
 use super::{Client, ClientError};
-use crate::config::value::Address;
 use thetis_types::spelling::nearest;
 
 /// How long the server may take to create or delete a topic.

@@ -4,13 +4,47 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
+use thetis_node::config::Config;
+use thetis_node::config::settings::Settings;
+use thetis_node::config::value::{Address, Listen};
+use thetis_node::{Node, Protocol};
 use thetis_types::Durability;
 
-use super::node::Facts;
 use super::trust::{AUTHORITY, trusted};
-use crate::config::Config;
-use crate::config::settings::Settings;
-use crate::config::value::{Address, Listen};
+
+/// What the node found out while starting, for the banner and the ready line.
+pub(super) struct Facts {
+    /// The address the Kafka listener is bound to, with the port the kernel chose.
+    pub(super) kafka: SocketAddr,
+    /// The address clients are told to come back to.
+    pub(super) advertised: Address,
+    /// The addresses of further Kafka listeners, by name.
+    pub(super) listeners: Vec<(String, SocketAddr)>,
+    /// The address the text listener is bound to, if there is one.
+    pub(super) text: Option<SocketAddr>,
+    /// The addresses of the listeners for Pulsar, by how clients write them.
+    pub(super) pulsar: Vec<String>,
+    /// The address the admin listener is bound to, if there is one.
+    pub(super) admin: Option<SocketAddr>,
+    /// How the journal writes, and why so.
+    pub(super) io_path: String,
+}
+
+impl Facts {
+    pub(super) fn of(node: &Node) -> Facts {
+        let listeners = node.listeners();
+        let of = |protocol| listeners.iter().filter(move |it| it.protocol == protocol);
+        Facts {
+            kafka: node.address(Protocol::Kafka).expect("every node has a Kafka listener"),
+            advertised: node.advertised().clone(),
+            listeners: of(Protocol::Kafka).skip(1).map(|it| (it.name.clone(), it.bound)).collect(),
+            text: node.address(Protocol::Text),
+            pulsar: of(Protocol::Pulsar).map(|it| format!("{}{}", it.name, it.bound)).collect(),
+            admin: node.address(Protocol::Admin),
+            io_path: node.io_path(),
+        }
+    }
+}
 
 /// The banner for people, every line ended.
 pub(super) fn text(config: &Config, facts: &Facts) -> String {

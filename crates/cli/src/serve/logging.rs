@@ -6,13 +6,13 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use thetis_node::config::settings::Settings;
+use thetis_node::config::value::{LogFormat, LogLevel};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-use crate::config::settings::Settings;
-use crate::config::value::{LogFormat, LogLevel};
 use crate::exit::{Exit, Failure};
 
 /// Starts logging for the rest of the process.

@@ -2,11 +2,9 @@
 //! log when clients will refuse the certificate whatever they trust.
 
 use thetis::SystemClock;
-use thetis_net::tls::Verdict;
+use thetis_net::tls::{Tls, Verdict};
+use thetis_node::config::value::OptionalFile;
 use thetis_types::clock::Clock;
-
-use super::fronts::tls;
-use crate::config::value::OptionalFile;
 
 /// Stands for a file that the node does not know.
 pub(super) const AUTHORITY: &str = "CA.pem";
@@ -18,7 +16,8 @@ pub(super) fn trusted(
     host: &str,
 ) -> Option<String> {
     let path = certificate.0.as_ref()?;
-    let verdict = tls(certificate, key).ok()??.verdict(host, SystemClock::default().wall_ms());
+    let tls = Tls::from_files(path, key.0.as_ref()?).ok()?;
+    let verdict = tls.verdict(host, SystemClock::default().wall_ms());
     if let Verdict::Refused(fault) = &verdict {
         let certificate = path.display();
         tracing::warn!(%certificate, %fault, "clients that connect to {host} will refuse this node");

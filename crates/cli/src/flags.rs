@@ -2,30 +2,13 @@
 //! forget the other. Owns no checking; a flag's text goes through the layers like any other.
 
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
-
-use super::settings::{Setting, TABLE};
+use thetis_node::config::settings::TABLE;
 
 /// What the command line says about settings.
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct SettingFlags {
-    /// Flags that were given, in the order of the table.
-    pub(crate) given: Vec<(&'static Setting, String)>,
-}
-
-impl std::fmt::Debug for SettingFlags {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_map().entries(self.given.iter().map(|(s, text)| (s.flag, text))).finish()
-    }
-}
-
-impl SettingFlags {
-    /// The flags of some settings, for commands that take no others.
-    pub(crate) fn only(flags: &[(&str, &Option<String>)]) -> SettingFlags {
-        let given = |(key, text): &(&str, &Option<String>)| {
-            Some((Setting::by_key(key)?, Option::clone(text)?))
-        };
-        SettingFlags { given: flags.iter().filter_map(given).collect() }
-    }
+    /// Key and text of the flags that were given, in the order of the table.
+    pub(crate) given: Vec<(&'static str, String)>,
 }
 
 impl FromArgMatches for SettingFlags {
@@ -36,8 +19,8 @@ impl FromArgMatches for SettingFlags {
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        let text = |setting: &Setting| matches.get_one::<String>(setting.key).cloned();
-        self.given = TABLE.iter().filter_map(|row| Some((row, text(row)?))).collect();
+        let given = |key| Some((key, matches.get_one::<String>(key)?.clone()));
+        self.given = TABLE.iter().filter_map(|setting| given(setting.key)).collect();
         Ok(())
     }
 }

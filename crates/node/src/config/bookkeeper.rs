@@ -6,7 +6,7 @@ use super::value::{Value, ValueError};
 
 /// Where BookKeeper is, if there is one.
 #[derive(Clone, Debug, PartialEq, PartialOrd)]
-pub(crate) struct BookKeeperUrl(pub(crate) Option<Url>);
+pub struct BookKeeperUrl(pub Option<Url>);
 
 impl Value for BookKeeperUrl {
     const UNIT: &'static str = "url|empty";

@@ -13,27 +13,27 @@ use thetis_types::clock::Clock;
 
 use super::clustered::listen;
 use super::external::{Membership, check_unbound};
+use crate::Error;
 use crate::config::settings::Settings;
 use crate::config::value::{Address, Listen};
-use crate::exit::{Exit, Failure};
 
 /// Members that vote. More would make each change slower and no node safer.
 const VOTERS_MAX: usize = 5;
 
 /// A node's part in the metadata.
-pub(super) enum Metadata {
+pub(crate) enum Metadata {
     BuiltIn(Arc<Member>),
     External(Box<Membership>),
 }
 
 impl Metadata {
     /// Founds, joins or comes back. Clients reach the node at `kafka`.
-    pub(super) fn start(
+    pub(crate) fn start(
         settings: &Settings,
         kafka: &Address,
         tls: Option<&NodeTls>,
         clock: &Arc<dyn Clock>,
-    ) -> Result<Metadata, Failure> {
+    ) -> Result<Metadata, Error> {
         if let Some(url) = &settings.metadata_url {
             let address = format!("{kafka} on {}", listen(settings).host);
             let membership = Membership::begin(&settings.data_dir, url, address)?;
@@ -41,7 +41,7 @@ impl Metadata {
         }
         check_unbound(&settings.data_dir)?;
         let member = member(settings, tls, clock).map_err(|error| {
-            Failure::new(Exit::Failed, format!("could not become part of the cluster: {error}"))
+            Error::failed(format!("could not become part of the cluster: {error}"))
         })?;
         let metadata = Metadata::BuiltIn(Arc::new(member));
         if let Err(error) = metadata.give_vote(metadata.name()) {
@@ -50,7 +50,7 @@ impl Metadata {
         Ok(metadata)
     }
 
-    pub(super) fn store(&self) -> Arc<dyn MetaStore> {
+    pub(crate) fn store(&self) -> Arc<dyn MetaStore> {
         match self {
             Metadata::BuiltIn(member) => member.clone(),
             Metadata::External(membership) => membership.store.clone(),
@@ -58,34 +58,41 @@ impl Metadata {
     }
 
     /// Names this node for ever.
-    pub(super) fn name(&self) -> u64 {
+    pub(crate) fn name(&self) -> u64 {
         match self {
             Metadata::BuiltIn(member) => member.status().member.0,
             Metadata::External(membership) => membership.name,
         }
     }
 
+    /// Where other members reach this one; none with an external store.
+    pub(crate) fn address(&self) -> Option<String> {
+        let Metadata::BuiltIn(member) = self else { return None };
+        let status = member.status();
+        status.members.iter().find(|it| it.member == status.member).map(|it| it.address.clone())
+    }
+
     /// The address of the external store.
-    pub(super) fn place(&self) -> Option<String> {
+    pub(crate) fn place(&self) -> Option<String> {
         let Metadata::External(membership) = self else { return None };
         Some(membership.url.place().to_owned())
     }
 
     /// What is wrong with the external store.
-    pub(super) fn fault(&self) -> Option<Fault> {
+    pub(crate) fn fault(&self) -> Option<Fault> {
         let Metadata::External(membership) = self else { return None };
         let error = membership.store.fault()?;
         Some(Fault { what: format!("the metadata store {error}"), passes: true })
     }
 
     /// The names of the nodes that vote.
-    pub(super) fn voters(&self) -> Vec<u64> {
+    pub(crate) fn voters(&self) -> Vec<u64> {
         let Metadata::BuiltIn(member) = self else { return Vec::new() };
         member.status().members.iter().filter(|it| it.votes).map(|it| it.member.0).collect()
     }
 
     /// A member that joined gets a vote, unless there are enough.
-    pub(super) fn give_vote(&self, to: u64) -> Result<(), MetaError> {
+    pub(crate) fn give_vote(&self, to: u64) -> Result<(), MetaError> {
         let Metadata::BuiltIn(member) = self else { return Ok(()) };
         let voters = self.voters();
         if voters.contains(&to) || voters.len() >= VOTERS_MAX {
@@ -96,7 +103,7 @@ impl Metadata {
     }
 
     /// Ends the membership of a node.
-    pub(super) fn remove(&self, name: u64) -> Result<(), MetaError> {
+    pub(crate) fn remove(&self, name: u64) -> Result<(), MetaError> {
         match self {
             Metadata::BuiltIn(member) => member.remove(MemberId(name)),
             Metadata::External(membership) => membership.remove(name),
@@ -104,7 +111,7 @@ impl Metadata {
     }
 
     /// The names of other nodes that had this one's address.
-    pub(super) fn replaced(&self) -> Result<Vec<u64>, MetaError> {
+    pub(crate) fn replaced(&self) -> Result<Vec<u64>, MetaError> {
         let status = match self {
             Metadata::BuiltIn(member) => member.status(),
             Metadata::External(membership) => return membership.replaced(),
@@ -116,7 +123,7 @@ impl Metadata {
     }
 
     /// Waits until the node can no longer keep its part; says why.
-    pub(super) async fn failed(&self) -> String {
+    pub(crate) async fn failed(&self) -> String {
         match self {
             Metadata::BuiltIn(member) => member.failed().await.to_string(),
             Metadata::External(_) => std::future::pending().await,

@@ -7,7 +7,6 @@ use std::time::Duration;
 use thetis_types::Durability;
 
 use super::layers::Layers;
-use super::settings::Setting;
 use super::value::ByteSize;
 use super::*;
 
@@ -16,8 +15,7 @@ fn config(file: &str, env: &[(&str, &str)], flags: &[(&str, &str)]) -> Result<Co
     let mut layers = Layers::default();
     layers.file(Path::new("thetis.toml"), file);
     layers.env(env.iter().map(|(name, value)| (OsString::from(name), OsString::from(value))));
-    let given = flags.iter().map(|(key, text)| (Setting::by_key(key).unwrap(), text.to_string()));
-    layers.flags(&SettingFlags { given: given.collect() });
+    layers.flags(&Vec::from_iter(flags.iter().map(|(key, text)| (*key, text.to_string()))));
     layers.resolve()
 }
 

@@ -17,29 +17,29 @@ use super::value::{
 };
 
 /// One row of the table.
-pub(crate) struct Setting {
+pub struct Setting {
     /// Dotted name in the file.
-    pub(crate) key: &'static str,
+    pub key: &'static str,
     /// Name of the flag, without its dashes.
-    pub(crate) flag: &'static str,
+    pub flag: &'static str,
     /// Text of the default.
-    pub(crate) default: &'static str,
+    pub default: &'static str,
     /// What the text looks like.
-    pub(crate) unit: &'static str,
+    pub unit: &'static str,
     /// What it does, what gets better and worse.
-    pub(crate) meaning: &'static str,
+    pub meaning: &'static str,
     /// Checks a text and gives its canonical form.
-    pub(crate) check: fn(&str) -> Result<String, ValueError>,
+    pub check: fn(&str) -> Result<String, ValueError>,
 }
 
 impl Setting {
     /// Name of the environment variable: `data.dir` is `THETIS_DATA_DIR`.
-    pub(crate) fn env(&self) -> String {
+    pub fn env(&self) -> String {
         format!("THETIS_{}", self.key.replace('.', "_").to_ascii_uppercase())
     }
 
     /// The row with this key.
-    pub(crate) fn by_key(key: &str) -> Option<&'static Setting> {
+    pub fn by_key(key: &str) -> Option<&'static Setting> {
         TABLE.iter().find(|setting| setting.key == key)
     }
 }
@@ -67,12 +67,13 @@ macro_rules! settings {
         /// Everything that can be set, checked. Relations between settings are checked where the
         /// layers come together.
         #[derive(Clone, Debug, PartialEq)]
-        pub(crate) struct Settings {
-            $($(#[doc = $meaning])+ pub(crate) $field: $type,)+
+        #[non_exhaustive]
+        pub struct Settings {
+            $($(#[doc = $meaning])+ pub $field: $type,)+
         }
 
         /// All settings, in the order of the documentation.
-        pub(crate) const TABLE: &[Setting] = &[$(Setting {
+        pub const TABLE: &[Setting] = &[$(Setting {
             key: $key,
             flag: $flag,
             default: $default,

@@ -15,24 +15,24 @@ const SECURITIES: [(&str, bool, bool); 4] = [
 
 /// One address.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct KafkaListener {
+pub struct KafkaListener {
     /// By which the nodes of a cluster know it; what it speaks, unless it says so.
-    pub(crate) name: String,
+    pub name: String,
     security: &'static str,
     /// Whether it speaks TLS.
-    pub(crate) is_encrypted: bool,
+    pub is_encrypted: bool,
     /// Whether clients have to authenticate by SASL.
-    pub(crate) authenticates: bool,
+    pub authenticates: bool,
     /// Where it listens.
-    pub(crate) listen: Address,
+    pub listen: Address,
     /// Where clients are told to come back to; where it listens, unless it says so.
-    pub(crate) advertised: Option<Address>,
+    pub advertised: Option<Address>,
     /// Its certificate; that of the first listener, unless it says so.
-    pub(crate) certificate: Option<PathBuf>,
+    pub certificate: Option<PathBuf>,
     /// The key to it.
-    pub(crate) key: Option<PathBuf>,
+    pub key: Option<PathBuf>,
     /// Who has to have signed the certificates of clients.
-    pub(crate) client_ca: Option<PathBuf>,
+    pub client_ca: Option<PathBuf>,
 }
 
 impl fmt::Display for KafkaListener {
@@ -55,7 +55,7 @@ impl fmt::Display for KafkaListener {
 
 /// All of them.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct Listeners(pub(crate) Vec<KafkaListener>);
+pub struct Listeners(pub Vec<KafkaListener>);
 
 impl Value for Listeners {
     const UNIT: &'static str = "NAME=SECURITY://HOST:PORT ...|empty";

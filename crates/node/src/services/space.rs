@@ -8,8 +8,8 @@ use thetis_catalog::Topic;
 use thetis_types::StreamId;
 use thetis_wal::{Bill, LogId, Request, Spending};
 
-use super::storage::Storage;
 use crate::config::settings::Settings;
+use crate::storage::Storage;
 
 /// Files and objects that are told at once.
 const CANDIDATES_MAX: usize = 10_000;
@@ -20,7 +20,7 @@ const LOGS_MAX: usize = 8;
 type Place = (String, u32);
 
 /// What could be given back, and what keeps it.
-pub(crate) fn space(storage: &Storage) -> Result<Space, String> {
+pub fn space(storage: &Storage) -> Result<Space, String> {
     let stores = storage.catalog().stores();
     let mut found = Vec::new();
     for store in &stores {
@@ -84,14 +84,14 @@ fn candidate(found: thetis_wal::Candidate, place: &dyn Fn(LogId) -> Option<Place
 }
 
 /// Trims what retention lets go, and gives back what nothing needs.
-pub(crate) fn reclaim(storage: &Storage) -> Result<GivenBack, String> {
+pub fn reclaim(storage: &Storage) -> Result<GivenBack, String> {
     let trimmed = storage.catalog().retain();
     let reclaimed = storage.reclaim()?;
     Ok(GivenBack { trimmed, files: reclaimed.files, bytes: reclaimed.bytes })
 }
 
 /// What a topic costs at the prices of `settings`.
-pub(super) fn cost(topic: &Topic, settings: &Settings) -> Result<Cost, String> {
+pub(crate) fn cost(topic: &Topic, settings: &Settings) -> Result<Cost, String> {
     let mut total = Bill::default();
     for stream in topic.here() {
         total.add(stream.bill().map_err(|error| error.to_string())?);

@@ -7,13 +7,13 @@ const DIGITS: usize = 9;
 
 /// An amount of money for some unit, in billionths of whatever currency the operator thinks in.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct Price(u64);
+pub struct Price(u64);
 
 impl Price {
     /// What `part` of `whole` units costs.
     // A figure for people: the last digits do not matter.
     #[expect(clippy::cast_precision_loss, reason = "a figure for people")]
-    pub(crate) fn of(self, part: u64, whole: u64) -> f64 {
+    pub fn of(self, part: u64, whole: u64) -> f64 {
         part as f64 / whole as f64 * self.0 as f64 / 1e9
     }
 }

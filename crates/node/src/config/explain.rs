@@ -11,7 +11,7 @@ const WIDTH: usize = 96;
 
 /// One setting, as `thetis config explain --json` prints it, one a line. Fields are only added.
 #[derive(Serialize)]
-pub(crate) struct Row<'a> {
+pub struct Row<'a> {
     key: &'static str,
     value: &'a str,
     origin: String,
@@ -24,7 +24,7 @@ pub(crate) struct Row<'a> {
 }
 
 /// The settings in the order of the table.
-pub(crate) fn rows(config: &Config) -> impl Iterator<Item = Row<'_>> {
+pub fn rows(config: &Config) -> impl Iterator<Item = Row<'_>> {
     config.chosen.iter().map(|Chosen { setting, text, origin }| Row {
         key: setting.key,
         value: text,
@@ -44,7 +44,7 @@ pub(crate) fn rows(config: &Config) -> impl Iterator<Item = Row<'_>> {
 }
 
 /// The settings as a commented TOML file.
-pub(crate) fn toml(config: &Config) -> String {
+pub fn toml(config: &Config) -> String {
     let line = |chosen: &Chosen| {
         let text = &chosen.text;
         let bare = text.parse::<u32>().is_ok() || text.parse::<bool>().is_ok();

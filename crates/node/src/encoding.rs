@@ -43,7 +43,7 @@ fn is_bare_utf16(start: &[u8]) -> bool {
 }
 
 /// Reads a small file of text.
-pub(crate) fn read(path: &Path) -> io::Result<String> {
+pub fn read(path: &Path) -> io::Result<String> {
     let mut text = String::new();
     let file = BufReader::new(File::open(path)?);
     Decoded::new(file).take(TEXT_BYTES_MAX).read_to_string(&mut text)?;
@@ -51,7 +51,7 @@ pub(crate) fn read(path: &Path) -> io::Result<String> {
 }
 
 /// A reader without the byte-order mark of `inner`, and in UTF-8 where that mark says UTF-16.
-pub(crate) struct Decoded<R> {
+pub struct Decoded<R> {
     inner: R,
     /// Nothing until the first bytes were seen.
     form: Option<Form>,
@@ -67,7 +67,7 @@ pub(crate) struct Decoded<R> {
 
 impl<R: BufRead> Decoded<R> {
     /// The text of `inner`, from where it stands.
-    pub(crate) fn new(inner: R) -> Decoded<R> {
+    pub fn new(inner: R) -> Decoded<R> {
         Decoded { inner, form: None, text: Vec::new(), taken: 0, half: None, units: Vec::new() }
     }
 

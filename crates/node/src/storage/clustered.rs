@@ -17,38 +17,57 @@ use thetis_types::ShardId;
 use thetis_types::clock::{Clock, Entropy};
 use thetis_types::measure::Samples;
 
+use super::local::{journal_options, materializing, object_options, topic_defaults};
 use super::metadata::Metadata;
-use super::store::{journal_options, materializing, object_options, topic_defaults};
+use crate::Error;
 use crate::config::settings::Settings;
 use crate::config::value::{Address, Listen, OptionalUrl};
-use crate::exit::{Exit, Failure};
 
 /// How far the port for other nodes is above that for Kafka clients, unless cluster.listen says something else.
 const PORT_ABOVE: u16 = 1000;
 
+/// The addresses that a node publishes to its cluster.
+pub(crate) struct Endpoints {
+    /// Where clients of the first Kafka listener connect.
+    pub(crate) kafka: Address,
+    /// The same for all other listeners, by name or scheme.
+    pub(crate) listeners: BTreeMap<String, (String, u16)>,
+    /// Where other nodes send Kafka requests.
+    pub(crate) kafka_nodes: Option<Address>,
+    /// Where other nodes forward text requests to.
+    pub(crate) text: Option<Address>,
+}
+
+impl Endpoints {
+    /// Only the first Kafka listener.
+    pub(crate) fn new(kafka: Address) -> Endpoints {
+        Endpoints { kafka, listeners: BTreeMap::new(), kafka_nodes: None, text: None }
+    }
+
+    /// Adds a listener under its name or scheme.
+    pub(crate) fn add(&mut self, name: &str, address: Address) {
+        self.listeners.insert(name.to_owned(), (address.host, address.port));
+    }
+}
+
 /// A node that is part of a cluster.
-pub(crate) struct Clustered {
-    // In the order in which they go.
+pub struct Clustered {
+    // In the order in which they are dropped.
     cluster: Cluster,
-    _copies: Serving,
+    _replicas: Serving,
     metadata: Metadata,
 }
 
 impl Clustered {
-    /// Founds a cluster, joins one, or comes back, as the settings and the data directory say. Clients come back to
-    /// `kafka`, or to that of `listeners` which they use. Other nodes forward text requests to `text`, and ask in the
-    /// Kafka protocol at the port `kafka_nodes`.
-    pub(super) fn start(
+    /// Founds a cluster, joins one, or comes back, as the settings and the data directory say. Blocks.
+    pub(crate) fn start(
         settings: &Settings,
-        kafka: &Address,
-        listeners: BTreeMap<String, (String, u16)>,
-        text: Option<Address>,
-        kafka_nodes: u16,
+        endpoints: Endpoints,
         tls: Option<&NodeTls>,
-    ) -> Result<Clustered, Failure> {
-        let failed = |error: String| {
-            Failure::new(Exit::Failed, format!("could not become part of the cluster: {error}"))
-        };
+    ) -> Result<Clustered, Error> {
+        let Endpoints { kafka, listeners, kafka_nodes, text } = endpoints;
+        let failed =
+            |error: String| Error::failed(format!("could not become part of the cluster: {error}"));
         let listen = listen(settings);
         if listen.is_unspecified() {
             let failure = failed(format!("other nodes cannot reach {listen}"));
@@ -63,18 +82,18 @@ impl Clustered {
             bound.map_err(|error| failed(format!("could not listen on {listen}: {error}")))
         };
         let at = |port| Address { host: listen.host.clone(), port }.to_string();
-        let metadata = Metadata::start(settings, kafka, tls, &clock)?;
+        let metadata = Metadata::start(settings, &kafka, tls, &clock)?;
         if let (Metadata::External(_), Some(objects)) = (&metadata, &objects) {
             check_objects(objects, &*metadata.store())?;
         }
-        let (copies_port, listener) = bind(0)?;
+        let (replicas_port, listener) = bind(0)?;
         let (copies, serving) =
-            copies(settings, tls, listener).map_err(|it| failed(it.to_string()))?;
+            replicas(settings, tls, listener).map_err(|it| failed(it.to_string()))?;
         let defaults = Defaults::new(topic_defaults(settings));
         let node = Node {
             id: 0,
             kafka: (kafka.host.clone(), kafka.port),
-            kafka_nodes: Some((listen.host.clone(), kafka_nodes)),
+            kafka_nodes: kafka_nodes.map(|at| (at.host, at.port)),
             text: text.map(|text| (text.host, text.port)),
             rack: rack(settings),
             listeners,
@@ -91,22 +110,27 @@ impl Clustered {
             name: metadata.name(),
             is_founder: settings.cluster_join == Listen::Off,
             node,
-            address: at(copies_port),
+            address: at(replicas_port),
             copies,
             journal: journal_options(settings),
             objects,
-            bookkeeper: super::store::bookkeeper(settings)?,
+            bookkeeper: super::local::bookkeeper(settings)?,
         });
         let cluster = cluster.map_err(|error| failed(error.to_string()))?;
-        Ok(Clustered { cluster, _copies: serving, metadata })
+        Ok(Clustered { cluster, _replicas: serving, metadata })
     }
 
-    pub(super) fn cluster(&self) -> &Cluster {
+    pub(crate) fn cluster(&self) -> &Cluster {
         &self.cluster
     }
 
+    /// What another node names in `cluster.join`; none with an external metadata store.
+    pub(crate) fn join_address(&self) -> Option<String> {
+        self.metadata.address()
+    }
+
     /// The cluster as this node sees it.
-    pub(super) fn seen(&self) -> thetis_admin::Cluster {
+    pub(crate) fn seen(&self) -> thetis_admin::Cluster {
         let view = self.cluster.catalog().view();
         let mut states = self.cluster.copies();
         let files = self.cluster.underreplicated_files();
@@ -139,28 +163,26 @@ impl Clustered {
 
     /// Waits until the node's part of the metadata has stopped. The node must end then: it hears of no change any more, and
     /// others would go on giving it shards.
-    pub(super) async fn failed(&self) -> Failure {
+    pub(crate) async fn failed(&self) -> Error {
         let why = self.metadata.failed().await;
-        Failure::new(
-            Exit::Failed,
-            format!("the cluster's metadata cannot be kept on this node: {why}"),
+        Error::failed(format!("the cluster's metadata cannot be kept on this node: {why}")).hint(
+            "the other nodes go on; make room on its disk or replace that, and start it again",
         )
-        .hint("the other nodes go on; make room on its disk or replace that, and start it again")
     }
 
     /// What keeps the cluster from its work, causes first.
-    pub(super) fn faults(&self) -> Vec<thetis_types::Fault> {
+    pub(crate) fn faults(&self) -> Vec<thetis_types::Fault> {
         self.metadata.fault().into_iter().chain(self.cluster.faults()).collect()
     }
 
     /// Adds what only a cluster has.
-    pub(super) fn measure(&self, into: &mut Samples) {
+    pub(crate) fn measure(&self, into: &mut Samples) {
         self.cluster.measure(into);
-        let help = "Messages sent to other nodes about metadata and copies";
+        let help = "Messages sent to other nodes about metadata and replicas";
         into.counter("cluster_messages", help, thetis_net::messages_to_nodes());
     }
 
-    pub(super) fn act(&self, act: NodeAct, node: u32) -> Result<(), Unexplained> {
+    pub(crate) fn act(&self, act: NodeAct, node: u32) -> Result<(), Unexplained> {
         let is_known = match act {
             NodeAct::Add => self.add(node),
             NodeAct::Drain => self.cluster.drain(node, true),
@@ -196,7 +218,7 @@ impl Clustered {
     }
 
     /// Removes the nodes that were where others reach this one. Their directory is gone, or this one would be them.
-    pub(super) fn remove_replaced(&self) -> Result<(), thetis_cluster::Error> {
+    pub(crate) fn remove_replaced(&self) -> Result<(), thetis_cluster::Error> {
         for name in self.metadata.replaced()? {
             // The membership last: without it, another try would not find the node.
             if let Some(node) = self.cluster.named(name)? {
@@ -209,18 +231,25 @@ impl Clustered {
     }
 
     /// Hands over what the node serves.
-    pub(super) fn leave(&self) {
+    pub(crate) fn leave(&self) {
         self.cluster.leave();
     }
 }
 
+/// Whether the settings make the node part of a cluster.
+pub(crate) fn is_clustered(settings: &Settings) -> bool {
+    settings.cluster_listen != Listen::Off
+        || settings.cluster_join != Listen::Off
+        || settings.metadata_url.is_some()
+}
+
 /// Where the node stands, if that was said.
-pub(super) fn rack(settings: &Settings) -> Option<String> {
+pub(crate) fn rack(settings: &Settings) -> Option<String> {
     Some(settings.cluster_rack.clone()).filter(|rack| !rack.is_empty())
 }
 
-/// The copies that the node keeps, which others reach through `listener`.
-fn copies(
+/// The replicas that the node keeps, which others reach through `listener`.
+fn replicas(
     settings: &Settings,
     tls: Option<&NodeTls>,
     listener: TcpListener,
@@ -245,9 +274,9 @@ fn shard_directory(data: PathBuf) -> impl Fn(ShardId) -> io::Result<Arc<dyn Disk
 
 /// The object store, if there is one. Checked once here, because a shard that cannot be opened later only says so in the
 /// log.
-fn objects(settings: &Settings, clock: &Arc<dyn Clock>) -> Result<Option<Objects>, Failure> {
+fn objects(settings: &Settings, clock: &Arc<dyn Clock>) -> Result<Option<Objects>, Error> {
     let OptionalUrl(Some(url)) = &settings.objects_url else { return Ok(None) };
-    let failed = |why: String| Failure::new(Exit::Failed, format!("objects.url: {why}"));
+    let failed = |why: String| Error::failed(format!("objects.url: {why}"));
     if url.starts_with("memory:") {
         let failure = failed("the memory of one node is no object store of a cluster".to_owned());
         return Err(failure.hint("name a bucket, or a directory that all nodes share"));
@@ -269,17 +298,16 @@ fn objects(settings: &Settings, clock: &Arc<dyn Clock>) -> Result<Option<Objects
 
 /// Refuses a used object store for a cluster that has no shard yet. With external metadata, no setting says which node
 /// is the first. The objects are looked at first, because another node may found its shard and write some meanwhile.
-fn check_objects(objects: &Objects, meta: &dyn thetis_meta::MetaStore) -> Result<(), Failure> {
+fn check_objects(objects: &Objects, meta: &dyn thetis_meta::MetaStore) -> Result<(), Error> {
     if !(objects.place)(ShardId(0)).is_ok_and(|first| !is_unused(&*first)) {
         return Ok(());
     }
-    let view =
-        thetis_cluster::view(meta).map_err(|it| Failure::new(Exit::Failed, it.to_string()))?;
+    let view = thetis_cluster::view(meta).map_err(|it| Error::failed(it.to_string()))?;
     if view.shards.is_empty() { Err(objects_of_another()) } else { Ok(()) }
 }
 
-fn objects_of_another() -> Failure {
-    Failure::new(Exit::Failed, "objects.url: it has the objects of another node or cluster")
+fn objects_of_another() -> Error {
+    Error::failed("objects.url: it has the objects of another node or cluster")
         .hint("name another prefix, or mount the data directory that belongs to it")
 }
 
@@ -298,7 +326,7 @@ fn place_of(url: &str, shard: ShardId) -> String {
 }
 
 /// Where other nodes reach this one: the same place at each start, since they remember it.
-pub(super) fn listen(settings: &Settings) -> Address {
+pub(crate) fn listen(settings: &Settings) -> Address {
     match &settings.cluster_listen {
         Listen::At(address) => address.clone(),
         Listen::Off => {

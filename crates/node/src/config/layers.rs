@@ -9,19 +9,19 @@ use toml::de::{DeTable, DeValue};
 use super::settings::{Setting, Settings, TABLE};
 use super::{
     CONFIG_VARIABLE, Config, ConfigError, LOGIN_VARIABLE, Origin, Problem, SERVER_VARIABLE,
-    SettingFlags, UnknownVariable, check_relations,
+    UnknownVariable, check_relations,
 };
 use thetis_types::spelling::nearest;
 
 /// The text a setting ended up with.
 #[derive(Clone)]
-pub(crate) struct Chosen {
+pub struct Chosen {
     /// The row of the table.
-    pub(crate) setting: &'static Setting,
+    pub setting: &'static Setting,
     /// Its text: as written before the layers are resolved, canonical afterwards.
-    pub(crate) text: String,
+    pub text: String,
     /// Where it stands.
-    pub(crate) origin: Origin,
+    pub origin: Origin,
 }
 
 impl std::fmt::Debug for Chosen {
@@ -75,9 +75,13 @@ impl Layers {
         }
     }
 
-    /// What the command line says.
-    pub(super) fn flags(&mut self, flags: &SettingFlags) {
-        for (setting, text) in &flags.given {
+    /// What the command line says, by key.
+    pub(super) fn flags(&mut self, flags: &[(&str, String)]) {
+        for (key, text) in flags {
+            let Some(setting) = Setting::by_key(key) else {
+                self.unknown((*key).to_owned(), Origin::Flag { name: (*key).to_owned() });
+                continue;
+            };
             let origin = Origin::Flag { name: format!("--{}", setting.flag) };
             self.set(setting, text.clone(), origin);
         }
@@ -136,12 +140,14 @@ impl Layers {
         }
     }
 
+    fn unknown(&mut self, name: String, origin: Origin) {
+        let nearest = nearest(&name, TABLE.iter().map(|setting| setting.key)).map(str::to_owned);
+        self.problems.push(Problem::Unknown { origin, name, nearest });
+    }
+
     fn file_value(&mut self, name: String, value: &DeValue<'_>, origin: Origin) {
         let Some(setting) = Setting::by_key(&name) else {
-            let nearest = nearest(&name, TABLE.iter().map(|setting| setting.key));
-            let nearest = nearest.map(str::to_owned);
-            self.problems.push(Problem::Unknown { origin, name, nearest });
-            return;
+            return self.unknown(name, origin);
         };
         let text = match value {
             DeValue::String(text) => text.clone().into_owned(),

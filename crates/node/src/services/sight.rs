@@ -16,20 +16,20 @@ use thetis_types::{Fault, Home, Offset, ShardId};
 use thetis_wal::FormState;
 
 use super::space;
-use super::storage::Storage;
 use crate::config::settings::Settings;
 use crate::config::value::Address;
+use crate::storage::Storage;
 
 /// The name of the admin listener among those that a node tells its cluster of.
-pub(super) const ADMIN_LISTENER: &str = "admin://";
+pub(crate) const ADMIN_LISTENER: &str = "admin://";
 
 /// A node, to look at.
-pub(super) struct Sight {
-    pub(super) storage: Storage,
-    pub(super) settings: Settings,
-    pub(super) broker: Arc<Broker>,
-    pub(super) pulsar: Arc<thetis_pulsar::Front>,
-    pub(super) clients: Clients,
+pub(crate) struct Sight {
+    pub(crate) storage: Storage,
+    pub(crate) settings: Settings,
+    pub(crate) broker: Arc<Broker>,
+    pub(crate) services: Vec<Arc<dyn crate::service::Service>>,
+    pub(crate) clients: Clients,
 }
 
 impl Sight {
@@ -57,12 +57,7 @@ impl thetis_admin::Node for Sight {
 
     fn samples(&self) -> Samples {
         let mut samples = Samples::default();
-        // First, since it waits until all are loaded: a counter that misses some would seem to leap afterwards.
-        let topics = self.storage.catalog().list().len() as u64;
-        self.storage.measure(&mut samples);
-        samples.gauge("topics", "Topics", topics);
-        self.broker.measure(&mut samples);
-        self.pulsar.measure_cursors(&mut samples);
+        self.services.iter().for_each(|service| service.metrics(&mut samples));
         measure_clients(&self.clients, &mut samples);
         let version = [("version", env!("CARGO_PKG_VERSION"))];
         samples.add("build_info", "The program that runs; always 1", &version, Figure::Gauge(1.0));

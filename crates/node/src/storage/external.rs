@@ -15,8 +15,8 @@ use thetis_meta::{
 };
 use thetis_types::clock::{Clock, Entropy};
 
-use crate::data::JOURNAL;
-use crate::exit::{Exit, Failure};
+use super::JOURNAL;
+use crate::Error;
 
 /// How long a start waits for the store, which may be starting too, and the pause between two tries.
 const START_WAIT_MAX: Duration = Duration::from_secs(30);
@@ -33,11 +33,11 @@ struct Binding {
 }
 
 /// A node that is known to an external store.
-pub(super) struct Membership {
-    pub(super) store: Arc<ExternalStore>,
-    pub(super) url: StoreUrl,
+pub(crate) struct Membership {
+    pub(crate) store: Arc<ExternalStore>,
+    pub(crate) url: StoreUrl,
     /// Names the node for ever.
-    pub(super) name: u64,
+    pub(crate) name: u64,
     address: String,
     /// Keeps other processes out of the directory.
     _lock: Replica,
@@ -45,11 +45,7 @@ pub(super) struct Membership {
 
 impl Membership {
     /// Joins with an empty directory, or comes back. No other node that runs has the same `address`.
-    pub(super) fn begin(
-        data: &Path,
-        url: &StoreUrl,
-        address: String,
-    ) -> Result<Membership, Failure> {
+    pub(crate) fn begin(data: &Path, url: &StoreUrl, address: String) -> Result<Membership, Error> {
         let found = bound(data)?;
         let store = Arc::new(connect(data, url, found.as_ref().map(|(_, binding)| binding))?);
         let name = found.as_ref().map_or_else(|| SystemEntropy.next_u64(), |(_, it)| it.name);
@@ -70,20 +66,20 @@ impl Membership {
     }
 
     /// The names of other nodes that had this one's address.
-    pub(super) fn replaced(&self) -> Result<Vec<u64>, MetaError> {
+    pub(crate) fn replaced(&self) -> Result<Vec<u64>, MetaError> {
         let all = self.store.range(&KeyRange::under(members()), PAGE_ITEMS_MAX)?.items;
         let here = all.iter().filter(|item| item.stored.value == self.address);
         let names = here.filter_map(|item| item.key.number_under(&members()));
         Ok(names.filter(|name| *name != self.name).collect())
     }
 
-    pub(super) fn remove(&self, name: u64) -> Result<(), MetaError> {
+    pub(crate) fn remove(&self, name: u64) -> Result<(), MetaError> {
         self.store.write(Write::delete(members().number(name))).map(drop)
     }
 }
 
 /// Refuses a directory that belongs to an external store.
-pub(super) fn check_unbound(data: &Path) -> Result<(), Failure> {
+pub(crate) fn check_unbound(data: &Path) -> Result<(), Error> {
     // The file of a member of the built-in metadata may take long to open.
     if data.join(thetis_raft::LOG_FILE).exists() {
         return Ok(());
@@ -97,11 +93,11 @@ fn members() -> Key {
     Key::of("member")
 }
 
-fn failed(why: impl Display) -> Failure {
-    Failure::new(Exit::Failed, format!("metadata.url: {why}"))
+fn failed(why: impl Display) -> Error {
+    Error::failed(format!("metadata.url: {why}"))
 }
 
-fn has_own_metadata(data: &Path) -> Failure {
+fn has_own_metadata(data: &Path) -> Error {
     failed(format!(
         "{} belongs to other metadata, which cannot be moved to this store",
         data.display()
@@ -110,7 +106,7 @@ fn has_own_metadata(data: &Path) -> Failure {
 }
 
 /// What the directory belongs to; `None` if no node has stored anything in it.
-fn bound(data: &Path) -> Result<Option<(Replica, Binding)>, Failure> {
+fn bound(data: &Path) -> Result<Option<(Replica, Binding)>, Error> {
     match data.join(EMBEDDED_FILE).exists().then(|| Replica::open(data)) {
         Some(Ok(file)) => {
             let binding = serde_json::from_slice(&file.position().map_err(failed)?);
@@ -127,7 +123,7 @@ fn bound(data: &Path) -> Result<Option<(Replica, Binding)>, Failure> {
     }
 }
 
-fn bind(data: &Path, binding: &Binding) -> Result<Replica, Failure> {
+fn bind(data: &Path, binding: &Binding) -> Result<Replica, Error> {
     std::fs::create_dir_all(data)
         .map_err(|error| failed(format!("could not create {}: {error}", data.display())))?;
     let position = serde_json::to_vec(binding).expect("numbers and strings are always JSON");
@@ -136,11 +132,7 @@ fn bind(data: &Path, binding: &Binding) -> Result<Replica, Failure> {
         .map_err(failed)
 }
 
-fn connect(
-    data: &Path,
-    url: &StoreUrl,
-    binding: Option<&Binding>,
-) -> Result<ExternalStore, Failure> {
+fn connect(data: &Path, url: &StoreUrl, binding: Option<&Binding>) -> Result<ExternalStore, Error> {
     let clock = SystemClock::default();
     loop {
         let opened = match binding {

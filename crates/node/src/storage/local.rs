@@ -14,16 +14,16 @@ use thetis_types::clock::Clock;
 use thetis_wal::OpenWal;
 use thetis_wal::object::DiskCache;
 
+use crate::Error;
 use crate::config::bookkeeper::BookKeeperUrl;
 use crate::config::settings::Settings;
 use crate::config::value::{OptionalUrl, Retention};
-use crate::exit::{Exit, Failure};
 
 /// A start that takes longer says how far it is.
 const SLOW_START: Duration = Duration::from_secs(1);
 
 /// Opens the data directory and says what was found there. [`load`] is to follow.
-pub(crate) fn open(settings: &Settings) -> Result<Thetis, Failure> {
+pub(crate) fn open(settings: &Settings) -> Result<Thetis, Error> {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
     let options = Options {
         durability: settings.durability,
@@ -72,7 +72,7 @@ pub(crate) fn open(settings: &Settings) -> Result<Thetis, Failure> {
 }
 
 /// Loads the topics and streams of a directory that was opened; clients may be served meanwhile.
-pub(crate) fn load(settings: &Settings, thetis: &Thetis) -> Result<(), Failure> {
+pub(crate) fn load(settings: &Settings, thetis: &Thetis) -> Result<(), Error> {
     let clock = SystemClock::default();
     let streams = thetis.catalog().load().map_err(|error| not_opened(settings, &error))?;
     if !streams.unknown.is_empty() {
@@ -89,13 +89,13 @@ pub(crate) fn load(settings: &Settings, thetis: &Thetis) -> Result<(), Failure> 
     Ok(())
 }
 
-fn not_opened(settings: &Settings, error: &dyn Display) -> Failure {
+fn not_opened(settings: &Settings, error: &dyn Display) -> Error {
     let at = settings.data_dir.display();
-    Failure::new(Exit::Failed, format!("could not open {at}: {error}"))
+    Error::failed(format!("could not open {at}: {error}"))
 }
 
 /// How journals work.
-pub(super) fn journal_options(settings: &Settings) -> thetis_journal::Options {
+pub(crate) fn journal_options(settings: &Settings) -> thetis_journal::Options {
     thetis_journal::Options {
         file_bytes: settings.journal_file_bytes.0,
         os_flush_interval: settings.journal_os_flush_interval,
@@ -109,16 +109,16 @@ pub(super) fn journal_options(settings: &Settings) -> thetis_journal::Options {
 
 /// What opens journals in BookKeeper, if there is one. Checked once here, because a shard that cannot be opened later
 /// only says so in the log.
-pub(super) fn bookkeeper(settings: &Settings) -> Result<Option<OpenWal>, Failure> {
+pub(crate) fn bookkeeper(settings: &Settings) -> Result<Option<OpenWal>, Error> {
     let BookKeeperUrl(Some(url)) = &settings.bookkeeper_url else { return Ok(None) };
     let client = Client::connect(url, Arc::new(SystemClock::default()), Arc::new(SystemEntropy))
-        .map_err(|error| Failure::new(Exit::Failed, format!("bookkeeper.url: {error}")))?;
+        .map_err(|error| Error::failed(format!("bookkeeper.url: {error}")))?;
     let options = journal_options(settings);
     Ok(Some(Arc::new(move |meta| thetis_bookkeeper::open(&client, meta, options.clone()))))
 }
 
 /// What topics take where they set nothing.
-pub(crate) fn topic_defaults(settings: &Settings) -> BTreeMap<String, String> {
+pub fn topic_defaults(settings: &Settings) -> BTreeMap<String, String> {
     let mut defaults = BTreeMap::from([(
         "max.message.bytes".to_owned(),
         settings.topic_message_bytes_max.0.to_string(),
@@ -133,16 +133,16 @@ pub(crate) fn topic_defaults(settings: &Settings) -> BTreeMap<String, String> {
 }
 
 /// The object store, if there is one.
-fn objects(settings: &Settings, clock: &Arc<dyn Clock>) -> Result<Option<Objects>, Failure> {
+fn objects(settings: &Settings, clock: &Arc<dyn Clock>) -> Result<Option<Objects>, Error> {
     let OptionalUrl(Some(url)) = &settings.objects_url else { return Ok(None) };
     let store = thetis_object::open(url, &thetis_object::Settings::default(), clock)
-        .map_err(|error| Failure::new(Exit::Failed, format!("objects.url: {error}")))?;
+        .map_err(|error| Error::failed(format!("objects.url: {error}")))?;
     let (options, materializing) = (object_options(settings), materializing(settings));
     Ok(Some(Objects { store, options, materializing }))
 }
 
 /// How objects are written and read.
-pub(super) fn object_options(settings: &Settings) -> thetis_wal::object::Options {
+pub(crate) fn object_options(settings: &Settings) -> thetis_wal::object::Options {
     let disk_cache = (settings.objects_disk_cache.0 > 0).then(|| DiskCache {
         directory: settings.data_dir.join("cache"),
         bytes_max: settings.objects_disk_cache.0,
@@ -157,7 +157,7 @@ pub(super) fn object_options(settings: &Settings) -> thetis_wal::object::Options
 }
 
 /// How streams are copied to objects from the journal.
-pub(super) fn materializing(settings: &Settings) -> Materializing {
+pub(crate) fn materializing(settings: &Settings) -> Materializing {
     let materializing = Materializing::default();
     let lag_max = Lag { bytes: settings.objects_lag_max.0, ..materializing.lag_max };
     Materializing { lag_max, ..materializing }

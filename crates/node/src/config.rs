@@ -2,30 +2,29 @@
 //! Owns the layers' order, the relations between settings and the loading of real sources. Values
 //! are read in `value`, the table is in `settings`, the documentation in `explain`.
 
-pub(crate) mod bookkeeper;
-pub(crate) mod explain;
-mod flags;
+pub mod bookkeeper;
+pub mod explain;
 mod layers;
-pub(crate) mod listeners;
-pub(crate) mod price;
-pub(crate) mod settings;
-pub(crate) mod value;
+pub mod listeners;
+pub mod price;
+pub mod settings;
+pub mod value;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use super::encoding;
-pub(crate) use flags::SettingFlags;
-use layers::{Chosen, Layers};
+use crate::encoding;
+pub use layers::Chosen;
+use layers::Layers;
 use settings::Settings;
 use value::{Advertised, Listen, OptionalFile, ValueError};
 
 /// Names the configuration file when no `--config` does.
-pub(crate) const CONFIG_VARIABLE: &str = "THETIS_CONFIG";
+pub const CONFIG_VARIABLE: &str = "THETIS_CONFIG";
 /// Names the server that the client commands talk to when no `--server` does.
-pub(crate) const SERVER_VARIABLE: &str = "THETIS_SERVER";
+pub const SERVER_VARIABLE: &str = "THETIS_SERVER";
 /// Names the file with a user and a password when no `--login` does.
-pub(crate) const LOGIN_VARIABLE: &str = "THETIS_LOGIN";
+pub const LOGIN_VARIABLE: &str = "THETIS_LOGIN";
 /// Read from the working directory when it is there and nothing else is named.
 const DEFAULT_FILE: &str = "thetis.toml";
 /// Bytes of a configuration file; more is certainly something else.
@@ -33,7 +32,7 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Which layer a value came from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Origin {
+pub enum Origin {
     /// Nobody set it.
     Default,
     /// A line of the configuration file.
@@ -68,7 +67,8 @@ impl fmt::Display for Origin {
 
 /// One thing wrong with the configuration.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Problem {
+#[non_exhaustive]
+pub enum Problem {
     /// A name that is none of ours.
     #[error("{origin}: unknown setting {name}{}", Suggestion(nearest.as_deref()))]
     Unknown {
@@ -208,9 +208,9 @@ impl fmt::Display for Suggestion<'_> {
 /// Everything wrong with the configuration, all layers at once.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}", problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))]
-pub(crate) struct ConfigError {
+pub struct ConfigError {
     /// At least one, in the order of the layers.
-    pub(crate) problems: Vec<Problem>,
+    pub problems: Vec<Problem>,
 }
 
 impl From<Problem> for ConfigError {
@@ -221,21 +221,21 @@ impl From<Problem> for ConfigError {
 
 /// Checked settings and the origin of each.
 #[derive(Debug)]
-pub(crate) struct Config {
+pub struct Config {
     /// The values.
-    pub(crate) settings: Settings,
+    pub settings: Settings,
     /// Text and origin of each, in the order of the table.
-    pub(crate) chosen: Vec<Chosen>,
+    pub chosen: Vec<Chosen>,
     /// The configuration file, if there is one.
-    pub(crate) file: Option<PathBuf>,
+    pub file: Option<PathBuf>,
 }
 
 /// A variable of the environment that has the prefix of ours and is none.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct UnknownVariable {
+pub struct UnknownVariable {
     name: String,
     /// What was probably meant.
-    pub(crate) nearest: Option<String>,
+    pub nearest: Option<String>,
 }
 
 impl fmt::Display for UnknownVariable {
@@ -247,14 +247,17 @@ impl fmt::Display for UnknownVariable {
 
 /// Variables that may be misspelt settings. They are no problem: images and platforms set variables
 /// such as THETIS_VERSION for purposes of their own.
-pub(crate) fn unknown_variables() -> Vec<UnknownVariable> {
+pub fn unknown_variables() -> Vec<UnknownVariable> {
     layers::unknown_variables(std::env::vars_os())
 }
 
 impl Config {
     /// Reads the file named by `file`, else by `THETIS_CONFIG`, else `thetis.toml` when the working
-    /// directory has one; then the environment; then `flags`.
-    pub(crate) fn load(file: Option<&Path>, flags: &SettingFlags) -> Result<Config, ConfigError> {
+    /// directory has one; then the environment; then `flags`, each a key and its text.
+    ///
+    /// # Errors
+    /// Everything that is wrong with any of them.
+    pub fn load(file: Option<&Path>, flags: &[(&str, String)]) -> Result<Config, ConfigError> {
         let mut layers = Layers::default();
         let from_env = || std::env::var_os(CONFIG_VARIABLE).map(PathBuf::from);
         let found = || Some(PathBuf::from(DEFAULT_FILE)).filter(|path| path.exists());
@@ -265,6 +268,18 @@ impl Config {
         layers.env(std::env::vars_os());
         layers.flags(flags);
         Ok(Config { file, ..layers.resolve()? })
+    }
+}
+
+impl Settings {
+    /// The defaults, changed by `values`: each a key and its text. Reads neither a file nor the environment.
+    ///
+    /// # Errors
+    /// Everything that is wrong with `values`.
+    pub fn with(values: &[(&str, String)]) -> Result<Settings, ConfigError> {
+        let mut layers = Layers::default();
+        layers.flags(values);
+        Ok(layers.resolve()?.settings)
     }
 }
 
@@ -355,5 +370,4 @@ fn check_relations(settings: &Settings, chosen: &[Chosen], problems: &mut Vec<Pr
 }
 
 #[cfg(test)]
-#[path = "config_test.rs"]
 mod tests;

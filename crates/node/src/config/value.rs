@@ -12,7 +12,7 @@ use thetis_external::{StoreUrl, UrlError};
 use thetis_types::{Durability, Profile, ProfileError};
 
 /// A type that settings can have.
-pub(crate) trait Value: Sized + PartialOrd {
+pub trait Value: Sized + PartialOrd {
     /// What the text looks like, for documentation: `size`, `duration`, ...
     const UNIT: &'static str;
     /// Reads the text a user wrote.
@@ -23,7 +23,9 @@ pub(crate) trait Value: Sized + PartialOrd {
 
 /// Why a text is not a value of its setting. The message names the text and what to write instead.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum ValueError {
+#[expect(missing_docs, reason = "the message of each variant explains it")]
+#[non_exhaustive]
+pub enum ValueError {
     #[error("{found:?} is not a size; write bytes or a unit: 64MiB, 4KiB, 1048576")]
     Size { found: String },
     #[error("{found:?} is not a duration; write a whole number and a unit: 250ms, 5s, 10m, 2h, 7d")]
@@ -64,11 +66,11 @@ pub(crate) enum ValueError {
 
 /// A number of bytes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct ByteSize(pub(crate) u64);
+pub struct ByteSize(pub u64);
 
 impl ByteSize {
     /// `count` mebibytes.
-    pub(crate) const fn mib(count: u64) -> ByteSize {
+    pub const fn mib(count: u64) -> ByteSize {
         ByteSize(count << 20)
     }
 }
@@ -140,8 +142,8 @@ impl Value for Duration {
     }
 }
 
-/// Reads the longest wait for an answer from the command line.
-pub(crate) fn wait(text: &str) -> Result<Duration, ValueError> {
+/// Reads the longest wait for a response from the command line.
+pub fn wait(text: &str) -> Result<Duration, ValueError> {
     let (min, max) = (Duration::from_millis(1), Duration::from_secs(86_400));
     let wait = Duration::parse(text)?;
     match (min..=max).contains(&wait) {
@@ -152,7 +154,7 @@ pub(crate) fn wait(text: &str) -> Result<Duration, ValueError> {
 
 /// How long records are kept.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Retention {
+pub enum Retention {
     /// At least this long after the record's timestamp.
     For(Duration),
     /// Until deleted by name.
@@ -179,16 +181,16 @@ impl Value for Retention {
 
 /// A host and a port; the host is a name or an IP address, IPv6 without its brackets.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct Address {
+pub struct Address {
     /// Name or IP address.
-    pub(crate) host: String,
+    pub host: String,
     /// TCP port; zero lets the kernel choose when listening.
-    pub(crate) port: u16,
+    pub port: u16,
 }
 
 impl Address {
     /// Whether this stands for every interface, which is no address to call back.
-    pub(crate) fn is_unspecified(&self) -> bool {
+    pub fn is_unspecified(&self) -> bool {
         self.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
     }
 }
@@ -234,7 +236,7 @@ impl Value for Address {
 
 /// The address clients are told to come back to.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Advertised {
+pub enum Advertised {
     /// The one listened on.
     Listen,
     /// This one, as seen from the clients: behind a proxy, in a container.
@@ -264,7 +266,7 @@ impl Value for Advertised {
 
 /// An address to listen on, or none.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Listen {
+pub enum Listen {
     /// Nobody is listened to.
     Off,
     /// This one.
@@ -291,7 +293,7 @@ impl Value for Listen {
 
 /// A file, or none.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct OptionalFile(pub(crate) Option<PathBuf>);
+pub struct OptionalFile(pub Option<PathBuf>);
 
 impl Value for OptionalFile {
     const UNIT: &'static str = "path|empty";
@@ -305,9 +307,9 @@ impl Value for OptionalFile {
     }
 }
 
-/// Who rules are about, by name.
+/// Principals of ACLs, by name.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct Principals(pub(crate) BTreeSet<String>);
+pub struct Principals(pub BTreeSet<String>);
 
 impl Value for Principals {
     const UNIT: &'static str = "User:NAME;...|empty";
@@ -326,9 +328,9 @@ impl Value for Principals {
     }
 }
 
-/// An address with a scheme, or none. What it may say is checked by whoever uses it.
+/// An address with a scheme, or none. What it may say is checked where it is used.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct OptionalUrl(pub(crate) Option<String>);
+pub struct OptionalUrl(pub Option<String>);
 
 impl Value for OptionalUrl {
     const UNIT: &'static str = "url|empty";
@@ -428,7 +430,7 @@ impl Value for Profile {
 
 /// How log lines look.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum LogFormat {
+pub enum LogFormat {
     /// For people.
     Text,
     /// One JSON object a line.
@@ -456,7 +458,7 @@ impl Value for LogFormat {
 
 /// The least severe log line that is written.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum LogLevel {
+pub enum LogLevel {
     /// Someone must look.
     Error,
     /// Unexpected, and continued.

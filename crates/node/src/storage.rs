@@ -1,4 +1,9 @@
-//! What a node stores, whether it runs alone or in a cluster: the parts of the node beside this one need not know.
+//! What a node stores, whether it runs alone or in a cluster: the services need not know which.
+
+pub(crate) mod clustered;
+mod external;
+pub(crate) mod local;
+mod metadata;
 
 use std::sync::Arc;
 
@@ -9,11 +14,17 @@ use thetis_types::Fault;
 use thetis_types::measure::{Figure, LatencySnapshot, Samples};
 use thetis_wal::Reclaimed;
 
-use super::clustered::Clustered;
+use crate::Error;
+use crate::config::settings::Settings;
+use clustered::Clustered;
+pub use local::topic_defaults;
 
-/// Clones are the same.
+/// The directory of the journal's files, in the data directory.
+pub const JOURNAL: &str = "journal";
+
+/// The topics of a node and what holds them. Clones share it.
 #[derive(Clone)]
-pub(crate) enum Storage {
+pub enum Storage {
     /// One directory, and nobody else.
     Alone(Thetis),
     /// The shards that this node serves at the moment.
@@ -21,7 +32,18 @@ pub(crate) enum Storage {
 }
 
 impl Storage {
-    pub(crate) fn catalog(&self) -> &Arc<Catalog> {
+    /// Opens the data directory of a stopped node that runs alone, and loads its topics. Blocks.
+    ///
+    /// # Errors
+    /// The directory is in use, or cannot be read.
+    pub fn open_directory(settings: &Settings) -> Result<Storage, Error> {
+        let thetis = local::open(settings)?;
+        local::load(settings, &thetis)?;
+        Ok(Storage::Alone(thetis))
+    }
+
+    /// All topics.
+    pub fn catalog(&self) -> &Arc<Catalog> {
         match self {
             Storage::Alone(thetis) => thetis.catalog(),
             Storage::Clustered(node) => node.cluster().catalog(),
@@ -29,33 +51,33 @@ impl Storage {
     }
 
     /// How journals are written, and why so.
-    pub(super) fn io_path(&self) -> String {
+    pub(crate) fn io_path(&self) -> String {
         match self {
             Storage::Alone(thetis) => thetis.journal().io_path().to_string(),
             Storage::Clustered(_) => {
-                "buffered or direct writes, here and on the nodes with copies".to_owned()
+                "buffered or direct writes, here and on the nodes with replicas".to_owned()
             }
         }
     }
 
     /// The number by which Kafka clients know the node.
-    pub(super) fn node(&self) -> i32 {
+    pub(crate) fn node(&self) -> i32 {
         match self {
             Storage::Alone(_) => 1,
             Storage::Clustered(node) => i32::try_from(node.cluster().node()).unwrap_or(i32::MAX),
         }
     }
 
-    /// Calls `notify` whenever the journal has much to give back.
-    pub(super) fn when_worth_reclaiming(&self, notify: impl Fn() + Send + Sync + 'static) {
+    /// Calls `notify` whenever the journal has much to reclaim.
+    pub(crate) fn when_worth_reclaiming(&self, notify: impl Fn() + Send + Sync + 'static) {
         match self {
             Storage::Alone(thetis) => thetis.journal().when_worth_reclaiming(notify),
             Storage::Clustered(node) => node.cluster().when_worth_reclaiming(notify),
         }
     }
 
-    /// Gives back what nothing needs.
-    pub(super) fn reclaim(&self) -> Result<Reclaimed, String> {
+    /// Reclaims what nothing needs.
+    pub(crate) fn reclaim(&self) -> Result<Reclaimed, String> {
         if let Storage::Alone(thetis) = self {
             return thetis.reclaim().map_err(|error| error.to_string());
         }
@@ -69,19 +91,19 @@ impl Storage {
     }
 
     /// [`Storage::reclaim`] for journals alone: rounds of the other engines cost requests.
-    pub(super) fn reclaim_journal(&self) {
+    pub(crate) fn reclaim_journal(&self) {
         let journals = match self {
             Storage::Alone(thetis) => vec![thetis.journal().clone()],
             Storage::Clustered(node) => node.cluster().journals(),
         };
         // What fails here fails again in a round of all, which says so: once in each interval is enough.
         for error in journals.iter().filter_map(|journal| journal.reclaim().err()) {
-            tracing::debug!(%error, "the journal gave no space back");
+            tracing::debug!(%error, "the journal reclaimed no space");
         }
     }
 
     /// The cluster, if the node is part of one.
-    pub(super) fn cluster(&self) -> thetis_admin::Cluster {
+    pub(crate) fn cluster(&self) -> thetis_admin::Cluster {
         match self {
             Storage::Alone(_) => thetis_admin::Cluster {
                 node: None,
@@ -94,7 +116,7 @@ impl Storage {
     }
 
     /// Removes the nodes of the cluster that this one has taken the place of.
-    pub(super) fn remove_replaced(&self) -> Result<(), String> {
+    pub(crate) fn remove_replaced(&self) -> Result<(), String> {
         match self {
             Storage::Alone(_) => Ok(()),
             Storage::Clustered(node) => node.remove_replaced().map_err(|error| error.to_string()),
@@ -102,7 +124,7 @@ impl Storage {
     }
 
     /// The node as part of a cluster, for what an operator asks of that.
-    pub(super) fn clustered(&self) -> Result<&Clustered, Unexplained> {
+    pub(crate) fn clustered(&self) -> Result<&Clustered, Unexplained> {
         match self {
             Storage::Alone(_) => Err(Unexplained::Unknown("the node runs alone".to_owned())),
             Storage::Clustered(clustered) => Ok(clustered),
@@ -110,14 +132,14 @@ impl Storage {
     }
 
     /// What keeps it from its work.
-    pub(super) fn faults(&self) -> Vec<Fault> {
+    pub(crate) fn faults(&self) -> Vec<Fault> {
         let mut faults = self.clustered().map(Clustered::faults).unwrap_or_default();
         faults.extend(self.catalog().stores().iter().flat_map(|store| store.faults()));
         faults
     }
 
-    /// Adds the figures of all that is stored, added up over shards.
-    pub(super) fn measure(&self, into: &mut Samples) {
+    /// Adds the metrics of all that is stored, added up over shards.
+    pub(crate) fn measure(&self, into: &mut Samples) {
         if let Storage::Clustered(node) = self {
             node.measure(into);
         }
@@ -137,7 +159,7 @@ impl Storage {
     }
 
     /// Flushes and closes everything; a node of a cluster hands over what it serves.
-    pub(crate) fn close(self) -> Result<(), String> {
+    pub fn close(self) -> Result<(), String> {
         match self {
             Storage::Alone(thetis) => thetis.close().map_err(|error| error.to_string()),
             Storage::Clustered(node) => {

@@ -1,0 +1,26 @@
+//! A node as a library. [`Node::start`] opens the storage or joins a cluster, and runs one service for each protocol.
+//!
+//! | to add | go to |
+//! |---|---|
+//! | a setting | the table in `config/settings.rs` |
+//! | a protocol, or other work in the background | a file in `services/`, and its lines in [`Node::start`] |
+//! | an admin operation | the crate `thetis-admin` |
+//!
+//! Arguments, signals, the log's destination and all output belong to the program that runs the node.
+
+mod access;
+pub mod config;
+pub mod encoding;
+mod error;
+pub mod login;
+mod node;
+mod service;
+mod services;
+mod socket;
+pub mod storage;
+mod supervisor;
+
+pub use error::{Error, ErrorKind};
+pub use node::Node;
+pub use service::{Listening, Protocol};
+pub use services::space::{reclaim, space};

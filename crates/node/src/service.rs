@@ -1,0 +1,81 @@
+//! What a node asks of each of its services, and what it gives them.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use thetis_access::Access;
+use thetis_net::Clients;
+use thetis_net::tls::NodeTls;
+use thetis_types::measure::Samples;
+
+use crate::config::settings::Settings;
+use crate::storage::Storage;
+use crate::supervisor::{Stop, Tasks};
+
+/// A part of a running node: the server of a protocol, or work in the background.
+pub(crate) trait Service: Send + Sync + 'static {
+    /// Where it accepts clients.
+    fn listeners(&self) -> Vec<Listening> {
+        Vec::new()
+    }
+
+    /// Spawns its tasks. Called once.
+    fn run(&mut self, tasks: &mut Tasks);
+
+    /// What errors call its maintenance; `None` if it needs none.
+    fn maintenance_name(&self) -> Option<&'static str> {
+        None
+    }
+
+    /// One round of maintenance, called at intervals on a thread that may block. A long round watches `stop`.
+    fn maintain(&self, _stop: &Stop) {}
+
+    /// Adds its metrics. May block.
+    fn metrics(&self, _into: &mut Samples) {}
+
+    /// Saves its state, after all tasks have ended and before the storage closes. May block.
+    fn close(&self) {}
+}
+
+/// What all services share.
+pub(crate) struct Context<'a> {
+    pub(crate) settings: &'a Settings,
+    pub(crate) storage: &'a Storage,
+    pub(crate) access: Arc<Access>,
+    /// The limits on connections and their memory.
+    pub(crate) clients: Clients,
+    /// The certificate for connections between nodes.
+    pub(crate) node_tls: Option<NodeTls>,
+}
+
+/// Which clients a listener serves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Protocol {
+    /// Kafka clients.
+    Kafka,
+    /// Clients of the text protocol.
+    Text,
+    /// Pulsar's clients and tools.
+    Pulsar,
+    /// Operators and monitoring.
+    Admin,
+}
+
+/// A listener that accepts clients.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Listening {
+    /// Which clients it serves.
+    pub protocol: Protocol,
+    /// Its name in `kafka.listeners`, or its scheme, such as `pulsar://`; empty if it has neither.
+    pub name: String,
+    /// Its address, with the port that the kernel chose.
+    pub bound: SocketAddr,
+}
+
+impl Listening {
+    pub(crate) fn new(protocol: Protocol, name: &str, bound: SocketAddr) -> Listening {
+        Listening { protocol, name: name.to_owned(), bound }
+    }
+}

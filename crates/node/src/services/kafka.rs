@@ -1,0 +1,183 @@
+//! The Kafka service: its listeners, what the settings mean to the broker, and compaction.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use thetis_kafka::{Broker, Listener, Other};
+use thetis_net::tls::Tls;
+use thetis_types::measure::Samples;
+use tokio::net::TcpListener;
+use tokio::time::Instant;
+
+use crate::Error;
+use crate::config::listeners::KafkaListener;
+use crate::config::settings::Settings;
+use crate::config::value::{Address, Advertised, OptionalFile};
+use crate::service::{Context, Listening, Protocol, Service};
+use crate::socket::{bind, tls};
+use crate::storage::Storage;
+use crate::storage::clustered::{self, Endpoints};
+use crate::supervisor::{Stop, Tasks};
+
+/// Longest pause between two steps of compaction: a longer step has mostly waited.
+const COMPACTION_PAUSE_MAX: Duration = Duration::from_millis(10);
+
+/// The listeners, bound.
+pub(crate) struct Sockets {
+    /// Where clients of the first listener are told to connect.
+    pub(crate) advertised: Address,
+    /// That of `kafka.listen`, then those of `kafka.listeners`.
+    all: Vec<(Listener, TcpListener, SocketAddr)>,
+}
+
+impl Sockets {
+    pub(crate) async fn bind(settings: &Settings) -> Result<Sockets, Error> {
+        let (socket, bound) = bind(&settings.kafka_listen, "kafka").await?;
+        let advertised = match &settings.kafka_advertised {
+            Advertised::At(address) => address.clone(),
+            Advertised::Listen => Address { port: bound.port(), ..settings.kafka_listen.clone() },
+        };
+        let mut all = vec![(kafka_listener(settings)?, socket, bound)];
+        for further in &settings.kafka_listeners.0 {
+            let (socket, bound) = bind(&further.listen, "kafka-listeners").await?;
+            let here = || Address { port: bound.port(), ..further.listen.clone() };
+            let advertised = further.advertised.clone().unwrap_or_else(here);
+            all.push((further_listener(settings, further, &advertised)?, socket, bound));
+        }
+        Ok(Sockets { advertised, all })
+    }
+
+    pub(crate) fn publish(&self, endpoints: &mut Endpoints) {
+        let further = self.all.iter().filter_map(|(listener, ..)| listener.other.clone());
+        endpoints.listeners.extend(further.map(|it| (it.name, it.advertised)));
+    }
+
+    pub(crate) fn open(self, context: &Context<'_>) -> Result<Kafka, Error> {
+        let broker = Broker::open(context.storage.catalog().clone(), self.settings(context))
+            .map_err(|error| Error::failed(format!("the Kafka service: {error}")))?;
+        let listening = |(listener, _, bound): &(Listener, _, _)| {
+            let name = listener.other.as_ref().map_or("", |it| &it.name);
+            Listening::new(Protocol::Kafka, name, *bound)
+        };
+        Ok(Kafka { broker, listeners: self.all.iter().map(listening).collect(), sockets: self.all })
+    }
+
+    fn settings(&self, context: &Context<'_>) -> thetis_kafka::Settings {
+        let Context { settings, storage, .. } = context;
+        let mut kafka = thetis_kafka::Settings {
+            node_id: match storage {
+                Storage::Alone(_) => settings.kafka_node_id.cast_signed(),
+                Storage::Clustered(_) => storage.node(),
+            },
+            // Tools show it to people in other directories.
+            directory: std::path::absolute(&settings.data_dir).unwrap_or(settings.data_dir.clone()),
+            advertised: (self.advertised.host.clone(), self.advertised.port),
+            rack: clustered::rack(settings),
+            default_partitions: settings.topic_partitions,
+            auto_create_topics: settings.topic_auto_create,
+            clients: context.clients.clone(),
+            listener: self.all[0].0.clone(),
+            nodes: context.node_tls.clone(),
+            access: Some(context.access.clone()),
+            ..thetis_kafka::Settings::default()
+        };
+        kafka.groups.initial_rebalance_delay = settings.group_rebalance_delay;
+        let timeout_min = settings.group_session_timeout_min.as_millis();
+        kafka.groups.session_timeout_ms_min = i32::try_from(timeout_min).unwrap_or(i32::MAX);
+        kafka
+    }
+}
+
+pub(crate) struct Kafka {
+    pub(crate) broker: Arc<Broker>,
+    listeners: Vec<Listening>,
+    sockets: Vec<(Listener, TcpListener, SocketAddr)>,
+}
+
+impl Service for Kafka {
+    fn listeners(&self) -> Vec<Listening> {
+        self.listeners.clone()
+    }
+
+    fn run(&mut self, tasks: &mut Tasks) {
+        for (listener, socket, _) in self.sockets.drain(..) {
+            let served = thetis_kafka::serve(self.broker.clone(), listener, socket, tasks.stop());
+            tasks.spawn("the Kafka listener", served);
+        }
+    }
+
+    fn maintenance_name(&self) -> Option<&'static str> {
+        Some("compaction")
+    }
+
+    fn maintain(&self, stop: &Stop) {
+        let mut step_began = Instant::now();
+        self.broker.compact(|| {
+            // Half of the time, processor and device are left to producers.
+            std::thread::sleep(step_began.elapsed().min(COMPACTION_PAUSE_MAX));
+            step_began = Instant::now();
+            !*stop.borrow()
+        });
+    }
+
+    fn metrics(&self, into: &mut Samples) {
+        self.broker.measure(into);
+    }
+
+    fn close(&self) {
+        self.broker.close();
+    }
+}
+
+/// What the settings ask of Kafka clients.
+fn kafka_listener(settings: &Settings) -> Result<Listener, Error> {
+    let lifetime = settings.kafka_session_lifetime;
+    let tls = tls(&settings.kafka_tls_certificate_file, &settings.kafka_tls_key_file)?;
+    Ok(Listener {
+        tls: asking_clients(tls, settings.kafka_tls_client_ca_file.0.as_deref())?,
+        authenticates: settings.kafka_authenticate,
+        session_lifetime: (!lifetime.is_zero()).then_some(lifetime),
+        is_for_nodes: false,
+        other: None,
+    })
+}
+
+/// The same for a further listener, whose clients are told to connect to `advertised`.
+fn further_listener(
+    settings: &Settings,
+    listener: &KafkaListener,
+    advertised: &Address,
+) -> Result<Listener, Error> {
+    let tls = match &listener.certificate {
+        _ if !listener.is_encrypted => None,
+        Some(own) => tls(&OptionalFile(Some(own.clone())), &OptionalFile(listener.key.clone()))?,
+        None => tls(&settings.kafka_tls_certificate_file, &settings.kafka_tls_key_file)?,
+    };
+    if listener.is_encrypted && tls.is_none() {
+        let message = format!("kafka.listeners: {listener} has no certificate");
+        let failure = Error::settings(message);
+        return Err(
+            failure.hint("add ?certificate=FILE&key=FILE, or set kafka.tls_certificate_file")
+        );
+    }
+    let lifetime = settings.kafka_session_lifetime;
+    Ok(Listener {
+        tls: asking_clients(tls, listener.client_ca.as_deref())?,
+        authenticates: listener.authenticates,
+        session_lifetime: (!lifetime.is_zero()).then_some(lifetime),
+        is_for_nodes: false,
+        other: Some(Other {
+            name: listener.name.clone(),
+            advertised: (advertised.host.clone(), advertised.port),
+        }),
+    })
+}
+
+/// A certificate for a listener whose clients have to show one, too, if `authorities` says whose.
+fn asking_clients(tls: Option<Tls>, authorities: Option<&Path>) -> Result<Option<Tls>, Error> {
+    let (Some(tls), Some(authorities)) = (tls.clone(), authorities) else { return Ok(tls) };
+    let tls = tokio::task::block_in_place(|| tls.asking_clients(authorities));
+    tls.map(Some).map_err(|error| Error::failed(error.to_string()))
+}

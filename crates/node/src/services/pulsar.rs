@@ -1,0 +1,181 @@
+//! The Pulsar service: its listeners, what the settings mean to it, and its maintenance.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use thetis_access::TokenSecret;
+use thetis_net::tls::Tls;
+use thetis_pulsar::Front;
+use thetis_types::measure::Samples;
+use tokio::net::TcpListener;
+
+use crate::Error;
+use crate::config::settings::Settings;
+use crate::config::value::{Address, Listen};
+use crate::service::{Context, Listening, Protocol, Service};
+use crate::socket::{bind_if, tls};
+use crate::storage::clustered::Endpoints;
+use crate::supervisor::{Stop, Tasks};
+
+/// How long a client may send nothing before it is pinged.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+
+/// Connections to one listener at a time.
+const CONNECTIONS_MAX: usize = 10_000;
+
+/// What a listener speaks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scheme {
+    Plain,
+    Tls,
+    Http,
+    Https,
+}
+
+impl Scheme {
+    /// What addresses begin with.
+    fn prefix(self) -> &'static str {
+        match self {
+            Scheme::Plain => thetis_pulsar::PLAIN,
+            Scheme::Tls => thetis_pulsar::ENCRYPTED,
+            Scheme::Http => "http://",
+            Scheme::Https => "https://",
+        }
+    }
+
+    fn is_encrypted(self) -> bool {
+        matches!(self, Scheme::Tls | Scheme::Https)
+    }
+}
+
+/// The listeners, bound.
+pub(crate) struct Sockets {
+    all: Vec<(Scheme, TcpListener, SocketAddr)>,
+    tls: Option<Tls>,
+}
+
+impl Sockets {
+    pub(crate) async fn bind(settings: &Settings) -> Result<Sockets, Error> {
+        let wanted: [(Scheme, &Listen, &str); 4] = [
+            (Scheme::Plain, &settings.pulsar_listen, "pulsar"),
+            (Scheme::Tls, &settings.pulsar_tls_listen, "pulsar-tls"),
+            (Scheme::Http, &settings.pulsar_http_listen, "pulsar-http"),
+            (Scheme::Https, &settings.pulsar_https_listen, "pulsar-https"),
+        ];
+        let mut all = Vec::new();
+        for (scheme, listen, flag) in wanted {
+            if let Some((socket, bound)) = bind_if(listen, flag).await? {
+                all.push((scheme, socket, bound));
+            }
+        }
+        let tls = tls(&settings.pulsar_tls_certificate_file, &settings.pulsar_tls_key_file)?;
+        if tls.is_none() && all.iter().any(|(scheme, ..)| scheme.is_encrypted()) {
+            let message = "pulsar.tls_listen and pulsar.https_listen need a certificate";
+            let error = Error::settings(message);
+            return Err(error.hint("set pulsar.tls_certificate_file and pulsar.tls_key_file"));
+        }
+        let tls = match (tls, &settings.pulsar_tls_client_ca_file.0) {
+            (Some(tls), Some(file)) => Some(tls.accepting_certificates(file).map_err(failed)?),
+            (tls, _) => tls,
+        };
+        Ok(Sockets { all, tls })
+    }
+
+    pub(crate) fn has_listeners(&self) -> bool {
+        !self.all.is_empty()
+    }
+
+    pub(crate) fn publish(&self, settings: &Settings, endpoints: &mut Endpoints) {
+        for scheme in [Scheme::Plain, Scheme::Tls] {
+            if let Some((host, port)) = self.advertised(settings, scheme) {
+                endpoints.add(scheme.prefix(), Address { host, port });
+            }
+        }
+    }
+
+    /// Where clients of this listener are told to connect.
+    fn advertised(&self, settings: &Settings, of: Scheme) -> Option<(String, u16)> {
+        let (_, _, bound) = self.all.iter().find(|(scheme, ..)| *scheme == of)?;
+        let host = match &settings.pulsar_advertised_host[..] {
+            "" => bound.ip().to_string(),
+            host => host.to_owned(),
+        };
+        Some((host, bound.port()))
+    }
+
+    pub(crate) fn open(
+        self,
+        context: &Context<'_>,
+        broker: &thetis_kafka::Broker,
+    ) -> Result<Pulsar, Error> {
+        let settings = context.settings;
+        let secret = settings.pulsar_token_secret_file.0.as_deref().map(TokenSecret::read);
+        let server = Front::new(
+            context.storage.catalog().clone(),
+            thetis_pulsar::Settings {
+                advertised: self.advertised(settings, Scheme::Plain),
+                advertised_tls: self.advertised(settings, Scheme::Tls),
+                nodes: context.node_tls.clone(),
+                access: context.access.clone(),
+                authenticates: settings.pulsar_authenticate,
+                token_secret: secret.transpose().map_err(failed)?,
+                message_bytes_max: settings.pulsar_message_size_max.0,
+                auto_create_topics: settings.topic_auto_create,
+                connections_max: CONNECTIONS_MAX,
+                clients: context.clients.clone(),
+                silence_max: SILENCE_MAX,
+            },
+            broker.committed().clone(),
+        );
+        let listening = |(scheme, _, bound): &(Scheme, _, _)| {
+            Listening::new(Protocol::Pulsar, scheme.prefix(), *bound)
+        };
+        Ok(Pulsar { server, listeners: self.all.iter().map(listening).collect(), sockets: self })
+    }
+}
+
+fn failed(error: impl std::fmt::Display) -> Error {
+    Error::failed(error.to_string())
+}
+
+pub(crate) struct Pulsar {
+    pub(crate) server: Arc<Front>,
+    listeners: Vec<Listening>,
+    sockets: Sockets,
+}
+
+impl Service for Pulsar {
+    fn listeners(&self) -> Vec<Listening> {
+        self.listeners.clone()
+    }
+
+    fn run(&mut self, tasks: &mut Tasks) {
+        for (scheme, socket, _) in self.sockets.all.drain(..) {
+            let server = self.server.clone();
+            let tls = self.sockets.tls.clone().filter(|_| scheme.is_encrypted());
+            match scheme {
+                Scheme::Plain | Scheme::Tls => {
+                    let served = thetis_pulsar::serve(server, socket, tls, tasks.stop());
+                    tasks.spawn("the Pulsar listener", served);
+                }
+                Scheme::Http | Scheme::Https => {
+                    let served = thetis_pulsar::serve_http(server, socket, tls, tasks.stop());
+                    tasks.spawn("Pulsar's HTTP listener", served);
+                }
+            }
+        }
+    }
+
+    fn maintenance_name(&self) -> Option<&'static str> {
+        (!self.listeners.is_empty()).then_some("Pulsar's maintenance")
+    }
+
+    fn maintain(&self, _stop: &Stop) {
+        self.server.keep_up();
+    }
+
+    fn metrics(&self, into: &mut Samples) {
+        self.server.measure_cursors(into);
+    }
+}

@@ -1,0 +1,97 @@
+//! The service of the text protocol: its listener, and what the settings mean to it.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use thetis_net::tls::Tls;
+use thetis_text::Front;
+use tokio::net::TcpListener;
+use tokio::task::block_in_place;
+
+use crate::Error;
+use crate::config::settings::Settings;
+use crate::config::value::OptionalFile;
+use crate::service::{Context, Listening, Protocol, Service};
+use crate::socket::{bind_if, tls};
+use crate::supervisor::Tasks;
+
+/// The listener, bound.
+pub(crate) struct Sockets {
+    socket: TcpListener,
+    pub(crate) bound: SocketAddr,
+    tls: Option<Tls>,
+    token: Option<String>,
+}
+
+impl Sockets {
+    /// `None` if `text.listen` is empty.
+    pub(crate) async fn bind(settings: &Settings) -> Result<Option<Sockets>, Error> {
+        let Some((socket, bound)) = bind_if(&settings.text_listen, "text").await? else {
+            return Ok(None);
+        };
+        let token = token(settings)?;
+        let tls = tls(&settings.text_tls_certificate_file, &settings.text_tls_key_file)?;
+        Ok(Some(Sockets { socket, bound, tls, token }))
+    }
+
+    pub(crate) fn open(
+        self,
+        context: &Context<'_>,
+        broker: &thetis_kafka::Broker,
+    ) -> Result<Text, Error> {
+        let Sockets { socket, bound, tls, token } = self;
+        let settings = thetis_text::Settings {
+            address: bound.to_string(),
+            node_id: context.storage.node().unsigned_abs(),
+            token,
+            authenticates: context.settings.text_authenticate,
+            access: Some(context.access.clone()),
+            clients: context.clients.clone(),
+            tls,
+            nodes: context.node_tls.clone(),
+            segment_records: context.settings.text_segment_records.into(),
+            committed: Some(broker.committed().clone()),
+            ..thetis_text::Settings::default()
+        };
+        let server = block_in_place(|| Front::open(context.storage.catalog().clone(), settings))
+            .map_err(|error| Error::failed(format!("the text service: {error}")))?;
+        Ok(Text { server, socket: Some(socket), bound })
+    }
+}
+
+pub(crate) struct Text {
+    pub(crate) server: Arc<Front>,
+    socket: Option<TcpListener>,
+    bound: SocketAddr,
+}
+
+impl Service for Text {
+    fn listeners(&self) -> Vec<Listening> {
+        vec![Listening::new(Protocol::Text, "", self.bound)]
+    }
+
+    fn run(&mut self, tasks: &mut Tasks) {
+        if let Some(socket) = self.socket.take() {
+            let served = thetis_text::serve(self.server.clone(), socket, tasks.stop());
+            tasks.spawn("the text listener", served);
+        }
+    }
+
+    fn close(&self) {
+        self.server.close();
+    }
+}
+
+/// What text clients must say, from the first line of its file.
+fn token(settings: &Settings) -> Result<Option<String>, Error> {
+    let OptionalFile(Some(path)) = &settings.text_token_file else { return Ok(None) };
+    let at = path.display();
+    let failed = |why: String| Error::failed(format!("text.token_file {at}: {why}"));
+    let text = crate::encoding::read(path).map_err(|error| failed(error.to_string()))?;
+    let token = text.lines().next().unwrap_or_default().trim();
+    if token.is_empty() || token.contains(char::is_whitespace) {
+        let fault = failed("its first line is no token: one word without spaces".to_owned());
+        return Err(fault.hint("write one, such as: openssl rand -hex 32 > FILE"));
+    }
+    Ok(Some(token.to_owned()))
+}
