@@ -1,27 +1,16 @@
 //! The HTTP interface for operators and monitoring, described in docs/protocols/admin.md.
 //!
 //! ```text
-//! net -> routes -> Node        GET /health    whether the node does its work
-//!                              GET /metrics   metrics for Prometheus
-//!                              GET /explain   where a record is stored
-//!                              GET /space     what holds space
-//!                              POST /reclaim  reclaims space now
-//!                              GET /cost      what a topic costs in the object store
-//!                              GET /cluster   the nodes, and what they serve
-//!                              POST /cluster/drain, resume, remove   what can be done about a node
+//! net -> authenticator -> routes -> operations/* -> Backend: catalog, cluster, access
 //! ```
 //!
-//! This crate has the routes and the form of the answers. The parts of the node count their own metrics
-//! (`thetis_types::measure`).
+//! A new operation is a function in a file of `operations/`, and a line in that file's `routes`. The public types are
+//! the responses, which `thetis` commands read.
 
-mod cluster;
-mod exposition;
-mod lag;
-mod process;
+mod authenticator;
+mod backend;
+mod operations;
 mod routes;
-mod space;
-mod visitor;
-mod whereabouts;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -31,84 +20,51 @@ use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use thetis_net::tls::Tls;
-use thetis_net::{Clients, Connection, Options};
-use thetis_types::Fault;
-use thetis_types::measure::Samples;
+use thetis_net::{Clients, Connection};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use visitor::{Visitor, let_in};
+use authenticator::{Doorkeeper, Visitor, let_in};
 
-pub use cluster::{Cluster, ClusterCopy, ClusterNode, ClusterShard, NodeAct, NodeNumber};
-pub use lag::{LAG_SERIES_MAX, Lag, Lags};
-pub use space::{Candidate, Cost, GivenBack, Hold, Requests, Space, TopicName};
-pub use visitor::Doorkeeper;
-pub use whereabouts::{Entry, Form, RecordName, Segment, Unexplained, Whereabouts};
+pub use backend::{Backend, ClusterMember, Node};
+pub use operations::cluster::{Cluster, ClusterNode, ClusterReplica, ClusterShard};
+pub use operations::cost::{Cost, Prices, Requests};
+pub use operations::explain::{Entry, RecordLocation, RecordName, Segment, StoredCopy};
+pub use operations::metrics::lag::{LAG_SERIES_MAX, Lag, Lags};
+pub use operations::space::{Candidate, Hold, Reclaimed, Space, space};
 
 /// Connections at a time; monitoring needs two.
 pub const CONNECTIONS_MAX: usize = 64;
 
-/// What the front asks of the node.
-pub trait Node: Send + Sync {
-    /// What keeps the node from doing its work; empty when it is well.
-    fn faults(&self) -> Vec<Fault>;
+/// The name under which a node publishes the address of its admin listener to its cluster.
+pub const PUBLISHED_AS: &str = "admin://";
 
-    /// The figures of all its parts. May block for as long as a lock is held.
-    fn samples(&self) -> Samples;
-
-    /// How far consumer groups are behind. May block, as `samples`.
-    fn lags(&self) -> Lags;
-
-    /// Where a record lives. May read it from wherever that is.
-    ///
-    /// # Errors
-    /// There is no such record, or it cannot be told.
-    fn explain(&self, record: &RecordName) -> Result<Whereabouts, Unexplained>;
-
-    /// What could be given back, and what keeps it. May wait for a round that is under way.
-    ///
-    /// # Errors
-    /// It cannot be told.
-    fn space(&self) -> Result<Space, Unexplained>;
-
-    /// Gives back what can be given, as it is done now and then.
-    ///
-    /// # Errors
-    /// Some of it could not be; the next round goes on.
-    fn reclaim(&self) -> Result<GivenBack, Unexplained>;
-
-    /// What a topic costs.
-    ///
-    /// # Errors
-    /// There is no such topic, or it cannot be told.
-    fn cost(&self, topic: &TopicName) -> Result<Cost, Unexplained>;
-
-    /// The cluster, as the node last saw it.
-    fn cluster(&self) -> Cluster;
-
-    /// Does something about a node of the cluster.
-    ///
-    /// # Errors
-    /// There is no such node, one that is to be removed is there, or the others did not agree.
-    fn act(&self, act: NodeAct, node: NodeNumber) -> Result<Cluster, Unexplained>;
-
-    /// Has shards move now that would move after a while.
-    ///
-    /// # Errors
-    /// The node runs alone, or the others did not agree.
-    fn balance(&self) -> Result<Cluster, Unexplained>;
+/// How the listener behaves.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// Whether clients have to prove that they are a user.
+    pub authenticates: bool,
+    /// The certificate; without one nothing is encrypted.
+    pub tls: Option<Tls>,
+    /// Counts the connections.
+    pub clients: Clients,
 }
 
-/// Serves operators of `node` whom `door` lets in, on `listener`, until told to stop.
+/// An address of the cluster's records, as it stands in a URL.
+fn host_and_port((host, port): &(String, u16)) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+/// Serves the admin operations on `listener` until told to stop.
 pub async fn serve(
-    node: Arc<dyn Node>,
-    door: Doorkeeper,
-    tls: Option<Tls>,
-    clients: Clients,
+    backend: Arc<Backend>,
+    options: Options,
     listener: TcpListener,
     stop: watch::Receiver<bool>,
 ) {
-    let options = Options {
+    let Options { authenticates, tls, clients } = options;
+    let door = Doorkeeper { access: backend.access.clone(), authenticates };
+    let options = thetis_net::Options {
         protocol: "admin",
         connections_max: CONNECTIONS_MAX,
         clients,
@@ -117,7 +73,7 @@ pub async fn serve(
         plain_refusal:
             b"HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\nconnection: close\r\n\r\n",
     };
-    let router = routes::router(node);
+    let router = operations::all().over(backend);
     let session = move |connection: Connection, peer: SocketAddr, stop| {
         let host = peer.ip().to_canonical().to_string();
         let visitor = Arc::new(Visitor::new(door.clone(), host));

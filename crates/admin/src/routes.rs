@@ -1,178 +1,126 @@
-//! The routes. Each asks the node and shapes the answer; what may block runs on a thread for that.
+//! Turns a typed operation into an HTTP route: reads its parameters, runs it on a thread that may block, and writes its
+//! result or its error. Knows no operation.
 
+use std::fmt::Display;
 use std::sync::Arc;
 
-use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
-use axum::http::{HeaderMap, StatusCode, Uri, header};
+use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Redirect, Response};
-use axum::routing::{get, post};
+use axum::routing::{MethodFilter, MethodRouter, on};
 use axum::{Json, Router};
-use serde::Serialize;
-use thetis_types::Fault;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
-use crate::exposition::{self, Format};
-use crate::{Node, NodeAct, NodeNumber, RecordName, TopicName, Unexplained};
+use crate::Backend;
 
-/// The answer of `/health`.
-#[derive(Serialize)]
-struct Health {
-    status: &'static str,
-    faults: Vec<String>,
+/// Why an operation has no result. The message names the value, and what to do.
+#[derive(Debug)]
+pub(crate) enum Error {
+    /// The topic, record or node does not exist.
+    NotFound(String),
+    /// Storage or metadata failed; it may work later.
+    Unavailable(String),
+    /// Another node has to be asked, at this scheme and address.
+    Elsewhere(String),
 }
 
-pub(crate) fn router(node: Arc<dyn Node>) -> Router {
-    Router::new()
-        .route("/health", get(health))
-        .route("/metrics", get(metrics))
-        .route("/explain", get(explain))
-        .route("/space", get(space))
-        .route("/reclaim", post(reclaim))
-        .route("/cost", get(cost))
-        .route("/cluster", get(cluster))
-        .route("/cluster/balance", post(balance))
-        .route("/cluster/add", post(|node, named| act(NodeAct::Add, node, named)))
-        .route("/cluster/drain", post(|node, named| act(NodeAct::Drain, node, named)))
-        .route("/cluster/resume", post(|node, named| act(NodeAct::Resume, node, named)))
-        .route("/cluster/remove", post(|node, named| act(NodeAct::Remove, node, named)))
-        .fallback(nothing)
-        .with_state(node)
-}
-
-async fn health(State(node): State<Arc<dyn Node>>) -> Response {
-    let faults = match asked(move || node.faults()).await {
-        Ok(faults) => faults,
-        Err(failed) => return failed,
-    };
-    let (status, word) = verdict(&faults);
-    let faults = faults.into_iter().map(|fault| fault.what).collect();
-    (status, Json(Health { status: word, faults })).into_response()
-}
-
-/// Whoever restarts a node that does not do its work is to leave alone one that a restart would not help.
-fn verdict(faults: &[Fault]) -> (StatusCode, &'static str) {
-    match faults.iter().all(|fault| fault.passes) {
-        true if faults.is_empty() => (StatusCode::OK, "ok"),
-        true => (StatusCode::OK, "degraded"),
-        false => (StatusCode::SERVICE_UNAVAILABLE, "failing"),
+impl Error {
+    pub(crate) fn unavailable(error: impl Display) -> Error {
+        Error::Unavailable(error.to_string())
     }
-}
 
-async fn metrics(State(node): State<Arc<dyn Node>>, headers: HeaderMap) -> Response {
-    let types = headers.get(header::ACCEPT).and_then(|types| types.to_str().ok());
-    let format = Format::accepted(types);
-    match asked(move || exposition::text(format, node.samples(), node.lags())).await {
-        Ok(Ok(text)) => ([(header::CONTENT_TYPE, format.content_type())], text).into_response(),
-        Ok(Err(error)) => fault(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
-        Err(failed) => failed,
-    }
-}
-
-async fn explain(
-    State(node): State<Arc<dyn Node>>,
-    uri: Uri,
-    record: Result<Query<RecordName>, QueryRejection>,
-) -> Response {
-    let Ok(Query(record)) = record else {
-        let why = "name a record: /explain?topic=NAME&partition=NUMBER&offset=NUMBER";
-        return fault(StatusCode::BAD_REQUEST, why);
-    };
-    match asked(move || node.explain(&record)).await {
-        Ok(Err(Unexplained::Elsewhere(address))) => {
-            let query = uri.query().unwrap_or_default();
-            Redirect::temporary(&format!("http://{address}/explain?{query}")).into_response()
+    fn response(self, uri: &Uri) -> Response {
+        match self {
+            Error::NotFound(why) => error_response(StatusCode::NOT_FOUND, &why),
+            Error::Unavailable(why) => error_response(StatusCode::SERVICE_UNAVAILABLE, &why),
+            Error::Elsewhere(origin) => {
+                let path = uri.path_and_query().map_or("/", |path| path.as_str());
+                Redirect::temporary(&format!("{origin}{path}")).into_response()
+            }
         }
-        other => shaped(other),
     }
 }
 
-async fn space(State(node): State<Arc<dyn Node>>) -> Response {
-    told(move || node.space()).await
+/// The query of a request.
+pub(crate) trait Parameters: DeserializeOwned + Send + 'static {
+    /// The error message for a query that cannot be read.
+    const USAGE: &'static str;
 }
 
-async fn reclaim(State(node): State<Arc<dyn Node>>) -> Response {
-    told(move || node.reclaim()).await
+/// For operations that take none.
+#[derive(Deserialize)]
+pub(crate) struct NoParameters {}
+
+impl Parameters for NoParameters {
+    const USAGE: &'static str = "this page takes no parameters";
 }
 
-async fn cost(
-    State(node): State<Arc<dyn Node>>,
-    topic: Result<Query<TopicName>, QueryRejection>,
-) -> Response {
-    let Ok(Query(topic)) = topic else {
-        return fault(StatusCode::BAD_REQUEST, "name a topic: /cost?topic=NAME");
-    };
-    told(move || node.cost(&topic)).await
-}
+/// An operation. It may block.
+type Operation<P, T> = fn(&Backend, P) -> Result<T, Error>;
 
-async fn cluster(State(node): State<Arc<dyn Node>>) -> Response {
-    told(move || Ok(node.cluster())).await
-}
+/// Paths and their operations.
+#[derive(Default)]
+pub(crate) struct Routes(Router<Arc<Backend>>);
 
-async fn balance(State(node): State<Arc<dyn Node>>) -> Response {
-    told(move || node.balance()).await
-}
+impl Routes {
+    /// Adds an operation that only reads. It needs the right to describe the cluster.
+    pub(crate) fn get<P, T>(self, path: &str, operation: Operation<P, T>) -> Routes
+    where
+        P: Parameters,
+        T: Serialize + Send + 'static,
+    {
+        self.custom(path, typed(MethodFilter::GET, operation))
+    }
 
-async fn act(
-    act: NodeAct,
-    State(node): State<Arc<dyn Node>>,
-    named: Result<Query<NodeNumber>, QueryRejection>,
-) -> Response {
-    let Ok(Query(named)) = named else {
-        return fault(StatusCode::BAD_REQUEST, "name a node: add ?node=NUMBER to the path");
-    };
-    told(move || node.act(act, named)).await
-}
+    /// Adds an operation that changes something. It needs the right to alter the cluster.
+    pub(crate) fn post<P, T>(self, path: &str, operation: Operation<P, T>) -> Routes
+    where
+        P: Parameters,
+        T: Serialize + Send + 'static,
+    {
+        self.custom(path, typed(MethodFilter::POST, operation))
+    }
 
-/// The answer to a question that may have none.
-async fn told<T: Serialize + Send + 'static>(
-    ask: impl FnOnce() -> Result<T, Unexplained> + Send + 'static,
-) -> Response {
-    shaped(asked(ask).await)
-}
+    /// Adds a route that chooses its own status or content type.
+    pub(crate) fn custom(self, path: &str, route: MethodRouter<Arc<Backend>>) -> Routes {
+        Routes(self.0.route(path, route))
+    }
 
-fn shaped(answer: Result<Result<impl Serialize, Unexplained>, Response>) -> Response {
-    match answer {
-        Ok(Ok(found)) => Json(found).into_response(),
-        Ok(Err(Unexplained::Unknown(why))) => fault(StatusCode::NOT_FOUND, &why),
-        Ok(Err(Unexplained::Failed(why))) => fault(StatusCode::SERVICE_UNAVAILABLE, &why),
-        Ok(Err(Unexplained::Elsewhere(address))) => {
-            fault(StatusCode::MISDIRECTED_REQUEST, &format!("ask the node at {address}"))
-        }
-        Err(failed) => failed,
+    pub(crate) fn over(self, backend: Arc<Backend>) -> Router {
+        let why =
+            "there is no such page; see /health, /metrics, /explain, /space, /cost and /cluster";
+        let not_found = move || async move { error_response(StatusCode::NOT_FOUND, why) };
+        self.0.fallback(not_found).with_state(backend)
     }
 }
 
-async fn nothing() -> Response {
-    fault(
-        StatusCode::NOT_FOUND,
-        "there is no such page; see /health, /metrics, /explain, /space, /cost and /cluster",
-    )
-}
-
-/// What `ask` says, asked on a thread that may block.
-pub(crate) async fn asked<T: Send + 'static>(
-    ask: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Response> {
-    tokio::task::spawn_blocking(ask).await.map_err(|error| {
-        tracing::error!(%error, "a request of an operator ended badly");
-        fault(StatusCode::INTERNAL_SERVER_ERROR, "the request ended badly; see the log")
+fn typed<P, T>(method: MethodFilter, operation: Operation<P, T>) -> MethodRouter<Arc<Backend>>
+where
+    P: Parameters,
+    T: Serialize + Send + 'static,
+{
+    on(method, move |State(backend): State<Arc<Backend>>, uri: Uri| {
+        blocking(move || {
+            let Ok(Query(parameters)) = Query::try_from_uri(&uri) else {
+                return error_response(StatusCode::BAD_REQUEST, P::USAGE);
+            };
+            match operation(&backend, parameters) {
+                Ok(result) => Json(result).into_response(),
+                Err(error) => error.response(&uri),
+            }
+        })
     })
 }
 
-pub(crate) fn fault(status: StatusCode, why: &str) -> Response {
-    (status, Json(serde_json::json!({ "error": why }))).into_response()
+/// Makes a response on a thread that may block.
+pub(crate) async fn blocking(respond: impl FnOnce() -> Response + Send + 'static) -> Response {
+    tokio::task::spawn_blocking(respond).await.unwrap_or_else(|error| {
+        tracing::error!(%error, "an admin request ended badly");
+        error_response(StatusCode::INTERNAL_SERVER_ERROR, "the request ended badly; see the log")
+    })
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_what_does_not_pass_is_a_failure() {
-        let fault = |passes| Fault { what: "a store".to_owned(), passes };
-        assert_eq!(verdict(&[]), (StatusCode::OK, "ok"));
-        assert_eq!(verdict(&[fault(true)]), (StatusCode::OK, "degraded"));
-        let failing = (StatusCode::SERVICE_UNAVAILABLE, "failing");
-        assert_eq!(verdict(&[fault(true), fault(false)]), failing);
-    }
+pub(crate) fn error_response(status: StatusCode, why: &str) -> Response {
+    (status, Json(serde_json::json!({ "error": why }))).into_response()
 }

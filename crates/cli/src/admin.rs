@@ -16,7 +16,7 @@ use thetis_node::login::Login;
 
 use crate::exit::{Exit, Failure};
 use crate::login::LoginArgs;
-use crate::peer;
+use crate::probe;
 
 /// Bytes of an answer; more is certainly something else.
 const ANSWER_BYTES_MAX: u64 = 64 << 20;
@@ -113,20 +113,21 @@ impl Node {
             Failure::new(Exit::Unreachable, format!("no answer from {address}: {why}"))
                 .hint("start the node with --admin HOST:PORT, and name that address with --admin")
         };
-        let stranger = || peer::stranger(address, Protocol::Http, "--admin", self.answer_wait);
+        let wrong_listener =
+            || probe::wrong_listener(address, Protocol::Http, "--admin", self.answer_wait);
         let socket = Socket::connect(&address.host, address.port, None).map_err(unanswered)?;
         let answer = self.exchange(socket, method, path);
         let Answer { status, elsewhere, body } =
-            answer.map_err(|error| stranger().unwrap_or_else(|| unanswered(error)))?;
+            answer.map_err(|error| wrong_listener().unwrap_or_else(|| unanswered(error)))?;
         if let Some(address) = elsewhere.filter(|_| status == 307 && redirects > 0) {
             let other = Node { address, login: self.login.clone(), ..*self };
             return other.ask(method, path, redirects - 1);
         }
         // What other listeners of a node say to HTTP.
         if status == 400
-            && let Some(stranger) = stranger()
+            && let Some(wrong_listener) = wrong_listener()
         {
-            return Err(stranger);
+            return Err(wrong_listener);
         }
         if status != 200 {
             let error = serde_json::from_str::<serde_json::Value>(&body).ok();

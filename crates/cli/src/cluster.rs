@@ -146,7 +146,7 @@ fn status(config: Option<&Path>, args: &StatusArgs) -> Result<Exit, Failure> {
     let mut table =
         Table::new(&["SHARD", "SERVED BY", "TAKEOVERS", "COPIES", "UNDER-REPLICATED FILES"]);
     for shard in &cluster.shards {
-        let copy = |copy: &thetis_admin::ClusterCopy| match &copy.state {
+        let copy = |copy: &thetis_admin::ClusterReplica| match &copy.state {
             Some(state) => format!("{} ({state})", copy.node),
             None => copy.node.to_string(),
         };

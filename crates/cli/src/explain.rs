@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use clap::Args;
-use thetis_admin::{RecordName, Whereabouts};
+use thetis_admin::{RecordLocation, RecordName};
 
 use crate::admin::{AdminArgs, escaped};
 use crate::exit::{Exit, Failure};
@@ -43,7 +43,7 @@ fn record_name(text: &str) -> Result<RecordName, String> {
 
 /// Asks and shows.
 pub(crate) fn run(config: Option<&Path>, args: &ExplainArgs) -> Result<Exit, Failure> {
-    let found: Whereabouts = args.admin.node(config)?.get(&path(&args.record))?;
+    let found: RecordLocation = args.admin.node(config)?.get(&path(&args.record))?;
     match args.json {
         true => output::json([&found])?,
         false => output::text(&text(&found))?,
@@ -57,8 +57,8 @@ fn path(record: &RecordName) -> String {
     format!("/explain?offset={offset}&topic={topic}{}", partition.unwrap_or_default())
 }
 
-fn text(found: &Whereabouts) -> String {
-    let Whereabouts { topic, partition, offset, stream, profile, durability, .. } = found;
+fn text(found: &RecordLocation) -> String {
+    let RecordLocation { topic, partition, offset, stream, profile, durability, .. } = found;
     let offsets = |start: u64, end: Option<u64>| match end {
         Some(end) => format!("[{start}, {end})"),
         None => format!("[{start}, ...)"),

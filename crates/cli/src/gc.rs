@@ -1,11 +1,11 @@
-//! `thetis gc`: a round of giving back space, or what keeps it. Asks a running node, or opens the directory
+//! `thetis gc`: a round of reclaiming space, or what keeps it. Asks a running node, or opens the directory
 //! of one that does not run. Owns the printing; what may go is decided in the crates beneath.
 
 use std::path::Path;
 
 use clap::Args;
 use thetis::SystemClock;
-use thetis_admin::{Candidate, GivenBack, Hold, Space};
+use thetis_admin::{Candidate, Hold, Reclaimed, Space};
 use thetis_node::storage::Storage;
 use thetis_types::clock::Clock;
 
@@ -23,7 +23,7 @@ keeps it.
 With --data it opens the directory of a stopped node. Otherwise it asks the node at the admin \
 address, if one is named or configured.")]
 pub(crate) struct GcArgs {
-    /// Only tell what could be given back, and what keeps it.
+    /// Only tell what could be reclaimed, and what keeps it.
     #[arg(long)]
     dry_run: bool,
     /// Print JSON: a line for each file and object, or one for the round.
@@ -58,14 +58,14 @@ impl Asked {
     fn space(&self) -> Result<Space, Failure> {
         match self {
             Asked::Node(node) => node.get("/space"),
-            Asked::Directory(storage) => thetis_node::space(storage).map_err(failed),
+            Asked::Directory(storage) => thetis_admin::space(storage.catalog()).map_err(failed),
         }
     }
 
-    fn reclaim(&self) -> Result<GivenBack, Failure> {
+    fn reclaim(&self) -> Result<Reclaimed, Failure> {
         match self {
             Asked::Node(node) => node.post("/reclaim"),
-            Asked::Directory(storage) => thetis_node::reclaim(storage).map_err(failed),
+            Asked::Directory(storage) => storage.reclaim().map_err(failed),
         }
     }
 
@@ -81,7 +81,7 @@ fn failed(why: String) -> Failure {
     Failure::new(Exit::Failed, why)
 }
 
-/// Gives back, or tells.
+/// Reclaims space, or shows what keeps it.
 pub(crate) fn run(config: Option<&Path>, args: &GcArgs) -> Result<Exit, Failure> {
     let asked = Asked::find(config, args)?;
     if args.dry_run {
@@ -95,7 +95,7 @@ pub(crate) fn run(config: Option<&Path>, args: &GcArgs) -> Result<Exit, Failure>
         match args.json {
             true => output::json([given])?,
             false => {
-                let GivenBack { trimmed, files, bytes } = given;
+                let Reclaimed { trimmed, files, bytes } = given;
                 let bytes = output::bytes(bytes);
                 output::text(&format!(
                     "{files} files and objects deleted, {bytes}; retention trimmed {trimmed} partitions\n"

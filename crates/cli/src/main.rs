@@ -23,7 +23,7 @@ mod manual;
 #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
 mod names;
 mod output;
-mod peer;
+mod probe;
 mod produce;
 mod recover;
 mod repl;

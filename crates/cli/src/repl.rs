@@ -25,7 +25,7 @@ use thetis_types::Outcome;
 use crate::exit::{Exit, Failure};
 use crate::login::LoginArgs;
 use crate::tls::{self, TlsArgs};
-use crate::{output, peer};
+use crate::{output, probe};
 use line::Typed;
 
 /// How long a server may take to answer the greeting; one of another protocol may wait for more of it.
@@ -118,12 +118,12 @@ fn unconnected(address: &Address, has_tls: bool, wait: Duration, error: Error) -
             )),
         }),
         Error::Broken(_) => {
-            let stranger = match has_tls {
+            let wrong_listener = match has_tls {
                 // Under TLS other questions are not asked.
                 true => None,
-                false => peer::stranger(address, Protocol::Text, "--addr", wait),
+                false => probe::wrong_listener(address, Protocol::Text, "--addr", wait),
             };
-            Some(stranger.unwrap_or_else(|| {
+            Some(wrong_listener.unwrap_or_else(|| {
                 Failure::new(Exit::Failed, format!("{address} does not answer the text protocol"))
                     .hint(
                         "name the text listener of a node, its text.listen, with --addr HOST:PORT",

@@ -12,7 +12,7 @@ use thetis_node::config::{Config, SERVER_VARIABLE};
 use crate::client::{Client, ClientError};
 use crate::exit::{Exit, Failure};
 use crate::login::LoginArgs;
-use crate::peer;
+use crate::probe;
 use crate::tls::TlsArgs;
 
 /// The flag every client command has.
@@ -46,13 +46,13 @@ impl ServerArgs {
         let tls = self.tls.load()?;
         let has_tls = tls.is_some();
         Client::connect(address.clone(), tls, self.login.load()?, self.timeout).map_err(|error| {
-            let stranger = match error {
+            let wrong_listener = match error {
                 ClientError::NotKafka { .. } if !has_tls => {
-                    peer::stranger(&address, Protocol::Kafka, "--server", self.timeout)
+                    probe::wrong_listener(&address, Protocol::Kafka, "--server", self.timeout)
                 }
                 _ => None,
             };
-            stranger.unwrap_or_else(|| error.into())
+            wrong_listener.unwrap_or_else(|| error.into())
         })
     }
 

@@ -23,4 +23,3 @@ mod supervisor;
 pub use error::{Error, ErrorKind};
 pub use node::Node;
 pub use service::{Listening, Protocol};
-pub use services::space::{reclaim, space};

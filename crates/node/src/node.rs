@@ -117,10 +117,7 @@ impl Node {
     /// What another node names in `cluster.join`. `None` if this one runs alone or has an external metadata store.
     #[must_use]
     pub fn join_address(&self) -> Option<String> {
-        match &self.storage {
-            Storage::Alone(_) => None,
-            Storage::Clustered(node) => node.join_address(),
-        }
+        self.storage.clustered()?.join_address()
     }
 
     /// How the journal writes, and why so.

@@ -6,6 +6,4 @@ pub(crate) mod kafka;
 pub(crate) mod maintenance;
 pub(crate) mod peers;
 pub(crate) mod pulsar;
-mod sight;
-pub(crate) mod space;
 pub(crate) mod text;

@@ -8,7 +8,6 @@ mod metadata;
 use std::sync::Arc;
 
 use thetis::Thetis;
-use thetis_admin::Unexplained;
 use thetis_catalog::Catalog;
 use thetis_types::Fault;
 use thetis_types::measure::{Figure, LatencySnapshot, Samples};
@@ -76,8 +75,17 @@ impl Storage {
         }
     }
 
-    /// Reclaims what nothing needs.
-    pub(crate) fn reclaim(&self) -> Result<Reclaimed, String> {
+    /// Applies retention, and reclaims the space that nothing needs. Blocks.
+    ///
+    /// # Errors
+    /// A disk or a store failed; a later call goes on.
+    pub fn reclaim(&self) -> Result<thetis_admin::Reclaimed, String> {
+        let trimmed = self.catalog().retain();
+        let Reclaimed { files, bytes, .. } = self.reclaim_stores()?;
+        Ok(thetis_admin::Reclaimed { trimmed, files, bytes })
+    }
+
+    fn reclaim_stores(&self) -> Result<Reclaimed, String> {
         if let Storage::Alone(thetis) = self {
             return thetis.reclaim().map_err(|error| error.to_string());
         }
@@ -102,19 +110,6 @@ impl Storage {
         }
     }
 
-    /// The cluster, if the node is part of one.
-    pub(crate) fn cluster(&self) -> thetis_admin::Cluster {
-        match self {
-            Storage::Alone(_) => thetis_admin::Cluster {
-                node: None,
-                metadata: None,
-                nodes: Vec::new(),
-                shards: Vec::new(),
-            },
-            Storage::Clustered(node) => node.seen(),
-        }
-    }
-
     /// Removes the nodes of the cluster that this one has taken the place of.
     pub(crate) fn remove_replaced(&self) -> Result<(), String> {
         match self {
@@ -123,17 +118,17 @@ impl Storage {
         }
     }
 
-    /// The node as part of a cluster, for what an operator asks of that.
-    pub(crate) fn clustered(&self) -> Result<&Clustered, Unexplained> {
+    /// The node's part in its cluster; `None` if it runs alone.
+    pub(crate) fn clustered(&self) -> Option<&Arc<Clustered>> {
         match self {
-            Storage::Alone(_) => Err(Unexplained::Unknown("the node runs alone".to_owned())),
-            Storage::Clustered(clustered) => Ok(clustered),
+            Storage::Alone(_) => None,
+            Storage::Clustered(clustered) => Some(clustered),
         }
     }
 
     /// What keeps it from its work.
     pub(crate) fn faults(&self) -> Vec<Fault> {
-        let mut faults = self.clustered().map(Clustered::faults).unwrap_or_default();
+        let mut faults = self.clustered().map(|node| node.faults()).unwrap_or_default();
         faults.extend(self.catalog().stores().iter().flat_map(|store| store.faults()));
         faults
     }

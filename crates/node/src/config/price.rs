@@ -10,11 +10,10 @@ const DIGITS: usize = 9;
 pub struct Price(u64);
 
 impl Price {
-    /// What `part` of `whole` units costs.
-    // A figure for people: the last digits do not matter.
-    #[expect(clippy::cast_precision_loss, reason = "a figure for people")]
-    pub fn of(self, part: u64, whole: u64) -> f64 {
-        part as f64 / whole as f64 * self.0 as f64 / 1e9
+    /// The amount in whole units of the currency.
+    #[expect(clippy::cast_precision_loss, reason = "the last digits of a price do not matter")]
+    pub fn amount(self) -> f64 {
+        self.0 as f64 / 1e9
     }
 }
 
@@ -53,6 +52,6 @@ mod tests {
             assert!(Price::parse(wrong).is_err(), "{wrong}");
         }
         let price = Price::parse("0.005").unwrap();
-        assert!((price.of(2_000, 1_000) - 0.01).abs() < 1e-12);
+        assert!((price.amount() - 0.005).abs() < 1e-12);
     }
 }

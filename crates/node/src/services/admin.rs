@@ -3,16 +3,19 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use thetis_admin::Doorkeeper;
-use thetis_kafka::Broker;
+use thetis_admin::{Backend, ClusterMember, LAG_SERIES_MAX, Lag, Lags, Options, Prices, Reclaimed};
+use thetis_kafka::{Broker, GroupLag};
+use thetis_net::Clients;
+use thetis_types::Fault;
+use thetis_types::measure::{Figure, Samples};
 use tokio::net::TcpListener;
 
-use super::sight::{ADMIN_LISTENER, Sight};
 use crate::Error;
 use crate::config::settings::Settings;
 use crate::config::value::Address;
 use crate::service::{Context, Listening, Protocol, Service};
 use crate::socket::bind_if;
+use crate::storage::Storage;
 use crate::storage::clustered::Endpoints;
 use crate::supervisor::Tasks;
 
@@ -34,7 +37,7 @@ impl Sockets {
             ip if ip.is_unspecified() => endpoints.kafka.host.clone(),
             ip => ip.to_string(),
         };
-        endpoints.add(ADMIN_LISTENER, Address { host, port: self.bound.port() });
+        endpoints.add(thetis_admin::PUBLISHED_AS, Address { host, port: self.bound.port() });
     }
 
     /// `/metrics` reports on `services`.
@@ -44,22 +47,31 @@ impl Sockets {
         broker: Arc<Broker>,
         services: Vec<Arc<dyn Service>>,
     ) -> Admin {
-        let sight = Sight {
-            storage: context.storage.clone(),
-            settings: context.settings.clone(),
-            broker,
-            services,
-            clients: context.clients.clone(),
+        let settings = context.settings;
+        let storage = context.storage.clone();
+        let clients = context.clients.clone();
+        let backend = Backend {
+            catalog: storage.catalog().clone(),
+            member: storage.clustered().map(|it| it.clone() as Arc<dyn ClusterMember>),
+            access: context.access.clone(),
+            prices: Prices {
+                create: settings.price_create.amount(),
+                read: settings.price_read.amount(),
+                list: settings.price_list.amount(),
+                delete: settings.price_delete.amount(),
+                stored: settings.price_stored.amount(),
+                transferred: settings.price_transferred.amount(),
+            },
+            node: Box::new(WholeNode { services, broker, clients: clients.clone(), storage }),
         };
-        let authenticates = context.settings.admin_authenticate;
-        let door = Doorkeeper { access: context.access.clone(), authenticates };
-        Admin { sight: Arc::new(sight), door, bound: self.bound, socket: Some(self.socket) }
+        let options = Options { authenticates: settings.admin_authenticate, tls: None, clients };
+        Admin { backend: Arc::new(backend), options, bound: self.bound, socket: Some(self.socket) }
     }
 }
 
 pub(crate) struct Admin {
-    sight: Arc<Sight>,
-    door: Doorkeeper,
+    backend: Arc<Backend>,
+    options: Options,
     socket: Option<TcpListener>,
     bound: SocketAddr,
 }
@@ -71,10 +83,67 @@ impl Service for Admin {
 
     fn run(&mut self, tasks: &mut Tasks) {
         let Some(socket) = self.socket.take() else { return };
-        let clients = self.sight.clients.clone();
-        let door = self.door.clone();
-        let served =
-            thetis_admin::serve(self.sight.clone(), door, None, clients, socket, tasks.stop());
+        let options = self.options.clone();
+        let served = thetis_admin::serve(self.backend.clone(), options, socket, tasks.stop());
         tasks.spawn("the admin listener", served);
+    }
+}
+
+/// Collects from all parts of the node.
+struct WholeNode {
+    services: Vec<Arc<dyn Service>>,
+    broker: Arc<Broker>,
+    clients: Clients,
+    storage: Storage,
+}
+
+impl thetis_admin::Node for WholeNode {
+    fn faults(&self) -> Vec<Fault> {
+        self.storage.faults()
+    }
+
+    fn metrics(&self) -> Samples {
+        let mut samples = Samples::default();
+        self.services.iter().for_each(|service| service.metrics(&mut samples));
+        measure_clients(&self.clients, &mut samples);
+        let version = [("version", env!("CARGO_PKG_VERSION"))];
+        samples.add("build_info", "The program that runs; always 1", &version, Figure::Gauge(1.0));
+        samples
+    }
+
+    fn lags(&self) -> Lags {
+        let (lags, omitted) = self.broker.group_lags(LAG_SERIES_MAX);
+        let lag = |GroupLag { group, topic, partition, records }| Lag {
+            group,
+            topic,
+            partition,
+            records,
+        };
+        Lags { shown: lags.into_iter().map(lag).collect(), omitted }
+    }
+
+    fn reclaim(&self) -> Result<Reclaimed, String> {
+        self.storage.reclaim()
+    }
+}
+
+fn measure_clients(clients: &Clients, samples: &mut Samples) {
+    if clients.max() < usize::MAX {
+        let help = "Clients that may be connected at a time, as the limit of open files allows";
+        samples.gauge("connections_max", help, clients.max() as u64);
+    }
+    let help = "Memory held for large requests of clients and for responses to them";
+    samples.gauge("client_memory_bytes", help, clients.memory.held_bytes() as u64);
+    for connected in clients.connected() {
+        let protocol = [("protocol", connected.protocol)];
+        // Never near 2^53.
+        #[expect(clippy::cast_precision_loss, reason = "a metric")]
+        let open = Figure::Gauge(connected.open as f64);
+        samples.add("connections", "Open connections", &protocol, open);
+        let accepted = Figure::Counter(connected.accepted as u64);
+        samples.add("connections_accepted", "Connections accepted", &protocol, accepted);
+        let help = "Connections refused because there were too many";
+        let refused = Figure::Counter(connected.refused as u64);
+        samples.add("connections_refused", help, &protocol, refused);
     }
 }

@@ -91,7 +91,7 @@ async fn rounds(storage: Storage, interval: Duration, mut stop: Stop) {
 }
 
 fn full_round(storage: &Storage) {
-    if let Err(error) = super::space::reclaim(storage) {
+    if let Err(error) = storage.reclaim() {
         tracing::warn!(%error, "space was not reclaimed; the next round tries again");
     }
     if let Err(error) = storage.catalog().environment().meta.sweep() {

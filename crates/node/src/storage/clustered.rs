@@ -8,10 +8,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use thetis::{SystemClock, SystemEntropy};
-use thetis_admin::{ClusterCopy, ClusterNode, ClusterShard, NodeAct, Unexplained};
+use thetis_admin::ClusterMember;
 use thetis_catalog::{Defaults, Environment, Node};
 use thetis_cluster::{Cluster, Copies, Objects, Options, Serving};
 use thetis_journal::{Disk, OsDisk};
+use thetis_meta::MetaError;
 use thetis_net::tls::NodeTls;
 use thetis_types::ShardId;
 use thetis_types::clock::{Clock, Entropy};
@@ -129,38 +130,6 @@ impl Clustered {
         self.metadata.address()
     }
 
-    /// The cluster as this node sees it.
-    pub(crate) fn seen(&self) -> thetis_admin::Cluster {
-        let view = self.cluster.catalog().view();
-        let mut states = self.cluster.copies();
-        let files = self.cluster.underreplicated_files();
-        let voters = self.metadata.voters();
-        let node = |node: &Node| ClusterNode {
-            node: node.id,
-            kafka: Address { host: node.kafka.0.clone(), port: node.kafka.1 }.to_string(),
-            draining: node.is_draining,
-            votes: self.cluster.name(node.id).is_some_and(|name| voters.contains(&name)),
-        };
-        let shards = view.shards.iter().map(|(id, shard)| {
-            let mut states = states.remove(id).unwrap_or_default();
-            let copy = |node: &u32| ClusterCopy { node: *node, state: states.remove(node) };
-            ClusterShard {
-                shard: id.0,
-                owner: shard.owner,
-                moves_to: self.cluster.moves_to(*id),
-                epoch: shard.epoch,
-                copies: shard.copies.iter().map(copy).collect(),
-                underreplicated_files: files.get(id).copied(),
-            }
-        });
-        thetis_admin::Cluster {
-            node: Some(self.cluster.node()),
-            metadata: self.metadata.place(),
-            shards: shards.collect(),
-            nodes: view.nodes.values().map(node).collect(),
-        }
-    }
-
     /// Waits until the node's part of the metadata has stopped. The node must end then: it hears of no change any more, and
     /// others would go on giving it shards.
     pub(crate) async fn failed(&self) -> Error {
@@ -182,41 +151,6 @@ impl Clustered {
         into.counter("cluster_messages", help, thetis_net::messages_to_nodes());
     }
 
-    pub(crate) fn act(&self, act: NodeAct, node: u32) -> Result<(), Unexplained> {
-        let is_known = match act {
-            NodeAct::Add => self.add(node),
-            NodeAct::Drain => self.cluster.drain(node, true),
-            NodeAct::Resume => self.cluster.drain(node, false),
-            NodeAct::Remove => self.remove(node),
-        };
-        match is_known {
-            Ok(true) => Ok(()),
-            Ok(false) => {
-                let flag = if self.metadata.place().is_some() { "--metadata" } else { "--join" };
-                let why = format!(
-                    "there is no node {node}; `thetis cluster status` shows all, and `thetis serve {flag}` starts a new one"
-                );
-                Err(Unexplained::Unknown(why))
-            }
-            Err(error) => Err(Unexplained::Failed(error.to_string())),
-        }
-    }
-
-    /// Has a node that has joined take its full part.
-    fn add(&self, node: u32) -> Result<bool, thetis_cluster::Error> {
-        let Some(name) = self.cluster.name(node) else { return Ok(false) };
-        self.metadata.give_vote(name)?;
-        self.cluster.drain(node, false)
-    }
-
-    /// Removes a node that is gone for good: its membership first, so that another try finds its name again.
-    fn remove(&self, node: u32) -> Result<bool, thetis_cluster::Error> {
-        let Some(name) = self.cluster.lost(node)? else { return Ok(false) };
-        self.metadata.remove(name)?;
-        self.cluster.forget(node)?;
-        Ok(true)
-    }
-
     /// Removes the nodes that were where others reach this one. Their directory is gone, or this one would be them.
     pub(crate) fn remove_replaced(&self) -> Result<(), thetis_cluster::Error> {
         for name in self.metadata.replaced()? {
@@ -233,6 +167,28 @@ impl Clustered {
     /// Hands over what the node serves.
     pub(crate) fn leave(&self) {
         self.cluster.leave();
+    }
+}
+
+impl ClusterMember for Clustered {
+    fn cluster(&self) -> &Cluster {
+        &self.cluster
+    }
+
+    fn external_store(&self) -> Option<String> {
+        self.metadata.place()
+    }
+
+    fn voters(&self) -> Vec<u64> {
+        self.metadata.voters()
+    }
+
+    fn give_vote(&self, name: u64) -> Result<(), MetaError> {
+        self.metadata.give_vote(name)
+    }
+
+    fn remove_member(&self, name: u64) -> Result<(), MetaError> {
+        self.metadata.remove(name)
     }
 }
 

@@ -1,5 +1,5 @@
 //! Metrics as text: in the OpenMetrics format 1.0 for clients that ask for it, otherwise in the older format of
-//! Prometheus. The library knows their grammar. Owns the mapping from our kinds of figures to its.
+//! Prometheus. The library knows their grammar. Owns the mapping from our kinds of metrics to its.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +9,8 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 use thetis_types::measure::{Figure, LATENCY_BOUNDS_US, LatencySnapshot, Sample, Samples};
 
-use crate::lag::Lags;
-use crate::process::Process;
+use super::lag::Lags;
+use super::process::Process;
 
 /// What a client says that reads OpenMetrics.
 const OPENMETRICS: &str = "application/openmetrics-text";
@@ -34,7 +34,7 @@ impl Format {
         }
     }
 
-    /// What the answer says it is.
+    /// The content type of the response.
     pub(crate) fn content_type(self) -> &'static str {
         match self {
             Format::Prometheus => "text/plain; version=0.0.4; charset=utf-8",

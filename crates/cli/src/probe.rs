@@ -1,5 +1,4 @@
-//! What answers at an address that does not answer as a command expects. Owns the questions by which
-//! protocols are told apart; what follows from the answer is said by the command.
+//! Finds out which protocol an address speaks, when a command did not get the response that it expects there.
 
 use std::io::{self, Read as _, Write as _};
 use std::time::Duration;
@@ -9,11 +8,11 @@ use thetis_node::config::value::Address;
 
 use crate::exit::{Exit, Failure};
 
-/// How long each question may take at most.
-const ANSWER_WAIT_MAX: Duration = Duration::from_secs(2);
+/// How long each probe may take at most.
+const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// One for each protocol; most servers answer more than their own, if only with an error.
-const QUESTIONS: [&[u8]; 4] = [
+const PROBES: [&[u8]; 4] = [
     // ApiVersions 0, number 1, of a client without a name.
     &[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff],
     b"\x05\0\0\0HELLO",
@@ -24,14 +23,14 @@ const QUESTIONS: [&[u8]; 4] = [
 
 /// The protocol that is spoken at an address, as far as it can be told.
 fn protocol(address: &Address, wait: Duration) -> Option<Protocol> {
-    QUESTIONS.iter().find_map(|question| Protocol::of(&ask(address, question, wait).ok()?))
+    PROBES.iter().find_map(|probe| Protocol::of(&ask(address, probe, wait).ok()?))
 }
 
-/// The first bytes of the answer.
-fn ask(address: &Address, question: &[u8], wait: Duration) -> io::Result<Vec<u8>> {
+/// The first bytes of the response.
+fn ask(address: &Address, probe: &[u8], wait: Duration) -> io::Result<Vec<u8>> {
     let mut socket = Socket::connect(&address.host, address.port, None)?;
     socket.set_timeouts(Some(wait), Some(wait))?;
-    socket.write_all(question)?;
+    socket.write_all(probe)?;
     let mut first = vec![0; FIRST_BYTES];
     socket.read_exact(&mut first)?;
     Ok(first)
@@ -39,13 +38,13 @@ fn ask(address: &Address, question: &[u8], wait: Duration) -> io::Result<Vec<u8>
 
 /// The failure of a command that speaks `wanted` at the address of something else, which `flag` names.
 /// `None` when what answers there cannot be told; `wait` is how long the user waits for any answer.
-pub(crate) fn stranger(
+pub(crate) fn wrong_listener(
     address: &Address,
     wanted: Protocol,
     flag: &str,
     wait: Duration,
 ) -> Option<Failure> {
-    let found = protocol(address, wait.min(ANSWER_WAIT_MAX)).filter(|found| *found != wanted)?;
+    let found = protocol(address, wait.min(RESPONSE_WAIT_MAX)).filter(|found| *found != wanted)?;
     if found == Protocol::Tls && wanted != Protocol::Http {
         let failure = Failure::new(Exit::Failed, format!("{address} accepts TLS alone"));
         return Some(failure.hint(

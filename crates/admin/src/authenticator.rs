@@ -13,18 +13,18 @@ use base64::engine::general_purpose::STANDARD;
 use parking_lot::Mutex;
 use thetis_access::{ANONYMOUS, Access, Caller, Operation};
 
-use crate::routes::{asked, fault};
+use crate::routes::error_response as fault;
 
 /// How long a client waits that did not prove who it is: trying out passwords takes that much longer.
 const DENIAL_DELAY: Duration = Duration::from_millis(100);
 
 /// Who may ask.
 #[derive(Clone)]
-pub struct Doorkeeper {
+pub(crate) struct Doorkeeper {
     /// Users and rules.
-    pub access: Arc<Access>,
+    pub(crate) access: Arc<Access>,
     /// Whether one has to be a user.
-    pub authenticates: bool,
+    pub(crate) authenticates: bool,
 }
 
 /// One connection.
@@ -53,11 +53,11 @@ impl Visitor {
             return Ok(Some(Arc::clone(caller)));
         }
         let Some((user, password)) = basic(said) else { return Ok(None) };
-        let is_right = asked({
+        let is_right = tokio::task::spawn_blocking({
             let (access, user) = (Arc::clone(access), user.clone());
             move || access.log_in(&user, &password)
         });
-        if !is_right.await? {
+        if !is_right.await.unwrap_or(false) {
             tokio::time::sleep(DENIAL_DELAY).await;
             return Ok(None);
         }

@@ -1,0 +1,111 @@
+//! `/cost`: what a topic costs in the object store, at the operator's prices.
+
+use serde::{Deserialize, Serialize};
+use thetis_wal::{Bill, Request, Spending};
+
+use crate::Backend;
+use crate::routes::{Error, Parameters, Routes};
+
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes.get("/cost", cost)
+}
+
+/// What an object store charges, in any currency.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Prices {
+    /// For 1000 requests that create an object.
+    pub create: f64,
+    /// For 1000 requests that read an object or ask for its size.
+    pub read: f64,
+    /// For 1000 requests that list objects.
+    pub list: f64,
+    /// For 1000 requests that delete an object.
+    pub delete: f64,
+    /// For storing 1 GiB for a month.
+    pub stored: f64,
+    /// For reading 1 GiB.
+    pub transferred: f64,
+}
+
+/// Which topic is asked about.
+#[derive(Deserialize)]
+struct TopicName {
+    topic: String,
+}
+
+impl Parameters for TopicName {
+    const USAGE: &'static str = "name a topic: /cost?topic=NAME";
+}
+
+/// What a topic costs in the object store, at the prices that the node is configured with.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Cost {
+    /// The topic.
+    pub topic: String,
+    /// Since when requests are counted, milliseconds since 1970; none where there is no object store.
+    pub since_ms: Option<i64>,
+    /// Requests by what they were made for.
+    pub requests: Vec<Requests>,
+    /// Bytes in the object store now.
+    pub stored_bytes: u64,
+    /// What these cost in a month.
+    pub money_a_month: f64,
+}
+
+/// Requests of one kind and purpose.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Requests {
+    /// What for: `wal`, `materialise`, `merge`, `read` or `collect`.
+    pub purpose: String,
+    /// The kind: `create`, `read`, `head`, `list` or `delete`.
+    pub request: String,
+    /// How many; one that served several topics is shared by bytes.
+    pub count: f64,
+    /// Bytes sent or read.
+    pub bytes: u64,
+    /// What they cost.
+    pub money: f64,
+}
+
+fn cost(backend: &Backend, name: TopicName) -> Result<Cost, Error> {
+    let topic = backend.topic(&name.topic)?;
+    let mut total = Bill::default();
+    for stream in topic.here() {
+        total.add(stream.bill().map_err(Error::unavailable)?);
+    }
+    total.spending.sort_by_key(|spending| (spending.purpose, spending.request));
+    Ok(Cost {
+        topic: topic.name.clone(),
+        since_ms: total.since_ms,
+        requests: total.spending.iter().map(|it| requests(it, &backend.prices)).collect(),
+        stored_bytes: total.stored_bytes,
+        money_a_month: in_units(total.stored_bytes, GIB) * backend.prices.stored,
+    })
+}
+
+fn requests(spending: &Spending, prices: &Prices) -> Requests {
+    let Spending { purpose, request, millionths, bytes } = *spending;
+    let price = match request {
+        Request::Create => prices.create,
+        Request::Read | Request::Head => prices.read,
+        Request::List => prices.list,
+        Request::Delete => prices.delete,
+    };
+    let read_bytes = if request == Request::Read { bytes } else { 0 };
+    Requests {
+        purpose: purpose.word().to_owned(),
+        request: request.word().to_owned(),
+        count: in_units(millionths, MILLION),
+        bytes,
+        money: in_units(millionths, 1000 * MILLION) * price
+            + in_units(read_bytes, GIB) * prices.transferred,
+    }
+}
+
+const GIB: u64 = 1 << 30;
+const MILLION: u64 = 1_000_000;
+
+#[expect(clippy::cast_precision_loss, reason = "the last digits of a cost do not matter")]
+fn in_units(amount: u64, unit: u64) -> f64 {
+    amount as f64 / unit as f64
+}

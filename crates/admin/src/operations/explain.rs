@@ -1,0 +1,216 @@
+//! `/explain`: where a record is stored.
+
+use serde::{Deserialize, Serialize};
+use thetis_catalog::Topic;
+use thetis_stream::{ExplainError, Explained};
+use thetis_types::{Home, Offset, ShardId};
+use thetis_wal::FormState;
+
+use crate::routes::{Error, Parameters, Routes};
+use crate::{Backend, PUBLISHED_AS, host_and_port};
+
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes.get("/explain", explain)
+}
+
+/// Which record is asked about.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordName {
+    /// Its topic.
+    pub topic: String,
+    /// Its partition; needed where the topic has several.
+    pub partition: Option<u32>,
+    /// Its offset.
+    pub offset: u64,
+}
+
+impl Parameters for RecordName {
+    const USAGE: &'static str = "name a record: /explain?topic=NAME&partition=NUMBER&offset=NUMBER";
+}
+
+/// Where a record lives at one moment.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordLocation {
+    /// The topic.
+    pub topic: String,
+    /// The partition.
+    pub partition: u32,
+    /// The offset.
+    pub offset: u64,
+    /// The number of the partition's stream.
+    pub stream: u64,
+    /// Where the stream's bytes are to live.
+    pub profile: String,
+    /// What an acknowledged record survives.
+    pub durability: String,
+    /// The segment that has the record.
+    pub segment: Segment,
+    /// The entry that has it; none where it cannot be read.
+    pub entry: Option<Entry>,
+    /// Why the entry cannot be read.
+    pub flaw: Option<String>,
+    /// Its stored copies, the one that is read first in front.
+    pub forms: Vec<StoredCopy>,
+}
+
+/// A part of a stream with a log of its own.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Segment {
+    /// The number of its log.
+    pub log: u64,
+    /// The engine that its appends go to, or went.
+    pub home: String,
+    /// Its first offset.
+    pub start: u64,
+    /// The offset after its last; none while it is open.
+    pub end: Option<u64>,
+}
+
+/// What was committed as one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    /// Its first offset.
+    pub start: u64,
+    /// The offset after its last.
+    pub end: u64,
+    /// The epoch it was committed under.
+    pub epoch: u32,
+    /// The version of the stream's head that it made.
+    pub version: u64,
+    /// Bytes of its payload.
+    pub bytes: u32,
+    /// Its largest timestamp, milliseconds since 1970; negative for none.
+    pub max_timestamp: i64,
+}
+
+/// What one engine has of it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredCopy {
+    /// The engine.
+    pub engine: String,
+    /// `waiting` to be durable, `read`, `spare`, or `quarantined`.
+    pub state: String,
+    /// How often it was written anew from earlier copies.
+    pub generation: u32,
+    /// The file or object; empty in memory.
+    pub place: String,
+    /// First byte there.
+    pub at: u64,
+    /// Bytes there.
+    pub bytes: u64,
+    /// First offset that it covers.
+    pub start: u64,
+    /// The offset after the last.
+    pub end: u64,
+    /// CRC-32C that its bytes are checked by, where one number is kept.
+    pub checksum: Option<u32>,
+    /// Readers that hold it, about.
+    pub readers: usize,
+}
+
+fn explain(backend: &Backend, record: RecordName) -> Result<RecordLocation, Error> {
+    let RecordName { topic: name, partition, offset } = record;
+    let topic = backend.topic(&name)?;
+    let partition = partition_of(&topic, partition).map_err(Error::NotFound)?;
+    let place = &topic.partitions[partition as usize];
+    let stream = place.here().ok_or_else(|| elsewhere(backend, place.id().shard()))?;
+    let explained = stream.explain(Offset(offset)).map_err(|error| {
+        let why = format!("{name}/{partition}@{offset}: {error}");
+        match error {
+            ExplainError::Trimmed { .. } | ExplainError::End { .. } => Error::NotFound(why),
+            ExplainError::Record(_) => Error::Unavailable(why),
+        }
+    })?;
+    Ok(location(&name, partition, offset, explained))
+}
+
+/// Where to ask about a shard that this node does not serve.
+fn elsewhere(backend: &Backend, shard: ShardId) -> Error {
+    let view = backend.catalog.view();
+    let me = backend.member.as_ref().map(|member| member.cluster().node());
+    let Some(leader) = view.owner(shard).filter(|leader| Some(leader.id) != me) else {
+        return Error::unavailable("no node serves the partition now; ask again");
+    };
+    match leader.listeners.get(PUBLISHED_AS) {
+        Some(address) => Error::Elsewhere(format!("http://{}", host_and_port(address))),
+        None => Error::Unavailable(format!(
+            "node {} serves the partition; start it with --admin HOST:PORT",
+            leader.id
+        )),
+    }
+}
+
+/// The partition that was named, or the only one.
+fn partition_of(topic: &Topic, named: Option<u32>) -> Result<u32, String> {
+    let (name, count) = (&topic.name, topic.partition_count());
+    match named {
+        None if count > 1 => {
+            Err(format!("topic {name:?} has {count} partitions; name one, such as {name}/0@OFFSET"))
+        }
+        Some(partition) if partition >= count => {
+            Err(format!("topic {name:?} has no partition {partition}; its last is {}", count - 1))
+        }
+        named => Ok(named.unwrap_or_default()),
+    }
+}
+
+fn location(topic: &str, partition: u32, offset: u64, explained: Explained) -> RecordLocation {
+    let Explained { stream, profile, durability, segment, segment_end, entry, forms } = explained;
+    let home = match segment.home {
+        Home::Journal => "journal",
+        Home::Object => "object",
+        Home::BookKeeper => "bookkeeper",
+    };
+    let (entry, flaw) = match entry {
+        Err(error) => (None, Some(error.to_string())),
+        Ok(entry) => {
+            let entry = Entry {
+                start: entry.base_offset.0,
+                end: entry.base_offset.0 + u64::from(entry.record_count),
+                epoch: entry.epoch.0,
+                version: entry.version.0,
+                bytes: entry.payload_bytes,
+                max_timestamp: entry.max_timestamp,
+            };
+            (Some(entry), None)
+        }
+    };
+    RecordLocation {
+        topic: topic.to_owned(),
+        partition,
+        offset,
+        stream: stream.0,
+        profile: profile.to_string(),
+        durability: durability.name().to_owned(),
+        segment: Segment {
+            log: segment.log.0,
+            home: home.to_owned(),
+            start: segment.start.0,
+            end: segment_end.map(|end| end.0),
+        },
+        entry,
+        flaw,
+        forms: forms.into_iter().map(stored_copy).collect(),
+    }
+}
+
+fn stored_copy(form: thetis_wal::Form) -> StoredCopy {
+    let state = match form.state {
+        FormState::Waiting => "waiting",
+        FormState::Read => "read",
+        FormState::Spare => "spare",
+        FormState::Quarantined => "quarantined",
+    };
+    StoredCopy {
+        engine: form.engine.to_owned(),
+        state: state.to_owned(),
+        generation: form.generation,
+        place: form.place,
+        at: form.bytes.start,
+        bytes: form.bytes.end - form.bytes.start,
+        start: form.range.start.0,
+        end: form.range.end.0,
+        checksum: form.checksum,
+        readers: form.readers,
+    }
+}

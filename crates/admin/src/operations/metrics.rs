@@ -1,0 +1,30 @@
+//! `/metrics`, for Prometheus. The parts of the node count their own (`thetis_types::measure`).
+
+mod exposition;
+pub(crate) mod lag;
+mod process;
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::get;
+
+use crate::Backend;
+use crate::routes::{Routes, blocking, error_response};
+use exposition::Format;
+
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes.custom("/metrics", get(metrics))
+}
+
+async fn metrics(State(backend): State<Arc<Backend>>, headers: HeaderMap) -> Response {
+    let types = headers.get(header::ACCEPT).and_then(|types| types.to_str().ok());
+    let format = Format::accepted(types);
+    blocking(move || match exposition::text(format, backend.node.metrics(), backend.node.lags()) {
+        Ok(text) => ([(header::CONTENT_TYPE, format.content_type())], text).into_response(),
+        Err(error) => error_response(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
+    })
+    .await
+}

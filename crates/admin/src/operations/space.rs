@@ -1,0 +1,164 @@
+//! `/space` and `/reclaim`: which topics keep a file or an object, and reclaiming space now. Decides nothing about what
+//! may go.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use thetis_catalog::Catalog;
+use thetis_types::StreamId;
+use thetis_wal::LogId;
+
+use crate::routes::{Error, NoParameters, Routes};
+
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes
+        .get("/space", |backend, NoParameters {}| {
+            space(&backend.catalog).map_err(Error::Unavailable)
+        })
+        .post("/reclaim", |backend, NoParameters {}| {
+            backend.node.reclaim().map_err(Error::Unavailable)
+        })
+}
+
+/// Files and objects that are listed at most.
+const CANDIDATES_MAX: usize = 10_000;
+/// Logs that are named for each, those with most in it.
+const LOGS_MAX: usize = 8;
+
+/// A partition's topic and number.
+type Place = (String, u32);
+
+/// What could be reclaimed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Space {
+    /// Files of the journal, and objects that somebody has left or is about to leave.
+    pub candidates: Vec<Candidate>,
+    /// Whether there are more.
+    pub is_cut: bool,
+}
+
+/// A file or an object, and what keeps it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Candidate {
+    /// The engine that has it.
+    pub engine: String,
+    /// Its name.
+    pub place: String,
+    /// Its bytes.
+    pub bytes: u64,
+    /// How many of them live, about.
+    pub live_bytes: u64,
+    /// What keeps it; empty when one of the next rounds deletes it.
+    pub holds: Vec<Hold>,
+    /// Logs that keep it, too, each with less than those that are named.
+    pub more_logs: usize,
+}
+
+/// What keeps a file or an object.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "lowercase")]
+pub enum Hold {
+    /// Records that live.
+    Log {
+        /// The log they are in.
+        log: u64,
+        /// Its topic, unless that is deleted.
+        topic: Option<String>,
+        /// The partition.
+        partition: Option<u32>,
+        /// Their bytes, about.
+        bytes: u64,
+    },
+    /// Readers that began before it was left.
+    Readers {
+        /// How many, about.
+        count: usize,
+    },
+    /// A grace period.
+    Until {
+        /// Its end, milliseconds since 1970.
+        ms: i64,
+    },
+    /// It is still written to.
+    Open,
+    /// Damage was found there.
+    Damage,
+}
+
+/// What one round reclaimed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reclaimed {
+    /// Partitions that retention trimmed.
+    pub trimmed: usize,
+    /// Files and objects deleted.
+    pub files: u64,
+    /// Their bytes.
+    pub bytes: u64,
+}
+
+/// What could be reclaimed, and what keeps it. May wait for a round of maintenance.
+///
+/// # Errors
+/// A store or its metadata cannot be read.
+pub fn space(catalog: &Catalog) -> Result<Space, String> {
+    let stores = catalog.stores();
+    let mut found = Vec::new();
+    for store in &stores {
+        found.extend(store.candidates(CANDIDATES_MAX + 1).map_err(|error| error.to_string())?);
+    }
+    let is_cut = found.len() > CANDIDATES_MAX;
+    found.truncate(CANDIDATES_MAX);
+    let logs = found.iter().flat_map(|candidate| &candidate.holds).filter_map(|hold| match hold {
+        thetis_wal::Hold::Log { log, .. } => Some(*log),
+        _ => None,
+    });
+    let logs = logs.collect();
+    let mut owners = BTreeMap::new();
+    for store in &stores {
+        owners.extend(store.owners(&logs).map_err(|error| error.to_string())?);
+    }
+    let streams = owners.values().copied().collect();
+    let names = names(catalog, &streams);
+    let place = |log: LogId| owners.get(&log).and_then(|stream| names.get(stream)).cloned();
+    let candidates = found.into_iter().map(|it| candidate(it, &place)).collect();
+    Ok(Space { candidates, is_cut })
+}
+
+fn names(catalog: &Catalog, streams: &BTreeSet<StreamId>) -> BTreeMap<StreamId, Place> {
+    let mut names = BTreeMap::new();
+    for topic in catalog.list() {
+        for (index, partition) in (0..).zip(topic.partitions.iter()) {
+            if streams.contains(&partition.id()) {
+                names.insert(partition.id(), (topic.name.clone(), index));
+            }
+        }
+    }
+    names
+}
+
+fn candidate(found: thetis_wal::Candidate, place: &dyn Fn(LogId) -> Option<Place>) -> Candidate {
+    let (mut logs, mut holds) = (Vec::new(), Vec::new());
+    for hold in found.holds {
+        match hold {
+            thetis_wal::Hold::Log { log, bytes } => logs.push((bytes, log)),
+            thetis_wal::Hold::Readers { count } => holds.push(Hold::Readers { count }),
+            thetis_wal::Hold::Until { ms } => holds.push(Hold::Until { ms }),
+            thetis_wal::Hold::Open => holds.push(Hold::Open),
+            thetis_wal::Hold::Damage => holds.push(Hold::Damage),
+        }
+    }
+    logs.sort_by(|one, other| other.cmp(one));
+    let more_logs = logs.len().saturating_sub(LOGS_MAX);
+    holds.extend(logs.into_iter().take(LOGS_MAX).map(|(bytes, log)| {
+        let (topic, partition) = place(log).unzip();
+        Hold::Log { log: log.0, topic, partition, bytes }
+    }));
+    Candidate {
+        engine: found.engine.to_owned(),
+        place: found.place,
+        bytes: found.bytes,
+        live_bytes: found.live_bytes,
+        holds,
+        more_logs,
+    }
+}
