@@ -1,7 +1,7 @@
 //! The HTTP interface for operators and monitoring, described in docs/protocols/admin.md.
 //!
 //! ```text
-//! net -> authenticator -> routes -> operations/* -> Backend: catalog, cluster, access
+//! net::http -> authenticator -> routes -> operations/* -> Backend: catalog, cluster, access
 //! ```
 //!
 //! A new operation is a function in a file of `operations/`, and a line in that file's `routes`. The public types are
@@ -12,19 +12,17 @@ mod backend;
 mod operations;
 mod routes;
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
-use axum::middleware;
-use hyper::server::conn::http1;
-use hyper_util::rt::TokioIo;
-use hyper_util::service::TowerToHyperService;
+use axum::body::{Body, Bytes};
+use axum::http::Request;
 use thetis_net::tls::Tls;
-use thetis_net::{Clients, Connection};
+use thetis_net::{Clients, http};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
+use tower_service::Service as _;
 
-use authenticator::{Doorkeeper, Visitor, let_in};
+use authenticator::{Passwords, forbidden};
 
 pub use backend::{Backend, ClusterMember, Node};
 pub use operations::cluster::{Cluster, ClusterNode, ClusterReplica, ClusterShard};
@@ -38,6 +36,9 @@ pub const CONNECTIONS_MAX: usize = 64;
 
 /// The name under which a node publishes the address of its admin listener to its cluster.
 pub const PUBLISHED_AS: &str = "admin://";
+
+/// The same for a listener with TLS.
+pub const PUBLISHED_WITH_TLS_AS: &str = "admin+tls://";
 
 /// How the listener behaves.
 #[derive(Clone, Debug)]
@@ -63,38 +64,26 @@ pub async fn serve(
     stop: watch::Receiver<bool>,
 ) {
     let Options { authenticates, tls, clients } = options;
-    let door = Doorkeeper { access: backend.access.clone(), authenticates };
-    let options = thetis_net::Options {
+    let authenticator = Passwords { access: backend.access.clone(), are_required: authenticates };
+    let options = http::Options {
         protocol: "admin",
         connections_max: CONNECTIONS_MAX,
         clients,
         is_reserved: true,
         tls,
-        plain_refusal:
-            b"HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\nconnection: close\r\n\r\n",
+        timeouts: http::Timeouts::default(),
+        error: routes::error_response,
     };
     let router = operations::all().over(backend);
-    let session = move |connection: Connection, peer: SocketAddr, stop| {
-        let host = peer.ip().to_canonical().to_string();
-        let visitor = Arc::new(Visitor::new(door.clone(), host));
-        let router = router.clone().layer(middleware::from_fn_with_state(visitor, let_in));
-        let service = TowerToHyperService::new(router);
-        one(connection, service, stop)
+    let handler = move |caller, request: Request<Bytes>| {
+        let mut router = router.clone();
+        async move {
+            if let Some(refusal) = forbidden(&caller, request.method()) {
+                return refusal;
+            }
+            let Ok(response) = router.call(request.map(Body::from)).await;
+            response
+        }
     };
-    thetis_net::serve(listener, options, stop, session).await;
-}
-
-/// One connection. An answer that is under way when the node stops is finished.
-async fn one(
-    connection: Connection,
-    service: TowerToHyperService<axum::Router>,
-    mut stop: watch::Receiver<bool>,
-) -> Result<(), hyper::Error> {
-    let served = http1::Builder::new().serve_connection(TokioIo::new(connection), service);
-    let mut served = std::pin::pin!(served);
-    tokio::select! {
-        ended = served.as_mut() => return ended,
-        () = thetis_net::told_to_stop(&mut stop) => served.as_mut().graceful_shutdown(),
-    }
-    served.await
+    http::serve(listener, options, authenticator, handler, stop).await;
 }

@@ -11,19 +11,30 @@ use crate::exit::{Exit, Failure};
 /// How long each probe may take at most.
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(2);
 
+/// For a listener with TLS, when the command was given no certificate.
+pub(crate) const TLS_CA_HINT: &str = "add --tls-ca FILE, the file being the server's certificate or the one of the \
+                                      authority that signed it";
+
+/// A ClientHello without content, which gets an alert.
+const TLS_PROBE: &[u8] = &[22, 3, 1, 0, 4, 1, 0, 0, 0];
+
 /// One for each protocol; most servers answer more than their own, if only with an error.
 const PROBES: [&[u8]; 4] = [
     // ApiVersions 0, number 1, of a client without a name.
     &[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff],
     b"\x05\0\0\0HELLO",
-    // A ClientHello without content, which is answered with an alert.
-    &[22, 3, 1, 0, 4, 1, 0, 0, 0],
+    TLS_PROBE,
     b"GET / HTTP/1.0\r\n\r\n",
 ];
 
 /// The protocol that is spoken at an address, as far as it can be told.
 fn protocol(address: &Address, wait: Duration) -> Option<Protocol> {
-    PROBES.iter().find_map(|probe| Protocol::of(&ask(address, probe, wait).ok()?))
+    let responds = |probe| Protocol::of(&ask(address, probe, wait).ok()?);
+    match PROBES.into_iter().find_map(responds)? {
+        // An HTTPS listener refuses everything but TLS in plain HTTP.
+        Protocol::Http if responds(TLS_PROBE) == Some(Protocol::Tls) => Some(Protocol::Tls),
+        found => Some(found),
+    }
 }
 
 /// The first bytes of the response.
@@ -45,12 +56,9 @@ pub(crate) fn wrong_listener(
     wait: Duration,
 ) -> Option<Failure> {
     let found = protocol(address, wait.min(RESPONSE_WAIT_MAX)).filter(|found| *found != wanted)?;
-    if found == Protocol::Tls && wanted != Protocol::Http {
+    if found == Protocol::Tls {
         let failure = Failure::new(Exit::Failed, format!("{address} accepts TLS alone"));
-        return Some(failure.hint(
-            "add --tls-ca FILE, the file being the server's certificate or the one of the authority \
-             that signed it",
-        ));
+        return Some(failure.hint(TLS_CA_HINT));
     }
     let message = format!("what answers at {address} does not speak {wanted}, but {found}");
     let (listener, setting) = match wanted {

@@ -1,10 +1,12 @@
 //! The TCP listener that all protocols use: it limits the number of connections, adds TLS, and stops in order.
-//! Also the blocking socket of clients, connections between nodes, and which protocol a peer speaks, told by its first bytes.
+//! Also the HTTP layer over it, the blocking socket of clients, connections between nodes, and which protocol a peer speaks, told by its first bytes.
 
 mod attended;
 mod clients;
 mod connection;
 pub mod descriptors;
+#[cfg(feature = "http")]
+pub mod http;
 mod listener;
 pub mod memory;
 mod node;

@@ -340,7 +340,7 @@ fn check_relations(settings: &Settings, chosen: &[Chosen], problems: &mut Vec<Pr
         }
     }
     // Files that are needed together.
-    let tls: [&[(&'static str, &OptionalFile)]; 4] = [
+    let tls: [&[(&'static str, &OptionalFile)]; 5] = [
         &[
             ("kafka.tls_certificate_file", &settings.kafka_tls_certificate_file),
             ("kafka.tls_key_file", &settings.kafka_tls_key_file),
@@ -352,6 +352,10 @@ fn check_relations(settings: &Settings, chosen: &[Chosen], problems: &mut Vec<Pr
         &[
             ("pulsar.tls_certificate_file", &settings.pulsar_tls_certificate_file),
             ("pulsar.tls_key_file", &settings.pulsar_tls_key_file),
+        ],
+        &[
+            ("admin.tls_certificate_file", &settings.admin_tls_certificate_file),
+            ("admin.tls_key_file", &settings.admin_tls_key_file),
         ],
         &[
             ("cluster.tls_certificate_file", &settings.cluster_tls_certificate_file),

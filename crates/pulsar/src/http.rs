@@ -20,27 +20,19 @@ mod spaces;
 mod stats;
 mod topics;
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::Json;
-use axum::body::{Bytes, to_bytes};
-use axum::extract::Request;
-use axum::http::header::AUTHORIZATION;
-use axum::http::{Extensions, HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use axum::body::Bytes;
+use axum::http::{HeaderName, HeaderValue, Method, Request, StatusCode};
 use axum::response::{IntoResponse as _, Response};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use hyper::server::conn::http1;
-use hyper_util::rt::TokioIo;
-use hyper_util::service::TowerToHyperService;
 use percent_encoding::percent_decode_str;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use thetis_access::Caller;
+use thetis_net::http::{self, Authenticator, Authorization, Credentials};
 use thetis_net::tls::Tls;
-use thetis_net::{Connection, told_to_stop};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
@@ -48,9 +40,6 @@ use crate::error::Refused;
 use crate::front::Front;
 use crate::names::TopicName;
 use crate::wire::ServerError;
-
-/// Bytes of the body of a request.
-const BODY_BYTES_MAX: usize = 1 << 20;
 
 /// A request taken apart.
 struct Asked<'a> {
@@ -155,53 +144,52 @@ pub async fn serve_http(
     tls: Option<Tls>,
     stop: watch::Receiver<bool>,
 ) {
-    let options = thetis_net::Options {
+    let options = http::Options {
         protocol: "pulsar-http",
         connections_max: front.settings.connections_max,
         clients: front.settings.clients.clone(),
         is_reserved: false,
         tls,
-        plain_refusal:
-            b"HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\nconnection: close\r\n\r\n",
+        timeouts: http::Timeouts::default(),
+        error: error_response,
     };
-    let session = move |connection: Connection, peer: SocketAddr, stop| {
-        let front = front.clone();
-        let host = peer.ip().to_canonical().to_string();
-        let subject = connection.subject();
-        let router = axum::Router::new().fallback(move |request: Request| {
-            let (front, host, subject) = (front.clone(), host.clone(), subject.clone());
-            async move { answer(&front, host, subject.as_deref(), request).await }
-        });
-        one(connection, router, stop)
-    };
-    thetis_net::serve(socket, options, stop, session).await;
+    let authenticator = Logins(front.clone());
+    let handler = move |caller, request| respond(front.clone(), caller, request);
+    http::serve(socket, options, authenticator, handler, stop).await;
 }
 
-/// One connection. An answer that is under way when the node stops is finished.
-async fn one(
-    connection: Connection,
-    router: axum::Router,
-    mut stop: watch::Receiver<bool>,
-) -> Result<(), hyper::Error> {
-    let service = TowerToHyperService::new(router);
-    let served = http1::Builder::new().serve_connection(TokioIo::new(connection), service);
-    let mut served = std::pin::pin!(served);
-    tokio::select! {
-        ended = served.as_mut() => return ended,
-        () = told_to_stop(&mut stop) => served.as_mut().graceful_shutdown(),
+/// Accepts the same proofs as the binary protocol.
+struct Logins(Arc<Front>);
+
+impl Authenticator for Logins {
+    type Caller = Caller;
+
+    fn authenticate(&self, _path: &str, credentials: &Credentials) -> Option<Caller> {
+        let (method, data) = match &credentials.authorization {
+            Some(Authorization::Bearer(token)) => ("token", token.clone()),
+            Some(Authorization::Basic { user, password }) => {
+                ("basic", format!("{user}:{password}"))
+            }
+            None => ("", String::new()),
+        };
+        let settings = &self.0.settings;
+        let subject = credentials.subject.as_deref();
+        let (user, _) = crate::login::user(settings, method, data.as_bytes(), subject)?;
+        Some(Caller::new(&settings.access, &user, credentials.host.clone()))
     }
-    served.await
+
+    fn unauthorized(&self) -> Response {
+        let reason = "say who you are, by basic authentication or a token";
+        error_response(StatusCode::UNAUTHORIZED, reason)
+    }
 }
 
-async fn answer(
-    front: &Arc<Front>,
-    host: String,
-    subject: Option<&str>,
-    request: Request,
-) -> Response {
-    let failed =
-        |Failure { status, reason }| (status, Json(json!({ "reason": reason }))).into_response();
-    match act(front, host, subject, request).await {
+fn error_response(status: StatusCode, reason: &str) -> Response {
+    (status, Json(json!({ "reason": reason }))).into_response()
+}
+
+async fn respond(front: Arc<Front>, caller: Caller, request: Request<Bytes>) -> Response {
+    match act(&front, caller, request).await {
         Ok(Answer::Done) => StatusCode::NO_CONTENT.into_response(),
         Ok(Answer::Set) => StatusCode::OK.into_response(),
         Ok(Answer::Is(value)) => Json(value).into_response(),
@@ -213,42 +201,20 @@ async fn answer(
                 Some((HeaderName::try_from(name).ok()?, HeaderValue::try_from(value).ok()?))
             });
             response.headers_mut().extend(said);
-            *response.extensions_mut() = spelling().await;
+            // `pulsar-admin` overlooks this header in any other case.
+            *response.extensions_mut() = http::header_spelling("X-Pulsar-PROPERTY").await;
             response
         }
-        Err(failure) => failed(failure),
+        Err(Failure { status, reason }) => error_response(status, &reason),
     }
 }
 
-/// Has a response write `X-Pulsar-PROPERTY` in this case: `pulsar-admin` overlooks any other. hyper writes lower case
-/// unless it has a note of the spelling, and makes such a note only for a message that it parses.
-async fn spelling() -> Extensions {
-    let sample: &[u8] = b"GET / HTTP/1.0\r\nX-Pulsar-PROPERTY: {}\r\n\r\n";
-    let noted = parking_lot::Mutex::new(Extensions::new());
-    let note = hyper::service::service_fn(|request: Request<hyper::body::Incoming>| {
-        *noted.lock() = request.extensions().clone();
-        std::future::ready(Ok::<_, std::convert::Infallible>(().into_response()))
-    });
-    let sample = TokioIo::new(tokio::io::join(sample, tokio::io::sink()));
-    // Without the note, other tools still understand the answer.
-    let _ = http1::Builder::new().preserve_header_case(true).serve_connection(sample, note).await;
-    noted.into_inner()
-}
-
-async fn act(
-    front: &Arc<Front>,
-    host: String,
-    subject: Option<&str>,
-    request: Request,
-) -> Answered {
+async fn act(front: &Arc<Front>, caller: Caller, request: Request<Bytes>) -> Answered {
     let (head, body) = request.into_parts();
-    let caller = caller(front, host, subject, &head.headers).await?;
     let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
     let parts: Vec<String> =
         head.uri.path().split('/').filter(|part| !part.is_empty()).map(decode).collect();
     let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
-    let body = to_bytes(body, BODY_BYTES_MAX).await;
-    let body = body.map_err(|error| Failure::new(StatusCode::BAD_REQUEST, error.to_string()))?;
     let query = head.uri.query().unwrap_or_default().split('&');
     let query = query.filter_map(|pair| pair.split_once('='));
     let query = query.map(|(key, value)| (decode(key), decode(value))).collect();
@@ -269,33 +235,6 @@ async fn act(
         }
         ["admin", "v2", rest @ ..] => spaces::act(front, &caller, &asked(rest)).await,
         _ => Err(Failure::nothing()),
-    }
-}
-
-/// Who asks.
-async fn caller(
-    front: &Front,
-    host: String,
-    subject: Option<&str>,
-    headers: &HeaderMap,
-) -> Result<Caller, Failure> {
-    let said = headers.get(AUTHORIZATION).and_then(|said| said.to_str().ok()?.split_once(' '));
-    let said = match said {
-        Some(("Bearer", token)) => Some(("token", token.trim().to_owned())),
-        Some(("Basic", text)) => STANDARD
-            .decode(text.trim())
-            .ok()
-            .and_then(|bytes| Some(("basic", String::from_utf8(bytes).ok()?))),
-        _ => None,
-    };
-    let (method, data) = said.unwrap_or_default();
-    match crate::login::user(&front.settings, method, data.as_bytes(), subject) {
-        Some((user, _)) => Ok(Caller::new(&front.settings.access, &user, host)),
-        None => {
-            tokio::time::sleep(crate::session::DENIAL_DELAY).await;
-            let reason = "say who you are, by basic authentication or a token";
-            Err(Failure::new(StatusCode::UNAUTHORIZED, reason))
-        }
     }
 }
 

@@ -7,7 +7,7 @@ use thetis_types::{Home, Offset, ShardId};
 use thetis_wal::FormState;
 
 use crate::routes::{Error, Parameters, Routes};
-use crate::{Backend, PUBLISHED_AS, host_and_port};
+use crate::{Backend, PUBLISHED_AS, PUBLISHED_WITH_TLS_AS, host_and_port};
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes.get("/explain", explain)
@@ -131,8 +131,10 @@ fn elsewhere(backend: &Backend, shard: ShardId) -> Error {
     let Some(leader) = view.owner(shard).filter(|leader| Some(leader.id) != me) else {
         return Error::unavailable("no node serves the partition now; ask again");
     };
-    match leader.listeners.get(PUBLISHED_AS) {
-        Some(address) => Error::Elsewhere(format!("http://{}", host_and_port(address))),
+    let origin =
+        |name, scheme| Some(format!("{scheme}://{}", host_and_port(leader.listeners.get(name)?)));
+    match origin(PUBLISHED_WITH_TLS_AS, "https").or_else(|| origin(PUBLISHED_AS, "http")) {
+        Some(origin) => Error::Elsewhere(origin),
         None => Error::Unavailable(format!(
             "node {} serves the partition; start it with --admin HOST:PORT",
             leader.id

@@ -88,7 +88,7 @@ thetis {version}
         pulsar =
             Vec::from_iter(facts.pulsar.iter().map(|at| format!("  pulsar      {at}\n"))).concat(),
         admin = facts.admin.map_or_else(String::new, |at| {
-            format!("  admin       {at}, such as curl http://{at}/health\n")
+            format!("  admin       {at}, such as {}\n", curl(settings, facts, at))
         }),
         next = next(settings, facts),
     )
@@ -118,13 +118,29 @@ fn file(config: &Config) -> Option<String> {
     config.file.as_deref().map(|path| whole(path).display().to_string())
 }
 
-/// The command that talks to the text listener, which is bound to `at`.
-fn repl(settings: &Settings, facts: &Facts, at: SocketAddr) -> String {
-    // By the name that the operator gave: a certificate may have no other.
-    let host = match &settings.text_listen {
+/// A listener's host by the name that the operator gave: a certificate may have no other.
+fn host<'a>(listen: &'a Listen, facts: &'a Facts) -> &'a String {
+    match listen {
         Listen::At(address) if !address.is_unspecified() => &address.host,
         _ => &facts.advertised.host,
-    };
+    }
+}
+
+/// The command that asks the admin listener, which is bound to `at`, for the node's health.
+fn curl(settings: &Settings, facts: &Facts, at: SocketAddr) -> String {
+    let host = host(&settings.admin_listen, facts);
+    match trusted(&settings.admin_tls_certificate_file, &settings.admin_tls_key_file, host) {
+        Some(authority) => {
+            let address = Address { host: host.clone(), port: at.port() };
+            format!("curl --cacert {} https://{address}/health", quoted(&authority))
+        }
+        None => format!("curl http://{at}/health"),
+    }
+}
+
+/// The command that talks to the text listener, which is bound to `at`.
+fn repl(settings: &Settings, facts: &Facts, at: SocketAddr) -> String {
+    let host = host(&settings.text_listen, facts);
     let address = Address { host: host.clone(), port: at.port() };
     let authority = trusted(&settings.text_tls_certificate_file, &settings.text_tls_key_file, host);
     let token = settings.text_token_file.0.as_ref().map(|path| path.display().to_string());

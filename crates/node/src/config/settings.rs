@@ -297,6 +297,17 @@ settings! {
         key: "admin.authenticate", flag: "admin-authenticate", default: "false",
     }
 
+    /// PEM file with the admin listener's certificate and those that signed it; set with
+    /// admin.tls_key_file. Empty: nothing is encrypted.
+    admin_tls_certificate_file: OptionalFile {
+        key: "admin.tls_certificate_file", flag: "admin-tls-certificate-file", default: "",
+    }
+
+    /// PEM file with the key of that certificate.
+    admin_tls_key_file: OptionalFile {
+        key: "admin.tls_key_file", flag: "admin-tls-key-file", default: "",
+    }
+
     /// Address at which other nodes reach this one. Without cluster.join the node founds a cluster with
     /// what it has stored; with it, the default is 1000 above the port of kafka.listen. Both empty: it
     /// runs alone, unless metadata.url is set.

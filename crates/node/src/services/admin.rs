@@ -3,18 +3,22 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use thetis_admin::{Backend, ClusterMember, LAG_SERIES_MAX, Lag, Lags, Options, Prices, Reclaimed};
+use thetis_admin::{
+    Backend, ClusterMember, LAG_SERIES_MAX, Lag, Lags, Options, PUBLISHED_AS,
+    PUBLISHED_WITH_TLS_AS, Prices, Reclaimed,
+};
 use thetis_kafka::{Broker, GroupLag};
 use thetis_net::Clients;
+use thetis_net::tls::Tls;
 use thetis_types::Fault;
 use thetis_types::measure::{Figure, Samples};
 use tokio::net::TcpListener;
 
 use crate::Error;
 use crate::config::settings::Settings;
-use crate::config::value::Address;
+use crate::config::value::{Address, Listen};
 use crate::service::{Context, Listening, Protocol, Service};
-use crate::socket::bind_if;
+use crate::socket::{bind, tls};
 use crate::storage::Storage;
 use crate::storage::clustered::Endpoints;
 use crate::supervisor::Tasks;
@@ -23,21 +27,35 @@ use crate::supervisor::Tasks;
 pub(crate) struct Sockets {
     socket: TcpListener,
     bound: SocketAddr,
+    /// As `admin.listen` has it.
+    host: String,
+    tls: Option<Tls>,
 }
 
 impl Sockets {
     /// `None` if `admin.listen` is empty.
     pub(crate) async fn bind(settings: &Settings) -> Result<Option<Sockets>, Error> {
-        let bound = bind_if(&settings.admin_listen, "admin").await?;
-        Ok(bound.map(|(socket, bound)| Sockets { socket, bound }))
+        let Listen::At(listen) = &settings.admin_listen else { return Ok(None) };
+        let (socket, bound) = bind(listen, "admin").await?;
+        let tls = tls(&settings.admin_tls_certificate_file, &settings.admin_tls_key_file)?;
+        if exposes_passwords(settings, bound) {
+            tracing::warn!(
+                "the admin listener at {bound} takes passwords without TLS: set admin.tls_certificate_file and \
+                 admin.tls_key_file, or listen on a loopback address"
+            );
+        }
+        Ok(Some(Sockets { socket, bound, host: listen.host.clone(), tls }))
     }
 
     pub(crate) fn publish(&self, endpoints: &mut Endpoints) {
         let host = match self.bound.ip() {
             ip if ip.is_unspecified() => endpoints.kafka.host.clone(),
+            // The certificate may name the host and not its address.
+            _ if self.tls.is_some() => self.host.clone(),
             ip => ip.to_string(),
         };
-        endpoints.add(thetis_admin::PUBLISHED_AS, Address { host, port: self.bound.port() });
+        let name = if self.tls.is_some() { PUBLISHED_WITH_TLS_AS } else { PUBLISHED_AS };
+        endpoints.add(name, Address { host, port: self.bound.port() });
     }
 
     /// `/metrics` reports on `services`.
@@ -64,9 +82,17 @@ impl Sockets {
             },
             node: Box::new(WholeNode { services, broker, clients: clients.clone(), storage }),
         };
-        let options = Options { authenticates: settings.admin_authenticate, tls: None, clients };
+        let options =
+            Options { authenticates: settings.admin_authenticate, tls: self.tls, clients };
         Admin { backend: Arc::new(backend), options, bound: self.bound, socket: Some(self.socket) }
     }
+}
+
+/// Whether passwords may cross a network unencrypted.
+fn exposes_passwords(settings: &Settings, bound: SocketAddr) -> bool {
+    settings.admin_authenticate
+        && settings.admin_tls_certificate_file.0.is_none()
+        && !bound.ip().to_canonical().is_loopback()
 }
 
 pub(crate) struct Admin {
@@ -78,7 +104,8 @@ pub(crate) struct Admin {
 
 impl Service for Admin {
     fn listeners(&self) -> Vec<Listening> {
-        vec![Listening::new(Protocol::Admin, "http://", self.bound)]
+        let scheme = if self.options.tls.is_some() { "https://" } else { "http://" };
+        vec![Listening::new(Protocol::Admin, scheme, self.bound)]
     }
 
     fn run(&mut self, tasks: &mut Tasks) {
@@ -145,5 +172,28 @@ fn measure_clients(clients: &Clients, samples: &mut Samples) {
         let help = "Connections refused because there were too many";
         let refused = Figure::Counter(connected.refused as u64);
         samples.add("connections_refused", help, &protocol, refused);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn passwords_are_exposed_without_tls_beyond_loopback() {
+        let passwords = [("admin.authenticate", "true")];
+        let tls = [passwords[0], ("admin.tls_certificate_file", "c"), ("admin.tls_key_file", "k")];
+        for (values, bound, is_exposed) in [
+            (&passwords[..], "0.0.0.0:1", true),
+            (&passwords, "192.0.2.1:1", true),
+            (&passwords, "127.0.0.1:1", false),
+            (&passwords, "[::1]:1", false),
+            (&tls, "0.0.0.0:1", false),
+            (&[], "0.0.0.0:1", false),
+        ] {
+            let values = Vec::from_iter(values.iter().map(|(key, text)| (*key, text.to_string())));
+            let settings = Settings::with(&values).unwrap();
+            assert_eq!(exposes_passwords(&settings, bound.parse().unwrap()), is_exposed, "{bound}");
+        }
     }
 }

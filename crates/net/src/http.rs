@@ -1,0 +1,248 @@
+//! The HTTP/1.1 server under the admin interface and Pulsar's: TLS, credentials, timeouts and graceful stop. An
+//! [`Authenticator`] decides who a client is, and a handler makes the responses.
+//!
+//! ```text
+//! listener -> head -> Authenticator -> body -> handler
+//! ```
+
+mod credentials;
+mod deadline;
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, Bytes, to_bytes};
+use axum::http::request::Parts;
+use axum::http::{Extensions, Request, StatusCode};
+use axum::response::{IntoResponse as _, Response};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+
+use crate::tls::Tls;
+use crate::{Clients, Connection, told_to_stop};
+pub use credentials::{Authorization, Credentials};
+use deadline::{Deadline, Phase, Watched};
+
+/// Bytes of the body of a request.
+pub const BODY_BYTES_MAX: usize = 1 << 20;
+
+/// How long a client with wrong credentials waits for its response: trying out passwords takes that much longer.
+const DENIAL_DELAY: Duration = Duration::from_millis(100);
+
+/// How an HTTP listener behaves.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// The listener's name in the log and in metrics.
+    pub protocol: &'static str,
+    /// Connections at a time; more are closed at once.
+    pub connections_max: usize,
+    /// Counts the connections, and limits those of all listeners together.
+    pub clients: Clients,
+    /// Whether its connections are accepted even if there are too many clients.
+    pub is_reserved: bool,
+    /// The certificate; without one nothing is encrypted.
+    pub tls: Option<Tls>,
+    /// How long clients may take.
+    pub timeouts: Timeouts,
+    /// Writes an error in the form that this listener's clients read.
+    pub error: fn(StatusCode, &str) -> Response,
+}
+
+/// How long a client may hold a connection without making progress. The handler's own time is not limited.
+#[derive(Clone, Copy, Debug)]
+pub struct Timeouts {
+    /// From the connection's start, or the first byte of a later request, to the end of the request's head.
+    pub head: Duration,
+    /// For the whole body of a request.
+    pub body: Duration,
+    /// Between two requests, and while the client reads nothing of a response.
+    pub idle: Duration,
+}
+
+impl Default for Timeouts {
+    fn default() -> Timeouts {
+        Timeouts {
+            head: Duration::from_secs(10),
+            body: Duration::from_secs(30),
+            // Above the minute after which Prometheus scrapes again and Pulsar's clients close idle connections.
+            idle: Duration::from_secs(120),
+        }
+    }
+}
+
+/// Decides who sent a request.
+pub trait Authenticator: Send + Sync + 'static {
+    /// What the handler learns about the client.
+    type Caller: Send + 'static;
+
+    /// Who sent a request for `path`; `None` refuses it. Called for every request, before its body is read, on a thread
+    /// that may block.
+    fn authenticate(&self, path: &str, credentials: &Credentials) -> Option<Self::Caller>;
+
+    /// The response to a refused request.
+    fn unauthorized(&self) -> Response;
+}
+
+/// Serves the requests that `authenticator` accepts with `handler`, until told to stop. A response that is under way
+/// then is finished.
+pub async fn serve<A, H, F>(
+    socket: TcpListener,
+    options: Options,
+    authenticator: A,
+    handler: H,
+    stop: watch::Receiver<bool>,
+) where
+    A: Authenticator,
+    H: Fn(A::Caller, Request<Bytes>) -> F + Send + Sync + 'static,
+    F: Future<Output = Response> + Send,
+{
+    let Options { protocol, connections_max, clients, is_reserved, tls, timeouts, error } = options;
+    let options = crate::Options {
+        protocol,
+        connections_max,
+        clients,
+        is_reserved,
+        tls,
+        plain_refusal: TLS_REQUIRED,
+    };
+    let server = Arc::new(Server { authenticator, handler, timeouts, error });
+    let session = move |connection, peer, stop| server.clone().serve(connection, peer, stop);
+    crate::serve(socket, options, stop, session).await;
+}
+
+/// What a client without TLS gets. The body ends with the connection.
+const TLS_REQUIRED: &[u8] =
+    b"HTTP/1.1 400 Bad Request\r\ncontent-type: application/json\r\nconnection: close\r\n\r\n\
+{\"error\":\"this listener accepts HTTPS alone\"}\n";
+
+/// Why a connection was closed.
+#[derive(Debug, thiserror::Error)]
+enum Closed {
+    #[error(transparent)]
+    Http(#[from] hyper::Error),
+    #[error("the head of a request did not arrive within {0:?}")]
+    SlowHead(Duration),
+}
+
+struct Server<A, H> {
+    authenticator: A,
+    handler: H,
+    timeouts: Timeouts,
+    error: fn(StatusCode, &str) -> Response,
+}
+
+impl<A, H, F> Server<A, H>
+where
+    A: Authenticator,
+    H: Fn(A::Caller, Request<Bytes>) -> F + Send + Sync + 'static,
+    F: Future<Output = Response> + Send,
+{
+    async fn serve(
+        self: Arc<Self>,
+        connection: Connection,
+        peer: SocketAddr,
+        mut stop: watch::Receiver<bool>,
+    ) -> Result<(), Closed> {
+        let subject = connection.subject();
+        let deadline = Deadline::new(self.timeouts);
+        let service = service_fn(|request: Request<Incoming>| {
+            let credentials = Credentials::read(request.headers(), peer, subject.clone());
+            let server = self.clone();
+            let deadline = deadline.clone();
+            async move {
+                deadline.enter(Phase::Handling);
+                let response = server.respond(credentials, request).await;
+                deadline.enter(Phase::Idle);
+                Ok::<_, Infallible>(response)
+            }
+        });
+        let connection = TokioIo::new(Watched { connection, deadline: deadline.clone() });
+        let mut served =
+            std::pin::pin!(http1::Builder::new().serve_connection(connection, service));
+        tokio::select! {
+            ended = served.as_mut() => return Ok(ended?),
+            phase = deadline.passed() => return match phase {
+                Phase::Head => Err(Closed::SlowHead(self.timeouts.head)),
+                Phase::Handling | Phase::Idle => Ok(()),
+            },
+            () = told_to_stop(&mut stop) => served.as_mut().graceful_shutdown(),
+        }
+        // The listener bounds this wait.
+        Ok(served.await?)
+    }
+
+    async fn respond(
+        self: Arc<Self>,
+        credentials: Credentials,
+        request: Request<Incoming>,
+    ) -> Response {
+        let (head, body) = request.into_parts();
+        let caller = match self.authenticate(&head, credentials).await {
+            Ok(caller) => caller,
+            Err(refusal) => return refusal,
+        };
+        let body = to_bytes(Body::new(body), BODY_BYTES_MAX);
+        match tokio::time::timeout(self.timeouts.body, body).await {
+            Ok(Ok(body)) => (self.handler)(caller, Request::from_parts(head, body)).await,
+            Ok(Err(error)) => {
+                let why =
+                    format!("could not read a body of at most {BODY_BYTES_MAX} bytes: {error}");
+                (self.error)(StatusCode::BAD_REQUEST, &why)
+            }
+            Err(_) => {
+                let why = format!("the body did not arrive within {:?}", self.timeouts.body);
+                (self.error)(StatusCode::REQUEST_TIMEOUT, &why)
+            }
+        }
+    }
+
+    async fn authenticate(
+        self: &Arc<Self>,
+        head: &Parts,
+        credentials: Credentials,
+    ) -> Result<A::Caller, Response> {
+        // Browsers and some tools first ask without credentials, and are not trying any out.
+        let has_tried = credentials.authorization.is_some();
+        let server = self.clone();
+        let uri = head.uri.clone();
+        let decide = move || server.authenticator.authenticate(uri.path(), &credentials);
+        match tokio::task::spawn_blocking(decide).await {
+            Ok(Some(caller)) => Ok(caller),
+            Ok(None) => {
+                if has_tried {
+                    tokio::time::sleep(DENIAL_DELAY).await;
+                }
+                Err(self.authenticator.unauthorized())
+            }
+            Err(error) => {
+                tracing::error!(%error, "the authentication of a request ended badly");
+                let why = "the request ended badly; see the log";
+                Err((self.error)(StatusCode::INTERNAL_SERVER_ERROR, why))
+            }
+        }
+    }
+}
+
+/// The extensions of a response that writes the header `name` in exactly this case, for clients that overlook any other.
+/// hyper writes lower case unless it has a note of the spelling, and makes such a note only for a message that it parses.
+pub async fn header_spelling(name: &str) -> Extensions {
+    let sample = format!("GET / HTTP/1.0\r\n{name}: 0\r\n\r\n");
+    let noted = parking_lot::Mutex::new(Extensions::new());
+    let note = service_fn(|request: Request<Incoming>| {
+        *noted.lock() = request.extensions().clone();
+        std::future::ready(Ok::<_, Infallible>(().into_response()))
+    });
+    let sample = TokioIo::new(tokio::io::join(sample.as_bytes(), tokio::io::sink()));
+    // Without the note, other clients still understand the response.
+    let _ = http1::Builder::new().preserve_header_case(true).serve_connection(sample, note).await;
+    noted.into_inner()
+}
+
+#[cfg(test)]
+mod tests;

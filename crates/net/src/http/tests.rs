@@ -1,0 +1,214 @@
+//! The HTTP layer against a client that writes its requests by hand.
+
+use std::io::{Read as _, Write as _};
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::sync::Notify;
+use tokio::task::JoinHandle;
+
+use super::*;
+use crate::Socket;
+
+const SHORT: Duration = Duration::from_millis(50);
+const LONG: Duration = Duration::from_secs(3_600);
+const PATIENT: Timeouts = Timeouts { head: LONG, body: LONG, idle: LONG };
+
+/// Only so that a broken test ends.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+const GET: &str = "GET /open HTTP/1.1\r\nhost: a\r\n\r\n";
+
+/// Knows alice's password, one token, and every certificate; `/open` is for everybody.
+struct Users;
+
+impl Authenticator for Users {
+    type Caller = String;
+
+    fn authenticate(&self, path: &str, credentials: &Credentials) -> Option<String> {
+        match &credentials.authorization {
+            Some(Authorization::Basic { user, password }) => {
+                (password == "a:b").then(|| user.clone())
+            }
+            Some(Authorization::Bearer(token)) => (token == "t").then(|| "bob".to_owned()),
+            None if path.starts_with("/open") => Some(credentials.host.clone()),
+            None => credentials.subject.clone(),
+        }
+    }
+
+    fn unauthorized(&self) -> Response {
+        StatusCode::UNAUTHORIZED.into_response()
+    }
+}
+
+/// Responds with the caller and the body. A request for `/open/slow` notifies `entered` and waits for `released`.
+struct Running {
+    address: SocketAddr,
+    stop: watch::Sender<bool>,
+    served: JoinHandle<()>,
+    entered: Arc<Notify>,
+    released: Arc<Notify>,
+}
+
+impl Running {
+    async fn start(timeouts: Timeouts, tls: Option<Tls>) -> Running {
+        let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = socket.local_addr().unwrap();
+        let options = Options {
+            protocol: "admin",
+            connections_max: 16,
+            clients: Clients::default(),
+            is_reserved: false,
+            tls,
+            timeouts,
+            error: |status, why| (status, why.to_owned()).into_response(),
+        };
+        let entered = Arc::new(Notify::new());
+        let released = Arc::new(Notify::new());
+        let events = (entered.clone(), released.clone());
+        let handler = move |caller: String, request: Request<Bytes>| {
+            let (entered, released) = events.clone();
+            async move {
+                if request.uri().path() == "/open/slow" {
+                    entered.notify_one();
+                    released.notified().await;
+                }
+                format!("{caller} sent {:?}", request.body()).into_response()
+            }
+        };
+        let stop = watch::Sender::new(false);
+        let served = tokio::spawn(serve(socket, options, Users, handler, stop.subscribe()));
+        Running { address, stop, served, entered, released }
+    }
+
+    async fn send(&self, request: &str) -> TcpStream {
+        let mut client = TcpStream::connect(self.address).await.unwrap();
+        client.write_all(request.as_bytes()).await.unwrap();
+        client
+    }
+}
+
+/// All that the server sends until it closes the connection.
+async fn until_closed(mut client: TcpStream) -> String {
+    let mut received = Vec::new();
+    // A reset closes it, too.
+    let _ = tokio::time::timeout(WAIT_MAX, client.read_to_end(&mut received)).await.unwrap();
+    String::from_utf8(received).unwrap()
+}
+
+#[tokio::test]
+async fn the_authenticator_decides_on_the_credentials() {
+    let server = Running::start(PATIENT, None).await;
+    for (authorization, expected) in [
+        ("Basic YWxpY2U6YTpi", "alice sent b\"hi\""),
+        ("basic YWxpY2U6YTpi", "alice sent"),
+        ("Bearer t", "bob sent"),
+        ("Basic YWxpY2U6bm8=", "HTTP/1.1 401"),
+        ("Basic !", "HTTP/1.1 401"),
+        ("Bearer u", "HTTP/1.1 401"),
+        ("Digest t", "HTTP/1.1 401"),
+    ] {
+        let request = format!(
+            "POST / HTTP/1.0\r\nauthorization: {authorization}\r\ncontent-length: 2\r\n\r\nhi"
+        );
+        let response = until_closed(server.send(&request).await).await;
+        assert!(
+            response.replace("HTTP/1.0", "HTTP/1.1").contains(expected),
+            "{authorization}: {response}"
+        );
+    }
+}
+
+#[test]
+fn secrets_are_not_printed() {
+    for (header, printed) in [("Basic YWxpY2U6YTpi", "Basic(alice)"), ("Bearer t", "Bearer(..)")] {
+        assert_eq!(format!("{:?}", Authorization::parse(header).unwrap()), printed);
+    }
+}
+
+#[tokio::test]
+async fn a_head_that_does_not_end_closes_the_connection() {
+    let server = Running::start(Timeouts { head: SHORT, ..PATIENT }, None).await;
+    assert_eq!(until_closed(server.send("GET /open HTTP/1.1\r\nhost").await).await, "");
+
+    // The same for a later request.
+    let mut client = server.send(GET).await;
+    client.read_exact(&mut [0; 1]).await.unwrap();
+    client.write_all(b"GET /op").await.unwrap();
+    assert!(until_closed(client).await.ends_with("127.0.0.1 sent b\"\""));
+}
+
+#[tokio::test]
+async fn a_body_that_does_not_end_gets_408() {
+    let server = Running::start(Timeouts { body: SHORT, ..PATIENT }, None).await;
+    let request = "POST /open HTTP/1.1\r\nhost: a\r\ncontent-length: 9\r\n\r\nhalf";
+    let response = until_closed(server.send(request).await).await;
+    assert!(response.starts_with("HTTP/1.1 408"), "{response}");
+}
+
+#[tokio::test]
+async fn a_body_has_a_limit() {
+    let server = Running::start(PATIENT, None).await;
+    for (bytes, status) in [(BODY_BYTES_MAX, " 200 "), (BODY_BYTES_MAX + 1, " 400 ")] {
+        let body = "x".repeat(bytes);
+        let request = format!("POST /open HTTP/1.0\r\ncontent-length: {bytes}\r\n\r\n{body}");
+        let response = until_closed(server.send(&request).await).await;
+        assert!(response.lines().next().unwrap().contains(status), "{bytes}");
+    }
+}
+
+#[tokio::test]
+async fn an_idle_connection_is_closed_but_not_one_that_waits_for_the_handler() {
+    let server = Running::start(Timeouts { idle: SHORT, ..PATIENT }, None).await;
+    let waiting = server.send("GET /open/slow HTTP/1.1\r\nhost: a\r\n\r\n").await;
+    server.entered.notified().await;
+    // When this one is closed, the other has waited for longer than the timeout.
+    assert!(until_closed(server.send(GET).await).await.starts_with("HTTP/1.1 200"));
+    server.released.notify_one();
+    assert!(until_closed(waiting).await.starts_with("HTTP/1.1 200"));
+}
+
+#[tokio::test]
+async fn a_stop_closes_idle_connections_and_finishes_responses() {
+    let server = Running::start(PATIENT, None).await;
+    let waiting = server.send("GET /open/slow HTTP/1.1\r\nhost: a\r\n\r\n").await;
+    server.entered.notified().await;
+    let mut idle = server.send(GET).await;
+    idle.read_exact(&mut [0; 1]).await.unwrap();
+    server.stop.send_replace(true);
+    until_closed(idle).await;
+    server.released.notify_one();
+    assert!(until_closed(waiting).await.starts_with("HTTP/1.1 200"));
+    server.served.await.unwrap();
+}
+
+#[tokio::test]
+async fn under_tls_a_certificate_names_the_caller_and_plain_http_is_refused() {
+    let directory = tempfile::tempdir().unwrap();
+    let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let certificate = directory.path().join("certificate.pem");
+    let key = directory.path().join("key.pem");
+    std::fs::write(&certificate, made.cert.pem()).unwrap();
+    std::fs::write(&key, made.signing_key.serialize_pem()).unwrap();
+    let tls = Tls::from_files(&certificate, &key).unwrap();
+    let server = Running::start(PATIENT, tls.accepting_certificates(&certificate).ok()).await;
+
+    let plain = until_closed(server.send(GET).await).await;
+    assert!(plain.starts_with("HTTP/1.1 400") && plain.contains("HTTPS alone"), "{plain}");
+
+    let port = server.address.port();
+    for (client, expected) in [
+        (crate::tls::client(&certificate), " 401 "),
+        (crate::tls::client_with_certificate(&certificate, &certificate, &key), "CN=rcgen"),
+    ] {
+        let response = tokio::task::spawn_blocking(move || {
+            let mut socket = Socket::connect("127.0.0.1", port, Some(&client.unwrap())).unwrap();
+            socket.write_all(b"GET / HTTP/1.0\r\n\r\n").unwrap();
+            let mut response = String::new();
+            socket.read_to_string(&mut response).unwrap();
+            response
+        });
+        let response = response.await.unwrap();
+        assert!(response.contains(expected), "{response}");
+    }
+}
