@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 use tempfile::NamedTempFile;
 use thetis_catalog::config::{ConfigType, KEYS};
 use thetis_catalog::{Configs, Defaults};
-use thetis_node::config::settings::TABLE;
+use thetis_node::config::settings::{Setting, TABLE};
 use thetis_node::config::{Config, ConfigError, explain};
 
 use crate::input::Input;
@@ -16,7 +16,7 @@ use crate::input::Input;
 pub fn config_file(data: &[u8]) {
     let Ok(config) = load(data) else { return };
     assert_eq!(config.chosen.len(), TABLE.len());
-    assert_eq!(explain::rows(&config).count(), TABLE.len());
+    assert_eq!(explain::rows(&config).count(), Setting::all_names().count());
     // What is explained is a file that says the same.
     let explained = explain::toml(&config);
     match load(explained.as_bytes()) {
@@ -48,7 +48,12 @@ pub fn config_value(data: &[u8]) {
     match TABLE.get(choice) {
         Some(setting) => {
             let Ok(canonical) = (setting.check)(text) else { return };
-            assert_eq!((setting.check)(&canonical).as_ref(), Ok(&canonical), "{}", setting.key);
+            assert_eq!(
+                (setting.check)(&canonical).as_ref(),
+                Ok(&canonical),
+                "{}",
+                setting.name.key
+            );
         }
         None => topic_value(choice - TABLE.len(), text),
     }

@@ -2,7 +2,7 @@
 //! forget the other. Owns no checking; a flag's text goes through the layers like any other.
 
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
-use thetis_node::config::settings::TABLE;
+use thetis_node::config::settings::Setting;
 
 /// What the command line says about settings.
 #[derive(Clone, Debug, Default)]
@@ -20,26 +20,30 @@ impl FromArgMatches for SettingFlags {
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
         let given = |key| Some((key, matches.get_one::<String>(key)?.clone()));
-        self.given = TABLE.iter().filter_map(|setting| given(setting.key)).collect();
+        self.given = Setting::all_names().filter_map(|(_, name)| given(name.key)).collect();
         Ok(())
     }
 }
 
 impl Args for SettingFlags {
     fn augment_args(command: Command) -> Command {
-        TABLE.iter().fold(command, |command, setting| {
+        Setting::all_names().fold(command, |command, (setting, name)| {
+            let meaning = match name == setting.name {
+                true => setting.meaning.trim().to_owned(),
+                false => format!("The same as --{}.", setting.name.flag),
+            };
+            let sources = format!(
+                "[file: {}] [env: {}] [default: {}]",
+                name.key,
+                name.env(),
+                setting.default
+            );
             command.arg(
-                Arg::new(setting.key)
-                    .long(setting.flag)
+                Arg::new(name.key)
+                    .long(name.flag)
                     .value_name(setting.unit)
-                    .help(setting.meaning.trim())
-                    .long_help(format!(
-                        "{} [file: {}] [env: {}] [default: {}]",
-                        setting.meaning.trim(),
-                        setting.key,
-                        setting.env(),
-                        setting.default
-                    ))
+                    .long_help(format!("{meaning} {sources}"))
+                    .help(meaning)
                     .help_heading("Settings"),
             )
         })

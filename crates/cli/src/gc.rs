@@ -17,7 +17,7 @@ use crate::output::{self, Table};
 /// Arguments of `thetis gc`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-A node does this by itself, every upkeep.interval. Nothing is deleted that a topic, a reader or \
+A node does this by itself, every maintenance.interval. Nothing is deleted that a topic, a reader or \
 a grace period still needs. --dry-run deletes nothing and shows for each file and object what \
 keeps it.
 With --data it opens the directory of a stopped node. Otherwise it asks the node at the admin \

@@ -31,8 +31,8 @@ pub(crate) fn open(storage: &Storage, settings: &Settings) -> Result<Arc<Access>
             admin: admin.map(|it| (it.user, it.password)),
             issuer,
             super_users: settings.access_super_users.0.clone(),
-            obeys_rules: settings.access_obey_rules,
-            allows_without_rules: settings.access_allow_without_rules,
+            obeys_rules: settings.access_enforce_acls,
+            allows_without_rules: settings.access_allow_without_acls,
         },
     );
     let access = access.map_err(|error| Error::failed(format!("the users and ACLs: {error}")))?;

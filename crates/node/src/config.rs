@@ -7,6 +7,8 @@ pub mod explain;
 mod layers;
 pub mod listeners;
 pub mod price;
+#[cfg(test)]
+mod reference;
 pub mod settings;
 pub mod value;
 
@@ -88,6 +90,18 @@ pub enum Problem {
         key: &'static str,
         /// What is wrong with it.
         error: ValueError,
+    },
+    /// A setting has different values under its name and its alias, in one layer.
+    #[error(
+        "{origin}: {key} has another value under its other name ({other}); remove one of the two"
+    )]
+    Contradiction {
+        /// Where the second value stands.
+        origin: Origin,
+        /// The setting.
+        key: &'static str,
+        /// Where the first one stands.
+        other: Origin,
     },
     /// A value of a shape no setting has: a list, a date, a float.
     #[error("{origin}: {name} is {found}; settings are texts, whole numbers or true and false")]
@@ -284,7 +298,10 @@ impl Settings {
 }
 
 fn origin_of<'a>(chosen: &'a [Chosen], key: &str) -> &'a Origin {
-    chosen.iter().find(|chosen| chosen.setting.key == key).map_or(&Origin::Default, |c| &c.origin)
+    chosen
+        .iter()
+        .find(|chosen| chosen.setting.name.key == key)
+        .map_or(&Origin::Default, |c| &c.origin)
 }
 
 fn read_file(path: &Path) -> Result<String, ConfigError> {

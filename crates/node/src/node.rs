@@ -66,7 +66,7 @@ impl Node {
             services: Vec::new(),
             storage: storage.clone(),
             advertised,
-            maintenance_interval: settings.upkeep_interval,
+            maintenance_interval: settings.maintenance_interval,
         };
 
         let access = block_in_place(|| access::open(&storage, settings))?;

@@ -4,6 +4,7 @@
 use serde::Serialize;
 
 use super::layers::Chosen;
+use super::settings::Name;
 use super::{Config, Origin};
 
 /// Columns of a comment line.
@@ -21,12 +22,22 @@ pub struct Row<'a> {
     flag: String,
     env: String,
     meaning: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    alias_of: Option<&'static str>,
 }
 
-/// The settings in the order of the table.
+/// The settings in the order of the table. An alias has a row of its own, for scripts that look a setting up by it.
 pub fn rows(config: &Config) -> impl Iterator<Item = Row<'_>> {
-    config.chosen.iter().map(|Chosen { setting, text, origin }| Row {
-        key: setting.key,
+    config
+        .chosen
+        .iter()
+        .flat_map(|chosen| chosen.setting.names().map(move |name| row(chosen, name)))
+}
+
+fn row(chosen: &Chosen, name: Name) -> Row<'_> {
+    let Chosen { setting, text, origin } = chosen;
+    Row {
+        key: name.key,
         value: text,
         origin: origin.to_string(),
         layer: match origin {
@@ -37,10 +48,11 @@ pub fn rows(config: &Config) -> impl Iterator<Item = Row<'_>> {
         },
         unit: setting.unit,
         default: setting.default,
-        flag: format!("--{}", setting.flag),
-        env: setting.env(),
+        flag: format!("--{}", name.flag),
+        env: name.env(),
         meaning: setting.meaning.trim(),
-    })
+        alias_of: (name != setting.name).then_some(setting.name.key),
+    }
 }
 
 /// The settings as a commented TOML file.
@@ -49,14 +61,15 @@ pub fn toml(config: &Config) -> String {
         let text = &chosen.text;
         let bare = text.parse::<u32>().is_ok() || text.parse::<bool>().is_ok();
         let value = if bare { text.clone() } else { toml::Value::String(text.clone()).to_string() };
-        format!("{} = {value}", chosen.setting.key)
+        format!("{} = {value}", chosen.setting.name.key)
     };
     let width = config.chosen.iter().map(|chosen| line(chosen).len()).max().unwrap_or(0);
     let mut out = String::new();
     for chosen in &config.chosen {
         let setting = chosen.setting;
-        let names = format!("[{}; --{}; {}]", setting.unit, setting.flag, setting.env());
-        for comment in wrap(&format!("{} {names}", setting.meaning.trim())) {
+        let names = format!("[{}; --{}; {}]", setting.unit, setting.name.flag, setting.name.env());
+        let alias = setting.alias.map(|it| format!(" Also called {}.", it.key)).unwrap_or_default();
+        for comment in wrap(&format!("{}{alias} {names}", setting.meaning.trim())) {
             out.push_str(&format!("# {comment}\n"));
         }
         out.push_str(&format!("{:width$}  # {}\n\n", line(chosen), chosen.origin));

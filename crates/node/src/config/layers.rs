@@ -2,6 +2,7 @@
 //! Owns the naming of unknown keys; the order of the calls is the order of the layers.
 
 use std::ffi::OsString;
+use std::mem::discriminant;
 use std::path::Path;
 
 use toml::de::{DeTable, DeValue};
@@ -26,7 +27,7 @@ pub struct Chosen {
 
 impl std::fmt::Debug for Chosen {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} = {:?} ({})", self.setting.key, self.text, self.origin)
+        write!(f, "{} = {:?} ({})", self.setting.name.key, self.text, self.origin)
     }
 }
 
@@ -64,7 +65,7 @@ impl Layers {
     /// The names and values of the environment; those that are no setting are passed over.
     pub(super) fn env(&mut self, variables: impl Iterator<Item = (OsString, OsString)>) {
         for (name, value) in ours(variables) {
-            let Some(setting) = TABLE.iter().find(|setting| setting.env() == name) else {
+            let Some((setting, _)) = Setting::all_names().find(|(_, it)| it.env() == name) else {
                 continue;
             };
             let Ok(text) = value.into_string() else {
@@ -78,11 +79,11 @@ impl Layers {
     /// What the command line says, by key.
     pub(super) fn flags(&mut self, flags: &[(&str, String)]) {
         for (key, text) in flags {
-            let Some(setting) = Setting::by_key(key) else {
+            let Some((setting, name)) = Setting::by_key(key) else {
                 self.unknown((*key).to_owned(), Origin::Flag { name: (*key).to_owned() });
                 continue;
             };
-            let origin = Origin::Flag { name: format!("--{}", setting.flag) };
+            let origin = Origin::Flag { name: format!("--{}", name.flag) };
             self.set(setting, text.clone(), origin);
         }
     }
@@ -90,7 +91,7 @@ impl Layers {
     /// Checks every layer's outcome and their relations.
     pub(super) fn resolve(mut self) -> Result<Config, ConfigError> {
         let text_of = |key: &'static str| {
-            self.chosen.iter().find(|chosen| chosen.setting.key == key).map_or("", |c| &c.text)
+            self.chosen.iter().find(|chosen| chosen.setting.name.key == key).map_or("", |c| &c.text)
         };
         // A text that was refused is not in `chosen`, so what is there reads; a problem found here
         // would be a relation between a row's two readings and is reported as such.
@@ -110,17 +111,21 @@ impl Layers {
     /// Takes a text if its setting does; a refused one is a problem also when a higher layer
     /// would have hidden it, because it is wrong where it stands.
     fn set(&mut self, setting: &'static Setting, text: String, origin: Origin) {
-        match (setting.check)(&text) {
-            Ok(text) => {
-                if let Some(chosen) = self.chosen.iter_mut().find(|c| c.setting.key == setting.key)
-                {
-                    *chosen = Chosen { setting, text, origin };
-                }
-            }
-            Err(error) => {
-                self.problems.push(Problem::Value { origin, key: setting.key, error });
-            }
+        let key = setting.name.key;
+        let text = match (setting.check)(&text) {
+            Ok(text) => text,
+            Err(error) => return self.problems.push(Problem::Value { origin, key, error }),
+        };
+        let Some(chosen) = self.chosen.iter_mut().find(|c| c.setting.name.key == key) else {
+            return;
+        };
+        // One layer has both name and alias. Either choice might, say, switch ACLs off unnoticed.
+        let is_same_layer = discriminant(&chosen.origin) == discriminant(&origin);
+        if setting.alias.is_some() && is_same_layer && chosen.text != text {
+            let other = chosen.origin.clone();
+            return self.problems.push(Problem::Contradiction { origin, key, other });
         }
+        *chosen = Chosen { setting, text, origin };
     }
 
     /// Walks a TOML table; nested tables and dotted keys are the same thing.
@@ -141,12 +146,13 @@ impl Layers {
     }
 
     fn unknown(&mut self, name: String, origin: Origin) {
-        let nearest = nearest(&name, TABLE.iter().map(|setting| setting.key)).map(str::to_owned);
+        let nearest =
+            nearest(&name, Setting::all_names().map(|(_, name)| name.key)).map(str::to_owned);
         self.problems.push(Problem::Unknown { origin, name, nearest });
     }
 
     fn file_value(&mut self, name: String, value: &DeValue<'_>, origin: Origin) {
-        let Some(setting) = Setting::by_key(&name) else {
+        let Some((setting, _)) = Setting::by_key(&name) else {
             return self.unknown(name, origin);
         };
         let text = match value {
@@ -180,7 +186,8 @@ pub(super) fn unknown_variables(
     variables: impl Iterator<Item = (OsString, OsString)>,
 ) -> Vec<UnknownVariable> {
     let others = [CONFIG_VARIABLE, SERVER_VARIABLE, LOGIN_VARIABLE].map(str::to_owned);
-    let known: Vec<String> = TABLE.iter().map(Setting::env).chain(others).collect();
+    let known: Vec<String> =
+        Setting::all_names().map(|(_, name)| name.env()).chain(others).collect();
     let names = ours(variables).into_iter().map(|(name, _)| name);
     let unknown = names.filter(|name| !known.contains(name)).map(|name| {
         let nearest = nearest(&name, known.iter().map(String::as_str)).map(str::to_owned);

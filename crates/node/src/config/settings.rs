@@ -16,12 +16,28 @@ use super::value::{
     Principals, Retention, Value, ValueError,
 };
 
-/// One row of the table.
-pub struct Setting {
+/// What a setting is called.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Name {
     /// Dotted name in the file.
     pub key: &'static str,
     /// Name of the flag, without its dashes.
     pub flag: &'static str,
+}
+
+impl Name {
+    /// Name of the environment variable: `data.dir` is `THETIS_DATA_DIR`.
+    pub fn env(self) -> String {
+        format!("THETIS_{}", self.key.replace('.', "_").to_ascii_uppercase())
+    }
+}
+
+/// One row of the table.
+pub struct Setting {
+    /// Its name.
+    pub name: Name,
+    /// The name under which it was released before, which keeps working.
+    pub alias: Option<Name>,
     /// Text of the default.
     pub default: &'static str,
     /// What the text looks like.
@@ -33,14 +49,19 @@ pub struct Setting {
 }
 
 impl Setting {
-    /// Name of the environment variable: `data.dir` is `THETIS_DATA_DIR`.
-    pub fn env(&self) -> String {
-        format!("THETIS_{}", self.key.replace('.', "_").to_ascii_uppercase())
+    /// Its name, then its alias.
+    pub fn names(&self) -> impl Iterator<Item = Name> {
+        std::iter::once(self.name).chain(self.alias)
     }
 
-    /// The row with this key.
-    pub fn by_key(key: &str) -> Option<&'static Setting> {
-        TABLE.iter().find(|setting| setting.key == key)
+    /// Every name and alias, with its row.
+    pub fn all_names() -> impl Iterator<Item = (&'static Setting, Name)> {
+        TABLE.iter().flat_map(|setting| setting.names().map(move |name| (setting, name)))
+    }
+
+    /// The row that has this key in its name or alias.
+    pub fn by_key(key: &str) -> Option<(&'static Setting, Name)> {
+        Setting::all_names().find(|(_, name)| name.key == key)
     }
 }
 
@@ -61,6 +82,7 @@ macro_rules! settings {
         $(#[doc = $meaning:literal])+
         $field:ident: $type:ty {
             key: $key:literal, flag: $flag:literal, default: $default:literal
+            $(, alias: ($alias_key:literal, $alias_flag:literal))?
             $(, within: ($min:expr, $max:expr))? $(,)?
         }
     )+) => {
@@ -74,8 +96,8 @@ macro_rules! settings {
 
         /// All settings, in the order of the documentation.
         pub const TABLE: &[Setting] = &[$(Setting {
-            key: $key,
-            flag: $flag,
+            name: Name { key: $key, flag: $flag },
+            alias: settings!(@alias $($alias_key, $alias_flag)?),
             default: $default,
             unit: <$type as Value>::UNIT,
             meaning: concat!($($meaning),+),
@@ -93,6 +115,8 @@ macro_rules! settings {
             }
         }
     };
+    (@alias) => { None };
+    (@alias $key:literal, $flag:literal) => { Some(Name { key: $key, flag: $flag }) };
     (@read $type:ty, $text:expr) => { read::<$type>($text, None) };
     (@read $type:ty, $text:expr, $min:expr, $max:expr) => {
         read::<$type>($text, Some(($min, $max)))
@@ -157,22 +181,24 @@ settings! {
         within: (Duration::ZERO, Duration::from_secs(365 * 86_400)),
     }
 
-    /// Whether clients may do only what rules (ACLs) allow, on every listener. Everybody else than the
-    /// user of access.admin_file and access.super_users needs a rule then.
-    access_obey_rules: bool {
-        key: "access.obey_rules", flag: "access-obey-rules", default: "false",
+    /// Whether clients may do only what ACLs allow, on every listener. Everybody except the user of
+    /// access.admin_file and access.super_users needs an ACL then.
+    access_enforce_acls: bool {
+        key: "access.enforce_acls", flag: "access-enforce-acls", default: "false",
+        alias: ("access.obey_rules", "access-obey-rules"),
     }
 
-    /// Who may do everything, whatever the rules say, separated by semicolons, such as
+    /// Who may do everything, whatever the ACLs say, separated by semicolons, such as
     /// User:alice;User:CN=bob.
     access_super_users: Principals {
         key: "access.super_users", flag: "access-super-users", default: "",
     }
 
-    /// Whether everybody may do everything with topics, groups and so on that no rule is about. Called
+    /// Whether everybody may do everything with topics, groups and so on that no ACL covers. Called
     /// allow.everyone.if.no.acl.found in Apache Kafka.
-    access_allow_without_rules: bool {
-        key: "access.allow_without_rules", flag: "access-allow-without-rules", default: "false",
+    access_allow_without_acls: bool {
+        key: "access.allow_without_acls", flag: "access-allow-without-acls", default: "false",
+        alias: ("access.allow_without_rules", "access-allow-without-rules"),
     }
 
     /// File with the keys (JWKS) of an identity provider, whose tokens Kafka clients may show then instead of
@@ -322,7 +348,7 @@ settings! {
     /// for Oxia. Empty: the nodes keep their metadata themselves.
     metadata_url: Option<StoreUrl> { key: "metadata.url", flag: "metadata", default: "" }
 
-    /// Where the node stands: a rack, a building, a zone. The copies of a record are kept in different ones
+    /// Where the node stands: a rack, a building, a zone. The replicas of a record are kept in different ones
     /// if possible, and Kafka clients see it. Empty: nowhere in particular.
     cluster_rack: String { key: "cluster.rack", flag: "rack", default: "" }
 
@@ -344,14 +370,14 @@ settings! {
         key: "cluster.tls_ca_file", flag: "cluster-tls-ca-file", default: "",
     }
 
-    /// Memory for large requests of clients and for answers to them. Clients that take theirs slowly get
+    /// Memory for large requests of clients and for responses to them. Clients that take theirs slowly get
     /// smaller ones.
     clients_memory: ByteSize {
         key: "clients.memory", flag: "clients-memory", default: "512MiB",
         within: (ByteSize::mib(16), ByteSize::mib(1 << 20)),
     }
 
-    /// Size of one journal file. Larger files cost fewer switches and give space back later.
+    /// Size of one journal file. Larger files cost fewer switches and are reclaimed later.
     journal_file_bytes: ByteSize {
         key: "journal.file_bytes", flag: "journal-file-bytes", default: "64MiB",
         within: (ByteSize::mib(1), ByteSize::mib(16 * 1024)),
@@ -377,7 +403,7 @@ settings! {
     /// usual variables, such as AWS_ACCESS_KEY_ID. What lies there cannot be read without it.
     objects_url: OptionalUrl { key: "objects.url", flag: "objects", default: "" }
 
-    /// How long the first record of an object waits for others. Shorter answers producers of the
+    /// How long the first record of an object waits for others. Shorter acknowledges records of the
     /// OBJECT_WAL profiles sooner and makes more requests.
     objects_linger: Duration {
         key: "objects.linger", flag: "objects-linger", default: "250ms",
@@ -397,7 +423,7 @@ settings! {
         within: (ByteSize::mib(1), ByteSize::mib(1 << 24)),
     }
 
-    /// Memory for parts of objects that were read, for those who read them again.
+    /// Memory for parts of objects that were read, for later reads.
     objects_cache: ByteSize {
         key: "objects.cache", flag: "objects-cache", default: "64MiB",
         within: (ByteSize(0), ByteSize::mib(1 << 20)),
@@ -431,7 +457,7 @@ settings! {
         key: "price.transferred", flag: "price-transferred", default: "0",
     }
 
-    /// Where the bytes of a topic live and when its producer is answered, when the topic's own
+    /// Where the bytes of a topic live and when its records are acknowledged, when the topic's own
     /// configuration (thetis.profile) does not say.
     topic_profile: Profile { key: "topic.profile", flag: "topic-profile", default: "WAL_ONLY" }
 
@@ -470,9 +496,10 @@ settings! {
         within: (Duration::from_millis(1), Duration::from_secs(1_800)),
     }
 
-    /// Time between two rounds of upkeep: retention, merging objects, giving back space.
-    upkeep_interval: Duration {
-        key: "upkeep.interval", flag: "upkeep-interval", default: "30s",
+    /// Time between two rounds of maintenance: retention, compaction, merging objects, reclaiming space.
+    maintenance_interval: Duration {
+        key: "maintenance.interval", flag: "maintenance-interval", default: "30s",
+        alias: ("upkeep.interval", "upkeep-interval"),
         within: (Duration::from_millis(100), Duration::from_secs(3_600)),
     }
 
@@ -498,16 +525,18 @@ mod tests {
         let mut names = BTreeSet::new();
         for setting in TABLE {
             let shown = (setting.check)(setting.default).unwrap();
-            assert_eq!(shown, setting.default, "default of {}", setting.key);
-            assert!(setting.meaning.trim_end().ends_with('.'), "meaning of {}", setting.key);
-            assert!(names.insert(setting.env()), "two settings share {}", setting.env());
-            assert!(names.insert(setting.flag.to_owned()), "two settings share {}", setting.flag);
+            assert_eq!(shown, setting.default, "default of {}", setting.name.key);
+            assert!(setting.meaning.trim_end().ends_with('.'), "meaning of {}", setting.name.key);
+            for name in setting.names() {
+                assert!(names.insert(name.env()), "two settings share {}", name.env());
+                assert!(names.insert(name.flag.to_owned()), "two settings share {}", name.flag);
+            }
         }
     }
 
     #[test]
     fn bounds_are_checked_and_named() {
-        let setting = Setting::by_key("journal.file_bytes").unwrap();
+        let (setting, _) = Setting::by_key("journal.file_bytes").unwrap();
         let error = (setting.check)("4KiB").unwrap_err().to_string();
         assert_eq!(error, "4KiB is outside 1MiB to 16GiB");
     }

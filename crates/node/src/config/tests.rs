@@ -179,3 +179,43 @@ fn a_certificate_and_its_key_come_together() {
     let both = "text.tls_certificate_file = \"c\"\ntext.tls_key_file = \"k\"\n";
     assert!(config(both, &[], &[]).is_ok());
 }
+
+#[test]
+fn an_alias_works_as_key_variable_and_flag() {
+    let by_name = "access.enforce_acls = true\naccess.allow_without_acls = true\nmaintenance.interval = \"1s\"";
+    let expected = config(by_name, &[], &[]).unwrap().settings;
+    assert!(expected.access_enforce_acls && expected.access_allow_without_acls);
+    assert_eq!(expected.maintenance_interval, Duration::from_secs(1));
+
+    let file =
+        "access.obey_rules = true\naccess.allow_without_rules = true\nupkeep.interval = \"1s\"";
+    let env = [
+        ("THETIS_ACCESS_OBEY_RULES", "true"),
+        ("THETIS_ACCESS_ALLOW_WITHOUT_RULES", "true"),
+        ("THETIS_UPKEEP_INTERVAL", "1s"),
+    ];
+    let flags = [
+        ("access.obey_rules", "true"),
+        ("access.allow_without_rules", "true"),
+        ("upkeep.interval", "1s"),
+    ];
+    assert_eq!(config(file, &[], &[]).unwrap().settings, expected);
+    assert_eq!(config("", &env, &[]).unwrap().settings, expected);
+    assert!(unknown(&env).is_empty());
+    let by_flags = config("maintenance.interval = \"5s\"", &[], &flags).unwrap();
+    assert_eq!(by_flags.settings, expected);
+    assert_eq!(
+        origin_of(&by_flags.chosen, "maintenance.interval").to_string(),
+        "flag --upkeep-interval"
+    );
+}
+
+#[test]
+fn a_name_and_its_alias_must_agree_within_a_layer() {
+    assert!(config("access.enforce_acls = true\naccess.obey_rules = true", &[], &[]).is_ok());
+    assert_eq!(
+        messages("", &[], &[("access.enforce_acls", "true"), ("access.obey_rules", "false")]),
+        ["flag --access-obey-rules: access.enforce_acls has another value under its other name \
+          (flag --access-enforce-acls); remove one of the two"]
+    );
+}

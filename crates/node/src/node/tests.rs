@@ -141,7 +141,7 @@ async fn a_task_that_ends_or_panics_fails_the_node_with_its_name() {
         (Faulty::PanicsInMaintenance, ["faulty maintenance ended", "planted"]),
     ] {
         let data = tempfile::tempdir().unwrap();
-        let settings = settings(data.path(), &[("upkeep.interval", "100ms")]);
+        let settings = settings(data.path(), &[("maintenance.interval", "100ms")]);
         let mut node = Node::start(&settings).await.unwrap();
         node.run(service);
         let error = tokio::time::timeout(WAIT_MAX, node.failed()).await.unwrap();

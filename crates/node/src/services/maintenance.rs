@@ -50,7 +50,7 @@ impl Service for Maintenance {
             }
         }
         // Not `Service::maintain`: the journal asks for rounds between the regular ones.
-        let rounds = rounds(self.storage.clone(), self.settings.upkeep_interval, tasks.stop());
+        let rounds = rounds(self.storage.clone(), self.settings.maintenance_interval, tasks.stop());
         tasks.spawn("maintenance", rounds);
     }
 
