@@ -5,6 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use thetis_catalog::{Change, Environment};
+use thetis_committed::Committed;
 use thetis_net::memory::Memory;
 use thetis_net::{Clients, descriptors};
 use tokio::task::block_in_place;
@@ -70,10 +72,12 @@ impl Node {
         };
 
         let access = block_in_place(|| access::open(&storage, settings))?;
-        let context = Context { settings, storage: &storage, access, clients, node_tls };
+        let committed = committed(&storage);
+        let context = Context { settings, storage: &storage, access, committed, clients, node_tls };
+        // First: it registers its transactions with the filter, before another protocol reads through that.
         let kafka = kafka.open(&context)?;
-        let text = text.map(|text| text.open(&context, &kafka.broker)).transpose()?;
-        let pulsar = pulsar.open(&context, &kafka.broker)?;
+        let text = text.map(|text| text.open(&context)).transpose()?;
+        let pulsar = pulsar.open(&context)?;
         let peers = peers.open(&kafka, text.as_ref(), &pulsar);
         let broker = kafka.broker.clone();
 
@@ -150,6 +154,20 @@ impl Node {
                 .hint("what was acknowledged at level os or memory may be gone; start again")
         })
     }
+}
+
+/// The filter of transactions. It forgets what it knows of streams when they move between nodes.
+fn committed(storage: &Storage) -> Arc<Committed> {
+    let Environment { meta, clock, .. } = storage.catalog().environment().clone();
+    let committed = Arc::new(Committed::without_broker(meta, clock));
+    // Weak, because the filter reaches the catalog through Kafka's partitions.
+    let listening = Arc::downgrade(&committed);
+    storage.catalog().listen(move |change| {
+        if let (Change::Moved, Some(committed)) = (change, listening.upgrade()) {
+            committed.pulsar().streams_moved();
+        }
+    });
+    committed
 }
 
 /// The limits that all services share for their clients.

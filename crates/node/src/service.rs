@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use thetis_access::Access;
+use thetis_committed::Committed;
 use thetis_net::Clients;
 use thetis_net::tls::NodeTls;
 use thetis_types::measure::Samples;
@@ -42,6 +43,8 @@ pub(crate) struct Context<'a> {
     pub(crate) settings: &'a Settings,
     pub(crate) storage: &'a Storage,
     pub(crate) access: Arc<Access>,
+    /// The filter that hides aborted and open transactions from the readers of every protocol.
+    pub(crate) committed: Arc<Committed>,
     /// The limits on connections and their memory.
     pub(crate) clients: Clients,
     /// The certificate for connections between nodes.

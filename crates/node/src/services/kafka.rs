@@ -81,6 +81,7 @@ impl Sockets {
             listener: self.all[0].0.clone(),
             nodes: context.node_tls.clone(),
             access: Some(context.access.clone()),
+            committed: Some(context.committed.clone()),
             ..thetis_kafka::Settings::default()
         };
         kafka.groups.initial_rebalance_delay = settings.group_rebalance_delay;

@@ -104,11 +104,7 @@ impl Sockets {
         Some((host, bound.port()))
     }
 
-    pub(crate) fn open(
-        self,
-        context: &Context<'_>,
-        broker: &thetis_kafka::Broker,
-    ) -> Result<Pulsar, Error> {
+    pub(crate) fn open(self, context: &Context<'_>) -> Result<Pulsar, Error> {
         let settings = context.settings;
         let secret = settings.pulsar_token_secret_file.0.as_deref().map(TokenSecret::read);
         let server = Front::new(
@@ -126,7 +122,7 @@ impl Sockets {
                 clients: context.clients.clone(),
                 silence_max: SILENCE_MAX,
             },
-            broker.committed().clone(),
+            context.committed.clone(),
         );
         let listening = |(scheme, _, bound): &(Scheme, _, _)| {
             Listening::new(Protocol::Pulsar, scheme.prefix(), *bound)

@@ -34,11 +34,7 @@ impl Sockets {
         Ok(Some(Sockets { socket, bound, tls, token }))
     }
 
-    pub(crate) fn open(
-        self,
-        context: &Context<'_>,
-        broker: &thetis_kafka::Broker,
-    ) -> Result<Text, Error> {
+    pub(crate) fn open(self, context: &Context<'_>) -> Result<Text, Error> {
         let Sockets { socket, bound, tls, token } = self;
         let settings = thetis_text::Settings {
             address: bound.to_string(),
@@ -50,7 +46,7 @@ impl Sockets {
             tls,
             nodes: context.node_tls.clone(),
             segment_records: context.settings.text_segment_records.into(),
-            committed: Some(broker.committed().clone()),
+            committed: Some(context.committed.clone()),
             ..thetis_text::Settings::default()
         };
         let server = block_in_place(|| Front::open(context.storage.catalog().clone(), settings))
