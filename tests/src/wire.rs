@@ -1,8 +1,8 @@
-//! A small Kafka client of our own, for bytes that no ordinary client would send and answers that
+//! A small Kafka client, for bytes that no ordinary client would send and responses that
 //! ordinary clients hide: the requests the tests need, each in one fixed version.
 //!
-//! It is written apart from the product's codec, by the published protocol, and its expectations were
-//! checked against Apache Kafka. Not for speed: one request at a time, unless a test pipelines by itself.
+//! Its codec is the crate `kafka-protocol`, so it shares no mistakes with the product's.
+//! Not for speed: one request at a time, unless a test pipelines by itself.
 
 pub mod batch;
 pub mod codec;
@@ -11,6 +11,9 @@ pub mod requests;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
+
+use kafka_protocol::messages::{ApiKey, RequestHeader, ResponseHeader};
+use kafka_protocol::protocol::Request;
 
 use codec::{Reader, Writer};
 
@@ -26,17 +29,10 @@ pub mod api {
     #![expect(missing_docs, reason = "the names are the protocol's")]
     pub const PRODUCE: i16 = 0;
     pub const FETCH: i16 = 1;
-    pub const LIST_OFFSETS: i16 = 2;
     pub const METADATA: i16 = 3;
-    pub const FIND_COORDINATOR: i16 = 10;
     pub const JOIN_GROUP: i16 = 11;
-    pub const HEARTBEAT: i16 = 12;
     pub const SYNC_GROUP: i16 = 14;
     pub const API_VERSIONS: i16 = 18;
-    pub const CREATE_TOPICS: i16 = 19;
-    pub const DELETE_TOPICS: i16 = 20;
-    pub const DELETE_RECORDS: i16 = 21;
-    pub const INIT_PRODUCER_ID: i16 = 22;
 }
 
 /// The error codes that the tests expect.
@@ -109,15 +105,18 @@ impl Connection {
     /// # Errors
     /// When the peer closes, or stays silent for `ANSWER_WAIT`.
     pub fn receive(&mut self) -> std::io::Result<(i32, Reader)> {
+        let mut reader = self.receive_frame()?;
+        Ok((reader.i32(), reader))
+    }
+
+    fn receive_frame(&mut self) -> std::io::Result<Reader> {
         let mut length = [0; 4];
         self.stream.read_exact(&mut length)?;
         let length = usize::try_from(i32::from_be_bytes(length)).expect("a length is positive");
         assert!(length <= ANSWER_BYTES_MAX, "an answer of {length} bytes is absurd");
         let mut bytes = vec![0; length];
         self.stream.read_exact(&mut bytes)?;
-        let mut reader = Reader::new(bytes);
-        let correlation = reader.i32();
-        Ok((correlation, reader))
+        Ok(Reader::new(bytes))
     }
 
     /// Sends a request and receives its answer, without the correlation id and, where the version is
@@ -130,37 +129,43 @@ impl Connection {
     /// When the answer is not the one to this request.
     pub fn call(&mut self, key: i16, version: i16, body: &Writer) -> std::io::Result<Reader> {
         let sent = self.send(key, version, body)?;
-        let (received, mut reader) = self.receive()?;
-        assert_eq!(received, sent, "answers must come in the order of the requests");
-        if is_flexible(key, version) && key != api::API_VERSIONS {
-            reader.tags();
-        }
+        let mut reader = self.receive_frame()?;
+        let api = ApiKey::try_from(key).expect("only a known API is answered");
+        let header: ResponseHeader = reader.message(api.response_header_version(version));
+        assert_eq!(header.correlation_id, sent, "responses must come in the order of the requests");
         Ok(reader)
     }
+
+    /// Sends a request and decodes its response.
+    ///
+    /// # Errors
+    /// As `call`.
+    ///
+    /// # Panics
+    /// When the response is malformed, or bytes follow it.
+    pub fn request<R: Request>(
+        &mut self,
+        version: i16,
+        request: &R,
+    ) -> std::io::Result<R::Response> {
+        let mut reader = self.call(R::KEY, version, &Writer::of(request, version))?;
+        let response = reader.message(version);
+        assert!(reader.is_empty(), "bytes follow the response of API {} v{version}", R::KEY);
+        Ok(response)
+    }
 }
 
-/// A whole request as bytes, length first.
+/// A whole request as bytes, length first. The API and the version need not exist.
 #[must_use]
 pub fn frame(key: i16, version: i16, correlation: i32, body: &Writer) -> Vec<u8> {
-    let mut header = Writer::new();
-    header.i16(key).i16(version).i32(correlation).string(Some("thetis-e2e"));
-    if is_flexible(key, version) {
-        header.tags();
-    }
-    let length = header.bytes.len() + body.bytes.len();
-    let length = i32::try_from(length).expect("a request is smaller than 2 GiB");
-    let mut framed = length.to_be_bytes().to_vec();
-    framed.extend_from_slice(&header.bytes);
-    framed.extend_from_slice(&body.bytes);
-    framed
-}
-
-/// Whether a version that the tests use has compact strings and tags.
-fn is_flexible(key: i16, version: i16) -> bool {
-    match key {
-        api::API_VERSIONS => version >= 3,
-        api::METADATA => version >= 9,
-        api::FETCH => version >= 12,
-        _ => false,
-    }
+    let header = RequestHeader::default()
+        .with_request_api_key(key)
+        .with_request_api_version(version)
+        .with_correlation_id(correlation)
+        .with_client_id(Some("thetis-e2e".into()));
+    let header_version = ApiKey::try_from(key).map_or(1, |api| api.request_header_version(version));
+    let header = Writer::of(&header, header_version);
+    let mut framed = Writer::new();
+    framed.count(header.bytes.len() + body.bytes.len());
+    [&framed.bytes[..], &header.bytes, &body.bytes].concat()
 }

@@ -1,8 +1,9 @@
 //! Record batches (magic 2): built with every codec, read back only as far as the tests look.
 
-use std::io::Write as _;
-
-use super::codec::{Reader, Writer};
+use bytes::{Buf as _, Bytes, BytesMut};
+use kafka_protocol::records::{
+    self, Compression, RecordBatchDecoder, RecordBatchEncoder, RecordEncodeOptions, TimestampType,
+};
 
 /// Bytes before the records.
 pub const HEADER_BYTES: usize = 61;
@@ -12,6 +13,10 @@ const LENGTH_AT: usize = 8;
 pub const CRC_AT: usize = 17;
 /// Position of the first byte that the checksum covers.
 pub const CRC_FROM: usize = 21;
+/// Position of the last record's offset, counted from the first one's.
+const LAST_OFFSET_DELTA_AT: usize = 23;
+/// Position of the largest timestamp.
+const MAX_TIMESTAMP_AT: usize = 35;
 
 /// How the records of a batch are compressed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -35,46 +40,15 @@ impl Codec {
     pub const ALL: [Codec; 6] =
         [Codec::None, Codec::Gzip, Codec::SnappyRaw, Codec::SnappyXerial, Codec::Lz4, Codec::Zstd];
 
-    fn attribute(self) -> i16 {
+    fn compression(self) -> Compression {
         match self {
-            Codec::None => 0,
-            Codec::Gzip => 1,
-            Codec::SnappyRaw | Codec::SnappyXerial => 2,
-            Codec::Lz4 => 3,
-            Codec::Zstd => 4,
+            Codec::None => Compression::None,
+            Codec::Gzip => Compression::Gzip,
+            Codec::SnappyRaw | Codec::SnappyXerial => Compression::Snappy,
+            Codec::Lz4 => Compression::Lz4,
+            Codec::Zstd => Compression::Zstd,
         }
     }
-
-    fn compress(self, plain: Vec<u8>) -> Vec<u8> {
-        let in_memory = "writing to memory cannot fail";
-        match self {
-            Codec::None => plain,
-            Codec::Gzip => {
-                let mut encoder = flate2::write::GzEncoder::new(Vec::new(), Default::default());
-                encoder.write_all(&plain).expect(in_memory);
-                encoder.finish().expect(in_memory)
-            }
-            Codec::SnappyRaw => raw_snappy(&plain),
-            Codec::SnappyXerial => {
-                let mut out = Writer::new();
-                out.raw(b"\x82SNAPPY\0").i32(1).i32(1);
-                for block in plain.chunks(32 * 1024) {
-                    out.blob(&raw_snappy(block));
-                }
-                out.bytes
-            }
-            Codec::Lz4 => {
-                let mut encoder = lz4_flex::frame::FrameEncoder::new(Vec::new());
-                encoder.write_all(&plain).expect(in_memory);
-                encoder.finish().expect(in_memory)
-            }
-            Codec::Zstd => zstd::encode_all(plain.as_slice(), 3).expect(in_memory),
-        }
-    }
-}
-
-fn raw_snappy(plain: &[u8]) -> Vec<u8> {
-    snap::raw::Encoder::new().compress_vec(plain).expect("a test's block is small")
 }
 
 /// A record to be sent or one that was read.
@@ -131,39 +105,45 @@ impl Producer {
 /// Without records.
 #[must_use]
 pub fn encode(records: &[Record], codec: Codec, producer: Producer) -> Vec<u8> {
-    let base_timestamp = records.first().expect("a batch has records").timestamp;
-    let max_timestamp = records.iter().map(|record| record.timestamp).max();
-    let max_timestamp = max_timestamp.expect("a batch has records");
-    let mut plain = Writer::new();
-    for (index, record) in (0_i64..).zip(records) {
-        let mut body = Writer::new();
-        body.i8(0).varint(record.timestamp - base_timestamp).varint(index);
-        body.varint_blob(record.key.as_deref()).varint_blob(record.value.as_deref()).varint(0);
-        plain.varint_blob(Some(&body.bytes));
-    }
-    let count = i32::try_from(records.len()).expect("a test's batch is small");
-    let mut covered = Writer::new();
-    covered.i16(codec.attribute()).i32(count - 1).i64(base_timestamp).i64(max_timestamp);
-    covered.i64(producer.id).i16(producer.epoch).i32(producer.sequence).i32(count);
-    covered.raw(&codec.compress(plain.bytes));
-    seal(&covered.bytes)
+    assert!(!records.is_empty(), "a batch has records");
+    let convert = |(index, record): (i32, &Record)| records::Record {
+        transactional: false,
+        control: false,
+        delete_horizon: false,
+        partition_leader_epoch: records::NO_PARTITION_LEADER_EPOCH,
+        producer_id: producer.id,
+        producer_epoch: producer.epoch,
+        timestamp_type: TimestampType::Creation,
+        offset: index.into(),
+        // The encoder begins a new batch where sequence numbers and offsets part.
+        sequence: producer.sequence.wrapping_add(index),
+        timestamp: record.timestamp,
+        key: record.key.as_deref().map(Bytes::copy_from_slice),
+        value: record.value.as_deref().map(Bytes::copy_from_slice),
+        headers: Default::default(),
+    };
+    let records: Vec<records::Record> = (0..).zip(records).map(convert).collect();
+    let options = RecordEncodeOptions { version: 2, compression: codec.compression() };
+    // The crate writes Snappy only in blocks.
+    let raw_snappy = |plain: &mut BytesMut, batch: &mut Vec<u8>, _| {
+        batch.extend(snap::raw::Encoder::new().compress_vec(plain)?);
+        Ok(())
+    };
+    let compressor = (codec == Codec::SnappyRaw).then_some(raw_snappy);
+    let mut batch = Vec::new();
+    RecordBatchEncoder::encode_with_custom_compression(&mut batch, &records, &options, compressor)
+        .expect("the records fit a batch");
+    batch
 }
 
 /// `batch` with another largest timestamp in its header, as some producers send it.
 #[must_use]
 pub fn with_max_timestamp(batch: &[u8], max_timestamp: i64) -> Vec<u8> {
-    const MAX_TIMESTAMP_AT: usize = 35 - CRC_FROM;
-    let mut covered = batch[CRC_FROM..].to_vec();
-    covered[MAX_TIMESTAMP_AT..MAX_TIMESTAMP_AT + 8].copy_from_slice(&max_timestamp.to_be_bytes());
-    seal(&covered)
-}
-
-/// Puts base offset, length, epoch, magic and checksum before what the checksum covers.
-fn seal(covered: &[u8]) -> Vec<u8> {
-    let mut batch = Writer::new();
-    batch.i64(0).count(covered.len() + CRC_FROM - 12).i32(-1).i8(2);
-    batch.raw(&crc32c::crc32c(covered).to_be_bytes()).raw(covered);
-    batch.bytes
+    let mut batch = batch.to_vec();
+    batch[MAX_TIMESTAMP_AT..][..size_of::<i64>()].copy_from_slice(&max_timestamp.to_be_bytes());
+    let crc = crc32c::crc32c(&batch[CRC_FROM..]);
+    batch[CRC_AT..CRC_FROM].copy_from_slice(&crc.to_be_bytes());
+    batch
 }
 
 /// What the header of a batch says, and its bytes.
@@ -188,31 +168,20 @@ impl Batch {
         self.base_offset + self.offsets
     }
 
-    /// The records of an uncompressed batch, with their offsets.
+    /// The records, with their offsets.
     ///
     /// # Panics
-    /// When it is compressed or malformed.
+    /// When it is malformed.
     #[must_use]
     pub fn records(&self) -> Vec<(i64, Record)> {
-        let mut reader = Reader::new(self.bytes.clone());
-        reader.raw(CRC_FROM);
-        assert_eq!(reader.i16() & 7, 0, "only uncompressed batches are read");
-        reader.i32();
-        let base_timestamp = reader.i64();
-        reader.raw(HEADER_BYTES - CRC_FROM - 14);
-        let mut records = Vec::new();
-        for _ in 0..self.count {
-            reader.varint();
-            reader.i8();
-            let timestamp = base_timestamp + reader.varint();
-            let offset = self.base_offset + reader.varint();
-            let record =
-                Record { timestamp, key: reader.varint_blob(), value: reader.varint_blob() };
-            assert_eq!(reader.varint(), 0, "the tests send no headers");
-            records.push((offset, record));
-        }
-        assert!(reader.is_empty(), "bytes follow the last record of {self:?}");
-        records
+        let decoded = RecordBatchDecoder::decode(&mut &self.bytes[..]);
+        let convert = |record: records::Record| {
+            assert!(record.headers.is_empty(), "the tests send no headers");
+            let key = record.key.map(Vec::from);
+            let value = record.value.map(Vec::from);
+            (record.offset, Record { timestamp: record.timestamp, key, value })
+        };
+        decoded.expect("the batch is well formed").records.into_iter().map(convert).collect()
     }
 }
 
@@ -234,19 +203,17 @@ pub fn decode(mut bytes: &[u8]) -> Vec<Batch> {
 }
 
 fn read_header(bytes: &[u8]) -> Batch {
-    let mut reader = Reader::new(bytes.to_vec());
-    let base_offset = reader.i64();
-    reader.raw(8);
-    assert_eq!(reader.i8(), 2, "magic of the batch at offset {base_offset}");
-    let crc = reader.i32().cast_unsigned();
-    let covered = &bytes[CRC_FROM..];
-    assert_eq!(crc, crc32c::crc32c(covered), "checksum of the batch at offset {base_offset}");
-    reader.i16();
-    let last_delta = reader.i32();
-    reader.raw(16);
-    let producer = Producer { id: reader.i64(), epoch: reader.i16(), sequence: reader.i32() };
-    let count = i64::from(reader.i32());
-    let offsets = i64::from(last_delta) + 1;
+    let headers = RecordBatchDecoder::decode_batch_info(&mut &bytes[..]);
+    let header = headers.expect("a batch has its checksum").pop().expect("a batch has magic 2");
+    let base_offset = header.min_offset;
+    let producer = Producer {
+        id: header.producer_id,
+        epoch: header.producer_epoch,
+        sequence: header.base_sequence,
+    };
+    let count = i64::from(header.record_count);
+    // The decoder drops this field.
+    let offsets = i64::from((&bytes[LAST_OFFSET_DELTA_AT..]).get_i32()) + 1;
     assert!(count <= offsets, "record count at offset {base_offset}");
     Batch { base_offset, count, offsets, producer, bytes: bytes.to_vec() }
 }
@@ -259,15 +226,16 @@ mod tests {
     fn a_batch_comes_back() {
         let records = [Record::new(100, b"a"), Record::new(50, b""), Record::new(200, b"ccc")];
         let producer = Producer { id: 7, epoch: 1, sequence: 9 };
-        let mut bytes = encode(&records, Codec::None, producer);
-        let whole = bytes.clone();
-        bytes.extend_from_slice(&whole[..30]);
-        let batches = decode(&bytes);
-        assert_eq!(batches.len(), 1);
-        assert_eq!(batches[0].producer, producer);
-        assert_eq!(batches[0].end_offset(), 3);
-        let read: Vec<Record> = batches[0].records().into_iter().map(|(_, read)| read).collect();
-        assert_eq!(read, records);
+        for codec in Codec::ALL {
+            let mut bytes = encode(&records, codec, producer);
+            bytes.extend_from_within(..30);
+            let batches = decode(&bytes);
+            assert_eq!(batches.len(), 1);
+            assert_eq!(batches[0].producer, producer);
+            assert_eq!(batches[0].end_offset(), 3);
+            let read: Vec<Record> = batches[0].records().into_iter().map(|(_, it)| it).collect();
+            assert_eq!(read, records);
+        }
     }
 
     #[test]

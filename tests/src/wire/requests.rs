@@ -1,6 +1,26 @@
-//! The requests that the tests send, each in one fixed version, and what the tests read of the answers.
+//! The requests that the tests send, each in one fixed version, and what the tests read of the responses.
 
 use std::time::Duration;
+
+use bytes::Bytes;
+use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kafka_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::fetch_response::PartitionData;
+use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
+use kafka_protocol::messages::{
+    ApiVersionsRequest, CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest,
+    FetchRequest, FetchResponse, FindCoordinatorRequest, HeartbeatRequest, InitProducerIdRequest,
+    JoinGroupRequest, JoinGroupResponse, ListOffsetsRequest, MetadataRequest, ProduceRequest,
+    ProduceResponse, SyncGroupRequest, SyncGroupResponse,
+};
+use kafka_protocol::protocol::{Message as _, StrBytes};
 
 use super::batch::{self, Batch};
 use super::codec::{Reader, Writer};
@@ -13,6 +33,22 @@ const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 /// Milliseconds that a broker may take for an administrative act or for acks=-1.
 const BROKER_TIMEOUT_MS: i32 = 30_000;
+
+/// The version of `produce_body` and `read_produced`.
+const PRODUCE_VERSION: i16 = 7;
+/// The version of `fetch_body` and `read_fetched`.
+const FETCH_VERSION: i16 = 11;
+
+/// A string, a topic's name or a group's id of a request.
+fn name<T: From<StrBytes>>(text: &str) -> T {
+    StrBytes::from_string(text.to_owned()).into()
+}
+
+/// What a response says about the one topic or partition that was asked for.
+fn only<T>(mut items: Vec<T>) -> T {
+    assert_eq!(items.len(), 1, "the response has one item for each of the request");
+    items.remove(0)
+}
 
 /// Asks until the answer is something.
 ///
@@ -61,7 +97,7 @@ pub struct FetchLimits {
     pub wait_ms: i32,
     /// Bytes to wait for.
     pub bytes_min: i32,
-    /// Bytes of the whole answer.
+    /// Bytes of the whole response.
     pub bytes_max: i32,
     /// Bytes for each partition.
     pub partition_bytes_max: i32,
@@ -109,19 +145,19 @@ pub struct Joined {
 }
 
 impl Connection {
-    /// ApiVersions in any version, also in ones that do not exist: the rest of the answer.
+    /// ApiVersions in any version, also in ones that do not exist: the rest of the response.
     ///
     /// # Errors
     /// As `call`.
     pub fn api_versions(&mut self, version: i16) -> std::io::Result<Reader> {
-        let mut body = Writer::new();
-        if version >= 3 {
-            body.compact_string("thetis-e2e").compact_string("1");
-            if version >= 5 {
-                // Any cluster and any node.
-                body.i8(0).i32(-1);
-            }
-            body.tags();
+        let request = ApiVersionsRequest::default()
+            .with_client_software_name(name("thetis-e2e"))
+            .with_client_software_version(name("1"));
+        let mut body = Writer::of(&request, version.min(ApiVersionsRequest::VERSIONS.max));
+        if version > ApiVersionsRequest::VERSIONS.max {
+            // Version 5 is newer than the crate. Before the tags it has a null cluster and node -1.
+            let tags = body.bytes.len() - 1;
+            body.bytes.splice(tags..tags, [0, 0xff, 0xff, 0xff, 0xff]);
         }
         self.call(api::API_VERSIONS, version, &body)
     }
@@ -133,22 +169,23 @@ impl Connection {
     /// # Panics
     /// When it cannot be created.
     pub fn create_topic(&mut self, topic: &str, partitions: i32, configs: &[(&str, &str)]) {
-        let mut body = Writer::new();
-        body.count(1).string(Some(topic)).i32(partitions).i16(1).count(0);
         let chosen = configs.iter().any(|(name, _)| *name == "retention.ms");
         let forever = [("retention.ms", "-1")];
         let configs = [if chosen { &[][..] } else { &forever }, configs].concat();
-        body.count(configs.len());
-        for (name, value) in configs {
-            body.string(Some(name)).string(Some(value));
-        }
-        body.i32(BROKER_TIMEOUT_MS).bool(false);
-        let mut answer = self.call(api::CREATE_TOPICS, 2, &body).expect("CreateTopics is answered");
-        answer.i32();
-        assert_eq!(answer.count(), 1);
-        answer.string();
-        let (failure, message) = (answer.i16(), answer.string());
-        assert_eq!(failure, code::NONE, "{topic} could not be created: {message:?}");
+        let config = |(key, value): (&str, &str)| {
+            CreatableTopicConfig::default().with_name(name(key)).with_value(Some(name(value)))
+        };
+        let wanted = CreatableTopic::default()
+            .with_name(name(topic))
+            .with_num_partitions(partitions)
+            .with_replication_factor(1)
+            .with_configs(configs.into_iter().map(config).collect());
+        let request = CreateTopicsRequest::default()
+            .with_topics(vec![wanted])
+            .with_timeout_ms(BROKER_TIMEOUT_MS);
+        let created = only(self.request(2, &request).expect("CreateTopics is answered").topics);
+        let message = created.error_message;
+        assert_eq!(created.error_code, code::NONE, "{topic} could not be created: {message:?}");
         for partition in 0..partitions {
             eventually("a new partition has a leader", || {
                 let listed = self.list_offset(topic, partition, LATEST);
@@ -162,38 +199,25 @@ impl Connection {
     /// # Panics
     /// When it cannot be deleted.
     pub fn delete_topic(&mut self, topic: &str) {
-        let mut body = Writer::new();
-        body.count(1).string(Some(topic)).i32(BROKER_TIMEOUT_MS);
-        let mut answer = self.call(api::DELETE_TOPICS, 1, &body).expect("DeleteTopics is answered");
-        answer.i32();
-        answer.count();
-        answer.string();
-        assert_eq!(answer.i16(), code::NONE, "{topic} could not be deleted");
+        let request = DeleteTopicsRequest::default()
+            .with_topic_names(vec![name(topic)])
+            .with_timeout_ms(BROKER_TIMEOUT_MS);
+        let deleted = only(self.request(1, &request).expect("DeleteTopics is answered").responses);
+        assert_eq!(deleted.error_code, code::NONE, "{topic} could not be deleted");
     }
 
     /// The id of a topic, or `None` when there is no such topic.
     ///
     /// # Panics
-    /// When there is no answer.
+    /// When there is no response.
     pub fn topic_id(&mut self, topic: &str) -> Option<[u8; 16]> {
-        let mut body = Writer::new();
-        body.compact_count(1).raw(&[0; 16]).compact_string(topic).tags();
-        body.bool(false).bool(false).tags();
-        let mut answer = self.call(api::METADATA, 12, &body).expect("Metadata is answered");
-        answer.i32();
-        for _ in 0..answer.compact_count() {
-            answer.i32();
-            answer.compact_string();
-            answer.i32();
-            answer.compact_string();
-            answer.tags();
-        }
-        answer.compact_string();
-        answer.i32();
-        assert_eq!(answer.compact_count(), 1);
-        let failure = answer.i16();
-        assert_eq!(answer.compact_string(), topic);
-        (failure == code::NONE).then(|| answer.uuid())
+        let wanted = MetadataRequestTopic::default().with_name(Some(name(topic)));
+        let request = MetadataRequest::default()
+            .with_topics(Some(vec![wanted]))
+            .with_allow_auto_topic_creation(false);
+        let found = only(self.request(12, &request).expect("Metadata is answered").topics);
+        assert_eq!(found.name, Some(name(topic)));
+        (found.error_code == code::NONE).then(|| found.topic_id.into_bytes())
     }
 
     /// Produce with acks=-1; asks again while the partition has no leader, as clients do.
@@ -208,7 +232,7 @@ impl Connection {
     ) -> std::io::Result<Produced> {
         let body = produce_body(topic, partition, -1, batch);
         eventually("the partition has a leader", || {
-            let produced = self.call(api::PRODUCE, 7, &body).map(read_produced);
+            let produced = self.call(api::PRODUCE, PRODUCE_VERSION, &body).map(read_produced);
             let leaderless =
                 produced.as_ref().is_ok_and(|one| one.code == code::NOT_LEADER_OR_FOLLOWER);
             (!leaderless).then_some(produced)
@@ -225,14 +249,15 @@ impl Connection {
         wanted: &[(i32, i64)],
         limits: FetchLimits,
     ) -> std::io::Result<Vec<Fetched>> {
-        let mut answer = self.call(api::FETCH, 11, &fetch_body(topic, wanted, limits))?;
-        Ok(read_fetched(&mut answer))
+        let mut response =
+            self.call(api::FETCH, FETCH_VERSION, &fetch_body(topic, wanted, limits))?;
+        Ok(read_fetched(&mut response))
     }
 
     /// Fetch of one partition, at once; asks again while the partition has no leader.
     ///
     /// # Panics
-    /// When there is no answer.
+    /// When there is no response.
     pub fn fetch_now(&mut self, topic: &str, partition: i32, offset: i64) -> Fetched {
         eventually("the partition has a leader", || {
             let fetched = self.fetch(topic, &[(partition, offset)], FetchLimits::NOW);
@@ -241,33 +266,31 @@ impl Connection {
         })
     }
 
-    /// Fetch v13 of partition 0 of a topic named by id: the error code, or that of the whole answer.
+    /// Fetch v13 of partition 0 of a topic named by id: the error code, or that of the whole response.
     ///
     /// # Panics
-    /// When there is no answer.
+    /// When there is no response.
     pub fn fetch_code_by_id(&mut self, id: [u8; 16], offset: i64) -> i16 {
-        let mut body = Writer::new();
-        body.i32(-1).i32(0).i32(0).i32(1 << 20).i8(0).i32(0).i32(-1).compact_count(1).raw(&id);
-        body.compact_count(1).i32(0).i32(-1).i64(offset).i32(-1).i64(-1).i32(1 << 20).tags();
-        body.tags().compact_count(0).compact_string("").tags();
-        let mut answer = self.call(api::FETCH, 13, &body).expect("Fetch is answered");
-        answer.i32();
-        let whole = answer.i16();
-        answer.i32();
-        if whole != code::NONE || answer.compact_count() == 0 {
-            return whole;
+        let partition =
+            FetchPartition::default().with_fetch_offset(offset).with_partition_max_bytes(1 << 20);
+        let topic = FetchTopic::default()
+            .with_topic_id(id.to_vec().try_into().expect("an id has 16 bytes"))
+            .with_partitions(vec![partition]);
+        let request = FetchRequest::default().with_max_bytes(1 << 20).with_topics(vec![topic]);
+        let response = self.request(13, &request).expect("Fetch is answered");
+        if response.error_code != code::NONE || response.responses.is_empty() {
+            return response.error_code;
         }
-        assert_eq!(answer.uuid(), id);
-        assert_eq!(answer.compact_count(), 1);
-        answer.i32();
-        answer.i16()
+        let topic = only(response.responses);
+        assert_eq!(topic.topic_id.into_bytes(), id);
+        only(topic.partitions).error_code
     }
 
     /// ListOffsets v4 of one partition: by time, or `LATEST` or `EARLIEST`; asks again while the
     /// partition has no leader.
     ///
     /// # Panics
-    /// When there is no answer.
+    /// When there is no response.
     pub fn list_offset(&mut self, topic: &str, partition: i32, timestamp: i64) -> Listed {
         eventually("the partition has a leader", || {
             let listed = self.list_offset_once(topic, partition, timestamp);
@@ -276,34 +299,35 @@ impl Connection {
     }
 
     fn list_offset_once(&mut self, topic: &str, partition: i32, timestamp: i64) -> Listed {
-        let mut body = Writer::new();
-        body.i32(-1).i8(0).count(1).string(Some(topic)).count(1);
-        body.i32(partition).i32(-1).i64(timestamp);
-        let mut answer = self.call(api::LIST_OFFSETS, 4, &body).expect("ListOffsets is answered");
-        answer.i32();
-        assert_eq!(answer.count(), 1);
-        answer.string();
-        assert_eq!(answer.count(), 1);
-        assert_eq!(answer.i32(), partition);
-        Listed { code: answer.i16(), timestamp: answer.i64(), offset: answer.i64() }
+        let wanted = ListOffsetsPartition::default()
+            .with_partition_index(partition)
+            .with_timestamp(timestamp);
+        let topic =
+            ListOffsetsTopic::default().with_name(name(topic)).with_partitions(vec![wanted]);
+        let consumer = (-1).into();
+        let request =
+            ListOffsetsRequest::default().with_replica_id(consumer).with_topics(vec![topic]);
+        let response = self.request(4, &request).expect("ListOffsets is answered");
+        let found = only(only(response.topics).partitions);
+        assert_eq!(found.partition_index, partition);
+        Listed { code: found.error_code, timestamp: found.timestamp, offset: found.offset }
     }
 
     /// DeleteRecords of one partition below `offset`: the new start and the error code.
     ///
     /// # Panics
-    /// When there is no answer.
+    /// When there is no response.
     pub fn delete_records(&mut self, topic: &str, partition: i32, offset: i64) -> (i64, i16) {
-        let mut body = Writer::new();
-        body.count(1).string(Some(topic)).count(1).i32(partition).i64(offset);
-        body.i32(BROKER_TIMEOUT_MS);
-        let answer = self.call(api::DELETE_RECORDS, 1, &body);
-        let mut answer = answer.expect("DeleteRecords is answered");
-        answer.i32();
-        answer.count();
-        answer.string();
-        answer.count();
-        answer.i32();
-        (answer.i64(), answer.i16())
+        let wanted =
+            DeleteRecordsPartition::default().with_partition_index(partition).with_offset(offset);
+        let topic =
+            DeleteRecordsTopic::default().with_name(name(topic)).with_partitions(vec![wanted]);
+        let request = DeleteRecordsRequest::default()
+            .with_topics(vec![topic])
+            .with_timeout_ms(BROKER_TIMEOUT_MS);
+        let response = self.request(1, &request).expect("DeleteRecords is answered");
+        let trimmed = only(only(response.topics).partitions);
+        (trimmed.low_watermark, trimmed.error_code)
     }
 
     /// InitProducerId without transactions: id and epoch.
@@ -311,13 +335,13 @@ impl Connection {
     /// # Errors
     /// As `call`.
     pub fn init_producer(&mut self) -> std::io::Result<(i64, i16)> {
-        let mut body = Writer::new();
-        body.string(None).i32(BROKER_TIMEOUT_MS);
+        let request = InitProducerIdRequest::default()
+            .with_transactional_id(None)
+            .with_transaction_timeout_ms(BROKER_TIMEOUT_MS);
         for _ in 0..ASK_AGAIN {
-            let mut answer = self.call(api::INIT_PRODUCER_ID, 1, &body)?;
-            answer.i32();
-            match answer.i16() {
-                code::NONE => return Ok((answer.i64(), answer.i16())),
+            let response = self.request(1, &request)?;
+            match response.error_code {
+                code::NONE => return Ok((response.producer_id.0, response.producer_epoch)),
                 code::COORDINATOR_LOAD_IN_PROGRESS | code::COORDINATOR_NOT_AVAILABLE => {
                     std::thread::sleep(ASK_AGAIN_AFTER);
                 }
@@ -332,15 +356,14 @@ impl Connection {
     /// # Panics
     /// When it never is.
     pub fn find_coordinator(&mut self, group: &str) {
-        let mut body = Writer::new();
-        body.string(Some(group));
+        let request = FindCoordinatorRequest::default().with_key(name(group));
         eventually("the group has a coordinator", || {
-            let answer = self.call(api::FIND_COORDINATOR, 0, &body);
-            (answer.expect("FindCoordinator is answered").i16() == code::NONE).then_some(())
+            let response = self.request(0, &request).expect("FindCoordinator is answered");
+            (response.error_code == code::NONE).then_some(())
         });
     }
 
-    /// JoinGroup v0, which has no rebalance timeout: sends it only, since the answer may have to wait
+    /// JoinGroup v0, which has no rebalance timeout: sends it only, since the response may have to wait
     /// for other members.
     ///
     /// # Errors
@@ -351,29 +374,33 @@ impl Connection {
         member: &str,
         session_ms: i32,
     ) -> std::io::Result<i32> {
-        let mut body = Writer::new();
-        body.string(Some(group)).i32(session_ms).string(Some(member)).string(Some("consumer"));
-        body.count(1).string(Some("range")).blob(SUBSCRIPTION);
-        self.send(api::JOIN_GROUP, 0, &body)
+        let range = JoinGroupRequestProtocol::default()
+            .with_name(name("range"))
+            .with_metadata(Bytes::from_static(SUBSCRIPTION));
+        let request = JoinGroupRequest::default()
+            .with_group_id(name(group))
+            .with_session_timeout_ms(session_ms)
+            .with_member_id(name(member))
+            .with_protocol_type(name("consumer"))
+            .with_protocols(vec![range]);
+        self.send(api::JOIN_GROUP, 0, &Writer::of(&request, 0))
     }
 
-    /// The answer to `send_join_v0`.
+    /// The response to `send_join_v0`.
     ///
     /// # Panics
     /// When there is none.
     pub fn receive_join_v0(&mut self) -> Joined {
-        let (_, mut answer) = self.receive().expect("JoinGroup is answered");
-        let failure = answer.i16();
-        let generation = answer.i32();
-        answer.string();
-        let leader = answer.string().unwrap_or_default();
-        let member = answer.string().unwrap_or_default();
-        let mut members = Vec::new();
-        for _ in 0..answer.count() {
-            members.push(answer.string().expect("a member has a name"));
-            assert_eq!(answer.blob(), SUBSCRIPTION);
+        let response: JoinGroupResponse =
+            self.receive().expect("JoinGroup is answered").1.message(0);
+        assert!(response.members.iter().all(|member| member.metadata == SUBSCRIPTION));
+        Joined {
+            code: response.error_code,
+            generation: response.generation_id,
+            leader: response.leader.to_string(),
+            member: response.member_id.to_string(),
+            members: response.members.iter().map(|member| member.member_id.to_string()).collect(),
         }
-        Joined { code: failure, generation, leader, member, members }
     }
 
     /// SyncGroup v0: sends it only.
@@ -386,94 +413,100 @@ impl Connection {
         joined: &Joined,
         assignments: &[(&str, &[u8])],
     ) -> std::io::Result<i32> {
-        let mut body = Writer::new();
-        body.string(Some(group)).i32(joined.generation).string(Some(&joined.member));
-        body.count(assignments.len());
-        for (member, assignment) in assignments {
-            body.string(Some(member)).blob(assignment);
-        }
-        self.send(api::SYNC_GROUP, 0, &body)
+        let assignment = |(member, assignment): &(&str, &[u8])| {
+            SyncGroupRequestAssignment::default()
+                .with_member_id(name(member))
+                .with_assignment(Bytes::copy_from_slice(assignment))
+        };
+        let request = SyncGroupRequest::default()
+            .with_group_id(name(group))
+            .with_generation_id(joined.generation)
+            .with_member_id(name(&joined.member))
+            .with_assignments(assignments.iter().map(assignment).collect());
+        self.send(api::SYNC_GROUP, 0, &Writer::of(&request, 0))
     }
 
-    /// The answer to `send_sync_v0`: error code and assignment.
+    /// The response to `send_sync_v0`: error code and assignment.
     ///
     /// # Panics
     /// When there is none.
     pub fn receive_sync_v0(&mut self) -> (i16, Vec<u8>) {
-        let (_, mut answer) = self.receive().expect("SyncGroup is answered");
-        (answer.i16(), answer.blob())
+        let response: SyncGroupResponse =
+            self.receive().expect("SyncGroup is answered").1.message(0);
+        (response.error_code, response.assignment.into())
     }
 
     /// Heartbeat v0: the error code.
     ///
     /// # Panics
-    /// When there is no answer.
+    /// When there is no response.
     pub fn heartbeat(&mut self, group: &str, joined: &Joined) -> i16 {
-        let mut body = Writer::new();
-        body.string(Some(group)).i32(joined.generation).string(Some(&joined.member));
-        self.call(api::HEARTBEAT, 0, &body).expect("Heartbeat is answered").i16()
+        let request = HeartbeatRequest::default()
+            .with_group_id(name(group))
+            .with_generation_id(joined.generation)
+            .with_member_id(name(&joined.member));
+        self.request(0, &request).expect("Heartbeat is answered").error_code
     }
 }
 
 /// The body of Produce v7 for one partition.
 #[must_use]
 pub fn produce_body(topic: &str, partition: i32, acks: i16, batch: &[u8]) -> Writer {
-    let mut body = Writer::new();
-    body.string(None).i16(acks).i32(BROKER_TIMEOUT_MS).count(1).string(Some(topic));
-    body.count(1).i32(partition).blob(batch);
-    body
+    let partition = PartitionProduceData::default()
+        .with_index(partition)
+        .with_records(Some(Bytes::copy_from_slice(batch)));
+    let topic =
+        TopicProduceData::default().with_name(name(topic)).with_partition_data(vec![partition]);
+    let request = ProduceRequest::default()
+        .with_acks(acks)
+        .with_timeout_ms(BROKER_TIMEOUT_MS)
+        .with_topic_data(vec![topic]);
+    Writer::of(&request, PRODUCE_VERSION)
 }
 
-/// Reads the answer to Produce v7 for one partition.
+/// Reads the response to Produce v7 for one partition.
 ///
 /// # Panics
 /// When it is malformed.
 #[must_use]
-pub fn read_produced(mut answer: Reader) -> Produced {
-    assert_eq!(answer.count(), 1);
-    answer.string();
-    assert_eq!(answer.count(), 1);
-    answer.i32();
-    Produced { code: answer.i16(), base_offset: answer.i64() }
+pub fn read_produced(mut response: Reader) -> Produced {
+    let response: ProduceResponse = response.message(PRODUCE_VERSION);
+    let partition = only(only(response.responses).partition_responses);
+    Produced { code: partition.error_code, base_offset: partition.base_offset }
 }
 
 /// The body of Fetch v11, without a session.
 #[must_use]
 pub fn fetch_body(topic: &str, wanted: &[(i32, i64)], limits: FetchLimits) -> Writer {
-    let mut body = Writer::new();
-    body.i32(-1).i32(limits.wait_ms).i32(limits.bytes_min).i32(limits.bytes_max).i8(0);
-    body.i32(0).i32(-1).count(1).string(Some(topic)).count(wanted.len());
-    for (partition, offset) in wanted {
-        body.i32(*partition).i32(-1).i64(*offset).i64(-1).i32(limits.partition_bytes_max);
-    }
-    body.count(0).string(Some(""));
-    body
+    let partition = |&(partition, offset): &(i32, i64)| {
+        FetchPartition::default()
+            .with_partition(partition)
+            .with_fetch_offset(offset)
+            .with_partition_max_bytes(limits.partition_bytes_max)
+    };
+    let partitions = wanted.iter().map(partition).collect();
+    let topic = FetchTopic::default().with_topic(name(topic)).with_partitions(partitions);
+    let request = FetchRequest::default()
+        .with_max_wait_ms(limits.wait_ms)
+        .with_min_bytes(limits.bytes_min)
+        .with_max_bytes(limits.bytes_max)
+        .with_topics(vec![topic]);
+    Writer::of(&request, FETCH_VERSION)
 }
 
-/// Reads the answer to Fetch v11 for one topic.
+/// Reads the response to Fetch v11 for one topic.
 ///
 /// # Panics
 /// When it is malformed.
 #[must_use]
-pub fn read_fetched(answer: &mut Reader) -> Vec<Fetched> {
-    answer.i32();
-    assert_eq!(answer.i16(), code::NONE, "Fetch as a whole");
-    answer.i32();
-    assert_eq!(answer.count(), 1);
-    answer.string();
-    let mut partitions = Vec::new();
-    for _ in 0..answer.count() {
-        answer.i32();
-        let failure = answer.i16();
-        let high_watermark = answer.i64();
-        answer.i64();
-        let log_start = answer.i64();
-        for _ in 0..answer.count() {
-            answer.raw(16);
-        }
-        answer.i32();
-        let batches = batch::decode(&answer.blob());
-        partitions.push(Fetched { code: failure, high_watermark, log_start, batches });
-    }
-    partitions
+pub fn read_fetched(response: &mut Reader) -> Vec<Fetched> {
+    let response: FetchResponse = response.message(FETCH_VERSION);
+    assert_eq!(response.error_code, code::NONE, "Fetch as a whole");
+    let fetched = |partition: PartitionData| Fetched {
+        code: partition.error_code,
+        high_watermark: partition.high_watermark,
+        log_start: partition.log_start_offset,
+        batches: batch::decode(&partition.records.unwrap_or_default()),
+    };
+    only(response.responses).partitions.into_iter().map(fetched).collect()
 }
