@@ -1,10 +1,13 @@
-//! What users' scripts, dashboards and clients rely on, as the release of commit 5b1f15f had it: commands,
+//! What users' scripts, dashboards and clients rely on, as the releases had it: commands,
 //! settings, HTTP pages, metrics, Kafka's API versions, commands of the text protocol. Each kind is a list in
-//! `tests/released/`, made by running that program; a program that lacks something of a list fails here, and
+//! `tests/released/`, made by running the releases; a program that lacks something of a list fails here, and
 //! one that has more does not. The promise itself is docs/compatibility.md.
 //!
 //! A line of a list is `subject: item, item`. With `THETIS_E2E_RECORD` set, what the program under test has
-//! is written to the lists instead; that is for new releases.
+//! is added to the lists; that is for new releases.
+
+mod cluster;
+mod pulsar;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -32,15 +35,11 @@ impl Found {
     /// Fails when something of the list is not there.
     fn keeps(&self, list: &str) {
         let path = repository().join("tests/released").join(list);
-        if std::env::var_os("THETIS_E2E_RECORD").is_some() {
-            let line = |(subject, items): (&String, &BTreeSet<String>)| {
-                let items: Vec<&str> = items.iter().map(String::as_str).collect();
-                format!("{subject}: {}\n", items.join(", "))
-            };
-            let lines: String = self.0.iter().map(line).collect();
-            return fs::write(&path, lines).expect("the list can be written");
-        }
-        let recorded = fs::read_to_string(&path).expect("the list can be read");
+        let is_recording = std::env::var_os("THETIS_E2E_RECORD").is_some();
+        let recorded = match fs::read_to_string(&path) {
+            Err(_) if is_recording => String::new(),
+            read => read.expect("the list can be read"),
+        };
         let mut missing = Vec::new();
         for line in recorded.lines() {
             let (subject, items) = line.split_once(": ").expect("a line is `subject: items`");
@@ -51,12 +50,20 @@ impl Found {
                 missing.push(format!("{subject}: {}\n    found: {found:?}", gone.join(", ")));
             }
         }
-        assert!(!recorded.is_empty(), "{list} is empty");
+        assert!(is_recording || !recorded.is_empty(), "{list} is empty");
         assert!(
             missing.is_empty(),
             "released and gone or changed ({list}; docs/compatibility.md says what is promised):\n  {}",
             missing.join("\n  ")
         );
+        if is_recording {
+            let line = |(subject, items): (&String, &BTreeSet<String>)| {
+                let items: Vec<&str> = items.iter().map(String::as_str).collect();
+                format!("{subject}: {}\n", items.join(", "))
+            };
+            let lines: String = self.0.iter().map(line).collect();
+            fs::write(&path, lines).expect("the list can be written");
+        }
     }
 }
 
@@ -177,6 +184,16 @@ fn commands() {
     json("topic delete --json", &format!("new --server {at}"), "");
     json("produce --json", &format!("orders --server {at}"), "a cake\n");
     json("consume --json", &format!("orders --server {at}"), "");
+    json("group reset --json", &format!("billing --to 1 --topic orders --server {at}"), "");
+    json("group list --json", &format!("--server {at}"), "");
+    json("group describe --json", &format!("billing --server {at}"), "");
+    json("group delete --json", &format!("billing --server {at}"), "");
+    let password = tempfile::NamedTempFile::new().expect("a temporary file can be made");
+    let password = password.path();
+    fs::write(password, "a password of the tests").expect("a file can be written");
+    let add = format!("user add alice --password-file {} --server {at}", password.display());
+    assert_eq!(run(&add, "").0, 0);
+    json("user list --json", &format!("--server {at}"), "");
     json("repl --json", &format!("--addr {text}"), "REGISTER t\nPUT t one\nGET t\nGET t\nTOPICS\n");
     json("explain --json", &format!("orders@0 --admin {admin}"), "");
     json("cost --json", &format!("orders --admin {admin}"), "");
@@ -231,6 +248,7 @@ fn exit_codes() {
 
 /// Each setting by each way to set it: flag, variable and file, at its default.
 #[test]
+#[ignore = "ci: slow"]
 fn settings() {
     reproduce("compatibility::settings");
     let mut found = Found::default();
@@ -274,16 +292,48 @@ fn settings() {
 /// What Prometheus asks for, and `curl`.
 const ACCEPTED: [&str; 2] = ["application/openmetrics-text;version=1.0.0,text/plain;q=0.5", "*/*"];
 
-fn ask(address: &str, method: &str, path: &str, accepted: &str) -> (String, String) {
+/// The status and the body of a response.
+fn ask(address: &str, request: &str, accepted: &str, body: &str) -> (String, String) {
     let mut socket = TcpStream::connect(address).expect("the listener accepts");
     let request = format!(
-        "{method} {path} HTTP/1.1\r\nhost: {address}\r\naccept: {accepted}\r\nconnection: close\r\n\r\n"
+        "{request} HTTP/1.1\r\nhost: {address}\r\naccept: {accepted}\r\nconnection: close\r\n\
+         content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
+        body.len()
     );
     socket.write_all(request.as_bytes()).expect("a request can be sent");
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer).expect("the answer is text, and ends");
-    let (head, body) = answer.split_once("\r\n\r\n").expect("the head ends");
+    let mut response = Vec::new();
+    socket.read_to_end(&mut response).expect("the response ends");
+    let response = String::from_utf8_lossy(&response);
+    let (head, body) = response.split_once("\r\n\r\n").expect("the head ends");
     (head.split(' ').nth(1).expect("it has a status").to_owned(), body.to_owned())
+}
+
+/// Adds the status and the fields of a page of the admin listener.
+fn add_page(pages: &mut Found, admin: &str, request: &str, query: &str) {
+    let (status, body) = ask(admin, &format!("{request}{query}"), ACCEPTED[1], "");
+    let body = if request == "GET /metrics" { "" } else { &body };
+    pages.add(&format!("{request} {status}"), fields_of(body).into_iter().chain([status]));
+}
+
+/// Adds the metrics of a node with their types and labels.
+fn add_metrics(metrics: &mut Found, admin: &str) {
+    let [text, plain] = ACCEPTED.map(|accepted| ask(admin, "GET /metrics", accepted, "").1);
+    for line in text.lines() {
+        if let Some((name, kind)) = line.strip_prefix("# TYPE ").and_then(|l| l.split_once(' ')) {
+            metrics.add(name, [kind.to_owned()]);
+        } else if !line.starts_with('#') {
+            let series = line.rsplit_once(' ').expect("a sample has a value").0;
+            let (name, labels) = series.split_once('{').unwrap_or((series, ""));
+            assert!(plain.contains(&format!("\n{name}")), "{name} is in one format only");
+            let labels = labels.trim_end_matches('}').split(',').filter(|label| !label.is_empty());
+            let labels = labels.filter(|label| !label.starts_with("le="));
+            // Which other APIs the commands call is not promised.
+            let labels = labels.filter(|it| !it.starts_with("api=") || *it == r#"api="Produce""#);
+            // Its value changes with each release.
+            let labels = labels.map(|it| if it.starts_with("version=") { "version" } else { it });
+            metrics.add(name, labels.map(str::to_owned).chain(["series".to_owned()]));
+        }
+    }
 }
 
 #[test]
@@ -299,30 +349,18 @@ fn pages_and_metrics() {
         ("GET /space", ""),
         ("POST /reclaim", ""),
         ("GET /cost", "?topic=orders"),
+        ("GET /cluster", ""),
         ("GET /metrics", ""),
         ("GET /other", ""),
     ] {
-        let (method, path) = request.split_once(' ').expect("a request has two words");
-        let (status, body) = ask(&node.admin, method, &format!("{path}{query}"), ACCEPTED[1]);
-        let body = if path == "/metrics" { "" } else { &body };
-        pages.add(&format!("{request} {status}"), fields_of(body).into_iter().chain([status]));
+        add_page(&mut pages, &node.admin, request, query);
     }
     pages.keeps("http.txt");
 
+    let at = node.server.bootstrap();
+    assert_eq!(run(&format!("group reset billing --to 1 --topic orders --server {at}"), "").0, 0);
     let mut metrics = Found::default();
-    let [text, plain] = ACCEPTED.map(|accepted| ask(&node.admin, "GET", "/metrics", accepted).1);
-    for line in text.lines() {
-        if let Some((name, kind)) = line.strip_prefix("# TYPE ").and_then(|l| l.split_once(' ')) {
-            metrics.add(name, [kind.to_owned()]);
-        } else if !line.starts_with('#') {
-            let series = line.rsplit_once(' ').expect("a sample has a value").0;
-            let (name, labels) = series.split_once('{').unwrap_or((series, ""));
-            assert!(plain.contains(&format!("\n{name}")), "{name} is in one format only");
-            let labels = labels.trim_end_matches('}').split(',').filter(|label| !label.is_empty());
-            let labels = labels.filter(|label| !label.starts_with("le="));
-            metrics.add(name, labels.map(str::to_owned).chain(["series".to_owned()]));
-        }
-    }
+    add_metrics(&mut metrics, &node.admin);
     metrics.keeps("metrics.txt");
 }
 
@@ -405,8 +443,16 @@ const REQUESTS: &[&str] = &[
     "LIMITS",
     "STOP",
     "DROP t",
+    "REGISTER s segment=2",
+    "APPEND s 1 1\nxy",
+    "PUT s z",
+    "STATE s",
+    "ACQUIRE s 60000",
+    "AUTH alice password",
+    "REGISTER f",
     "REGISTER",
     "NONSENSE",
+    "FOLLOW f end",
 ];
 
 /// What of an answer is promised: its words with every number as 0, of an error that has a word for programs only

@@ -2,6 +2,8 @@
 //! `tests/released/` was written by the release of its commit, which was killed in the middle; the README there
 //! says how.
 
+mod protocols;
+
 use std::path::Path;
 use std::process::Command;
 
@@ -15,7 +17,7 @@ use thetis_e2e::wire::{Connection, code};
 use thetis_e2e::{repository, reproduce, say};
 
 /// The commits of the releases whose data is kept.
-const RELEASES: &[&str] = &["5b1f15f"];
+const RELEASES: &[&str] = &["5b1f15f", "3401737"];
 
 /// Topics that are named as their profile.
 const PROFILES: [&str; 5] = [
@@ -26,10 +28,10 @@ const PROFILES: [&str; 5] = [
     "OBJECT_WAL_ASYNC_OBJECT",
 ];
 
-/// Puts the directories of a release's archive into `place`.
-fn unpack(release: &str, place: &Path) {
-    say(&format!("  data of {release}"));
-    let archive = repository().join(format!("tests/released/{release}.tar.gz"));
+/// Puts the directories of an archive into `place`.
+fn unpack(name: &str, place: &Path) {
+    say(&format!("  data of {name}"));
+    let archive = repository().join(format!("tests/released/{name}.tar.gz"));
     let status = Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(place).status();
     assert!(status.expect("tar is installed").success(), "the archive cannot be unpacked");
 }
@@ -107,13 +109,15 @@ fn a_bucket_recovers() {
         let mut recover = server::run("recover");
         recover.args(["--json", "--from", &objects, "--data"]).arg(home.path().join("again"));
         let output = recover.output().expect("the program can be started");
-        // Something is missing: the topic `changed` was in the journal alone for a time.
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(3), "{said}");
         let rows: Vec<Value> = String::from_utf8_lossy(&output.stdout)
             .lines()
             .map(|line| serde_json::from_str(line).expect("a line is JSON"))
             .collect();
+        // The topic `changed` was in the journal alone for a time. That is a gap if objects follow.
+        let has_gap = |row: &Value| row["lost"].as_array().is_some_and(|lost| !lost.is_empty());
+        let code = if rows.iter().any(has_gap) { 3 } else { 0 };
+        assert_eq!(output.status.code(), Some(code), "{}", String::from_utf8_lossy(&output.stderr));
+        assert!(rows.iter().all(|row| !has_gap(row) || row["topic"] == "changed"), "{rows:?}");
         let acknowledged = &acknowledged(home.path())["topics"];
         for topic in
             ["OBJECT_WAL_SYNC_OBJECT", "OBJECT_WAL_ASYNC_OBJECT", "WAL_SYNC_OBJECT", "merged"]
