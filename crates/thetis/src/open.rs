@@ -103,6 +103,7 @@ impl Options {
 
 /// What was found when the directory was opened.
 #[derive(Debug)]
+#[non_exhaustive]
 pub struct Opened {
     /// Found by the journal.
     pub recovery: Recovery,

@@ -1,4 +1,4 @@
-//! A program against the library as it was released with commit 5b1f15f: every public item of it, with its
+//! A program against the library as it was released with commits 5b1f15f and 3401737: every public item of it, with its
 //! signature, fields, variants and traits, and at the end two programs that run. What is not here was not
 //! promised (docs/compatibility.md).
 //!
@@ -542,4 +542,75 @@ fn a_program_with_walrus_runs() -> io::Result<()> {
     walrus.delete_topic("orders")?;
     assert!(walrus.list_topics().is_empty());
     Ok(())
+}
+
+/// What commit 3401737 added.
+mod second_release {
+    use thetis::PerhapsLost;
+    use thetis_types::{Home, Profile, ProfileError};
+
+    use super::*;
+
+    #[test]
+    fn items_have_their_signatures() {
+        let _: fn(&Thetis, &str, u32) -> Done<Option<Stream>> = Thetis::partition;
+        let _ = |dir: &Path| -> Done<(Thetis, Recovery)> {
+            Thetis::open_unloaded(dir, Options::default(), None)
+        };
+        let _ = |catalog: &Catalog| -> Done<(OpenReport, Option<Arc<Topic>>)> {
+            Ok((catalog.load()?, catalog.find("orders")?))
+        };
+        fn equal<T: Clone + Eq + Debug + Send + Sync>() {}
+        equal::<PerhapsLost>();
+        let lost = PerhapsLost { topic: String::new(), partition: 0, start: Offset(1), end: None };
+        let Recovered { perhaps_lost, .. } =
+            Recovered { perhaps_lost: vec![lost], ..Default::default() };
+        for PerhapsLost { topic, partition, start, end } in perhaps_lost {
+            given::<(String, usize, Offset, Option<Offset>)>((topic, partition, start, end));
+        }
+        let _ = |error: Error| match error {
+            Error::Space { detail } | Error::Flush { detail } => given::<String>(detail),
+            Error::Convert { kind, detail } => given::<(ErrorKind, String)>((kind, detail)),
+            Error::Store(_) | Error::NeedsKeys => {}
+            _ => {}
+        };
+    }
+
+    /// A program meets these in a topic's settings. They may get new variants; those that there are stay.
+    #[test]
+    #[expect(unreachable_patterns, reason = "the last arms are for variants of later releases")]
+    fn profiles_have_their_variants() {
+        let _ = |profile| match profile {
+            Profile::WalOnly | Profile::WalAsyncObject | Profile::WalSyncObject => {}
+            Profile::ObjectWalSyncObject | Profile::ObjectWalAsyncObject => {}
+            Profile::BookKeeperWalOnly | Profile::BookKeeperWalAsyncObject => {}
+            Profile::BookKeeperWalSyncObject => {}
+            _ => {}
+        };
+        let _ = |home| match home {
+            Home::Journal | Home::Object | Home::BookKeeper => {}
+            _ => {}
+        };
+        let _: [&[Profile]; 2] = [&Profile::ALL, &Profile::BUILT_IN];
+        let _: fn(&Configs) -> Profile = Configs::profile;
+        let unknown = ProfileError::Unknown { name: "other".to_owned() };
+        assert_eq!("other".parse::<Profile>(), Err(unknown));
+    }
+
+    #[test]
+    fn a_program_with_partitions_runs() -> Result<(), Box<dyn StdError>> {
+        let dir = tempfile::tempdir()?;
+        let thetis = Thetis::open(dir.path())?;
+        thetis.catalog().create(TopicSpec {
+            name: "orders".to_owned(),
+            partitions: 2,
+            format: Format::Plain,
+            configs: BTreeMap::new(),
+        })?;
+        thetis.partition("orders", 1)?.ok_or("it was created")?.append("one")?;
+        assert_eq!(thetis.partition("orders", 0)?.map(|it| it.end()), Some(Offset(0)));
+        assert_eq!(thetis.partition("orders", 1)?.map(|it| it.end()), Some(Offset(1)));
+        assert!(thetis.partition("orders", 2)?.is_none());
+        Ok(thetis.close()?)
+    }
 }
