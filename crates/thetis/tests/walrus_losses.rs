@@ -30,7 +30,7 @@ fn given() -> Option<PathBuf> {
 /// `test` of this program, in a process of its own.
 fn again(test: &str, dir: &Path) -> Command {
     let mut command = Command::new(std::env::current_exe().expect("a test knows its program"));
-    command.args(["--exact", test, "--nocapture"]).env(AGAIN, dir);
+    command.args(["--exact", test, "--nocapture", "--include-ignored"]).env(AGAIN, dir);
     command
 }
 

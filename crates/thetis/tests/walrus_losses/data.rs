@@ -217,6 +217,7 @@ fn a_batch_under_a_long_name_is_refused_and_poisons_nothing() {
 /// Runs itself again on a file system of its own; where the system does not allow that, nothing is
 /// tested and it says so.
 #[test]
+#[ignore = "ci: root"]
 fn a_full_disk_is_an_error_and_keeps_what_was_acknowledged() {
     const TEST: &str = "data::a_full_disk_is_an_error_and_keeps_what_was_acknowledged";
     if let Some(dir) = given() {
@@ -261,7 +262,9 @@ fn a_full_disk_is_an_error_and_keeps_what_was_acknowledged() {
         .status();
     match status.map(|status| status.code()) {
         Ok(Some(0)) => {}
-        Ok(Some(77 | 1)) | Err(_) => eprintln!("skipped: no file system of our own to be had"),
+        Ok(Some(77 | 1)) | Err(_) => {
+            eprintln!("SKIPPED no file system can be mounted for the test")
+        }
         other => panic!("{other:?}"),
     }
 }

@@ -1,5 +1,5 @@
 //! Programs written against the Walrus engine's documented API: they compile with another import and
-//! behave as documented. What the engine is known to get wrong is in `walrus_losses.rs`.
+//! behave as documented. What the engine is known to get wrong is in `../walrus_losses.rs`.
 
 use std::collections::HashMap;
 use std::io::ErrorKind;
@@ -265,7 +265,7 @@ fn constructors_honour_the_environment() {
     }
     let dir = tempfile::tempdir().unwrap();
     let status = std::process::Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "constructors_honour_the_environment"])
+        .args(["--exact", "walrus::constructors_honour_the_environment"])
         .env(CHILD, "1")
         .env("WALRUS_DATA_DIR", dir.path())
         .env("WALRUS_INSTANCE_KEY", "inst")

@@ -173,7 +173,11 @@ fn a_tail_that_keeps_its_own_place_moves_over() {
     let dir = tempfile::tempdir().unwrap();
     for expected in ["saw event 0 to event 9", "saw event 10 to event 19"] {
         let output = std::process::Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "a_tail_that_keeps_its_own_place_moves_over", "--nocapture"])
+            .args([
+                "--exact",
+                "walrus_programs::a_tail_that_keeps_its_own_place_moves_over",
+                "--nocapture",
+            ])
             .env("WALRUS_DATA_DIR", dir.path())
             .env("WALRUS_INSTANCE_KEY", "tail")
             .env("WALRUS_QUIET", "1")

@@ -1,5 +1,4 @@
 //! Topics of Kafka through the library: gaps in the offsets, transactions, malformed batches.
-#![cfg(feature = "convert")]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
 use std::time::Duration;
