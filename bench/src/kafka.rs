@@ -138,9 +138,9 @@ pub(crate) fn run(args: &KafkaArgs) -> Result<()> {
                 their.push(load.broker(apache.address, &prefix, &batches)?);
             }
         }
+        let rivals = [("device", &plain[1..]), (APACHE, their.get(1..).unwrap_or_default())];
         for side in &mut sides {
-            side.rounds.remove(0);
-            compare(&load, side, &plain[1..], their.get(1..).unwrap_or_default(), args.json)?;
+            compare(&load, side.durability, &side.rounds[1..], &rivals, args.json)?;
             side.rounds.clear();
         }
     }
@@ -172,34 +172,26 @@ fn beside_build(before: &Path, load: &Load, base: &Path, args: &KafkaArgs) -> Re
                 )?);
             }
         }
-        for View { what, unit, better, figure } in &VIEWS {
-            let work = format!("{}, {what}", name(load));
-            let subject = Subject { work: &work, durability, unit, better: *better };
-            let [ours, theirs] =
-                sides.each_ref().map(|it| Vec::from_iter(it[1..].iter().map(figure)));
-            Line::beside(&subject, &ours, "before", &theirs, None).print(args.json)?;
-        }
+        let [ours, theirs] = &sides;
+        compare(load, durability, &ours[1..], &[("before", &theirs[1..])], args.json)?;
     }
     Ok(())
 }
 
-/// Prints what a side of ours measured beside the device and, where it ran, Apache Kafka.
+/// Prints what a side of ours measured beside each rival that ran.
 fn compare(
     load: &Load,
-    ours: &Ours,
-    plain: &[Measured],
-    their: &[Measured],
+    durability: &str,
+    ours: &[Measured],
+    rivals: &[(&str, &[Measured])],
     json: bool,
 ) -> Result<()> {
     for View { what, unit, better, figure } in &VIEWS {
         let work = format!("{}, {what}", name(load));
-        let subject = Subject { work: &work, durability: ours.durability, unit, better: *better };
+        let subject = Subject { work: &work, durability, unit, better: *better };
         let figures = |side: &[Measured]| side.iter().map(figure).collect::<Vec<f64>>();
-        for (rival, measured) in [("device", plain), (APACHE, their)] {
-            if !measured.is_empty() {
-                let (ours, rivals) = (figures(&ours.rounds), figures(measured));
-                Line::beside(&subject, &ours, rival, &rivals, None).print(json)?;
-            }
+        for (rival, theirs) in rivals.iter().filter(|(_, theirs)| !theirs.is_empty()) {
+            Line::beside(&subject, &figures(ours), rival, &figures(theirs), None).print(json)?;
         }
     }
     Ok(())
