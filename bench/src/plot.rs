@@ -2,7 +2,6 @@
 //! charts there are; how one is drawn is in `plot/chart.rs`.
 
 mod chart;
-mod svg;
 mod table;
 
 use std::fs;
@@ -29,7 +28,7 @@ pub(crate) struct PlotArgs {
     /// Where pictures and tables go.
     #[arg(long, default_value = "docs/benchmarks")]
     plots: PathBuf,
-    /// A sentence for the head of the tables: which machine, which load, which day.
+    /// A sentence for the head of the tables: which machine, which load.
     #[arg(long, default_value = "")]
     note: String,
 }
@@ -50,7 +49,7 @@ pub(crate) fn run(args: &PlotArgs) -> Result<()> {
 /// Draws lines; a chart that none of them belongs to is not drawn.
 pub(crate) fn draw(lines: &[Value], note: &str, dir: &Path) -> Result<()> {
     fs::create_dir_all(dir).with_context(|| format!("could not make {}", dir.display()))?;
-    for (name, text) in pages(lines, note) {
+    for (name, text) in pages(lines, note)? {
         let path = dir.join(name);
         fs::write(&path, text).with_context(|| format!("could not write {}", path.display()))?;
     }
@@ -58,25 +57,25 @@ pub(crate) fn draw(lines: &[Value], note: &str, dir: &Path) -> Result<()> {
 }
 
 /// Every file and what is in it.
-fn pages(lines: &[Value], note: &str) -> Vec<(String, String)> {
+fn pages(lines: &[Value], note: &str) -> Result<Vec<(String, String)>> {
     let mut pages = vec![("embedded.md".to_owned(), table::markdown(lines, note))];
     for level in LEVELS {
-        let rates = rate_by_writers(lines, level).map(|chart| chart.draw());
+        let rates = rate_by_writers(lines, level).map(|chart| chart.draw()).transpose()?;
         pages.extend(rates.map(|chart| (format!("rate-{level}.svg"), chart)));
-        let latency = latency_by_writers(lines, level).map(|chart| chart.draw());
+        let latency = latency_by_writers(lines, level).map(|chart| chart.draw()).transpose()?;
         pages.extend(latency.map(|chart| (format!("latency-{level}.svg"), chart)));
         for (name, chart) in sustained(lines, level) {
-            pages.push((format!("{name}-{level}.svg"), chart.draw()));
+            pages.push((format!("{name}-{level}.svg"), chart.draw()?));
         }
     }
     for (file, what, title, unit) in [
         ("memory.svg", "memory peak", "Memory at its peak, mapped files included", "MB"),
         ("cpu.svg", "CPU", "CPU time for each GB appended", "CPU s/GB"),
     ] {
-        let costs = costs(lines, what, title, unit).map(|chart| chart.draw());
+        let costs = costs(lines, what, title, unit).map(|chart| chart.draw()).transpose()?;
         pages.extend(costs.map(|chart| (file.to_owned(), chart)));
     }
-    pages
+    Ok(pages)
 }
 
 /// Lines about one figure of single appends of 1 KiB to a stream of each writer.
@@ -120,25 +119,17 @@ fn by_writers<'a>(lines: impl Iterator<Item = &'a Value>) -> Vec<(String, Vec<(f
     sides
 }
 
-fn xs_and_ys(series: &[Series]) -> (Vec<f64>, Vec<f64>) {
-    let mut xs: Vec<f64> = series.iter().flat_map(|one| &one.points).map(|point| point.0).collect();
-    xs.sort_by(f64::total_cmp);
-    xs.dedup();
-    (xs, series.iter().flat_map(|one| &one.points).map(|point| point.1).collect())
-}
-
 fn rate_by_writers(lines: &[Value], level: &str) -> Option<Lines> {
     let sides = by_writers(base(lines, level, "rate"));
     let series: Vec<Series> =
         sides.into_iter().map(|(name, points)| Series { name, points, is_dashed: false }).collect();
-    let (xs, ys) = xs_and_ys(&series);
     (!series.is_empty()).then(|| Lines {
         title: format!("Appends at {level}, by threads"),
         note: "1 KiB records, a stream for each thread; more is better".into(),
         x_label: "threads that append".into(),
         y_label: "records/s".into(),
-        x: Scale::doublings(&xs),
-        y: Scale::from_zero(ys.into_iter().fold(0.0, f64::max)),
+        x: Scale::Doublings,
+        y: Scale::FromZero,
         series,
     })
 }
@@ -150,14 +141,13 @@ fn latency_by_writers(lines: &[Value], level: &str) -> Option<Lines> {
             series.push(Series { name, points, is_dashed });
         }
     }
-    let (xs, ys) = xs_and_ys(&series);
     (!series.is_empty()).then(|| Lines {
         title: format!("Time of an append at {level}, by threads"),
-        note: "1 KiB; solid and filled: p50; dashed and hollow: p99; less is better".into(),
+        note: "1 KiB; solid: p50; dashed: p99; less is better".into(),
         x_label: "threads that append".into(),
         y_label: "us (log)".into(),
-        x: Scale::doublings(&xs),
-        y: Scale::decades(&ys),
+        x: Scale::Doublings,
+        y: Scale::Decades,
         series,
     })
 }
@@ -185,31 +175,29 @@ fn sustained(lines: &[Value], level: &str) -> Vec<(&'static str, Lines)> {
             })
             .collect()
     };
-    let chart = |title: String, y_label: &str, series: Vec<Series>, is_log: bool| {
-        let (xs, ys) = xs_and_ys(&series);
-        let most = |values: &[f64]| values.iter().copied().fold(0.0, f64::max);
-        let y = if is_log { Scale::decades(&ys) } else { Scale::from_zero(most(&ys)) };
-        Lines {
-            title,
-            note: "1 writer, batches of 256 x 1 KiB, the newest 8 GiB are kept".into(),
-            x_label: "second".into(),
-            y_label: y_label.into(),
-            x: Scale::from_zero(most(&xs)),
-            y,
-            series,
-        }
+    let chart = |title: String, y_label: &str, series: Vec<Series>, y: Scale| Lines {
+        title,
+        note: "1 writer, batches of 256 x 1 KiB, the newest 8 GiB are kept".into(),
+        x_label: "second".into(),
+        y_label: y_label.into(),
+        x: Scale::FromZero,
+        y,
+        series,
     };
     let rates = series("records_per_s", record_bytes / 1e6);
     let p99 = series("p99_us", 1.0);
     vec![
-        ("sustained", chart(format!("Sustained, each second, at {level}"), "MB/s", rates, false)),
+        (
+            "sustained",
+            chart(format!("Sustained, each second, at {level}"), "MB/s", rates, Scale::FromZero),
+        ),
         (
             "sustained-p99",
             chart(
                 format!("Sustained, p99 of each second, at {level}"),
                 "us of a batch (log)",
                 p99,
-                true,
+                Scale::Decades,
             ),
         ),
     ]
@@ -285,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn every_page_is_there_and_well_formed() {
+    fn every_page_is_written() {
         let mut lines = Vec::new();
         for level in LEVELS {
             for what in ["rate", "append p50", "append p99", "memory peak", "CPU"] {
@@ -302,16 +290,16 @@ mod tests {
         }
         let dir = tempfile::tempdir().unwrap();
         draw(&lines, "a note", dir.path()).unwrap();
-        let pages = pages(&lines, "a note");
+        let pages = pages(&lines, "a note").unwrap();
         assert_eq!(pages.len(), 1 + 3 * 4 + 2);
         for (name, text) in pages {
             assert_eq!(fs::read_to_string(dir.path().join(&name)).unwrap(), text);
-            assert!(name.ends_with(".md") || svg::is_well_formed(&text), "{name}");
+            assert!(name.ends_with(".md") || text.ends_with("</svg>\n"), "{name}");
         }
     }
 
     #[test]
     fn nothing_is_drawn_of_nothing() {
-        assert_eq!(pages(&[], "").len(), 1, "the table");
+        assert_eq!(pages(&[], "").unwrap().len(), 1, "the table");
     }
 }

@@ -1,102 +1,89 @@
-//! Two kinds of charts in the one look of the house: lines over a scale, and bars in groups.
+//! Two kinds of charts, drawn with `plotters`: lines, and bars in groups.
 
-use super::svg::{Anchor, Marker, Svg};
+use std::ops::Range;
 
-const WIDTH: f64 = 720.0;
-const HEIGHT: f64 = 400.0;
-/// The field of the values.
-const LEFT: f64 = 84.0;
-const RIGHT: f64 = 560.0;
-const TOP: f64 = 56.0;
-const BOTTOM: f64 = 344.0;
-/// Distance of the entries of the legend.
-const LEGEND_STEP: f64 = 22.0;
-/// Points closer than this get no markers, pixels.
-const MARKED_FROM: f64 = 12.0;
+use anyhow::Result;
+use plotters::coord::Shift;
+use plotters::coord::types::RangedCoordf64;
+use plotters::prelude::*;
+use plotters::style::text_anchor::{HPos, Pos, VPos};
 
-/// Colour and marker of a rival: the same in all charts.
-pub(super) fn look(name: &str) -> (&'static str, Marker) {
-    match name {
-        "thetis" => ("#2080d8", Marker::Circle),
-        "walrus" => ("#e0702a", Marker::Square),
-        "walrus-mmap" => ("#b59a00", Marker::Diamond),
-        "rocksdb" => ("#2aa36b", Marker::Up),
-        "raft-engine" => ("#c45fb4", Marker::Down),
-        "device-prewritten" => ("#a06a4a", Marker::Bar),
-        _ => ("#868e99", Marker::Cross),
-    }
+/// Sizes in pixels.
+const SIZE: (u32, u32) = (720, 400);
+const HEADING_HEIGHT: u32 = 56;
+const LEGEND_WIDTH: u32 = 160;
+const LEGEND_STEP: i32 = 22;
+/// Lines with more points get no markers.
+const MARKED_POINTS_MAX: usize = 16;
+/// The share of a group's width that its bars fill.
+const BARS_SHARE: f64 = 0.84;
+const FONT: &str = "sans-serif";
+const GRID: RGBColor = RGBColor(0xd8, 0xde, 0xe4);
+
+type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
+type Chart<'a, 'b> = ChartContext<'a, SVGBackend<'b>, Cartesian2d<RangedCoordf64, RangedCoordf64>>;
+
+/// Colour and marker of a system: the same in all charts. The marker is a polygon around its point.
+fn look(name: &str) -> (RGBColor, Vec<(i32, i32)>) {
+    let (colour, corners): (u32, &[(i32, i32)]) = match name {
+        "thetis" => {
+            (0x2080d8, &[(-2, -4), (2, -4), (4, -2), (4, 2), (2, 4), (-2, 4), (-4, 2), (-4, -2)])
+        }
+        "walrus" => (0xe0702a, &[(-4, -4), (4, -4), (4, 4), (-4, 4)]),
+        "walrus-mmap" => (0xb59a00, &[(0, -5), (5, 0), (0, 5), (-5, 0)]),
+        "rocksdb" => (0x2aa36b, &[(0, -5), (5, 4), (-5, 4)]),
+        "raft-engine" => (0xc45fb4, &[(0, 5), (5, -4), (-5, -4)]),
+        "device-prewritten" => (0xa06a4a, &[(-2, -5), (2, -5), (2, 5), (-2, 5)]),
+        _ => (0x868e99, &[(-4, -4), (4, -4), (-4, 4), (4, 4)]),
+    };
+    let [_, red, green, blue] = colour.to_be_bytes();
+    (RGBColor(red, green, blue), corners.to_vec())
 }
 
-/// Values and where they stand: 0 is one end and 1 the other.
-#[derive(Clone, Debug)]
-pub(super) struct Scale {
-    from: f64,
-    to: f64,
-    is_log: bool,
-    ticks: Vec<f64>,
+/// How an axis places values.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Scale {
+    /// Linear, from 0.
+    FromZero,
+    /// Logarithmic, with a label at each power of two.
+    Doublings,
+    /// Logarithmic, from one power of ten to another.
+    Decades,
 }
 
 impl Scale {
-    /// From 0 to a round number above `most`.
-    pub(super) fn from_zero(most: f64) -> Scale {
-        let step = round_step(most.max(f64::MIN_POSITIVE) / 5.0);
-        let steps = (most / step).ceil().max(1.0);
-        let mut ticks = vec![0.0];
-        while (ticks.len() as f64) <= steps {
-            ticks.push(ticks.len() as f64 * step);
+    fn position(self, value: f64) -> f64 {
+        match self {
+            Scale::FromZero => value,
+            Scale::Doublings => value.log2(),
+            Scale::Decades => value.log10(),
         }
-        Scale { from: 0.0, to: steps * step, is_log: false, ticks }
     }
 
-    /// Powers of ten around values, all above 0.
-    pub(super) fn decades(values: &[f64]) -> Scale {
-        let least = values.iter().copied().fold(f64::INFINITY, f64::min).max(1e-9);
-        let most = values.iter().copied().fold(least, f64::max);
-        let mut from = 10_f64.powf(least.log10().floor());
-        let mut ticks = vec![from];
-        while from < most || ticks.len() < 2 {
-            from *= 10.0;
-            ticks.push(from);
+    fn label(self, position: f64) -> String {
+        short(match self {
+            Scale::FromZero => position,
+            Scale::Doublings => position.exp2(),
+            Scale::Decades => 10_f64.powf(position),
+        })
+    }
+
+    /// The positions that an axis with these values spans, and how many labels it has at most.
+    fn axis(self, values: impl Iterator<Item = f64>) -> (Range<f64>, usize) {
+        let positions: Vec<f64> =
+            values.map(|it| self.position(it)).filter(|it| it.is_finite()).collect();
+        let least = positions.iter().copied().reduce(f64::min).unwrap_or(0.0).floor();
+        let most = positions.iter().copied().fold(least, f64::max);
+        let end = most.ceil().max(least + 1.0);
+        let whole_numbers =
+            (0..).take_while(|step| least + f64::from(*step) <= end).take(64).count();
+        match self {
+            // With room for the label of the highest bar.
+            Scale::FromZero => (0.0..if most > 0.0 { most * 1.08 } else { 1.0 }, 7),
+            Scale::Doublings => (least - 0.25..end + 0.25, whole_numbers),
+            Scale::Decades => (least..end, whole_numbers),
         }
-        Scale { from: ticks[0], to: from, is_log: true, ticks }
     }
-
-    /// Doublings, with ticks at these values only.
-    pub(super) fn doublings(values: &[f64]) -> Scale {
-        let least = values.iter().copied().fold(f64::INFINITY, f64::min).max(1e-9);
-        let most = values.iter().copied().fold(least, f64::max);
-        // Room on both sides, so that no marker stands on the frame.
-        let room = (most / least).powf(0.04).max(1.1);
-        Scale { from: least / room, to: most * room, is_log: true, ticks: values.to_vec() }
-    }
-
-    /// Where a value stands, kept inside.
-    fn at(&self, value: f64) -> f64 {
-        let share = if self.is_log {
-            (value.max(self.from) / self.from).ln() / (self.to / self.from).ln()
-        } else {
-            (value - self.from) / (self.to - self.from)
-        };
-        share.clamp(0.0, 1.0)
-    }
-
-    fn x(&self, value: f64) -> f64 {
-        LEFT + self.at(value) * (RIGHT - LEFT)
-    }
-
-    fn y(&self, value: f64) -> f64 {
-        BOTTOM - self.at(value) * (BOTTOM - TOP)
-    }
-}
-
-/// 1, 2 or 5 times a power of ten, at least `step`.
-fn round_step(step: f64) -> f64 {
-    let decade = 10_f64.powf(step.log10().floor());
-    [1.0, 2.0, 5.0, 10.0]
-        .into_iter()
-        .map(|times| times * decade)
-        .find(|round| *round >= step * 0.999)
-        .unwrap_or(decade * 10.0)
 }
 
 /// Lines over a scale.
@@ -113,7 +100,7 @@ pub(super) struct Lines {
 
 /// One line.
 pub(super) struct Series {
-    /// Whose.
+    /// The system that was measured.
     pub(super) name: String,
     pub(super) points: Vec<(f64, f64)>,
     /// The second line of the same name.
@@ -121,32 +108,40 @@ pub(super) struct Series {
 }
 
 impl Lines {
-    pub(super) fn draw(&self) -> String {
-        let mut svg = frame(&self.title, &self.note, &self.y_label, &self.y);
-        for tick in &self.x.ticks {
-            let x = self.x.x(*tick);
-            svg.rule("axis", (x, BOTTOM), (x, BOTTOM + 4.0));
-            svg.words("faint", 12, (x, BOTTOM + 18.0), Anchor::Middle, &short(*tick));
+    pub(super) fn draw(&self) -> Result<String> {
+        let points = || self.series.iter().flat_map(|series| &series.points);
+        let (xs, x_labels) = self.x.axis(points().map(|point| point.0));
+        let (ys, y_labels) = self.y.axis(points().map(|point| point.1));
+        let names = self.series.iter().map(|series| series.name.as_str());
+        page(&self.title, &self.note, names, (xs, ys), |chart| {
+            mesh(chart)
+                .x_desc(&self.x_label)
+                .x_labels(x_labels)
+                .x_label_formatter(&|x| self.x.label(*x))
+                .y_desc(&self.y_label)
+                .y_labels(y_labels)
+                .y_label_formatter(&|y| self.y.label(*y))
+                .draw()?;
+            self.series.iter().try_for_each(|series| self.draw_series(chart, series))
+        })
+    }
+
+    fn draw_series(&self, chart: &mut Chart<'_, '_>, series: &Series) -> Result<()> {
+        let (colour, corners) = look(&series.name);
+        let place = |&(x, y): &(f64, f64)| (self.x.position(x), self.y.position(y));
+        // A logarithmic scale has no place for 0.
+        let points: Vec<_> =
+            series.points.iter().map(place).filter(|it| it.1.is_finite()).collect();
+        if series.is_dashed {
+            chart.draw_series(DashedLineSeries::new(points, 5, 4, colour.stroke_width(2)))?;
+            return Ok(());
         }
-        let middle = f64::midpoint(LEFT, RIGHT);
-        svg.words("word", 13, (middle, BOTTOM + 40.0), Anchor::Middle, &self.x_label);
-        let mut names: Vec<&str> = Vec::new();
-        for series in &self.series {
-            let (colour, marker) = look(&series.name);
-            let place = |(x, y): &(f64, f64)| (self.x.x(*x), self.y.y(*y));
-            let points: Vec<(f64, f64)> = series.points.iter().map(place).collect();
-            svg.path(&points, colour, series.is_dashed);
-            if points.windows(2).all(|pair| pair[1].0 - pair[0].0 >= MARKED_FROM) {
-                for point in &points {
-                    svg.marker(marker, *point, colour, series.is_dashed);
-                }
-            }
-            if !names.contains(&series.name.as_str()) {
-                names.push(&series.name);
-            }
+        chart.draw_series(LineSeries::new(points.clone(), colour.stroke_width(2)))?;
+        if points.len() <= MARKED_POINTS_MAX {
+            let marker = |at| EmptyElement::at(at) + Polygon::new(corners.clone(), colour);
+            chart.draw_series(points.into_iter().map(marker))?;
         }
-        legend(&mut svg, &names);
-        svg.finish()
+        Ok(())
     }
 }
 
@@ -155,69 +150,103 @@ pub(super) struct Bars {
     pub(super) title: String,
     pub(super) note: String,
     pub(super) y_label: String,
-    /// The name of each group, and its bars: whose, and how high.
+    /// The name of each group, and the system and the value of each of its bars.
     pub(super) groups: Vec<(String, Vec<(String, f64)>)>,
 }
 
 impl Bars {
-    pub(super) fn draw(&self) -> String {
+    pub(super) fn draw(&self) -> Result<String> {
         let bars = || self.groups.iter().flat_map(|(_, bars)| bars);
-        let values: Vec<f64> = bars().map(|(_, value)| *value).collect();
-        let y = Scale::from_zero(values.iter().copied().fold(0.0, f64::max));
-        let mut svg = frame(&self.title, &self.note, &self.y_label, &y);
-        let group_width = (RIGHT - LEFT) / self.groups.len().max(1) as f64;
-        let mut names: Vec<&str> = Vec::new();
-        for (at, (group, bars)) in self.groups.iter().enumerate() {
-            let left = LEFT + group_width * at as f64;
-            let middle = left + group_width / 2.0;
-            svg.words("word", 13, (middle, BOTTOM + 20.0), Anchor::Middle, group);
-            let width = group_width * 0.84 / bars.len().max(1) as f64;
-            for (at, (name, value)) in bars.iter().enumerate() {
-                let (colour, marker) = look(name);
-                let x = left + group_width * 0.08 + width * at as f64;
-                let top = y.y(*value);
-                svg.block((x + 1.0, top), width - 2.0, BOTTOM - top, colour);
-                svg.words(
-                    "faint",
-                    10,
-                    (x + width / 2.0, top - 12.0),
-                    Anchor::Middle,
-                    &short(*value),
-                );
-                svg.marker(marker, (x + width / 2.0, top - 5.0), colour, false);
-                if !names.contains(&name.as_str()) {
-                    names.push(name);
-                }
-            }
+        let (ys, y_labels) = Scale::FromZero.axis(bars().map(|(_, value)| *value));
+        // The middle of group N is at N.
+        let groups = || (0..).map(f64::from).zip(&self.groups);
+        let xs = -0.5..self.groups.len() as f64 - 0.5;
+        let group_at = |x: &f64| groups().find(|(middle, _)| (middle - x).abs() < 1e-6);
+        let names = bars().map(|(name, _)| name.as_str());
+        page(&self.title, &self.note, names, (xs, ys), |chart| {
+            mesh(chart)
+                .x_labels(self.groups.len() + 1)
+                .x_label_formatter(&|x| group_at(x).map(|(_, it)| it.0.clone()).unwrap_or_default())
+                .y_desc(&self.y_label)
+                .y_labels(y_labels)
+                .y_label_formatter(&|y| short(*y))
+                .draw()?;
+            groups().try_for_each(|(middle, (_, bars))| draw_group(chart, middle, bars))
+        })
+    }
+}
+
+fn draw_group(chart: &mut Chart<'_, '_>, middle: f64, bars: &[(String, f64)]) -> Result<()> {
+    let width = BARS_SHARE / bars.len() as f64;
+    let centred = TextStyle::from((FONT, 12)).pos(Pos::new(HPos::Center, VPos::Bottom));
+    for (index, (name, value)) in bars.iter().enumerate() {
+        let (colour, corners) = look(name);
+        let left = middle - BARS_SHARE / 2.0 + width * index as f64;
+        let mut bar = Rectangle::new([(left, *value), (left + width, 0.0)], colour.filled());
+        bar.set_margin(0, 0, 1, 1);
+        chart.draw_series([bar])?;
+        let above: Vec<_> = corners.iter().map(|(x, y)| (*x, y - 6)).collect();
+        let top = EmptyElement::at((left + width / 2.0, *value))
+            + Polygon::new(above, colour)
+            + Text::new(short(*value), (0, -13), centred.clone());
+        chart.draw_series([top])?;
+    }
+    Ok(())
+}
+
+/// Axes and horizontal grid lines, alike in all charts.
+fn mesh<'a, 'b, 'c>(
+    chart: &'c mut Chart<'a, 'b>,
+) -> plotters::chart::MeshStyle<'a, 'c, RangedCoordf64, RangedCoordf64, SVGBackend<'b>> {
+    let mut mesh = chart.configure_mesh();
+    mesh.disable_x_mesh().max_light_lines(0).bold_line_style(GRID);
+    mesh.label_style((FONT, 15)).axis_desc_style((FONT, 16));
+    mesh
+}
+
+/// A picture with a heading, a legend of `names`, and a chart over `ranges` that `fill` draws into.
+fn page<'a>(
+    title: &str,
+    note: &str,
+    names: impl Iterator<Item = &'a str>,
+    ranges: (Range<f64>, Range<f64>),
+    fill: impl FnOnce(&mut Chart<'_, '_>) -> Result<()>,
+) -> Result<String> {
+    let mut svg = String::new();
+    {
+        let root = SVGBackend::with_string(&mut svg, SIZE).into_drawing_area();
+        root.fill(&WHITE)?;
+        root.draw(&Text::new(title, (16, 12), (FONT, 20)))?;
+        root.draw(&Text::new(note, (16, 34), (FONT, 15)))?;
+        let (_, body) = root.split_vertically(HEADING_HEIGHT);
+        let (field, side) = body.split_horizontally(SIZE.0 - LEGEND_WIDTH);
+        let mut builder = ChartBuilder::on(&field);
+        builder.margin(8).x_label_area_size(44).y_label_area_size(76);
+        fill(&mut builder.build_cartesian_2d(ranges.0, ranges.1)?)?;
+        legend(&side, names)?;
+        root.present()?;
+    }
+    Ok(svg)
+}
+
+fn legend<'a>(area: &Area<'_>, names: impl Iterator<Item = &'a str>) -> Result<()> {
+    let style = TextStyle::from((FONT, 16)).pos(Pos::new(HPos::Left, VPos::Center));
+    let mut listed = Vec::new();
+    let mut y = 16;
+    for name in names {
+        if listed.contains(&name) {
+            continue;
         }
-        legend(&mut svg, &names);
-        svg.finish()
+        listed.push(name);
+        let (colour, corners) = look(name);
+        let entry = EmptyElement::at((20, y))
+            + PathElement::new([(-12, 0), (12, 0)], colour.stroke_width(2))
+            + Polygon::new(corners, colour)
+            + Text::new(name.to_owned(), (20, 0), style.clone());
+        area.draw(&entry)?;
+        y += LEGEND_STEP;
     }
-}
-
-/// Title, note, and the lines of the y axis.
-fn frame(title: &str, note: &str, y_label: &str, y: &Scale) -> Svg {
-    let mut svg = Svg::new(WIDTH, HEIGHT, title);
-    svg.words("word", 16, (16.0, 24.0), Anchor::Start, title);
-    svg.words("faint", 12, (16.0, 42.0), Anchor::Start, note);
-    for tick in &y.ticks {
-        let at = y.y(*tick);
-        svg.rule("grid", (LEFT, at), (RIGHT, at));
-        svg.words("faint", 12, (LEFT - 8.0, at + 4.0), Anchor::End, &short(*tick));
-    }
-    svg.rule("axis", (LEFT, BOTTOM), (RIGHT, BOTTOM));
-    svg.upright("word", 13, (22.0, f64::midpoint(TOP, BOTTOM)), y_label);
-    svg
-}
-
-fn legend(svg: &mut Svg, names: &[&str]) {
-    for (at, name) in names.iter().enumerate() {
-        let (colour, marker) = look(name);
-        let y = TOP + 8.0 + LEGEND_STEP * at as f64;
-        svg.path(&[(RIGHT + 16.0, y), (RIGHT + 40.0, y)], colour, false);
-        svg.marker(marker, (RIGHT + 28.0, y), colour, false);
-        svg.words("word", 13, (RIGHT + 48.0, y + 4.5), Anchor::Start, name);
-    }
+    Ok(())
 }
 
 /// A number of a few digits: 1.5 M, 20 k, 0.25.
@@ -239,100 +268,4 @@ fn short(value: f64) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::plot::svg::is_well_formed;
-
-    #[test]
-    fn scales_place_values() {
-        let linear = Scale::from_zero(930.0);
-        assert_eq!(linear.ticks, [0.0, 200.0, 400.0, 600.0, 800.0, 1000.0]);
-        assert_eq!((linear.y(0.0), linear.y(1000.0), linear.y(500.0)), (BOTTOM, TOP, 200.0));
-        assert_eq!(linear.y(5_000.0), TOP, "kept inside");
-        let log = Scale::decades(&[30.0, 2_000.0]);
-        assert_eq!(
-            log.ticks.iter().map(|tick| tick.round()).collect::<Vec<_>>(),
-            [10.0, 100.0, 1_000.0, 10_000.0]
-        );
-        assert!((log.at(100.0) - 1.0 / 3.0).abs() < 1e-9);
-        assert_eq!(log.at(0.0), 0.0, "no value of its own on a log scale");
-        let doublings = Scale::doublings(&[1.0, 2.0, 4.0]);
-        let step = doublings.x(2.0) - doublings.x(1.0);
-        assert!((doublings.x(4.0) - doublings.x(2.0) - step).abs() < 1e-9);
-        assert!(doublings.x(1.0) > LEFT && doublings.x(4.0) < RIGHT);
-        assert_eq!(Scale::from_zero(0.0).ticks.len(), 2, "nothing measured is drawn all the same");
-    }
-
-    #[test]
-    fn numbers_are_short() {
-        let shown = [0.0, 0.25, 7.5, 12.0, 640.0, 9_999.0, 20_000.0, 1_500_000.0].map(short);
-        assert_eq!(shown, ["0", "0.25", "7.5", "12", "640", "9999", "20 k", "1.5 M"]);
-    }
-
-    #[test]
-    fn lines_stand_where_their_values_are() {
-        let series = |name: &str, is_dashed| Series {
-            name: name.to_owned(),
-            points: vec![(1.0, 0.0), (8.0, 1000.0)],
-            is_dashed,
-        };
-        let x = Scale::doublings(&[1.0, 8.0]);
-        let (left, right) = (x.x(1.0), x.x(8.0));
-        let chart = Lines {
-            title: "rate".into(),
-            note: "1 KiB & more".into(),
-            x_label: "threads".into(),
-            y_label: "records/s".into(),
-            x,
-            y: Scale::from_zero(1000.0),
-            series: vec![series("thetis", false), series("thetis", true), series("walrus", false)],
-        };
-        let svg = chart.draw();
-        assert!(is_well_formed(&svg), "{svg}");
-        assert!(
-            svg.contains(&format!("points=\"{left:.1},{BOTTOM:.1} {right:.1},{TOP:.1}\"")),
-            "{svg}"
-        );
-        assert_eq!(svg.matches("stroke-dasharray").count(), 1);
-        assert_eq!(svg.matches(">thetis<").count(), 1, "once in the legend");
-        assert!(svg.contains(">threads<") && svg.contains(">records/s<"));
-    }
-
-    #[test]
-    fn bars_are_as_high_as_their_values() {
-        let chart = Bars {
-            title: "CPU".into(),
-            note: String::new(),
-            y_label: "s/GB".into(),
-            groups: vec![("os".into(), vec![("thetis".into(), 5.0), ("walrus".into(), 10.0)])],
-        };
-        let svg = chart.draw();
-        assert!(is_well_formed(&svg), "{svg}");
-        let full = BOTTOM - TOP;
-        assert!(svg.contains(&format!("height=\"{full:.1}\" fill=\"{}\"", look("walrus").0)));
-        assert!(svg.contains(&format!(
-            "height=\"{:.1}\" fill=\"{}\"",
-            full / 2.0,
-            look("thetis").0
-        )));
-    }
-
-    #[test]
-    fn every_rival_looks_its_own_way() {
-        let names = [
-            "thetis",
-            "device",
-            "device-prewritten",
-            "walrus",
-            "walrus-mmap",
-            "rocksdb",
-            "raft-engine",
-        ];
-        for (at, one) in names.iter().enumerate() {
-            for other in &names[at + 1..] {
-                assert_ne!(look(one).0, look(other).0, "{one} and {other}");
-                assert_ne!(look(one).1, look(other).1, "{one} and {other}");
-            }
-        }
-    }
-}
+mod tests;
