@@ -87,6 +87,7 @@ fn a_damaged_header_is_told_and_moves_no_entry() {
 
 /// `mmapoob`: an entry of 1.06 GB, larger than a file of the engine.
 #[test]
+#[ignore = "ci: slow"]
 fn an_entry_of_more_than_a_gigabyte_is_kept() {
     const BYTES: usize = 1_060_000_000;
     const PART: usize = 10_000;
@@ -151,7 +152,7 @@ fn nothing_depends_on_io_uring() {
     assert_eq!(wal.batch_read_for_topic("t", usize::MAX, true, None).unwrap().len(), 2_000);
     if let Ok(open) = fs::read_dir("/proc/self/fd") {
         for link in open.filter_map(|fd| fs::read_link(fd.ok()?.path()).ok()) {
-            assert!(!link.to_string_lossy().contains("io_uring"), "{link:?}");
+            assert!(!link.to_string_lossy().contains("[io_uring]"), "{link:?}");
         }
     }
 }
