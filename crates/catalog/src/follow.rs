@@ -9,7 +9,7 @@ use thetis_meta::{Key, KeyRange, PAGE_ITEMS_MAX, Version};
 use thetis_stream::Store;
 use thetis_types::{ShardId, StreamId};
 
-use crate::shards::{Environment, Shards};
+use crate::shards::{Environment, Shards, shard_of};
 use crate::topic::{Partition, Topic};
 use crate::view::View;
 use crate::{Catalog, CatalogError, Defaults, set_profile, topic_at};
@@ -168,7 +168,7 @@ impl Catalog {
     /// Looks again where the partitions of `shard` are.
     fn place_anew(&self, shard: ShardId) -> Result<(), CatalogError> {
         for topic in self.list() {
-            if topic.partitions.iter().any(|partition| partition.id().shard() == shard) {
+            if topic.partitions.iter().any(|partition| shard_of(partition.id()) == shard) {
                 let topic =
                     Topic::new(topic.record(), topic.version, &self.shards, &self.defaults)?;
                 self.topics.write().insert(Arc::new(topic));

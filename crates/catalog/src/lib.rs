@@ -12,6 +12,7 @@ mod error;
 mod follow;
 mod hooks;
 mod load;
+mod locate;
 mod names;
 mod record;
 mod retain;
@@ -35,11 +36,12 @@ use thetis_types::{Head, Profile, StreamId};
 
 use bucket::Bucket;
 use config::PROFILE;
-pub use config::{ConfigKey, Configs, Defaults};
+pub use config::{ConfigKey, Configs, Defaults, TopicConfig};
 pub use error::CatalogError;
 pub use follow::{Change, FOLLOWED_WITHIN};
 pub use hooks::{HookError, TopicHooks};
 use load::Loading;
+pub use locate::Location;
 use names::{Claimed, check_name};
 pub use names::{Named, partition_name, split_partition_name};
 pub use record::{Format, TopicRecord};
@@ -47,7 +49,7 @@ use record::{record_at, topic_key};
 pub use retention::{Retention, RetentionPolicies, RetentionPolicy};
 pub use segments::{SEGMENTS_MAX, Segments, TopicSegment};
 pub use shards::{Environment, shard_key};
-use shards::{Planned, Shards};
+use shards::{Planned, Shards, shard_of};
 pub use topic::{Partition, Partitions, Topic, TopicId, is_internal};
 use topics::Topics;
 pub use view::{Node, Shard, View};
@@ -161,7 +163,7 @@ impl Catalog {
     /// A stream that this node serves now.
     #[must_use]
     pub fn stream(&self, id: StreamId) -> Option<Stream> {
-        self.shards.store(id.shard())?.get(id)
+        self.store_of(id)?.get(id)
     }
 
     /// The stores that this node serves now.
@@ -570,8 +572,9 @@ fn keep_profile(topic: &Topic) {
 fn abandon_unbound(store: &Store, topics: &[Arc<Topic>]) -> Result<(), CatalogError> {
     // No stream is two topics'.
     let shard = store.limits().shard;
-    let its =
-        |topic: &&Arc<Topic>| topic.partitions.iter().filter(|it| it.id().shard() == shard).count();
+    let its = |topic: &&Arc<Topic>| {
+        topic.partitions.iter().filter(|it| shard_of(it.id()) == shard).count()
+    };
     if topics.iter().map(|topic| its(&topic)).sum::<usize>() + store.own_count()? == store.len() {
         return Ok(());
     }

@@ -81,10 +81,11 @@ pub(crate) fn mark_as_chosen(topic: &Topic, wanted: &mut BTreeMap<String, String
 }
 
 fn combine(format: Format, configs: &Configs, policy: &RetentionPolicy) -> Retention {
-    if !configs.cleans_by("delete") {
+    let config = configs.typed();
+    if !config.cleanup.deletes {
         return Retention::FOREVER;
     }
-    let configured = Retention::of(configs.number(RETENTION_MS), configs.number(RETENTION_BYTES));
+    let configured = Retention::of(config.retention_ms, config.retention_bytes);
     let inherited = match policy.of_topic.or(policy.of_namespace) {
         None => return configured,
         Some(inherited) if format == Format::Pulsar => inherited,
@@ -118,8 +119,7 @@ impl Topic {
     /// Whether records stay beyond its retention until all subscriptions have acknowledged them.
     pub(crate) fn keeps_backlog(&self, policy: &RetentionPolicy) -> bool {
         let configs = self.configs();
-        let sets_age =
-            configs.set().contains_key(RETENTION_MS) && configs.number(RETENTION_MS) >= 0;
+        let sets_age = configs.set().contains_key(RETENTION_MS) && self.config().retention_ms >= 0;
         let is_pulsars = self.format == Format::Pulsar || policy.of_namespace.is_some();
         policy.keeps_backlog || (is_pulsars && !sets_age)
     }

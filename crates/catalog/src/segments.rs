@@ -14,6 +14,7 @@ use thetis_types::{Offset, StreamId};
 
 use crate::config::SEGMENT_RECORDS;
 use crate::error::CatalogError;
+use crate::shards::shard_of;
 use crate::topic::{Partition, Topic};
 use crate::{Catalog, TopicSpec, stream_spec};
 
@@ -93,7 +94,7 @@ impl Topic {
     #[must_use]
     pub fn is_segment_full(&self, end: Offset) -> bool {
         let Some(open) = self.segments().and_then(|it| it.all().last()) else { return false };
-        let records = u64::try_from(self.configs().number(SEGMENT_RECORDS)).unwrap_or(0);
+        let records = u64::try_from(self.config().segment_records).unwrap_or(0);
         let has_room = self.partitions.len() < SEGMENTS_MAX;
         records > 0 && has_room && end.0.saturating_sub(open.start) >= records
     }
@@ -122,7 +123,7 @@ impl Catalog {
         let number = last.number + 1;
         let spec = stream_spec(topic.id, number, topic.configs());
         let spec = StreamSpec { after: open.head(), ..spec };
-        let next = self.shards.plan_after(open.id().shard(), spec)?;
+        let next = self.shards.plan_after(shard_of(open.id()), spec)?;
         record.partitions.push(next.id().0);
         record.segments.push(TopicSegment { number, start: end.0, end: None });
         self.replace(&topic, record, vec![next]).map(drop)

@@ -37,6 +37,11 @@ pub fn shard_key(shard: ShardId) -> Key {
     }
 }
 
+/// The shard that has a stream: the one in which it was created.
+pub(crate) fn shard_of(stream: StreamId) -> ShardId {
+    stream.shard()
+}
+
 pub(crate) struct Shards {
     pub(crate) environment: Environment,
     /// The only store of a node that runs alone.
@@ -119,7 +124,7 @@ impl Shards {
     pub(crate) fn load(&self, ids: &[u64]) -> Result<(), StreamError> {
         for store in self.all() {
             let shard = store.limits().shard;
-            let its = ids.iter().copied().map(StreamId).filter(|id| id.shard() == shard);
+            let its = ids.iter().copied().map(StreamId).filter(|id| shard_of(*id) == shard);
             store.load_those(its)?;
         }
         Ok(())
@@ -127,7 +132,7 @@ impl Shards {
 
     /// The stream as a partition of a topic; `None` if it should be here and is not.
     pub(crate) fn find(&self, id: StreamId) -> Result<Option<Partition>, StreamError> {
-        let Some(store) = self.store(id.shard()) else {
+        let Some(store) = self.store(shard_of(id)) else {
             return Ok(Some(Partition::Elsewhere(id)));
         };
         Ok(store.find(id)?.map(Partition::Here))
@@ -201,7 +206,7 @@ impl Shards {
     pub(crate) fn begin(&self, new: impl IntoIterator<Item = Planned>) {
         let mut by_shard: BTreeMap<ShardId, Vec<NewStream>> = BTreeMap::new();
         for Planned { new, .. } in new {
-            by_shard.entry(new.id().shard()).or_default().push(new);
+            by_shard.entry(shard_of(new.id())).or_default().push(new);
         }
         for (shard, new) in by_shard {
             if let Some(store) = self.store(shard) {
@@ -214,7 +219,7 @@ impl Shards {
     pub(crate) fn abandon(&self, ids: &[StreamId]) {
         for (shard, store) in &*self.stores.read() {
             let its: Vec<StreamId> =
-                ids.iter().copied().filter(|id| id.shard() == *shard).collect();
+                ids.iter().copied().filter(|id| shard_of(*id) == *shard).collect();
             if !its.is_empty() {
                 store.abandon(&its);
             }

@@ -1,4 +1,4 @@
-//! A topic as the fronts see it: an unchanging snapshot, replaced as a whole when the topic changes.
+//! A topic as the protocols see it: an unchanging snapshot, replaced as a whole when the topic changes.
 
 use std::fmt;
 use std::ops::Deref;
@@ -10,7 +10,7 @@ use thetis_types::StreamId;
 use thetis_types::clock::Entropy;
 use uuid::{Builder, Uuid};
 
-use crate::config::{Configs, Defaults};
+use crate::config::{Configs, Defaults, TopicConfig};
 use crate::error::CatalogError;
 use crate::record::{Format, TopicRecord};
 use crate::segments::Segments;
@@ -56,7 +56,7 @@ impl fmt::Debug for TopicId {
     }
 }
 
-/// Names of topics in which the Kafka front keeps its own state. If a client wrote to them, trimmed them or added
+/// Names of topics in which the Kafka server keeps its own state. If a client wrote to them, trimmed them or added
 /// partitions, groups would lose the offsets that they have committed.
 const INTERNAL: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
 
@@ -192,7 +192,7 @@ impl Topic {
     /// Whether it refuses plain records: they have no keys, so compaction would never remove them.
     #[must_use]
     pub fn needs_keys(&self) -> bool {
-        self.format != Format::Plain && self.configs.cleans_by("compact")
+        self.format != Format::Plain && self.config().cleanup.compacts
     }
 
     /// Refuses `act` on a topic of the server's own.
@@ -235,7 +235,14 @@ impl Topic {
         }
     }
 
-    /// Its configuration, defaults filled in.
+    /// Its settings, typed.
+    #[must_use]
+    #[inline]
+    pub fn config(&self) -> &TopicConfig {
+        self.configs.typed()
+    }
+
+    /// Its settings as text, by key.
     #[must_use]
     pub fn configs(&self) -> &Configs {
         &self.configs

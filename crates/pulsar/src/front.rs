@@ -8,7 +8,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use thetis_access::{Access, Caller, Operation, Resource, TokenSecret};
 use thetis_catalog::config::{DURABILITY, PARTITIONED};
-use thetis_catalog::{Catalog, CatalogError, Configs, Format, Named, Partitions, Topic, TopicSpec};
+use thetis_catalog::{
+    Catalog, CatalogError, Format, Location, Named, Partitions, Topic, TopicSpec,
+};
 use thetis_committed::Committed;
 use thetis_cursor::Cursors;
 use thetis_net::Clients;
@@ -211,7 +213,7 @@ impl Front {
     /// How many partitions clients see; 0 of a topic that is one.
     pub(crate) fn partition_count(topic: &Topic) -> u32 {
         match topic.partition_count() {
-            1 if topic.configs().get(PARTITIONED) != "true" => 0,
+            1 if !topic.config().is_partitioned => 0,
             count => count,
         }
     }
@@ -314,9 +316,8 @@ impl Front {
 
     /// The cursors of the shard in which `stream` is.
     pub(crate) fn cursors_of(&self, stream: &Stream) -> Result<Arc<Cursors>, Refused> {
-        let shard = stream.id().shard();
-        let store = self.catalog.stores().into_iter().find(|store| store.limits().shard == shard);
-        let store = store.ok_or_else(Refused::elsewhere)?;
+        let store = self.catalog.store_of(stream.id()).ok_or_else(Refused::elsewhere)?;
+        let shard = store.limits().shard;
         // Others who want them wait: there must not be two.
         let mut all = self.cursors.lock();
         if let Some(known) = all.get(&shard) {
@@ -325,7 +326,7 @@ impl Front {
                 return Ok(known.clone());
             }
         }
-        let profile = Configs::parse(&Default::default(), self.catalog.defaults())?.profile();
+        let profile = self.catalog.defaults().typed().profile;
         // An acknowledgement does not wait until objects have a copy.
         let profile = profile.without_wait();
         let cursors = tokio::task::block_in_place(|| Cursors::open(&store, profile))?;
@@ -391,12 +392,12 @@ impl Front {
         }
         self.check_namespace(name)?;
         self.allow(caller, Operation::Describe, name)?;
-        // One that does not exist may be made anywhere.
-        let Some(thetis_catalog::Partition::Elsewhere(stream)) = self.place_of(name)? else {
-            return Ok(self.service_urls());
+        let node = match self.place_of(name)?.map(|partition| self.catalog.locate(&partition)) {
+            // One that does not exist may be made anywhere.
+            None | Some(Location::Local(_)) => return Ok(self.service_urls()),
+            Some(Location::Remote(node)) => node,
+            Some(Location::Unavailable) => return Err(Refused::elsewhere()),
         };
-        let view = self.catalog.view();
-        let node = view.owner(stream.shard()).ok_or_else(Refused::elsewhere)?;
         let url = |scheme: &str| {
             node.listeners.get(scheme).map(|(host, port)| format!("{scheme}{host}:{port}"))
         };

@@ -226,7 +226,7 @@ impl Front {
     /// The text listener of the node that serves a stream of `topic`, which is another one.
     pub(crate) fn address(&self, topic: &Topic, stream: StreamId) -> Result<Address, Error> {
         let view = self.catalog.view();
-        let owner = view.owner(stream.shard()).filter(|node| node.id != self.settings.node_id);
+        let owner = view.server_of(stream).filter(|node| node.id != self.settings.node_id);
         let address = owner.and_then(|node| node.text.clone());
         match address {
             // That node's listener for clients proves nothing to nodes.

@@ -287,9 +287,9 @@ fn register(
             let default = front.catalog.environment().durability;
             let level = match topic.partition(0) {
                 Some(stream) => stream.durability(),
-                None => topic.configs().durability().unwrap_or(default),
+                None => topic.config().durability.unwrap_or(default),
             };
-            let records = topic.configs().number(SEGMENT_RECORDS).unsigned_abs();
+            let records = topic.config().segment_records.unsigned_abs();
             let have = if durability.is_some_and(|wanted| wanted != level) {
                 format!("durability {level}")
             } else if segment_records.is_some_and(|wanted| wanted != records) {

@@ -57,7 +57,7 @@ pub(super) async fn ask(front: &Arc<Front>, name: &TopicName, asked: &Asked<'_>)
         let answered = match front.place_of(name)? {
             Some(Partition::Elsewhere(stream)) => {
                 let view = front.catalog.view();
-                match view.owner(stream.shard()).and_then(|node| node.listeners.get(NODES)) {
+                match view.server_of(stream).and_then(|node| node.listeners.get(NODES)) {
                     Some(address) => ask_at(front, address, name, asked).await,
                     None => None,
                 }

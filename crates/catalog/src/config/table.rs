@@ -1,0 +1,169 @@
+//! All settings of a topic. A new setting is one row here: it is then checked, stored and described, and if the row names a
+//! field, [`TopicConfig`] has it. Names, types and defaults are Apache Kafka's (2.0 to 4.4), because tools read, change and write
+//! back all of them; ours begin with `thetis.`.
+
+use thetis_types::{Durability, Profile};
+
+use super::Allowed::{self, AProfile, Any, AtLeast, Fraction, OneOf, SomeOf};
+use super::ConfigKey;
+use super::ConfigType::{Boolean, Double, Int, List, Long, String as Text};
+use super::values::{Cleanup, Compression, Setting, TimestampType};
+
+/// The key of what retention does with old records.
+pub const CLEANUP_POLICY: &str = "cleanup.policy";
+/// The key of what an acknowledged record survives.
+pub const DURABILITY: &str = "thetis.durability";
+/// The key of whether a topic of one partition has partitions for Pulsar clients.
+pub const PARTITIONED: &str = "thetis.partitioned";
+/// The key of where bytes live and when producers are acknowledged.
+pub const PROFILE: &str = "thetis.profile";
+/// The key of the replicas of each partition that clients are told of.
+pub const REPLICAS: &str = "thetis.replicas";
+/// The key of the records after which a topic of the text protocol begins another segment.
+pub const SEGMENT_RECORDS: &str = "thetis.segment.records";
+/// The key of the age at which records go; -1 keeps them.
+pub const RETENTION_MS: &str = "retention.ms";
+/// The key of the bytes a partition keeps; -1 keeps all.
+pub const RETENTION_BYTES: &str = "retention.bytes";
+
+const MAX: &str = "9223372036854775807";
+const BOOL: Allowed = OneOf(&["true", "false"]);
+
+/// Makes [`KEYS`] and [`TopicConfig`] from rows of `name: type = default, allowed values, meaning => field`.
+macro_rules! settings {
+    ($($name:tt: $kind:ident = $default:expr, $allowed:expr, $doc:literal $(=> $field:ident: $type:ty)?;)+) => {
+        /// All keys, by name.
+        pub const KEYS: &[ConfigKey] = &[
+            $(ConfigKey { name: $name, kind: $kind, default: $default, doc: $doc, allowed: $allowed }),+
+        ];
+
+        /// The settings of a topic that have an effect, with defaults filled in. Parsed once for each change.
+        #[derive(Clone, PartialEq, Debug)]
+        #[non_exhaustive]
+        pub struct TopicConfig {
+            $($(#[doc = $doc] pub $field: $type,)?)+
+        }
+
+        impl TopicConfig {
+            /// `set` gives the checked value of a key, if it has another than the table's default.
+            pub(super) fn parse<'a>(set: impl Fn(&str) -> Option<&'a str>) -> TopicConfig {
+                TopicConfig {
+                    $($($field: Setting::of(set($name).unwrap_or($default)),)?)+
+                }
+            }
+        }
+    };
+}
+
+settings! {
+    CLEANUP_POLICY: List = "delete", SomeOf(&["compact", "delete"]),
+        "what retention does with old records"
+        => cleanup: Cleanup;
+    "compression.gzip.level": Int = "-1", AtLeast(-1),
+        "level of gzip where the server compresses"
+        => gzip_level: i64;
+    "compression.lz4.level": Int = "9", AtLeast(1),
+        "level of lz4 where the server compresses";
+    "compression.type": Text = "producer", OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]),
+        "codec of stored batches; `producer` stores them as they come"
+        => compression: Compression;
+    "compression.zstd.level": Int = "3", Any,
+        "level of zstd where the server compresses"
+        => zstd_level: i64;
+    "delete.retention.ms": Long = "86400000", AtLeast(0),
+        "how long tombstones of a compacted topic stay"
+        => delete_retention_ms: i64;
+    "errors.deadletterqueue.group.enable": Boolean = "false", BOOL,
+        "whether share groups may put records here that they could not process";
+    "file.delete.delay.ms": Long = "60000", AtLeast(0),
+        "delay before a file is deleted";
+    "flush.messages": Long = MAX, AtLeast(1),
+        "records between flushes; see thetis.durability";
+    "flush.ms": Long = MAX, AtLeast(0),
+        "time between flushes; see thetis.durability";
+    "follower.replication.throttled.replicas": List = "", Any,
+        "replicas whose followers are throttled";
+    "index.interval.bytes": Int = "4096", AtLeast(0),
+        "bytes between index entries";
+    "leader.replication.throttled.replicas": List = "", Any,
+        "replicas whose leaders are throttled";
+    "local.retention.bytes": Long = "-2", AtLeast(-2),
+        "bytes kept on local disks of a tiered topic";
+    "local.retention.ms": Long = "-2", AtLeast(-2),
+        "time kept on local disks of a tiered topic";
+    "max.compaction.lag.ms": Long = MAX, AtLeast(1),
+        "longest time before a record is compacted"
+        => max_compaction_lag_ms: i64;
+    "max.decompressed.message.bytes": Int = "2147483639", AtLeast(0),
+        "largest record batch once it is expanded, in bytes";
+    "max.message.bytes": Int = "1048588", AtLeast(0),
+        "largest record batch, in bytes"
+        => max_message_bytes: i64;
+    "message.downconversion.enable": Boolean = "true", BOOL,
+        "whether consumers before Kafka 0.11 get records in their old format; they are not served";
+    "message.format.version": Text = "3.0-IV1", Any,
+        "format of records before Kafka 4.0; it is always the current one";
+    "message.timestamp.after.max.ms": Long = "3600000", AtLeast(0),
+        "how far a record's timestamp may be ahead of the server's clock"
+        => timestamp_after_max_ms: i64;
+    "message.timestamp.before.max.ms": Long = MAX, AtLeast(0),
+        "how far a record's timestamp may be behind the server's clock"
+        => timestamp_before_max_ms: i64;
+    "message.timestamp.difference.max.ms": Long = MAX, AtLeast(0),
+        "how far a record's timestamp may be from the server's clock; before Kafka 3.6 the only such setting"
+        => timestamp_difference_max_ms: i64;
+    "message.timestamp.type": Text = "CreateTime", OneOf(&["CreateTime", "LogAppendTime"]),
+        "whose clock stamps records"
+        => timestamp_type: TimestampType;
+    "min.cleanable.dirty.ratio": Double = "0.5", Fraction,
+        "share of uncompacted bytes that starts compaction"
+        => min_cleanable_dirty_ratio: f64;
+    "min.compaction.lag.ms": Long = "0", AtLeast(0),
+        "shortest time before a record is compacted"
+        => min_compaction_lag_ms: i64;
+    "min.insync.replicas": Int = "1", AtLeast(1),
+        "replicas an acknowledgement of acks=all waits for";
+    "preallocate": Boolean = "false", BOOL,
+        "whether files are preallocated; the journal always does";
+    "remote.copy.lag.bytes": Long = "-1", AtLeast(-2),
+        "bytes that a tiered topic keeps on disk alone";
+    "remote.copy.lag.ms": Long = "0", AtLeast(-2),
+        "time that a tiered topic keeps records on disk alone";
+    "remote.log.copy.disable": Boolean = "false", BOOL,
+        "stops tiering of a tiered topic";
+    "remote.log.delete.on.disable": Boolean = "false", BOOL,
+        "whether ending tiering deletes tiered data";
+    "remote.storage.enable": Boolean = "false", BOOL,
+        "whether the topic is tiered; see thetis.profile";
+    "retention.bytes": Long = "-1", AtLeast(-1),
+        "bytes kept of each partition; -1 for no limit"
+        => retention_bytes: i64;
+    "retention.ms": Long = "604800000", AtLeast(-1),
+        "time records are kept; -1 for ever"
+        => retention_ms: i64;
+    "segment.bytes": Int = "1073741824", AtLeast(14),
+        "size of a Kafka segment; the journal has its own";
+    "segment.index.bytes": Int = "10485760", AtLeast(4),
+        "size of a Kafka index";
+    "segment.jitter.ms": Long = "0", AtLeast(0),
+        "random spread of segment.ms";
+    "segment.ms": Long = "604800000", AtLeast(1),
+        "age of a Kafka segment; the journal has its own";
+    DURABILITY: Text = "", OneOf(&["", "disk", "os", "memory"]),
+        "what an acknowledged record survives: disk (loss of power), os (end of the process), memory (nothing); empty takes the server's default"
+        => durability: Option<Durability>;
+    PARTITIONED: Boolean = "false", BOOL,
+        "whether a topic of one partition has partitions for Pulsar clients; chosen at its creation"
+        => is_partitioned: bool;
+    PROFILE: Text = "WAL_ONLY", AProfile,
+        "where bytes live and when producers are acknowledged: WAL_ONLY, WAL_ASYNC_OBJECT, WAL_SYNC_OBJECT, the same three after BOOKKEEPER_, OBJECT_WAL_SYNC_OBJECT or OBJECT_WAL_ASYNC_OBJECT"
+        => profile: Profile;
+    REPLICAS: Int = "0", AtLeast(0),
+        "the replication factor that the topic was created with, if that is less than the replicas which the cluster keeps of every partition; 0 for all of them"
+        => replicas: i64;
+    SEGMENT_RECORDS: Long = "0", AtLeast(0),
+        "records after which a topic of the text protocol goes on in a new segment, on the next node; chosen at its creation, 0 for never"
+        => segment_records: i64;
+    "unclean.leader.election.enable": Boolean = "false", BOOL,
+        "whether a replica that lags may lead";
+}

@@ -1,0 +1,91 @@
+//! The types of settings, and how each is read from its text.
+
+use thetis_types::{Durability, Profile};
+
+/// The type of a field of [`super::TopicConfig`].
+pub(super) trait Setting {
+    /// The value of a text that has passed its key's check.
+    fn of(checked: &str) -> Self;
+}
+
+macro_rules! parsed {
+    ($($type:ty),+) => {
+        $(impl Setting for $type {
+            fn of(checked: &str) -> $type {
+                checked.parse().expect("checked when it was set")
+            }
+        })+
+    };
+}
+
+parsed!(bool, i64, f64, Profile);
+
+impl Setting for Option<Durability> {
+    fn of(checked: &str) -> Option<Durability> {
+        checked.parse().ok()
+    }
+}
+
+/// What happens to old records. A topic may have both, or neither.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Cleanup {
+    /// Only the last record of each key stays.
+    pub compacts: bool,
+    /// Records beyond the retention go.
+    pub deletes: bool,
+}
+
+impl Setting for Cleanup {
+    fn of(checked: &str) -> Cleanup {
+        let has = |policy| checked.split(',').any(|part| part.trim() == policy);
+        Cleanup { compacts: has("compact"), deletes: has("delete") }
+    }
+}
+
+/// The codec of stored batches.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Compression {
+    /// The one that the producer chose.
+    Producer,
+    /// None.
+    Uncompressed,
+    /// Gzip.
+    Gzip,
+    /// Snappy.
+    Snappy,
+    /// LZ4.
+    Lz4,
+    /// Zstandard.
+    Zstd,
+}
+
+impl Setting for Compression {
+    fn of(checked: &str) -> Compression {
+        match checked {
+            "uncompressed" => Compression::Uncompressed,
+            "gzip" => Compression::Gzip,
+            "snappy" => Compression::Snappy,
+            "lz4" => Compression::Lz4,
+            "zstd" => Compression::Zstd,
+            _ => Compression::Producer,
+        }
+    }
+}
+
+/// Whose clock stamps records.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum TimestampType {
+    /// The producer's.
+    CreateTime,
+    /// The server's.
+    LogAppendTime,
+}
+
+impl Setting for TimestampType {
+    fn of(checked: &str) -> TimestampType {
+        match checked {
+            "LogAppendTime" => TimestampType::LogAppendTime,
+            _ => TimestampType::CreateTime,
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Where a partition is served. Protocols ask here, and never work it out from the id of a stream.
+
+use std::sync::Arc;
+
+use thetis_stream::{Store, Stream};
+use thetis_types::StreamId;
+
+use crate::shards::shard_of;
+use crate::{Catalog, Node, Partition, Shard, View};
+
+/// Where a partition is served.
+#[derive(Clone)]
+pub enum Location {
+    /// By this node.
+    Local(Stream),
+    /// By this other node, as far as is known.
+    Remote(Node),
+    /// By no node at the moment: its leader is lost, or is changing.
+    Unavailable,
+}
+
+impl Catalog {
+    /// Where `partition` is served.
+    #[must_use]
+    pub fn locate(&self, partition: &Partition) -> Location {
+        match partition {
+            Partition::Here(stream) => Location::Local(stream.clone()),
+            Partition::Elsewhere(stream) => self
+                .view()
+                .server_of(*stream)
+                .cloned()
+                .map_or(Location::Unavailable, Location::Remote),
+        }
+    }
+
+    /// The store that has a stream, if this node serves it.
+    #[must_use]
+    pub fn store_of(&self, stream: StreamId) -> Option<Arc<Store>> {
+        self.shards.store(shard_of(stream))
+    }
+}
+
+impl View {
+    /// The leader and the replicas of a stream.
+    #[must_use]
+    pub fn placement(&self, stream: StreamId) -> Option<&Shard> {
+        self.shards.get(&shard_of(stream))
+    }
+
+    /// The node that serves a stream now, if it is there.
+    #[must_use]
+    pub fn server_of(&self, stream: StreamId) -> Option<&Node> {
+        self.owner(shard_of(stream))
+    }
+
+    /// The node to which clients of a stream should go, if it is there: its leader, or the next one. With the leader epoch.
+    #[must_use]
+    pub fn leader_of(&self, stream: StreamId) -> (Option<&Node>, u32) {
+        self.leader(shard_of(stream))
+    }
+}
