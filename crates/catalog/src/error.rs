@@ -19,6 +19,14 @@ pub enum CatalogError {
         /// The name.
         name: String,
     },
+    /// An earlier topic of this name has left state that a new one would inherit.
+    #[error(
+        "topic {name:?} was not created: an earlier topic of this name is still being deleted; try again"
+    )]
+    Deleting {
+        /// The name.
+        name: String,
+    },
     /// The name is not allowed.
     #[error("{name:?} cannot be a topic's name: {fault}")]
     Name {
@@ -131,6 +139,7 @@ impl CatalogError {
             | CatalogError::Segmented { .. }
             | CatalogError::UnknownConfig { .. }
             | CatalogError::ConfigValue { .. } => ErrorKind::Invalid,
+            CatalogError::Deleting { .. } => ErrorKind::Unavailable,
             CatalogError::Contended { .. } => ErrorKind::Conflict,
             CatalogError::MissingStream { .. } | CatalogError::Record { .. } => ErrorKind::Corrupt,
             CatalogError::Meta(error) => error.kind(),

@@ -14,7 +14,7 @@ use crate::topic::{Partition, Topic};
 use crate::view::View;
 use crate::{Catalog, CatalogError, Defaults, set_profile, topic_at};
 
-/// How long it takes at most, with a margin, until other nodes know that a topic is deleted. A front answers only then:
+/// How long it takes at most, with a margin, until other nodes know that a topic is deleted. [`Catalog::delete`] returns only then:
 ///
 /// 1. A client deletes a topic through node A, and creates it again at once.
 /// 2. It sends a record to node B, which has not heard of that, and so appends it to the old topic.
@@ -23,14 +23,14 @@ use crate::{Catalog, CatalogError, Defaults, set_profile, topic_at};
 /// So a node calls [`Catalog::refresh`] as soon as it hears of a change, and again soon if that fails.
 pub const FOLLOWED_WITHIN: Duration = Duration::from_secs(1);
 
-/// What has changed without a client of this node having asked for it.
+/// What protocol servers may have to follow in memory.
 #[derive(Clone, Debug)]
 pub enum Change {
     /// Other streams are served here than before.
     Moved,
     /// Other nodes serve some streams than before, or are about to.
     Planned,
-    /// Another node has deleted this topic.
+    /// This topic was deleted, through any node or protocol.
     Deleted(Arc<Topic>),
 }
 
@@ -146,7 +146,8 @@ impl Catalog {
         }
     }
 
-    fn deleted(&self, topic: Arc<Topic>) {
+    /// Closes the streams of a deleted topic, and tells the listeners.
+    pub(crate) fn deleted(&self, topic: Arc<Topic>) {
         let streams: Vec<StreamId> = topic.partitions.iter().map(Partition::id).collect();
         self.shards.abandon(&streams);
         self.tell_of(&Change::Deleted(topic));

@@ -1,15 +1,40 @@
 //! How a protocol takes part in the life of topics. The catalog decides; a protocol registers what it keeps for a topic.
 
+use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::{Arc, Weak};
 
-use crate::Catalog;
-use crate::retention::RetentionPolicies;
+use thetis_meta::record::RecordKind;
+use thetis_meta::{Component, Key, KeyRange, MetaError, PAGE_ITEMS_MAX, Write};
+
+use crate::{Catalog, Deletion, RetentionPolicies, Topic};
+
+/// The envelope of a protocol's registration, which has no payload.
+const REGISTRATION: RecordKind = RecordKind { kind: 0x0203, schema: 1 };
 
 /// Why a hook has not done its work.
 pub type HookError = Box<dyn std::error::Error + Send + Sync>;
 
 /// What a protocol keeps for topics. The catalog calls it with no lock held, on any thread, and each call may block.
 pub trait TopicHooks: Send + Sync {
+    /// The protocol's name. It is stored, so it never changes.
+    fn name(&self) -> &'static str;
+
+    /// Removes all that the protocol keeps for deleted topics, in the whole cluster. Runs on one node, after the others have
+    /// heard of the deletion, and again until it succeeds, also after a crash.
+    ///
+    /// # Errors
+    /// Something may be left. The names cannot be used until a later call succeeds.
+    fn deleted(&self, deletion: &Deletion) -> Result<(), HookError>;
+
+    /// Prepares the `added` partitions of `topic`. Runs once, on the node that has added them.
+    ///
+    /// # Errors
+    /// They are logged; the partitions stay.
+    fn grown(&self, _topic: &Topic, _added: Range<u32>) -> Result<(), HookError> {
+        Ok(())
+    }
+
     /// The protocol's retention policies as they are now, if it has such a thing.
     ///
     /// # Errors
@@ -19,13 +44,40 @@ pub trait TopicHooks: Send + Sync {
     }
 }
 
+fn registrations() -> Key {
+    Key::of("topic-hooks")
+}
+
 impl Catalog {
-    /// Calls `hooks` from now on, for as long as they exist.
+    /// Calls `hooks` from now on, for as long as they exist. Blocks. Metadata remembers their name: a process without this
+    /// protocol then leaves its part of a deletion to the next one that has it.
     pub fn register(&self, hooks: Weak<dyn TopicHooks>) {
+        let Some(name) = hooks.upgrade().map(|hooks| hooks.name()) else { return };
         self.hooks.write().push(hooks);
+        let meta = &self.environment().meta;
+        let key = registrations().text(name);
+        let stored = meta.get(&key).and_then(|known| match known {
+            Some(_) => Ok(()),
+            None => meta.write(Write::put(key, REGISTRATION.seal(&[]))).map(drop),
+        });
+        // A node must start on a full disk, too. The next start tries again.
+        if let Err(error) = stored {
+            tracing::warn!(protocol = name, %error, "the protocol is not noted in metadata");
+        }
     }
 
     pub(crate) fn hooks(&self) -> Vec<Arc<dyn TopicHooks>> {
         self.hooks.read().iter().filter_map(Weak::upgrade).collect()
+    }
+
+    /// The protocols that may keep something for a topic: those of this process, and all that have ever registered.
+    pub(crate) fn protocols(&self) -> Result<BTreeSet<String>, MetaError> {
+        let range = KeyRange::under(registrations());
+        let page = self.environment().meta.range(&range, PAGE_ITEMS_MAX)?;
+        let stored = page.items.iter().filter_map(|item| match item.key.components().pop() {
+            Some(Component::Text(name)) => Some(name),
+            _ => None,
+        });
+        Ok(stored.chain(self.hooks().iter().map(|hooks| hooks.name().to_owned())).collect())
     }
 }

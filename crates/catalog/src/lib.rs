@@ -1,4 +1,13 @@
-//! Topics: their names, partitions, settings and retention. Shared by all protocols.
+//! Topics, shared by all protocols. Only the catalog names, creates, configures, grows, locates and deletes them.
+//!
+//! | module | owns |
+//! |---|---|
+//! | `names` | what a name means |
+//! | `create`, `grow`, `delete` | the life of a topic; `hooks` is how protocols take part in it |
+//! | `config`, `configure` | the table of settings; changing them |
+//! | `retention`, `retain` | how long records stay; trimming |
+//! | `locate`, `shards`, `view` | which node serves a partition |
+//! | `load`, `follow`, `bucket` | the copies of topic records in memory and in the object store |
 //!
 //! A topic exists once its record is written (docs/formats/topic-record.md), by a write on condition that the
 //! name is free. The streams of a topic are created before. Streams whose topic is deleted, or whose record was
@@ -8,8 +17,12 @@
 pub mod bucket;
 pub mod config;
 mod configure;
+mod create;
+mod delete;
+mod deletion;
 mod error;
 mod follow;
+mod grow;
 mod hooks;
 mod load;
 mod locate;
@@ -37,13 +50,13 @@ use thetis_types::{Head, Profile, StreamId};
 use bucket::Bucket;
 use config::PROFILE;
 pub use config::{ConfigKey, Configs, Defaults, TopicConfig};
+pub use deletion::Deletion;
 pub use error::CatalogError;
 pub use follow::{Change, FOLLOWED_WITHIN};
 pub use hooks::{HookError, TopicHooks};
 use load::Loading;
 pub use locate::Location;
-use names::{Claimed, check_name};
-pub use names::{Named, partition_name, split_partition_name};
+pub use names::{Named, indexes_with_keys, partition_name, split_partition_name};
 pub use record::{Format, TopicRecord};
 use record::{record_at, topic_key};
 pub use retention::{Retention, RetentionPolicies, RetentionPolicy};
@@ -84,9 +97,11 @@ pub struct Catalog {
     /// Where the topics are to be known, too, and what sees to that once they are loaded.
     objects: Option<Arc<dyn ObjectStore>>,
     bucket: OnceLock<Bucket>,
-    /// Told of what others change.
+    /// Told of each [`Change`].
     listeners: RwLock<Vec<follow::Listener>>,
     hooks: RwLock<Vec<Weak<dyn TopicHooks>>>,
+    /// Topics whose deletion a thread of this process is working on.
+    deleting: Mutex<HashSet<TopicId>>,
 }
 
 impl Catalog {
@@ -127,6 +142,7 @@ impl Catalog {
             bucket: OnceLock::new(),
             listeners: RwLock::default(),
             hooks: RwLock::default(),
+            deleting: Mutex::default(),
         })
     }
 
@@ -245,111 +261,6 @@ impl Catalog {
         self.topics.read().iter().cloned().collect()
     }
 
-    /// Whether a topic of this spec could be created now.
-    ///
-    /// # Errors
-    /// What creating it would answer.
-    pub fn check(&self, spec: &TopicSpec) -> Result<(), CatalogError> {
-        self.check_known(spec)?;
-        match self.find(&spec.name)? {
-            Some(_) => Err(CatalogError::Exists { name: spec.name.clone() }),
-            None => Ok(()),
-        }
-    }
-
-    /// [`Catalog::check`], but for topics that are not known here.
-    fn check_known(&self, spec: &TopicSpec) -> Result<(), CatalogError> {
-        check_name(&spec.name)?;
-        if is_internal(&spec.name) && spec.format != Format::Kafka {
-            let fault = "the server keeps it for a topic of its own";
-            return Err(CatalogError::Name { name: spec.name.clone(), fault });
-        }
-        if spec.partitions == 0 || spec.partitions > PARTITIONS_MAX {
-            let (count, max) = (spec.partitions, PARTITIONS_MAX);
-            return Err(CatalogError::PartitionCount { count, max });
-        }
-        admit(&self.shards, &Configs::parse(&spec.configs, &self.defaults)?)?;
-        match self.get(&spec.name) {
-            Some(_) => Err(CatalogError::Exists { name: spec.name.clone() }),
-            None => self.check_no_clash(spec),
-        }
-    }
-
-    /// Creates a topic; it exists durably when this returns.
-    ///
-    /// # Errors
-    /// The name is taken or not allowed, the spec is invalid, or metadata failed.
-    pub fn create(&self, spec: TopicSpec) -> Result<Arc<Topic>, CatalogError> {
-        self.create_all(vec![spec]).pop().expect("one answer for each spec")
-    }
-
-    /// Creates many topics with few flushes, each with its own outcome, in order.
-    pub fn create_all(&self, specs: Vec<TopicSpec>) -> Vec<Result<Arc<Topic>, CatalogError>> {
-        let _act = self.acts.lock();
-        let mut claimed = Claimed::default();
-        let checked: Vec<Result<TopicSpec, CatalogError>> = specs
-            .into_iter()
-            .map(|spec| {
-                self.check_known(&spec)?;
-                claimed.claim(&spec)?;
-                Ok(spec)
-            })
-            .collect();
-        let good: Vec<&TopicSpec> = checked.iter().flatten().collect();
-        let mut made = match self.bind(&good) {
-            Ok(made) => made.into_iter(),
-            Err(error) => {
-                return checked.into_iter().map(|spec| spec.and(Err(error.clone()))).collect();
-            }
-        };
-        checked.into_iter().map(|spec| spec.and_then(|_| made.next().expect("bound"))).collect()
-    }
-
-    /// Makes the streams of `specs` and binds the names. Streams whose topic certainly has not got its
-    /// name are abandoned.
-    fn bind(
-        &self,
-        specs: &[&TopicSpec],
-    ) -> Result<Vec<Result<Arc<Topic>, CatalogError>>, CatalogError> {
-        let ids: Vec<TopicId> =
-            specs.iter().map(|_| TopicId::random(&self.shards.environment.entropy)).collect();
-        let mut streams = Vec::new();
-        for (spec, id) in specs.iter().zip(&ids) {
-            let configs = Configs::parse(&spec.configs, &self.defaults)?;
-            streams.extend((0..spec.partitions).map(|index| stream_spec(*id, index, &configs)));
-        }
-        let streams = self.shards.plan(&streams)?;
-        let mut numbers = streams.iter().map(|stream| stream.id().0);
-        let record = |(spec, id): (&&TopicSpec, TopicId)| TopicRecord {
-            name: spec.name.clone(),
-            id,
-            format: spec.format,
-            partitions: numbers.by_ref().take(spec.partitions as usize).collect(),
-            segments: segments::first_of(spec),
-            configs: spec.configs.clone(),
-        };
-        let records: Vec<TopicRecord> = specs.iter().zip(ids).map(record).collect();
-        let puts = records.iter().map(|record| self.put(record, Condition::Absent)).collect();
-        let written = self.make(streams, puts);
-        let bound = records.into_iter().zip(written).map(|(record, written)| {
-            // After an unknown outcome the name may be bound to the streams, so they stay.
-            if matches!(written, Ok(None) | Err(MetaError::Refused(_))) {
-                let streams: Vec<_> = record.partitions.iter().copied().map(StreamId).collect();
-                self.shards.abandon(&streams);
-            }
-            let Some(version) = written? else {
-                self.look_again(&record.name)?;
-                return Err(CatalogError::Exists { name: record.name });
-            };
-            let topic = Arc::new(Topic::new(record, version, &self.shards, &self.defaults)?);
-            self.topics.write().insert(topic.clone());
-            Ok(topic)
-        });
-        let bound: Vec<Result<Arc<Topic>, CatalogError>> = bound.collect();
-        self.tell(bound.iter().flatten().map(|topic| (topic.id, Some(topic.record()))));
-        Ok(bound)
-    }
-
     /// Makes `streams`, then writes `records`, which may name them: behind them in one batch, where they
     /// fit, so that a topic costs one flush. Returns what became of the records.
     fn make(&self, streams: Vec<Planned>, records: Vec<Write>) -> Vec<Written> {
@@ -365,9 +276,9 @@ impl Catalog {
 
     /// Takes over what metadata holds under `name`.
     ///
-    /// On a node that runs alone, a write that lost has lost against one of ours:
+    /// A node that runs alone is the only writer, so if a write loses there, an earlier one of its own has won:
     ///
-    /// 1. A change is written and its answer lost.
+    /// 1. A change is written and its response lost.
     /// 2. Reading back whether it happened fails, too, so its caller is told that this is unknown.
     /// 3. What is in memory stays as it was, and every later write would lose against the change.
     fn look_again(&self, name: &str) -> Result<Option<Arc<Topic>>, CatalogError> {
@@ -388,66 +299,6 @@ impl Catalog {
         Ok(found)
     }
 
-    /// Deletes a topic: the name is free when this returns, and its bytes are given back later. Takes one
-    /// write of metadata, however many partitions it has.
-    ///
-    /// # Errors
-    /// No such topic, or metadata failed: call again.
-    pub fn delete(&self, name: &str) -> Result<Arc<Topic>, CatalogError> {
-        let _act = self.acts.lock();
-        let topic = self.get(name).ok_or_else(|| CatalogError::NotFound { name: name.into() })?;
-        topic.check_not_internal("deleted")?;
-        let write = Write::delete(topic_key(name)).only_if(Condition::Version(topic.version));
-        let is_done = self.write_one(write)?.is_some();
-        // A name that is gone was deleted by a call whose outcome was unknown; this one goes on.
-        if !is_done && self.look_again(name)?.is_some() {
-            return Err(CatalogError::Contended { name: name.into() });
-        }
-        self.topics.write().remove(name);
-        let streams: Vec<StreamId> = topic.partitions.iter().map(Partition::id).collect();
-        self.shards.abandon(&streams);
-        self.tell([(topic.id, None)]);
-        Ok(topic)
-    }
-
-    /// Raises the number of partitions to `total`.
-    ///
-    /// # Errors
-    /// No such topic, not more than it has, or metadata failed.
-    pub fn add_partitions(&self, name: &str, total: u32) -> Result<Arc<Topic>, CatalogError> {
-        let _act = self.acts.lock();
-        let topic = self.check_partitions(name, total)?;
-        let have = topic.partition_count();
-        admit(&self.shards, topic.configs())?;
-        let specs: Vec<StreamSpec> =
-            (have..total).map(|index| stream_spec(topic.id, index, topic.configs())).collect();
-        let added = self.shards.plan(&specs)?;
-        let mut record = topic.record();
-        record.partitions.extend(added.iter().map(|stream| stream.id().0));
-        self.replace(&topic, record, added)
-    }
-
-    /// Whether [`Catalog::add_partitions`] would be done.
-    ///
-    /// # Errors
-    /// What it would answer.
-    pub fn check_partitions(&self, name: &str, total: u32) -> Result<Arc<Topic>, CatalogError> {
-        let topic = self.get(name).ok_or_else(|| CatalogError::NotFound { name: name.into() })?;
-        topic.check_not_internal("given more partitions")?;
-        if topic.segments().is_some() {
-            return Err(CatalogError::Segmented { name: name.into() });
-        }
-        let have = topic.partition_count();
-        if total <= have {
-            return Err(CatalogError::PartitionsNotMore { name: name.into(), have, asked: total });
-        }
-        if total > PARTITIONS_MAX {
-            return Err(CatalogError::PartitionCount { count: total, max: PARTITIONS_MAX });
-        }
-        self.check_partition_names(name, &(have..total))?;
-        Ok(topic)
-    }
-
     /// Replaces the record of `topic`, which may name `added`: if it certainly was not, they are abandoned.
     fn replace(
         &self,
@@ -457,7 +308,7 @@ impl Catalog {
     ) -> Result<Arc<Topic>, CatalogError> {
         let put = self.put(&record, Condition::Version(topic.version));
         let added_ids: Vec<StreamId> = added.iter().map(Planned::id).collect();
-        let written = self.make(added, vec![put]).pop().expect("one answer for each write");
+        let written = self.make(added, vec![put]).pop().expect("one outcome for each write");
         if matches!(written, Ok(None) | Err(MetaError::Refused(_))) {
             self.shards.abandon(&added_ids);
         }
@@ -481,10 +332,6 @@ impl Catalog {
         self.shards.environment.entropy.next_u64() | 1
     }
 
-    fn write_one(&self, write: Write) -> Written {
-        self.write_all(vec![write]).pop().expect("one answer for each write")
-    }
-
     /// What became of each write. None is done behind a batch that failed.
     fn write_all(&self, writes: Vec<Write>) -> Vec<Written> {
         let mut written = Vec::with_capacity(writes.len());
@@ -504,7 +351,7 @@ impl Catalog {
         written
     }
 
-    /// What became of each write of a batch. A lost answer is resolved by reading back.
+    /// What became of each write of a batch. A lost response is resolved by reading back.
     fn write_batch(&self, batch: &[Write]) -> Vec<Written> {
         let meta = &self.shards.environment.meta;
         let cause = match meta.batch(batch.to_vec()) {
@@ -516,7 +363,7 @@ impl Catalog {
             Ok(Resolved::Done { version }) => Ok(Some(version)),
             Ok(Resolved::Gone) => Ok(Some(Version::default())),
             Ok(Resolved::Overtaken { .. }) => Ok(None),
-            // That a read was refused says nothing of the write (law CERTAIN).
+            // That a read was refused says nothing of the write (invariant CERTAIN).
             Ok(Resolved::NotDone { .. }) | Err(_) => {
                 Err(MetaError::Unknown { cause: cause.clone() })
             }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use thetis_meta::{Component, Key, KeyRange, PAGE_ITEMS_MAX};
+use thetis_meta::{Component, Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX};
 use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
 
 use crate::record::{record_at, topic_key};
@@ -88,19 +88,18 @@ impl Claimed {
         let prefix = format!("{}{SEPARATOR}", spec.name);
         let later = self.0.range(prefix.clone()..).map(|(name, _)| name);
         for name in later.take_while(|name| name.starts_with(&prefix)) {
-            check_other(name, &spec.name, &(0..count))?;
+            if let Some(index) = index_in(name, &spec.name).filter(|index| *index < count) {
+                return Err(clash(&spec.name, index));
+            }
         }
         self.0.insert(spec.name.clone(), count);
         Ok(())
     }
 }
 
-/// Refuses these partitions of `topic` if the topic `other` has the name of one.
-fn check_other(other: &str, topic: &str, indexes: &Range<u32>) -> Result<(), CatalogError> {
-    match split_partition_name(other) {
-        Some((of, index)) if of == topic && indexes.contains(&index) => Err(clash(topic, index)),
-        _ => Ok(()),
-    }
+/// The index, if `name` is that of a partition of `topic`.
+fn index_in(name: &str, topic: &str) -> Option<u32> {
+    split_partition_name(name).filter(|(of, _)| *of == topic).map(|(_, index)| index)
 }
 
 impl Catalog {
@@ -152,23 +151,40 @@ impl Catalog {
         topic: &str,
         indexes: &Range<u32>,
     ) -> Result<(), CatalogError> {
-        let prefix = format!("{topic}{SEPARATOR}");
-        let mut range = Some(KeyRange::under(Key::of("topic")).starting_at(topic_key(&prefix)));
-        // Almost always the first key shows that there is no such topic.
-        let mut limit = 1;
-        while let Some(part) = range {
-            let page = self.environment().meta.range(&part, limit)?;
-            for item in page.items {
-                match item.key.components().pop() {
-                    Some(Component::Text(name)) if name.starts_with(&prefix) => {
-                        check_other(&name, topic, indexes)?;
-                    }
-                    _ => return Ok(()),
-                }
-            }
-            range = page.next;
-            limit = PAGE_ITEMS_MAX;
+        let taken = indexes_with_keys(&*self.environment().meta, Key::of("topic"), topic)?;
+        match taken.into_iter().find(|index| indexes.contains(index)) {
+            Some(index) => Err(clash(topic, index)),
+            None => Ok(()),
         }
-        Ok(())
     }
+}
+
+/// The indexes of those partitions of `topic` for whose names there is a key right below `under`.
+///
+/// # Errors
+/// Metadata failed.
+pub fn indexes_with_keys(
+    meta: &dyn MetaStore,
+    under: Key,
+    topic: &str,
+) -> Result<Vec<u32>, MetaError> {
+    let prefix = format!("{topic}{SEPARATOR}");
+    let mut indexes = Vec::new();
+    let mut range = Some(KeyRange::under(under.clone()).starting_at(under.text(&prefix)));
+    // Almost always the first key shows that there is none.
+    let mut limit = 1;
+    while let Some(part) = range {
+        let page = meta.range(&part, limit)?;
+        for item in page.items {
+            match item.key.components().pop() {
+                Some(Component::Text(name)) if name.starts_with(&prefix) => {
+                    indexes.extend(index_in(&name, topic));
+                }
+                _ => return Ok(indexes),
+            }
+        }
+        range = page.next;
+        limit = PAGE_ITEMS_MAX;
+    }
+    Ok(indexes)
 }

@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use thetis_meta::{Key, KeyRange, MetaError};
 use thetis_stream::{ReadError, Stream, StreamError};
 use thetis_types::Offset;
 
@@ -56,6 +57,7 @@ impl Catalog {
     }
 
     fn retain_where(&self, applies: impl Fn(&Topic) -> bool) -> usize {
+        self.finish_deletions();
         for store in self.stores() {
             store.delete_abandoned();
             store.keep_calendar();
@@ -74,6 +76,12 @@ impl Catalog {
         trimmed
     }
 
+    /// Whether metadata has any of Pulsar's policies (docs/formats/pulsar-policies.md).
+    fn has_policies(&self) -> Result<bool, MetaError> {
+        let all = KeyRange::under(Key::of("pulsar").word("policies"));
+        Ok(!self.environment().meta.range(&all, 1)?.items.is_empty())
+    }
+
     fn trim_all(&self, topics: &[Arc<Topic>]) -> Result<usize, HookError> {
         let has_records = |stream: &&Stream| stream.trim_offset() < stream.committed_end();
         if !topics.iter().any(|topic| topic.here().any(|stream| has_records(&stream))) {
@@ -82,12 +90,17 @@ impl Catalog {
         // SUBTLE: read after the topics. A protocol protects the backlog before it shortens the settings.
         let hooks = self.hooks();
         let policies = hooks.iter().find_map(|it| it.retention().transpose()).transpose()?;
+        let has_unread_policies = policies.is_none() && self.has_policies()?;
         let mut trimmed = 0;
         for topic in topics {
             let policy = policies.as_ref().map(|it| it.of(topic)).unwrap_or_default();
             let retention = topic.retention(&policy);
-            // Without the Pulsar server, nobody here knows its policies and subscriptions.
-            let is_unknown = policies.is_none() && topic.format == Format::Pulsar;
+            // A process without the Pulsar server cannot read its policies and subscriptions, which may keep more.
+            let is_unknown = match topic.format {
+                Format::Pulsar => policies.is_none(),
+                Format::Plain if topic.sets_retention() => false,
+                _ => has_unread_policies,
+            };
             if retention == Retention::FOREVER || is_unknown {
                 continue;
             }

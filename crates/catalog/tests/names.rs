@@ -1,9 +1,6 @@
 //! A name means one topic or one partition, whichever came first.
 
-#[path = "house/rig.rs"]
-mod rig;
-
-use rig::{Rig, spec};
+use crate::rig::{Rig, spec};
 use thetis_catalog::{Catalog, CatalogError, TopicRecord};
 
 fn meaning(catalog: &Catalog, name: &str) -> Option<(String, Option<u32>)> {

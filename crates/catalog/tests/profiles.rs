@@ -1,11 +1,7 @@
 //! `thetis.profile`: taken at creation, from the topic or the server's default, changed while the topic
 //! lives, and refused where the engine it needs is missing.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
-#[path = "house/rig.rs"]
-mod rig;
-
-use rig::{Rig, append, configs, spec};
+use crate::rig::{Rig, append, configs, spec};
 use thetis_catalog::{CatalogError, Topic, TopicSpec};
 use thetis_stream::Read;
 use thetis_types::{ErrorKind, Offset, Profile};

@@ -1,12 +1,8 @@
 //! Retention by age and by size: what goes, what stays, and what cannot be judged.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
-
-#[path = "house/rig.rs"]
-mod rig;
 
 use std::time::Duration;
 
-use rig::{Rig, append, spec};
+use crate::rig::{Rig, append, spec};
 use thetis_catalog::Catalog;
 use thetis_meta::MetaStore;
 use thetis_stream::{Read, Stream};
@@ -135,7 +131,7 @@ fn a_change_of_profile_changes_nothing_about_what_is_kept() {
     let mut kept = 0;
     for profile in ["OBJECT_WAL_SYNC_OBJECT", "WAL_ONLY", "OBJECT_WAL_ASYNC_OBJECT", "WAL_ONLY"] {
         for _ in 0..2 {
-            rig::append_bytes(&stream, NOW, 100);
+            crate::rig::append_bytes(&stream, NOW, 100);
         }
         let configs = limits.into_iter().chain([("thetis.profile", profile)]);
         let configs = configs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
@@ -189,14 +185,14 @@ fn what_is_too_much_goes_oldest_first() {
     let catalog = rig.open();
     let stream = topic(&catalog, &[("retention.ms", "-1"), ("retention.bytes", "250")]);
     for _ in 0..5 {
-        rig::append_bytes(&stream, NOW, 100);
+        crate::rig::append_bytes(&stream, NOW, 100);
     }
     // 250 bytes must remain, so three entries of 100 do.
     assert_eq!(start(&catalog, &stream), 2);
     assert_eq!(start(&catalog, &stream), 2);
-    rig::append_bytes(&stream, -1, 100);
+    crate::rig::append_bytes(&stream, -1, 100);
     assert_eq!(start(&catalog, &stream), 3, "size does not ask for a timestamp");
-    rig::append_bytes(&stream, NOW, 1_000);
+    crate::rig::append_bytes(&stream, NOW, 1_000);
     assert_eq!(start(&catalog, &stream), 6, "the last entry is larger than the limit alone");
 }
 

@@ -1,15 +1,9 @@
 //! Topics of a cluster: two nodes over one metadata store, each with a shard.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
-
-#[path = "house/nodes.rs"]
-mod nodes;
-#[path = "house/rig.rs"]
-mod rig;
 
 use std::sync::Arc;
 
-use nodes::{Nodes, environment};
-use rig::{Rig, spec};
+use crate::nodes::{Nodes, environment};
+use crate::rig::{Rig, spec};
 use thetis_catalog::{Catalog, Defaults, Environment, Node, Partition};
 use thetis_stream::Append;
 use thetis_types::{Durability, Entry, EntryFormat, Offset, ShardId};

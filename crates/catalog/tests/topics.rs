@@ -1,13 +1,9 @@
 //! Topics over their whole life: made, changed, deleted and made again, with metadata that fails
 //! between two steps.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
-
-#[path = "house/rig.rs"]
-mod rig;
 
 use std::sync::Arc;
 
-use rig::{Rig, append, spec};
+use crate::rig::{Rig, append, spec};
 use thetis_catalog::{CatalogError, Format, PARTITIONS_MAX, TopicSpec};
 use thetis_meta::MetaStore;
 use thetis_stream::{Append, Read, StreamSpec};
@@ -130,7 +126,7 @@ fn internal_topics_are_not_for_others() {
     let catalog = rig.open();
     let plain = TopicSpec { format: Format::Plain, ..spec(NAME, 1) };
     assert_eq!(catalog.create(plain).unwrap_err().kind(), ErrorKind::Invalid);
-    let compact = rig::configs(&[("cleanup.policy", "compact")]);
+    let compact = crate::rig::configs(&[("cleanup.policy", "compact")]);
     catalog.create(TopicSpec { configs: compact.clone(), ..spec(NAME, 2) }).unwrap();
     let refused = [
         catalog.delete(NAME),
@@ -293,7 +289,7 @@ fn the_durability_of_a_topic_is_that_of_its_streams() {
 }
 
 /// The topic's record and those of its streams are several writes. Between any two of them a topic
-/// may say less than its streams keep to, never more (law ACK-DURABLE).
+/// may say less than its streams keep to, never more (invariant ACK-DURABLE).
 #[test]
 fn no_stream_is_ever_weaker_than_its_topic_says() {
     for (from, to) in [("os", "disk"), ("disk", "os")] {

@@ -1,15 +1,16 @@
 //! What all connections of the node share: topics, their partitions as this protocol sees them, cursors, settings.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use thetis_access::{Access, Caller, Operation, Resource, TokenSecret};
 use thetis_catalog::config::{DURABILITY, PARTITIONED};
 use thetis_catalog::{
-    Catalog, CatalogError, Format, Location, Named, Partitions, Topic, TopicSpec,
+    Catalog, CatalogError, Change, Format, Location, Named, Partitions, Topic, TopicHooks,
+    TopicSpec,
 };
 use thetis_committed::Committed;
 use thetis_cursor::Cursors;
@@ -17,6 +18,7 @@ use thetis_net::Clients;
 use thetis_net::tls::NodeTls;
 use thetis_stream::{Append, AppendError, Appending, Patience, Stream};
 use thetis_types::{ShardId, StreamId};
+use tokio::runtime::Handle;
 use tokio::sync::mpsc::unbounded_channel;
 
 use crate::error::Refused;
@@ -66,21 +68,30 @@ pub struct Front {
     partitions: Mutex<HashMap<StreamId, Arc<Partition>>>,
     pub(crate) transactions: Arc<Transactions>,
     next_number: AtomicU64,
+    /// For calls from the catalog, which come on any thread.
+    pub(crate) this: Weak<Front>,
+    pub(crate) runtime: Handle,
 }
 
 impl Front {
     /// The front over the topics of `catalog`. Needs tokio's runtime of several threads.
     #[must_use]
     pub fn new(catalog: Arc<Catalog>, settings: Settings, committed: Arc<Committed>) -> Arc<Front> {
-        let front = Arc::new(Front {
+        let front = Arc::new_cyclic(|this| Front {
             transactions: Arc::new(Transactions::new(catalog.clone(), committed)),
             catalog,
             settings,
             cursors: Mutex::default(),
             partitions: Mutex::default(),
             next_number: AtomicU64::new(1),
+            this: this.clone(),
+            runtime: Handle::current(),
         });
-        front.catalog.register(Arc::<Front>::downgrade(&front));
+        tokio::task::block_in_place(|| {
+            front.catalog.register(front.this.clone());
+            let own: Arc<dyn TopicHooks> = front.clone();
+            front.catalog.finish_deletions_of(&[own]);
+        });
         if front.catalog.is_clustered() {
             front.follow_catalog();
         }
@@ -90,15 +101,19 @@ impl Front {
     /// Has clients look again for partitions that other nodes serve from now on.
     fn follow_catalog(self: &Arc<Self>) {
         let (tell, mut changes) = unbounded_channel();
-        self.catalog.listen(move |_| {
+        self.catalog.listen(move |change| {
             // Nobody is left to be told when the node stops.
-            let _ = tell.send(());
+            let _ = tell.send(change.clone());
         });
         let front = Arc::downgrade(self);
         tokio::spawn(async move {
-            while changes.recv().await.is_some() {
+            while let Some(change) = changes.recv().await {
                 let Some(front) = front.upgrade() else { return };
                 front.let_go();
+                if let Change::Deleted(topic) = change {
+                    let streams = topic.partitions.iter().map(thetis_catalog::Partition::id);
+                    tokio::task::block_in_place(|| front.forget_subscriptions(streams));
+                }
             }
         });
     }
@@ -110,6 +125,16 @@ impl Front {
         };
         let left: Vec<_> = self.partitions.lock().extract_if(has_left).collect();
         left.iter().for_each(|(_, partition)| partition.disconnect());
+    }
+
+    /// Forgets the subscriptions of deleted streams. Nothing is written: the log's records of missing streams are not loaded.
+    pub(crate) fn forget_subscriptions(&self, streams: impl Iterator<Item = StreamId>) {
+        let all: Vec<_> = self.cursors.lock().values().cloned().collect();
+        for stream in streams {
+            for cursors in &all {
+                cursors.names(stream).iter().for_each(|name| drop(cursors.forget(stream, name)));
+            }
+        }
     }
 
     /// A number that nothing else in this process has.

@@ -1,12 +1,78 @@
-//! What the catalog asks of this protocol in the life of a topic, whichever protocol's client began it.
+//! What this protocol does in the life of a topic, whichever protocol's client asks for it. The catalog calls it.
 
-use thetis_catalog::{HookError, RetentionPolicies, TopicHooks};
+use std::ops::Range;
 
+use thetis_catalog::{
+    Deletion, Format, HookError, Location, Node, RetentionPolicies, Topic, TopicHooks, TopicRecord,
+};
+use thetis_meta::write_all;
+use tokio::task::block_in_place;
+
+use crate::error::Refused;
 use crate::front::Front;
+use crate::names::TopicName;
+use crate::permissions::{Grants, HAS_PERMISSIONS, Scope};
+use crate::policies::Kind;
 use crate::retention::AllPolicies;
+use crate::{schemas, transactions};
 
 impl TopicHooks for Front {
+    fn name(&self) -> &'static str {
+        "pulsar"
+    }
+
+    fn deleted(&self, deletion: &Deletion) -> Result<(), HookError> {
+        self.let_go();
+        self.forget_subscriptions(deletion.streams().iter().copied());
+        self.transactions.forget_streams(deletion.streams())?;
+        deletion.remove_by_stream(&transactions::all_acks_key())?;
+        let meta = &*self.catalog.environment().meta;
+        write_all(meta, deletion.topics().map(|topic| schemas::removal(topic.id)).collect())?;
+        let mut names = deletion.names()?;
+        names.sort_unstable();
+        for topic in deletion.topics().filter(|it| names.binary_search(&&it.name[..]).is_ok()) {
+            self.forget_name(topic, deletion)?;
+        }
+        Ok(())
+    }
+
+    /// New partitions get the subscriptions of the first, or consumers would miss what is sent before they notice them.
+    fn grown(&self, topic: &Topic, added: Range<u32>) -> Result<(), HookError> {
+        let has_listener = |node: &Node| node.listeners.keys().any(|it| it.starts_with("pulsar"));
+        let can_ask = match topic.place(0).map(|first| self.catalog.locate(first)) {
+            Some(Location::Local(_)) => true,
+            Some(Location::Remote(node)) => has_listener(&node),
+            _ => self.catalog.view().nodes.values().any(has_listener),
+        };
+        let name = TopicName::of_stored(&topic.name).filter(|_| can_ask);
+        let (Some(name), Some(front)) = (name, self.this.upgrade()) else { return Ok(()) };
+        Ok(block_in_place(|| self.runtime.block_on(front.copy_subscriptions(&name, added)))?)
+    }
+
     fn retention(&self) -> Result<Option<Box<dyn RetentionPolicies + '_>>, HookError> {
         Ok(Some(Box::new(AllPolicies::read(self)?)))
+    }
+}
+
+impl Front {
+    /// Removes what is kept under the name of a deleted topic: its permissions, then the policies that say that it has some.
+    fn forget_name(&self, topic: &TopicRecord, deletion: &Deletion) -> Result<(), Refused> {
+        let Some(name) = TopicName::of_stored(&topic.name) else { return Ok(()) };
+        let own = self.policies(Kind::Topic, &name.to_string())?;
+        // The ACLs of a topic that is not administered through Pulsar outlive it, as in Apache Kafka.
+        let has_permissions = topic.format == Format::Pulsar
+            || own.as_ref().is_some_and(|policies| policies.contains_key(HAS_PERMISSIONS));
+        if has_permissions && let Ok(scope) = Scope::topic(&name) {
+            self.grant_only(&scope, Grants::new())?;
+        }
+        let mut keys = Vec::new();
+        for partition in self.partitions_with_policies(&name)? {
+            // Otherwise the name and the policies are another topic's.
+            if self.topic(&partition)?.is_none() {
+                keys.push(Kind::Topic.key_of(&partition.to_string()));
+            }
+        }
+        keys.extend(own.map(|_| Kind::Topic.key_of(&name.to_string())));
+        Ok(deletion.remove_by_name(&topic.name, keys)?)
     }
 }

@@ -251,10 +251,15 @@ impl Partition {
         Ok(())
     }
 
+    /// The names of the durable subscriptions.
+    pub(crate) fn durable_names(&self) -> Vec<String> {
+        self.cursors.as_ref().map(|cursors| cursors.names(self.stream.id())).unwrap_or_default()
+    }
+
     /// The names of all subscriptions.
     pub(crate) fn subscription_names(&self) -> Vec<String> {
         let mut names: Vec<String> = self.subscriptions.lock().keys().cloned().collect();
-        names.extend(self.cursors.iter().flat_map(|cursors| cursors.names(self.stream.id())));
+        names.extend(self.durable_names());
         names.sort_unstable();
         names.dedup();
         names

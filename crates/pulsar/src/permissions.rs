@@ -25,6 +25,9 @@ pub(crate) const ADMINISTER: &str = "administer";
 /// Actions on parts of Pulsar that Thetis does not have. They are accepted and not kept.
 const IDLE_ACTIONS: [&str; 4] = ["functions", "sources", "sinks", "packages"];
 
+/// The policy of a topic that says that its permissions are to be revoked when it is deleted.
+pub(crate) const HAS_PERMISSIONS: &str = "hasPermissions";
+
 /// The actions of each role.
 pub(crate) type Grants = BTreeMap<String, Vec<String>>;
 
@@ -139,6 +142,13 @@ impl Front {
             grants.entry(role).or_default();
         }
         self.grant(scope, &grants)
+    }
+
+    /// Has the permissions on a topic revoked when it is deleted, through any protocol.
+    pub(crate) fn tie_permissions(&self, topic: &TopicName) -> Result<(), Refused> {
+        self.change_policies(Kind::Topic, &topic.to_string(), |policies| {
+            policies.insert(HAS_PERMISSIONS.to_owned(), true.into());
+        })
     }
 
     /// Whether `caller` is an administrator of a tenant. Other rights on its topics do not count, however wide: an

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
+use thetis_catalog::indexes_with_keys;
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Component, Key};
 
@@ -27,6 +28,11 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
+    /// The key of the policies of this name.
+    pub(crate) fn key_of(self, name: &str) -> Key {
+        self.key().text(name)
+    }
+
     fn key(self) -> Key {
         let policies = Key::of("pulsar").word("policies");
         match self {
@@ -71,7 +77,7 @@ impl Front {
 
     /// The policies of this name; none if there is no such thing. Blocks.
     pub(crate) fn policies(&self, kind: Kind, name: &str) -> Result<Option<Policies>, Refused> {
-        self.stored_policies().get(&kind.key().text(name))
+        self.stored_policies().get(&kind.key_of(name))
     }
 
     /// Changes the policies of this name, made if there are none, also beside other changes. Blocks.
@@ -81,7 +87,7 @@ impl Front {
         name: &str,
         change: impl Fn(&mut Policies),
     ) -> Result<(), Refused> {
-        self.stored_policies().change(&kind.key().text(name), |policies| {
+        self.stored_policies().change(&kind.key_of(name), |policies| {
             change(policies.get_or_insert_default());
             Ok(())
         })
@@ -94,7 +100,7 @@ impl Front {
         name: &str,
         first: &Policies,
     ) -> Result<bool, Refused> {
-        self.stored_policies().change(&kind.key().text(name), |policies| {
+        self.stored_policies().change(&kind.key_of(name), |policies| {
             let is_new = policies.is_none();
             policies.get_or_insert_with(|| first.clone());
             Ok(is_new)
@@ -103,7 +109,7 @@ impl Front {
 
     /// Forgets policies. Blocks.
     pub(crate) fn forget_policies(&self, kind: Kind, name: &str) -> Result<(), Refused> {
-        self.stored_policies().delete(kind.key().text(name))
+        self.stored_policies().delete(kind.key_of(name))
     }
 
     /// All of a kind, by name. Blocks.
@@ -116,6 +122,16 @@ impl Front {
             Ok(())
         })?;
         Ok(all)
+    }
+
+    /// The names of a topic's partitions that have policies of their own. Blocks.
+    pub(crate) fn partitions_with_policies(
+        &self,
+        topic: &TopicName,
+    ) -> Result<Vec<TopicName>, Refused> {
+        let meta = &*self.catalog.environment().meta;
+        let indexes = indexes_with_keys(meta, Kind::Topic.key(), &topic.to_string())?;
+        Ok(indexes.into_iter().map(|index| topic.with_partition(index)).collect())
     }
 
     /// Refuses a topic whose namespace nobody has made.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use thetis_catalog::Topic;
+use thetis_catalog::TopicId;
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Condition, Key, Write};
 use thetis_records::pulsar::KeyValue;
@@ -152,7 +152,7 @@ impl Front {
 
     /// Where the schemas of a topic are; those of a partition are its topic's.
     fn schemas_key(&self, name: &TopicName) -> Result<Key, Refused> {
-        Ok(schemas_key(&self.resolve(name)?.ok_or_else(|| Refused::topic(name))?.topic))
+        Ok(schemas_key(self.resolve(name)?.ok_or_else(|| Refused::topic(name))?.topic.id))
     }
 
     fn schemas_at(&self, key: &Key) -> Result<(Vec<Kept>, Condition), Refused> {
@@ -166,8 +166,12 @@ impl Front {
     }
 }
 
-fn schemas_key(topic: &Topic) -> Key {
-    Key::of("pulsar").word("schemas").bytes(topic.id.0.as_bytes())
+pub(crate) fn removal(topic: TopicId) -> Write {
+    Write::delete(schemas_key(topic))
+}
+
+fn schemas_key(topic: TopicId) -> Key {
+    Key::of("pulsar").word("schemas").bytes(topic.0.as_bytes())
 }
 
 fn version(at: usize) -> Bytes {

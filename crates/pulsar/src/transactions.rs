@@ -4,6 +4,7 @@
 //! partitions need no markers and no recovery, and any node can coordinate any transaction. A commit deletes the record:
 //! an id without one counts as committed. The record of an aborted transaction stays while anything carries its id.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -57,7 +58,12 @@ pub(crate) struct Transactions {
 
 /// The pending acknowledgements of a subscription are below this key, by transaction.
 pub(crate) fn acks_key(stream: u64, subscription: &str) -> Key {
-    Key::of("pulsar").word("acks").number(stream).text(subscription)
+    all_acks_key().number(stream).text(subscription)
+}
+
+/// All pending acknowledgements are below this key, by stream.
+pub(crate) fn all_acks_key() -> Key {
+    Key::of("pulsar").word("acks")
 }
 
 fn owned<'a>(
@@ -185,6 +191,23 @@ impl Transactions {
             let _ = tokio::time::timeout(pause, any_ends).await;
             pause = (2 * pause).min(LOOK_PAUSE_MAX);
         }
+    }
+
+    /// Takes deleted streams out of all transactions. An aborted one without other parts goes: nothing carries its id.
+    pub(crate) fn forget_streams(&self, streams: &BTreeSet<StreamId>) -> Result<(), Refused> {
+        let is_gone = |part: &Part| streams.contains(&StreamId(part.stream));
+        self.records().each(all_key(), |key, seen: Transaction| {
+            if !seen.parts.iter().any(is_gone) {
+                return Ok(());
+            }
+            self.records().change(key, |record: &mut Option<Transaction>| {
+                if let Some(transaction) = record {
+                    transaction.parts.retain(|part| !is_gone(part));
+                }
+                record.take_if(|it| it.aborted_ms.is_some() && it.parts.is_empty());
+                Ok(())
+            })
+        })
     }
 
     /// Aborts transactions that have timed out, and forgets aborted ones whose id nothing carries any more.

@@ -147,7 +147,8 @@ fn take_all(all: &mut All, stream: StreamId) -> All {
     taken
 }
 
-fn root() -> Key {
+/// All cursors are below this key, by stream and name.
+pub(crate) fn root() -> Key {
     Key::of("text").word("cursor")
 }
 

@@ -7,7 +7,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use subtle::ConstantTimeEq;
 use thetis_access::{ANONYMOUS, Access, Caller};
-use thetis_catalog::{Catalog, Change, Environment, Format, Partition, Partitions, Topic};
+use thetis_catalog::{
+    Catalog, Change, Deletion, Environment, Format, HookError, Partition, Partitions, Topic,
+    TopicHooks,
+};
 use thetis_committed::Committed;
 use thetis_cursor::bookmark::{Bookmark, Bookmarks};
 use thetis_meta::MetaError;
@@ -18,7 +21,7 @@ use thetis_types::{ErrorKind, Offset, StreamId};
 use tokio::sync::mpsc::unbounded_channel;
 
 use crate::command::{Command, Secret};
-use crate::cursor::{CURSOR, Cursors, QUEUE};
+use crate::cursor::{self, CURSOR, Cursors, QUEUE};
 use crate::error::Error;
 use crate::forward::{Address, Peers};
 use crate::queue::Queue;
@@ -111,6 +114,17 @@ pub struct Front {
     loaded: Mutex<HashMap<StreamId, Stream>>,
 }
 
+impl TopicHooks for Front {
+    fn name(&self) -> &'static str {
+        "text"
+    }
+
+    fn deleted(&self, deletion: &Deletion) -> Result<(), HookError> {
+        deletion.streams().iter().try_for_each(|stream| self.forget(*stream))?;
+        Ok(deletion.remove_by_stream(&cursor::root())?)
+    }
+}
+
 impl Front {
     /// Loads cursors. Blocks. In a cluster it needs a tokio runtime.
     ///
@@ -145,6 +159,7 @@ impl Front {
             peers,
             loaded: Mutex::default(),
         });
+        front.catalog.register(Arc::<Front>::downgrade(&front));
         if front.catalog.is_clustered() {
             front.follow_catalog();
         }
@@ -163,11 +178,9 @@ impl Front {
                     Change::Moved => front.let_go(),
                     Change::Planned => {}
                     Change::Deleted(topic) => {
-                        let streams = topic.partitions.iter().map(Partition::id);
-                        let forgotten = tokio::task::block_in_place(|| {
-                            streams.into_iter().try_for_each(|stream| front.forget(stream))
-                        });
-                        if let Err(error) = forgotten {
+                        let mut streams = topic.partitions.iter().map(Partition::id);
+                        let forget = || streams.try_for_each(|stream| front.forget(stream));
+                        if let Err(error) = tokio::task::block_in_place(forget) {
                             tracing::warn!(topic = topic.name, %error, "cursors of a deleted topic stay");
                         }
                     }
@@ -331,13 +344,10 @@ impl Front {
         Ok(queue)
     }
 
-    /// Lets go of what was kept for a stream that is deleted. Blocks.
-    pub(crate) fn forget(&self, stream: StreamId) -> Result<(), MetaError> {
+    /// Deletes the cursors of a deleted stream that are in memory, so that no late save brings them back. Blocks.
+    fn forget(&self, stream: StreamId) -> Result<(), MetaError> {
         self.queues.lock().remove(&stream);
-        if self.catalog.is_clustered() {
-            self.loaded.lock().remove(&stream);
-            self.cursors.load(stream)?;
-        }
+        self.loaded.lock().remove(&stream);
         self.cursors.forget_all(stream)
     }
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use serde_json::{Map, Value, json};
 use thetis_access::{Caller, Operation, Resource};
 use thetis_catalog::config::{DURABILITY, SEGMENT_RECORDS};
-use thetis_catalog::{CatalogError, FOLLOWED_WITHIN, Format, TopicSpec};
+use thetis_catalog::{CatalogError, Format, TopicSpec};
 use thetis_cursor::bookmark::Bookmark;
 use thetis_net::told_to_stop;
 use thetis_stream::{Appending, Fate, Patience, Stream};
@@ -167,15 +167,8 @@ pub(crate) fn act(front: &Front, command: Command) -> Result<Reply, Error> {
             Ok(Reply::ok_with(front.stream(&topic)?.trim(before)?.0))
         }
         Command::Drop { topic } => {
-            let stream = front.plain(&topic)?.partitions[0].id();
+            front.plain(&topic)?;
             front.catalog.delete(&topic)?;
-            // The name is free; what fails here is deleted at the next start.
-            if let Err(error) = front.forget(stream) {
-                tracing::warn!(topic, %error, "cursors of a dropped topic are not deleted yet");
-            }
-            if front.catalog.is_clustered() {
-                std::thread::sleep(FOLLOWED_WITHIN);
-            }
             Ok(Reply::ok())
         }
         Command::Limits => Ok(limits(front)),

@@ -1,4 +1,4 @@
-//! Requests about one partition, or a topic without partitions, on the node that serves it: figures, subscriptions, and
+//! Requests about one partition, or a topic without partitions, on the node that serves it: statistics, subscriptions, and
 //! looking at messages. Rights are checked before, in `topics`.
 
 use std::sync::Arc;
@@ -17,6 +17,7 @@ use super::{Answer, Answered, Asked, Failure, number, stats};
 use crate::error::Refused;
 use crate::front::Front;
 use crate::partition::Partition;
+use crate::subscription::Subscription;
 use crate::wire::MessageId;
 use crate::{acks, compaction};
 
@@ -57,6 +58,10 @@ pub(super) async fn act(front: &Front, partition: &Arc<Partition>, asked: &Asked
             let at = offset_of(partition, &asked.read().unwrap_or(Value::from("latest")))?;
             partition.subscribe(of, true, || Ok(at)).await?;
         }
+        (&Method::DELETE, ["subscription", of]) => {
+            unsubscribe(partition, of, asked.says("force")).await?
+        }
+        (&Method::POST, ["subscription", of, "skip_all"]) => clear_backlog(partition, of).await?,
         (_, ["subscription", of, rest @ ..]) => change(partition, of, rest, asked).await?,
         _ => return Err(Failure::nothing()),
     }
@@ -97,22 +102,38 @@ fn show(front: &Front, partition: &Partition, asked: &Asked<'_>) -> Answered {
     }))
 }
 
-/// Moves or deletes a subscription.
+async fn existing(partition: &Arc<Partition>, of: &str) -> Result<Arc<Subscription>, Refused> {
+    partition.subscribe(of, true, || Err(Refused::subscription(of))).await
+}
+
+/// Deletes a subscription; one with consumers only if the caller `forces` it.
+pub(super) async fn unsubscribe(
+    partition: &Arc<Partition>,
+    of: &str,
+    forces: bool,
+) -> Result<(), Failure> {
+    if !existing(partition, of).await?.is_idle() && !forces {
+        let reason = format!("{of} has consumers; close them, or add ?force=true");
+        return Err(Failure::new(StatusCode::PRECONDITION_FAILED, reason));
+    }
+    Ok(partition.unsubscribe(of).await?)
+}
+
+/// Acknowledges everything in a subscription.
+pub(super) async fn clear_backlog(partition: &Arc<Partition>, of: &str) -> Result<(), Refused> {
+    let all = OffsetRange::new(Offset(0), partition.stream.committed_end());
+    existing(partition, of).await?.finish(&[all]).await
+}
+
+/// Moves a subscription.
 async fn change(
     partition: &Arc<Partition>,
     of: &str,
     act: &[&str],
     asked: &Asked<'_>,
 ) -> Result<(), Failure> {
-    let subscription = partition.subscribe(of, true, || Err(Refused::subscription(of))).await?;
+    let subscription = existing(partition, of).await?;
     let until = match (&asked.method, act) {
-        (&Method::DELETE, []) => {
-            if !subscription.is_idle() && !asked.says("force") {
-                let reason = format!("{of} has consumers; close them, or add ?force=true");
-                return Err(Failure::new(StatusCode::PRECONDITION_FAILED, reason));
-            }
-            return Ok(partition.unsubscribe(of).await?);
-        }
         (&Method::POST, ["resetcursor", time @ ..]) => {
             let at = match time {
                 [ms] => partition.offset_at(number(ms)?)?,
@@ -120,7 +141,6 @@ async fn change(
             };
             return Ok(subscription.seek(Cursor::at(at)).await?);
         }
-        (&Method::POST, ["skip_all"]) => partition.stream.committed_end(),
         (&Method::POST, ["skip", count]) => {
             skipped(partition, &subscription.look(Clone::clone), number(count)?)
         }

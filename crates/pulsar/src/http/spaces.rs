@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 use thetis_access::{Caller, Operation};
 
 use super::permissions::{self, allow_cluster, allow_tenant};
-use super::{Answer, Answered, Asked, Failure, forward, policies, topics};
+use super::topics::calls::{self, Action};
+use super::{Answer, Answered, Asked, Failure, policies, topics};
 use crate::front::Front;
 use crate::names::{DEFAULT_NAMESPACE, TopicName};
 use crate::permissions::{ADMINISTER, Grants, Scope};
@@ -38,7 +39,7 @@ pub(super) async fn act(front: &Arc<Front>, caller: &Caller, asked: &Asked<'_>) 
             match path {
                 ["clusters", name] => cluster(front, checked(name)?, asked),
                 ["tenants"] => list(Kind::Tenant, ""),
-                ["tenants", name] => tenant(front, checked(name)?, asked).await,
+                ["tenants", name] => tenant(front, checked(name)?, asked),
                 _ => Err(Failure::nothing()),
             }
         }
@@ -144,7 +145,7 @@ fn cluster(front: &Front, name: &str, asked: &Asked<'_>) -> Answered {
     }
 }
 
-async fn tenant(front: &Arc<Front>, name: &str, asked: &Asked<'_>) -> Answered {
+fn tenant(front: &Front, name: &str, asked: &Asked<'_>) -> Answered {
     let scope = Scope::tenant(name);
     match asked.method {
         Method::PUT | Method::POST => {
@@ -166,7 +167,7 @@ async fn tenant(front: &Arc<Front>, name: &str, asked: &Asked<'_>) -> Answered {
             let namespaces = names(front, Kind::Namespace, &format!("{name}/"))?;
             check_deletion(front, namespaces.is_empty(), "forceDeleteTenantAllowed", asked)?;
             for namespace in namespaces {
-                delete_namespace(front, &namespace, asked).await?;
+                delete_namespace(front, &namespace, asked)?;
             }
             front.grant_only(&scope, Grants::new())?;
             front.forget_policies(Kind::Tenant, name)?;
@@ -185,31 +186,28 @@ async fn namespace(front: &Arc<Front>, tenant: &str, local: &str, asked: &Asked<
     }
     let (mut known, scope) = (existing(front, Kind::Namespace, name)?, Scope::namespace(name));
     let clusters = known.entry("replication").or_insert(json!([CLUSTER])).clone();
-    let (method, path) = match (&asked.method, asked.path) {
+    let action = match (&asked.method, asked.path) {
         (&Method::GET, []) => {
             let mut all = policies::to_document(&known);
             all["auth_policies"]["namespace_auth"] = json!(front.grants(&scope)?);
             return Ok(Answer::Is(all));
         }
         (&Method::GET, ["replication"]) => return Ok(Answer::Is(clusters)),
-        (&Method::DELETE, []) => return delete_namespace(front, name, asked).await,
+        (&Method::DELETE, []) => return delete_namespace(front, name, asked),
         (method, ["permissions", role @ ..])
             if role.len() == usize::from(method != Method::GET) =>
         {
             return permissions::act(front, &scope, None, role, asked);
         }
-        (&Method::PUT, ["unload"]) => (Method::PUT, vec!["unload"]),
-        (&Method::POST, ["clearBacklog"]) => (Method::POST, vec!["all_subscription", "skip_all"]),
-        (&Method::POST, ["clearBacklog", of]) => {
-            (Method::POST, vec!["subscription", of, "skip_all"])
-        }
-        (&Method::POST, ["unsubscribe", of]) => (Method::DELETE, vec!["subscription", of]),
+        (&Method::PUT, ["unload"]) => Action::Unload,
+        (&Method::POST, ["clearBacklog"]) => Action::ClearBacklogs,
+        (&Method::POST, ["clearBacklog", of]) => Action::ClearBacklog(of),
+        (&Method::POST, ["unsubscribe", of]) => Action::Unsubscribe(of),
         _ => return policies::policy(front, Kind::Namespace, name, asked),
     };
-    let asked = Asked::plain(method, &path);
     front.refresh_all()?;
     for partition in front.names(|it| it.namespace == *name) {
-        match forward::ask(front, &partition, &asked).await {
+        match calls::apply(front, &partition, action).await {
             Err(failure) if failure.status != StatusCode::NOT_FOUND => return Err(failure),
             _ => {}
         }
@@ -220,26 +218,28 @@ async fn namespace(front: &Arc<Front>, tenant: &str, local: &str, asked: &Asked<
 fn create_namespace(front: &Front, name: &str, said: &Value) -> Answered {
     let auth = &said["auth_policies"];
     let mut all: Vec<(_, Grants)> = vec![(Scope::namespace(name), field(&auth["namespace_auth"])?)];
+    let mut topics = Vec::new();
     for (topic, grants) in field::<Policies>(&auth["destination_auth"])? {
         let foreign = || Failure::new(StatusCode::BAD_REQUEST, format!("{topic} is not in {name}"));
         let topic =
             TopicName::parse(&topic).filter(|it| it.namespace == name).ok_or_else(foreign)?;
-        all.push((Scope::topic(&front.topic_of(&topic)?)?, field(&grants)?));
+        let topic = front.topic_of(&topic)?;
+        all.push((Scope::topic(&topic)?, field(&grants)?));
+        topics.push(topic);
     }
     // A bad request leaves nothing behind.
     all.iter().try_for_each(|(scope, grants)| scope.changes(grants).map(drop))?;
     save(front, Kind::Namespace, name, &Method::PUT, &policies::of_document(said))?;
+    topics.iter().try_for_each(|topic| front.tie_permissions(topic))?;
     all.iter().try_for_each(|(scope, grants)| front.grant(scope, grants))?;
     Ok(Answer::Done)
 }
 
-async fn delete_namespace(front: &Arc<Front>, name: &str, asked: &Asked<'_>) -> Answered {
+fn delete_namespace(front: &Front, name: &str, asked: &Asked<'_>) -> Answered {
     front.refresh_all()?;
     let topics = front.counts(|topic| topic.namespace == name);
     check_deletion(front, topics.is_empty(), "forceDeleteNamespaceAllowed", asked)?;
-    for (topic, _) in topics {
-        topics::delete(front, &topic, true).await?;
-    }
+    topics::delete_all(front, &Vec::from_iter(topics.into_iter().map(|(topic, _)| topic)))?;
     front.grant_only(&Scope::namespace(name), Grants::new())?;
     front.forget_policies(Kind::Namespace, name)?;
     Ok(Answer::Done)

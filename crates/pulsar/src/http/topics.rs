@@ -1,5 +1,7 @@
 //! `/admin/v2/persistent/TENANT/NAMESPACE/TOPIC/...`: topics, their partitions, and what can be done with them.
 
+pub(super) mod calls;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -13,7 +15,7 @@ use super::{Answer, Answered, Asked, Failure, permissions, policies, spaces, sta
 use crate::error::Refused;
 use crate::front::Front;
 use crate::names::TopicName;
-use crate::permissions::{Grants, Scope};
+use crate::permissions::Scope;
 use crate::policies::Kind;
 use crate::retention::RETENTION;
 
@@ -47,15 +49,13 @@ pub(super) async fn act(front: &Arc<Front>, caller: &Caller, asked: Asked<'_>) -
         (&Method::DELETE, [] | ["partitions"]) => delete(front, &name, asked.says("force")).await,
         // A topic has all its partitions from the start.
         (&Method::POST, ["createMissedPartitions"]) => each(front, &name).map(|_| Answer::Done),
-        (_, ["permissions", role @ ..]) => {
-            let inherited = Scope::namespace(&name.namespace);
-            permissions::act(
-                front,
-                &Scope::topic(&front.topic_of(&name)?)?,
-                Some(&inherited),
-                role,
-                &asked,
-            )
+        (method, ["permissions", role @ ..]) => {
+            let topic = front.topic_of(&name)?;
+            let scope = Scope::topic(&topic)?;
+            if method == Method::POST && front.settings.access.obeys_rules() {
+                front.tie_permissions(&topic)?;
+            }
+            permissions::act(front, &scope, Some(&Scope::namespace(&name.namespace)), role, &asked)
         }
         (_, [first, ..]) if policies::is_policy(first) => {
             let name = front.topic_of(&name)?;
@@ -206,56 +206,49 @@ fn create(
     Ok(Answer::Done)
 }
 
-/// Adds partitions. They get the subscriptions of the first, or consumers would miss what is sent before they notice them.
 async fn grow(front: &Arc<Front>, name: &TopicName, total: u32) -> Answered {
-    let before = each(front, name)?;
-    if before.contains(name) {
+    if each(front, name)?.contains(name) {
         return Err(Failure::new(StatusCode::CONFLICT, format!("{name} has no partitions")));
     }
     front.check_room(name, total)?;
     let have = front.topic(name)?.ok_or_else(|| Refused::topic(name))?.partition_count();
-    let first =
-        gather(front, before.first().unwrap_or(name), &Asked::plain(Method::GET, &["stats"]))
-            .await?;
     // With the same number, it completes a request that failed halfway.
+    let added = if total == have { 0..total } else { have..total };
     if total != have {
         block_in_place(|| front.catalog.add_partitions(&name.stored(), total))
             .map_err(Refused::from)?;
     }
-    let subscriptions = first.first().and_then(|(_, it)| it["subscriptions"].as_object().cloned());
-    for (of, figures) in subscriptions.unwrap_or_default() {
-        let path = ["subscription", &of];
-        let asked = Asked { body: r#""earliest""#.into(), ..Asked::plain(Method::PUT, &path) };
-        if figures["isDurable"] == true
-            && let Err(failure) = change_all(front, name, &asked).await
-            && failure.status != StatusCode::CONFLICT
-        {
-            return Err(failure);
-        }
-    }
+    // The catalog only logs a failure of this. Here it can be told.
+    front.copy_subscriptions(name, added).await?;
     Ok(Answer::Done)
 }
 
-pub(super) async fn delete(front: &Arc<Front>, name: &TopicName, forces: bool) -> Answered {
-    let partitions = each(front, name)?;
-    let used = Asked::plain(Method::GET, &["used"]);
-    if !forces && gather(front, name, &used).await?.iter().any(|(_, is_used)| is_used == true) {
-        let reason = format!("{name} has producers or consumers; close them, or add ?force=true");
-        return Err(Failure::new(StatusCode::PRECONDITION_FAILED, reason));
-    }
-    // Other nodes disconnect their clients when they hear of the deletion.
-    let here = Vec::from_iter(partitions.iter().filter_map(|it| front.partition(it, false).ok()));
-    block_in_place(|| front.catalog.delete(&name.stored())).map_err(Refused::from)?;
-    here.iter().for_each(|partition| partition.disconnect());
-    if let Ok(scope) = Scope::topic(name) {
-        front.grant_only(&scope, Grants::new())?;
-    }
-    for it in partitions.iter().chain([name]).map(ToString::to_string) {
-        if front.policies(Kind::Topic, &it)?.is_some() {
-            front.forget_policies(Kind::Topic, &it)?;
+async fn delete(front: &Arc<Front>, name: &TopicName, forces: bool) -> Answered {
+    for partition in each(front, name)? {
+        if !forces && calls::is_used(front, &partition).await? {
+            let reason =
+                format!("{name} has producers or consumers; close them, or add ?force=true");
+            return Err(Failure::new(StatusCode::PRECONDITION_FAILED, reason));
         }
     }
+    delete_all(front, std::slice::from_ref(name))?;
     Ok(Answer::Done)
+}
+
+/// Deletes topics, also those that are in use.
+pub(super) fn delete_all(front: &Front, topics: &[TopicName]) -> Result<(), Refused> {
+    for topic in topics {
+        // This API shows ACLs as permissions, and revokes them, whichever protocol has made them.
+        if let Ok(scope) = Scope::topic(topic)
+            && !front.grants(&scope)?.is_empty()
+        {
+            front.tie_permissions(topic)?;
+        }
+    }
+    let names: Vec<String> = topics.iter().map(TopicName::stored).collect();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let outcomes = block_in_place(|| front.catalog.delete_all(&names));
+    Ok(outcomes.into_iter().try_for_each(|outcome| outcome.map(drop))?)
 }
 
 /// The partitions of a topic, or the topic itself.

@@ -1,6 +1,5 @@
 //! A catalog over the models of WAL and metadata, opened as often as a test likes, with faults that
 //! strike the records of one layer.
-#![allow(dead_code, reason = "each test crate uses a part")]
 
 use std::collections::BTreeMap;
 use std::io;

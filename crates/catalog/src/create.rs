@@ -1,0 +1,126 @@
+//! Creating topics. Owns the checks of a new topic, and binding its name to its streams.
+
+use std::sync::Arc;
+
+use thetis_meta::{Condition, MetaError};
+use thetis_types::StreamId;
+
+use crate::names::{Claimed, check_name};
+use crate::{
+    Catalog, CatalogError, Configs, Format, PARTITIONS_MAX, Topic, TopicId, TopicRecord, TopicSpec,
+    admit, is_internal, segments, stream_spec,
+};
+
+impl Catalog {
+    /// Whether a topic of this spec could be created now.
+    ///
+    /// # Errors
+    /// What creating it would return.
+    pub fn check(&self, spec: &TopicSpec) -> Result<(), CatalogError> {
+        self.check_known(spec)?;
+        match self.find(&spec.name)? {
+            Some(_) => Err(CatalogError::Exists { name: spec.name.clone() }),
+            None => Ok(()),
+        }
+    }
+
+    /// [`Catalog::check`], but for topics that are not known here.
+    fn check_known(&self, spec: &TopicSpec) -> Result<(), CatalogError> {
+        check_name(&spec.name)?;
+        if is_internal(&spec.name) && spec.format != Format::Kafka {
+            let fault = "the server keeps it for a topic of its own";
+            return Err(CatalogError::Name { name: spec.name.clone(), fault });
+        }
+        if spec.partitions == 0 || spec.partitions > PARTITIONS_MAX {
+            let (count, max) = (spec.partitions, PARTITIONS_MAX);
+            return Err(CatalogError::PartitionCount { count, max });
+        }
+        admit(&self.shards, &Configs::parse(&spec.configs, &self.defaults)?)?;
+        match self.get(&spec.name) {
+            Some(_) => Err(CatalogError::Exists { name: spec.name.clone() }),
+            None => self.check_no_clash(spec),
+        }
+    }
+
+    /// Creates a topic; it exists durably when this returns. Waits if an earlier topic of its name is still being deleted.
+    ///
+    /// # Errors
+    /// The name is taken or not allowed, the spec is invalid, or metadata failed.
+    pub fn create(&self, spec: TopicSpec) -> Result<Arc<Topic>, CatalogError> {
+        self.create_all(vec![spec]).pop().expect("one outcome for each spec")
+    }
+
+    /// Creates many topics with few flushes, each with its own outcome, in order.
+    pub fn create_all(&self, specs: Vec<TopicSpec>) -> Vec<Result<Arc<Topic>, CatalogError>> {
+        let names: Vec<&str> = specs.iter().map(|spec| spec.name.as_str()).collect();
+        let (_act, deleting) = match self.lock_after_deletions(&names) {
+            Ok(locked) => locked,
+            Err(error) => return vec![Err(error); specs.len()],
+        };
+        let mut claimed = Claimed::default();
+        let checked: Vec<Result<TopicSpec, CatalogError>> = specs
+            .into_iter()
+            .map(|spec| {
+                self.check_known(&spec)?;
+                if deleting.contains(&spec.name) {
+                    return Err(CatalogError::Deleting { name: spec.name });
+                }
+                claimed.claim(&spec)?;
+                Ok(spec)
+            })
+            .collect();
+        let good: Vec<&TopicSpec> = checked.iter().flatten().collect();
+        let mut made = match self.bind(&good) {
+            Ok(made) => made.into_iter(),
+            Err(error) => {
+                return checked.into_iter().map(|spec| spec.and(Err(error.clone()))).collect();
+            }
+        };
+        checked.into_iter().map(|spec| spec.and_then(|_| made.next().expect("bound"))).collect()
+    }
+
+    /// Makes the streams of `specs` and binds the names. Streams whose topic certainly has not got its
+    /// name are abandoned.
+    fn bind(
+        &self,
+        specs: &[&TopicSpec],
+    ) -> Result<Vec<Result<Arc<Topic>, CatalogError>>, CatalogError> {
+        let ids: Vec<TopicId> =
+            specs.iter().map(|_| TopicId::random(&self.shards.environment.entropy)).collect();
+        let mut streams = Vec::new();
+        for (spec, id) in specs.iter().zip(&ids) {
+            let configs = Configs::parse(&spec.configs, &self.defaults)?;
+            streams.extend((0..spec.partitions).map(|index| stream_spec(*id, index, &configs)));
+        }
+        let streams = self.shards.plan(&streams)?;
+        let mut numbers = streams.iter().map(|stream| stream.id().0);
+        let record = |(spec, id): (&&TopicSpec, TopicId)| TopicRecord {
+            name: spec.name.clone(),
+            id,
+            format: spec.format,
+            partitions: numbers.by_ref().take(spec.partitions as usize).collect(),
+            segments: segments::first_of(spec),
+            configs: spec.configs.clone(),
+        };
+        let records: Vec<TopicRecord> = specs.iter().zip(ids).map(record).collect();
+        let puts = records.iter().map(|record| self.put(record, Condition::Absent)).collect();
+        let written = self.make(streams, puts);
+        let bound = records.into_iter().zip(written).map(|(record, written)| {
+            // After an unknown outcome the name may be bound to the streams, so they stay.
+            if matches!(written, Ok(None) | Err(MetaError::Refused(_))) {
+                let streams: Vec<_> = record.partitions.iter().copied().map(StreamId).collect();
+                self.shards.abandon(&streams);
+            }
+            let Some(version) = written? else {
+                self.look_again(&record.name)?;
+                return Err(CatalogError::Exists { name: record.name });
+            };
+            let topic = Arc::new(Topic::new(record, version, &self.shards, &self.defaults)?);
+            self.topics.write().insert(topic.clone());
+            Ok(topic)
+        });
+        let bound: Vec<Result<Arc<Topic>, CatalogError>> = bound.collect();
+        self.tell(bound.iter().flatten().map(|topic| (topic.id, Some(topic.record()))));
+        Ok(bound)
+    }
+}

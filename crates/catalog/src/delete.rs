@@ -1,0 +1,290 @@
+//! Deleting topics, for all protocols. Owns the order of the steps, and that each is done although a node is killed:
+//!
+//! 1. A deletion record is written, which lists the protocols. Then the topic's record is deleted.
+//! 2. In a cluster, the other nodes get [`FOLLOWED_WITHIN`] to hear of it.
+//! 3. Each protocol removes what it keeps for the topic, and is taken off the list. The last one takes the record with it.
+//!
+//! Step 3 is repeated by maintenance, and before the name is used again.
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use thetis_meta::{Condition, Key, KeyRange, PAGE_ITEMS_MAX, Write, write_all};
+use thetis_types::sync::MutexGuard;
+use thetis_types::thread;
+
+use crate::deletion::{DeletionRecord, Unfinished, deletions_key};
+use crate::record::{record_at, topic_key};
+use crate::{Catalog, CatalogError, Deletion, FOLLOWED_WITHIN, Topic, TopicHooks, TopicId};
+
+/// How long other nodes leave a deletion to the node that began it, unless they need the name.
+const TAKEOVER_AFTER_MS: u64 = 10_000;
+
+/// How often, and with what pause, a creation looks whether another thread has finished deleting its name.
+const LOOKS_MAX: u32 = 3_000;
+const LOOK_PAUSE: Duration = Duration::from_millis(10);
+
+type Deleted = Result<Arc<Topic>, CatalogError>;
+
+/// The deletions on which a thread works. Other threads leave them alone until it is dropped.
+struct Claim<'a> {
+    catalog: &'a Catalog,
+    topics: Vec<TopicId>,
+}
+
+impl Claim<'_> {
+    fn new(catalog: &Catalog) -> Claim<'_> {
+        Claim { catalog, topics: Vec::new() }
+    }
+
+    /// False if a thread has it already.
+    fn take(&mut self, topic: TopicId) -> bool {
+        let is_free = self.catalog.deleting.lock().insert(topic);
+        self.topics.extend(is_free.then_some(topic));
+        is_free
+    }
+}
+
+impl Drop for Claim<'_> {
+    fn drop(&mut self) {
+        let mut deleting = self.catalog.deleting.lock();
+        for topic in &self.topics {
+            deleting.remove(topic);
+        }
+    }
+}
+
+impl Catalog {
+    /// Deletes a topic and what the protocols keep for it. Blocks, in a cluster for at least [`FOLLOWED_WITHIN`]. The name is
+    /// free when this returns; the topic's bytes are reclaimed later.
+    ///
+    /// # Errors
+    /// No such topic, or metadata failed: call again.
+    pub fn delete(&self, name: &str) -> Result<Arc<Topic>, CatalogError> {
+        self.delete_all(&[name]).pop().expect("one outcome for each name")
+    }
+
+    /// Deletes many topics with few flushes and one wait, each with its own outcome, in order.
+    pub fn delete_all(&self, names: &[&str]) -> Vec<Result<Arc<Topic>, CatalogError>> {
+        let mut claim = Claim::new(self);
+        let (outcomes, unfinished) = match self.unbind(names, &mut claim) {
+            Ok(unbound) => unbound,
+            Err(error) => return vec![Err(error); names.len()],
+        };
+        if self.is_clustered() && outcomes.iter().any(Result::is_ok) {
+            thread::sleep(FOLLOWED_WITHIN);
+        }
+        if let Err(error) = self.run_hooks(unfinished, &self.hooks()) {
+            tracing::warn!(%error, "a deletion is not finished; maintenance tries again");
+        }
+        outcomes
+    }
+
+    /// Step 1. Returns the outcome for each name, and the deletion records of the topics that are gone.
+    fn unbind(
+        &self,
+        names: &[&str],
+        claim: &mut Claim<'_>,
+    ) -> Result<(Vec<Deleted>, Vec<Unfinished>), CatalogError> {
+        let _act = self.acts.lock();
+        let pending = self.protocols()?;
+        let deleted_ms = self.environment().clock.wall_ms();
+        let mut seen = HashSet::new();
+        let topics: Vec<Deleted> =
+            names.iter().map(|name| self.deletable(name, &mut seen)).collect();
+        // Without protocols nothing is left to do afterwards, so there is no record.
+        let record_of = |topic: &Topic| {
+            let record =
+                || DeletionRecord { topic: topic.record(), deleted_ms, pending: pending.clone() };
+            (!pending.is_empty()).then(record)
+        };
+        let mut writes = Vec::new();
+        for topic in topics.iter().flatten() {
+            claim.take(topic.id);
+            let put =
+                |it: DeletionRecord| Write::put(it.key(), it.encode()).with_token(self.token());
+            writes.extend(record_of(topic).map(put));
+            writes.push(
+                Write::delete(topic_key(&topic.name)).only_if(Condition::Version(topic.version)),
+            );
+        }
+        let mut written = self.write_all(writes).into_iter();
+        let mut next = || written.next().expect("one outcome for each write");
+        let mut unfinished = Vec::new();
+        let outcomes = topics.into_iter().map(|topic| {
+            let topic = topic?;
+            let noted = record_of(&topic).map(|record| (record, next()));
+            // A name that is gone was deleted by another node, or by a call whose outcome was unknown; this one goes on.
+            if next()?.is_none() && self.look_again(&topic.name)?.is_some() {
+                return Err(CatalogError::Contended { name: topic.name.clone() });
+            }
+            if let Some((record, Ok(Some(version)))) = noted {
+                unfinished.push(Unfinished { record, version });
+            }
+            self.topics.write().remove(&topic.name);
+            self.deleted(topic.clone());
+            Ok(topic)
+        });
+        let outcomes: Vec<Deleted> = outcomes.collect();
+        self.tell(outcomes.iter().flatten().map(|topic| (topic.id, None)));
+        Ok((outcomes, unfinished))
+    }
+
+    /// The topic of this name, if it may be deleted and is not among those `seen` before.
+    fn deletable(&self, name: &str, seen: &mut HashSet<TopicId>) -> Deleted {
+        let found = match self.get(name) {
+            None => self.look_again(name)?,
+            known => known,
+        };
+        let topic = found.filter(|topic| seen.insert(topic.id));
+        let topic = topic.ok_or_else(|| CatalogError::NotFound { name: name.into() })?;
+        topic.check_not_internal("deleted")?;
+        Ok(topic)
+    }
+
+    /// Step 3, for these protocols.
+    fn run_hooks(
+        &self,
+        mut unfinished: Vec<Unfinished>,
+        hooks: &[Arc<dyn TopicHooks>],
+    ) -> Result<(), CatalogError> {
+        let mut changed = HashSet::new();
+        for hooks in hooks {
+            let protocol = hooks.name();
+            let its = unfinished.iter().filter(|it| it.record.pending.contains(protocol));
+            let its: Vec<Unfinished> = its.cloned().collect();
+            let Some(first) = its.first().map(|it| it.record.topic.name.clone()) else { continue };
+            if let Err(error) = hooks.deleted(&Deletion::new(self, its)) {
+                tracing::warn!(topic = first, protocol, %error, "state of a deleted topic stays for now");
+                continue;
+            }
+            for Unfinished { record, .. } in &mut unfinished {
+                if record.pending.remove(protocol) {
+                    changed.insert(record.topic.id);
+                }
+            }
+        }
+        unfinished.retain(|it| changed.contains(&it.record.topic.id));
+        let writes = unfinished.iter().map(|Unfinished { record, version }| {
+            let write = match record.pending.is_empty() {
+                true => Write::delete(record.key()),
+                false => Write::put(record.key(), record.encode()),
+            };
+            write.only_if(Condition::Version(*version))
+        });
+        Ok(write_all(&*self.environment().meta, writes.collect())?)
+    }
+
+    /// Finishes the deletions that a crash, a failure or a process without some protocol has left. Blocks. Failures are logged
+    /// and left for the next call.
+    pub fn finish_deletions(&self) {
+        self.finish_deletions_of(&self.hooks());
+    }
+
+    /// The same for some protocols only. A protocol that keeps state by name calls this before it serves clients.
+    pub fn finish_deletions_of(&self, hooks: &[Arc<dyn TopicHooks>]) {
+        let now_ms = self.environment().clock.wall_ms();
+        let is_left = |it: &Unfinished| {
+            !self.is_clustered() || it.record.deleted_ms.abs_diff(now_ms) >= TAKEOVER_AFTER_MS
+        };
+        let finished = self
+            .unfinished(deletions_key(), hooks)
+            .and_then(|all| self.resume(all.into_iter().filter(is_left).collect(), hooks));
+        if let Err(error) = finished {
+            tracing::warn!(%error, "deletions are not finished; maintenance tries again");
+        }
+    }
+
+    /// The deletions below a key in which one of `hooks` has work left.
+    fn unfinished(
+        &self,
+        under: Key,
+        hooks: &[Arc<dyn TopicHooks>],
+    ) -> Result<Vec<Unfinished>, CatalogError> {
+        let mut all = Vec::new();
+        let mut range = (!hooks.is_empty()).then(|| KeyRange::under(under));
+        while let Some(part) = range {
+            let page = self.environment().meta.range(&part, PAGE_ITEMS_MAX)?;
+            for item in &page.items {
+                let found = Unfinished::of(item)?;
+                if hooks.iter().any(|it| found.record.pending.contains(it.name())) {
+                    all.push(found);
+                }
+            }
+            range = page.next;
+        }
+        Ok(all)
+    }
+
+    /// Step 3 of deletions that were read from metadata, except for those on which another thread works.
+    fn resume(
+        &self,
+        found: Vec<Unfinished>,
+        hooks: &[Arc<dyn TopicHooks>],
+    ) -> Result<(), CatalogError> {
+        let meta = &self.environment().meta;
+        let mut claim = Claim::new(self);
+        let mut claimed = Vec::new();
+        for it in found {
+            // The version tells whether another thread has finished it between the read and the claim.
+            if !claim.take(it.record.topic.id)
+                || meta.get(&it.record.key())?.is_none_or(|now| now.version != it.version)
+            {
+                continue;
+            }
+            let key = topic_key(&it.record.topic.name);
+            let bound = meta.get(&key)?.map(|stored| record_at(&key, &stored)).transpose()?;
+            if bound.is_some_and(|topic| topic.id == it.record.topic.id) {
+                // Step 1 ended halfway, so the topic was never deleted.
+                let _ = meta.delete_if(it.record.key(), Condition::Version(it.version))?;
+            } else {
+                claimed.push(it);
+            }
+        }
+        self.run_hooks(claimed, hooks)
+    }
+
+    /// The unfinished deletions of topics with these names, which do not exist here.
+    fn unfinished_of(&self, names: &[&str]) -> Result<Vec<Unfinished>, CatalogError> {
+        let hooks = self.hooks();
+        let all = KeyRange::under(deletions_key());
+        if hooks.is_empty() || self.environment().meta.range(&all, 1)?.items.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut found = Vec::new();
+        for name in names.iter().filter(|name| self.get(name).is_none()) {
+            found.extend(self.unfinished(deletions_key().text(name), &hooks)?);
+        }
+        Ok(found)
+    }
+
+    /// Takes the lock for creating topics with these names, after finishing the deletions of their predecessors. Also returns
+    /// the names for which that failed.
+    pub(crate) fn lock_after_deletions(
+        &self,
+        names: &[&str],
+    ) -> Result<(MutexGuard<'_, ()>, BTreeSet<String>), CatalogError> {
+        let act = self.acts.lock();
+        let found = self.unfinished_of(names)?;
+        if found.is_empty() {
+            return Ok((act, BTreeSet::new()));
+        }
+        drop(act);
+        let is_claimed = || {
+            let deleting = self.deleting.lock();
+            found.iter().any(|it| deleting.contains(&it.record.topic.id))
+        };
+        if self.is_clustered() && !is_claimed() {
+            // Step 2: the deleting node may have begun a moment ago.
+            thread::sleep(FOLLOWED_WITHIN);
+        }
+        for _ in (0..LOOKS_MAX).take_while(|_| is_claimed()) {
+            thread::sleep(LOOK_PAUSE);
+        }
+        self.resume(self.unfinished_of(names)?, &self.hooks())?;
+        let act = self.acts.lock();
+        let left = self.unfinished_of(names)?;
+        Ok((act, left.into_iter().map(|it| it.record.topic.name).collect()))
+    }
+}

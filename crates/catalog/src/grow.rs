@@ -1,0 +1,54 @@
+//! Adding partitions to a topic. Owns the checks, and that each protocol hears of it.
+
+use std::sync::Arc;
+
+use thetis_stream::StreamSpec;
+
+use crate::{Catalog, CatalogError, PARTITIONS_MAX, Topic, admit, stream_spec};
+
+impl Catalog {
+    /// Raises the number of partitions to `total`, and lets each protocol prepare the new ones. Blocks until they have.
+    ///
+    /// # Errors
+    /// No such topic, not more than it has, another topic has the name of a new one, or metadata failed.
+    pub fn add_partitions(&self, name: &str, total: u32) -> Result<Arc<Topic>, CatalogError> {
+        let act = self.acts.lock();
+        let topic = self.check_partitions(name, total)?;
+        let have = topic.partition_count();
+        admit(&self.shards, topic.configs())?;
+        let specs: Vec<StreamSpec> =
+            (have..total).map(|index| stream_spec(topic.id, index, topic.configs())).collect();
+        let added = self.shards.plan(&specs)?;
+        let mut record = topic.record();
+        record.partitions.extend(added.iter().map(|stream| stream.id().0));
+        let grown = self.replace(&topic, record, added)?;
+        drop(act);
+        for hooks in self.hooks() {
+            if let Err(error) = hooks.grown(&grown, have..total) {
+                tracing::warn!(topic = name, protocol = hooks.name(), %error, "new partitions were not prepared");
+            }
+        }
+        Ok(grown)
+    }
+
+    /// Whether [`Catalog::add_partitions`] would be done.
+    ///
+    /// # Errors
+    /// What it would return.
+    pub fn check_partitions(&self, name: &str, total: u32) -> Result<Arc<Topic>, CatalogError> {
+        let topic = self.get(name).ok_or_else(|| CatalogError::NotFound { name: name.into() })?;
+        topic.check_not_internal("given more partitions")?;
+        if topic.segments().is_some() {
+            return Err(CatalogError::Segmented { name: name.into() });
+        }
+        let have = topic.partition_count();
+        if total <= have {
+            return Err(CatalogError::PartitionsNotMore { name: name.into(), have, asked: total });
+        }
+        if total > PARTITIONS_MAX {
+            return Err(CatalogError::PartitionCount { count: total, max: PARTITIONS_MAX });
+        }
+        self.check_partition_names(name, &(have..total))?;
+        Ok(topic)
+    }
+}

@@ -1,0 +1,12 @@
+//! The catalog from outside, over models of the WAL and of metadata.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
+
+mod deletion;
+mod names;
+#[path = "house/nodes.rs"]
+mod nodes;
+mod profiles;
+mod retention;
+mod rig;
+mod shards;
+mod topics;

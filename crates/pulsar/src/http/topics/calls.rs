@@ -1,0 +1,124 @@
+//! What administration needs of a partition on its own account. Each is a plain call if this node serves the partition. Only
+//! for another node does it become a request, in the form that nodes of all releases understand.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use axum::http::{Method, StatusCode};
+use thetis_catalog::Location;
+
+use crate::error::Refused;
+use crate::front::Front;
+use crate::http::forward::ask;
+use crate::http::{Answer, Asked, Failure, partitions};
+use crate::names::TopicName;
+use crate::partition::Partition;
+use crate::wire::ServerError;
+
+/// A change to a partition.
+#[derive(Clone, Copy)]
+pub(in crate::http) enum Action<'a> {
+    /// Disconnects its clients.
+    Unload,
+    /// Acknowledges everything in all subscriptions.
+    ClearBacklogs,
+    /// Acknowledges everything in this subscription.
+    ClearBacklog(&'a str),
+    /// Creates this subscription at the first message, unless it exists.
+    Subscribe(&'a str),
+    /// Deletes this subscription, unless it has consumers.
+    Unsubscribe(&'a str),
+}
+
+/// The partition, if this node serves it.
+fn local(front: &Arc<Front>, name: &TopicName) -> Result<Option<Arc<Partition>>, Refused> {
+    match front.place_of(name)?.map(|partition| front.catalog.locate(&partition)) {
+        Some(Location::Remote(_) | Location::Unavailable) => Ok(None),
+        _ => front.partition(name, false).map(Some),
+    }
+}
+
+/// Has the partition's leader do `action`.
+pub(in crate::http) async fn apply(
+    front: &Arc<Front>,
+    name: &TopicName,
+    action: Action<'_>,
+) -> Result<(), Failure> {
+    let Some(partition) = local(front, name)? else { return forward(front, name, action).await };
+    match action {
+        Action::Unload => partition.disconnect(),
+        Action::ClearBacklogs => partition.expire(partition.stream.committed_end()).await?,
+        Action::ClearBacklog(of) => partitions::clear_backlog(&partition, of).await?,
+        Action::Subscribe(of) => {
+            partition.subscribe(of, true, || Ok(partition.stream.trim_offset())).await?;
+        }
+        Action::Unsubscribe(of) => partitions::unsubscribe(&partition, of, false).await?,
+    }
+    Ok(())
+}
+
+async fn forward(front: &Arc<Front>, name: &TopicName, action: Action<'_>) -> Result<(), Failure> {
+    let (method, path, body) = match action {
+        Action::Unload => (Method::PUT, vec!["unload"], ""),
+        Action::ClearBacklogs => (Method::POST, vec!["all_subscription", "skip_all"], ""),
+        Action::ClearBacklog(of) => (Method::POST, vec!["subscription", of, "skip_all"], ""),
+        Action::Subscribe(of) => (Method::PUT, vec!["subscription", of], r#""earliest""#),
+        Action::Unsubscribe(of) => (Method::DELETE, vec!["subscription", of], ""),
+    };
+    let request = Asked { body: body.into(), ..Asked::plain(method, &path) };
+    match ask(front, name, &request).await {
+        // A conflict is a subscription that exists.
+        Err(failure) if failure.status != StatusCode::CONFLICT => Err(failure),
+        _ => Ok(()),
+    }
+}
+
+/// Whether a partition has producers or consumers.
+pub(super) async fn is_used(front: &Arc<Front>, name: &TopicName) -> Result<bool, Failure> {
+    if let Some(partition) = local(front, name)? {
+        return Ok(partition.is_used());
+    }
+    let response = ask(front, name, &Asked::plain(Method::GET, &["used"])).await?;
+    Ok(matches!(response, Answer::Is(is_used) if is_used == true))
+}
+
+async fn durable_subscriptions(
+    front: &Arc<Front>,
+    name: &TopicName,
+) -> Result<Vec<String>, Failure> {
+    if let Some(partition) = local(front, name)? {
+        return Ok(partition.durable_names());
+    }
+    let Answer::Is(stats) = ask(front, name, &Asked::plain(Method::GET, &["stats"])).await? else {
+        return Ok(Vec::new());
+    };
+    let all = stats["subscriptions"].as_object().into_iter().flatten();
+    Ok(all.filter(|(_, it)| it["isDurable"] == true).map(|(name, _)| name.clone()).collect())
+}
+
+impl Front {
+    /// Gives these partitions of a topic the durable subscriptions of its first one.
+    pub(crate) async fn copy_subscriptions(
+        self: &Arc<Self>,
+        topic: &TopicName,
+        indexes: Range<u32>,
+    ) -> Result<(), Refused> {
+        let copy = async {
+            let Some(first) = super::each(self, topic)?.into_iter().next() else { return Ok(()) };
+            for subscription in durable_subscriptions(self, &first).await? {
+                for partition in indexes.clone().map(|index| topic.with_partition(index)) {
+                    if self.topic_of(&partition)? == *topic {
+                        apply(self, &partition, Action::Subscribe(&subscription)).await?;
+                    }
+                }
+            }
+            Ok(())
+        };
+        copy.await.map_err(|Failure { reason, .. }| {
+            let message = format!(
+                "{topic} has its partitions, but some lack its subscriptions ({reason}); ask Pulsar's admin API for the same number again"
+            );
+            Refused::new(ServerError::ServiceNotReady, message)
+        })
+    }
+}
