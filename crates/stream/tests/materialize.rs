@@ -1,6 +1,5 @@
 //! Copying to objects: what each profile promises at the moment of the acknowledgement, where bytes
 //! lie afterwards, and what happens when one side falls behind or loses something.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
 use std::future::Future;
 use std::pin::Pin;

@@ -1,6 +1,5 @@
 //! The stream core against a plain vector, over random histories. The comparison is `world`'s.
 
-#[path = "model/world.rs"]
 mod world;
 
 use proptest::prelude::*;

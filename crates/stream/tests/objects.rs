@@ -1,5 +1,4 @@
 //! The core over logs made of objects: what a stream promises holds there too, across a crash.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
 use std::sync::Arc;
 use std::time::Duration;

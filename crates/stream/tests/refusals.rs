@@ -1,9 +1,7 @@
-//! What a stream says while it may not say yes: refusals that wait for what they speak of (law
-//! REFUSE-DURABLE), pauses, sessions that were taken over, limits (law BOUNDED), and acts whose
-//! answers the metadata store lost (law CERTAIN).
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
+//! What a stream says while it may not say yes: refusals that wait for what they speak of (invariant
+//! REFUSE-DURABLE), pauses, sessions that were taken over, limits (invariant BOUNDED), and acts whose
+//! answers the metadata store lost (invariant CERTAIN).
 
-#[path = "refusals/gates.rs"]
 mod gates;
 
 use std::sync::Arc;

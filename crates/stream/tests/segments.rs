@@ -1,10 +1,7 @@
 //! A stream that moves: from the journal to objects and back while it lives, with everything that
 //! can be asked of it asked over all its segments, and with crashes around the one write that moves it.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
-#[path = "segments/deaf.rs"]
 mod deaf;
-#[path = "segments/rewritten.rs"]
 mod rewritten;
 
 use std::sync::Arc;
