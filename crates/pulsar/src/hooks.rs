@@ -14,7 +14,7 @@ use crate::names::TopicName;
 use crate::permissions::{Grants, HAS_PERMISSIONS, Scope};
 use crate::policies::Kind;
 use crate::retention::AllPolicies;
-use crate::{schemas, transactions};
+use crate::transactions;
 
 impl TopicHooks for Front {
     fn name(&self) -> &'static str {
@@ -27,7 +27,7 @@ impl TopicHooks for Front {
         self.transactions.forget_streams(deletion.streams())?;
         deletion.remove_by_stream(&transactions::all_acks_key())?;
         let meta = &*self.catalog.environment().meta;
-        write_all(meta, deletion.topics().map(|topic| schemas::removal(topic.id)).collect())?;
+        write_all(meta, deletion.topics().map(|topic| self.schemas(topic.id).removal()).collect())?;
         let mut names = deletion.names()?;
         names.sort_unstable();
         for topic in deletion.topics().filter(|it| names.binary_search(&&it.name[..]).is_ok()) {

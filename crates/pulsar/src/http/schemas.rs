@@ -71,7 +71,7 @@ pub(super) fn act(front: &Front, caller: &Caller, asked: &Asked<'_>) -> Answered
         }
         (&Method::POST, ["compatibility"]) => {
             let schema = read(&asked.read()?)?;
-            let is_compatible = front.goes_with(&name, &schema)?;
+            let is_compatible = front.is_compatible(&name, &schema)?;
             Ok(Answer::Is(json!({
                 "isCompatibility": is_compatible, "compatibility": is_compatible,
                 "schemaCompatibilityStrategy": "FULL",
