@@ -1,8 +1,19 @@
 //! A topic has one name, one retention and one life, whichever protocol asks.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use thetis_e2e::driver::Driver;
 use thetis_e2e::reproduce;
-use thetis_e2e::server::{Server, free_address};
+use thetis_e2e::server::{Server, Stop, free_address};
+use thetis_meta::replica::Replica;
+use thetis_meta::{EmbeddedStore, Key, KeyRange, MetaStore as _, PAGE_ITEMS_MAX, Page};
+use thetis_types::clock::ManualClock;
+
+use crate::cluster::{await_copies, await_takeover};
+
+/// Permissions can be granted, and everybody may do everything.
+const WITH_ACLS: [&str; 2] = ["--access-obey-rules=true", "--access-super-users=User:ANONYMOUS"];
 
 /// A server with listeners for all protocols.
 struct Node {
@@ -52,4 +63,66 @@ fn a_topic_has_one_retention() {
     let flags = ["--topic-retention=1h"];
     let Some(node) = Node::start("topic_life::a_topic_has_one_retention", &flags) else { return };
     node.run("one_retention");
+}
+
+/// The keys that protocols keep for topics. Not among them are the records of streams, which stay until their space is reclaimed,
+/// and Kafka's snapshots, which its own topics get at any time.
+fn keys_of_topics(page: Page) -> BTreeSet<String> {
+    assert!(page.next.is_none());
+    let roots = ["topic", "deleted-topic", "pulsar", "text", "access"].map(Key::of);
+    let keys = page.items.into_iter().map(|item| item.key);
+    keys.filter(|key| roots.iter().any(|root| key.is_under(root)))
+        .map(|it| it.to_string())
+        .collect()
+}
+
+#[test]
+fn every_protocol_leaves_nothing_on_one_node() {
+    let test = "topic_life::every_protocol_leaves_nothing_on_one_node";
+    let Some(mut node) = Node::start(test, &WITH_ACLS) else { return };
+    let stop_and_read = |node: &mut Node| {
+        node.server.stop(Stop::Kill);
+        let clock = Arc::new(ManualClock::default());
+        let meta = EmbeddedStore::look(&node.server.data().unwrap(), clock).unwrap();
+        keys_of_topics(meta.range(&KeyRange::under(Key::root()), PAGE_ITEMS_MAX).unwrap())
+    };
+    node.run("bystander");
+    let before = stop_and_read(&mut node);
+    node.server.start_again();
+    node.run("growth");
+    node.run("deletions");
+    assert_eq!(stop_and_read(&mut node), before);
+}
+
+#[test]
+#[ignore = "ci: slow"]
+fn every_protocol_leaves_nothing_on_three_nodes_although_one_is_killed() {
+    let test = "topic_life::every_protocol_leaves_nothing_on_three_nodes_although_one_is_killed";
+    let meeting = free_address();
+    let admins = [free_address(), free_address(), free_address()];
+    let nodes = [("--cluster", 0), ("--join", 1), ("--join", 2)].map(|(flag, n)| {
+        Node::start(test, &[flag, &meeting, "--admin", &admins[n], WITH_ACLS[0], WITH_ACLS[1]])
+    });
+    let [Some(first), Some(mut second), Some(third)] = nodes else { return };
+    await_copies(&admins);
+    first.run("bystander");
+    second.run("growth");
+    third.run("deletions");
+    second.run("begin_deletion");
+    second.server.stop(Stop::Kill);
+    await_takeover(&admins[0]);
+    first.run("successor");
+    let [of_first, of_third] = [first, third].map(|mut node| {
+        node.server.stop(Stop::Term);
+        let meta = Replica::open(&node.server.data().unwrap()).unwrap();
+        keys_of_topics(meta.range(&KeyRange::under(Key::root()), PAGE_ITEMS_MAX).unwrap())
+    });
+    // One of the two may not have applied the last deletions.
+    let left: Vec<&String> = of_first.intersection(&of_third).collect();
+    let count = |word| left.iter().filter(|key| key.contains(word)).count();
+    assert_eq!(["life", "wide", "deleted-topic"].map(count), [0; 3], "{left:#?}");
+    // Those of the bystander.
+    let kinds = ["schemas", "cursor", "transactions", "policies"];
+    assert_eq!(kinds.map(count), [1; 4], "{left:#?}");
+    assert!(count("acks") <= 1, "{left:#?}");
 }

@@ -8,6 +8,7 @@ import json
 import logging
 import socket
 import sys
+import threading
 import time
 from functools import partial
 
@@ -190,6 +191,78 @@ def one_retention():
     done("POST", "/namespaces/public/default/retention", {"retentionTimeInMinutes": 0, "retentionSizeInMB": 0})
     await_retention("fourth")
     same([count("ms"), count("inherits")], [1, 0])
+
+
+def growth():
+    result(create("wide", 2))
+    client = real_client()
+    client.subscribe("wide", "s").close()
+    client.close()
+    result(kafka.create_partitions([NewPartitions("wide", 5)]))
+    done("POST", "wide/partitions", 7)
+    same([done("GET", f"wide-partition-{n}/subscriptions") for n in range(7)], [["s"]] * 7)
+    done("DELETE", "wide/partitions")
+
+
+def state(topic):
+    """What each protocol keeps for a topic."""
+    return {
+        "ttl": done("GET", f"{topic}/messageTTL"),
+        "permissions": done("GET", f"{topic}/permissions"),
+        "has schema": admin("GET", f"/schemas/public/default/{topic}/schema")[0] == 200,
+        "subscriptions": done("GET", f"{topic}/subscriptions"),
+        "has cursor": "bookmark" in text(f"CURSORS {topic}"),
+    }
+
+
+def create_with_state(topic):
+    """Creates a topic, checks that it inherits nothing, and has each protocol keep something for it."""
+    same(text(f"REGISTER {topic}"), "OK")
+    found = state(topic)
+    assert not any(found.values()), found
+    same(text(f"PUT {topic} value")[:2], "OK")
+    same(text(f"CURSOR {topic} bookmark")[:2], "OK")
+    done("POST", f"{topic}/messageTTL?messageTTL=3600")
+    done("POST", f"{topic}/permissions/alice", ["consume"])
+    done("POST", f"/schemas/public/default/{topic}/schema", {"type": "STRING", "schema": ""})
+    done("PUT", f"{topic}/compaction")
+    reader = consumer(topic)
+    transaction = reader.begin()
+    reader.acknowledge(reader.receive()[0], transaction)
+    reader.end(transaction, aborts=True)
+    found = state(topic)
+    assert all(found.values()), found
+
+
+DELETIONS = [
+    lambda topic: result(kafka.delete_topics([topic])),
+    lambda topic: done("DELETE", f"{topic}?force=true"),
+    lambda topic: same(text(f"DROP {topic}"), "OK"),
+]
+
+
+def bystander():
+    create_with_state("other")
+
+
+def deletions():
+    """Each topic is created right after its predecessor is deleted."""
+    for delete in [*DELETIONS, DELETIONS[0]]:
+        create_with_state("life")
+        delete("life")
+    assert all(state("other").values())
+
+
+def begin_deletion():
+    """Ends as soon as the topic is gone, while the node still waits for the others."""
+    create_with_state("life")
+    threading.Thread(target=admin, args=("DELETE", "life?force=true"), daemon=True).start()
+    eventually(lambda: "life" not in text("TOPICS"))
+
+
+def successor():
+    create_with_state("life")
+    DELETIONS[2]("life")
 
 
 globals()[case]()
