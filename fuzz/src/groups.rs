@@ -8,7 +8,7 @@ use bytes::Bytes;
 use thetis_catalog::TopicId;
 use thetis_kafka::group::record::{self, Key};
 use thetis_kafka::group::{Event, Loading, Now, Record, Settings, Topics};
-use thetis_kafka::producers::{self, BatchFacts, Producers, Verdict};
+use thetis_kafka::partition::producers::{self, BatchFacts, Producers, Verdict};
 use thetis_types::Offset;
 use thetis_types::clock::SeededEntropy;
 

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_catalog::{Configs, Defaults};
-use thetis_kafka::compactor::compact;
+use thetis_kafka::partition::compactor::compact;
 use thetis_stream::{Stream, StreamSpec};
 use thetis_types::sync::Mutex;
 use thetis_types::{Durability, Profile, StreamId, schedule, thread};

@@ -33,6 +33,7 @@ mod code;
 mod commit;
 mod consume;
 mod consumers;
+mod coordinators;
 mod embedded;
 mod join;
 mod member;
@@ -40,39 +41,29 @@ pub mod message;
 mod migrate;
 mod offsets;
 mod outbox;
+mod pending_offsets;
 pub mod record;
 mod replay;
 pub mod settings;
 mod settle;
-mod shares;
+mod share_groups;
 mod state;
 mod sync;
-mod transactions;
-
 #[cfg(test)]
-mod migrate_test;
-#[cfg(test)]
-mod offsets_test;
-#[cfg(test)]
-mod property_test;
-#[cfg(test)]
-mod rebalance_test;
-#[cfg(test)]
-mod record_test;
-#[cfg(test)]
-mod scene;
+mod tests;
 
 pub use code::Code;
 pub use consumers::{ASSIGNORS, Classic, Consumer, LEAVING, LEAVING_FOR_NOW, Share, Topics};
+pub(crate) use coordinators::{Groups, OFFSETS_TOPIC};
 pub use message::{Effect, Event, Now, Record, ReplyTo, Request, Response, Token, Written};
 pub use replay::Loading;
 pub use settings::Settings;
-pub(crate) use shares::{SHARE_LEADER, SHARE_TOOL};
+pub(crate) use share_groups::{SHARE_LEADER, SHARE_TOOL};
 
 use message::{Commit, Description, InTransaction, Joined, Left, State, Synced};
 
-use crate::fence::Fences;
 use crate::isolation::Ends;
+use crate::partition::fence::Fences;
 use outbox::{OffsetName, Outbox, Pending};
 use settings::{
     GROUP_ID_BYTES_MAX, GROUPS_PER_RETENTION_STEP_MAX, RETENTION_RESUME_DELAY,

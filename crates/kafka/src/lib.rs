@@ -3,50 +3,55 @@
 //! This crate implements Kafka's semantics: groups, idempotent producers, transactions, leader epochs. It does not know how
 //! records are stored. A partition is a stream of the core, a record batch is one entry.
 //!
-//! ```text
-//! server -> session -> map -> core            bytes: wire (messages), records (batches)
-//!                       |
-//!                       +-> coordinators (shell) -> group, transaction (decide)
-//!                       +-> partition    (shell) -> producers, isolation (decide)
-//!                       +-> map/fetch    (shell) -> fetch_sessions (decides)
-//!                       +-> map/shares   (shell) -> sharing (decides)
-//!                           compactor    (shell) -> compaction (decides)
-//! ```
+//! A request goes `server -> session -> api::authorize -> api -> feature`. A new request needs its messages in `wire`, a line
+//! in `api::authorize` and a handler in `api`. A module uses only those before it in this table:
+//!
+//! | from bottom to top | owns |
+//! |---|---|
+//! | `records` | record batches (of `thetis_records`) |
+//! | `isolation` | open and aborted transactions of a partition (of `thetis_committed`) |
+//! | `wire` | frames and messages |
+//! | `error_codes` | the Kafka error code for each error |
+//! | `peers` | requests to other nodes |
+//! | `cluster` | topics, nodes and leaders as clients see them |
+//! | `configs` | settings of groups, brokers and client metrics |
+//! | `partition` | idempotent producers, markers and compaction of each partition |
+//! | `coordinator` | running a state machine over a partition of an internal topic |
+//! | `group` | group coordinators: members and committed offsets |
+//! | `transaction` | transaction coordinators, their markers, producer ids |
+//! | `fetch` | Fetch: sessions, waiting, reading |
+//! | `share` | share groups: sessions, deliveries, progress |
+//! | `listener` | what a listener asks of its clients |
+//! | `settings` | the settings of a broker |
+//! | `broker` | the features of one node, put together |
+//! | `api` | authorization and a handler for each request |
+//! | `session` | one connection: authentication, quotas, the order of responses |
+//! | `server` | accepting connections |
+//! | `tests` | tests through the whole broker |
 
-#[cfg(test)]
-mod answers_test;
+mod api;
 mod broker;
-#[cfg(test)]
-mod cluster_test;
-pub mod compaction;
-pub mod compactor;
-#[cfg(test)]
-mod compactor_test;
-mod coordinators;
-pub mod fence;
-mod fetch_sessions;
+mod cluster;
+mod configs;
+pub mod coordinator;
+mod error_codes;
+mod fetch;
 pub mod group;
-pub mod machine;
-mod map;
-mod measure;
+mod listener;
 pub mod partition;
 mod peers;
-pub mod producers;
-mod security;
 mod server;
 mod session;
-mod sharing;
+mod settings;
+mod share;
 #[cfg(test)]
-mod sharing_test;
-#[cfg(test)]
-mod storage_test;
+mod tests;
 pub mod transaction;
-#[cfg(test)]
-mod transactions_test;
 pub mod wire;
 
-pub use broker::{Broker, Settings};
-pub use measure::GroupLag;
-pub use server::{Listener, Other, serve, serve_nodes};
+pub use broker::{Broker, GroupLag};
+pub use listener::{Listener, Other};
+pub use server::{serve, serve_nodes};
+pub use settings::Settings;
 pub use thetis_committed::isolation;
 pub use thetis_records::kafka as records;

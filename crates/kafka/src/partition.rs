@@ -1,12 +1,16 @@
-//! What this front keeps beside a partition's stream: its idempotent producers and its transactions. The
-//! rules are those of [`crate::producers`] and [`crate::isolation`]; this is the shell that loads their state, asks
-//! it in the same breath in which a batch gets its offsets, and saves it from time to time.
+//! What Kafka keeps beside a partition's stream: its idempotent producers, its transactions and how far it is compacted.
+//! [`producers`], [`fence`] and [`crate::isolation`] decide. This file loads their state, consults it under the same lock
+//! under which a batch gets its offsets, and saves it from time to time.
 //!
-//! The state is what was saved in metadata (docs/formats/producer-snapshot.md, partition-transactions.md) and a walk over
-//! the batches behind it, done at the first append or read after a start.
+//! The state is what was saved in metadata (docs/formats/producer-snapshot.md, partition-transactions.md,
+//! coordinator-epochs.md) and a replay of the batches behind it, done at the first append or read after a start.
 
+pub mod compaction;
+pub mod compactor;
+pub mod fence;
+mod markers;
+pub mod producers;
 mod registry;
-mod transactions;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,15 +24,15 @@ use thetis_stream::{Append, AppendError, Appending, Patience, Stream};
 use thetis_types::sync::Mutex;
 use thetis_types::{Offset, StreamId, planted};
 
-use crate::compactor::Progress;
-use crate::fence::{Fence, Fences};
 use crate::isolation::{Confirmation, Ends, Isolation, Saved};
-use crate::producers::{BatchFacts, Producers, Refusal, Settings, Verdict};
+use crate::partition::compactor::Progress;
+use crate::partition::fence::{Fence, Fences};
+use crate::partition::producers::{BatchFacts, Producers, Refusal, Settings, Verdict};
 use crate::records::{BatchError, BatchHeader};
 
+pub(crate) use markers::ActiveProducer;
+pub use markers::{End, Producer};
 pub(crate) use registry::Registry;
-pub(crate) use transactions::ActiveProducer;
-pub use transactions::End;
 
 /// The envelope of snapshots.
 const PRODUCERS: RecordKind = RecordKind { kind: 0x0403, schema: 1 };
@@ -383,7 +387,7 @@ impl Partition {
                 Ok(found) if found.1 <= self.stream.committed_end() => return Ok(found),
                 // The log lost what the snapshot knew: records of a level that did not survive. Others take their offsets.
                 Ok(_) => stale.push(Write::delete(key(self.stream.id()))),
-                Err(error @ crate::producers::SnapshotError::Unsupported { .. }) => {
+                Err(error @ crate::partition::producers::SnapshotError::Unsupported { .. }) => {
                     return Err(fault(&error));
                 }
                 Err(error) => {

@@ -3,16 +3,17 @@
 
 use std::collections::HashMap;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
 use parking_lot::Mutex;
+use thetis_catalog::Catalog;
 use thetis_net::tls::NodeTls;
 use thetis_net::{Connection, connect_to_node};
-use thetis_types::ShardId;
+use thetis_types::StreamId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::broker::Broker;
 use crate::wire::{Call, FRAME_BYTES_MAX, decode_response, encode_request, split_frame};
 
 /// How long a node may take to answer.
@@ -25,24 +26,28 @@ const KEPT_MAX: usize = 64;
 type Address = (String, u16);
 
 /// The connections to other nodes.
-#[derive(Default)]
 pub(crate) struct Peers {
+    catalog: Arc<Catalog>,
+    tls: Option<NodeTls>,
     unused: Mutex<HashMap<Address, Vec<Connection>>>,
 }
 
 impl Peers {
-    /// Asks the node that serves a shard. After a failure it may have done what was asked.
+    pub(crate) fn new(catalog: Arc<Catalog>, tls: Option<NodeTls>) -> Peers {
+        Peers { catalog, tls, unused: Mutex::default() }
+    }
+
+    /// Asks the leader of a stream. After a failure it may have done what was asked.
     pub(crate) async fn ask<R: Call>(
         &self,
-        broker: &Broker,
-        shard: ShardId,
+        stream: StreamId,
         version: i16,
         request: &R,
     ) -> io::Result<R::Response> {
-        let view = broker.catalog.view();
-        let address = view.leader(shard).0.and_then(|node| node.kafka_nodes.clone());
+        let view = self.catalog.view();
+        let address = view.leader(stream.shard()).0.and_then(|node| node.kafka_nodes.clone());
         let address = address.ok_or(io::ErrorKind::AddrNotAvailable)?;
-        let asked = self.ask_at(address, broker.settings.nodes.as_ref(), version, request);
+        let asked = self.ask_at(address, self.tls.as_ref(), version, request);
         let answer = tokio::time::timeout(ANSWER_WAIT_MAX, asked).await;
         answer.unwrap_or_else(|_elapsed| Err(io::ErrorKind::TimedOut.into()))
     }

@@ -9,10 +9,12 @@
 //!
 //! A Produce request over the limit is refused in an answer ([`oversized`]); any other ends the connection.
 //!
-//! Owns neither what a request means ([`crate::map`]) nor how it is written ([`crate::wire`]).
+//! Owns neither what a request means ([`crate::api`]) nor how it is written ([`crate::wire`]).
 
-mod answers;
+mod login;
 mod oversized;
+mod responses;
+mod throttle;
 
 use std::future::Future;
 use std::io;
@@ -23,25 +25,28 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use thetis_access::{Caller, Meter, Operation, Resource};
-use thetis_net::memory::{Held, STALL_MAX};
+use thetis_access::{Caller, Meter};
+use thetis_net::memory::STALL_MAX;
 use thetis_net::{Attended, Connection, Protocol};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{mpsc, watch};
 
-use answers::Answers;
+use login::{Login, UNFRAMED};
+use responses::Responses;
+use throttle::Throttle;
 
-use crate::broker::{Broker, Settings};
-use crate::map::{self, Consumer};
-use crate::security::{Amend, Gate, Login, Throttle, UNFRAMED, Verdict, completed};
-use crate::server::Listener;
+use crate::api::authorize::{Amend, Gate, Verdict, completed};
+use crate::api::{self, Client, Consumer, Reply, SilentFailure};
+use crate::broker::Broker;
+use crate::listener::Listener;
+use crate::settings::Settings;
 use crate::wire::{
     ApiKey, DecodeError, EncodeError, FrameError, Request, RequestHeader, Response, missing,
     split_frame,
 };
 
-/// Requests of one connection that may wait for their answers.
-const UNANSWERED_MAX: usize = 64;
+/// Requests of one connection that may wait for their responses.
+const OUTSTANDING_MAX: usize = 64;
 
 /// Requests that came one by one, each after the answer to the one before, upon which the next one is expected to.
 const IN_TURN_MIN: usize = 4;
@@ -103,47 +108,14 @@ pub(crate) enum SessionError {
     /// The client did not prove who it is.
     #[error("the client did not authenticate: {0}")]
     Denied(String),
-    /// A Produce request with acks=0 failed, and this is the only way to tell.
-    #[error("a batch sent with acks=0 was refused")]
-    SilentProduce,
-}
-
-/// Who is at the other end.
-#[derive(Clone, Debug)]
-pub(crate) struct Client {
-    /// What it calls itself; empty when it does not.
-    pub(crate) id: String,
-    /// Where it connects from, as `/address`.
-    pub(crate) host: String,
-    /// How it fetches.
-    pub(crate) consumer: Consumer,
-    /// What it may do; `None`: everything.
-    pub(crate) caller: Option<Arc<Caller>>,
-}
-
-impl Client {
-    /// Whether it may do this with the resource of this name.
-    pub(crate) fn may(&self, operation: Operation, resource: Resource, name: &str) -> bool {
-        self.caller.as_ref().is_none_or(|caller| caller.may(operation, resource, name))
-    }
-}
-
-/// What a request is answered with.
-#[derive(Debug)]
-pub(crate) struct Reply {
-    pub(crate) response: Response,
-    /// Held until the response is sent.
-    pub(crate) memory: Option<Held>,
-}
-
-impl<R: Into<Response>> From<R> for Reply {
-    fn from(response: R) -> Reply {
-        Reply { response: response.into(), memory: None }
-    }
+    /// A Produce request with acks=0 failed.
+    #[error(transparent)]
+    SilentProduce(#[from] SilentFailure),
 }
 
 /// A reply in the making; `None` for a request that gets none.
-pub(crate) type Answer = Pin<Box<dyn Future<Output = Result<Option<Reply>, SessionError>> + Send>>;
+pub(crate) type PendingReply =
+    Pin<Box<dyn Future<Output = Result<Option<Reply>, SilentFailure>> + Send>>;
 
 /// What the answer to a request needs to know of it.
 struct Asked {
@@ -156,10 +128,10 @@ struct Asked {
     metered: Option<(Duration, Arc<Meter>)>,
 }
 
-struct Unanswered {
+struct Outstanding {
     asked: Asked,
-    answer: Answer,
-    /// Whether it is counted in [`Answers::behind`].
+    reply: PendingReply,
+    /// Whether it is counted in [`Responses::behind`].
     blocks: bool,
 }
 
@@ -172,7 +144,7 @@ pub(crate) async fn run(
     stop: watch::Receiver<bool>,
 ) -> Result<(), SessionError> {
     let login = Login::new(&broker, &listener, connection.subject(), peer.ip());
-    let answers = Answers {
+    let responses = Responses {
         connection: Attended::new(connection, &broker.settings.clients),
         broker,
         listener,
@@ -180,12 +152,12 @@ pub(crate) async fn run(
         behind: AtomicUsize::new(0),
         muted_until_ms: AtomicU64::new(0),
     };
-    let (send, receive) = mpsc::channel(UNANSWERED_MAX);
+    let (send, receive) = mpsc::channel(OUTSTANDING_MAX);
     let consumer = Consumer::default();
     let (gate, throttle) = (Gate::default(), Throttle::default());
     let requests =
-        Requests { answers: &answers, peer, login, gate, throttle, consumer, send, in_turn: 0 };
-    let writes = answers.write_all(receive);
+        Requests { responses: &responses, peer, login, gate, throttle, consumer, send, in_turn: 0 };
+    let writes = responses.write_all(receive);
     tokio::pin!(writes);
     let reads = requests.read(stop);
     tokio::pin!(reads);
@@ -202,13 +174,13 @@ pub(crate) async fn run(
 }
 
 struct Requests<'a> {
-    answers: &'a Answers,
+    responses: &'a Responses,
     peer: SocketAddr,
     login: Login,
     gate: Gate,
     throttle: Throttle,
     consumer: Consumer,
-    send: mpsc::Sender<Unanswered>,
+    send: mpsc::Sender<Outstanding>,
     /// How many came one by one, up to the last.
     in_turn: usize,
 }
@@ -240,11 +212,11 @@ impl<R: AsyncRead + Unpin> Arrivals<R> {
 impl Requests<'_> {
     async fn read(mut self, stop: watch::Receiver<bool>) -> Result<(), SessionError> {
         let Settings { connection_idle_max: idle_max, request_bytes_max, .. } =
-            self.answers.broker.settings;
-        let reader = &self.answers.connection;
+            self.responses.broker.settings;
+        let reader = &self.responses.connection;
         let mut arrivals = Arrivals { reader, buffer: BytesMut::new(), stop, idle_max };
         loop {
-            if !self.answers.unmuted(&mut arrivals.stop).await {
+            if !self.responses.unmuted(&mut arrivals.stop).await {
                 return Ok(());
             }
             let is_open = match split_frame(&mut arrivals.buffer, request_bytes_max) {
@@ -255,7 +227,7 @@ impl Requests<'_> {
                 }
                 Ok(None) => match arrivals.more().await {
                     // A client that waits for an answer is not idle.
-                    Err(SessionError::Idle(_)) if self.answers.are_awaited() => true,
+                    Err(SessionError::Idle(_)) if self.responses.are_awaited() => true,
                     more => more?,
                 },
             };
@@ -271,7 +243,7 @@ impl Requests<'_> {
         &mut self,
         arrivals: &mut Arrivals<impl AsyncRead + Unpin>,
     ) -> Result<bool, SessionError> {
-        let Settings { clients, request_bytes_max, .. } = &self.answers.broker.settings;
+        let Settings { clients, request_bytes_max, .. } = &self.responses.broker.settings;
         let bytes = arrivals.buffer.len() + missing(&arrivals.buffer);
         let _held = tokio::select! {
             () = thetis_net::told_to_stop(&mut arrivals.stop) => return Ok(false),
@@ -303,7 +275,7 @@ impl Requests<'_> {
         }
     }
 
-    /// Answers a Produce request that is too large; fails for any other frame.
+    /// Responses a Produce request that is too large; fails for any other frame.
     async fn refuse(
         &self,
         arrivals: &mut Arrivals<impl AsyncRead + Unpin>,
@@ -322,8 +294,8 @@ impl Requests<'_> {
         match Request::decode(ApiKey::Produce, version, body)? {
             Request::Produce(produce) if produce.acks != 0 => {
                 tracing::info!(peer = %self.peer, client = header.client_id, %error, "refused to append");
-                let response = map::too_large(produce, &error);
-                self.answer_now(response.into(), version, header.correlation_id, Duration::ZERO)
+                let response = api::too_large(produce, &error);
+                self.respond_now(response.into(), version, header.correlation_id, Duration::ZERO)
                     .await
             }
             _ => Err(error.into()),
@@ -339,17 +311,17 @@ impl Requests<'_> {
         let (header, body) = RequestHeader::decode(frame)?;
         let (version, correlation_id) = (header.api_version, header.correlation_id);
         let api = header.api().ok_or(SessionError::UnknownApi { key: header.api_key })?;
-        let arrived = self.answers.broker.catalog.environment().clock.monotonic();
+        let arrived = self.responses.broker.catalog.environment().clock.monotonic();
         if api == ApiKey::ApiVersions && !api.serves(version) {
             // The one request whose version a client cannot know: told in the oldest form.
-            let response = map::unsupported_api_versions();
-            return self.answer_now(response, 0, correlation_id, Duration::ZERO).await;
+            let response = api::unsupported_api_versions();
+            return self.respond_now(response, 0, correlation_id, Duration::ZERO).await;
         }
         if !api.serves(version) {
             let (min, max) = (api.version_min(), api.version_max());
             return Err(SessionError::UnsupportedVersion { api, version, min, max });
         }
-        let broker = &self.answers.broker;
+        let broker = &self.responses.broker;
         let caller = match (self.login.caller(arrived), api) {
             (_, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate) => {
                 return self
@@ -364,20 +336,20 @@ impl Requests<'_> {
         let meter = self.throttle.meter(&caller, api, header.client_id.as_deref());
         // What a producer sends is counted before more of it is read.
         let sent = if api == ApiKey::Produce { bytes } else { 0 };
-        let metered = meter.map(|meter| (self.answers.count(&meter, sent, arrived), meter));
+        let metered = meter.map(|meter| (self.responses.count(&meter, sent, arrived), meter));
         let asked = Asked { api, arrived, version, correlation_id, metered };
         let request = Request::decode(api, version, body)?;
-        let has_answer = !matches!(&request, Request::Produce(produce) if produce.acks == 0);
+        let has_response = !matches!(&request, Request::Produce(produce) if produce.acks == 0);
         let verdict = match caller.is_free() {
             true => Verdict::Granted(request),
             false => self.gate.judge(broker, &caller, request, version),
         };
         let (request, amend) = match verdict {
             Verdict::Granted(request) => (request, None),
-            _ if !has_answer => return Err(SessionError::SilentProduce),
+            _ if !has_response => return Err(SilentFailure.into()),
             Verdict::Partly(request, amend) => (request, Some(amend)),
             Verdict::Denied(refusal) => {
-                return self.answer_now(refusal, version, correlation_id, Duration::ZERO).await;
+                return self.respond_now(refusal, version, correlation_id, Duration::ZERO).await;
             }
         };
         self.perform(request, amend, asked, (header.client_id, caller), is_last).await
@@ -392,27 +364,27 @@ impl Requests<'_> {
         (client_id, caller): (Option<String>, Arc<Caller>),
         is_last: bool,
     ) -> Result<bool, SessionError> {
-        let (broker, version) = (&self.answers.broker, asked.version);
+        let (broker, version) = (&self.responses.broker, asked.version);
         match request {
-            Request::Produce(produce) if self.answers.behind.load(Ordering::Acquire) == 0 => {
-                let is_in_turn = is_last && !self.answers.are_awaited();
+            Request::Produce(produce) if self.responses.behind.load(Ordering::Acquire) == 0 => {
+                let is_in_turn = is_last && !self.responses.are_awaited();
                 self.in_turn = if is_in_turn { self.in_turn + 1 } else { 0 };
-                let is_alone = self.answers.connection.attend(self.in_turn > IN_TURN_MIN)?;
+                let is_alone = self.responses.connection.attend(self.in_turn > IN_TURN_MIN)?;
                 // Boxed: a connection that sends nothing need not hold the room for this.
-                let mut placed = Box::pin(map::place_produce(broker, produce, version)).await;
+                let mut placed = Box::pin(api::place_produce(broker, produce, version)).await;
                 if is_alone {
                     tokio::task::block_in_place(|| placed.flush());
                     // Several under way at a time are to share a flush from now on.
-                    if self.answers.connection.has_more() {
+                    if self.responses.connection.has_more() {
                         self.in_turn = 0;
                     }
-                    let answer = Box::pin(completed(placed.answer(), amend));
-                    self.answers.write(Unanswered { asked, answer, blocks: false }).await?;
+                    let reply = Box::pin(completed(placed.reply(), amend));
+                    self.responses.write(Outstanding { asked, reply, blocks: false }).await?;
                     return Ok(true);
                 }
                 placed.start();
-                let answer = Box::pin(completed(placed.answer(), amend));
-                self.answer_later(Unanswered { asked, answer, blocks: false }).await
+                let reply = Box::pin(completed(placed.reply(), amend));
+                self.respond_later(Outstanding { asked, reply, blocks: false }).await
             }
             request => {
                 let client = Client {
@@ -421,14 +393,14 @@ impl Requests<'_> {
                     consumer: self.consumer.clone(),
                     caller: Some(caller),
                 };
-                let answer = map::answer(broker.clone(), request, version, client);
-                let answer = Box::pin(completed(answer, amend));
-                self.answer_later(Unanswered { asked, answer, blocks: true }).await
+                let reply = api::respond(broker.clone(), request, version, client);
+                let reply = Box::pin(completed(reply, amend));
+                self.respond_later(Outstanding { asked, reply, blocks: true }).await
             }
         }
     }
 
-    /// Answers a step of authentication; false when the connection is over.
+    /// Responses a step of authentication; false when the connection is over.
     async fn log_in(
         &mut self,
         request: Request,
@@ -438,7 +410,7 @@ impl Requests<'_> {
         match request {
             Request::SaslHandshake(request) => {
                 let (answer, is_open) = self.login.shake_hands(&request.mechanism, version);
-                self.answer_now(answer.into(), version, correlation_id, Duration::ZERO).await?;
+                self.respond_now(answer.into(), version, correlation_id, Duration::ZERO).await?;
                 Ok(is_open)
             }
             Request::SaslAuthenticate(request) => {
@@ -454,16 +426,16 @@ impl Requests<'_> {
         version: i16,
         correlation_id: i32,
     ) -> Result<bool, SessionError> {
-        let now = self.answers.broker.catalog.environment().clock.monotonic();
+        let now = self.responses.broker.catalog.environment().clock.monotonic();
         let (answer, is_open) = self.login.take(token, now);
         let why = answer.error_message.clone().unwrap_or_default();
         let delay = if is_open { Duration::ZERO } else { DENIAL_DELAY };
-        self.answer_now(answer.into(), version, correlation_id, delay).await?;
+        self.respond_now(answer.into(), version, correlation_id, delay).await?;
         if is_open { Ok(true) } else { Err(SessionError::Denied(why)) }
     }
 
     /// Has an answer sent that is known, behind those before it.
-    async fn answer_now(
+    async fn respond_now(
         &self,
         response: Response,
         version: i16,
@@ -471,23 +443,23 @@ impl Requests<'_> {
         delay: Duration,
     ) -> Result<bool, SessionError> {
         let api = response.api();
-        let answer = Box::pin(async move {
+        let reply = Box::pin(async move {
             if !delay.is_zero() {
                 tokio::time::sleep(delay).await;
             }
             Ok(Some(response.into()))
         });
-        let arrived = self.answers.broker.catalog.environment().clock.monotonic();
+        let arrived = self.responses.broker.catalog.environment().clock.monotonic();
         let asked = Asked { api, arrived, version, correlation_id, metered: None };
-        self.answer_later(Unanswered { asked, answer, blocks: false }).await
+        self.respond_later(Outstanding { asked, reply, blocks: false }).await
     }
 
     /// Has a request answered behind those before it, while more are read; false when the connection is over.
-    async fn answer_later(&self, unanswered: Unanswered) -> Result<bool, SessionError> {
+    async fn respond_later(&self, outstanding: Outstanding) -> Result<bool, SessionError> {
         // The thread that has taken the connection cannot wait for both.
-        self.answers.connection.give_back()?;
-        self.answers.waiting.fetch_add(1, Ordering::AcqRel);
-        self.answers.behind.fetch_add(unanswered.blocks.into(), Ordering::AcqRel);
-        Ok(self.send.send(unanswered).await.is_ok())
+        self.responses.connection.give_back()?;
+        self.responses.waiting.fetch_add(1, Ordering::AcqRel);
+        self.responses.behind.fetch_add(outstanding.blocks.into(), Ordering::AcqRel);
+        Ok(self.send.send(outstanding).await.is_ok())
     }
 }

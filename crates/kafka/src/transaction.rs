@@ -19,17 +19,24 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+mod coordinators;
+mod markers;
 mod message;
+mod producer_ids;
 mod record;
 #[cfg(test)]
-mod test;
+mod tests;
 
-pub use message::{Markers, Partitions, Producer, Request, Response};
+pub use crate::partition::Producer;
+pub(crate) use coordinators::Transactions;
+pub(crate) use markers::MarkerWriter;
+pub use message::{Markers, Partitions, Request, Response};
+pub(crate) use producer_ids::ProducerIds;
 pub use record::{State, Transaction, decode_key, decode_value, encode_key, encode_value};
 
 use thetis_types::planted;
 
-use crate::machine::{Effect, Event, Now, Record, ReplyTo, Token, Written};
+use crate::coordinator::machine::{Effect, Event, Now, Record, ReplyTo, Token, Written};
 use crate::wire::ErrorCode;
 
 /// Requests about one transactional id that wait for what is under way.

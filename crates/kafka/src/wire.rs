@@ -20,32 +20,27 @@ mod access;
 mod apis;
 mod cluster;
 mod consumers;
-#[cfg(test)]
-mod document_test;
 mod errors;
 mod fetch;
 mod frame;
-#[cfg(test)]
-mod golden_test;
 mod group;
 mod offsets;
-#[cfg(test)]
-mod oracle_test;
 mod placement;
 mod primitives;
 mod produce;
 mod quorum;
 mod reader;
 mod refused;
-#[cfg(test)]
-mod round_trip_test;
-#[cfg(test)]
-pub(crate) mod sample;
 mod shares;
 pub(crate) mod table;
+#[cfg(test)]
+mod tests;
 mod topics;
 mod transactions;
 mod writer;
+
+#[cfg(test)]
+pub(crate) use tests::sample;
 
 use std::fmt;
 

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use thetis_kafka::machine::{Effect, Event, Now, Record, ReplyTo, Written};
+use thetis_kafka::coordinator::machine::{Effect, Event, Now, Record, ReplyTo, Written};
+use thetis_kafka::partition::producers::Refusal;
 use thetis_kafka::partition::{End, Partition, Placed, Refused, Tried};
-use thetis_kafka::producers::Refusal;
 use thetis_kafka::records::{Attributes, Batch, BatchBuilder, BatchHeader, Codec};
 use thetis_kafka::transaction::{Coordinator, Loading, Markers, Request, Response, Settings};
 use thetis_kafka::wire::ErrorCode;

@@ -10,7 +10,7 @@ use super::message::{Commit, InTransaction, Now, Record, ReplyTo, Response, Stat
 use super::outbox::{OffsetName, Pending};
 use super::record::{self, OffsetValue};
 use super::settings::Settings;
-use super::shares::{SHARE_LEADER, SHARE_TOOL};
+use super::share_groups::{SHARE_LEADER, SHARE_TOOL};
 use super::state::{Group, Turn};
 
 /// Topics of an answer, each with a code for its partitions.

@@ -24,8 +24,6 @@ use super::settings::CONSUMER_SESSION_TIMEOUT;
 
 mod assign;
 pub(super) mod record;
-#[cfg(test)]
-pub(super) mod test;
 
 pub use assign::ASSIGNORS;
 use assign::{Assignor, Reader};

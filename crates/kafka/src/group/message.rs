@@ -14,14 +14,14 @@ use super::Code;
 use super::consumers::{Consumer, Share};
 use crate::partition::End;
 
-pub use crate::machine::{Now, Record, ReplyTo, Token, Written};
+pub use crate::coordinator::machine::{Now, Record, ReplyTo, Token, Written};
 
 /// What happens to the coordinator. Batches may settle in any order, and are acted on in the order of their tokens.
-/// [`crate::machine::Event::Tick`] is wanted at [`super::Coordinator::next_deadline`].
-pub type Event = crate::machine::Event<Request>;
+/// [`crate::coordinator::machine::Event::Tick`] is wanted at [`super::Coordinator::next_deadline`].
+pub type Event = crate::coordinator::machine::Event<Request>;
 
 /// What the caller has to do.
-pub type Effect = crate::machine::Effect<Response>;
+pub type Effect = crate::coordinator::machine::Effect<Response>;
 
 /// What can be asked.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use super::consumers::Consumers;
 use super::member::Member;
 use super::message::{Effect, InTransaction, Record, ReplyTo, Response, Token, Written};
 use super::record::OffsetValue;
-use crate::fence::Fence;
+use crate::partition::fence::Fence;
 
 /// One partition of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]

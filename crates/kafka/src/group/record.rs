@@ -10,7 +10,7 @@ use thetis_types::ErrorKind;
 
 use super::embedded::{Assignment, Subscription};
 use super::message::Record;
-use crate::fence::Fence;
+use crate::partition::fence::Fence;
 
 /// Version of a key about an offset in an open transaction. Kafka has none such: there the batch says to which
 /// transaction it belongs.

@@ -17,9 +17,9 @@ use super::message::{
 };
 use super::offsets::OffsetTable;
 use super::outbox::Outbox;
+use super::pending_offsets::PendingOffsets;
 use super::record::{self, GroupValue};
 use super::settings::Settings;
-use super::transactions::PendingOffsets;
 
 /// Type of the protocols of ordinary consumers; the only one whose metadata is understood here.
 pub(super) const CONSUMER_PROTOCOL_TYPE: &str = "consumer";

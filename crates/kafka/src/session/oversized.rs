@@ -6,7 +6,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::AsyncRead;
 
 use super::{Arrivals, SessionError};
-use crate::map::IDS_VERSION_MIN;
+use crate::api::IDS_VERSION_MIN;
 use crate::wire::{ApiKey, Uuid};
 
 /// Longest request that is read past: librdkafka's `message.max.bytes` ends at 10^9. What announces more

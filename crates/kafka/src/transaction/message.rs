@@ -3,16 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Transaction;
+use crate::partition::Producer;
 use crate::wire::ErrorCode;
-
-/// A producer in one of its lives: a later epoch shuts earlier ones out.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Producer {
-    /// Its id.
-    pub id: i64,
-    /// Its epoch.
-    pub epoch: i16,
-}
 
 /// Topics with some of their partitions.
 pub type Partitions = BTreeMap<String, BTreeSet<i32>>;

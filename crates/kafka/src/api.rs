@@ -1,0 +1,269 @@
+//! The handlers of requests: from the wire to the features and back. One module for each family of requests; this one
+//! knows only which request belongs where. [`authorize`] has checked a request before it gets here.
+
+mod acls;
+pub(crate) mod authorize;
+mod configs;
+mod consumer_groups;
+mod groups;
+mod list_offsets;
+mod metadata;
+mod placement;
+mod produce;
+mod quorum;
+mod quotas;
+mod share_groups;
+mod topic_ids;
+mod topics;
+mod transactions;
+mod users;
+
+use std::sync::Arc;
+
+use thetis_access::{Caller, Operation, Resource};
+use thetis_net::memory::Held;
+
+pub(crate) use produce::{
+    IDS_VERSION_MIN, place as place_produce, refuse as refuse_produce, too_large,
+};
+
+use crate::broker::Broker;
+use crate::fetch;
+use crate::share;
+use crate::wire::{self, ApiKey, ApiVersionsResponse, ErrorCode, Request, Response};
+
+/// The client at the other end of a connection.
+#[derive(Clone, Debug)]
+pub(crate) struct Client {
+    /// What it calls itself; empty when it does not.
+    pub(crate) id: String,
+    /// Where it connects from, as `/address`.
+    pub(crate) host: String,
+    /// How it fetches.
+    pub(crate) consumer: Consumer,
+    /// What it may do; `None`: everything.
+    pub(crate) caller: Option<Arc<Caller>>,
+}
+
+impl Client {
+    /// Whether it may do this with the resource of this name.
+    pub(crate) fn may(&self, operation: Operation, resource: Resource, name: &str) -> bool {
+        self.caller.as_ref().is_none_or(|caller| caller.may(operation, resource, name))
+    }
+
+    fn of_shares(&self) -> share::Client<'_> {
+        share::Client {
+            caller: self.caller.as_deref(),
+            pace: &self.consumer.fetches.pace,
+            session: &self.consumer.share_session,
+        }
+    }
+}
+
+/// What a request is answered with.
+#[derive(Debug)]
+pub(crate) struct Reply {
+    pub(crate) response: Response,
+    /// Held until the response is sent.
+    pub(crate) memory: Option<Held>,
+}
+
+impl<R: Into<Response>> From<R> for Reply {
+    fn from(response: R) -> Reply {
+        Reply { response: response.into(), memory: None }
+    }
+}
+
+/// What a connection keeps from one fetch to the next. Clones are the same.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Consumer {
+    fetches: fetch::Consumer,
+    share_session: share::Attached,
+}
+
+/// A Produce request with acks=0 failed. Closing the connection is the only way to tell.
+#[derive(Debug, thiserror::Error)]
+#[error("a batch sent with acks=0 was refused")]
+pub(crate) struct SilentFailure;
+
+/// The answer of an Apache Kafka that has no key for delegation tokens.
+macro_rules! without_tokens {
+    ($response:ident) => {
+        wire::$response { error_code: ErrorCode::DelegationTokenAuthDisabled, ..Default::default() }
+            .into()
+    };
+}
+
+/// The answer of one whose controllers are fixed.
+macro_rules! without_controllers {
+    ($response:ident) => {
+        wire::$response {
+            error_code: ErrorCode::UnsupportedVersion,
+            error_message: Some("Thetis chooses its voters itself; see `thetis cluster`".into()),
+            ..Default::default()
+        }
+        .into()
+    };
+}
+
+/// Answers one request; `None` for one that gets no answer.
+pub(crate) async fn respond(
+    broker: Arc<Broker>,
+    request: Request,
+    version: i16,
+    client: Client,
+) -> Result<Option<Reply>, SilentFailure> {
+    let broker = &broker;
+    let response: Response = match request {
+        Request::Produce(request) => {
+            let placed = produce::place(broker, request, version).await;
+            return placed.reply().await;
+        }
+        Request::Fetch(request) => {
+            let (response, memory) =
+                broker.fetcher.fetch(request, version, &client.consumer.fetches).await;
+            return Ok(Some(Reply { response: response.into(), memory }));
+        }
+        Request::ListOffsets(request) => list_offsets::list(broker, request, version).await.into(),
+        Request::OffsetForLeaderEpoch(request) => {
+            list_offsets::for_leader_epoch(broker, request).await.into()
+        }
+        Request::ApiVersions(request) => metadata::api_versions(broker, &request, version).into(),
+        Request::Metadata(request) => {
+            blocking(|| metadata::metadata(broker, request, version)).into()
+        }
+        Request::DescribeCluster(request) => metadata::describe_cluster(broker, &request).into(),
+        Request::DescribeTopicPartitions(request) => {
+            blocking(|| metadata::topic_partitions(broker, request)).into()
+        }
+        Request::DescribeLogDirs(request) => {
+            blocking(|| placement::log_dirs(broker, request)).into()
+        }
+        Request::AlterReplicaLogDirs(request) => {
+            placement::move_between_log_dirs(broker, request).into()
+        }
+        Request::ElectLeaders(request) => placement::elect(broker, request).into(),
+        Request::AlterPartitionReassignments(request) => {
+            placement::reassign(broker, request).into()
+        }
+        Request::ListPartitionReassignments(_) => placement::reassignments().into(),
+        Request::DescribeQuorum(request) => quorum::describe_quorum(broker, request).into(),
+        Request::UpdateFeatures(request) => quorum::update_features(&request).into(),
+        Request::UnregisterBroker(request) => quorum::unregister(broker, &request).into(),
+        Request::ListConfigResources(request) => {
+            configs::list_resources(broker, &request, version).into()
+        }
+        Request::FindCoordinator(request) => {
+            blocking(|| metadata::find_coordinator(broker, request, version)).into()
+        }
+        Request::CreateTopics(request) => blocking(|| topics::create(broker, request)).into(),
+        Request::DeleteTopics(request) => topics::delete(broker, request).await.into(),
+        Request::CreatePartitions(request) => {
+            blocking(|| topics::create_partitions(broker, request)).into()
+        }
+        Request::DeleteRecords(request) => {
+            blocking(|| topics::delete_records(broker, request)).into()
+        }
+        Request::DescribeConfigs(request) => configs::describe(broker, request).into(),
+        Request::AlterConfigs(request) => blocking(|| configs::replace(broker, request)).into(),
+        Request::IncrementalAlterConfigs(request) => {
+            blocking(|| configs::alter(broker, request)).into()
+        }
+        Request::InitProducerId(request) => {
+            transactions::begin(broker, request, version).await.into()
+        }
+        Request::AddPartitionsToTxn(request) => {
+            transactions::add_partitions(broker, request, version).await.into()
+        }
+        Request::AddOffsetsToTxn(request) => {
+            transactions::add_offsets(broker, request, version).await.into()
+        }
+        Request::EndTxn(request) => transactions::end(broker, request, version).await.into(),
+        Request::WriteTxnMarkers(request) => {
+            transactions::write_markers(broker, request).await.into()
+        }
+        Request::TxnOffsetCommit(request) => {
+            groups::commit_in_transaction(broker, request, version).await.into()
+        }
+        Request::DescribeProducers(request) => {
+            transactions::describe_producers(broker, request).into()
+        }
+        Request::DescribeTransactions(request) => {
+            transactions::describe(broker, request).await.into()
+        }
+        Request::ListTransactions(request) => transactions::list(broker, request).await.into(),
+        Request::JoinGroup(request) => groups::join(broker, request, version, client).await.into(),
+        Request::ConsumerGroupHeartbeat(request) => {
+            consumer_groups::heartbeat(broker, request, client, false).await.into()
+        }
+        Request::ConsumerGroupDescribe(request) => {
+            consumer_groups::describe(broker, request, false).await.into()
+        }
+        Request::ShareGroupHeartbeat(request) => {
+            share_groups::heartbeat(broker, request, client).await.into()
+        }
+        Request::ShareGroupDescribe(request) => {
+            share_groups::describe(broker, request).await.into()
+        }
+        Request::ShareFetch(request) => {
+            let (response, memory) =
+                Box::pin(share::fetch(&broker.shares, request, &client.of_shares())).await;
+            return Ok(Some(Reply { response: response.into(), memory }));
+        }
+        Request::ShareAcknowledge(request) => {
+            Box::pin(share::acknowledge(&broker.shares, request, &client.of_shares())).await.into()
+        }
+        Request::DescribeShareGroupOffsets(request) => {
+            Box::pin(share_groups::describe_offsets(broker, request)).await.into()
+        }
+        Request::AlterShareGroupOffsets(request) => {
+            Box::pin(share_groups::alter_offsets(broker, request, client)).await.into()
+        }
+        Request::DeleteShareGroupOffsets(request) => {
+            share_groups::delete_offsets(broker, request).await.into()
+        }
+        Request::SyncGroup(request) => groups::sync(broker, request).await.into(),
+        Request::Heartbeat(request) => groups::heartbeat(broker, request).await.into(),
+        Request::LeaveGroup(request) => groups::leave(broker, request, version).await.into(),
+        Request::OffsetCommit(request) => topic_ids::commit(broker, request, version).await.into(),
+        Request::OffsetFetch(request) => topic_ids::fetch(broker, request, version).await.into(),
+        Request::ListGroups(request) => groups::list(broker, request).await.into(),
+        Request::DescribeGroups(request) => groups::describe(broker, request, version).await.into(),
+        Request::DeleteGroups(request) => groups::delete(broker, request).await.into(),
+        Request::OffsetDelete(request) => groups::delete_offsets(broker, request).await.into(),
+        Request::DescribeAcls(request) => acls::describe(broker, request).into(),
+        Request::CreateAcls(request) => blocking(|| acls::create(broker, request)).into(),
+        Request::DeleteAcls(request) => blocking(|| acls::delete(broker, request)).into(),
+        Request::DescribeClientQuotas(request) => quotas::describe(broker, &request).into(),
+        Request::AlterClientQuotas(request) => blocking(|| quotas::alter(broker, request)).into(),
+        Request::DescribeUserScramCredentials(request) => users::describe(broker, request).into(),
+        Request::AlterUserScramCredentials(request) => {
+            blocking(|| users::alter(broker, request)).into()
+        }
+        Request::CreateDelegationToken(_) => without_tokens!(CreateDelegationTokenResponse),
+        Request::RenewDelegationToken(_) => without_tokens!(RenewDelegationTokenResponse),
+        Request::ExpireDelegationToken(_) => without_tokens!(ExpireDelegationTokenResponse),
+        Request::DescribeDelegationToken(_) => without_tokens!(DescribeDelegationTokenResponse),
+        Request::AddRaftVoter(_) => without_controllers!(AddRaftVoterResponse),
+        Request::RemoveRaftVoter(_) => without_controllers!(RemoveRaftVoterResponse),
+        Request::UnregisterController(_) => without_controllers!(UnregisterControllerResponse),
+        // The session has answered these.
+        Request::SaslHandshake(_) | Request::SaslAuthenticate(_) => return Ok(None),
+    };
+    Ok(Some(response.into()))
+}
+
+/// The answer to an ApiVersions request of a version that is not served, in the form of version 0.
+pub(crate) fn unsupported_api_versions() -> Response {
+    ApiVersionsResponse {
+        error_code: ErrorCode::UnsupportedVersion,
+        api_keys: ApiKey::advertised(),
+        ..ApiVersionsResponse::default()
+    }
+    .into()
+}
+
+/// Runs what may wait for a disk without holding up other connections.
+fn blocking<T>(act: impl FnOnce() -> T) -> T {
+    tokio::task::block_in_place(act)
+}

@@ -1,0 +1,308 @@
+//! What a client may do with consumer groups and the offsets in them.
+
+use std::sync::Arc;
+
+use thetis_access::{Caller, Operation, Resource};
+
+use super::{Verdict, partly, take_out, whole, without};
+use crate::broker::Broker;
+use crate::wire::{
+    COORDINATOR_TRANSACTION, ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest,
+    ConsumerGroupHeartbeatResponse, Coordinator, DeleteGroupsRequest, DeletedGroup,
+    DescribeGroupsRequest, DescribedConsumerGroup, DescribedGroup, ErrorCode,
+    FindCoordinatorRequest, FindCoordinatorResponse, HeartbeatRequest, HeartbeatResponse,
+    JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse, ListGroupsRequest,
+    OffsetCommitPartitionResponse, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic,
+    OffsetCommitTopicResponse, OffsetDeletePartitionResponse, OffsetDeleteRequest,
+    OffsetDeleteResponse, OffsetDeleteTopicResponse, OffsetFetchGroupResponse,
+    OffsetFetchPartitionResponse, OffsetFetchRequest, OffsetFetchResponse, OffsetFetchTopic,
+    OffsetFetchTopicResponse, SyncGroupRequest, SyncGroupResponse, Uuid,
+};
+
+const DENIED: ErrorCode = ErrorCode::GroupAuthorizationFailed;
+const TOPIC_DENIED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
+
+fn may_read(caller: &Caller, group: &str) -> bool {
+    caller.may(Operation::Read, Resource::Group, group)
+}
+
+fn may_describe(caller: &Caller, group: &str) -> bool {
+    caller.may(Operation::Describe, Resource::Group, group)
+}
+
+pub(super) fn find_coordinator(
+    caller: &Caller,
+    mut request: FindCoordinatorRequest,
+    version: i16,
+) -> Verdict {
+    let (resource, error_code) = match request.key_type {
+        COORDINATOR_TRANSACTION => {
+            (Resource::TransactionalId, ErrorCode::TransactionalIdAuthorizationFailed)
+        }
+        _ => (Resource::Group, DENIED),
+    };
+    let may = |key: &String| caller.may(Operation::Describe, resource, key);
+    if version < 4 {
+        return whole(may(&request.key), request, |_| FindCoordinatorResponse {
+            error_code,
+            node_id: -1,
+            port: -1,
+            ..FindCoordinatorResponse::default()
+        });
+    }
+    let refused = take_out(&mut request.coordinator_keys, may);
+    without(request, refused, move |answer, refused| {
+        answer.coordinators.extend(refused.into_iter().map(|key| Coordinator {
+            key,
+            error_code,
+            node_id: -1,
+            port: -1,
+            ..Coordinator::default()
+        }));
+    })
+}
+
+pub(super) fn join(caller: &Caller, request: JoinGroupRequest) -> Verdict {
+    whole(may_read(caller, &request.group_id), request, |_| JoinGroupResponse {
+        error_code: DENIED,
+        ..JoinGroupResponse::default()
+    })
+}
+
+pub(super) fn sync(caller: &Caller, request: SyncGroupRequest) -> Verdict {
+    whole(may_read(caller, &request.group_id), request, |_| SyncGroupResponse {
+        error_code: DENIED,
+        ..SyncGroupResponse::default()
+    })
+}
+
+pub(super) fn heartbeat(caller: &Caller, request: HeartbeatRequest) -> Verdict {
+    whole(may_read(caller, &request.group_id), request, |_| HeartbeatResponse {
+        error_code: DENIED,
+        ..HeartbeatResponse::default()
+    })
+}
+
+pub(super) fn leave(caller: &Caller, request: LeaveGroupRequest) -> Verdict {
+    whole(may_read(caller, &request.group_id), request, |_| LeaveGroupResponse {
+        error_code: DENIED,
+        ..LeaveGroupResponse::default()
+    })
+}
+
+pub(super) fn consume(caller: &Caller, request: ConsumerGroupHeartbeatRequest) -> Verdict {
+    let may = |name: &String| caller.may(Operation::Describe, Resource::Topic, name);
+    let error_code = match may_read(caller, &request.group_id) {
+        false => DENIED,
+        true => TOPIC_DENIED,
+    };
+    let may = error_code != DENIED && request.subscribed_topic_names.iter().flatten().all(may);
+    whole(may, request, |_| ConsumerGroupHeartbeatResponse {
+        error_code,
+        ..ConsumerGroupHeartbeatResponse::default()
+    })
+}
+
+/// Groups whose members read topics that the client may not know of are refused as a whole, too.
+pub(super) fn describe_consumers(
+    caller: &Arc<Caller>,
+    mut request: ConsumerGroupDescribeRequest,
+) -> Verdict {
+    let refused = take_out(&mut request.group_ids, |group| may_describe(caller, group));
+    let caller = Arc::clone(caller);
+    partly(request, move |answer| {
+        let may = |name: &String| caller.may(Operation::Describe, Resource::Topic, name);
+        for group in &mut answer.groups {
+            if group.authorized_operations > 0 {
+                let allowed = caller.operations(Resource::Group, &group.group_id);
+                group.authorized_operations &= allowed.0.cast_signed();
+            }
+            let may_all = group.members.iter().all(|member| {
+                let shares = [&member.assignment, &member.target_assignment];
+                let read = shares.into_iter().flat_map(|share| &share.topic_partitions);
+                let mut names = read.map(|topic| &topic.topic_name);
+                member.subscribed_topic_names.iter().all(may) && names.all(may)
+            });
+            if !may_all {
+                *group = DescribedConsumerGroup {
+                    error_code: TOPIC_DENIED,
+                    group_id: std::mem::take(&mut group.group_id),
+                    ..DescribedConsumerGroup::default()
+                };
+            }
+        }
+        answer.groups.extend(refused.into_iter().map(|group_id| DescribedConsumerGroup {
+            group_id,
+            error_code: DENIED,
+            ..DescribedConsumerGroup::default()
+        }));
+    })
+}
+
+fn uncommitted(
+    topics: Vec<OffsetCommitTopic>,
+    error_code: ErrorCode,
+) -> impl Iterator<Item = OffsetCommitTopicResponse> {
+    topics.into_iter().map(move |topic| OffsetCommitTopicResponse {
+        name: topic.name,
+        topic_id: topic.topic_id,
+        partitions: Vec::from_iter(topic.partitions.iter().map(|it| {
+            OffsetCommitPartitionResponse { partition_index: it.partition_index, error_code }
+        })),
+    })
+}
+
+/// Whether a client may do that with a topic, which later versions name by its id. An id that no topic has hides nothing.
+pub(super) fn may_topic(
+    broker: &Broker,
+    caller: &Caller,
+    operation: Operation,
+    name: &str,
+    id: Uuid,
+) -> bool {
+    let may = |name: &str| caller.may(operation, Resource::Topic, name);
+    match id {
+        Uuid::ZERO => may(name),
+        id => broker.cluster.topic_by_id(id).is_none_or(|topic| may(&topic.name)),
+    }
+}
+
+pub(super) fn commit(
+    broker: &Broker,
+    caller: &Caller,
+    mut request: OffsetCommitRequest,
+) -> Verdict {
+    if !may_read(caller, &request.group_id) {
+        let topics = uncommitted(request.topics, DENIED).collect();
+        return Verdict::Denied(OffsetCommitResponse { topics, ..Default::default() }.into());
+    }
+    let refused = take_out(&mut request.topics, |topic| {
+        may_topic(broker, caller, Operation::Read, &topic.name, topic.topic_id)
+    });
+    without(request, refused, |answer, refused| {
+        answer.topics.extend(uncommitted(refused, TOPIC_DENIED));
+    })
+}
+
+fn unfetched(
+    topics: Vec<OffsetFetchTopic>,
+    error_code: ErrorCode,
+) -> impl Iterator<Item = OffsetFetchTopicResponse> {
+    topics.into_iter().map(move |topic| OffsetFetchTopicResponse {
+        name: topic.name,
+        topic_id: topic.topic_id,
+        partitions: Vec::from_iter(topic.partition_indexes.iter().map(|index| {
+            OffsetFetchPartitionResponse {
+                partition_index: *index,
+                committed_offset: -1,
+                metadata: Some(String::new()),
+                error_code,
+                ..OffsetFetchPartitionResponse::default()
+            }
+        })),
+    })
+}
+
+pub(super) fn fetch_offsets(
+    broker: &Broker,
+    caller: &Arc<Caller>,
+    mut request: OffsetFetchRequest,
+    version: i16,
+) -> Verdict {
+    if version < 8 && !may_describe(caller, &request.group_id) {
+        // Only from version 2 on there is a place for an error of the group.
+        let topics = request.topics.filter(|_| version < 2).unwrap_or_default();
+        let topics = unfetched(topics, DENIED).collect();
+        let answer = OffsetFetchResponse { topics, error_code: DENIED, ..Default::default() };
+        return Verdict::Denied(answer.into());
+    }
+    let may = |topic: &OffsetFetchTopic| {
+        may_topic(broker, caller, Operation::Describe, &topic.name, topic.topic_id)
+    };
+    let take = |topics: &mut Option<Vec<OffsetFetchTopic>>| {
+        topics.as_mut().map_or_else(Vec::new, |topics| take_out(topics, may))
+    };
+    let mut refused = vec![(request.group_id.clone(), take(&mut request.topics))];
+    let groups = take_out(&mut request.groups, |group| may_describe(caller, &group.group_id));
+    let in_groups = request.groups.iter_mut();
+    refused.extend(in_groups.map(|group| (group.group_id.clone(), take(&mut group.topics))));
+    let caller = Arc::clone(caller);
+    partly(request, move |answer| {
+        // Whoever asked for all topics does not hear of the others.
+        let may = |topic: &OffsetFetchTopicResponse| {
+            // An id that no topic has comes back without a name.
+            topic.name.is_empty() && topic.topic_id != Uuid::ZERO
+                || caller.may(Operation::Describe, Resource::Topic, &topic.name)
+        };
+        answer.topics.retain(may);
+        answer.groups.iter_mut().for_each(|group| group.topics.retain(may));
+        for (name, topics) in refused {
+            let rows = unfetched(topics, TOPIC_DENIED);
+            match answer.groups.iter_mut().find(|group| group.group_id == name) {
+                Some(group) => group.topics.extend(rows),
+                None => answer.topics.extend(rows),
+            }
+        }
+        answer.groups.extend(groups.into_iter().map(|group| OffsetFetchGroupResponse {
+            group_id: group.group_id,
+            error_code: DENIED,
+            ..OffsetFetchGroupResponse::default()
+        }));
+    })
+}
+
+pub(super) fn list(caller: &Arc<Caller>, request: ListGroupsRequest) -> Verdict {
+    let caller = Arc::clone(caller);
+    partly(request, move |answer| {
+        if !caller.may_all(Operation::Describe) {
+            answer.groups.retain(|group| may_describe(&caller, &group.group_id));
+        }
+    })
+}
+
+pub(super) fn describe(caller: &Arc<Caller>, mut request: DescribeGroupsRequest) -> Verdict {
+    let refused = take_out(&mut request.groups, |group| may_describe(caller, group));
+    let caller = Arc::clone(caller);
+    partly(request, move |answer| {
+        for group in &mut answer.groups {
+            // Where nobody asked, only the highest bit is set.
+            if group.authorized_operations > 0 {
+                let allowed = caller.operations(Resource::Group, &group.group_id);
+                group.authorized_operations &= allowed.0.cast_signed();
+            }
+        }
+        answer.groups.extend(refused.into_iter().map(|group_id| DescribedGroup {
+            group_id,
+            error_code: DENIED,
+            ..DescribedGroup::default()
+        }));
+    })
+}
+
+pub(super) fn delete(caller: &Caller, mut request: DeleteGroupsRequest) -> Verdict {
+    let may = |group: &String| caller.may(Operation::Delete, Resource::Group, group);
+    let refused = take_out(&mut request.groups_names, may);
+    without(request, refused, |answer, refused| {
+        let row =
+            |group_id| DeletedGroup { group_id, error_code: DENIED, ..DeletedGroup::default() };
+        answer.results.extend(refused.into_iter().map(row));
+    })
+}
+
+pub(super) fn delete_offsets(caller: &Caller, mut request: OffsetDeleteRequest) -> Verdict {
+    if !caller.may(Operation::Delete, Resource::Group, &request.group_id) {
+        let answer = OffsetDeleteResponse { error_code: DENIED, ..Default::default() };
+        return Verdict::Denied(answer.into());
+    }
+    let may = |name: &str| caller.may(Operation::Read, Resource::Topic, name);
+    let refused = take_out(&mut request.topics, |topic| may(&topic.name));
+    without(request, refused, |answer, refused| {
+        answer.topics.extend(refused.into_iter().map(|topic| OffsetDeleteTopicResponse {
+            name: topic.name,
+            partitions: Vec::from_iter(topic.partitions.iter().map(|it| {
+                let partition_index = it.partition_index;
+                OffsetDeletePartitionResponse { partition_index, error_code: TOPIC_DENIED }
+            })),
+        }));
+    })
+}

@@ -1,0 +1,103 @@
+//! What a client may do with directories, leaders, replicas, controllers and features.
+
+use std::sync::Arc;
+
+use thetis_access::{Caller, Operation, Resource};
+
+use super::{Verdict, partly, take_out, whole};
+use crate::broker::Broker;
+use crate::wire::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
+    AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsRequest,
+    AlterReplicaLogDirsResponse, DescribeLogDirsRequest, DescribeLogDirsResponse,
+    DescribeQuorumRequest, DescribeQuorumResponse, DescribeTopicPartitionsRequest,
+    DescribeTopicPartitionsResponse, DescribeTopicPartitionsTopic, DescribedTopic,
+    ElectLeadersRequest, ElectLeadersResponse, ErrorCode, ListConfigResourcesRequest,
+    ListConfigResourcesResponse, ListPartitionReassignmentsRequest,
+    ListPartitionReassignmentsResponse, UnregisterBrokerRequest, UnregisterBrokerResponse,
+    UpdateFeaturesRequest, UpdateFeaturesResponse,
+};
+
+const DENIED: ErrorCode = ErrorCode::ClusterAuthorizationFailed;
+
+/// Requests that are refused as a whole, by an error code of their answers.
+macro_rules! of_cluster {
+    ($($name:ident($request:ident => $response:ident) needs $operation:ident;)*) => {$(
+        pub(super) fn $name(caller: &Caller, request: $request) -> Verdict {
+            whole(caller.may_all(Operation::$operation), request, |_| $response {
+                error_code: DENIED,
+                ..$response::default()
+            })
+        }
+    )*};
+}
+
+of_cluster! {
+    log_dirs(DescribeLogDirsRequest => DescribeLogDirsResponse) needs Describe;
+    elect(ElectLeadersRequest => ElectLeadersResponse) needs Alter;
+    reassign(AlterPartitionReassignmentsRequest => AlterPartitionReassignmentsResponse) needs Alter;
+    reassignments(ListPartitionReassignmentsRequest => ListPartitionReassignmentsResponse) needs Describe;
+    describe_quorum(DescribeQuorumRequest => DescribeQuorumResponse) needs Describe;
+    update_features(UpdateFeaturesRequest => UpdateFeaturesResponse) needs Alter;
+    unregister(UnregisterBrokerRequest => UnregisterBrokerResponse) needs Alter;
+    list_config_resources(ListConfigResourcesRequest => ListConfigResourcesResponse) needs DescribeConfigs;
+}
+
+pub(super) fn move_between_log_dirs(
+    caller: &Caller,
+    request: AlterReplicaLogDirsRequest,
+) -> Verdict {
+    whole(caller.may_all(Operation::Alter), request, |request| {
+        let topics = request.dirs.iter().flat_map(|directory| &directory.topics);
+        let refused = |index: &i32| AlterReplicaLogDirPartitionResult {
+            partition_index: *index,
+            error_code: DENIED,
+        };
+        let results = topics.map(|topic| AlterReplicaLogDirTopicResult {
+            topic_name: topic.name.clone(),
+            partitions: topic.partitions.iter().map(refused).collect(),
+        });
+        AlterReplicaLogDirsResponse { results: results.collect(), ..Default::default() }
+    })
+}
+
+/// Topics that a client may not describe are not there for one that asks for all, not even as the next one to ask for.
+pub(super) fn topic_partitions(
+    broker: &Broker,
+    caller: &Arc<Caller>,
+    mut request: DescribeTopicPartitionsRequest,
+) -> Verdict {
+    let may = |topic: &DescribeTopicPartitionsTopic| {
+        caller.may(Operation::Describe, Resource::Topic, &topic.name)
+    };
+    let mut refused = Vec::new();
+    if request.topics.is_empty() {
+        let all = broker.catalog.list();
+        let named = all.iter().map(|it| DescribeTopicPartitionsTopic { name: it.name.clone() });
+        request.topics = named.filter(may).collect();
+    } else {
+        refused = take_out(&mut request.topics, may);
+    }
+    let refused = refused.into_iter().map(|topic| DescribedTopic {
+        error_code: ErrorCode::TopicAuthorizationFailed,
+        name: Some(topic.name),
+        ..DescribedTopic::default()
+    });
+    let refused: Vec<DescribedTopic> = refused.collect();
+    // Without a name the request would ask for all.
+    if request.topics.is_empty() {
+        let answer = DescribeTopicPartitionsResponse { topics: refused, ..Default::default() };
+        return Verdict::Denied(answer.into());
+    }
+    let caller = Arc::clone(caller);
+    partly(request, move |answer| {
+        for topic in &mut answer.topics {
+            if topic.topic_authorized_operations > 0 {
+                let name = topic.name.as_deref().unwrap_or_default();
+                let allowed = caller.operations(Resource::Topic, name);
+                topic.topic_authorized_operations &= allowed.0.cast_signed();
+            }
+        }
+        answer.topics.extend(refused);
+    })
+}

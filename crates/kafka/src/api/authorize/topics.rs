@@ -1,0 +1,343 @@
+//! What a client may do with topics: unless it may look at one, it does not learn whether there is one of that name.
+
+use std::sync::Arc;
+
+use thetis_access::{Caller, Operation, Resource};
+
+use super::groups::may_topic;
+use super::{Gate, Verdict, partly, take_out, without};
+use crate::api::refuse_produce;
+use crate::broker::Broker;
+use crate::wire::{
+    AlterConfigsRequest, AlterConfigsResourceResponse, CreatableTopicResult,
+    CreatePartitionsRequest, CreatePartitionsTopicResult, CreateTopicsRequest,
+    DeletableTopicResult, DeleteRecordsPartitionResult, DeleteRecordsRequest,
+    DeleteRecordsTopicResult, DeleteTopicState, DeleteTopicsRequest, DescribeClusterRequest,
+    DescribeConfigsRequest, DescribeConfigsResult, EpochEndOffset, ErrorCode,
+    FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopicResponse,
+    IncrementalAlterConfigsRequest, ListOffsetsPartitionResponse, ListOffsetsRequest,
+    ListOffsetsTopicResponse, MetadataRequest, MetadataRequestTopic, MetadataTopic,
+    OffsetForLeaderEpochRequest, OffsetForLeaderTopicResult, ProduceRequest, ProduceResponse, Uuid,
+};
+
+const DENIED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
+
+pub(super) fn produce(broker: &Broker, caller: &Caller, mut request: ProduceRequest) -> Verdict {
+    if let Some(id) = &request.transactional_id
+        && !caller.may(Operation::Write, Resource::TransactionalId, id)
+    {
+        let code = ErrorCode::TransactionalIdAuthorizationFailed;
+        let responses =
+            refuse_produce(request.topic_data, code, "the transactional id is not allowed");
+        return Verdict::Denied(ProduceResponse { responses, ..Default::default() }.into());
+    }
+    let refused = take_out(&mut request.topic_data, |topic| {
+        may_topic(broker, caller, Operation::Write, &topic.name, topic.topic_id)
+    });
+    without(request, refused, |answer, refused| {
+        answer.responses.extend(refuse_produce(
+            refused,
+            DENIED,
+            "writing to the topic is not allowed",
+        ));
+    })
+}
+
+/// Judges what a request names. The partitions of a session are those that were judged when it was opened: it ends with
+/// the rules that allowed them, and nobody else can use it.
+pub(super) fn fetch(
+    gate: &Gate,
+    broker: &Broker,
+    caller: &Caller,
+    mut request: FetchRequest,
+) -> Verdict {
+    let generation = caller.generation();
+    let known = Arc::clone(&gate.fetch_session);
+    let goes_on = request.session_id != 0 && request.session_epoch > 0;
+    if goes_on && *known.lock() != (request.session_id, generation) {
+        let error_code = ErrorCode::FetchSessionIdNotFound;
+        return Verdict::Denied(FetchResponse { error_code, ..Default::default() }.into());
+    }
+    let refused = take_out(&mut request.topics, |topic| {
+        let named =
+            (topic.topic_id != Uuid::ZERO).then(|| broker.cluster.topic_by_id(topic.topic_id));
+        match named {
+            None => caller.may(Operation::Read, Resource::Topic, &topic.topic),
+            Some(Some(topic)) => caller.may(Operation::Read, Resource::Topic, &topic.name),
+            // There is nothing to read.
+            Some(None) => true,
+        }
+    });
+    if !refused.is_empty() {
+        // Without a session the client asks for everything each time, and hears each time what it may not read.
+        (request.session_id, request.session_epoch) = (0, -1);
+        request.forgotten_topics_data.clear();
+    }
+    partly(request, move |answer| {
+        *known.lock() = (answer.session_id, generation);
+        answer.responses.extend(refused.into_iter().map(|topic| FetchTopicResponse {
+            topic: topic.topic,
+            topic_id: topic.topic_id,
+            partitions: Vec::from_iter(topic.partitions.iter().map(|it| FetchPartitionResponse {
+                partition_index: it.partition,
+                error_code: DENIED,
+                high_watermark: -1,
+                ..FetchPartitionResponse::default()
+            })),
+        }));
+    })
+}
+
+pub(super) fn list_offsets(caller: &Caller, mut request: ListOffsetsRequest) -> Verdict {
+    let may = |name: &str| caller.may(Operation::Describe, Resource::Topic, name);
+    let refused = take_out(&mut request.topics, |topic| may(&topic.name));
+    without(request, refused, |answer, refused| {
+        answer.topics.extend(refused.into_iter().map(|topic| ListOffsetsTopicResponse {
+            name: topic.name,
+            partitions: Vec::from_iter(topic.partitions.iter().map(|it| {
+                ListOffsetsPartitionResponse {
+                    partition_index: it.partition_index,
+                    error_code: DENIED,
+                    ..ListOffsetsPartitionResponse::default()
+                }
+            })),
+        }));
+    })
+}
+
+pub(super) fn for_leader_epoch(
+    caller: &Caller,
+    mut request: OffsetForLeaderEpochRequest,
+) -> Verdict {
+    let may = |name: &str| caller.may(Operation::Describe, Resource::Topic, name);
+    let refused = take_out(&mut request.topics, |topic| may(&topic.topic));
+    without(request, refused, |answer, refused| {
+        answer.topics.extend(refused.into_iter().map(|topic| OffsetForLeaderTopicResult {
+            topic: topic.topic,
+            partitions: Vec::from_iter(topic.partitions.iter().map(|it| EpochEndOffset {
+                partition: it.partition,
+                error_code: DENIED,
+                ..EpochEndOffset::default()
+            })),
+        }));
+    })
+}
+
+pub(super) fn metadata(
+    broker: &Broker,
+    caller: &Arc<Caller>,
+    mut request: MetadataRequest,
+    version: i16,
+) -> Verdict {
+    let may = |operation, name: &str| caller.may(operation, Resource::Topic, name);
+    let creates = request.allow_auto_topic_creation
+        && broker.settings.auto_create_topics
+        && !caller.may_all(Operation::Create);
+    let is_allowed = |topic: &MetadataRequestTopic| match &topic.name {
+        _ if topic.topic_id != Uuid::ZERO => broker
+            .cluster
+            .topic_by_id(topic.topic_id)
+            .is_none_or(|it| may(Operation::Describe, &it.name)),
+        Some(name) => {
+            may(Operation::Describe, name)
+                && (!creates
+                    || may(Operation::Create, name)
+                    || broker.cluster.topic(name).is_some())
+        }
+        None => true,
+    };
+    // Version 0 has no null: there an empty list asks for all.
+    let asked = request.topics.as_mut().filter(|topics| version > 0 || !topics.is_empty());
+    let asks_all = asked.is_none();
+    let mut refused = asked.map_or_else(Vec::new, |topics| take_out(topics, is_allowed));
+    if version == 0 && !asks_all && request.topics.as_ref().is_some_and(Vec::is_empty) {
+        // Nothing is left, which would ask for all: the refused names stay, and their answers are replaced.
+        request.topics = Some(refused.clone());
+        request.allow_auto_topic_creation = false;
+    }
+    let caller = Arc::clone(caller);
+    partly(request, move |answer| {
+        let name = |topic: &MetadataTopic| topic.name.clone().unwrap_or_default();
+        let may_see =
+            |topic: &MetadataTopic| caller.may(Operation::Describe, Resource::Topic, &name(topic));
+        let is_refused = |topic: &MetadataTopic| refused.iter().any(|it| it.name == topic.name);
+        answer.topics.retain(|topic| if asks_all { may_see(topic) } else { !is_refused(topic) });
+        for topic in &mut answer.topics {
+            // Where nobody asked, only the highest bit is set.
+            if topic.topic_authorized_operations > 0 {
+                let allowed = caller.operations(Resource::Topic, &name(topic));
+                topic.topic_authorized_operations &= allowed.0.cast_signed();
+            }
+        }
+        cluster_operations(&caller, &mut answer.cluster_authorized_operations);
+        answer.topics.extend(refused.drain(..).map(|topic| MetadataTopic {
+            error_code: DENIED,
+            name: topic.name,
+            topic_id: topic.topic_id,
+            ..MetadataTopic::default()
+        }));
+    })
+}
+
+/// Leaves in an answer what the client may do with the cluster, if it asked.
+fn cluster_operations(caller: &Caller, operations: &mut i32) {
+    if *operations > 0 {
+        let allowed = caller.operations(Resource::Cluster, thetis_access::CLUSTER);
+        *operations = match allowed.has(Operation::Describe) {
+            true => *operations & allowed.0.cast_signed(),
+            false => 0,
+        };
+    }
+}
+
+pub(super) fn describe_cluster(caller: &Arc<Caller>, request: DescribeClusterRequest) -> Verdict {
+    let caller = Arc::clone(caller);
+    partly(request, move |answer| {
+        cluster_operations(&caller, &mut answer.cluster_authorized_operations);
+    })
+}
+
+pub(super) fn create(caller: &Arc<Caller>, mut request: CreateTopicsRequest) -> Verdict {
+    let may_all = caller.may_all(Operation::Create);
+    let may = |name: &str| may_all || caller.may(Operation::Create, Resource::Topic, name);
+    let refused = take_out(&mut request.topics, |topic| may(&topic.name));
+    let caller = Arc::clone(caller);
+    partly(request, move |answer| {
+        for topic in &mut answer.topics {
+            if !caller.may(Operation::DescribeConfigs, Resource::Topic, &topic.name) {
+                topic.topic_config_error_code = DENIED;
+                (topic.num_partitions, topic.replication_factor, topic.configs) = (-1, -1, None);
+            }
+        }
+        answer.topics.extend(refused.into_iter().map(|topic| CreatableTopicResult {
+            name: topic.name,
+            error_code: DENIED,
+            error_message: Some("creating the topic is not allowed".to_owned()),
+            ..CreatableTopicResult::default()
+        }));
+    })
+}
+
+pub(super) fn delete(
+    broker: &Broker,
+    caller: &Caller,
+    mut request: DeleteTopicsRequest,
+) -> Verdict {
+    let may = |operation, name: &str| caller.may(operation, Resource::Topic, name);
+    let by_name = take_out(&mut request.topic_names, |name| may(Operation::Delete, name));
+    let mut refused = take_out(&mut request.topics, |topic| match &topic.name {
+        Some(name) => may(Operation::Delete, name),
+        None => broker
+            .cluster
+            .topic_by_id(topic.topic_id)
+            .is_none_or(|it| may(Operation::Delete, &it.name)),
+    });
+    refused.extend(
+        by_name
+            .into_iter()
+            .map(|name| DeleteTopicState { name: Some(name), ..DeleteTopicState::default() }),
+    );
+    without(request, refused, |answer, refused| {
+        answer.responses.extend(refused.into_iter().map(|topic| DeletableTopicResult {
+            name: topic.name,
+            topic_id: topic.topic_id,
+            error_code: DENIED,
+            error_message: Some("deleting the topic is not allowed".to_owned()),
+        }));
+    })
+}
+
+pub(super) fn delete_records(caller: &Caller, mut request: DeleteRecordsRequest) -> Verdict {
+    let may = |name: &str| caller.may(Operation::Delete, Resource::Topic, name);
+    let refused = take_out(&mut request.topics, |topic| may(&topic.name));
+    without(request, refused, |answer, refused| {
+        answer.topics.extend(refused.into_iter().map(|topic| DeleteRecordsTopicResult {
+            name: topic.name,
+            partitions: Vec::from_iter(topic.partitions.iter().map(|it| {
+                DeleteRecordsPartitionResult {
+                    partition_index: it.partition_index,
+                    low_watermark: -1,
+                    error_code: DENIED,
+                }
+            })),
+        }));
+    })
+}
+
+pub(super) fn create_partitions(caller: &Caller, mut request: CreatePartitionsRequest) -> Verdict {
+    let may = |name: &str| caller.may(Operation::Alter, Resource::Topic, name);
+    let refused = take_out(&mut request.topics, |topic| may(&topic.name));
+    without(request, refused, |answer, refused| {
+        answer.results.extend(refused.into_iter().map(|topic| CreatePartitionsTopicResult {
+            name: topic.name,
+            error_code: DENIED,
+            error_message: None,
+        }));
+    })
+}
+
+/// Why a client may not do something with the settings of a resource; `None` if it may.
+fn config_refusal(
+    caller: &Caller,
+    operation: Operation,
+    kind: i8,
+    name: &str,
+) -> Option<ErrorCode> {
+    let (may, code) = match kind {
+        2 => (caller.may(operation, Resource::Topic, name), DENIED),
+        32 => (caller.may(operation, Resource::Group, name), ErrorCode::GroupAuthorizationFailed),
+        _ => (caller.may_all(operation), ErrorCode::ClusterAuthorizationFailed),
+    };
+    (!may).then_some(code)
+}
+
+pub(super) fn describe_configs(caller: &Caller, mut request: DescribeConfigsRequest) -> Verdict {
+    let refusal = |kind, name: &str| config_refusal(caller, Operation::DescribeConfigs, kind, name);
+    let mut refused = Vec::new();
+    request.resources.retain(|it| {
+        let code = refusal(it.resource_type, &it.resource_name);
+        refused.extend(code.map(|error_code| DescribeConfigsResult {
+            error_code,
+            resource_type: it.resource_type,
+            resource_name: it.resource_name.clone(),
+            ..DescribeConfigsResult::default()
+        }));
+        code.is_none()
+    });
+    without(request, refused, |answer, refused| answer.results.extend(refused))
+}
+
+fn unaltered(caller: &Caller, kind: i8, name: &str) -> Option<AlterConfigsResourceResponse> {
+    let error_code = config_refusal(caller, Operation::AlterConfigs, kind, name)?;
+    Some(AlterConfigsResourceResponse {
+        error_code,
+        error_message: None,
+        resource_type: kind,
+        resource_name: name.to_owned(),
+    })
+}
+
+pub(super) fn alter_configs(caller: &Caller, mut request: AlterConfigsRequest) -> Verdict {
+    let mut refused = Vec::new();
+    request.resources.retain(|it| {
+        let refusal = unaltered(caller, it.resource_type, &it.resource_name);
+        let may = refusal.is_none();
+        refused.extend(refusal);
+        may
+    });
+    without(request, refused, |answer, refused| answer.responses.extend(refused))
+}
+
+pub(super) fn alter_some_configs(
+    caller: &Caller,
+    mut request: IncrementalAlterConfigsRequest,
+) -> Verdict {
+    let mut refused = Vec::new();
+    request.resources.retain(|it| {
+        let refusal = unaltered(caller, it.resource_type, &it.resource_name);
+        let may = refusal.is_none();
+        refused.extend(refusal);
+        may
+    });
+    without(request, refused, |answer, refused| answer.responses.extend(refused))
+}

@@ -1,0 +1,381 @@
+//! Configurations of topics, brokers, groups and client metrics: what tools ask for and change.
+
+mod broker;
+
+use std::collections::BTreeMap;
+
+use thetis_catalog::config::{ConfigKey, ConfigType, KEYS};
+use thetis_catalog::{CatalogError, Topic};
+
+use super::topics::{is_legal_name, source};
+use crate::broker::Broker;
+use crate::cluster::nodes::Nodes;
+use crate::configs::{BROKER, CLIENT_METRICS, Fault, GROUP, Kind};
+use crate::error_codes;
+use crate::wire::{
+    AlterConfigsRequest, AlterConfigsResource, AlterConfigsResourceResponse, AlterConfigsResponse,
+    AlterableConfig, ConfigResource, ConfigSynonym, DescribeConfigsRequest,
+    DescribeConfigsResource, DescribeConfigsResponse, DescribeConfigsResult, DescribedConfig,
+    ErrorCode, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+    ListConfigResourcesRequest, ListConfigResourcesResponse, ReplacedConfigsResource,
+};
+
+/// Kinds of resource, as the protocol numbers them.
+mod resource_type {
+    pub(super) const TOPIC: i8 = 2;
+    pub(super) const BROKER: i8 = 4;
+    pub(super) const BROKER_LOGGER: i8 = 8;
+    pub(super) const CLIENT_METRICS: i8 = 16;
+    pub(super) const GROUP: i8 = 32;
+    pub(super) const ALL: [i8; 5] = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
+}
+
+/// What an alteration does, as the protocol numbers it.
+mod operation {
+    pub(super) const SET: i8 = 0;
+    pub(super) const DELETE: i8 = 1;
+    pub(super) const APPEND: i8 = 2;
+    pub(super) const SUBTRACT: i8 = 3;
+}
+
+const fn wire_type(kind: ConfigType) -> i8 {
+    match kind {
+        ConfigType::Boolean => 1,
+        ConfigType::String => 2,
+        ConfigType::Int => 3,
+        ConfigType::Long => 5,
+        ConfigType::Double => 6,
+        ConfigType::List => 7,
+    }
+}
+
+pub(super) fn describe(
+    broker: &Broker,
+    request: DescribeConfigsRequest,
+) -> DescribeConfigsResponse {
+    let shown =
+        Shown { synonyms: request.include_synonyms, documentation: request.include_documentation };
+    // As in Apache Kafka, one that does not exist spoils the whole request.
+    let odd = request.resources.iter().map(|resource| resource.resource_type);
+    let odd = odd.into_iter().find(|asked| !resource_type::ALL.contains(asked));
+    let results = request.resources.into_iter().map(|resource| {
+        let described = match resource.resource_type {
+            _ if odd.is_some() => Err((ErrorCode::InvalidRequest, no_type(odd))),
+            resource_type::TOPIC => describe_topic(broker, &resource, shown),
+            resource_type::BROKER => broker::describe(broker, &resource, shown),
+            resource_type::GROUP => describe_resource(broker, &GROUP, &resource, shown),
+            resource_type::CLIENT_METRICS => {
+                describe_resource(broker, &CLIENT_METRICS, &resource, shown)
+            }
+            resource_type::BROKER_LOGGER
+                if resource.resource_name != broker.settings.node_id.to_string() =>
+            {
+                Err((
+                    ErrorCode::InvalidRequest,
+                    format!("this is broker {}", broker.settings.node_id),
+                ))
+            }
+            // What is logged is a setting of the process.
+            resource_type::BROKER_LOGGER => Ok(Vec::new()),
+            other => Err((ErrorCode::InvalidRequest, no_type(Some(other)))),
+        };
+        let (error_code, error_message, configs) = match described {
+            Ok(configs) => (ErrorCode::None, None, configs),
+            Err((code, message)) => (code, Some(message), Vec::new()),
+        };
+        DescribeConfigsResult {
+            error_code,
+            error_message,
+            resource_type: resource.resource_type,
+            resource_name: resource.resource_name,
+            configs,
+        }
+    });
+    DescribeConfigsResponse { results: results.collect(), ..DescribeConfigsResponse::default() }
+}
+
+fn no_type(found: Option<i8>) -> String {
+    format!("no resource has type {}", found.unwrap_or_default())
+}
+
+#[derive(Clone, Copy)]
+struct Shown {
+    synonyms: bool,
+    documentation: bool,
+}
+
+fn is_asked(resource: &DescribeConfigsResource, name: &str) -> bool {
+    let keys = resource.configuration_keys.as_ref().filter(|keys| !keys.is_empty());
+    keys.is_none_or(|keys| keys.iter().any(|key| key == name))
+}
+
+fn describe_topic(
+    broker: &Broker,
+    resource: &DescribeConfigsResource,
+    shown: Shown,
+) -> Result<Vec<DescribedConfig>, (ErrorCode, String)> {
+    let name = &resource.resource_name;
+    if !is_legal_name(name) {
+        return Err((ErrorCode::InvalidTopicException, format!("{name:?} is no name of a topic")));
+    }
+    let topic = broker.cluster.topic(name).ok_or_else(|| {
+        (ErrorCode::UnknownTopicOrPartition, format!("topic {name:?} does not exist"))
+    })?;
+    let asked = KEYS.iter().filter(|key| is_asked(resource, key.name));
+    Ok(asked.map(|key| topic_config(&topic, key, shown)).collect())
+}
+
+fn topic_config(topic: &Topic, key: &ConfigKey, shown: Shown) -> DescribedConfig {
+    let set = topic.configs().set().get(key.name);
+    let (default, is_servers) = topic.configs().defaults().get(key);
+    let mut synonyms = Vec::new();
+    if shown.synonyms {
+        if let Some(value) = set {
+            synonyms.push(synonym(key.name, value, source::TOPIC));
+        }
+        if let Some(name) = broker::name_of(key) {
+            if is_servers {
+                synonyms.push(synonym(name, default, source::STATIC_BROKER));
+            }
+            synonyms.push(synonym(name, key.default, source::DEFAULT));
+        }
+    }
+    DescribedConfig {
+        name: key.name.to_owned(),
+        value: Some(topic.configs().get(key.name).to_owned()),
+        read_only: false,
+        config_source: source::of_topic(set.is_some(), is_servers),
+        is_sensitive: false,
+        synonyms,
+        config_type: wire_type(key.kind),
+        documentation: shown.documentation.then(|| key.doc.to_owned()),
+    }
+}
+
+fn synonym(name: &str, value: &str, source: i8) -> ConfigSynonym {
+    ConfigSynonym { name: name.to_owned(), value: Some(value.to_owned()), source }
+}
+
+/// What is set for a group, a broker or client metrics.
+fn describe_resource(
+    broker: &Broker,
+    kind: &Kind,
+    resource: &DescribeConfigsResource,
+    shown: Shown,
+) -> Result<Vec<DescribedConfig>, Fault> {
+    if resource.resource_name.is_empty() {
+        return Err((ErrorCode::InvalidRequest, "the resource has no name".to_owned()));
+    }
+    let meta = &broker.catalog.environment().meta;
+    let set = kind
+        .get(&**meta, &resource.resource_name)
+        .map_err(|error| (ErrorCode::KafkaStorageError, error.to_string()))?;
+    let asked = kind.keys.iter().filter(|key| is_asked(resource, key.name));
+    Ok(asked.map(|key| resource_config(kind, key, set.get(key.name), shown)).collect())
+}
+
+fn resource_config(
+    kind: &Kind,
+    key: &ConfigKey,
+    set: Option<&String>,
+    shown: Shown,
+) -> DescribedConfig {
+    let of_set = set.map(|value| synonym(key.name, value, kind.source));
+    let of_server = kind
+        .server_prefix
+        // These have no prefix in Apache Kafka.
+        .map(|prefix| {
+            if matches!(key.name, "share.auto.offset.reset" | "share.isolation.level") {
+                ""
+            } else {
+                prefix
+            }
+        })
+        .map(|prefix| synonym(&format!("{prefix}{}", key.name), key.default, source::DEFAULT));
+    let synonyms = of_set.into_iter().chain(of_server);
+    DescribedConfig {
+        name: key.name.to_owned(),
+        value: Some(set.map_or(key.default, String::as_str).to_owned()),
+        read_only: false,
+        config_source: if set.is_some() { kind.source } else { source::DEFAULT },
+        is_sensitive: false,
+        synonyms: if shown.synonyms { synonyms.collect() } else { Vec::new() },
+        config_type: wire_type(key.kind),
+        documentation: shown.documentation.then(|| key.doc.to_owned()),
+    }
+}
+
+/// The resources of the types asked for that have settings.
+pub(super) fn list_resources(
+    broker: &Broker,
+    request: &ListConfigResourcesRequest,
+    version: i16,
+) -> ListConfigResourcesResponse {
+    let asked = match (version, &request.resource_types[..]) {
+        (0, _) => &[resource_type::CLIENT_METRICS],
+        (_, []) => &resource_type::ALL[..],
+        (_, asked) => asked,
+    };
+    let mut config_resources = Vec::new();
+    for resource_type in asked.iter().copied() {
+        let meta = &broker.catalog.environment().meta;
+        let names = match resource_type {
+            resource_type::TOPIC => {
+                Ok(broker.catalog.list().iter().map(|topic| topic.name.clone()).collect())
+            }
+            resource_type::BROKER | resource_type::BROKER_LOGGER => Ok(Nodes::of(&broker.cluster)
+                .all()
+                .iter()
+                .map(|node| node.id.to_string())
+                .collect()),
+            resource_type::CLIENT_METRICS => CLIENT_METRICS.names(&**meta),
+            resource_type::GROUP => GROUP.names(&**meta),
+            _ => {
+                let error_code = ErrorCode::UnsupportedVersion;
+                return ListConfigResourcesResponse { error_code, ..Default::default() };
+            }
+        };
+        let Ok(names): Result<Vec<String>, _> = names else {
+            let error_code = ErrorCode::KafkaStorageError;
+            return ListConfigResourcesResponse { error_code, ..Default::default() };
+        };
+        let resource = |resource_name| ConfigResource { resource_name, resource_type };
+        config_resources.extend(names.into_iter().map(resource));
+    }
+    ListConfigResourcesResponse { config_resources, ..ListConfigResourcesResponse::default() }
+}
+
+pub(super) fn alter(
+    broker: &Broker,
+    request: IncrementalAlterConfigsRequest,
+) -> IncrementalAlterConfigsResponse {
+    let validate_only = request.validate_only;
+    let responses = request.resources.into_iter().map(|resource| {
+        let AlterConfigsResource { resource_type, resource_name, configs } = resource;
+        let keys = keys_of(resource_type);
+        let changed = |mut set: BTreeMap<String, String>| {
+            configs.iter().try_for_each(|config| apply(keys, &mut set, config))?;
+            Ok(set)
+        };
+        change(broker, (resource_type, resource_name), validate_only, changed)
+    });
+    IncrementalAlterConfigsResponse { responses: responses.collect(), ..Default::default() }
+}
+
+pub(super) fn replace(broker: &Broker, request: AlterConfigsRequest) -> AlterConfigsResponse {
+    let validate_only = request.validate_only;
+    let responses = request.resources.into_iter().map(|resource| {
+        let ReplacedConfigsResource { resource_type, resource_name, configs } = resource;
+        let replaced = |_: BTreeMap<String, String>| {
+            let set = configs.iter().map(|config| match &config.value {
+                Some(value) => Ok((config.name.clone(), value.clone())),
+                None => Err((ErrorCode::InvalidRequest, format!("{} has no value", config.name))),
+            });
+            set.collect()
+        };
+        change(broker, (resource_type, resource_name), validate_only, replaced)
+    });
+    AlterConfigsResponse { responses: responses.collect(), ..Default::default() }
+}
+
+/// Changes the settings of one resource by `to`, which takes those it has set.
+fn change(
+    broker: &Broker,
+    (resource_type, resource_name): (i8, String),
+    validate_only: bool,
+    to: impl Fn(BTreeMap<String, String>) -> Result<BTreeMap<String, String>, Fault>,
+) -> AlterConfigsResourceResponse {
+    let meta = &*broker.catalog.environment().meta;
+    let changed = match resource_type {
+        resource_type::TOPIC => change_topic(broker, &resource_name, validate_only, to),
+        resource_type::GROUP => {
+            let changed = GROUP.change(meta, &resource_name, validate_only, to);
+            broker.group_configs.invalidate(&resource_name);
+            changed
+        }
+        resource_type::CLIENT_METRICS => {
+            CLIENT_METRICS.change(meta, &resource_name, validate_only, to)
+        }
+        resource_type::BROKER if !resource_name.is_empty() => {
+            broker::change(broker, &resource_name, validate_only, to)
+        }
+        // Nothing is set for all brokers, and tools remove at the end what they might have set.
+        resource_type::BROKER if to(BTreeMap::new()).is_ok_and(|set| set.is_empty()) => Ok(()),
+        _ => {
+            let why = "this is not changed while the server runs; see `thetis config explain`";
+            Err((ErrorCode::InvalidRequest, why.to_owned()))
+        }
+    };
+    let (error_code, error_message) = match changed {
+        Ok(()) => (ErrorCode::None, None),
+        Err((code, message)) => (code, Some(message)),
+    };
+    AlterConfigsResourceResponse { error_code, error_message, resource_type, resource_name }
+}
+
+fn change_topic(
+    broker: &Broker,
+    name: &str,
+    validate_only: bool,
+    to: impl Fn(BTreeMap<String, String>) -> Result<BTreeMap<String, String>, Fault>,
+) -> Result<(), Fault> {
+    let told = |failed: &CatalogError| (error_codes::of_catalog(failed), failed.to_string());
+    let topic = broker
+        .catalog
+        .get(name)
+        .ok_or_else(|| told(&CatalogError::NotFound { name: name.to_owned() }))?;
+    let configs = to(topic.configs().set().clone())?;
+    if validate_only {
+        return broker.catalog.check_configs(&topic, &configs).map(|_| ()).map_err(|e| told(&e));
+    }
+    broker.catalog.set_configs(name, configs).map(|_| ()).map_err(|e| told(&e))
+}
+
+/// What can be set for a resource of this type.
+fn keys_of(resource_type: i8) -> &'static [ConfigKey] {
+    match resource_type {
+        resource_type::GROUP => GROUP.keys,
+        resource_type::CLIENT_METRICS => CLIENT_METRICS.keys,
+        _ => KEYS,
+    }
+}
+
+fn apply(
+    keys: &'static [ConfigKey],
+    configs: &mut BTreeMap<String, String>,
+    config: &AlterableConfig,
+) -> Result<(), Fault> {
+    let name = &config.name;
+    if config.config_operation == operation::DELETE {
+        configs.remove(name);
+        return Ok(());
+    }
+    if !matches!(config.config_operation, operation::SET..=operation::SUBTRACT) {
+        let why = format!("no alteration has number {}", config.config_operation);
+        return Err((ErrorCode::InvalidRequest, why));
+    }
+    let invalid = |why: String| (ErrorCode::InvalidConfig, why);
+    let value = config.value.as_ref().ok_or_else(|| invalid(format!("{name} has no value")))?;
+    let key = ConfigKey::among(keys, name);
+    let is_list = key.is_some_and(|key| key.kind == ConfigType::List);
+    let current = || {
+        let current = configs.get(name).map(String::as_str);
+        let current = current.unwrap_or_else(|| key.map_or("", |key| key.default));
+        current.split(',').map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned)
+    };
+    let parts = || value.split(',').map(str::trim).map(str::to_owned);
+    let changed: Vec<String> = match config.config_operation {
+        operation::SET => vec![value.clone()],
+        operation::APPEND | operation::SUBTRACT if !is_list => {
+            return Err(invalid(format!("{name} is not a list; set it")));
+        }
+        operation::APPEND => {
+            let mut list: Vec<String> = current().collect();
+            list.extend(parts().filter(|part| !current().any(|have| have == *part)));
+            list
+        }
+        _ => current().filter(|have| !parts().any(|part| part == *have)).collect(),
+    };
+    configs.insert(name.clone(), changed.join(","));
+    Ok(())
+}

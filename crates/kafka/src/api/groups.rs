@@ -1,0 +1,584 @@
+//! Groups: from the wire to the coordinator and back. The rules are in [`crate::group`].
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::Client;
+use super::metadata::operations;
+use crate::broker::Broker;
+use crate::coordinator::{Unasked, partition_of};
+use crate::group::OFFSETS_TOPIC;
+use crate::group::message::{
+    Commit, CommitPartition, FetchOffsets, FetchedOffset, Heartbeat, InTransaction, Join, Leave,
+    MemberIdentity, Protocol, State, Sync,
+};
+use crate::group::{Code, Request, Response};
+use crate::transaction::Producer;
+use crate::wire::{
+    DeleteGroupsRequest, DeleteGroupsResponse, DeletedGroup, DescribeGroupsRequest,
+    DescribeGroupsResponse, DescribedGroup, DescribedGroupMember, ErrorCode, HeartbeatRequest,
+    HeartbeatResponse, JoinGroupMember, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
+    LeaveGroupResponse, LeftMember, ListGroupsRequest, ListGroupsResponse, ListedGroup,
+    OffsetCommitPartition, OffsetCommitPartitionResponse, OffsetCommitRequest,
+    OffsetCommitResponse, OffsetCommitTopic, OffsetCommitTopicResponse,
+    OffsetDeletePartitionResponse, OffsetDeleteRequest, OffsetDeleteResponse,
+    OffsetDeleteTopicResponse, OffsetFetchGroup, OffsetFetchGroupResponse,
+    OffsetFetchPartitionResponse, OffsetFetchRequest, OffsetFetchResponse, OffsetFetchTopic,
+    OffsetFetchTopicResponse, SyncGroupRequest, SyncGroupResponse,
+    TxnOffsetCommitPartitionResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
+    TxnOffsetCommitTopicResponse,
+};
+
+/// What a client is told when the coordinator was not asked.
+pub(super) fn unasked(why: Unasked) -> ErrorCode {
+    match why {
+        Unasked::Elsewhere => ErrorCode::NotCoordinator,
+        Unasked::NotAvailable => ErrorCode::CoordinatorNotAvailable,
+    }
+}
+
+pub(super) fn wire(code: Code) -> ErrorCode {
+    ErrorCode::from_code(code.number()).unwrap_or(ErrorCode::UnknownServerError)
+}
+
+/// A copy: a group keeps these bytes for long, and a slice would keep the whole read buffer.
+fn own(bytes: &Bytes) -> Bytes {
+    Bytes::copy_from_slice(bytes)
+}
+
+/// A coordinator answers each request in kind.
+macro_rules! asked {
+    ($broker:expr, $request:expr, $kind:path) => {
+        match $broker.groups.ask($request).await {
+            Ok($kind(response)) => Ok(response),
+            Ok(other) => {
+                tracing::error!(?other, "the coordinator answered another question");
+                Err(ErrorCode::UnknownServerError)
+            }
+            Err(why) => Err(unasked(why)),
+        }
+    };
+}
+
+pub(super) async fn join(
+    broker: &Broker,
+    request: JoinGroupRequest,
+    version: i16,
+    client: Client,
+) -> JoinGroupResponse {
+    let member_id = request.member_id.clone();
+    let protocols = request.protocols.into_iter();
+    let join = Join {
+        group_id: request.group_id,
+        member_id: request.member_id,
+        group_instance_id: request.group_instance_id,
+        client_id: client.id,
+        client_host: client.host,
+        session_timeout_ms: request.session_timeout_ms,
+        rebalance_timeout_ms: request.rebalance_timeout_ms,
+        protocol_type: request.protocol_type,
+        protocols: protocols
+            .map(|p| Protocol { name: p.name, metadata: own(&p.metadata) })
+            .collect(),
+        requires_known_member_id: version >= 4,
+        can_skip_assignment: version >= 9,
+    };
+    match asked!(broker, Request::Join(join), Response::Join) {
+        Ok(joined) => {
+            let members = joined.members.into_iter().map(|member| JoinGroupMember {
+                member_id: member.member_id,
+                group_instance_id: member.group_instance_id,
+                metadata: member.metadata,
+            });
+            JoinGroupResponse {
+                error_code: wire(joined.code),
+                generation_id: joined.generation,
+                protocol_type: joined.protocol_type,
+                // Nullable from version 7 on; empty before.
+                protocol_name: joined.protocol.or_else(|| (version < 7).then(String::new)),
+                leader: joined.leader,
+                skip_assignment: joined.skip_assignment,
+                member_id: joined.member_id,
+                members: members.collect(),
+                ..JoinGroupResponse::default()
+            }
+        }
+        Err(error_code) => JoinGroupResponse {
+            error_code,
+            protocol_name: (version < 7).then(String::new),
+            member_id,
+            ..JoinGroupResponse::default()
+        },
+    }
+}
+
+pub(super) async fn sync(broker: &Broker, request: SyncGroupRequest) -> SyncGroupResponse {
+    let assignments = request.assignments.into_iter();
+    let sync = Sync {
+        group_id: request.group_id,
+        member_id: request.member_id,
+        group_instance_id: request.group_instance_id,
+        generation: request.generation_id,
+        protocol_type: request.protocol_type,
+        protocol: request.protocol_name,
+        assignments: assignments.map(|a| (a.member_id, own(&a.assignment))).collect(),
+    };
+    match asked!(broker, Request::Sync(sync), Response::Sync) {
+        Ok(synced) => SyncGroupResponse {
+            error_code: wire(synced.code),
+            protocol_type: synced.protocol_type,
+            protocol_name: synced.protocol,
+            assignment: synced.assignment,
+            ..SyncGroupResponse::default()
+        },
+        Err(error_code) => SyncGroupResponse { error_code, ..SyncGroupResponse::default() },
+    }
+}
+
+pub(super) async fn heartbeat(broker: &Broker, request: HeartbeatRequest) -> HeartbeatResponse {
+    let heartbeat = Heartbeat {
+        group_id: request.group_id,
+        member_id: request.member_id,
+        group_instance_id: request.group_instance_id,
+        generation: request.generation_id,
+    };
+    let answer = asked!(broker, Request::Heartbeat(heartbeat), Response::Heartbeat);
+    let error_code = answer.map_or_else(|code| code, wire);
+    HeartbeatResponse { error_code, ..HeartbeatResponse::default() }
+}
+
+pub(super) async fn leave(
+    broker: &Broker,
+    request: LeaveGroupRequest,
+    version: i16,
+) -> LeaveGroupResponse {
+    let members = if version < 3 {
+        vec![MemberIdentity { member_id: request.member_id, group_instance_id: None }]
+    } else {
+        let members = request.members.into_iter();
+        members
+            .map(|member| MemberIdentity {
+                member_id: member.member_id,
+                group_instance_id: member.group_instance_id,
+            })
+            .collect()
+    };
+    let leave = Leave { group_id: request.group_id, members };
+    match asked!(broker, Request::Leave(leave), Response::Leave) {
+        // Before version 3 there is one member, and one code for it and all.
+        Ok(left) if version < 3 => {
+            let of_member = left.members.first().map_or(Code::None, |(_, code)| *code);
+            let code = if left.code == Code::None { of_member } else { left.code };
+            LeaveGroupResponse { error_code: wire(code), ..LeaveGroupResponse::default() }
+        }
+        Ok(left) => {
+            let members = left.members.into_iter().map(|(member, code)| LeftMember {
+                member_id: member.member_id,
+                group_instance_id: member.group_instance_id,
+                error_code: wire(code),
+            });
+            LeaveGroupResponse {
+                error_code: wire(left.code),
+                members: members.collect(),
+                ..LeaveGroupResponse::default()
+            }
+        }
+        Err(error_code) => LeaveGroupResponse { error_code, ..LeaveGroupResponse::default() },
+    }
+}
+
+/// Stands for the coordinator's answer about a partition until there is one.
+const TAKEN: ErrorCode = ErrorCode::CoordinatorNotAvailable;
+
+/// First version of TxnOffsetCommit with topic ids, and whose clients know `STALE_MEMBER_EPOCH`.
+const TXN_IDS_VERSION_MIN: i16 = 6;
+
+/// First version of TxnOffsetCommit that takes the group's offsets into the transaction (KIP-890).
+const IMPLICIT_VERSION_MIN: i16 = 5;
+
+/// The transaction in which offsets are committed.
+pub(super) struct OfTransaction<'a> {
+    id: &'a str,
+    producer: Producer,
+    /// Whether the offsets come into it with this commit.
+    joins: bool,
+}
+
+/// Commits offsets that count if the producer's transaction commits.
+pub(super) async fn commit_in_transaction(
+    broker: &Broker,
+    request: TxnOffsetCommitRequest,
+    version: i16,
+) -> TxnOffsetCommitResponse {
+    let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
+    let topics = request.topics.into_iter().map(|topic| OffsetCommitTopic {
+        name: topic.name,
+        partitions: topic
+            .partitions
+            .into_iter()
+            .map(|partition| OffsetCommitPartition {
+                partition_index: partition.partition_index,
+                committed_offset: partition.committed_offset,
+                committed_leader_epoch: partition.committed_leader_epoch,
+                committed_metadata: partition.committed_metadata,
+            })
+            .collect(),
+        topic_id: topic.topic_id,
+    });
+    let commit = OffsetCommitRequest {
+        group_id: request.group_id,
+        generation_id_or_member_epoch: request.generation_id,
+        member_id: request.member_id,
+        group_instance_id: request.group_instance_id,
+        topics: topics.collect(),
+        ..OffsetCommitRequest::default()
+    };
+    let id = request.transactional_id.as_str();
+    let transaction = OfTransaction { id, producer, joins: version >= IMPLICIT_VERSION_MIN };
+    let has_ids = version >= TXN_IDS_VERSION_MIN;
+    let answered =
+        super::topic_ids::commit_within(broker, commit, has_ids, Some(transaction)).await;
+    let topics = answered.topics.into_iter().map(|topic| TxnOffsetCommitTopicResponse {
+        topic_id: topic.topic_id,
+        name: topic.name,
+        partitions: topic
+            .partitions
+            .into_iter()
+            .map(|OffsetCommitPartitionResponse { partition_index, error_code }| {
+                let error_code = match error_code {
+                    ErrorCode::StaleMemberEpoch if !has_ids => ErrorCode::IllegalGeneration,
+                    code => code,
+                };
+                TxnOffsetCommitPartitionResponse { partition_index, error_code }
+            })
+            .collect(),
+    });
+    TxnOffsetCommitResponse { topics: topics.collect(), ..TxnOffsetCommitResponse::default() }
+}
+
+/// Asks the coordinator to commit, within a transaction if one is named by its id and producer.
+async fn ask_to_commit(
+    broker: &Broker,
+    mut commit: Commit,
+    transaction: Option<OfTransaction<'_>>,
+) -> Result<Vec<(String, Vec<(i32, Code)>)>, ErrorCode> {
+    let Some(OfTransaction { id, producer, joins }) = transaction else {
+        return asked!(broker, Request::Commit(commit), Response::Commit);
+    };
+    if commit.group_id.is_empty() {
+        return Err(ErrorCode::InvalidGroupId);
+    }
+    if id.is_empty() {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    let topic = tokio::task::block_in_place(|| broker.groups.topic());
+    let topic = topic.map_err(|_unavailable| ErrorCode::CoordinatorNotAvailable)?;
+    let partition = partition_of(&commit.group_id, topic.partitions.len());
+    let partition = i32::try_from(partition).unwrap_or(i32::MAX);
+    loop {
+        let count = Request::CountEnds { group_id: commit.group_id.clone() };
+        let ends = asked!(broker, count, Response::Ends)?;
+        let transactions = &broker.transactions;
+        let verified = match joins {
+            true => transactions.add(id, producer, OFFSETS_TOPIC, partition).await,
+            false => transactions.verify(id, producer, OFFSETS_TOPIC, partition).await,
+        };
+        verified.map_err(|code| match code {
+            ErrorCode::NotEnoughReplicas => ErrorCode::CoordinatorLoadInProgress,
+            code => code,
+        })?;
+        commit.transaction =
+            Some(InTransaction { producer_id: producer.id, producer_epoch: producer.epoch, ends });
+        match broker.groups.ask(Request::Commit(commit.clone())).await {
+            Ok(Response::Commit(codes)) => return Ok(codes),
+            Ok(_) => {}
+            Err(why) => return Err(unasked(why)),
+        }
+    }
+}
+
+pub(super) async fn commit_within(
+    broker: &Broker,
+    request: OffsetCommitRequest,
+    transaction: Option<OfTransaction<'_>>,
+) -> OffsetCommitResponse {
+    // Partitions of topics that do not exist are refused here; the coordinator knows no topics.
+    let mut known = Vec::new();
+    let mut answers: Vec<OffsetCommitTopicResponse> = Vec::new();
+    for topic in request.topics {
+        let exists = broker.cluster.topic(&topic.name);
+        let (mut taken, mut partitions) = (Vec::new(), Vec::new());
+        for partition in topic.partitions {
+            let index = partition.partition_index;
+            let known = exists.as_ref().is_some_and(|topic| topic.place(index).is_some());
+            partitions.push(OffsetCommitPartitionResponse {
+                partition_index: index,
+                error_code: if known { TAKEN } else { ErrorCode::UnknownTopicOrPartition },
+            });
+            if known {
+                taken.push(CommitPartition {
+                    partition: index,
+                    offset: partition.committed_offset,
+                    leader_epoch: partition.committed_leader_epoch,
+                    metadata: partition.committed_metadata.unwrap_or_default(),
+                    timestamp_ms: None,
+                });
+            }
+        }
+        let name = topic.name.clone();
+        answers.push(OffsetCommitTopicResponse { name, partitions, ..Default::default() });
+        known.push((topic.name, taken));
+    }
+    if known.iter().any(|(_, partitions)| !partitions.is_empty()) {
+        let commit = Commit {
+            group_id: request.group_id,
+            member_id: request.member_id,
+            group_instance_id: request.group_instance_id,
+            generation: request.generation_id_or_member_epoch,
+            retention_ms: Some(request.retention_time_ms).filter(|ms| *ms >= 0),
+            topics: known,
+            transaction: None,
+        };
+        match ask_to_commit(broker, commit, transaction).await {
+            Ok(topics) => merge_codes(&mut answers, topics),
+            Err(code) => {
+                let partitions = answers.iter_mut().flat_map(|topic| &mut topic.partitions);
+                let taken = partitions.filter(|partition| partition.error_code == TAKEN);
+                taken.for_each(|partition| partition.error_code = code);
+            }
+        }
+    }
+    OffsetCommitResponse { topics: answers, ..OffsetCommitResponse::default() }
+}
+
+/// Puts the coordinator's codes in their places; both lists are in the order of the request.
+fn merge_codes(answers: &mut [OffsetCommitTopicResponse], topics: Vec<(String, Vec<(i32, Code)>)>) {
+    for (answer, (_, codes)) in answers.iter_mut().zip(topics) {
+        let mut codes = codes.into_iter();
+        for partition in &mut answer.partitions {
+            if partition.error_code == TAKEN
+                && let Some((_, code)) = codes.next()
+            {
+                partition.error_code = wire(code);
+            }
+        }
+    }
+}
+
+pub(super) async fn fetch_offsets(
+    broker: &Broker,
+    request: OffsetFetchRequest,
+    version: i16,
+) -> OffsetFetchResponse {
+    let requires_stable = request.require_stable;
+    if version >= 8 {
+        let mut groups = Vec::new();
+        for group in request.groups {
+            groups.push(fetch_group(broker, group, requires_stable).await);
+        }
+        return OffsetFetchResponse { groups, ..OffsetFetchResponse::default() };
+    }
+    let group = OffsetFetchGroup {
+        group_id: request.group_id,
+        topics: request.topics,
+        ..OffsetFetchGroup::default()
+    };
+    let mut answer = fetch_group(broker, group, requires_stable).await;
+    // Before version 2 there is no code but those of the partitions.
+    if version < 2 {
+        let of_partition = answer.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+        of_partition.for_each(|partition| partition.error_code = answer.error_code);
+    }
+    OffsetFetchResponse {
+        topics: answer.topics,
+        error_code: answer.error_code,
+        ..OffsetFetchResponse::default()
+    }
+}
+
+async fn fetch_group(
+    broker: &Broker,
+    group: OffsetFetchGroup,
+    requires_stable: bool,
+) -> OffsetFetchGroupResponse {
+    let OffsetFetchGroup { group_id, topics, member_id, member_epoch } = group;
+    let named = |topics: &Vec<OffsetFetchTopic>| {
+        let named = topics.iter().map(|t| (t.name.clone(), t.partition_indexes.clone()));
+        named.collect()
+    };
+    let topics_asked = topics.as_ref().map(named);
+    let fetch = FetchOffsets {
+        group_id: group_id.clone(),
+        topics: topics_asked,
+        requires_stable,
+        member: member_id.map(|id| (id, member_epoch)),
+    };
+    let answer = match broker.groups.ask(Request::FetchOffsets(fetch)).await {
+        Ok(Response::FetchOffsets(found)) => Ok(found),
+        Ok(Response::NoOffsets(code)) => Err(wire(code)),
+        Ok(_) => Err(ErrorCode::UnknownServerError),
+        Err(why) => Err(unasked(why)),
+    };
+    let (error_code, found) = match answer {
+        Ok(found) => (ErrorCode::None, found),
+        Err(code) => {
+            let nothing = |topic: OffsetFetchTopic| {
+                let none = topic.partition_indexes.into_iter().map(|partition| FetchedOffset {
+                    partition,
+                    offset: -1,
+                    leader_epoch: -1,
+                    metadata: String::new(),
+                    code: Code::None,
+                });
+                (topic.name, none.collect())
+            };
+            (code, topics.into_iter().flatten().map(nothing).collect())
+        }
+    };
+    let topics = found.into_iter().map(|(name, offsets): (String, Vec<FetchedOffset>)| {
+        let partitions = offsets.into_iter().map(|fetched| OffsetFetchPartitionResponse {
+            partition_index: fetched.partition,
+            committed_offset: fetched.offset,
+            committed_leader_epoch: fetched.leader_epoch,
+            metadata: Some(fetched.metadata),
+            error_code: wire(fetched.code),
+        });
+        let partitions = partitions.collect();
+        OffsetFetchTopicResponse { name, partitions, ..Default::default() }
+    });
+    OffsetFetchGroupResponse { group_id, topics: topics.collect(), error_code }
+}
+
+pub(super) async fn list(broker: &Broker, request: ListGroupsRequest) -> ListGroupsResponse {
+    let answers = match broker.groups.ask_all(&Request::List).await {
+        Ok(answers) => answers,
+        Err(why) => {
+            return ListGroupsResponse {
+                error_code: unasked(why),
+                ..ListGroupsResponse::default()
+            };
+        }
+    };
+    let is_asked = |filter: &[String], value: &str| {
+        filter.is_empty() || filter.iter().any(|asked| asked.eq_ignore_ascii_case(value))
+    };
+    let mut groups = BTreeMap::new();
+    for answer in answers {
+        let Response::List(listings) = answer else { continue };
+        for listing in listings {
+            let group_type = listing.kind;
+            if is_asked(&request.states_filter, listing.state)
+                && is_asked(&request.types_filter, group_type)
+            {
+                let group = ListedGroup {
+                    group_id: listing.group_id.clone(),
+                    protocol_type: listing.protocol_type,
+                    group_state: listing.state.to_owned(),
+                    group_type: group_type.to_owned(),
+                };
+                groups.insert(listing.group_id, group);
+            }
+        }
+    }
+    ListGroupsResponse { groups: groups.into_values().collect(), ..ListGroupsResponse::default() }
+}
+
+pub(super) async fn describe(
+    broker: &Broker,
+    request: DescribeGroupsRequest,
+    version: i16,
+) -> DescribeGroupsResponse {
+    let mut groups = Vec::new();
+    for group_id in request.groups {
+        let ask = Request::Describe { group_id: group_id.clone() };
+        let mut group = match asked!(broker, ask, Response::Describe) {
+            Ok(described) => {
+                let members = described.members.into_iter().map(|member| DescribedGroupMember {
+                    member_id: member.member_id,
+                    group_instance_id: member.group_instance_id,
+                    client_id: member.client_id,
+                    client_host: member.client_host,
+                    member_metadata: member.metadata,
+                    member_assignment: member.assignment,
+                });
+                DescribedGroup {
+                    error_code: wire(described.code),
+                    group_id,
+                    group_state: described.state.name().to_owned(),
+                    protocol_type: described.protocol_type,
+                    protocol_data: described.protocol,
+                    members: members.collect(),
+                    ..DescribedGroup::default()
+                }
+            }
+            Err(error_code) => DescribedGroup {
+                error_code,
+                group_id,
+                group_state: State::Dead.name().to_owned(),
+                ..DescribedGroup::default()
+            },
+        };
+        if version >= 6 && group.error_code == ErrorCode::None && group.group_state == "Dead" {
+            group.error_code = ErrorCode::GroupIdNotFound;
+            group.error_message = Some(format!("there is no group {:?}", group.group_id));
+        } else if version >= 3 && request.include_authorized_operations {
+            group.authorized_operations = operations::GROUP;
+        }
+        groups.push(group);
+    }
+    DescribeGroupsResponse { groups, ..DescribeGroupsResponse::default() }
+}
+
+pub(super) async fn delete(broker: &Broker, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
+    let mut results = Vec::new();
+    for group_id in request.groups_names {
+        let ask = Request::DeleteGroup { group_id: group_id.clone() };
+        let answer = asked!(broker, ask, Response::DeleteGroup);
+        let error_code = answer.map_or_else(|code| code, wire);
+        results.push(DeletedGroup { group_id, error_code, ..DeletedGroup::default() });
+    }
+    DeleteGroupsResponse { results, ..DeleteGroupsResponse::default() }
+}
+
+/// Deletes offsets of partitions that exist; the coordinator knows no topics.
+pub(super) async fn delete_offsets(
+    broker: &Broker,
+    request: OffsetDeleteRequest,
+) -> OffsetDeleteResponse {
+    let mut known = Vec::new();
+    let mut topics = Vec::new();
+    for topic in request.topics {
+        let found = broker.cluster.topic(&topic.name);
+        let exists = |index| found.as_ref().is_some_and(|found| found.place(index).is_some());
+        let asked = topic.partitions.iter().map(|partition| partition.partition_index);
+        let partitions = asked.clone().map(|partition_index| OffsetDeletePartitionResponse {
+            partition_index,
+            error_code: match exists(partition_index) {
+                true => ErrorCode::None,
+                false => ErrorCode::UnknownTopicOrPartition,
+            },
+        });
+        let partitions = partitions.collect();
+        known.push((topic.name.clone(), asked.filter(|index| exists(*index)).collect()));
+        topics.push(OffsetDeleteTopicResponse { name: topic.name, partitions });
+    }
+    let ask = Request::DeleteOffsets { group_id: request.group_id, topics: known };
+    let refused =
+        |error_code| OffsetDeleteResponse { error_code, ..OffsetDeleteResponse::default() };
+    let codes = match broker.groups.ask(ask).await {
+        Ok(Response::DeleteOffsets { code: Code::None, topics }) => topics,
+        Ok(Response::DeleteOffsets { code, .. }) => return refused(wire(code)),
+        Ok(other) => {
+            tracing::error!(?other, "the coordinator answered another question");
+            return refused(ErrorCode::UnknownServerError);
+        }
+        Err(why) => return refused(unasked(why)),
+    };
+    // The coordinator answers in the order of what it was asked: the partitions that exist.
+    for (topic, (_, codes)) in topics.iter_mut().zip(codes) {
+        let exist = topic.partitions.iter_mut().filter(|p| p.error_code == ErrorCode::None);
+        exist.zip(codes).for_each(|(partition, (_, code))| partition.error_code = wire(code));
+    }
+    OffsetDeleteResponse { topics, ..OffsetDeleteResponse::default() }
+}

@@ -1,0 +1,360 @@
+//! Who is there and who leads what: ApiVersions, Metadata, DescribeCluster, FindCoordinator.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use thetis_catalog::{Topic, is_internal};
+
+use super::quorum;
+use super::topics::is_legal_name;
+use crate::broker::Broker;
+use crate::cluster::nodes::{Address, NOBODY, Nodes};
+use crate::cluster::wire_id;
+use crate::coordinator::partition_of;
+use crate::error_codes;
+use crate::wire::{
+    ApiKey, ApiVersionsRequest, ApiVersionsResponse, COORDINATOR_GROUP, COORDINATOR_TRANSACTION,
+    Coordinator, DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
+    DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, DescribedPartition,
+    DescribedTopic, ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse, MetadataBroker,
+    MetadataPartition, MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataTopic,
+    TopicPartitionsCursor, Uuid,
+};
+
+/// Operations a client may do where nothing is forbidden: a bit for each of Kafka's AclOperation
+/// ordinals that apply to the resource.
+pub(super) mod operations {
+    const fn bits(ordinals: &[u8]) -> i32 {
+        let mut bits = 0;
+        let mut index = 0;
+        while index < ordinals.len() {
+            bits |= 1 << ordinals[index];
+            index += 1;
+        }
+        bits
+    }
+    /// Create, alter, describe, cluster action, describe and alter configs, idempotent write.
+    pub(in super::super) const CLUSTER: i32 = bits(&[5, 7, 8, 9, 10, 11, 12]);
+    /// Read, write, create, delete, alter, describe, describe and alter configs.
+    pub(in super::super) const TOPIC: i32 = bits(&[3, 4, 5, 6, 7, 8, 10, 11]);
+    /// Read, delete, describe, describe and alter configs.
+    pub(in super::super) const GROUP: i32 = bits(&[3, 6, 8, 10, 11]);
+}
+
+pub(super) fn api_versions(
+    broker: &Broker,
+    request: &ApiVersionsRequest,
+    version: i16,
+) -> ApiVersionsResponse {
+    let refused = |error_code| ApiVersionsResponse { error_code, ..ApiVersionsResponse::default() };
+    let names = [&request.client_software_name, &request.client_software_version];
+    if version >= 3 && !names.iter().all(|name| is_software_name(name)) {
+        return refused(ErrorCode::InvalidRequest);
+    }
+    if request.cluster_id.is_none() != (request.node_id == -1) {
+        return refused(ErrorCode::InvalidRequest);
+    }
+    // The address was given to another cluster or node since the client learnt it (KIP-1242).
+    let is_other_cluster = request.cluster_id.as_ref().is_some_and(|id| *id != broker.cluster_id);
+    if is_other_cluster
+        || !matches!(request.node_id, -1) && request.node_id != broker.settings.node_id
+    {
+        return refused(ErrorCode::RebootstrapRequired);
+    }
+    ApiVersionsResponse {
+        api_keys: ApiKey::advertised(),
+        supported_features: quorum::supported_features(version),
+        finalized_features_epoch: 0,
+        finalized_features: quorum::finalized_features(),
+        ..ApiVersionsResponse::default()
+    }
+}
+
+/// KIP-511: letters, digits, dots and dashes, the first and the last a letter or digit.
+fn is_software_name(name: &str) -> bool {
+    let ends = [name.chars().next(), name.chars().last()];
+    let allowed = |c: char| c.is_ascii_alphanumeric() || c == '.' || c == '-';
+    name.chars().all(allowed)
+        && ends.iter().flatten().count() == 2
+        && ends.iter().flatten().all(char::is_ascii_alphanumeric)
+}
+
+/// First version of Metadata in which clients may name topics by their ids.
+const TOPIC_IDS_VERSION_MIN: i16 = 12;
+
+pub(super) fn metadata(
+    broker: &Broker,
+    request: MetadataRequest,
+    version: i16,
+) -> MetadataResponse {
+    let settings = &broker.settings;
+    if version < TOPIC_IDS_VERSION_MIN
+        && let Some(topics) = &request.topics
+        && topics.iter().any(|topic| topic.topic_id != Uuid::ZERO || topic.name.is_none())
+    {
+        return without_ids(topics);
+    }
+    // Version 0 has no null: there an empty list asks for all.
+    let asked = request.topics.filter(|topics| version > 0 || !topics.is_empty());
+    let with_operations = request.include_topic_authorized_operations;
+    let create = request.allow_auto_topic_creation && settings.auto_create_topics;
+    let nodes = Nodes::of(&broker.cluster);
+    let topics = match asked {
+        None => broker.catalog.list().iter().map(|topic| found(&nodes, topic)).collect(),
+        Some(asked) => asked.into_iter().map(|topic| one(broker, &nodes, topic, create)).collect(),
+    };
+    let brokers = nodes.all().into_iter().map(|node| MetadataBroker {
+        node_id: node.id,
+        host: node.host,
+        port: node.port,
+        rack: node.rack,
+    });
+    let with_operations = |mut topic: MetadataTopic| {
+        if with_operations && topic.name.is_some() {
+            topic.topic_authorized_operations = operations::TOPIC;
+        }
+        topic
+    };
+    let mut response = MetadataResponse {
+        brokers: brokers.collect(),
+        cluster_id: Some(broker.cluster_id.clone()),
+        controller_id: nodes.controller(),
+        topics: Vec::into_iter(topics).map(with_operations).collect(),
+        ..MetadataResponse::default()
+    };
+    if request.include_cluster_authorized_operations {
+        response.cluster_authorized_operations = operations::CLUSTER;
+    }
+    response
+}
+
+/// Refuses a request as a whole that names a topic by id too early.
+fn without_ids(topics: &[MetadataRequestTopic]) -> MetadataResponse {
+    let refused = |topic: &MetadataRequestTopic| MetadataTopic {
+        error_code: ErrorCode::InvalidRequest,
+        name: Some(topic.name.clone().unwrap_or_default()),
+        topic_id: topic.topic_id,
+        ..MetadataTopic::default()
+    };
+    let topics = topics.iter().map(refused).collect();
+    MetadataResponse { topics, ..MetadataResponse::default() }
+}
+
+fn one(
+    broker: &Broker,
+    nodes: &Nodes<'_>,
+    asked: MetadataRequestTopic,
+    create: bool,
+) -> MetadataTopic {
+    if asked.topic_id != Uuid::ZERO {
+        return match broker.cluster.topic_by_id(asked.topic_id) {
+            Some(topic) => found(nodes, &topic),
+            None => MetadataTopic {
+                error_code: ErrorCode::UnknownTopicId,
+                name: None,
+                topic_id: asked.topic_id,
+                ..MetadataTopic::default()
+            },
+        };
+    }
+    let name = asked.name.unwrap_or_default();
+    let missing = |error_code| MetadataTopic {
+        error_code,
+        is_internal: is_internal(&name),
+        name: Some(name.clone()),
+        ..MetadataTopic::default()
+    };
+    if let Some(topic) = broker.cluster.topic(&name) {
+        return found(nodes, &topic);
+    }
+    if !is_legal_name(&name) {
+        return missing(ErrorCode::InvalidTopicException);
+    }
+    if !create || is_internal(&name) {
+        return missing(ErrorCode::UnknownTopicOrPartition);
+    }
+    match broker.topic_or_create(&name) {
+        Ok(topic) => found(nodes, &topic),
+        Err(failed) => {
+            tracing::warn!(topic = name, error = %failed, "could not create a topic on demand");
+            missing(error_codes::of_catalog(&failed))
+        }
+    }
+}
+
+fn found(nodes: &Nodes<'_>, topic: &Arc<Topic>) -> MetadataTopic {
+    let partitions = (0..).zip(&topic.partitions).map(|(partition_index, partition)| {
+        let placement = nodes.placement(topic, partition);
+        MetadataPartition {
+            error_code: placement.error_code,
+            partition_index,
+            leader_id: placement.leader_id,
+            leader_epoch: placement.leader_epoch,
+            isr_nodes: placement.in_sync(),
+            replica_nodes: placement.replicas,
+            offline_replicas: placement.offline,
+        }
+    });
+    MetadataTopic {
+        error_code: ErrorCode::None,
+        name: Some(topic.name.clone()),
+        topic_id: wire_id(topic.id),
+        is_internal: is_internal(&topic.name),
+        partitions: partitions.collect(),
+        ..MetadataTopic::default()
+    }
+}
+
+/// Partitions in one answer to DescribeTopicPartitions, whatever the client asks (`max.request.partition.size.limit`).
+const DESCRIBED_PARTITIONS_MAX: usize = 2_000;
+
+/// Topics by name, from the cursor on, until there are as many partitions as asked for.
+pub(super) fn topic_partitions(
+    broker: &Broker,
+    request: DescribeTopicPartitionsRequest,
+) -> DescribeTopicPartitionsResponse {
+    let asked = request.topics.into_iter().map(|topic| topic.name);
+    let mut names: BTreeSet<String> = asked.collect();
+    if names.is_empty() {
+        names = broker.catalog.list().iter().map(|topic| topic.name.clone()).collect();
+    }
+    let limit = usize::try_from(request.response_partition_limit).unwrap_or(0);
+    let mut room = limit.clamp(1, DESCRIBED_PARTITIONS_MAX);
+    let from = request.cursor.unwrap_or_default();
+    let nodes = Nodes::of(&broker.cluster);
+    let mut response = DescribeTopicPartitionsResponse::default();
+    for name in names.split_off(&from.topic_name) {
+        let first = if name == from.topic_name { from.partition_index } else { 0 };
+        let request = MetadataRequestTopic { name: Some(name.clone()), ..Default::default() };
+        let mut topic = one(broker, &nodes, request, false);
+        topic.partitions.retain(|partition| partition.partition_index >= first);
+        if topic.partitions.len() > room || room == 0 {
+            let partition_index = first + i32::try_from(room).unwrap_or(i32::MAX);
+            response.next_cursor =
+                Some(TopicPartitionsCursor { topic_name: name, partition_index });
+            if room == 0 {
+                break;
+            }
+            topic.partitions.truncate(room);
+        }
+        room -= topic.partitions.len();
+        response.topics.push(described(topic));
+        if response.next_cursor.is_some() {
+            break;
+        }
+    }
+    response
+}
+
+fn described(topic: MetadataTopic) -> DescribedTopic {
+    let partition = |partition: MetadataPartition| DescribedPartition {
+        error_code: partition.error_code,
+        partition_index: partition.partition_index,
+        leader_id: partition.leader_id,
+        leader_epoch: partition.leader_epoch,
+        replica_nodes: partition.replica_nodes,
+        isr_nodes: partition.isr_nodes,
+        offline_replicas: partition.offline_replicas,
+        eligible_leader_replicas: Some(Vec::new()),
+        last_known_elr: Some(Vec::new()),
+    };
+    DescribedTopic {
+        topic_authorized_operations: operations::TOPIC,
+        error_code: topic.error_code,
+        name: topic.name,
+        topic_id: topic.topic_id,
+        is_internal: topic.is_internal,
+        partitions: topic.partitions.into_iter().map(partition).collect(),
+    }
+}
+
+pub(super) fn describe_cluster(
+    broker: &Broker,
+    request: &DescribeClusterRequest,
+) -> DescribeClusterResponse {
+    if request.endpoint_type != 1 {
+        return DescribeClusterResponse {
+            error_code: match request.endpoint_type {
+                2 => ErrorCode::MismatchedEndpointType,
+                _ => ErrorCode::UnsupportedEndpointType,
+            },
+            error_message: Some("this listener knows brokers (endpoint type 1) only".into()),
+            ..DescribeClusterResponse::default()
+        };
+    }
+    let nodes = Nodes::of(&broker.cluster);
+    let brokers = nodes.all().into_iter().map(|node| DescribeClusterBroker {
+        broker_id: node.id,
+        host: node.host,
+        port: node.port,
+        rack: node.rack,
+        ..DescribeClusterBroker::default()
+    });
+    let mut response = DescribeClusterResponse {
+        cluster_id: broker.cluster_id.clone(),
+        controller_id: nodes.controller(),
+        brokers: brokers.collect(),
+        ..DescribeClusterResponse::default()
+    };
+    if request.include_cluster_authorized_operations {
+        response.cluster_authorized_operations = operations::CLUSTER;
+    }
+    response
+}
+
+pub(super) fn find_coordinator(
+    broker: &Broker,
+    request: FindCoordinatorRequest,
+    version: i16,
+) -> FindCoordinatorResponse {
+    let nodes = Nodes::of(&broker.cluster);
+    let find = |key: String| match coordinator(broker, &nodes, request.key_type, &key) {
+        Ok(node) => {
+            let Address { id: node_id, host, port, .. } = node;
+            Coordinator { key, node_id, host, port, ..Coordinator::default() }
+        }
+        Err((error_code, message)) => {
+            let error_message = Some(message);
+            let (node_id, host, port) = (NOBODY, String::new(), -1);
+            Coordinator { key, node_id, host, port, error_code, error_message }
+        }
+    };
+    if version >= 4 {
+        let coordinators = request.coordinator_keys.into_iter().map(find).collect();
+        return FindCoordinatorResponse { coordinators, ..Default::default() };
+    }
+    let Coordinator { node_id, host, port, error_code, error_message, .. } = find(request.key);
+    FindCoordinatorResponse {
+        error_code,
+        error_message,
+        node_id,
+        host,
+        port,
+        ..FindCoordinatorResponse::default()
+    }
+}
+
+/// The node that serves the partition to which a group or a transactional id belongs.
+fn coordinator(
+    broker: &Broker,
+    nodes: &Nodes<'_>,
+    key_type: i8,
+    key: &str,
+) -> Result<Address, (ErrorCode, String)> {
+    let topic = match key_type {
+        COORDINATOR_GROUP => broker.groups.topic(),
+        COORDINATOR_TRANSACTION => broker.transactions.topic(),
+        _ => {
+            return Err((
+                ErrorCode::InvalidRequest,
+                "only groups and transactions have coordinators".to_owned(),
+            ));
+        }
+    };
+    let topic = topic.map_err(|error| (ErrorCode::CoordinatorNotAvailable, error.to_string()))?;
+    let partition = &topic.partitions[partition_of(key, topic.partitions.len())];
+    nodes.leader(partition).ok_or_else(|| {
+        let why = "the coordinator is changing its node; retry";
+        (ErrorCode::CoordinatorNotAvailable, why.to_owned())
+    })
+}

@@ -1,0 +1,547 @@
+//! Produce. Batches are checked as a broker checks them, stored byte for byte, but for a
+//! largest timestamp that is wrong, and not expanded on the way, unless that timestamp or the topic's own
+//! configuration needs a look at records.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use thetis_catalog::Topic;
+use thetis_catalog::config::RETENTION_MS;
+use thetis_stream::{Append, Appending, Stream};
+use thetis_types::{Entry, EntryFormat, OffsetRange, Outcome, StreamId};
+
+use super::{Reply, SilentFailure};
+use crate::broker::Broker;
+use crate::cluster::arrivals;
+use crate::cluster::nodes::Leaders;
+use crate::error_codes::{self, stream_of};
+use crate::partition::Placed;
+use crate::records::{self, Batch, BatchError, BatchHeader, Codec, RecordReader};
+use crate::transaction::Producer;
+use crate::wire::{
+    ErrorCode, FrameError, ProducePartition, ProducePartitionResponse, ProduceRequest,
+    ProduceResponse, ProduceTopic, ProduceTopicResponse, RecordError,
+};
+
+/// Bytes the records of one batch may expand to while a topic's configuration needs a look at them.
+const EXPANDED_BYTES_MAX: usize = 256 << 20;
+
+/// How long an answer waits for objects to have a batch that is committed, if its topic promises that.
+/// Longer than clients wait by themselves: until they give up, or it is so, nothing can be said that
+/// is true and does not make them send the batch again.
+const PUBLISHED_WAIT_MAX: Duration = Duration::from_secs(300);
+
+/// First version of Produce in which batches may be compressed with zstd.
+const ZSTD_VERSION_MIN: i16 = 7;
+
+/// First version of Produce whose transactional batches take their partition into the transaction (KIP-890).
+const IMPLICIT_VERSION_MIN: i16 = 12;
+
+/// First version of Produce that names topics by their ids.
+pub(crate) const IDS_VERSION_MIN: i16 = 13;
+
+/// The refusal of a request that is over the limit, for which no producer sends it again.
+pub(crate) fn too_large(request: ProduceRequest, why: &FrameError) -> ProduceResponse {
+    let message = format!("{why} (socket.request.max.bytes); send smaller batches");
+    let responses = refuse(request.topic_data, ErrorCode::MessageTooLarge, &message);
+    ProduceResponse { responses, ..ProduceResponse::default() }
+}
+
+/// The refusal of all batches for these topics.
+pub(crate) fn refuse(
+    topics: Vec<ProduceTopic>,
+    error_code: ErrorCode,
+    why: &str,
+) -> Vec<ProduceTopicResponse> {
+    let refused = |partition: ProducePartition| ProducePartitionResponse {
+        index: partition.index,
+        error_code,
+        base_offset: -1,
+        error_message: Some(why.to_owned()),
+        ..ProducePartitionResponse::default()
+    };
+    let topics = topics.into_iter().map(|topic| ProduceTopicResponse {
+        name: topic.name,
+        topic_id: topic.topic_id,
+        partition_responses: topic.partition_data.into_iter().map(refused).collect(),
+    });
+    topics.collect()
+}
+
+/// A Produce request whose batches are with their streams.
+pub(crate) struct PlacedProduce {
+    broker: Arc<Broker>,
+    acks: i16,
+    /// The answers for topics, without those for their partitions.
+    topics: Vec<(ProduceTopicResponse, Vec<PlacedPartition>)>,
+}
+
+struct PlacedPartition {
+    index: i32,
+    /// None of a partition that there is not.
+    stream_id: Option<StreamId>,
+    outcome: Result<PlacedBatch, Refused>,
+    log_start_offset: i64,
+}
+
+struct PlacedBatch {
+    stream: Stream,
+    fate: Fate,
+    range: OffsetRange,
+    log_append_time_ms: i64,
+}
+
+enum Fate {
+    New(Appending),
+    /// A repeat of what is committed.
+    Duplicate,
+}
+
+struct Refused {
+    code: ErrorCode,
+    message: Option<String>,
+    records: Vec<RecordError>,
+}
+
+impl From<ErrorCode> for Refused {
+    fn from(code: ErrorCode) -> Refused {
+        Refused { code, message: None, records: Vec::new() }
+    }
+}
+
+impl From<BatchError> for Refused {
+    fn from(fault: BatchError) -> Refused {
+        let message = Some(fault.to_string());
+        Refused { code: error_codes::of_batch(&fault), message, records: Vec::new() }
+    }
+}
+
+/// Hands the batches of a request to their streams, in order. Waits while there is no room for them. The caller has
+/// them made durable.
+///
+/// Cancel safety: some of the batches may be placed, and commit.
+pub(crate) async fn place(
+    broker: &Arc<Broker>,
+    request: ProduceRequest,
+    version: i16,
+) -> PlacedProduce {
+    arrivals::wait(&broker.cluster, || {
+        request.topic_data.iter().map(|topic| {
+            let partitions = topic.partition_data.iter().map(|it| it.index);
+            let found = match version < IDS_VERSION_MIN {
+                true => broker.catalog.get(&topic.name),
+                false => broker.cluster.topic_by_id(topic.topic_id),
+            };
+            (found, partitions)
+        })
+    })
+    .await;
+    let acks = request.acks;
+    let transactional_id = request.transactional_id;
+    let topics = Vec::with_capacity(request.topic_data.len());
+    let mut placed = PlacedProduce { broker: broker.clone(), acks, topics };
+    for topic in request.topic_data {
+        let (found, unknown) = match version < IDS_VERSION_MIN {
+            true => (broker.cluster.topic(&topic.name), ErrorCode::UnknownTopicOrPartition),
+            false => (broker.cluster.topic_by_id(topic.topic_id), ErrorCode::UnknownTopicId),
+        };
+        let ProduceTopic { name, topic_id, partition_data } = topic;
+        let answer = ProduceTopicResponse { name, topic_id, ..ProduceTopicResponse::default() };
+        placed.topics.push((answer, Vec::with_capacity(partition_data.len())));
+        for partition in partition_data {
+            let index = partition.index;
+            let place = found.as_ref().and_then(|topic| topic.place(index));
+            let stream_id = place.map(thetis_catalog::Partition::id);
+            let stream = stream_of(found.as_ref(), index);
+            let log_start_offset = stream.as_ref().map_or(-1, |s| s.trim_offset().0.cast_signed());
+            let outcome = if !matches!(acks, -1..=1) && place.is_some() {
+                Err(ErrorCode::InvalidRequiredAcks.into())
+            } else {
+                match (&found, stream) {
+                    (Some(topic), Ok(stream)) => {
+                        let id = transactional_id.as_deref();
+                        place_one(broker, topic, stream, partition, version, id, &mut placed).await
+                    }
+                    (None, _) => Err(unknown.into()),
+                    (_, refused) => Err(refused.err().unwrap_or_default().into()),
+                }
+            };
+            let (_, partitions) = placed.topics.last_mut().expect("pushed above");
+            partitions.push(PlacedPartition { index, stream_id, outcome, log_start_offset });
+        }
+    }
+    placed
+}
+
+async fn place_one(
+    broker: &Broker,
+    topic: &Topic,
+    stream: &Stream,
+    partition: ProducePartition,
+    version: i16,
+    transactional_id: Option<&str>,
+    before: &mut PlacedProduce,
+) -> Result<PlacedBatch, Refused> {
+    check_writable(topic)?;
+    let bytes = partition.records.unwrap_or_default();
+    let header = records::validate(&bytes)?;
+    if header.attributes.is_transactional() && transactional_id.is_none() {
+        let message = Some("a batch of a transaction needs a transactional id".to_owned());
+        let code = ErrorCode::TransactionalIdAuthorizationFailed;
+        return Err(Refused { code, message, records: Vec::new() });
+    }
+    if header.attributes.codec()? == Codec::Zstd && version < ZSTD_VERSION_MIN {
+        return Err(ErrorCode::UnsupportedCompressionType.into());
+    }
+    let now_ms = broker.catalog.environment().clock.wall_ms();
+    let (header, entry, log_append_time_ms) = entry_of(topic, header, bytes, now_ms)?;
+    let Entry { record_count, max_timestamp, .. } = entry;
+    let kept = broker.partitions.of(stream);
+    let verify = async || {
+        let producer = Producer { id: header.producer_id, epoch: header.producer_epoch };
+        let (id, index) = (transactional_id.unwrap_or_default(), partition.index);
+        let transactions = &broker.transactions;
+        match version < IMPLICIT_VERSION_MIN {
+            true => transactions.verify(id, producer, &topic.name, index).await,
+            false => transactions.add(id, producer, &topic.name, index).await,
+        }
+    };
+    let mut verified = None;
+    let append = Append::of(entry);
+    let placed = loop {
+        let placed = kept.append(&header, &append, verified, now_ms, || before.start()).await;
+        match placed.map_err(|refused| Refused::from_partition(&refused))? {
+            Placed::Unverified { ends } => {
+                // Boxed: it is large, and the future of every request would have room for it.
+                Box::pin(verify()).await?;
+                verified = Some(ends);
+            }
+            placed => break placed,
+        }
+    };
+    let stream = stream.clone();
+    Ok(match placed {
+        Placed::Unverified { .. } => unreachable!("verified above"),
+        Placed::New(appending) => {
+            let range = appending.range();
+            if is_outdated(topic, max_timestamp, now_ms)
+                && is_outdated(topic, max_timestamp, stream.believed_ms())
+                && kept.may_tell_of_outdated(now_ms)
+            {
+                tell_of_outdated(topic, partition.index, range, max_timestamp);
+            }
+            PlacedBatch { stream, fate: Fate::New(appending), range, log_append_time_ms }
+        }
+        Placed::Duplicate { base_offset, timestamp_ms } => PlacedBatch {
+            stream,
+            fate: Fate::Duplicate,
+            range: OffsetRange::new(base_offset, base_offset.plus(record_count.into())),
+            log_append_time_ms: if log_append_time_ms < 0 { -1 } else { timestamp_ms },
+        },
+    })
+}
+
+/// The batch as the topic stores it, and the time of the append if that is the time of its records (else -1).
+fn entry_of(
+    topic: &Topic,
+    header: BatchHeader,
+    bytes: Bytes,
+    now_ms: i64,
+) -> Result<(BatchHeader, Entry, i64), Refused> {
+    let is_stamped = topic.configs().get("message.timestamp.type") == "LogAppendTime";
+    let (header, bytes) =
+        if is_stamped { (header, bytes) } else { dated(topic, header, bytes, now_ms)? };
+    check_topic_rules(topic, &header, &bytes, (!is_stamped).then_some(now_ms))?;
+    let (header, bytes) = compressed(topic, header, bytes)?;
+    let (payload, max_timestamp, log_append_time_ms) = match is_stamped {
+        true => (stamp(&bytes, now_ms)?, now_ms, now_ms),
+        false => (bytes, header.max_timestamp, -1),
+    };
+    let record_count = header.record_count.cast_unsigned();
+    let entry = Entry { record_count, max_timestamp, format: EntryFormat::KafkaBatch, payload };
+    Ok((header, entry, log_append_time_ms))
+}
+
+impl Refused {
+    fn from_partition(refused: &crate::partition::Refused) -> Refused {
+        use crate::partition::Refused as Partition;
+        let code = match refused {
+            Partition::Sequence(refusal) => {
+                ErrorCode::from_code(refusal.number()).unwrap_or(ErrorCode::UnknownServerError)
+            }
+            Partition::Append(failed) => error_codes::of_append(failed),
+            Partition::OutsideTransaction => ErrorCode::InvalidTxnState,
+            Partition::CoordinatorFenced => ErrorCode::TransactionCoordinatorFenced,
+            Partition::Marker(fault) => error_codes::of_batch(fault),
+            Partition::Load(_) => ErrorCode::KafkaStorageError,
+            Partition::InFlight => ErrorCode::RequestTimedOut,
+        };
+        Refused { code, message: Some(refused.to_string()), records: Vec::new() }
+    }
+}
+
+/// Whether retention deletes a batch with this largest timestamp at once.
+fn is_outdated(topic: &Topic, max_timestamp: i64, now_ms: i64) -> bool {
+    let kept = topic.configs().number(RETENTION_MS);
+    let is_old = max_timestamp >= 0 && kept >= 0 && now_ms.saturating_sub(max_timestamp) > kept;
+    is_old && topic.configs().cleans_by("delete")
+}
+
+/// Whether producers may write to a topic at all.
+fn check_writable(topic: &Topic) -> Result<(), Refused> {
+    if topic.segments().is_some() {
+        let message = Some("a topic with segments is written through the text protocol".to_owned());
+        return Err(Refused { code: ErrorCode::InvalidRequest, message, records: Vec::new() });
+    }
+    if topic.is_internal() {
+        let message =
+            Some(format!("{} is the server's own topic: only it writes there", topic.name));
+        return Err(Refused { code: ErrorCode::InvalidTopicException, message, records: vec![] });
+    }
+    Ok(())
+}
+
+fn tell_of_outdated(topic: &Topic, partition: i32, offsets: OffsetRange, timestamp_ms: i64) {
+    tracing::warn!(
+        topic = topic.name,
+        partition,
+        %offsets,
+        timestamp_ms,
+        "retention.ms" = topic.configs().number(RETENTION_MS),
+        "records arrived that are older than the topic keeps them: the next round of retention deletes them. Told once an \
+         hour for each partition"
+    );
+}
+
+/// The batch with the largest timestamp of its records in the header, which retention and lookups by time go
+/// by. Some producers leave it out or set it wrong. Compressed records are expanded only where the header
+/// cannot be right.
+fn dated(
+    topic: &Topic,
+    header: BatchHeader,
+    bytes: Bytes,
+    now_ms: i64,
+) -> Result<(BatchHeader, Bytes), Refused> {
+    let after = header.max_timestamp.saturating_sub(now_ms);
+    let is_impossible = header.max_timestamp < header.base_timestamp
+        || (after > 0 && after > topic.configs().number("message.timestamp.after.max.ms"));
+    if !is_impossible && header.attributes.codec()? != Codec::None {
+        return Ok((header, bytes));
+    }
+    let batch = Batch { header, bytes };
+    let found = batch.records(EXPANDED_BYTES_MAX).and_then(RecordReader::max_timestamp);
+    let max_timestamp = match found {
+        Ok(found) => found,
+        // Consumers are told of records that make no sense.
+        Err(_) if !is_impossible => header.max_timestamp,
+        Err(fault) => return Err(fault.into()),
+    };
+    if max_timestamp == header.max_timestamp {
+        return Ok((header, batch.bytes));
+    }
+    let mut bytes = BytesMut::from(&batch.bytes[..]);
+    records::set_max_timestamp(&mut bytes, max_timestamp)?;
+    let bytes = bytes.freeze();
+    Ok((BatchHeader::read(&bytes)?, bytes))
+}
+
+/// What the topic's configuration demands of a batch. Its timestamps are compared with `now_ms`, if they are kept.
+fn check_topic_rules(
+    topic: &Topic,
+    header: &BatchHeader,
+    bytes: &Bytes,
+    now_ms: Option<i64>,
+) -> Result<(), Refused> {
+    check_size(topic, bytes)?;
+    let configs = topic.configs();
+    if let Some(now_ms) = now_ms
+        && header.max_timestamp >= 0
+    {
+        let after = header.max_timestamp.saturating_sub(now_ms);
+        let before = now_ms.saturating_sub(header.base_timestamp);
+        if after > configs.number("message.timestamp.after.max.ms")
+            || before > configs.number("message.timestamp.before.max.ms")
+            || after.max(before) > configs.number("message.timestamp.difference.max.ms")
+        {
+            let message = Some(format!(
+                "timestamps up to {} are outside what the topic allows around {now_ms}",
+                header.max_timestamp
+            ));
+            return Err(Refused {
+                code: ErrorCode::InvalidTimestamp,
+                message,
+                records: Vec::new(),
+            });
+        }
+    }
+    if configs.cleans_by("compact") {
+        check_keys(header, bytes)?;
+    }
+    Ok(())
+}
+
+fn check_size(topic: &Topic, batch: &Bytes) -> Result<(), Refused> {
+    let (bytes, max) = (batch.len(), topic.configs().number("max.message.bytes"));
+    if i64::try_from(bytes).is_ok_and(|bytes| bytes <= max) {
+        return Ok(());
+    }
+    let why = format!("a batch of {bytes} bytes is over the topic's max.message.bytes of {max}");
+    Err(Refused { code: ErrorCode::MessageTooLarge, message: Some(why), records: Vec::new() })
+}
+
+/// A compacted topic is nothing without keys. Every record at fault is named, so that a producer can
+/// tell it from the ones that only shared its batch.
+fn check_keys(header: &BatchHeader, bytes: &Bytes) -> Result<(), Refused> {
+    let why = "a record of a compacted topic needs a key".to_owned();
+    let batch = Batch { header: *header, bytes: bytes.clone() };
+    let mut records = Vec::new();
+    for (batch_index, record) in (0..).zip(batch.records(EXPANDED_BYTES_MAX)?) {
+        if record?.key.is_none() {
+            let batch_index_error_message = Some(why.clone());
+            records.push(RecordError { batch_index, batch_index_error_message });
+        }
+    }
+    match records.is_empty() {
+        true => Ok(()),
+        false => Err(Refused { code: ErrorCode::InvalidRecord, message: Some(why), records }),
+    }
+}
+
+/// The batch in the codec that the topic asks for (`compression.type`).
+fn compressed(
+    topic: &Topic,
+    header: BatchHeader,
+    bytes: Bytes,
+) -> Result<(BatchHeader, Bytes), Refused> {
+    let configs = topic.configs();
+    let codec = match configs.get("compression.type") {
+        "producer" => return Ok((header, bytes)),
+        "uncompressed" => Codec::None,
+        name => name.parse().expect("checked when it was set"),
+    };
+    if header.attributes.codec()? == codec {
+        return Ok((header, bytes));
+    }
+    let level = match codec {
+        Codec::Gzip => i32::try_from(configs.number("compression.gzip.level")).ok(),
+        Codec::Zstd => i32::try_from(configs.number("compression.zstd.level")).ok(),
+        _ => None,
+    };
+    let bytes = records::recompress(&Batch { header, bytes }, codec, level, EXPANDED_BYTES_MAX)?;
+    let header = BatchHeader::read(&bytes)?;
+    check_size(topic, &bytes)?;
+    Ok((header, bytes))
+}
+
+/// The batch with the time of the append as that of its records.
+fn stamp(bytes: &[u8], now_ms: i64) -> Result<Bytes, Refused> {
+    let mut stamped = BytesMut::from(bytes);
+    records::stamp_append_time(&mut stamped, now_ms)?;
+    Ok(stamped.freeze())
+}
+
+impl PlacedProduce {
+    fn appendings(&mut self) -> impl Iterator<Item = &mut Appending> {
+        let partitions = self.topics.iter_mut().flat_map(|(_, partitions)| partitions);
+        partitions.filter_map(|partition| match &mut partition.outcome {
+            Ok(PlacedBatch { fate: Fate::New(appending), .. }) => Some(appending),
+            _ => None,
+        })
+    }
+
+    /// Has the batches made durable whether they are waited for or not.
+    pub(crate) fn start(&mut self) {
+        self.appendings().for_each(Appending::start);
+    }
+
+    /// Makes them durable on this thread, which may be made to flush for others. Blocks.
+    pub(crate) fn flush(&mut self) {
+        self.appendings().for_each(Appending::flush);
+    }
+
+    /// Waits until all batches are committed, or known not to be.
+    pub(crate) async fn reply(mut self) -> Result<Option<Reply>, SilentFailure> {
+        self.start();
+        let mut responses = Vec::with_capacity(self.topics.len());
+        let mut all_done = true;
+        let mut leaders = Leaders::of(&self.broker.cluster);
+        for (mut answer, partitions) in self.topics {
+            let mut partition_responses = Vec::with_capacity(partitions.len());
+            for partition in partitions {
+                // Also with acks=0: nobody waits for the answer, but a request that comes later on
+                // the same connection sees what this one stored.
+                let settled = match partition.outcome {
+                    Ok(placed) => placed.settle(self.acks != 0).await,
+                    Err(refused) => Err(refused),
+                };
+                let mut response = respond(partition.index, settled, partition.log_start_offset);
+                if let Some(id) = partition.stream_id {
+                    response.current_leader = leaders.name(id);
+                }
+                all_done &= response.error_code == ErrorCode::None;
+                partition_responses.push(response);
+            }
+            answer.partition_responses = partition_responses;
+            responses.push(answer);
+        }
+        match self.acks {
+            0 if all_done => Ok(None),
+            0 => Err(SilentFailure),
+            _ => {
+                let node_endpoints = leaders.endpoints();
+                Ok(Some(ProduceResponse { responses, node_endpoints, throttle_time_ms: 0 }.into()))
+            }
+        }
+    }
+}
+
+impl PlacedBatch {
+    /// First offset and time of the append, once the producer may be told. One whose batch is
+    /// committed is never told to send it again, which without idempotence would store it twice; nor
+    /// is it told that the batch is safe before it is as safe as its topic's profile promises.
+    async fn settle(self, is_awaited: bool) -> Result<(i64, i64), Refused> {
+        let is_published = match self.fate {
+            Fate::New(appending) => match appending.await {
+                Ok(_receipt) => true,
+                Err(late) if late.outcome() == Outcome::Committed => false,
+                Err(failed) => {
+                    let (code, message) =
+                        (error_codes::of_append(&failed), Some(failed.to_string()));
+                    return Err(Refused { code, message, records: Vec::new() });
+                }
+            },
+            Fate::Duplicate => false,
+        };
+        if is_awaited && !is_published {
+            let published = self.stream.published(self.range.end);
+            if !matches!(tokio::time::timeout(PUBLISHED_WAIT_MAX, published).await, Ok(true)) {
+                let message = Some("the batch is stored, and not yet in objects".to_owned());
+                let code = ErrorCode::NotEnoughReplicasAfterAppend;
+                return Err(Refused { code, message, records: Vec::new() });
+            }
+        }
+        Ok((self.range.start.0.cast_signed(), self.log_append_time_ms))
+    }
+}
+
+fn respond(
+    index: i32,
+    settled: Result<(i64, i64), Refused>,
+    log_start_offset: i64,
+) -> ProducePartitionResponse {
+    let response =
+        ProducePartitionResponse { index, log_start_offset, ..ProducePartitionResponse::default() };
+    match settled {
+        Ok((base_offset, log_append_time_ms)) => {
+            ProducePartitionResponse { base_offset, log_append_time_ms, ..response }
+        }
+        Err(refused) => ProducePartitionResponse {
+            error_code: refused.code,
+            base_offset: -1,
+            record_errors: refused.records,
+            error_message: refused.message,
+            ..response
+        },
+    }
+}

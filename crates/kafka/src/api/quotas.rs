@@ -1,0 +1,159 @@
+//! Quotas as Kafka's tools see and change them (KIP-546).
+
+use std::collections::BTreeMap;
+
+use thetis_access::{Change, Entity, Limit, Who};
+
+use crate::broker::Broker;
+use crate::error_codes;
+use crate::wire::{
+    AlterClientQuotasEntity, AlterClientQuotasEntry, AlterClientQuotasRequest,
+    AlterClientQuotasResponse, AlteredClientQuotas, ClientQuotasEntry, ClientQuotasValue,
+    DescribeClientQuotasComponent, DescribeClientQuotasRequest, DescribeClientQuotasResponse,
+    Double, ErrorCode,
+};
+
+const USER: &str = "user";
+const CLIENT_ID: &str = "client-id";
+
+/// Bytes of a name: it is part of a key in metadata.
+const NAME_BYTES_MAX: usize = 255;
+
+type Refusal = (ErrorCode, String);
+
+fn invalid(why: String) -> Refusal {
+    (ErrorCode::InvalidRequest, why)
+}
+
+fn parts(entity: &Entity) -> [(&'static str, &Option<Who>); 2] {
+    [(USER, &entity.user), (CLIENT_ID, &entity.client_id)]
+}
+
+pub(super) fn describe(
+    broker: &Broker,
+    request: &DescribeClientQuotasRequest,
+) -> DescribeClientQuotasResponse {
+    let mut asked = BTreeMap::new();
+    for component in &request.components {
+        let kind = component.entity_type.as_str();
+        let fault = if ![USER, CLIENT_ID].contains(&kind) {
+            Some(format!("{kind:?} has no quotas here; user and client-id may"))
+        } else if asked.insert(kind, component).is_some() {
+            Some(format!("{kind} is named twice"))
+        } else if !matches!((component.match_type, &component._match), (0, Some(_)) | (1 | 2, None))
+        {
+            Some(format!("{kind} is matched by a name (type 0), or without one (types 1 and 2)"))
+        } else {
+            None
+        };
+        if let Some(why) = fault {
+            let (error_code, error_message) = (ErrorCode::InvalidRequest, Some(why));
+            return DescribeClientQuotasResponse {
+                error_code,
+                error_message,
+                ..Default::default()
+            };
+        }
+    }
+    let is_meant = |entity: &&Entity| {
+        parts(entity).iter().all(|(kind, who)| match (asked.get(kind), who) {
+            (Some(component), Some(who)) => is_matched(component, who),
+            (Some(_), None) => false,
+            (None, who) => who.is_none() || !request.strict,
+        })
+    };
+    let state = broker.access.state();
+    let entries =
+        state.quotas.iter().filter(|(entity, _)| is_meant(entity)).map(|(entity, limits)| {
+            let values = limits.iter().map(|(limit, rate)| ClientQuotasValue {
+                key: limit.name().to_owned(),
+                value: Double::from(*rate),
+            });
+            ClientQuotasEntry { entity: named(entity), values: values.collect() }
+        });
+    DescribeClientQuotasResponse { entries: Some(entries.collect()), ..Default::default() }
+}
+
+fn is_matched(component: &DescribeClientQuotasComponent, who: &Who) -> bool {
+    match (component.match_type, who) {
+        (0, Who::Named(name)) => component._match.as_ref() == Some(name),
+        (1, Who::Default) | (2, _) => true,
+        _ => false,
+    }
+}
+
+fn named(entity: &Entity) -> Vec<AlterClientQuotasEntity> {
+    let named = parts(entity).into_iter().filter_map(|(kind, who)| {
+        let entity_name = match who.as_ref()? {
+            Who::Default => None,
+            Who::Named(name) => Some(name.clone()),
+        };
+        Some(AlterClientQuotasEntity { entity_type: kind.to_owned(), entity_name })
+    });
+    named.collect()
+}
+
+pub(super) fn alter(
+    broker: &Broker,
+    request: AlterClientQuotasRequest,
+) -> AlterClientQuotasResponse {
+    let entries = request.entries.into_iter().map(|entry| {
+        let changes = changes(&entry).and_then(|changes| match request.validate_only {
+            true => Ok(()),
+            false => broker
+                .access
+                .change(changes)
+                .map_err(|failed| (error_codes::of_kind(failed.kind()), failed.to_string())),
+        });
+        let (error_code, error_message) = changes.err().unzip();
+        let error_code = error_code.unwrap_or_default();
+        AlteredClientQuotas { error_code, error_message, entity: entry.entity }
+    });
+    AlterClientQuotasResponse { entries: entries.collect(), ..Default::default() }
+}
+
+fn changes(entry: &AlterClientQuotasEntry) -> Result<Vec<Change>, Refusal> {
+    let mut entity = Entity { user: None, client_id: None };
+    for part in &entry.entity {
+        let place = match part.entity_type.as_str() {
+            USER => &mut entity.user,
+            CLIENT_ID => &mut entity.client_id,
+            other => {
+                return Err(invalid(format!(
+                    "{other:?} has no quotas here; user and client-id may"
+                )));
+            }
+        };
+        let who = part.entity_name.clone().map_or(Who::Default, Who::Named);
+        if matches!(&who, Who::Named(name) if name.is_empty() || name.len() > NAME_BYTES_MAX) {
+            return Err(invalid(format!("a name has 1 to {NAME_BYTES_MAX} bytes")));
+        }
+        if place.replace(who).is_some() {
+            return Err(invalid(format!("{} is named twice", part.entity_type)));
+        }
+    }
+    if entry.entity.is_empty() {
+        return Err(invalid("a quota is for a user, a client-id or both".to_owned()));
+    }
+    // Tools remove all quotas that they know of.
+    let ops =
+        entry.ops.iter().filter(|op| !op.remove || Limit::ALL.iter().any(|it| it.name() == op.key));
+    let changes = ops.map(|op| {
+        let limit = Limit::ALL.into_iter().find(|limit| limit.name() == op.key);
+        let limit = limit.ok_or_else(|| {
+            invalid(format!(
+                "there is no quota {:?} here; producer_byte_rate and consumer_byte_rate are",
+                op.key
+            ))
+        })?;
+        let rate = op.value.get();
+        match op.remove {
+            true => Ok(Change::RemoveQuota(entity.clone(), limit)),
+            false if rate.is_finite() && rate > 0.0 => {
+                Ok(Change::SetQuota(entity.clone(), limit, rate))
+            }
+            false => Err(invalid(format!("{} must be above 0, not {rate}", op.key))),
+        }
+    });
+    changes.collect()
+}

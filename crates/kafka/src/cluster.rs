@@ -1,0 +1,64 @@
+//! The cluster as Kafka's clients see it: its id, its topics, its nodes, and the leader of each partition. A node that runs
+//! alone is a cluster of one. Reads the catalog and changes nothing in it.
+
+pub(crate) mod arrivals;
+mod id;
+pub(crate) mod nodes;
+
+use std::sync::Arc;
+
+use thetis_catalog::{Catalog, Topic, TopicId};
+use thetis_stream::Signal;
+
+use crate::wire::Uuid;
+
+pub(crate) use id::cluster_id;
+
+/// The cluster, seen from this node.
+pub(crate) struct Cluster {
+    pub(crate) catalog: Arc<Catalog>,
+    pub(crate) node_id: i32,
+    /// Where clients are told to connect to this node: host and port.
+    pub(crate) advertised: (String, u16),
+    /// The rack of this node, if it runs alone.
+    pub(crate) rack: Option<String>,
+    /// Raised when streams have come or gone, or are about to.
+    pub(crate) moved: Arc<Signal>,
+}
+
+impl Cluster {
+    /// The topic of this name, also if it is not known here yet.
+    pub(crate) fn topic(&self, name: &str) -> Option<Arc<Topic>> {
+        let known = self.catalog.get(name);
+        if known.is_some() {
+            return known;
+        }
+        let found = tokio::task::block_in_place(|| self.catalog.find(name));
+        found.unwrap_or_else(|error| {
+            tracing::warn!(topic = name, %error, "could not look for a topic");
+            None
+        })
+    }
+
+    /// The topic with this id.
+    pub(crate) fn topic_by_id(&self, id: Uuid) -> Option<Arc<Topic>> {
+        let id = TopicId::from_bytes(id.0);
+        let known = self.catalog.get_by_id(id);
+        known.or_else(|| tokio::task::block_in_place(|| self.catalog.find_by_id(id)))
+    }
+}
+
+/// The stream's epoch, as clients know it.
+pub(crate) fn leader_epoch(stream: &thetis_stream::Stream) -> i32 {
+    wire_epoch(stream.epoch())
+}
+
+/// An epoch as clients know it.
+pub(crate) fn wire_epoch(epoch: thetis_types::Epoch) -> i32 {
+    i32::try_from(epoch.0).unwrap_or(i32::MAX)
+}
+
+/// A topic's id as clients know it.
+pub(crate) fn wire_id(id: TopicId) -> Uuid {
+    Uuid(*id.0.as_bytes())
+}

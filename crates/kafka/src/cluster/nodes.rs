@@ -1,0 +1,195 @@
+//! The nodes there are and which of them serves a partition, as clients are told. What is told may be a moment old:
+//! a node that is asked for what it does not serve says so, and names the one that does.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use thetis_catalog::config::REPLICAS;
+use thetis_catalog::{Node, Partition, Topic, View};
+use thetis_types::StreamId;
+
+use super::{Cluster, leader_epoch};
+use crate::wire::{ErrorCode, LeaderIdAndEpoch, NodeEndpoint};
+
+/// The epoch of a leader that is not known.
+const NO_EPOCH: i32 = -1;
+
+/// Added to the epoch of a shard's owner to make the leader epoch of its partitions. Clients ignore a leader with a lower
+/// epoch than they know. They know those of the streams, too, from the time before the node was in a cluster and from
+/// records; a stream's epoch rises with each start, and does not get this far.
+const LEADER_EPOCHS: i32 = 1 << 24;
+
+/// The id of no node.
+pub(crate) const NOBODY: i32 = -1;
+
+/// A node as clients reach it.
+pub(crate) struct Address {
+    pub(crate) id: i32,
+    pub(crate) host: String,
+    pub(crate) port: i32,
+    pub(crate) rack: Option<String>,
+}
+
+/// Who serves a partition, and who has copies of it.
+pub(crate) struct Placement {
+    pub(crate) error_code: ErrorCode,
+    pub(crate) leader_id: i32,
+    pub(crate) leader_epoch: i32,
+    pub(crate) replicas: Vec<i32>,
+    /// Those of `replicas` that are not there.
+    pub(crate) offline: Vec<i32>,
+}
+
+impl Placement {
+    /// The copies whose nodes are there.
+    pub(crate) fn in_sync(&self) -> Vec<i32> {
+        self.replicas.iter().copied().filter(|id| !self.offline.contains(id)).collect()
+    }
+}
+
+/// The nodes as one request sees them.
+pub(crate) struct Nodes<'a> {
+    cluster: &'a Cluster,
+    view: Arc<View>,
+}
+
+impl Nodes<'_> {
+    pub(crate) fn of(cluster: &Cluster) -> Nodes<'_> {
+        Nodes { cluster, view: cluster.catalog.view() }
+    }
+
+    fn me(&self) -> i32 {
+        self.cluster.node_id
+    }
+
+    /// All that are there, by number. This one always is.
+    pub(crate) fn all(&self) -> Vec<Address> {
+        let mut all: Vec<Address> = self.view.nodes.values().map(address).collect();
+        if !all.iter().any(|node| node.id == self.me()) {
+            let (host, port) = self.cluster.advertised.clone();
+            let rack = self.cluster.rack.clone();
+            all.push(Address { id: self.me(), host, port: i32::from(port), rack });
+            all.sort_by_key(|node| node.id);
+        }
+        all
+    }
+
+    /// The node that clients ask to change topics: any could do it, and all name the same.
+    pub(crate) fn controller(&self) -> i32 {
+        let nodes = || self.view.nodes.values();
+        let first = nodes().find(|node| !node.is_draining).or_else(|| nodes().next());
+        first.map_or(self.me(), |node| wire_id(node.id))
+    }
+
+    /// The node that serves a partition, or is about to, if there is one at this moment.
+    pub(crate) fn leader(&self, partition: &Partition) -> Option<Address> {
+        if !self.cluster.catalog.is_clustered() {
+            return self.all().into_iter().find(|node| node.id == self.me());
+        }
+        self.view.leader(partition.id().shard()).0.map(address)
+    }
+
+    /// Where a partition is. A topic that was created with fewer copies than there are is shown with so many.
+    pub(crate) fn placement(&self, topic: &Topic, partition: &Partition) -> Placement {
+        let shard = partition.id().shard();
+        let (leader_id, leader_epoch) = match partition {
+            Partition::Here(stream) if !self.cluster.catalog.is_clustered() => {
+                (self.me(), leader_epoch(stream))
+            }
+            _ => {
+                let (leader, epoch) = self.view.leader(shard);
+                (leader.map_or(NOBODY, |node| wire_id(node.id)), epoch_of_owner(epoch))
+            }
+        };
+        let copies = self.view.shards.get(&shard).map(|shard| &shard.copies);
+        let mut replicas: Vec<i32> = copies.into_iter().flatten().copied().map(wire_id).collect();
+        if leader_id != NOBODY {
+            replicas.retain(|id| *id != leader_id);
+            replicas.insert(0, leader_id);
+        }
+        let shown = usize::try_from(topic.configs().number(REPLICAS)).ok();
+        replicas.truncate(shown.filter(|shown| *shown > 0).unwrap_or(replicas.len()));
+        let is_there = |id: i32| {
+            id == self.me() || u32::try_from(id).is_ok_and(|id| self.view.nodes.contains_key(&id))
+        };
+        Placement {
+            error_code: match leader_id {
+                NOBODY => ErrorCode::LeaderNotAvailable,
+                _ => ErrorCode::None,
+            },
+            leader_id,
+            leader_epoch,
+            offline: replicas.iter().copied().filter(|id| !is_there(*id)).collect(),
+            replicas,
+        }
+    }
+
+    /// Copies that a new partition gets.
+    pub(crate) fn copies(&self) -> i16 {
+        let copies = self.view.shards.values().map(|shard| shard.copies.len()).max();
+        i16::try_from(copies.unwrap_or(1).max(1)).unwrap_or(i16::MAX)
+    }
+
+    /// The ids of the nodes that are there or have copies.
+    pub(crate) fn known(&self) -> BTreeSet<i32> {
+        let with_copies = self.view.shards.values().flat_map(|shard| &shard.copies);
+        self.all().iter().map(|node| node.id).chain(with_copies.copied().map(wire_id)).collect()
+    }
+}
+
+/// The leaders that one answer names for partitions which other nodes serve, or are about to (KIP-951). Clients of
+/// partitions that are still here go over without an error.
+pub(crate) struct Leaders {
+    /// None where there is only one node.
+    view: Option<Arc<View>>,
+    me: i32,
+    endpoints: Vec<NodeEndpoint>,
+}
+
+impl Leaders {
+    pub(crate) fn of(cluster: &Cluster) -> Leaders {
+        let view = cluster.catalog.is_clustered().then(|| cluster.catalog.view());
+        Leaders { view, me: cluster.node_id, endpoints: Vec::new() }
+    }
+
+    /// The node to which a client should go with a partition; none if it is right here.
+    pub(crate) fn name(&mut self, stream: StreamId) -> LeaderIdAndEpoch {
+        let Some(view) = &self.view else { return LeaderIdAndEpoch::default() };
+        let (leader, epoch) = view.leader(stream.shard());
+        let Some(leader) = leader.map(address).filter(|leader| leader.id != self.me) else {
+            return LeaderIdAndEpoch::default();
+        };
+        let leader_id = leader.id;
+        if !self.endpoints.iter().any(|known| known.node_id == leader_id) {
+            let Address { id: node_id, host, port, rack } = leader;
+            self.endpoints.push(NodeEndpoint { node_id, host, port, rack });
+        }
+        LeaderIdAndEpoch { leader_id, leader_epoch: epoch_of_owner(epoch) }
+    }
+
+    /// Where those that were named can be reached.
+    pub(crate) fn endpoints(self) -> Vec<NodeEndpoint> {
+        self.endpoints
+    }
+}
+
+fn epoch_of_owner(epoch: u32) -> i32 {
+    i32::try_from(epoch).map_or(i32::MAX, |epoch| LEADER_EPOCHS.saturating_add(epoch))
+}
+
+/// The leader epoch by which a client is to be judged that says it knows `said`.
+///
+/// None in a cluster. Nodes of earlier releases tell none. Clients based on librdkafka then say the epoch of the record that
+/// they read last, and would be refused for ever once another node has taken the partition over.
+pub(crate) fn known_epoch(cluster: &Cluster, said: i32) -> i32 {
+    if cluster.catalog.is_clustered() { NO_EPOCH } else { said }
+}
+
+fn address(node: &Node) -> Address {
+    let (host, port) = node.kafka.clone();
+    Address { id: wire_id(node.id), host, port: i32::from(port), rack: node.rack.clone() }
+}
+
+fn wire_id(id: u32) -> i32 {
+    i32::try_from(id).unwrap_or(i32::MAX)
+}

@@ -1,0 +1,117 @@
+//! The settings of groups, parsed and cached: every heartbeat needs them, and metadata may be on another node.
+
+use std::collections::{BTreeMap, HashMap};
+use std::fmt::Debug;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use thetis_catalog::Environment;
+use thetis_catalog::config::ConfigKey;
+use thetis_meta::{MetaError, MetaStore};
+use thetis_types::clock::Clock;
+
+use super::GROUP;
+
+/// How long the settings of a group are used without being read again.
+const CACHE_AGE_MAX: Duration = Duration::from_secs(5);
+
+/// Groups whose settings are cached.
+const CACHED_MAX: usize = 10_000;
+
+/// What is set for a group, or the defaults.
+#[derive(Clone, Copy)]
+pub(crate) struct GroupConfig {
+    /// For a group of the consumer protocol.
+    pub(crate) consumer: MemberTimes,
+    /// For a share group, like all that follow.
+    pub(crate) share: MemberTimes,
+    pub(crate) record_lock: Duration,
+    pub(crate) deliveries_max: i16,
+    pub(crate) record_locks_max: u64,
+    pub(crate) is_read_committed: bool,
+    pub(crate) starts_at_earliest: bool,
+}
+
+/// How often members send heartbeats, and after which silence they are removed.
+#[derive(Clone, Copy)]
+pub(crate) struct MemberTimes {
+    pub(crate) heartbeat_interval_ms: i32,
+    pub(crate) session_timeout: Duration,
+}
+
+impl GroupConfig {
+    fn parse(set: &BTreeMap<String, String>) -> GroupConfig {
+        let times = |heartbeat, session| MemberTimes {
+            heartbeat_interval_ms: number(set, heartbeat),
+            session_timeout: Duration::from_millis(number(set, session)),
+        };
+        GroupConfig {
+            consumer: times("consumer.heartbeat.interval.ms", "consumer.session.timeout.ms"),
+            share: times("share.heartbeat.interval.ms", "share.session.timeout.ms"),
+            record_lock: Duration::from_millis(number(set, "share.record.lock.duration.ms")),
+            deliveries_max: number(set, "share.delivery.count.limit"),
+            record_locks_max: number(set, "share.partition.max.record.locks"),
+            is_read_committed: value(set, "share.isolation.level") == "read_committed",
+            starts_at_earliest: value(set, "share.auto.offset.reset") == "earliest",
+        }
+    }
+}
+
+fn value<'a>(set: &'a BTreeMap<String, String>, name: &str) -> &'a str {
+    let default = ConfigKey::among(GROUP.keys, name).map_or("", |key| key.default);
+    set.get(name).map_or(default, |value| value.trim())
+}
+
+fn number<T: FromStr<Err: Debug>>(set: &BTreeMap<String, String>, name: &str) -> T {
+    value(set, name).parse().expect("values are checked when they are set")
+}
+
+/// The cache.
+pub(crate) struct GroupConfigs {
+    meta: Arc<dyn MetaStore>,
+    clock: Arc<dyn Clock>,
+    /// By group, with the time at which they were read.
+    cached: Mutex<HashMap<String, (Duration, GroupConfig)>>,
+}
+
+impl GroupConfigs {
+    pub(crate) fn new(environment: &Environment) -> GroupConfigs {
+        let Environment { meta, clock, .. } = environment.clone();
+        GroupConfigs { meta, clock, cached: Mutex::default() }
+    }
+
+    /// The settings as they were within [`CACHE_AGE_MAX`]. May block.
+    pub(crate) fn get(&self, group: &str) -> GroupConfig {
+        let cached = self.cached.lock().get(group).copied();
+        match cached {
+            Some((read_at, config)) if self.clock.monotonic() < read_at + CACHE_AGE_MAX => config,
+            _ => self.read(group).unwrap_or_else(|error| {
+                tracing::warn!(group, %error, "the settings of a group could not be read");
+                let defaults = || GroupConfig::parse(&BTreeMap::new());
+                self.remember(group, cached.map_or_else(defaults, |(_, config)| config))
+            }),
+        }
+    }
+
+    /// The settings as they are now. Blocks.
+    pub(crate) fn read(&self, group: &str) -> Result<GroupConfig, MetaError> {
+        let set = GROUP.get(&*self.meta, group)?;
+        Ok(self.remember(group, GroupConfig::parse(&set)))
+    }
+
+    /// Has the next use read the settings again.
+    pub(crate) fn invalidate(&self, group: &str) {
+        self.cached.lock().remove(group);
+    }
+
+    fn remember(&self, group: &str, config: GroupConfig) -> GroupConfig {
+        let mut cached = self.cached.lock();
+        if cached.len() >= CACHED_MAX {
+            cached.clear();
+        }
+        cached.insert(group.to_owned(), (self.clock.monotonic(), config));
+        config
+    }
+}

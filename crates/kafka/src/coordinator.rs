@@ -1,0 +1,279 @@
+//! Runs coordinators, of groups and of transactions alike. A coordinator is a pure state machine ([`machine`]) whose state
+//! is a replay of one partition of an internal topic. This file owns which of them this node has; `running` performs the
+//! effects of one.
+//!
+//! In a cluster a coordinator is on the leader of its partition: it ends when the partition leaves, and the next leader
+//! loads it anew.
+
+pub mod machine;
+mod running;
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use thetis_catalog::config::PROFILE;
+use thetis_catalog::{Catalog, CatalogError, Configs, Defaults, Format, Topic, TopicSpec};
+use thetis_stream::Stream;
+use thetis_types::StreamId;
+use tokio::sync::OnceCell;
+use tokio::sync::mpsc::UnboundedSender;
+
+use self::machine::{Effect, Event, Now, Record};
+
+pub(crate) use running::{Running, Task};
+
+/// A state machine that is a replay of a partition of its topic. The topic is compacted, so the last value of each key alone
+/// must give the same state.
+pub(crate) trait Machine: Sized + Send + 'static {
+    /// The topic.
+    const TOPIC: &'static str;
+    /// What can be asked.
+    type Request: Clone + Send + 'static;
+    /// What answers it.
+    type Response: Send + 'static;
+    /// What it may want done besides.
+    type Task: Send + 'static;
+    /// The machine while its log is read.
+    type Loading;
+    /// What an operator may set.
+    type Settings: Send + Sync;
+
+    fn load(settings: &Self::Settings, catalog: &Arc<Catalog>) -> Self::Loading;
+    /// Takes the next record of the log; says why if it cannot be read, and goes on without it.
+    fn replay(loading: &mut Self::Loading, record: &Record) -> Result<(), String>;
+    fn start(loading: Self::Loading, now: Now) -> Self;
+    fn apply(
+        &mut self,
+        now: Now,
+        event: Event<Self::Request>,
+    ) -> Vec<Effect<Self::Response, Self::Task>>;
+    /// When the next [`Event::Tick`] is wanted, on the monotonic clock.
+    fn next_deadline(&self) -> Duration;
+}
+
+/// The machines of this node: those whose partitions it serves.
+pub(crate) struct Coordinators<M: Machine> {
+    catalog: Arc<Catalog>,
+    settings: M::Settings,
+    /// Partitions of the topic, when it is created.
+    partition_count: u32,
+    /// By partition of the topic.
+    slots: Mutex<HashMap<usize, Arc<Slot<M>>>>,
+    creating: Mutex<()>,
+    tasks: UnboundedSender<Task<M>>,
+}
+
+/// Where the machine of a partition is, once it is loaded.
+struct Slot<M: Machine> {
+    stream: Stream,
+    running: OnceCell<Arc<Running<M>>>,
+}
+
+/// Why a machine was not asked.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+pub(crate) enum Unasked {
+    /// It is on another node.
+    #[error("another node coordinates this; look for the coordinator again")]
+    Elsewhere,
+    /// Nobody answers for it now.
+    #[error("the coordinator is not available; retry")]
+    NotAvailable,
+}
+
+impl<M: Machine> Coordinators<M> {
+    /// Loads the partitions that are here. What the machines want done goes to `tasks`.
+    pub(crate) fn open(
+        catalog: &Arc<Catalog>,
+        settings: M::Settings,
+        partition_count: u32,
+        tasks: UnboundedSender<Task<M>>,
+    ) -> Result<Coordinators<M>, CatalogError> {
+        let coordinators = Coordinators {
+            catalog: catalog.clone(),
+            settings,
+            partition_count,
+            slots: Mutex::default(),
+            creating: Mutex::default(),
+            tasks,
+        };
+        // From now on it is known here.
+        catalog.find(M::TOPIC)?;
+        for (index, stream) in here::<M>(catalog) {
+            let running = OnceCell::new_with(Some(coordinators.load(&stream)?));
+            coordinators.slots.lock().insert(index, Arc::new(Slot { stream, running }));
+        }
+        Ok(coordinators)
+    }
+
+    /// The topic, made if it does not exist. Blocks.
+    pub(crate) fn topic(&self) -> Result<Arc<Topic>, CatalogError> {
+        let catalog = &self.catalog;
+        if let Some(topic) = catalog.get(M::TOPIC) {
+            return Ok(topic);
+        }
+        let _creating = self.creating.lock();
+        if let Some(topic) = catalog.find(M::TOPIC)? {
+            return Ok(topic);
+        }
+        let made = catalog.create(TopicSpec {
+            name: M::TOPIC.into(),
+            partitions: self.partition_count,
+            format: Format::Kafka,
+            configs: own_configs(catalog.defaults())?,
+        });
+        // Another node may have been faster.
+        made.or_else(|error| catalog.get(M::TOPIC).ok_or(error))
+    }
+
+    /// The stream of the machine that is responsible for `key`, if the topic exists.
+    pub(crate) fn stream_of(&self, key: &str) -> Option<StreamId> {
+        let topic = self.catalog.get(M::TOPIC)?;
+        Some(topic.partitions[partition_of(key, topic.partitions.len())].id())
+    }
+
+    /// Asks the machine that is responsible for `key`.
+    pub(crate) async fn ask(&self, key: &str, request: M::Request) -> Result<M::Response, Unasked> {
+        let topic = match self.catalog.get(M::TOPIC) {
+            Some(topic) => topic,
+            None => tokio::task::block_in_place(|| self.topic()).map_err(|error| {
+                tracing::warn!(topic = M::TOPIC, %error, "a topic of the server's own is not available");
+                Unasked::NotAvailable
+            })?,
+        };
+        let index = partition_of(key, topic.partitions.len());
+        let stream = topic.partitions[index].here().ok_or(Unasked::Elsewhere)?;
+        let running = self.running(index, stream).await?;
+        running.ask(request).await.await.map_err(|_dropped| Unasked::NotAvailable)
+    }
+
+    /// Asks the machine of one partition.
+    pub(crate) async fn ask_partition(
+        &self,
+        index: usize,
+        request: M::Request,
+    ) -> Result<M::Response, Unasked> {
+        let topic = self.catalog.get(M::TOPIC).ok_or(Unasked::NotAvailable)?;
+        let partition = topic.partitions.get(index).ok_or(Unasked::NotAvailable)?;
+        let running = self.running(index, partition.here().ok_or(Unasked::Elsewhere)?).await?;
+        running.ask(request).await.await.map_err(|_dropped| Unasked::NotAvailable)
+    }
+
+    /// Asks all machines of this node the same; none if there is no topic yet.
+    pub(crate) async fn ask_all(&self, request: &M::Request) -> Result<Vec<M::Response>, Unasked> {
+        let mut responses = Vec::new();
+        for (index, stream) in here::<M>(&self.catalog) {
+            let running = match self.running(index, &stream).await {
+                Err(Unasked::Elsewhere) => continue,
+                running => running?,
+            };
+            let answer = running.ask(request.clone()).await.await;
+            responses.push(answer.map_err(|_dropped| Unasked::NotAvailable)?);
+        }
+        Ok(responses)
+    }
+
+    /// The machine of a partition, which is loaded when it is asked first. Others who ask wait meanwhile.
+    async fn running(&self, index: usize, stream: &Stream) -> Result<Arc<Running<M>>, Unasked> {
+        let slot = self.slot(index, stream).ok_or(Unasked::Elsewhere)?;
+        let loaded = slot
+            .running
+            .get_or_try_init(|| async { tokio::task::block_in_place(|| self.load(stream)) });
+        let running = loaded.await.map_err(|error| {
+            tracing::warn!(topic = M::TOPIC, stream = %stream.id(), %error, "a partition cannot be loaded");
+            Unasked::NotAvailable
+        })?;
+        Ok(running.clone())
+    }
+
+    /// The slot of a partition; none if its stream has left meanwhile.
+    fn slot(&self, index: usize, stream: &Stream) -> Option<Arc<Slot<M>>> {
+        let mut slots = self.slots.lock();
+        if let Some(slot) = slots.get(&index).filter(|slot| slot.stream.is_same(stream)) {
+            return Some(slot.clone());
+        }
+        // Under the lock: `follow` comes after the change, and finds what is put here before it.
+        if !is_served(&self.catalog, stream) {
+            return None;
+        }
+        let slot = Arc::new(Slot { stream: stream.clone(), running: OnceCell::new() });
+        slots.insert(index, slot.clone());
+        Some(slot)
+    }
+
+    /// Other partitions are served here than before. Ends the machines of those that have left: who waits for them
+    /// looks for the new ones. Loads those that have come, so that their timers run.
+    pub(crate) async fn follow(&self) {
+        let has_left = |_: &usize, slot: &mut Arc<Slot<M>>| !is_served(&self.catalog, &slot.stream);
+        let left: Vec<_> = self.slots.lock().extract_if(has_left).collect();
+        for (_, slot) in left {
+            if let Some(running) = slot.running.get() {
+                running.end().await;
+            }
+        }
+        for (index, stream) in here::<M>(&self.catalog) {
+            // Who asks for one of its keys tries again.
+            let _ = self.running(index, &stream).await;
+        }
+    }
+
+    /// Shows all machines that are loaded. `show` must be quick: requests wait meanwhile.
+    pub(crate) fn each(&self, mut show: impl FnMut(&M)) {
+        let slots: Vec<Arc<Slot<M>>> = self.slots.lock().values().cloned().collect();
+        for running in slots.iter().filter_map(|slot| slot.running.get()) {
+            running.show(&mut show);
+        }
+    }
+
+    /// The machine of a partition. Blocks.
+    fn load(&self, stream: &Stream) -> Result<Arc<Running<M>>, CatalogError> {
+        let loading = M::load(&self.settings, &self.catalog);
+        let clock = self.catalog.environment().clock.clone();
+        Running::load(stream.clone(), loading, clock, self.tasks.clone())
+    }
+}
+
+/// The partitions of the topic that this node serves.
+fn here<M: Machine>(catalog: &Catalog) -> Vec<(usize, Stream)> {
+    let Some(topic) = catalog.get(M::TOPIC) else { return Vec::new() };
+    let partitions = topic.partitions.iter().enumerate();
+    partitions.filter_map(|(index, partition)| Some((index, partition.here()?.clone()))).collect()
+}
+
+/// Whether this node serves the very stream: one that has left and come back is another.
+fn is_served(catalog: &Catalog, stream: &Stream) -> bool {
+    catalog.stream(stream.id()).is_some_and(|served| served.is_same(stream))
+}
+
+/// What machines know is kept as the server's topics are, but for one profile: who commits an offset or joins a
+/// group does not wait until objects have a copy. If the node is lost before that, its consumers read again what they
+/// read last.
+fn own_configs(defaults: &Defaults) -> Result<BTreeMap<String, String>, CatalogError> {
+    let mut configs = BTreeMap::from([("cleanup.policy".into(), "compact".into())]);
+    let profile = Configs::parse(&configs, defaults)?.profile();
+    if profile.awaits_copy() {
+        configs.insert(PROFILE.into(), profile.without_wait().to_string());
+    }
+    Ok(configs)
+}
+
+/// The partition in which Apache Kafka keeps a group or a transactional id: the hash of a Java string, made positive.
+pub(crate) fn partition_of(key: &str, count: usize) -> usize {
+    let hash = key
+        .encode_utf16()
+        .fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)));
+    (hash & i32::MAX) as usize % count
+}
+
+#[cfg(test)]
+mod tests {
+    use super::partition_of;
+
+    #[test]
+    fn keys_are_where_apache_kafka_puts_them() {
+        // "test".hashCode() == 3556498 in Java.
+        assert_eq!(partition_of("test", 50), 3_556_498 % 50);
+        assert_eq!(partition_of("", 50), 0);
+    }
+}

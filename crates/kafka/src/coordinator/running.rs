@@ -1,0 +1,317 @@
+//! One coordinator at work: performs its effects on the partition, keeps its timers, and brings each answer to who
+//! asked. Decides nothing.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
+use thetis_catalog::{Catalog, CatalogError};
+use thetis_stream::{Append, AppendError, Appending, Patience, Read, Stream, StreamError};
+use thetis_types::clock::Clock;
+use thetis_types::{Entry, EntryFormat, Outcome};
+use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::{Notify, oneshot};
+
+use super::machine::{Effect, Event, Now, Record, ReplyTo, Token, Written};
+use super::{Machine, is_served};
+use crate::records::{Attributes, BatchBuilder, BatchError, Batches, Codec};
+
+/// Bytes of one read while a partition is loaded.
+const LOAD_READ_BYTES: usize = 4 << 20;
+
+/// Bytes the records of one batch may expand to.
+const LOAD_EXPANDED_BYTES_MAX: usize = 64 << 20;
+
+/// How long a request waits for a machine on its thread: longer than others need it who wait for no disk.
+const INNER_WAIT_MAX: Duration = Duration::from_millis(1);
+
+/// Longest sleep of a machine's timer.
+const SLEEP_MAX: Duration = Duration::from_secs(3_600);
+
+/// Coordinator epochs for each epoch of the log's stream, which rises whenever the stream is opened.
+const EPOCHS_PER_OPENING: i32 = 1 << 10;
+
+/// Work that a machine has asked for, and that machine.
+pub(crate) type Task<M> = (Weak<Running<M>>, <M as Machine>::Task);
+
+/// One partition of the topic and its machine.
+pub(crate) struct Running<M: Machine> {
+    stream: Stream,
+    clock: Arc<dyn Clock>,
+    tasks: UnboundedSender<Task<M>>,
+    /// Above 0, and lower than that of every later coordinator of the partition.
+    epoch: AtomicI32,
+    next_reply: AtomicU64,
+    inner: Mutex<Inner<M>>,
+    /// The machine's next deadline has come nearer.
+    deadline_moved: Arc<Notify>,
+}
+
+struct Inner<M: Machine> {
+    /// Gone when the log has failed under it, or has left this node: only a replay knows its state.
+    machine: Option<M>,
+    waiting: HashMap<ReplyTo, oneshot::Sender<M::Response>>,
+}
+
+impl<M: Machine> Running<M> {
+    /// Reads the partition, and starts its machine. Blocks.
+    pub(super) fn load(
+        stream: Stream,
+        mut loading: M::Loading,
+        clock: Arc<dyn Clock>,
+        tasks: UnboundedSender<Task<M>>,
+    ) -> Result<Arc<Running<M>>, CatalogError> {
+        replay::<M>(&stream, &mut loading)?;
+        let machine = Some(M::start(loading, now(&*clock, &stream)));
+        let inner = Inner { machine, waiting: HashMap::new() };
+        let opening = i32::try_from(stream.epoch().0).unwrap_or(i32::MAX);
+        let running = Arc::new(Running {
+            epoch: AtomicI32::new(opening.saturating_mul(EPOCHS_PER_OPENING).max(1)),
+            stream,
+            clock,
+            tasks,
+            next_reply: AtomicU64::new(0),
+            inner: Mutex::new(inner),
+            deadline_moved: Arc::new(Notify::new()),
+        });
+        tokio::spawn(keep_time(Arc::downgrade(&running), running.deadline_moved.clone()));
+        Ok(running)
+    }
+
+    /// The coordinator epoch; `None` once this node knows that it is no longer the coordinator.
+    pub(crate) fn epoch(&self, catalog: &Catalog) -> Option<i32> {
+        is_served(catalog, &self.stream).then(|| self.epoch.load(Ordering::SeqCst))
+    }
+
+    /// Moves on from an epoch under which a message may still be under way, unless this opening has no epoch left.
+    pub(crate) fn supersede(&self, epoch: i32) {
+        if epoch % EPOCHS_PER_OPENING < EPOCHS_PER_OPENING - 1 {
+            self.epoch.fetch_max(epoch + 1, Ordering::SeqCst);
+        }
+    }
+
+    /// Shows the machine, if it is there.
+    pub(super) fn show(&self, show: impl FnOnce(&M)) {
+        if let Some(machine) = &self.inner.lock().machine {
+            show(machine);
+        }
+    }
+
+    /// The partition has left this node.
+    pub(super) async fn end(&self) {
+        self.inner().await.end();
+    }
+
+    /// The state. Another task may hold it while it waits for the device, so the lock is tried again and again.
+    async fn inner(&self) -> MutexGuard<'_, Inner<M>> {
+        loop {
+            if let Some(inner) = self.inner.try_lock_for(INNER_WAIT_MAX) {
+                return inner;
+            }
+            tokio::time::sleep(INNER_WAIT_MAX).await;
+        }
+    }
+
+    /// The answer to come; an error when the machine is gone.
+    pub(crate) async fn ask(
+        self: &Arc<Self>,
+        request: M::Request,
+    ) -> oneshot::Receiver<M::Response> {
+        let (send, receive) = oneshot::channel();
+        let reply_to = ReplyTo(self.next_reply.fetch_add(1, Ordering::Relaxed));
+        let mut inner = self.inner().await;
+        if inner.machine.is_some() {
+            inner.waiting.insert(reply_to, send);
+            self.apply(&mut inner, Event::Request { reply_to, request });
+        }
+        receive
+    }
+
+    /// Tells the machine of an event and performs what it wants, in order.
+    fn apply(self: &Arc<Self>, inner: &mut Inner<M>, event: Event<M::Request>) {
+        let mut events = vec![event];
+        while let Some(event) = events.pop() {
+            let Some(machine) = &mut inner.machine else { return };
+            let before = machine.next_deadline();
+            let effects = machine.apply(now(&*self.clock, &self.stream), event);
+            if machine.next_deadline() < before {
+                self.deadline_moved.notify_one();
+            }
+            for effect in effects {
+                match effect {
+                    Effect::Reply { to, response } => {
+                        if let Some(waiting) = inner.waiting.remove(&to) {
+                            // Whoever asked may be gone.
+                            let _ = waiting.send(response);
+                        }
+                    }
+                    // Who would do it is gone when the node stops.
+                    Effect::Do(task) => drop(self.tasks.send((Arc::downgrade(self), task))),
+                    Effect::Persist { token, records } => match self.append(&records) {
+                        Ok(appending) => self.report(token, appending),
+                        Err(outcome) => match outcome {
+                            Outcome::NotCommitted => {
+                                events.push(Event::Persisted { token, written: Written::Not });
+                            }
+                            Outcome::MayHaveCommitted | Outcome::Committed => {
+                                return inner.give_up(&self.stream);
+                            }
+                        },
+                    },
+                }
+            }
+        }
+    }
+
+    fn append(&self, records: &[Record]) -> Result<Appending, Outcome> {
+        let entry = batch_of(records, self.clock.wall_ms()).map_err(|error| {
+            tracing::error!(topic = M::TOPIC, stream = %self.stream.id(), %error, "records make no batch");
+            Outcome::NotCommitted
+        })?;
+        let mut appending = self.place(&Append::of(entry)).map_err(|error| {
+            tracing::warn!(topic = M::TOPIC, stream = %self.stream.id(), %error, "records were not taken");
+            error.outcome()
+        })?;
+        appending.start();
+        Ok(appending)
+    }
+
+    /// Hands an entry to the stream, and waits for room where there is none: the records of a machine keep the
+    /// order of its events.
+    fn place(&self, append: &Append) -> Result<Appending, AppendError> {
+        let mut patience = Patience::default();
+        if let Some(appending) = self.stream.try_append(append, &mut patience)? {
+            return Ok(appending);
+        }
+        tokio::task::block_in_place(|| {
+            loop {
+                std::thread::sleep(patience.pause());
+                if let Some(appending) = self.stream.try_append(append, &mut patience)? {
+                    return Ok(appending);
+                }
+            }
+        })
+    }
+
+    /// Tells the machine what becomes of a batch.
+    fn report(self: &Arc<Self>, token: Token, appending: Appending) {
+        let running = self.clone();
+        tokio::spawn(async move {
+            let outcome =
+                appending.await.map_or_else(|error| error.outcome(), |_| Outcome::Committed);
+            let mut inner = running.inner().await;
+            let written = match outcome {
+                // Also when objects are late with their copy, should the topic have been made to wait.
+                Outcome::Committed => Written::Durable,
+                Outcome::NotCommitted => Written::Not,
+                Outcome::MayHaveCommitted => return inner.give_up(&running.stream),
+            };
+            running.apply(&mut inner, Event::Persisted { token, written });
+        });
+    }
+}
+
+impl<M: Machine> Inner<M> {
+    /// The log has failed and may or may not hold a batch: nobody may be answered from this state.
+    fn give_up(&mut self, stream: &Stream) {
+        tracing::error!(topic = M::TOPIC, stream = %stream.id(), "a coordinator stops: its log failed");
+        self.end();
+    }
+
+    /// Whoever waits is told that nobody answers.
+    fn end(&mut self) {
+        self.machine = None;
+        self.waiting.clear();
+    }
+}
+
+fn now(clock: &dyn Clock, stream: &Stream) -> Now {
+    let (wall_ms, believed_ms) = (clock.wall_ms(), stream.believed_ms());
+    Now { wall_ms, believed_ms, monotonic: clock.monotonic() }
+}
+
+/// Ticks when the machine wants it, until the machine is gone.
+async fn keep_time<M: Machine>(running: Weak<Running<M>>, moved: Arc<Notify>) {
+    loop {
+        let wait = {
+            let Some(running) = running.upgrade() else { return };
+            let mut inner = running.inner().await;
+            let Some(machine) = &inner.machine else { return };
+            let wait = machine.next_deadline().saturating_sub(running.clock.monotonic());
+            if wait.is_zero() {
+                running.apply(&mut inner, Event::Tick);
+            }
+            wait
+        };
+        if !wait.is_zero() {
+            tokio::select! {
+                () = tokio::time::sleep(wait.clamp(Duration::from_millis(1), SLEEP_MAX)) => {}
+                () = moved.notified() => {}
+            }
+        }
+    }
+}
+
+/// Reads a partition from its start. What is damaged for good is passed over: its keys
+/// are as they were before, all others are whole.
+fn replay<M: Machine>(stream: &Stream, loading: &mut M::Loading) -> Result<(), CatalogError> {
+    let mut at = stream.trim_offset();
+    loop {
+        let entries = match stream.read(at, LOAD_READ_BYTES) {
+            Ok(Read::Entries(entries)) => entries,
+            Ok(Read::End(_)) => return Ok(()),
+            Ok(Read::Trimmed(to)) => {
+                at = to;
+                continue;
+            }
+            Err(error) => {
+                at = error.behind().ok_or_else(|| StreamError::from(error.clone()))?;
+                tracing::warn!(topic = M::TOPIC, stream = %stream.id(), %error, "loaded without a lost record");
+                continue;
+            }
+        };
+        for entry in entries {
+            at = entry.range().end;
+            for record in records_of(entry.payload) {
+                let replayed = record
+                    .map_err(|error| error.to_string())
+                    .and_then(|record| M::replay(loading, &record));
+                if let Err(error) = replayed {
+                    tracing::warn!(topic = M::TOPIC, stream = %stream.id(), before = %at, error, "a record was passed over");
+                }
+            }
+        }
+    }
+}
+
+fn records_of(payload: Bytes) -> Vec<Result<Record, BatchError>> {
+    let mut found = Vec::new();
+    for batch in Batches::new(payload) {
+        match batch.and_then(|batch| batch.records(LOAD_EXPANDED_BYTES_MAX)) {
+            Ok(records) => found.extend(records.map(|record| {
+                record.map(|record| Record {
+                    key: record.key.unwrap_or_default(),
+                    value: record.value,
+                })
+            })),
+            Err(error) => found.push(Err(error)),
+        }
+    }
+    found
+}
+
+fn batch_of(records: &[Record], wall_ms: i64) -> Result<Entry, BatchError> {
+    let mut builder = BatchBuilder::new(Attributes::new(Codec::None));
+    for record in records {
+        builder.push(wall_ms, Some(&record.key), record.value.as_deref(), &[])?;
+    }
+    Ok(Entry {
+        record_count: u32::try_from(records.len()).expect("machines bound their batches"),
+        max_timestamp: wall_ms,
+        format: EntryFormat::KafkaBatch,
+        payload: builder.build()?,
+    })
+}

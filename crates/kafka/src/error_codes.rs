@@ -1,0 +1,93 @@
+//! The one table from the errors of Thetis to Kafka's error codes.
+
+use std::sync::Arc;
+
+use thetis_catalog::{CatalogError, Topic};
+use thetis_stream::{AppendError, ReadError, Stream, StreamError};
+use thetis_types::ErrorKind;
+
+use crate::records::BatchError;
+use crate::wire::ErrorCode;
+
+/// The stream of a partition, or what to tell a client that asks for it here.
+pub(crate) fn stream_of(topic: Option<&Arc<Topic>>, index: i32) -> Result<&Stream, ErrorCode> {
+    let partition = topic.and_then(|topic| topic.place(index));
+    partition
+        .ok_or(ErrorCode::UnknownTopicOrPartition)?
+        .here()
+        .ok_or(ErrorCode::NotLeaderOrFollower)
+}
+
+/// What a client is to be told about an error of this kind, where nothing more is known.
+pub(crate) fn of_kind(kind: ErrorKind) -> ErrorCode {
+    match kind {
+        ErrorKind::Invalid => ErrorCode::InvalidRequest,
+        ErrorKind::NotFound => ErrorCode::UnknownTopicOrPartition,
+        ErrorKind::Exists => ErrorCode::TopicAlreadyExists,
+        // Another owner, or a stream that is going away: ask where it is now.
+        ErrorKind::Conflict | ErrorKind::Fenced | ErrorKind::Sealed => {
+            ErrorCode::NotLeaderOrFollower
+        }
+        ErrorKind::Trimmed => ErrorCode::OffsetOutOfRange,
+        ErrorKind::Throttled => ErrorCode::ThrottlingQuotaExceeded,
+        // Retriable, and says that it is the storage.
+        ErrorKind::Unavailable => ErrorCode::KafkaStorageError,
+        ErrorKind::Corrupt => ErrorCode::KafkaStorageError,
+        ErrorKind::Internal => ErrorCode::UnknownServerError,
+    }
+}
+
+/// How a producer is told of a batch that is none.
+pub(crate) fn of_batch(fault: &BatchError) -> ErrorCode {
+    match fault {
+        BatchError::Truncated { .. }
+        | BatchError::Length(_)
+        | BatchError::Crc { .. }
+        | BatchError::Compression { .. }
+        | BatchError::Record { .. } => ErrorCode::CorruptMessage,
+        BatchError::Trailing(_)
+        | BatchError::Magic(_)
+        | BatchError::Count { .. }
+        | BatchError::Sequence(_)
+        | BatchError::Control => ErrorCode::InvalidRecord,
+        BatchError::Codec(_) => ErrorCode::UnsupportedCompressionType,
+        BatchError::TooLarge { .. } => ErrorCode::MessageTooLarge,
+    }
+}
+
+pub(crate) fn of_append(error: &AppendError) -> ErrorCode {
+    match error.kind() {
+        // Too much in flight, a copy or a device that is behind, a change of profile: it passes by
+        // itself. Of the codes that producers wait for, this is the one that they do not count against
+        // the times they try.
+        ErrorKind::Throttled => ErrorCode::NotLeaderOrFollower,
+        ErrorKind::Invalid => ErrorCode::MessageTooLarge,
+        kind => of_kind(kind),
+    }
+}
+
+pub(crate) fn of_read(error: &ReadError) -> ErrorCode {
+    of_kind(error.kind())
+}
+
+pub(crate) fn of_stream(error: &StreamError) -> ErrorCode {
+    match error {
+        StreamError::TrimPastEnd { .. } => ErrorCode::OffsetOutOfRange,
+        other => of_kind(other.kind()),
+    }
+}
+
+pub(crate) fn of_catalog(error: &CatalogError) -> ErrorCode {
+    match error {
+        CatalogError::Name { .. } | CatalogError::Internal { .. } => {
+            ErrorCode::InvalidTopicException
+        }
+        CatalogError::PartitionCount { .. } | CatalogError::PartitionsNotMore { .. } => {
+            ErrorCode::InvalidPartitions
+        }
+        CatalogError::UnknownConfig { .. } | CatalogError::ConfigValue { .. } => {
+            ErrorCode::InvalidConfig
+        }
+        other => of_kind(other.kind()),
+    }
+}

@@ -1,0 +1,337 @@
+//! The partitions of one fetch, or of a fetch session through all its fetches.
+//!
+//! Owns which of them are looked at for an answer: the *queue*, in which those wait that may have something to tell.
+//! All others have a listener that puts them there, so a fetch costs what has changed, however many partitions the
+//! session has. How a partition is read is the business of [`super`].
+
+use std::collections::{HashMap, VecDeque};
+use std::future::Future as _;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
+
+use thetis_catalog::{Topic, TopicId};
+use thetis_stream::{Lifecycle, Listener};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+
+use super::sessions::{Next, Told};
+use super::{Fetcher, PartitionAnswer, READ_COMMITTED, WantedPartition};
+use crate::cluster::nodes::known_epoch;
+use crate::error_codes::stream_of;
+use crate::partition::Partition as Kept;
+use crate::wire::{ErrorCode, FetchRequest, Uuid};
+
+/// Longest wait of one request, whatever it asks for.
+const WAIT_MAX: Duration = Duration::from_secs(300);
+
+/// What a request calls a topic.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) enum TopicKey {
+    /// To version 12.
+    Name(String),
+    /// From version 13 on.
+    Id(Uuid),
+}
+
+/// A topic and the number of a partition.
+type Key = (Arc<TopicKey>, i32);
+
+/// See the top of the file.
+#[derive(Default)]
+pub(super) struct Partitions {
+    /// Whether the reader waits for transactions to end.
+    is_committed: bool,
+    all: HashMap<Key, Partition>,
+    /// Those that are looked at for the next answer, in this order.
+    queue: VecDeque<Key>,
+    /// Made when something has to be waited for.
+    changes: Option<Changes>,
+}
+
+struct Partition {
+    wanted: WantedPartition,
+    told: Told,
+    is_queued: bool,
+    /// Bytes for the reader, when last looked at during this request.
+    waiting: usize,
+    /// Fires when the stream changes. A partition outside the queue always has one.
+    listener: Option<Listener>,
+}
+
+/// Partitions whose streams have changed: at most one message for each listener.
+struct Changes {
+    sender: UnboundedSender<Key>,
+    receiver: UnboundedReceiver<Key>,
+}
+
+/// What a stream wakes when it changes.
+struct Bell {
+    key: Key,
+    changes: UnboundedSender<Key>,
+}
+
+impl Wake for Bell {
+    fn wake(self: Arc<Self>) {
+        // Without a receiver there is no session any more.
+        let _ = self.changes.send(self.key.clone());
+    }
+}
+
+impl TopicKey {
+    pub(super) fn of(name: &str, id: Uuid, by_topic_id: bool) -> TopicKey {
+        match by_topic_id {
+            true => TopicKey::Id(id),
+            false => TopicKey::Name(name.to_owned()),
+        }
+    }
+
+    /// The topic, if this node has heard of it.
+    pub(super) fn topic(&self, fetcher: &Fetcher) -> Option<Arc<Topic>> {
+        match self {
+            TopicKey::Name(name) => fetcher.cluster.catalog.get(name),
+            TopicKey::Id(id) => fetcher.cluster.catalog.get_by_id(TopicId::from_bytes(id.0)),
+        }
+    }
+
+    fn partitions<'a>(
+        &self,
+        fetcher: &'a Fetcher,
+    ) -> impl Fn(i32) -> Result<Arc<Kept>, ErrorCode> + use<'a> {
+        let (topic, missing) = match self {
+            TopicKey::Name(name) => {
+                (fetcher.cluster.topic(name), ErrorCode::UnknownTopicOrPartition)
+            }
+            TopicKey::Id(id) => (fetcher.cluster.topic_by_id(*id), ErrorCode::UnknownTopicId),
+        };
+        move |partition| {
+            let topic = topic.as_ref().ok_or(missing)?;
+            let stream = stream_of(Some(topic), partition)?;
+            // It was deleted a moment ago, and will tell nothing more.
+            let is_there = stream.lifecycle() != Lifecycle::Deleting;
+            is_there.then(|| fetcher.partitions.of(stream)).ok_or(missing)
+        }
+    }
+}
+
+impl Partitions {
+    /// Takes up what a request says: partitions to read from a new place, and partitions to forget.
+    pub(super) fn ask(&mut self, fetcher: &Fetcher, request: &FetchRequest, by_topic_id: bool) {
+        self.is_committed = request.isolation_level == READ_COMMITTED;
+        let topic_key = |name: &String, id| Arc::new(TopicKey::of(name, id, by_topic_id));
+        for topic in &request.topics {
+            let key = topic_key(&topic.topic, topic.topic_id);
+            let find = key.partitions(fetcher);
+            for asked in &topic.partitions {
+                let key = (key.clone(), asked.partition);
+                let mut asked = asked.clone();
+                asked.current_leader_epoch =
+                    known_epoch(&fetcher.cluster, asked.current_leader_epoch);
+                let wanted = WantedPartition { found: find(asked.partition), asked };
+                if let Some(known) = self.all.get_mut(&key) {
+                    known.find(wanted.found);
+                    known.wanted.asked = wanted.asked;
+                } else {
+                    self.all.insert(key.clone(), Partition::new(wanted));
+                }
+                self.enqueue(key);
+            }
+        }
+        let mut is_any_gone = false;
+        for topic in &request.forgotten_topics_data {
+            let key = topic_key(&topic.topic, topic.topic_id);
+            for partition in &topic.partitions {
+                is_any_gone |= self.all.remove(&(key.clone(), *partition)).is_some();
+            }
+        }
+        if is_any_gone {
+            self.queue.retain(|key| self.all.contains_key(key));
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.all.len()
+    }
+
+    /// Waits until there is enough to answer with, or the client's time is up. Reads nothing.
+    pub(super) async fn wait(
+        &mut self,
+        fetcher: &Fetcher,
+        request: &FetchRequest,
+        bytes_max: usize,
+    ) {
+        let wait = u64::try_from(request.max_wait_ms).map_or(Duration::ZERO, Duration::from_millis);
+        let enough = usize::try_from(request.min_bytes).map_or(bytes_max, |min| min.min(bytes_max));
+        self.hear_changes(fetcher);
+        if wait.is_zero() || self.all.is_empty() || self.count(enough).is_none() {
+            return;
+        }
+        let deadline = tokio::time::sleep(wait.min(WAIT_MAX));
+        let moved = fetcher.cluster.moved.listen();
+        tokio::pin!(deadline, moved);
+        for place in 0..self.queue.len() {
+            let key = self.queue[place].clone();
+            self.listen(&key);
+        }
+        // After listening, so that nothing committed in between is slept over.
+        let Some(mut bytes) = self.count(enough) else { return };
+        loop {
+            let changes = self.changes.get_or_insert_with(Changes::new);
+            let key = tokio::select! {
+                () = &mut deadline => break,
+                // The answer may have to name another node.
+                () = &mut moved => break,
+                Some(key) = changes.receiver.recv() => key,
+            };
+            self.hear(fetcher, &key);
+            self.listen(&key);
+            let Some(partition) = self.all.get_mut(&key) else { continue };
+            let Some(waiting) = partition.wanted.waiting_bytes(enough, self.is_committed) else {
+                break;
+            };
+            bytes = bytes - std::mem::replace(&mut partition.waiting, waiting) + waiting;
+            if bytes >= enough {
+                break;
+            }
+        }
+        // What else has come goes into the same answer.
+        self.hear_changes(fetcher);
+    }
+
+    /// Those to look at for an answer.
+    pub(super) fn queued(&self) -> Vec<WantedPartition> {
+        self.queue.iter().map(|key| self.all[key].wanted.clone()).collect()
+    }
+
+    /// All answers to [`Partitions::queued`], for a request without a session.
+    pub(super) fn name(&mut self, answers: Vec<PartitionAnswer>) -> Vec<(Key, PartitionAnswer)> {
+        std::mem::take(&mut self.queue).into_iter().zip(answers).collect()
+    }
+
+    /// The answers to [`Partitions::queued`] that tell the client something, or all of them. Decides what is looked at
+    /// for the next one.
+    pub(super) fn settle(
+        &mut self,
+        answers: Vec<PartitionAnswer>,
+        is_full: bool,
+    ) -> Vec<(Key, PartitionAnswer)> {
+        let (mut told, mut last) = (Vec::new(), VecDeque::new());
+        for (key, answer) in self.name(answers) {
+            let partition = self.all.get_mut(&key).expect("what is forgotten leaves the queue");
+            let offset = partition.wanted.asked.fetch_offset;
+            let turn = partition.told.hear(offset, answer.as_ref().map_err(|code| *code));
+            let next = match turn.next {
+                Next::Rests if !self.rests(&key, &answer) => Next::Stays,
+                next => next,
+            };
+            match next {
+                Next::Stays => self.queue.push_back(key.clone()),
+                Next::Last => last.push_back(key.clone()),
+                Next::Rests => {}
+            }
+            if is_full || turn.is_news {
+                told.push((key, answer));
+            }
+        }
+        self.queue.append(&mut last);
+        told
+    }
+
+    /// Lets a partition rest until its stream changes; false if it has changed since it was read.
+    fn rests(&mut self, key: &Key, answer: &PartitionAnswer) -> bool {
+        self.listen(key);
+        let Some(Partition { wanted, is_queued, .. }) = self.all.get_mut(key) else { return true };
+        let (Ok(found), Ok(answer)) = (&wanted.found, answer) else { return false };
+        let stream = found.stream();
+        let is_unchanged = stream.committed_end().0.cast_signed() == answer.high_watermark
+            && stream.trim_offset().0.cast_signed() == answer.log_start_offset
+            && stream.lifecycle() != Lifecycle::Deleting;
+        *is_queued = !is_unchanged;
+        is_unchanged
+    }
+
+    /// Bytes for the reader, up to about `enough`; `None` when they are enough, or a partition has something else to
+    /// tell, which is not to wait.
+    fn count(&mut self, enough: usize) -> Option<usize> {
+        let mut bytes = 0;
+        for key in &self.queue {
+            let partition = self.all.get_mut(key)?;
+            partition.waiting = partition.wanted.waiting_bytes(enough, self.is_committed)?;
+            bytes += partition.waiting;
+            if bytes >= enough {
+                return None;
+            }
+        }
+        (bytes < enough).then_some(bytes)
+    }
+
+    fn enqueue(&mut self, key: Key) {
+        if let Some(partition) = self.all.get_mut(&key)
+            && !std::mem::replace(&mut partition.is_queued, true)
+        {
+            partition.waiting = 0;
+            self.queue.push_back(key);
+        }
+    }
+
+    /// Puts into the queue what has changed, and looks again for streams that were missing or are gone.
+    fn hear_changes(&mut self, fetcher: &Fetcher) {
+        while let Some(Ok(key)) = self.changes.as_mut().map(|it| it.receiver.try_recv()) {
+            self.hear(fetcher, &key);
+        }
+        for key in &self.queue {
+            let Some(partition) = self.all.get_mut(key) else { continue };
+            let found = partition.wanted.found.as_ref();
+            if found.map_or(true, |it| it.stream().lifecycle() == Lifecycle::Deleting) {
+                partition.find(key.0.partitions(fetcher)(key.1));
+            }
+        }
+    }
+
+    fn hear(&mut self, fetcher: &Fetcher, key: &Key) {
+        if let Some(partition) = self.all.get_mut(key) {
+            partition.listener = None;
+            partition.find(key.0.partitions(fetcher)(key.1));
+            self.enqueue(key.clone());
+        }
+    }
+
+    /// Has changes of the partition's stream from now on reported.
+    fn listen(&mut self, key: &Key) {
+        let Some(partition) = self.all.get_mut(key) else { return };
+        let (Ok(found), None) = (&partition.wanted.found, &partition.listener) else { return };
+        let changes = self.changes.get_or_insert_with(Changes::new).sender.clone();
+        let waker = Waker::from(Arc::new(Bell { key: key.clone(), changes }));
+        let mut listener = found.stream().listen();
+        match Pin::new(&mut listener).poll(&mut Context::from_waker(&waker)) {
+            Poll::Pending => partition.listener = Some(listener),
+            Poll::Ready(()) => waker.wake(),
+        }
+    }
+}
+
+impl Partition {
+    fn new(wanted: WantedPartition) -> Partition {
+        Partition { wanted, told: Told::NOTHING, is_queued: false, waiting: 0, listener: None }
+    }
+
+    /// Takes the stream that was found now, which is another one if the topic was deleted and created again, or the
+    /// partition was on another node.
+    fn find(&mut self, found: Result<Arc<Kept>, ErrorCode>) {
+        let is_same = match (&found, &self.wanted.found) {
+            (Ok(found), Ok(known)) => found.is_of(known.stream()),
+            (found, known) => found.is_err() && known.is_err(),
+        };
+        if !is_same {
+            (self.told, self.listener) = (Told::NOTHING, None);
+        }
+        self.wanted.found = found;
+    }
+}
+
+impl Changes {
+    fn new() -> Changes {
+        let (sender, receiver) = unbounded_channel();
+        Changes { sender, receiver }
+    }
+}

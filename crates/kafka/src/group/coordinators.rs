@@ -1,0 +1,146 @@
+//! The group coordinators of this node: one state machine for each partition of the offsets topic that it leads.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use thetis_catalog::{Catalog, CatalogError, Topic, TopicId};
+use tokio::sync::mpsc::unbounded_channel;
+
+use super::{
+    Code, Coordinator, Effect, Event, Loading, Now, Record, Request, Response, Settings, Topics,
+};
+use crate::coordinator::{Coordinators, Machine, Unasked};
+use crate::partition::End;
+use crate::wire::ErrorCode;
+
+/// The topic that holds group state.
+pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
+impl Machine for Coordinator {
+    const TOPIC: &'static str = OFFSETS_TOPIC;
+    type Request = Request;
+    type Response = Response;
+    type Task = Infallible;
+    type Loading = Loading;
+    type Settings = Settings;
+
+    fn load(settings: &Settings, catalog: &Arc<Catalog>) -> Loading {
+        let entropy = catalog.environment().entropy.clone();
+        Loading::new(settings.clone(), entropy, catalog.clone())
+    }
+
+    fn replay(loading: &mut Loading, record: &Record) -> Result<(), String> {
+        loading.replay(record).map_err(|error| error.to_string())
+    }
+
+    fn start(loading: Loading, now: Now) -> Coordinator {
+        loading.start(now)
+    }
+
+    fn apply(&mut self, now: Now, event: Event) -> Vec<Effect> {
+        self.apply(now, event)
+    }
+
+    fn next_deadline(&self) -> Duration {
+        self.next_deadline()
+    }
+}
+
+impl Topics for Catalog {
+    fn changes(&self) -> u64 {
+        Catalog::changes(self)
+    }
+
+    fn find(&self, name: &str) -> Option<(TopicId, i32)> {
+        let topic = self.get(name)?;
+        Some((topic.id, i32::try_from(topic.partition_count()).unwrap_or(i32::MAX)))
+    }
+}
+
+/// All groups of this node: those whose partitions of the offsets topic it serves.
+pub(crate) struct Groups {
+    catalog: Arc<Catalog>,
+    coordinators: Coordinators<Coordinator>,
+}
+
+impl Groups {
+    /// Loads the partitions of the offsets topic that are here.
+    pub(crate) fn open(
+        catalog: &Arc<Catalog>,
+        settings: Settings,
+        partition_count: u32,
+    ) -> Result<Groups, CatalogError> {
+        let (tasks, _) = unbounded_channel();
+        let coordinators = Coordinators::open(catalog, settings, partition_count, tasks)?;
+        Ok(Groups { catalog: catalog.clone(), coordinators })
+    }
+
+    /// The offsets topic, made if it does not exist. Blocks.
+    pub(crate) fn topic(&self) -> Result<Arc<Topic>, CatalogError> {
+        self.coordinators.topic()
+    }
+
+    /// Asks the coordinator of the request's group.
+    pub(crate) async fn ask(&self, request: Request) -> Result<Response, Unasked> {
+        let group = request.group_id().unwrap_or_default().to_owned();
+        self.coordinators.ask(&group, request).await
+    }
+
+    /// Tells the groups of a partition of the offsets topic that a transaction has ended.
+    pub(crate) async fn end_transaction(&self, index: i32, end: End) -> Result<(), ErrorCode> {
+        let index = usize::try_from(index).map_err(|_| ErrorCode::UnknownTopicOrPartition)?;
+        match self.coordinators.ask_partition(index, Request::EndTransaction(end)).await {
+            Ok(Response::EndTransaction(Code::None)) => Ok(()),
+            Ok(Response::EndTransaction(Code::InvalidProducerEpoch)) => {
+                Err(ErrorCode::InvalidProducerEpoch)
+            }
+            Ok(Response::EndTransaction(Code::TransactionCoordinatorFenced)) => {
+                Err(ErrorCode::TransactionCoordinatorFenced)
+            }
+            Ok(_) | Err(Unasked::NotAvailable) => Err(ErrorCode::CoordinatorNotAvailable),
+            Err(Unasked::Elsewhere) => Err(ErrorCode::NotLeaderOrFollower),
+        }
+    }
+
+    /// Asks all coordinators of this node the same; none if there is no offsets topic yet.
+    pub(crate) async fn ask_all(&self, request: &Request) -> Result<Vec<Response>, Unasked> {
+        self.coordinators.ask_all(request).await
+    }
+
+    /// Other partitions of the offsets topic are served here than before.
+    pub(crate) async fn follow(&self) {
+        self.coordinators.follow().await;
+        self.forget_deleted().await;
+    }
+
+    /// Removes what groups committed for topics that were deleted while nobody served the groups.
+    async fn forget_deleted(&self) {
+        let mut unknown = BTreeSet::new();
+        self.each_committed(|_, topic, _, _| {
+            if !unknown.contains(topic) && self.catalog.get(topic).is_none() {
+                unknown.insert(topic.to_owned());
+            }
+        });
+        for topic in unknown {
+            if let Ok(None) = tokio::task::block_in_place(|| self.catalog.find(&topic)) {
+                self.forget_topic(&topic).await;
+            }
+        }
+    }
+
+    /// Shows all committed offsets: group, topic, partition and offset. `show` must be quick: requests of the
+    /// group wait meanwhile.
+    pub(crate) fn each_committed(&self, mut show: impl FnMut(&str, &str, i32, i64)) {
+        self.coordinators.each(|coordinator| coordinator.each_committed(&mut show));
+    }
+
+    /// Removes what groups of this node committed for a topic that is gone.
+    pub(crate) async fn forget_topic(&self, topic: &str) {
+        let request = Request::ForgetTopic { topic: topic.to_owned() };
+        if self.ask_all(&request).await.is_err() {
+            tracing::warn!(topic, "offsets committed for a deleted topic could not be removed");
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! Offsets that are committed within a transaction of a producer, and count when that commits.
+//!
+//! They are records of their own kind in the log. The end of the transaction removes them and, when it is a commit, writes
+//! ordinary offsets instead, in one batch: so the log needs no other rule than that the last record of a key is valid.
+
+use std::collections::BTreeMap;
+
+use super::message::{FetchedOffset, InTransaction, Now, Record, ReplyTo, Response};
+use super::outbox::{OffsetName, Pending};
+use super::record::{self, OffsetValue};
+use super::settings::TOMBSTONES_PER_BATCH_MAX;
+use super::state::Group;
+use super::{Code, Coordinator};
+use crate::partition::fence::{Fence, has_epoch};
+use crate::partition::{End, Producer};
+
+/// How long a producer's fence is kept after it was written.
+const FENCE_KEPT_MS: i64 = 2 * FENCE_RENEWED_AFTER_MS;
+
+/// Age from which a fence is written again although its epoch is the same.
+const FENCE_RENEWED_AFTER_MS: i64 = 24 * 3_600 * 1_000;
+
+/// Offsets by topic and partition.
+pub(super) type PendingOffsets = BTreeMap<(String, i32), OffsetValue>;
+
+impl Group {
+    /// The records of all offsets in open transactions.
+    pub(super) fn pending_records(&self) -> impl Iterator<Item = Record> + '_ {
+        self.in_transactions.iter().flat_map(|(producer_id, offsets)| {
+            offsets.iter().map(|((topic, partition), value)| Record {
+                key: record::pending_key(*producer_id, &self.id, topic, *partition),
+                value: Some(record::offset_value(value)),
+            })
+        })
+    }
+
+    /// Takes offsets out of an answer that an open transaction may change.
+    pub(super) fn hide_unstable(&self, topics: &mut [(String, Vec<FetchedOffset>)]) {
+        for (topic, offsets) in topics {
+            for fetched in offsets {
+                let name = (topic.clone(), fetched.partition);
+                if self.in_transactions.values().any(|pending| pending.contains_key(&name)) {
+                    *fetched = FetchedOffset {
+                        code: Code::UnstableOffsetCommit,
+                        ..super::offsets::fetched(fetched.partition, None)
+                    };
+                }
+            }
+        }
+    }
+}
+
+impl Coordinator {
+    /// Notes what the log says of an offset in a transaction.
+    pub(super) fn set_pending(
+        &mut self,
+        producer_id: i64,
+        group_id: &str,
+        name: (String, i32),
+        value: Option<OffsetValue>,
+    ) {
+        let group = self.groups.entry(group_id.to_owned()).or_insert_with(|| Group::new(group_id));
+        let pending = group.in_transactions.entry(producer_id).or_default();
+        match value {
+            Some(value) => drop(pending.insert(name, value)),
+            None => drop(pending.remove(&name)),
+        }
+        let groups = self.in_transactions.entry(producer_id).or_default();
+        if pending.is_empty() {
+            group.in_transactions.remove(&producer_id);
+            groups.remove(group_id);
+        } else {
+            groups.insert(group_id.to_owned());
+        }
+        if groups.is_empty() {
+            self.in_transactions.remove(&producer_id);
+            self.open_epochs.remove(&producer_id);
+        }
+    }
+
+    /// Offsets committed in a transaction are in the log, or not.
+    pub(super) fn settle_pending(
+        &mut self,
+        now: Now,
+        group_id: &str,
+        InTransaction { producer_id, producer_epoch, .. }: InTransaction,
+        offsets: Vec<(OffsetName, OffsetValue)>,
+        durable: bool,
+    ) {
+        if durable {
+            self.open_epochs.insert(producer_id, producer_epoch);
+        }
+        for (OffsetName { topic, partition, .. }, value) in offsets {
+            if durable {
+                self.set_pending(producer_id, group_id, (topic.clone(), partition), Some(value));
+            }
+            self.with_group(now, group_id, |group, _| group.offsets.give_up(&topic, partition));
+        }
+    }
+
+    /// A transaction has ended. Its offsets stay as they are until the log says the same.
+    pub(super) fn end_transaction(&mut self, now: Now, to: ReplyTo, end: End) {
+        let End { producer: Producer { id: producer_id, .. }, commits, .. } = end;
+        if let Err(code) = self.check_end(end) {
+            return self.outbox.reply(to, Response::EndTransaction(code));
+        }
+        self.ends.add(producer_id);
+        if self.outbox.has_in_flight(producer_id) {
+            // Offsets in flight would outlive the marker and end with the next transaction, and a fence in flight may be
+            // higher than this one. The sender tries again.
+            return self.outbox.reply(to, Response::EndTransaction(Code::CoordinatorNotAvailable));
+        }
+        let (mut records, mut offsets) = (Vec::new(), Vec::new());
+        for group_id in self.in_transactions.get(&producer_id).into_iter().flatten() {
+            let Some(group) = self.groups.get_mut(group_id) else { continue };
+            let pending = group.in_transactions.get(&producer_id);
+            for ((topic, partition), value) in pending.into_iter().flatten() {
+                let (topic, partition) = (topic.clone(), *partition);
+                let key = record::pending_key(producer_id, group_id, &topic, partition);
+                records.push(record::tombstone(key));
+                if commits {
+                    let key = record::offset_key(group_id, &topic, partition);
+                    records.push(Record { key, value: Some(record::offset_value(value)) });
+                }
+                group.offsets.begin(&topic, partition);
+                let name = OffsetName { group_id: group_id.clone(), topic, partition };
+                offsets.push((name, value.clone()));
+            }
+        }
+        let fence = self.new_fence(now, end);
+        records.extend(fence.map(|fence| record::fence(producer_id, fence)));
+        if records.is_empty() {
+            self.outbox.reply(to, Response::EndTransaction(Code::None));
+            return;
+        }
+        let pending =
+            Pending::EndTransaction { reply_to: to, producer_id, commits, offsets, fence };
+        self.outbox.persist(records, pending);
+    }
+
+    /// Refuses the marker of an earlier transaction.
+    fn check_end(&self, end: End) -> Result<(), Code> {
+        if self.open_epochs.get(&end.producer.id).is_some_and(|open| end.precedes(*open)) {
+            return Err(Code::InvalidProducerEpoch);
+        }
+        if self.fences.refuses(end.producer.id, end.coordinator_epoch) {
+            return Err(Code::TransactionCoordinatorFenced);
+        }
+        Ok(())
+    }
+
+    /// The fence that a marker leaves, unless the log has it already.
+    fn new_fence(&self, now: Now, end: End) -> Option<Fence> {
+        let is_current = |fence: Fence| {
+            fence.coordinator_epoch == end.coordinator_epoch
+                && now.believed_ms.saturating_sub(fence.written_ms) < FENCE_RENEWED_AFTER_MS
+        };
+        let is_needed = has_epoch(end.coordinator_epoch)
+            && !self.fences.get(end.producer.id).is_some_and(is_current);
+        let coordinator_epoch = end.coordinator_epoch;
+        is_needed.then_some(Fence { coordinator_epoch, written_ms: now.believed_ms })
+    }
+
+    /// Removes the fences of producers that have ended no transaction for long.
+    pub(super) fn expire_fences(&mut self, now: Now) {
+        let before_ms = now.believed_ms.saturating_sub(FENCE_KEPT_MS);
+        let renewed = self.outbox.producers_with_new_fences();
+        let expired = self
+            .fences
+            .iter()
+            .filter(|(id, fence)| fence.written_ms < before_ms && !renewed.contains(id));
+        let expired: Vec<i64> = expired.map(|(id, _)| id).collect();
+        for producer_ids in expired.chunks(TOMBSTONES_PER_BATCH_MAX) {
+            let keys = producer_ids.iter().map(|id| record::fence_key(*id));
+            let pending = Pending::FencesExpired { producer_ids: producer_ids.to_vec() };
+            self.outbox.persist(keys.map(record::tombstone).collect(), pending);
+        }
+    }
+
+    /// The log says that a transaction with these offsets has ended, or does not.
+    pub(super) fn settle_end(
+        &mut self,
+        now: Now,
+        producer_id: i64,
+        commits: bool,
+        offsets: Vec<(OffsetName, OffsetValue)>,
+        durable: bool,
+    ) {
+        for (OffsetName { group_id, topic, partition }, value) in offsets {
+            if durable {
+                self.set_pending(producer_id, &group_id, (topic.clone(), partition), None);
+            }
+            self.with_group(now, &group_id, |group, _| match commits && durable {
+                true => group.offsets.settle(&topic, partition, Some(value)),
+                false => group.offsets.give_up(&topic, partition),
+            });
+        }
+    }
+}

@@ -1,0 +1,9 @@
+//! Tests of the group coordinator. `scene` is their fixture: a coordinator, its log and its clock.
+
+mod consumers;
+mod migrate;
+mod offsets;
+mod property;
+mod rebalance;
+mod record;
+mod scene;

@@ -1,0 +1,169 @@
+//! The transactions of a partition: writes their ends, and tells readers how far they may see.
+
+use std::sync::atomic::Ordering;
+
+use thetis_stream::{Append, Appending, Patience};
+use thetis_types::{Entry, EntryFormat, Offset, Outcome};
+
+use super::{Partition, Refused, STATE_WAIT_MAX, State, blocking};
+use crate::isolation::{Aborted, Marker};
+use crate::partition::fence::Fence;
+use crate::partition::producers::Refusal;
+use crate::records::end_marker;
+
+/// A producer id and its epoch. A later epoch fences earlier ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Producer {
+    /// Its id.
+    pub id: i64,
+    /// Its epoch.
+    pub epoch: i16,
+}
+
+/// The end of a transaction, as its coordinator wants it written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct End {
+    /// Whose transaction it is.
+    pub producer: Producer,
+    /// See [`crate::partition::fence`].
+    pub coordinator_epoch: i32,
+    /// Whether it was committed.
+    pub commits: bool,
+    /// The sender says that the producer epoch rose with this end (KIP-890).
+    pub is_epoch_bumped: bool,
+}
+
+impl End {
+    /// Whether a transaction that is open under this producer epoch began after the one that this ends.
+    pub(crate) fn precedes(&self, open_epoch: i16) -> bool {
+        match self.is_epoch_bumped && open_epoch < i16::MAX {
+            true => self.producer.epoch <= open_epoch,
+            false => self.producer.epoch < open_epoch,
+        }
+    }
+}
+
+/// A producer as operators see it.
+pub(crate) struct ActiveProducer {
+    pub(crate) producer: Producer,
+    pub(crate) last_sequence: i32,
+    pub(crate) last_append_ms: i64,
+    pub(crate) coordinator_epoch: i32,
+    pub(crate) transaction_from: Option<Offset>,
+}
+
+impl Partition {
+    /// Writes that a transaction has ended, and waits until that is committed. A repeated or late marker ends no later transaction.
+    pub(crate) async fn end_transaction(&self, end: End, now_ms: i64) -> Result<(), Refused> {
+        let mut patience = Patience::default();
+        let mut appending = loop {
+            if let Some(appending) = self.try_end(end, &mut patience, now_ms)? {
+                break appending;
+            }
+            tokio::time::sleep(patience.pause()).await;
+        };
+        appending.start();
+        // Objects may be late with their copy; the marker is committed then, too.
+        match appending.await {
+            Err(failed) if failed.outcome() != Outcome::Committed => Err(failed.into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Places the marker of a transaction; `None` if that has to be tried again after a pause.
+    ///
+    /// # Errors
+    /// Why it was not taken.
+    pub fn try_end(
+        &self,
+        end: End,
+        patience: &mut Patience,
+        now_ms: i64,
+    ) -> Result<Option<Appending>, Refused> {
+        let End { producer, coordinator_epoch, commits, .. } = end;
+        let producer_facts = (producer.id, producer.epoch);
+        let payload = end_marker(producer_facts, coordinator_epoch, commits, now_ms)?;
+        let format = EntryFormat::KafkaBatch;
+        let entry = Entry { record_count: 1, max_timestamp: now_ms, format, payload };
+        let append = Append::of(entry);
+        let Some(mut slot) = self.state.try_lock_for(STATE_WAIT_MAX) else {
+            patience.wait_longer();
+            return Ok(None);
+        };
+        let state = self.loaded(&mut slot, now_ms)?;
+        let is_stale = |known| match state.isolation.has_open(producer.id) {
+            true => end.precedes(known),
+            false => producer.epoch < known,
+        };
+        if state.producers.epoch(producer.id).is_some_and(is_stale) {
+            return Err(Refusal::InvalidProducerEpoch.into());
+        }
+        if state.fences.refuses(producer.id, coordinator_epoch) {
+            return Err(Refused::CoordinatorFenced);
+        }
+        let Some(appending) = self.stream.try_append(&append, patience)? else { return Ok(None) };
+        let offset = appending.range().start;
+        state.isolation.marked(Marker { offset, producer_id: producer.id, commits });
+        state.ends.add(producer.id);
+        state.fences.raise(producer.id, Fence { coordinator_epoch, written_ms: now_ms });
+        self.count(state, &append);
+        Ok(Some(appending))
+    }
+
+    /// The end of what readers of committed records may see: the committed end, or where the oldest open transaction begins.
+    /// Blocks while the state is loaded.
+    ///
+    /// # Errors
+    /// The state cannot be loaded.
+    pub fn stable_end(&self) -> Result<Offset, Refused> {
+        // The end first: see where `is_plain` is set.
+        let end = self.stream.committed_end();
+        if self.is_plain.load(Ordering::Acquire) {
+            return Ok(end);
+        }
+        self.look(|state| {
+            let end = self.stream.committed_end();
+            state.isolation.stable_end(end).max(self.stream.trim_offset())
+        })
+    }
+
+    /// Aborted transactions with records in `[from, until)`.
+    ///
+    /// # Errors
+    /// The state cannot be loaded.
+    pub fn aborted_in(&self, from: Offset, until: Offset) -> Result<Vec<Aborted>, Refused> {
+        if self.is_plain.load(Ordering::Acquire) {
+            return Ok(Vec::new());
+        }
+        self.look(|state| state.isolation.aborted_in(from, until))
+    }
+
+    /// Who writes here.
+    pub(crate) fn active_producers(&self) -> Result<Vec<ActiveProducer>, Refused> {
+        self.look(|state| {
+            let active =
+                state.producers.each().map(|(id, epoch, last_sequence, last_append_ms)| {
+                    ActiveProducer {
+                        producer: Producer { id, epoch },
+                        last_sequence,
+                        last_append_ms,
+                        coordinator_epoch: state
+                            .fences
+                            .get(id)
+                            .map_or(0, |it| it.coordinator_epoch),
+                        transaction_from: state.isolation.open_from(id),
+                    }
+                });
+            active.collect()
+        })
+    }
+
+    fn look<T>(&self, look: impl FnOnce(&State) -> T) -> Result<T, Refused> {
+        let look = |slot: &mut _| Ok(look(self.loaded(slot, self.stream.believed_ms())?));
+        match self.state.try_lock() {
+            Some(mut slot) => look(&mut slot),
+            // Perhaps it is loaded at this moment.
+            None => blocking(|| look(&mut self.state.lock())),
+        }
+    }
+}

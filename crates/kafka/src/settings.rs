@@ -1,0 +1,83 @@
+//! The settings of a broker, and their defaults.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use thetis_access::Access;
+use thetis_committed::Committed;
+use thetis_net::Clients;
+use thetis_net::tls::NodeTls;
+
+use crate::group;
+use crate::listener::Listener;
+use crate::transaction;
+
+/// What clients of this node see and what it keeps to.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The node's number; in a cluster, that of its [`thetis_catalog::Node`].
+    pub node_id: i32,
+    /// Where its data is.
+    pub directory: PathBuf,
+    /// Where clients are told to connect: host and port.
+    pub advertised: (String, u16),
+    /// Where the node stands, if it runs alone.
+    pub rack: Option<String>,
+    /// Partitions of a topic that does not say.
+    pub default_partitions: u32,
+    /// Whether asking for metadata of an unknown topic creates it.
+    pub auto_create_topics: bool,
+    /// Partitions of the topics of the server's own, those of offsets and of transactions, when they are created.
+    pub offsets_partitions: u32,
+    /// How long an idle producer is remembered.
+    pub producer_expiration: Duration,
+    /// How long a connection may be silent.
+    pub connection_idle_max: Duration,
+    /// Connections at a time.
+    pub connections_max: usize,
+    /// The clients of all listeners of the process.
+    pub clients: Clients,
+    /// The first listener, as tools are told.
+    pub listener: Listener,
+    /// Users and rules; those in metadata, and no others, where there is none.
+    pub access: Option<Arc<Access>>,
+    /// The node's filter of transactions, with which the broker registers; without one it makes its own.
+    pub committed: Option<Arc<Committed>>,
+    /// By what nodes of a cluster prove themselves to each other; without it they do not.
+    pub nodes: Option<NodeTls>,
+    /// Bytes of one request.
+    pub request_bytes_max: usize,
+    /// Bytes of records in one Fetch answer, whatever the client asks.
+    pub fetch_bytes_max: usize,
+    /// Settings of groups.
+    pub groups: group::Settings,
+    /// Settings of transactions.
+    pub transactions: transaction::Settings,
+}
+
+impl Default for Settings {
+    fn default() -> Settings {
+        Settings {
+            node_id: 1,
+            directory: PathBuf::new(),
+            advertised: ("127.0.0.1".into(), 9092),
+            rack: None,
+            default_partitions: 4,
+            auto_create_topics: true,
+            offsets_partitions: 50,
+            producer_expiration: Duration::from_secs(24 * 3_600),
+            connection_idle_max: Duration::from_secs(600),
+            connections_max: 10_000,
+            clients: Clients::default(),
+            nodes: None,
+            listener: Listener::default(),
+            access: None,
+            committed: None,
+            request_bytes_max: 100 << 20,
+            fetch_bytes_max: 55 << 20,
+            groups: group::Settings::default(),
+            transactions: transaction::Settings::default(),
+        }
+    }
+}

@@ -1,0 +1,422 @@
+//! ShareFetch and ShareAcknowledge: the sessions in which members of share groups acquire and acknowledge records. The rules
+//! for records are in [`deliveries`].
+//!
+//! A connection keeps its session alive, and sessions keep the queues of their partitions: what nobody reads takes no memory.
+
+pub(crate) mod deliveries;
+pub(crate) mod progress;
+mod queue;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::pin::Pin;
+use std::sync::{Arc, Weak};
+use std::task::Poll;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use thetis_access::{Caller, Operation, Resource};
+use thetis_catalog::TopicId;
+use thetis_committed::Committed;
+use thetis_net::Clients;
+use thetis_net::memory::{Held, Pace};
+use tokio::time::Instant;
+
+use self::progress::ProgressStore;
+use self::queue::{Budget, Member, Queue};
+use crate::cluster::nodes::Leaders;
+use crate::cluster::{Cluster, wire_id};
+use crate::configs::GroupConfigs;
+use crate::error_codes::stream_of;
+use crate::fetch::sessions::{FINAL_EPOCH, OPENING_EPOCH};
+use crate::wire::{
+    AcknowledgedPartition, AcknowledgedTopic, AcknowledgementBatch, ErrorCode,
+    ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse,
+    ShareFetchedPartition, ShareFetchedTopic,
+};
+
+/// How often a waiting fetch looks for locks that have ended.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+
+/// Longest wait of a fetch. The records of a client that is gone are given back only after it.
+const WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// The acquire mode in which `max_records` may cut a batch.
+const RECORD_LIMIT: i8 = 1;
+
+/// A partition.
+type Key = (TopicId, i32);
+
+type Answers = BTreeMap<Key, ShareFetchedPartition>;
+
+/// The share sessions of a node, by group and member, and the queues that they use.
+pub(crate) struct Shares {
+    cluster: Arc<Cluster>,
+    progress: ProgressStore,
+    configs: Arc<GroupConfigs>,
+    committed: Arc<Committed>,
+    clients: Clients,
+    /// Bytes of records in one response, whatever the client asks.
+    bytes_max: usize,
+    sessions: Mutex<HashMap<(String, String), Weak<Session>>>,
+    queues: Mutex<HashMap<(String, Key), Weak<Queue>>>,
+}
+
+impl Shares {
+    pub(crate) fn new(
+        cluster: Arc<Cluster>,
+        progress: ProgressStore,
+        configs: Arc<GroupConfigs>,
+        committed: Arc<Committed>,
+        clients: Clients,
+        bytes_max: usize,
+    ) -> Shares {
+        Shares {
+            cluster,
+            progress,
+            configs,
+            committed,
+            clients,
+            bytes_max,
+            sessions: Mutex::default(),
+            queues: Mutex::default(),
+        }
+    }
+}
+
+/// The connection that a request came on.
+pub(crate) struct Client<'a> {
+    /// What it may do; `None`: everything.
+    pub(crate) caller: Option<&'a Caller>,
+    pub(crate) pace: &'a Pace,
+    pub(crate) session: &'a Attached,
+}
+
+/// The session that a connection has used last.
+#[derive(Clone, Default)]
+pub(crate) struct Attached(Arc<Mutex<Option<Arc<Session>>>>);
+
+impl std::fmt::Debug for Attached {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Attached")
+    }
+}
+
+struct Session {
+    shares: Weak<Shares>,
+    group: String,
+    member: String,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The epoch of the next request; `None` when the session is closed.
+    epoch: Option<i32>,
+    fetched: BTreeSet<Key>,
+    /// Also of partitions that are not fetched any more: the member may still hold records there.
+    queues: BTreeMap<Key, Arc<Queue>>,
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        let (Some(shares), Ok(runtime)) =
+            (self.shares.upgrade(), tokio::runtime::Handle::try_current())
+        else {
+            return;
+        };
+        let (group, member) = (self.group.clone(), self.member.clone());
+        let queues = std::mem::take(&mut self.state.get_mut().queues);
+        runtime.spawn(async move {
+            release_all(&Member::of(&shares, &group, &member), queues).await;
+            shares.sessions.lock().retain(|_, it| it.strong_count() > 0);
+            shares.queues.lock().retain(|_, it| it.strong_count() > 0);
+        });
+    }
+}
+
+async fn release_all(member: &Member<'_>, queues: BTreeMap<Key, Arc<Queue>>) {
+    for queue in queues.into_values() {
+        queue.leave(member).await;
+    }
+}
+
+impl Session {
+    /// The session of a request, which is then at the next epoch.
+    fn of(
+        shares: &Arc<Shares>,
+        request: &ShareFetchRequest,
+        client: &Client<'_>,
+    ) -> Result<Arc<Session>, ErrorCode> {
+        let named = |id: &Option<String>| {
+            id.clone().filter(|id| !id.is_empty()).ok_or(ErrorCode::InvalidRequest)
+        };
+        let name = (named(&request.group_id)?, named(&request.member_id)?);
+        let epoch = request.share_session_epoch;
+        if epoch == OPENING_EPOCH && partitions(request).any(|(_, batches)| !batches.is_empty()) {
+            return Err(ErrorCode::InvalidRequest);
+        }
+        let mut sessions = shares.sessions.lock();
+        let session = match sessions.get(&name).and_then(Weak::upgrade) {
+            Some(session) => session,
+            None if epoch == OPENING_EPOCH => {
+                let (group, member) = name.clone();
+                let session = Arc::new(Session {
+                    shares: Arc::downgrade(shares),
+                    group,
+                    member,
+                    state: Mutex::default(),
+                });
+                sessions.insert(name, Arc::downgrade(&session));
+                session
+            }
+            None => return Err(ErrorCode::ShareSessionNotFound),
+        };
+        drop(sessions);
+        let mut state = session.state.lock();
+        match state.epoch {
+            _ if epoch == OPENING_EPOCH => state.fetched.clear(),
+            None => return Err(ErrorCode::ShareSessionNotFound),
+            Some(next) if [next, FINAL_EPOCH].contains(&epoch) => {}
+            Some(_) => return Err(ErrorCode::InvalidShareSessionEpoch),
+        }
+        state.epoch = (epoch != FINAL_EPOCH).then(|| epoch.checked_add(1).unwrap_or(1));
+        drop(state);
+        *client.session.0.lock() = Some(session.clone());
+        Ok(session)
+    }
+
+    /// The queue of a partition, if this node serves it and the client may read it.
+    fn queue(
+        &self,
+        shares: &Shares,
+        client: &Client<'_>,
+        key: Key,
+    ) -> Result<Arc<Queue>, ErrorCode> {
+        let topic = shares.cluster.topic_by_id(wire_id(key.0)).ok_or(ErrorCode::UnknownTopicId)?;
+        if client.caller.is_some_and(|it| !it.may(Operation::Read, Resource::Topic, &topic.name)) {
+            return Err(ErrorCode::TopicAuthorizationFailed);
+        }
+        let stream = stream_of(Some(&topic), key.1)?;
+        let mut state = self.state.lock();
+        if let Some(queue) = state.queues.get(&key).filter(|it| it.stream.is_same(stream)) {
+            return Ok(queue.clone());
+        }
+        let mut queues = shares.queues.lock();
+        let known = queues.entry((self.group.clone(), key)).or_default();
+        let queue = known.upgrade().filter(|it| it.stream.is_same(stream));
+        let queue = queue.unwrap_or_else(|| Arc::new(Queue::new(&topic.name, key.1, stream)));
+        *known = Arc::downgrade(&queue);
+        queue.doubt();
+        state.queues.insert(key, queue.clone());
+        Ok(queue)
+    }
+
+    /// Takes the acknowledgements of a request; that of the last epoch gives all other records back.
+    async fn acknowledge(
+        &self,
+        member: &Member<'_>,
+        client: &Client<'_>,
+        request: &ShareFetchRequest,
+    ) -> Answers {
+        let mut answers = Answers::new();
+        for (key, batches) in partitions(request) {
+            let answer = answers.entry(key).or_default();
+            if !batches.is_empty() {
+                let done = async {
+                    self.queue(member.shares, client, key)?.acknowledge(member, batches).await
+                };
+                answer.acknowledge_error_code = done.await.err().unwrap_or_default();
+            }
+        }
+        if request.share_session_epoch == FINAL_EPOCH {
+            let queues = std::mem::take(&mut *self.state.lock()).queues;
+            release_all(member, queues).await;
+        }
+        answers
+    }
+
+    /// The partitions to fetch after this request. Each is the first in turn.
+    fn fetched(&self, request: &ShareFetchRequest) -> Vec<Key> {
+        let fetched = &mut self.state.lock().fetched;
+        fetched.extend(partitions(request).map(|(key, _)| key));
+        for topic in &request.forgotten_topics_data {
+            for index in &topic.partitions {
+                fetched.remove(&(TopicId::from_bytes(topic.topic_id.0), *index));
+            }
+        }
+        let mut keys: Vec<Key> = fetched.iter().copied().collect();
+        keys.rotate_left(
+            request.share_session_epoch.unsigned_abs() as usize % fetched.len().max(1),
+        );
+        keys
+    }
+
+    /// Waits until there are records for the member or errors, and adds them to `answers`.
+    async fn acquire(
+        &self,
+        member: &Member<'_>,
+        client: &Client<'_>,
+        request: &ShareFetchRequest,
+        answers: &mut Answers,
+    ) -> Option<Held> {
+        let shares = member.shares;
+        let keys = self.fetched(request);
+        let records = usize::try_from(request.max_records)
+            .ok()
+            .filter(|it| *it > 0 && !request.is_renew_ack && !keys.is_empty())?;
+        let bytes = usize::try_from(request.max_bytes).unwrap_or(0).min(shares.bytes_max);
+        let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
+        let deadline = Instant::now() + wait.min(WAIT_MAX);
+        let memory = &shares.clients.memory;
+        loop {
+            let mut held = memory.some_answer(bytes, client.pace);
+            let mut budget = Budget {
+                records: if bytes == 0 { 0 } else { records },
+                bytes: bytes.min(held.bytes()),
+                taken_bytes: 0,
+                cuts_batches: request.share_acquire_mode == RECORD_LIMIT,
+            };
+            let (mut listeners, mut has_failed) = (Vec::new(), false);
+            for key in &keys {
+                let acquired = async {
+                    let queue = self.queue(shares, client, *key)?;
+                    // Before the look, so that nothing is slept over.
+                    listeners.extend([queue.stream.listen(), queue.changed.listen()]);
+                    queue.acquire(member, &mut budget).await
+                };
+                match acquired.await {
+                    Ok(None) => {}
+                    Ok(Some(acquired)) => {
+                        let answer = answers.entry(*key).or_default();
+                        (answer.records, answer.acquired_records) = acquired;
+                    }
+                    Err(code) => {
+                        (answers.entry(*key).or_default().error_code, has_failed) = (code, true)
+                    }
+                }
+            }
+            if budget.taken_bytes > 0 && budget.taken_bytes <= held.bytes() {
+                held.keep(budget.taken_bytes);
+                return Some(held);
+            }
+            drop(held);
+            if budget.taken_bytes > 0 {
+                // One batch that is larger than what was free.
+                return Some(memory.whole_answer(budget.taken_bytes).await);
+            }
+            if has_failed || Instant::now() >= deadline {
+                return None;
+            }
+            let any = std::future::poll_fn(|context| {
+                let is_any = listeners.iter_mut().any(|it| Pin::new(it).poll(context).is_ready());
+                if is_any { Poll::Ready(()) } else { Poll::Pending }
+            });
+            let _ = tokio::time::timeout_at(deadline.min(Instant::now() + LOOK_EVERY), any).await;
+        }
+    }
+}
+
+fn partitions(request: &ShareFetchRequest) -> std::vec::IntoIter<(Key, &[AcknowledgementBatch])> {
+    let all = request.topics.iter().flat_map(|topic| {
+        let id = TopicId::from_bytes(topic.topic_id.0);
+        topic
+            .partitions
+            .iter()
+            .map(move |it| ((id, it.partition_index), &it.acknowledgement_batches[..]))
+    });
+    all.collect::<Vec<_>>().into_iter()
+}
+
+/// The answer, and the memory that its records hold until they are sent.
+pub(crate) async fn fetch(
+    shares: &Arc<Shares>,
+    request: ShareFetchRequest,
+    client: &Client<'_>,
+) -> (ShareFetchResponse, Option<Held>) {
+    serve(shares, &request, client, request.share_session_epoch != FINAL_EPOCH).await
+}
+
+pub(crate) async fn acknowledge(
+    shares: &Arc<Shares>,
+    request: ShareAcknowledgeRequest,
+    client: &Client<'_>,
+) -> ShareAcknowledgeResponse {
+    let ShareAcknowledgeRequest { group_id, member_id, share_session_epoch, topics, .. } = request;
+    if share_session_epoch == OPENING_EPOCH
+        && group_id.is_some()
+        && member_id.as_ref().is_some_and(|id| !id.is_empty())
+    {
+        return ShareAcknowledgeResponse {
+            error_code: ErrorCode::InvalidShareSessionEpoch,
+            ..Default::default()
+        };
+    }
+    let request = ShareFetchRequest {
+        group_id,
+        member_id,
+        share_session_epoch,
+        topics,
+        ..Default::default()
+    };
+    let (answer, _) = serve(shares, &request, client, false).await;
+    let partition = |it: ShareFetchedPartition| AcknowledgedPartition {
+        partition_index: it.partition_index,
+        error_code: it.acknowledge_error_code,
+        error_message: None,
+        current_leader: it.current_leader,
+    };
+    let topics = answer.responses.into_iter().map(|topic| AcknowledgedTopic {
+        topic_id: topic.topic_id,
+        partitions: topic.partitions.into_iter().map(partition).collect(),
+    });
+    ShareAcknowledgeResponse {
+        error_code: answer.error_code,
+        acquisition_lock_timeout_ms: answer.acquisition_lock_timeout_ms,
+        responses: topics.collect(),
+        node_endpoints: answer.node_endpoints,
+        ..Default::default()
+    }
+}
+
+async fn serve(
+    shares: &Arc<Shares>,
+    request: &ShareFetchRequest,
+    client: &Client<'_>,
+    acquires: bool,
+) -> (ShareFetchResponse, Option<Held>) {
+    let session = match Session::of(shares, request, client) {
+        Ok(session) => session,
+        Err(error_code) => return (ShareFetchResponse { error_code, ..Default::default() }, None),
+    };
+    let member = Member::of(shares, &session.group, &session.member);
+    let mut answers = session.acknowledge(&member, client, request).await;
+    let memory =
+        if acquires { session.acquire(&member, client, request, &mut answers).await } else { None };
+    let mut leaders = Leaders::of(&shares.cluster);
+    let mut topics: BTreeMap<TopicId, Vec<_>> = BTreeMap::new();
+    for ((id, index), mut answer) in answers {
+        answer.partition_index = index;
+        match shares.cluster.catalog.get_by_id(id).and_then(|topic| Some(topic.place(index)?.id()))
+        {
+            Some(stream) => answer.current_leader = leaders.name(stream),
+            // A session is bounded by the partitions that exist.
+            None => {
+                let mut state = session.state.lock();
+                state.fetched.remove(&(id, index));
+                state.queues.remove(&(id, index));
+            }
+        }
+        topics.entry(id).or_default().push(answer);
+    }
+    let topics = topics
+        .into_iter()
+        .map(|(id, partitions)| ShareFetchedTopic { topic_id: wire_id(id), partitions });
+    let response = ShareFetchResponse {
+        acquisition_lock_timeout_ms: i32::try_from(member.config.record_lock.as_millis())
+            .unwrap_or(i32::MAX),
+        responses: topics.collect(),
+        node_endpoints: leaders.endpoints(),
+        ..Default::default()
+    };
+    (response, memory)
+}

@@ -1,0 +1,245 @@
+//! One partition as one share group reads it: reads the records that [`Deliveries`] gives out, and keeps its progress with the
+//! group's coordinator, which may be on another node. An acknowledgement is answered when that is durable.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use thetis_stream::{Read, Signal, Stream};
+use thetis_types::{EntryFormat, Offset, OffsetRange, StoredEntry};
+use tokio::task::block_in_place;
+
+use super::Shares;
+use super::deliveries::{Deliveries, Taker};
+use super::progress::{Stored, new_revision};
+use crate::configs::GroupConfig;
+use crate::fetch;
+use crate::records::BatchHeader;
+use crate::wire::{AcknowledgementBatch, AcquiredRecords, ErrorCode, Records};
+
+/// Bytes read from one partition for one answer.
+const READ_BYTES_MAX: usize = 1 << 20;
+
+/// What clients are told while progress cannot be loaded or stored. They try again after it, and not after the coordinator's
+/// own codes.
+const UNAVAILABLE: ErrorCode = ErrorCode::NotLeaderOrFollower;
+
+/// The member for which a request is served.
+pub(super) struct Member<'a> {
+    pub(super) shares: &'a Shares,
+    pub(super) config: GroupConfig,
+    group: &'a str,
+    id: Arc<str>,
+}
+
+impl<'a> Member<'a> {
+    pub(super) fn of(shares: &'a Shares, group: &'a str, id: &str) -> Member<'a> {
+        Member {
+            shares,
+            config: block_in_place(|| shares.configs.get(group)),
+            group,
+            id: id.into(),
+        }
+    }
+
+    fn now(&self) -> Taker {
+        Taker {
+            member: self.id.clone(),
+            now: self.shares.cluster.catalog.environment().clock.monotonic(),
+            lock: self.config.record_lock,
+            deliveries_max: self.config.deliveries_max,
+            ahead_max: self.config.record_locks_max,
+        }
+    }
+}
+
+/// What may still go into one answer.
+pub(super) struct Budget {
+    pub(super) records: usize,
+    pub(super) bytes: usize,
+    pub(super) taken_bytes: usize,
+    pub(super) cuts_batches: bool,
+}
+
+pub(super) struct Queue {
+    topic: String,
+    index: i32,
+    pub(super) stream: Stream,
+    /// Records may have become available.
+    pub(super) changed: Signal,
+    is_doubted: AtomicBool,
+    /// Held while progress is loaded or stored.
+    progress: tokio::sync::Mutex<Progress>,
+}
+
+#[derive(Default)]
+struct Progress {
+    deliveries: Deliveries,
+    /// That of the stored progress which this continues; 0 for none.
+    revision: i32,
+}
+
+impl Queue {
+    pub(super) fn new(topic: &str, index: i32, stream: &Stream) -> Queue {
+        Queue {
+            topic: topic.to_owned(),
+            index,
+            stream: stream.clone(),
+            changed: Signal::default(),
+            is_doubted: AtomicBool::new(true),
+            progress: Default::default(),
+        }
+    }
+
+    /// Has the next use compare with the stored progress. Before a new member came, the group may have been reset.
+    pub(super) fn doubt(&self) {
+        self.is_doubted.store(true, Ordering::Release);
+    }
+
+    pub(super) async fn acknowledge(
+        &self,
+        member: &Member<'_>,
+        batches: &[AcknowledgementBatch],
+    ) -> Result<(), ErrorCode> {
+        self.change(member, |deliveries, taker| deliveries.acknowledge(taker, batches)).await?
+    }
+
+    /// Takes back all records of a member.
+    pub(super) async fn leave(&self, member: &Member<'_>) {
+        let mut progress = self.progress.lock().await;
+        progress.deliveries.take_back(&member.now(), true);
+        // The records are available in any case; only the counts of their deliveries would be lost.
+        let _ = self.store(member, &mut progress).await;
+    }
+
+    /// Batches, and which of their records the member now holds.
+    pub(super) async fn acquire(
+        &self,
+        member: &Member<'_>,
+        budget: &mut Budget,
+    ) -> Result<Option<(Records, Vec<AcquiredRecords>)>, ErrorCode> {
+        if budget.records == 0 || budget.taken_bytes > 0 && budget.bytes == 0 {
+            return Ok(None);
+        }
+        let take = |deliveries: &mut Deliveries, taker: &Taker| {
+            let Some(from) = deliveries.next(taker, self.stream.committed_end()) else {
+                return Ok(None);
+            };
+            let entries = block_in_place(|| self.read(member, from, budget.bytes))?;
+            let (mut records, mut acquired) = (Records::default(), Vec::new());
+            for entry in entries {
+                let range = entry.range();
+                if budget.records == 0 || range.start >= deliveries.window_end(taker) {
+                    break;
+                }
+                if has_no_records(&entry) {
+                    deliveries.finish(range);
+                    continue;
+                }
+                let batch = fetch::batches(&self.stream, vec![entry])?;
+                let bytes = batch.len_bytes();
+                if budget.taken_bytes > 0 && bytes > budget.bytes {
+                    break;
+                }
+                let count_max = if budget.cuts_batches { budget.records } else { usize::MAX };
+                let count = deliveries.acquire(taker, range, count_max, &mut acquired);
+                if count > 0 {
+                    budget.records = budget.records.saturating_sub(count);
+                    budget.bytes = budget.bytes.saturating_sub(bytes);
+                    budget.taken_bytes += bytes;
+                    records.parts.extend(batch.parts);
+                }
+            }
+            Ok((!acquired.is_empty()).then_some((records, acquired)))
+        };
+        self.change(member, take).await?
+    }
+
+    fn read(
+        &self,
+        member: &Member<'_>,
+        from: Offset,
+        bytes_max: usize,
+    ) -> Result<Vec<StoredEntry>, ErrorCode> {
+        let read = self.stream.read(from, bytes_max.min(READ_BYTES_MAX));
+        let Read::Entries(mut entries) =
+            read.map_err(|failed| fetch::damaged(&self.stream, &failed))?
+        else {
+            return Ok(Vec::new());
+        };
+        // The setting may have changed while the fetch waited.
+        if member.shares.configs.get(member.group).is_read_committed {
+            member
+                .shares
+                .committed
+                .keep(&self.stream, &mut entries)
+                .map_err(|_unknown| ErrorCode::KafkaStorageError)?;
+        }
+        Ok(entries)
+    }
+
+    /// Lets `act` change the progress, and stores that.
+    async fn change<T>(
+        &self,
+        member: &Member<'_>,
+        act: impl FnOnce(&mut Deliveries, &Taker) -> T,
+    ) -> Result<T, ErrorCode> {
+        let mut progress = self.progress.lock().await;
+        if self.is_doubted.load(Ordering::Acquire) {
+            self.load(member, &mut progress).await.ok_or(UNAVAILABLE)?;
+            self.is_doubted.store(false, Ordering::Release);
+        }
+        let taker = member.now();
+        progress.deliveries.finish(OffsetRange::new(Offset(0), self.stream.trim_offset()));
+        progress.deliveries.take_back(&taker, false);
+        // First by itself: a failure must not leave records locked that nobody got.
+        self.store(member, &mut progress).await?;
+        let result = act(&mut progress.deliveries, &taker);
+        self.store(member, &mut progress).await?;
+        Ok(result)
+    }
+
+    /// Goes on from the stored progress if that is another than this continues.
+    async fn load(&self, member: &Member<'_>, progress: &mut Progress) -> Option<()> {
+        let shares = member.shares;
+        let stored = shares.progress.load(member.group, &self.topic, self.index).await?;
+        let revision = stored.revision.max(0);
+        let end = self.stream.committed_end();
+        let deliveries = match u64::try_from(stored.start) {
+            Ok(_) if revision == progress.revision && revision > 0 => return Some(()),
+            Ok(start) => Deliveries::decode(Offset(start), &stored.text).until(end),
+            Err(_) => {
+                let config = block_in_place(|| shares.configs.read(member.group)).ok()?;
+                Deliveries::new(if config.starts_at_earliest { Offset(0) } else { end })
+            }
+        };
+        *progress = Progress { deliveries, revision };
+        Some(())
+    }
+
+    async fn store(&self, member: &Member<'_>, progress: &mut Progress) -> Result<(), ErrorCode> {
+        if !progress.deliveries.is_changed {
+            return Ok(());
+        }
+        let shares = member.shares;
+        let (start, text) = progress.deliveries.encode();
+        let revision = new_revision(&shares.cluster.catalog);
+        let next = Stored { start: start.0.cast_signed(), revision, text };
+        let stored =
+            shares.progress.replace(member.group, &self.topic, self.index, progress.revision, next);
+        if stored.await.is_none() {
+            self.doubt();
+            return Err(UNAVAILABLE);
+        }
+        progress.revision = revision;
+        progress.deliveries.is_changed = false;
+        self.changed.raise();
+        Ok(())
+    }
+}
+
+/// Whether an entry ends a transaction, or stands for records that were aborted or compacted away.
+fn has_no_records(entry: &StoredEntry) -> bool {
+    entry.format == EntryFormat::KafkaBatch
+        && BatchHeader::read(&entry.payload)
+            .is_ok_and(|it| it.attributes.is_control() || it.record_count == 0)
+}

@@ -1,0 +1,10 @@
+//! Tests through the whole broker, on stores in memory. `storage` has the fixture of a single node, `cluster` that of two.
+
+mod apache;
+mod cluster;
+mod compaction;
+mod configs;
+pub(crate) mod fetch;
+mod shares;
+mod storage;
+mod transactions;

@@ -1,0 +1,63 @@
+//! The life of a group member, step by step: its ids are the server's, so that generated requests cannot know them.
+
+use bytes::Bytes;
+
+use super::Server;
+use super::response::Value;
+use crate::wire::*;
+
+/// The answers to a member that joins, works and leaves, in `version` of JoinGroup and what belongs to it.
+pub(super) fn live(server: &mut Server, version: i16) -> Vec<Value> {
+    let group_id = format!("members-{version}");
+    let mut answers = Vec::new();
+    let mut join = JoinGroupRequest {
+        group_id: group_id.clone(),
+        session_timeout_ms: 10_000,
+        rebalance_timeout_ms: 60_000,
+        protocol_type: "consumer".to_owned(),
+        protocols: vec![JoinGroupProtocol { name: "range".to_owned(), ..Default::default() }],
+        ..JoinGroupRequest::default()
+    };
+    let mut joined = server.ask(version, &join).expect("an answer");
+    answers.push(format!("{joined:#?}"));
+    if joined.error_code == ErrorCode::MemberIdRequired {
+        join.member_id = joined.member_id.clone();
+        joined = server.ask(version, &join).expect("an answer");
+        answers.push(format!("{joined:#?}"));
+    }
+    let JoinGroupResponse { member_id, generation_id, .. } = joined;
+    let sync = SyncGroupRequest {
+        group_id: group_id.clone(),
+        generation_id,
+        member_id: member_id.clone(),
+        protocol_type: Some("consumer".to_owned()),
+        protocol_name: Some("range".to_owned()),
+        assignments: vec![SyncGroupAssignment {
+            member_id: member_id.clone(),
+            assignment: Bytes::from_static(b"all"),
+        }],
+        ..SyncGroupRequest::default()
+    };
+    answers.push(format!("{:#?}", server.ask(version.min(5), &sync)));
+    let beat = HeartbeatRequest {
+        group_id: group_id.clone(),
+        generation_id,
+        member_id: member_id.clone(),
+        ..HeartbeatRequest::default()
+    };
+    answers.push(format!("{:#?}", server.ask(version.min(4), &beat)));
+    let described = DescribeGroupsRequest { groups: vec![group_id.clone()], ..Default::default() };
+    answers.push(format!("{:#?}", server.ask(version.min(5), &described)));
+    let leave = LeaveGroupRequest {
+        group_id,
+        member_id: member_id.clone(),
+        members: vec![LeavingMember { member_id: member_id.clone(), ..Default::default() }],
+    };
+    answers.push(format!("{:#?}", server.ask(version.min(5), &leave)));
+    answers.push(format!("{:#?}", server.ask(version.min(5), &described)));
+    let named = |answer: String| match member_id.is_empty() {
+        true => answer,
+        false => answer.replace(&member_id, "the member"),
+    };
+    answers.into_iter().map(|answer| Value::parse(&named(answer))).collect()
+}

@@ -1,0 +1,186 @@
+//! The transaction coordinators of this node: one state machine for each partition of their topic that it leads. Also asks
+//! those of other nodes whether a partition is in a transaction.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use thetis_catalog::{Catalog, CatalogError, Topic};
+use tokio::sync::mpsc::unbounded_channel;
+
+use super::{
+    Coordinator, Loading, MarkerWriter, Markers, Partitions, Producer, Request, Response, Settings,
+};
+use crate::coordinator::machine::{Effect, Event, Now, Record};
+use crate::coordinator::{Coordinators, Machine, Unasked};
+use crate::peers::Peers;
+use crate::wire::{AddPartitionsToTxnRequest, AddPartitionsToTxnTransaction, ErrorCode, TxnTopic};
+
+/// The topic that holds the state of transactions.
+pub(crate) const TRANSACTIONS_TOPIC: &str = "__transaction_state";
+
+/// Version in which nodes ask each other whether a partition is in a transaction.
+const VERIFY_VERSION: i16 = 5;
+
+impl Machine for Coordinator {
+    const TOPIC: &'static str = TRANSACTIONS_TOPIC;
+    type Request = Request;
+    type Response = Response;
+    type Task = Markers;
+    type Loading = Loading;
+    type Settings = Settings;
+
+    fn load(settings: &Settings, _catalog: &Arc<Catalog>) -> Loading {
+        Loading::new(settings.clone())
+    }
+
+    fn replay(loading: &mut Loading, record: &Record) -> Result<(), String> {
+        loading.replay(record).map_err(|error| error.to_string())
+    }
+
+    fn start(loading: Loading, now: Now) -> Coordinator {
+        loading.start(now)
+    }
+
+    fn apply(&mut self, now: Now, event: Event<Request>) -> Vec<Effect<Response, Markers>> {
+        self.apply(now, event)
+    }
+
+    fn next_deadline(&self) -> Duration {
+        self.next_deadline()
+    }
+}
+
+/// All transactions of this node: those whose partitions of the topic it serves.
+pub(crate) struct Transactions {
+    coordinators: Coordinators<Coordinator>,
+    peers: Arc<Peers>,
+}
+
+impl Transactions {
+    /// Loads the partitions of the topic that are here. Their markers are written by `writer`, as long as that exists.
+    pub(crate) fn open(
+        catalog: &Arc<Catalog>,
+        settings: Settings,
+        partition_count: u32,
+        peers: Arc<Peers>,
+        writer: &Arc<MarkerWriter>,
+    ) -> Result<Transactions, CatalogError> {
+        let (tasks, decided) = unbounded_channel();
+        let coordinators = Coordinators::open(catalog, settings, partition_count, tasks)?;
+        tokio::spawn(MarkerWriter::run(Arc::downgrade(writer), decided));
+        Ok(Transactions { coordinators, peers })
+    }
+
+    /// The topic, made if it does not exist. Blocks.
+    pub(crate) fn topic(&self) -> Result<Arc<Topic>, CatalogError> {
+        self.coordinators.topic()
+    }
+
+    /// Asks the coordinator of a transactional id.
+    pub(crate) async fn ask(&self, id: &str, request: Request) -> Result<Response, Unasked> {
+        self.coordinators.ask(id, request).await
+    }
+
+    /// Asks all coordinators of this node the same.
+    pub(crate) async fn ask_all(&self, request: &Request) -> Result<Vec<Response>, Unasked> {
+        self.coordinators.ask_all(request).await
+    }
+
+    /// Other partitions of the topic are served here than before.
+    pub(crate) async fn follow(&self) {
+        self.coordinators.follow().await;
+    }
+
+    /// Whether a partition is in the transaction of a producer that writes to it; the code for that producer if not.
+    pub(crate) async fn verify(
+        &self,
+        id: &str,
+        producer: Producer,
+        topic: &str,
+        partition: i32,
+    ) -> Result<(), ErrorCode> {
+        let named = AddPartitionsToTxnTransaction {
+            verify_only: true,
+            ..with_partition(id, producer, topic, partition)
+        };
+        let (id, topic) = (id.to_owned(), topic.to_owned());
+        self.ask_of(Request::Verify { id, producer, topic, partition }, named).await
+    }
+
+    /// Takes a partition into the transaction of a producer that writes to it.
+    pub(crate) async fn add(
+        &self,
+        id: &str,
+        producer: Producer,
+        topic: &str,
+        partition: i32,
+    ) -> Result<(), ErrorCode> {
+        let named = with_partition(id, producer, topic, partition);
+        let partitions = Partitions::from([(topic.to_owned(), BTreeSet::from([partition]))]);
+        let request = Request::Add { id: id.to_owned(), producer, partitions };
+        self.ask_of(request, named).await
+    }
+
+    /// Asks the coordinator of a transaction, on another node in the form of `named`; the code for the producer if it refuses.
+    async fn ask_of(
+        &self,
+        request: Request,
+        named: AddPartitionsToTxnTransaction,
+    ) -> Result<(), ErrorCode> {
+        let code = match self.ask(&named.transactional_id, request).await {
+            Ok(Response::Done(code)) => code,
+            Ok(_) => ErrorCode::UnknownServerError,
+            Err(Unasked::NotAvailable) => ErrorCode::CoordinatorNotAvailable,
+            Err(Unasked::Elsewhere) => self.ask_elsewhere(named).await,
+        };
+        match code {
+            ErrorCode::None => Ok(()),
+            // Producers do not know the newer code here.
+            ErrorCode::ProducerFenced => Err(ErrorCode::InvalidProducerEpoch),
+            // The one code for which they try again as long as they may.
+            ErrorCode::ConcurrentTransactions
+            | ErrorCode::CoordinatorNotAvailable
+            | ErrorCode::CoordinatorLoadInProgress
+            | ErrorCode::NotCoordinator => Err(ErrorCode::NotEnoughReplicas),
+            code => Err(code),
+        }
+    }
+
+    /// Asks a coordinator on another node about one partition.
+    async fn ask_elsewhere(&self, transaction: AddPartitionsToTxnTransaction) -> ErrorCode {
+        let id = transaction.transactional_id.clone();
+        let Some(stream) = self.coordinators.stream_of(&id) else {
+            return ErrorCode::CoordinatorNotAvailable;
+        };
+        let request = AddPartitionsToTxnRequest {
+            transactions: vec![transaction],
+            ..AddPartitionsToTxnRequest::default()
+        };
+        let answer = self.peers.ask(stream, VERIFY_VERSION, &request).await;
+        let answer = answer.inspect_err(|error| {
+            tracing::debug!(id, %error, "the coordinator of a transaction does not answer");
+        });
+        let results = answer.into_iter().flat_map(|answer| answer.results_by_transaction);
+        let mut partitions = results
+            .flat_map(|result| result.topic_results)
+            .flat_map(|topic| topic.results_by_partition);
+        partitions.next().map_or(ErrorCode::CoordinatorNotAvailable, |it| it.partition_error_code)
+    }
+}
+
+/// One partition of a producer's transaction.
+fn with_partition(
+    id: &str,
+    producer: Producer,
+    topic: &str,
+    partition: i32,
+) -> AddPartitionsToTxnTransaction {
+    AddPartitionsToTxnTransaction {
+        transactional_id: id.to_owned(),
+        producer_id: producer.id,
+        producer_epoch: producer.epoch,
+        verify_only: false,
+        topics: vec![TxnTopic { name: topic.to_owned(), partitions: vec![partition] }],
+    }
+}

@@ -1,0 +1,188 @@
+//! Writes the markers of decided transactions into their partitions, on this node and on others. Which markers a
+//! partition refuses is decided in [`crate::partition::fence`].
+
+use std::io;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use thetis_catalog::{Catalog, Partition};
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::task::{JoinSet, block_in_place};
+
+use super::{Coordinator, Markers, Request};
+use crate::coordinator::{Running, Task};
+use crate::group::{Groups, OFFSETS_TOPIC};
+use crate::partition::producers::Refusal;
+use crate::partition::{End, Refused, Registry};
+use crate::peers::Peers;
+use crate::wire::{ErrorCode, WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest};
+
+/// Version of WriteTxnMarkers between nodes.
+const MARKERS_VERSION: i16 = 1;
+
+/// First backoff before markers that failed are sent again.
+const BACKOFF_MIN: Duration = Duration::from_millis(10);
+
+/// Longest such backoff.
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
+
+/// Reaches everything that can be in a transaction.
+pub(crate) struct MarkerWriter {
+    pub(crate) catalog: Arc<Catalog>,
+    pub(crate) partitions: Arc<Registry>,
+    pub(crate) groups: Arc<Groups>,
+    pub(crate) peers: Arc<Peers>,
+}
+
+impl MarkerWriter {
+    /// Completes the transactions that coordinators have decided, side by side.
+    pub(super) async fn run(
+        writer: Weak<MarkerWriter>,
+        mut decided: UnboundedReceiver<Task<Coordinator>>,
+    ) {
+        while let Some((coordinator, markers)) = decided.recv().await {
+            tokio::spawn(complete(writer.clone(), coordinator, markers));
+        }
+    }
+
+    /// Writes one marker, wherever its partition is.
+    async fn write(&self, topic: &str, index: i32, end: End) -> Result<(), ErrorCode> {
+        match self.write_local(topic, index, end).await {
+            Err(ErrorCode::NotLeaderOrFollower) => self.write_remote(topic, index, end).await,
+            written => written,
+        }
+    }
+
+    /// Has another node write into one of its partitions that a transaction has ended. After `RequestTimedOut` the
+    /// marker may still arrive.
+    async fn write_remote(&self, topic: &str, index: i32, end: End) -> Result<(), ErrorCode> {
+        let found = self.catalog.get(topic);
+        let partition = found.as_ref().and_then(|topic| topic.place(index));
+        let stream = partition.ok_or(ErrorCode::UnknownTopicOrPartition)?.id();
+        let marker = WritableTxnMarker {
+            producer_id: end.producer.id,
+            producer_epoch: end.producer.epoch,
+            transaction_result: end.commits,
+            topics: vec![WritableTxnMarkerTopic {
+                name: topic.to_owned(),
+                partition_indexes: vec![index],
+            }],
+            coordinator_epoch: end.coordinator_epoch,
+            ..WritableTxnMarker::default()
+        };
+        let request = WriteTxnMarkersRequest { markers: vec![marker] };
+        let answer = self.peers.ask(stream, MARKERS_VERSION, &request).await;
+        let answer = answer.map_err(|error| {
+            tracing::debug!(topic, partition = index, %error, "its node does not answer");
+            match error.kind() {
+                io::ErrorKind::AddrNotAvailable | io::ErrorKind::ConnectionRefused => {
+                    ErrorCode::NotLeaderOrFollower
+                }
+                _ => ErrorCode::RequestTimedOut,
+            }
+        })?;
+        let topics = answer.markers.into_iter().flat_map(|marker| marker.topics);
+        let code = topics.flat_map(|topic| topic.partitions).next().map(|it| it.error_code);
+        match code.unwrap_or(ErrorCode::UnknownServerError) {
+            ErrorCode::None => Ok(()),
+            code => Err(code),
+        }
+    }
+
+    /// Writes into one partition of this node that a transaction has ended.
+    pub(crate) async fn write_local(
+        &self,
+        topic: &str,
+        index: i32,
+        end: End,
+    ) -> Result<(), ErrorCode> {
+        let found = block_in_place(|| self.catalog.find(topic));
+        let found = found.map_err(|_unavailable| ErrorCode::CoordinatorNotAvailable)?;
+        let partition = found.as_ref().and_then(|topic| topic.place(index));
+        let stream = match partition.ok_or(ErrorCode::UnknownTopicOrPartition)? {
+            Partition::Here(stream) => stream,
+            Partition::Elsewhere(_) => return Err(ErrorCode::NotLeaderOrFollower),
+        };
+        if topic == OFFSETS_TOPIC {
+            return self.groups.end_transaction(index, end).await;
+        }
+        let now_ms = self.catalog.environment().clock.wall_ms();
+        self.partitions.of(stream).end_transaction(end, now_ms).await.map_err(|refused| match refused {
+        Refused::Sequence(Refusal::InvalidProducerEpoch) => ErrorCode::InvalidProducerEpoch,
+        Refused::CoordinatorFenced => ErrorCode::TransactionCoordinatorFenced,
+        refused => {
+            tracing::warn!(topic, partition = index, error = %refused, "the end of a transaction was not written");
+            ErrorCode::KafkaStorageError
+        }
+    })
+    }
+}
+
+/// Brings the end of a transaction to all of its partitions, however often that takes, and tells its coordinator. Stops
+/// when that coordinator is deposed: its successor finds the decision in the log and writes all markers again.
+async fn complete(
+    writer: Weak<MarkerWriter>,
+    coordinator: Weak<Running<Coordinator>>,
+    markers: Markers,
+) {
+    let Markers { id, producer, commits, partitions } = markers;
+    let named = partitions.into_iter();
+    let mut left: Vec<(String, i32)> =
+        named.flat_map(|(topic, of)| of.into_iter().map(move |it| (topic.clone(), it))).collect();
+    let mut backoff = BACKOFF_MIN;
+    loop {
+        let Some(writer) = writer.upgrade() else { return };
+        let Some(coordinator) = coordinator.upgrade() else { return };
+        let Some(coordinator_epoch) = coordinator.epoch(&writer.catalog) else { return };
+        // The log does not say whether the producer epoch rose; the coordinator epoch is enough.
+        let end = End { producer, coordinator_epoch, commits, is_epoch_bumped: false };
+        let mut tries = JoinSet::new();
+        for (topic, partition) in left.drain(..) {
+            let writer = writer.clone();
+            tries.spawn(async move {
+                let written = writer.write(&topic, partition, end).await;
+                (topic, partition, written)
+            });
+        }
+        while let Some(tried) = tries.join_next().await {
+            // The runtime stops. The transaction must not count as complete.
+            let Ok((topic, partition, written)) = tried else { return };
+            match written {
+                // Gone, or a later life of the producer has gone on there.
+                Ok(())
+                | Err(ErrorCode::UnknownTopicOrPartition | ErrorCode::InvalidProducerEpoch) => {}
+                Err(ErrorCode::TransactionCoordinatorFenced) => {
+                    tracing::warn!(
+                        topic,
+                        partition,
+                        id,
+                        coordinator_epoch,
+                        "a later coordinator has taken over; this one writes no more markers of the transaction"
+                    );
+                    return;
+                }
+                Err(code) => {
+                    if code == ErrorCode::RequestTimedOut {
+                        coordinator.supersede(coordinator_epoch);
+                    }
+                    tracing::debug!(
+                        topic,
+                        partition,
+                        id,
+                        code = code.name(),
+                        "a partition does not know yet that a transaction has ended"
+                    );
+                    left.push((topic, partition));
+                }
+            }
+        }
+        if left.is_empty() {
+            // Not the present coordinator of the id, which may be writing the markers of a later transaction.
+            drop(coordinator.ask(Request::Marked { id }).await);
+            return;
+        }
+        drop((writer, coordinator));
+        tokio::time::sleep(backoff).await;
+        backoff = BACKOFF_MAX.min(2 * backoff);
+    }
+}

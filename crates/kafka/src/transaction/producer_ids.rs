@@ -1,0 +1,73 @@
+//! Hands out producer ids. A node reserves them in blocks, in metadata.
+
+use std::ops::Range;
+
+use parking_lot::Mutex;
+use thetis_catalog::Environment;
+use thetis_meta::record::RecordKind;
+use thetis_meta::{Condition, Key, MetaError, Refusal, Write};
+
+/// The envelope of the smallest producer id never given to a producer.
+const NEXT_PRODUCER: RecordKind = RecordKind { kind: 0x0401, schema: 1 };
+
+/// Producer ids reserved with one metadata write.
+const PRODUCER_IDS_PER_BLOCK: i64 = 1_000;
+
+/// The producer ids of this node.
+pub(crate) struct ProducerIds {
+    environment: Environment,
+    /// What is left of the last block.
+    reserved: Mutex<Range<i64>>,
+}
+
+impl ProducerIds {
+    pub(crate) fn new(environment: Environment) -> ProducerIds {
+        ProducerIds { environment, reserved: Mutex::new(0..0) }
+    }
+
+    /// A producer id that nobody had before, across restarts too.
+    pub(crate) fn next(&self) -> Result<i64, MetaError> {
+        let mut ids = self.reserved.lock();
+        if ids.is_empty() {
+            *ids = self.reserve()?;
+        }
+        let id = ids.start;
+        ids.start += 1;
+        Ok(id)
+    }
+
+    /// A lost answer costs a block of ids, of which there are enough: the next try reads what is
+    /// there and goes on behind it.
+    fn reserve(&self) -> Result<Range<i64>, MetaError> {
+        let meta = &self.environment.meta;
+        let key = Key::of("kafka").word("next-producer");
+        loop {
+            let stored = meta.get(&key)?;
+            let (next, condition) = match &stored {
+                None => (0, Condition::Absent),
+                Some(stored) => {
+                    let next = NEXT_PRODUCER.open(&stored.value).ok().and_then(|(_, payload)| {
+                        Some(i64::from_le_bytes(payload[..].try_into().ok()?))
+                    });
+                    let next = next.ok_or_else(|| Refusal::Corrupt {
+                        what: "the record kafka/next-producer is not a number".into(),
+                    })?;
+                    (next, Condition::Version(stored.version))
+                }
+            };
+            let next = next.max(self.first());
+            let end = next + PRODUCER_IDS_PER_BLOCK;
+            let write = Write::put(key.clone(), NEXT_PRODUCER.seal(&end.to_le_bytes()));
+            if meta.write(write.only_if(condition))?.done().is_some() {
+                return Ok(next..end);
+            }
+        }
+    }
+
+    /// The logs may know more producers than metadata, which was lost and made again, or is an older copy that was
+    /// put back: no producer may meet another with its id, whose batches would be taken for repeats. Nobody gives out
+    /// 65 536 ids a millisecond.
+    fn first(&self) -> i64 {
+        self.environment.clock.wall_ms().clamp(0, i64::MAX >> 17) << 16
+    }
+}
