@@ -12,7 +12,7 @@ use thetis_types::{Offset, OffsetRange, planted};
 
 pub use saved::{Confirmation, LoadError, Saved};
 
-/// Transactions that ended lately, and by which a question is judged whose answer was on its way meanwhile.
+/// Transactions that ended lately, and by which a question is judged whose response was on its way meanwhile.
 const ENDS_KEPT: usize = 1_000;
 
 /// A transaction whose records are to be dropped.
@@ -164,7 +164,7 @@ impl Isolation {
     }
 }
 
-/// Whose transactions ended lately. Whether a producer's transaction is open is asked elsewhere, and the answer takes time:
+/// Whose transactions ended lately. Whether a producer's transaction is open is asked elsewhere, and the response takes time:
 /// what it allows must not happen if the transaction has ended since.
 #[derive(Debug, Default)]
 pub struct Ends {

@@ -80,7 +80,7 @@ impl Bookmarks {
         write_all(&*self.meta, keys.into_iter().map(Write::delete).collect())
     }
 
-    /// Makes one unconditional write. A lost answer is resolved by reading back (law CERTAIN).
+    /// Makes one unconditional write. A lost response is resolved by reading back (invariant CERTAIN).
     pub fn write(&self, write: Write) -> Result<(), MetaError> {
         let write = write.with_token(self.entropy.next_u64() | 1);
         match self.meta.write(write.clone()) {

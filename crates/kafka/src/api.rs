@@ -86,7 +86,7 @@ pub(crate) struct Consumer {
 #[error("a batch sent with acks=0 was refused")]
 pub(crate) struct SilentFailure;
 
-/// The answer of an Apache Kafka that has no key for delegation tokens.
+/// The response of an Apache Kafka that has no key for delegation tokens.
 macro_rules! without_tokens {
     ($response:ident) => {
         wire::$response { error_code: ErrorCode::DelegationTokenAuthDisabled, ..Default::default() }
@@ -94,7 +94,7 @@ macro_rules! without_tokens {
     };
 }
 
-/// The answer of one whose controllers are fixed.
+/// The response of one whose controllers are fixed.
 macro_rules! without_controllers {
     ($response:ident) => {
         wire::$response {
@@ -106,7 +106,7 @@ macro_rules! without_controllers {
     };
 }
 
-/// Answers one request; `None` for one that gets no answer.
+/// Answers one request; `None` for one that gets no response.
 pub(crate) async fn respond(
     broker: Arc<Broker>,
     request: Request,
@@ -253,7 +253,7 @@ pub(crate) async fn respond(
     Ok(Some(response.into()))
 }
 
-/// The answer to an ApiVersions request of a version that is not served, in the form of version 0.
+/// The response to an ApiVersions request of a version that is not served, in the form of version 0.
 pub(crate) fn unsupported_api_versions() -> Response {
     ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion,

@@ -189,7 +189,7 @@ impl Broker {
         }
     }
 
-    /// Deletes a topic and what this front keeps beside it.
+    /// Deletes a topic and what the broker keeps beside it.
     pub(crate) fn delete_topic(&self, name: &str) -> Result<Arc<Topic>, CatalogError> {
         let topic = self.catalog.delete(name)?;
         if let Err(error) = self.partitions.remove(&topic) {

@@ -73,7 +73,7 @@ struct Slot<M: Machine> {
 
 /// Why a machine was not asked.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-pub(crate) enum Unasked {
+pub(crate) enum Unreachable {
     /// It is on another node.
     #[error("another node coordinates this; look for the coordinator again")]
     Elsewhere,
@@ -134,18 +134,22 @@ impl<M: Machine> Coordinators<M> {
     }
 
     /// Asks the machine that is responsible for `key`.
-    pub(crate) async fn ask(&self, key: &str, request: M::Request) -> Result<M::Response, Unasked> {
+    pub(crate) async fn ask(
+        &self,
+        key: &str,
+        request: M::Request,
+    ) -> Result<M::Response, Unreachable> {
         let topic = match self.catalog.get(M::TOPIC) {
             Some(topic) => topic,
             None => tokio::task::block_in_place(|| self.topic()).map_err(|error| {
                 tracing::warn!(topic = M::TOPIC, %error, "a topic of the server's own is not available");
-                Unasked::NotAvailable
+                Unreachable::NotAvailable
             })?,
         };
         let index = partition_of(key, topic.partitions.len());
-        let stream = topic.partitions[index].here().ok_or(Unasked::Elsewhere)?;
+        let stream = topic.partitions[index].here().ok_or(Unreachable::Elsewhere)?;
         let running = self.running(index, stream).await?;
-        running.ask(request).await.await.map_err(|_dropped| Unasked::NotAvailable)
+        running.ask(request).await.await.map_err(|_dropped| Unreachable::NotAvailable)
     }
 
     /// Asks the machine of one partition.
@@ -153,36 +157,39 @@ impl<M: Machine> Coordinators<M> {
         &self,
         index: usize,
         request: M::Request,
-    ) -> Result<M::Response, Unasked> {
-        let topic = self.catalog.get(M::TOPIC).ok_or(Unasked::NotAvailable)?;
-        let partition = topic.partitions.get(index).ok_or(Unasked::NotAvailable)?;
-        let running = self.running(index, partition.here().ok_or(Unasked::Elsewhere)?).await?;
-        running.ask(request).await.await.map_err(|_dropped| Unasked::NotAvailable)
+    ) -> Result<M::Response, Unreachable> {
+        let topic = self.catalog.get(M::TOPIC).ok_or(Unreachable::NotAvailable)?;
+        let partition = topic.partitions.get(index).ok_or(Unreachable::NotAvailable)?;
+        let running = self.running(index, partition.here().ok_or(Unreachable::Elsewhere)?).await?;
+        running.ask(request).await.await.map_err(|_dropped| Unreachable::NotAvailable)
     }
 
     /// Asks all machines of this node the same; none if there is no topic yet.
-    pub(crate) async fn ask_all(&self, request: &M::Request) -> Result<Vec<M::Response>, Unasked> {
+    pub(crate) async fn ask_all(
+        &self,
+        request: &M::Request,
+    ) -> Result<Vec<M::Response>, Unreachable> {
         let mut responses = Vec::new();
         for (index, stream) in here::<M>(&self.catalog) {
             let running = match self.running(index, &stream).await {
-                Err(Unasked::Elsewhere) => continue,
+                Err(Unreachable::Elsewhere) => continue,
                 running => running?,
             };
-            let answer = running.ask(request.clone()).await.await;
-            responses.push(answer.map_err(|_dropped| Unasked::NotAvailable)?);
+            let response = running.ask(request.clone()).await.await;
+            responses.push(response.map_err(|_dropped| Unreachable::NotAvailable)?);
         }
         Ok(responses)
     }
 
     /// The machine of a partition, which is loaded when it is asked first. Others who ask wait meanwhile.
-    async fn running(&self, index: usize, stream: &Stream) -> Result<Arc<Running<M>>, Unasked> {
-        let slot = self.slot(index, stream).ok_or(Unasked::Elsewhere)?;
+    async fn running(&self, index: usize, stream: &Stream) -> Result<Arc<Running<M>>, Unreachable> {
+        let slot = self.slot(index, stream).ok_or(Unreachable::Elsewhere)?;
         let loaded = slot
             .running
             .get_or_try_init(|| async { tokio::task::block_in_place(|| self.load(stream)) });
         let running = loaded.await.map_err(|error| {
             tracing::warn!(topic = M::TOPIC, stream = %stream.id(), %error, "a partition cannot be loaded");
-            Unasked::NotAvailable
+            Unreachable::NotAvailable
         })?;
         Ok(running.clone())
     }

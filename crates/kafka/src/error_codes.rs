@@ -24,7 +24,7 @@ pub(crate) fn of_kind(kind: ErrorKind) -> ErrorCode {
         ErrorKind::Invalid => ErrorCode::InvalidRequest,
         ErrorKind::NotFound => ErrorCode::UnknownTopicOrPartition,
         ErrorKind::Exists => ErrorCode::TopicAlreadyExists,
-        // Another owner, or a stream that is going away: ask where it is now.
+        // Another leader, or a stream that is going away: ask where it is now.
         ErrorKind::Conflict | ErrorKind::Fenced | ErrorKind::Sealed => {
             ErrorCode::NotLeaderOrFollower
         }

@@ -44,10 +44,10 @@ pub(crate) const READ_COMMITTED: i8 = 1;
 /// What takes longer to read was not in memory.
 const NEAR_MAX: Duration = Duration::from_millis(2);
 
-/// How long an empty answer is held back behind an open transaction of another protocol, whose end wakes no fetch.
+/// How long an empty response is held back behind an open transaction of another protocol, whose end wakes no fetch.
 const FOREIGN_PAUSE: Duration = Duration::from_millis(50);
 
-/// Partitions read at once for one answer.
+/// Partitions read at once for one response.
 const SIDE_BY_SIDE_MAX: usize = 16;
 
 /// Serves the Fetch requests of this node, and keeps their sessions.
@@ -77,7 +77,7 @@ impl Fetcher {
         *self.sessions.lock() = Sessions::default();
     }
 
-    /// The answer, and the memory that its records hold until they are sent.
+    /// The response, and the memory that its records hold until they are sent.
     pub(crate) async fn fetch(
         &self,
         request: FetchRequest,
@@ -107,18 +107,18 @@ impl Fetcher {
         let reads = Arc::new(consumer.begin().await);
         let committed = is_committed.then(|| self.committed.clone());
         let wanted = Wanted { partitions: session.partitions.queued(), committed, reads };
-        let (answers, held) = wanted.read_in_memory(self, bytes_max, &consumer.pace).await;
+        let (responses, held) = wanted.read_in_memory(self, bytes_max, &consumer.pace).await;
         consumer.end(&wanted.reads, bytes_max, &self.clients).await;
         let is_held_up =
-            answers.iter().flatten().any(|it| it.last_stable_offset < it.high_watermark);
+            responses.iter().flatten().any(|it| it.last_stable_offset < it.high_watermark);
         if is_committed && is_held_up && held.is_none() && request.min_bytes > 0 {
             tokio::time::sleep_until(deadline.min(Instant::now() + FOREIGN_PAUSE)).await;
         }
-        let answers = match version < ZSTD_VERSION_MIN {
-            true => answers.into_iter().map(without_zstd).collect(),
-            false => answers,
+        let responses = match version < ZSTD_VERSION_MIN {
+            true => responses.into_iter().map(without_zstd).collect(),
+            false => responses,
         };
-        let told = session.settle(answers);
+        let told = session.settle(responses);
         (respond(self, &request, session.id, told), held)
     }
 }
@@ -156,7 +156,7 @@ impl Session<'_> {
     }
 
     /// Opens the session if the client asks for one and there is room. Returns what to answer.
-    fn settle(&mut self, answers: Vec<PartitionAnswer>) -> Vec<Answered> {
+    fn settle(&mut self, responses: Vec<PartitionResult>) -> Vec<PartitionResponse> {
         let environment = self.fetcher.cluster.catalog.environment();
         let count = self.partitions.len();
         if self.opens && count > 0 {
@@ -167,8 +167,8 @@ impl Session<'_> {
             }
         }
         match self.id {
-            NO_SESSION => self.partitions.name(answers),
-            _ => self.partitions.settle(answers, self.opens),
+            NO_SESSION => self.partitions.name(responses),
+            _ => self.partitions.settle(responses, self.opens),
         }
     }
 }
@@ -184,7 +184,7 @@ impl Drop for Session<'_> {
     }
 }
 
-/// The partitions to look at for one answer.
+/// The partitions to look at for one response.
 struct Wanted {
     partitions: Vec<WantedPartition>,
     /// Only for a reader of what is committed.
@@ -205,7 +205,7 @@ impl Wanted {
         fetcher: &Fetcher,
         bytes_max: usize,
         pace: &Pace,
-    ) -> (Vec<PartitionAnswer>, Option<Held>) {
+    ) -> (Vec<PartitionResult>, Option<Held>) {
         let Clients { memory, turns, .. } = &fetcher.clients;
         let mut held = match self.has_records() {
             true => Some(memory.some_answer(bytes_max, pace)),
@@ -213,13 +213,13 @@ impl Wanted {
         };
         let mut room = held.as_ref().map_or(0, Held::bytes);
         loop {
-            let (answers, bytes) = self.read(bytes_max.min(room), turns).await;
+            let (responses, bytes) = self.read(bytes_max.min(room), turns).await;
             if bytes <= room {
                 held.iter_mut().for_each(|held| held.keep(bytes));
-                return (answers, held.filter(|_| bytes > 0));
+                return (responses, held.filter(|_| bytes > 0));
             }
             // One batch that is larger than what was free. It is read again when there is room for it.
-            drop((answers, held.take()));
+            drop((responses, held.take()));
             self.reads.forget();
             held = Some(memory.whole_answer(bytes).await);
             room = bytes;
@@ -235,13 +235,13 @@ impl Wanted {
 
     /// Reads in the order of the request, `bytes_max` in all, but one batch whatever its size (KIP-74). As
     /// soon as a device or an object store must be waited for, partitions are read side by side.
-    async fn read(&self, bytes_max: usize, turns: &Turns) -> (Vec<PartitionAnswer>, usize) {
+    async fn read(&self, bytes_max: usize, turns: &Turns) -> (Vec<PartitionResult>, usize) {
         let mut budget = Budget { left: bytes_max, read: 0 };
-        let mut answers = Vec::with_capacity(self.partitions.len());
+        let mut responses = Vec::with_capacity(self.partitions.len());
         let read = || {
             let started = Instant::now();
             for partition in &self.partitions {
-                answers.push(budget.take(partition.read(
+                responses.push(budget.take(partition.read(
                     &self.reads,
                     budget,
                     self.committed.as_deref(),
@@ -252,7 +252,8 @@ impl Wanted {
             }
         };
         turns.read(read).await;
-        while let Some(rest) = self.partitions.get(answers.len()..).filter(|rest| !rest.is_empty())
+        while let Some(rest) =
+            self.partitions.get(responses.len()..).filter(|rest| !rest.is_empty())
         {
             let mut bytes = 0;
             let fitting = rest.iter().take(SIDE_BY_SIDE_MAX).take_while(|partition| {
@@ -271,27 +272,27 @@ impl Wanted {
                 .collect();
             for read in reads {
                 let read = read.await.unwrap_or(Err(ErrorCode::UnknownServerError));
-                answers.push(budget.take(read));
+                responses.push(budget.take(read));
             }
         }
-        (answers, budget.read)
+        (responses, budget.read)
     }
 }
 
 /// A topic, the number of a partition, and what is answered about it.
-type Answered = ((Arc<TopicKey>, i32), PartitionAnswer);
+type PartitionResponse = ((Arc<TopicKey>, i32), PartitionResult);
 
 fn respond(
     fetcher: &Fetcher,
     request: &FetchRequest,
     session_id: i32,
-    answered: Vec<Answered>,
+    results: Vec<PartitionResponse>,
 ) -> FetchResponse {
     let mut responses: Vec<FetchTopicResponse> = Vec::new();
     let mut last = None;
     let mut leaders = Leaders::of(&fetcher.cluster);
-    for ((topic, partition_index), answer) in answered {
-        let mut response = answer.unwrap_or_else(|error_code| FetchPartitionResponse {
+    for ((topic, partition_index), result) in results {
+        let mut response = result.unwrap_or_else(|error_code| FetchPartitionResponse {
             error_code,
             high_watermark: -1,
             ..FetchPartitionResponse::default()
@@ -328,11 +329,11 @@ fn respond(
     FetchResponse { session_id, responses, node_endpoints, ..FetchResponse::default() }
 }
 
-type PartitionAnswer = Result<FetchPartitionResponse, ErrorCode>;
+type PartitionResult = Result<FetchPartitionResponse, ErrorCode>;
 
 /// Refuses records that an old client cannot read. Each batch stands as its prefix and the rest.
-fn without_zstd(answer: PartitionAnswer) -> PartitionAnswer {
-    let response = answer?;
+fn without_zstd(result: PartitionResult) -> PartitionResult {
+    let response = result?;
     let is_zstd = |batch: &[Bytes]| {
         let rest = batch.get(1).and_then(|rest| rest.get(ATTRIBUTES_AT - PATCHED_PREFIX_BYTES..));
         let attributes = rest.and_then(|rest| rest.first_chunk().copied().map(i16::from_be_bytes));
@@ -344,7 +345,7 @@ fn without_zstd(answer: PartitionAnswer) -> PartitionAnswer {
     }
 }
 
-/// What may still be read for one answer.
+/// What may still be read for one response.
 #[derive(Clone, Copy)]
 struct Budget {
     left: usize,
@@ -352,9 +353,9 @@ struct Budget {
 }
 
 impl Budget {
-    /// Takes the records of an answer out of the budget, or, if they do not fit, out of the answer.
-    fn take(&mut self, mut answer: PartitionAnswer) -> PartitionAnswer {
-        if let Ok(response) = &mut answer {
+    /// Takes the records of a response out of the budget, or, if they do not fit, out of the response.
+    fn take(&mut self, mut result: PartitionResult) -> PartitionResult {
+        if let Ok(response) = &mut result {
             let bytes = response.records.len_bytes();
             if self.read == 0 || bytes <= self.left {
                 self.left = self.left.saturating_sub(bytes);
@@ -363,7 +364,7 @@ impl Budget {
                 response.records = Records::default();
             }
         }
-        answer
+        result
     }
 }
 
@@ -401,7 +402,7 @@ impl WantedPartition {
         reads: &Reads,
         budget: Budget,
         committed: Option<&Committed>,
-    ) -> PartitionAnswer {
+    ) -> PartitionResult {
         let is_committed = committed.is_some();
         let found = self.found.as_ref().map_err(|code| *code)?;
         let stream = found.stream();

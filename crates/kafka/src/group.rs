@@ -1,5 +1,5 @@
 //! The group coordinator: who is in which group, which generation it is in, and how far each has
-//! read. A pure state machine; the front performs its effects.
+//! read. A pure state machine; the broker performs its effects.
 //!
 //! Owns Kafka's classic group protocol, the consumer protocol (KIP-848) and the committed offsets of
 //! one node's groups, as a replay of the offsets log (`docs/formats/consumer-offsets.md`). Does not own:
@@ -7,12 +7,12 @@
 //!
 //! ```text
 //!               request                      persist(token, records)
-//!   front  ----------------->  Coordinator  ------------------------>  log
+//!   broker ----------------->  Coordinator  ------------------------>  log
 //!          <-----------------               <------------------------
 //!               reply                        persisted(token, written)
 //! ```
 //!
-//! An answer that rests on new state waits until that state is durable (law ACK-DURABLE), a
+//! A response that rests on new state waits until that state is durable (invariant ACK-DURABLE), a
 //! refusal likewise (REFUSE-DURABLE). Offset commits go to the log side by side. A record of a
 //! group's members makes requests to that one group wait, so between two durable states nobody
 //! sees it.
@@ -481,7 +481,7 @@ fn read_offsets<T>(
         .collect()
 }
 
-/// The answer to a request about a group that does not exist.
+/// The response to a request about a group that does not exist.
 fn refuse_without_group(request: Request) -> Response {
     match request {
         Request::FetchOffsets(fetch) => {

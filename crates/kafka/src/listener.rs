@@ -44,7 +44,7 @@ impl Listener {
 }
 
 impl Other {
-    /// Has an answer name the nodes where clients of this listener reach them. A node without such a listener is named
+    /// Has a response name the nodes where clients of this listener reach them. A node without such a listener is named
     /// with its first one.
     pub(crate) fn readdress(&self, cluster: &Cluster, response: &mut Response) {
         let view = cluster.catalog.view();
@@ -59,25 +59,24 @@ impl Other {
             nodes.iter_mut().for_each(|it| place(it.node_id, &mut it.host, &mut it.port));
         };
         match response {
-            Response::Metadata(answer) => {
-                answer
-                    .brokers
+            Response::Metadata(body) => {
+                body.brokers
                     .iter_mut()
                     .for_each(|it| place(it.node_id, &mut it.host, &mut it.port));
             }
-            Response::DescribeCluster(answer) => {
-                let nodes = answer.brokers.iter_mut();
+            Response::DescribeCluster(body) => {
+                let nodes = body.brokers.iter_mut();
                 nodes.for_each(|it| place(it.broker_id, &mut it.host, &mut it.port));
             }
-            Response::FindCoordinator(answer) => {
-                place(answer.node_id, &mut answer.host, &mut answer.port);
-                let nodes = answer.coordinators.iter_mut();
+            Response::FindCoordinator(body) => {
+                place(body.node_id, &mut body.host, &mut body.port);
+                let nodes = body.coordinators.iter_mut();
                 nodes.for_each(|it| place(it.node_id, &mut it.host, &mut it.port));
             }
-            Response::Produce(answer) => endpoints(&mut answer.node_endpoints),
-            Response::Fetch(answer) => endpoints(&mut answer.node_endpoints),
-            Response::ShareFetch(answer) => endpoints(&mut answer.node_endpoints),
-            Response::ShareAcknowledge(answer) => endpoints(&mut answer.node_endpoints),
+            Response::Produce(body) => endpoints(&mut body.node_endpoints),
+            Response::Fetch(body) => endpoints(&mut body.node_endpoints),
+            Response::ShareFetch(body) => endpoints(&mut body.node_endpoints),
+            Response::ShareAcknowledge(body) => endpoints(&mut body.node_endpoints),
             _ => {}
         }
     }

@@ -66,7 +66,7 @@ const STATE_WAIT_MAX: Duration = Duration::from_millis(1);
 /// Time between two lines of the log about records that arrive too old to be kept.
 const OUTDATED_TOLD_EVERY_MS: i64 = 60 * 60 * 1000;
 
-/// A partition as this front sees it.
+/// A partition as the broker sees it.
 pub struct Partition {
     stream: Stream,
     meta: Arc<dyn MetaStore>,
@@ -197,13 +197,13 @@ impl Partition {
         now_ms: i64,
         mut before_wait: impl FnMut(),
     ) -> Result<Placed, Refused> {
-        let mut patience = Patience::default();
+        let mut backoff = Patience::default();
         loop {
-            match self.try_append(header, append, verified, &mut patience, now_ms)? {
+            match self.try_append(header, append, verified, &mut backoff, now_ms)? {
                 Tried::Placed(placed) => return Ok(placed),
                 Tried::Later => {
                     before_wait();
-                    tokio::time::sleep(patience.pause()).await;
+                    tokio::time::sleep(backoff.pause()).await;
                 }
                 Tried::InFlight(until) => {
                     before_wait();
@@ -226,12 +226,12 @@ impl Partition {
         header: &BatchHeader,
         append: &Append,
         verified: Option<u64>,
-        patience: &mut Patience,
+        backoff: &mut Patience,
         now_ms: i64,
     ) -> Result<Tried, Refused> {
-        // Whoever loads the state holds it, and waits for a disk.
+        // A task that loads the state holds the lock while it waits for a disk.
         let Some(mut slot) = self.state.try_lock_for(STATE_WAIT_MAX) else {
-            patience.wait_longer();
+            backoff.wait_longer();
             return Ok(Tried::Later);
         };
         let state = self.loaded(&mut slot, now_ms)?;
@@ -261,7 +261,7 @@ impl Partition {
             // Before there is an end that covers the batch: readers look at this after they have looked at the end.
             self.is_plain.store(false, Ordering::Release);
         }
-        let appending = self.stream.try_append(append, patience);
+        let appending = self.stream.try_append(append, backoff);
         let appending = appending.inspect_err(|_refused| state.producers.refused(facts, now_ms))?;
         let Some(appending) = appending else { return Ok(Tried::Later) };
         let base_offset = appending.range().start;

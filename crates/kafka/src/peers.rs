@@ -48,8 +48,8 @@ impl Peers {
         let address = view.leader(stream.shard()).0.and_then(|node| node.kafka_nodes.clone());
         let address = address.ok_or(io::ErrorKind::AddrNotAvailable)?;
         let asked = self.ask_at(address, self.tls.as_ref(), version, request);
-        let answer = tokio::time::timeout(ANSWER_WAIT_MAX, asked).await;
-        answer.unwrap_or_else(|_elapsed| Err(io::ErrorKind::TimedOut.into()))
+        let response = tokio::time::timeout(ANSWER_WAIT_MAX, asked).await;
+        response.unwrap_or_else(|_elapsed| Err(io::ErrorKind::TimedOut.into()))
     }
 
     async fn ask_at<R: Call>(

@@ -24,7 +24,7 @@ pub async fn serve_nodes(broker: Arc<Broker>, socket: TcpListener, stop: watch::
 }
 
 /// Serves `broker` on a bound socket until `stop` becomes true or its sender is gone; then takes no
-/// more requests, sends the answers that are on their way, and returns.
+/// more requests, sends the responses that are on their way, and returns.
 pub async fn serve(
     broker: Arc<Broker>,
     listener: Listener,
@@ -42,7 +42,7 @@ fn options(broker: &Broker, listener: &Listener) -> thetis_net::Options {
         clients: broker.settings.clients.clone(),
         is_reserved: false,
         tls: listener.tls.clone(),
-        // There is no answer before a request that was understood.
+        // There is no response before a request that was understood.
         plain_refusal: b"",
     }
 }

@@ -1,13 +1,13 @@
-//! One connection: frames in, answers out in the order of the requests.
+//! One connection: frames in, responses out in the order of the requests.
 //!
 //! Requests run one after the other, as in Apache Kafka, with one exception that clients cannot
 //! see: a Produce request hands its batches to the streams as soon as it has arrived, as long as
 //! only Produce requests are unanswered before it, so that several share a flush.
 //!
-//! A producer that waits for each answer before it asks again, and is the only one, is served by one thread
+//! A producer that waits for each response before it asks again, and is the only one, is served by one thread
 //! ([`Attended`]), which flushes and answers itself.
 //!
-//! A Produce request over the limit is refused in an answer ([`oversized`]); any other ends the connection.
+//! A Produce request over the limit is refused in a response ([`oversized`]); any other ends the connection.
 //!
 //! Owns neither what a request means ([`crate::api`]) nor how it is written ([`crate::wire`]).
 
@@ -48,7 +48,7 @@ use crate::wire::{
 /// Requests of one connection that may wait for their responses.
 const OUTSTANDING_MAX: usize = 64;
 
-/// Requests that came one by one, each after the answer to the one before, upon which the next one is expected to.
+/// Requests that came one by one, each after the response to the one before, upon which the next one is expected to.
 const IN_TURN_MIN: usize = 4;
 
 /// Room made for arriving bytes at a time.
@@ -72,8 +72,8 @@ pub(crate) enum SessionError {
     /// The frame is no request.
     #[error("bad request: {0}")]
     Decode(#[from] DecodeError),
-    /// The answer does not fit the protocol.
-    #[error("the answer cannot be sent: {0}")]
+    /// The response does not fit the protocol.
+    #[error("the response cannot be sent: {0}")]
     Encode(#[from] EncodeError),
     /// The API is not one of ours.
     #[error("api key {key} is not served")]
@@ -117,14 +117,14 @@ pub(crate) enum SessionError {
 pub(crate) type PendingReply =
     Pin<Box<dyn Future<Output = Result<Option<Reply>, SilentFailure>> + Send>>;
 
-/// What the answer to a request needs to know of it.
+/// What the response to a request needs to know of it.
 struct Asked {
     api: ApiKey,
     /// When it arrived, on the monotonic clock.
     arrived: Duration,
     version: i16,
     correlation_id: i32,
-    /// How long the client has to wait, and by what its answer is counted, if it has a quota.
+    /// How long the client has to wait, and by what its response is counted, if it has a quota.
     metered: Option<(Duration, Arc<Meter>)>,
 }
 
@@ -162,7 +162,7 @@ pub(crate) async fn run(
     let reads = requests.read(stop);
     tokio::pin!(reads);
     tokio::select! {
-        // An answer that cannot be sent ends the connection at once.
+        // A response that cannot be sent ends the connection at once.
         written = &mut writes => written,
         read = &mut reads => {
             // No more requests; what was asked is still answered. `reads` holds the only sender,
@@ -226,7 +226,7 @@ impl Requests<'_> {
                     self.take_large(&mut arrivals).await?
                 }
                 Ok(None) => match arrivals.more().await {
-                    // A client that waits for an answer is not idle.
+                    // A client that waits for a response is not idle.
                     Err(SessionError::Idle(_)) if self.responses.are_awaited() => true,
                     more => more?,
                 },
@@ -355,7 +355,7 @@ impl Requests<'_> {
         self.perform(request, amend, asked, (header.client_id, caller), is_last).await
     }
 
-    /// Does what is allowed; false when the connection is over. `amend` adds to the answer what was not.
+    /// Does what is allowed; false when the connection is over. `amend` adds to the response what was not.
     async fn perform(
         &mut self,
         request: Request,
@@ -409,8 +409,8 @@ impl Requests<'_> {
     ) -> Result<bool, SessionError> {
         match request {
             Request::SaslHandshake(request) => {
-                let (answer, is_open) = self.login.shake_hands(&request.mechanism, version);
-                self.respond_now(answer.into(), version, correlation_id, Duration::ZERO).await?;
+                let (response, is_open) = self.login.shake_hands(&request.mechanism, version);
+                self.respond_now(response.into(), version, correlation_id, Duration::ZERO).await?;
                 Ok(is_open)
             }
             Request::SaslAuthenticate(request) => {
@@ -427,14 +427,14 @@ impl Requests<'_> {
         correlation_id: i32,
     ) -> Result<bool, SessionError> {
         let now = self.responses.broker.catalog.environment().clock.monotonic();
-        let (answer, is_open) = self.login.take(token, now);
-        let why = answer.error_message.clone().unwrap_or_default();
+        let (response, is_open) = self.login.take(token, now);
+        let why = response.error_message.clone().unwrap_or_default();
         let delay = if is_open { Duration::ZERO } else { DENIAL_DELAY };
-        self.respond_now(answer.into(), version, correlation_id, delay).await?;
+        self.respond_now(response.into(), version, correlation_id, delay).await?;
         if is_open { Ok(true) } else { Err(SessionError::Denied(why)) }
     }
 
-    /// Has an answer sent that is known, behind those before it.
+    /// Has a response sent that is known, behind those before it.
     async fn respond_now(
         &self,
         response: Response,

@@ -28,7 +28,7 @@ pub struct Settings {
     pub default_partitions: u32,
     /// Whether asking for metadata of an unknown topic creates it.
     pub auto_create_topics: bool,
-    /// Partitions of the topics of the server's own, those of offsets and of transactions, when they are created.
+    /// Partitions of the internal topics, those of offsets and of transactions, when they are created.
     pub offsets_partitions: u32,
     /// How long an idle producer is remembered.
     pub producer_expiration: Duration,
@@ -40,7 +40,7 @@ pub struct Settings {
     pub clients: Clients,
     /// The first listener, as tools are told.
     pub listener: Listener,
-    /// Users and rules; those in metadata, and no others, where there is none.
+    /// Users and ACLs; those in metadata, and no others, where there is none.
     pub access: Option<Arc<Access>>,
     /// The node's filter of transactions, with which the broker registers; without one it makes its own.
     pub committed: Option<Arc<Committed>>,
@@ -48,7 +48,7 @@ pub struct Settings {
     pub nodes: Option<NodeTls>,
     /// Bytes of one request.
     pub request_bytes_max: usize,
-    /// Bytes of records in one Fetch answer, whatever the client asks.
+    /// Bytes of records in one Fetch response, whatever the client asks.
     pub fetch_bytes_max: usize,
     /// Settings of groups.
     pub groups: group::Settings,

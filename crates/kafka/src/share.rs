@@ -46,7 +46,7 @@ const RECORD_LIMIT: i8 = 1;
 /// A partition.
 type Key = (TopicId, i32);
 
-type Answers = BTreeMap<Key, ShareFetchedPartition>;
+type Responses = BTreeMap<Key, ShareFetchedPartition>;
 
 /// The share sessions of a node, by group and member, and the queues that they use.
 pub(crate) struct Shares {
@@ -217,22 +217,22 @@ impl Session {
         member: &Member<'_>,
         client: &Client<'_>,
         request: &ShareFetchRequest,
-    ) -> Answers {
-        let mut answers = Answers::new();
+    ) -> Responses {
+        let mut responses = Responses::new();
         for (key, batches) in partitions(request) {
-            let answer = answers.entry(key).or_default();
+            let response = responses.entry(key).or_default();
             if !batches.is_empty() {
                 let done = async {
                     self.queue(member.shares, client, key)?.acknowledge(member, batches).await
                 };
-                answer.acknowledge_error_code = done.await.err().unwrap_or_default();
+                response.acknowledge_error_code = done.await.err().unwrap_or_default();
             }
         }
         if request.share_session_epoch == FINAL_EPOCH {
             let queues = std::mem::take(&mut *self.state.lock()).queues;
             release_all(member, queues).await;
         }
-        answers
+        responses
     }
 
     /// The partitions to fetch after this request. Each is the first in turn.
@@ -251,13 +251,13 @@ impl Session {
         keys
     }
 
-    /// Waits until there are records for the member or errors, and adds them to `answers`.
+    /// Waits until there are records for the member or errors, and adds them to `responses`.
     async fn acquire(
         &self,
         member: &Member<'_>,
         client: &Client<'_>,
         request: &ShareFetchRequest,
-        answers: &mut Answers,
+        responses: &mut Responses,
     ) -> Option<Held> {
         let shares = member.shares;
         let keys = self.fetched(request);
@@ -287,11 +287,11 @@ impl Session {
                 match acquired.await {
                     Ok(None) => {}
                     Ok(Some(acquired)) => {
-                        let answer = answers.entry(*key).or_default();
-                        (answer.records, answer.acquired_records) = acquired;
+                        let response = responses.entry(*key).or_default();
+                        (response.records, response.acquired_records) = acquired;
                     }
                     Err(code) => {
-                        (answers.entry(*key).or_default().error_code, has_failed) = (code, true)
+                        (responses.entry(*key).or_default().error_code, has_failed) = (code, true)
                     }
                 }
             }
@@ -327,7 +327,7 @@ fn partitions(request: &ShareFetchRequest) -> std::vec::IntoIter<(Key, &[Acknowl
     all.collect::<Vec<_>>().into_iter()
 }
 
-/// The answer, and the memory that its records hold until they are sent.
+/// The response, and the memory that its records hold until they are sent.
 pub(crate) async fn fetch(
     shares: &Arc<Shares>,
     request: ShareFetchRequest,
@@ -358,22 +358,22 @@ pub(crate) async fn acknowledge(
         topics,
         ..Default::default()
     };
-    let (answer, _) = serve(shares, &request, client, false).await;
+    let (response, _) = serve(shares, &request, client, false).await;
     let partition = |it: ShareFetchedPartition| AcknowledgedPartition {
         partition_index: it.partition_index,
         error_code: it.acknowledge_error_code,
         error_message: None,
         current_leader: it.current_leader,
     };
-    let topics = answer.responses.into_iter().map(|topic| AcknowledgedTopic {
+    let topics = response.responses.into_iter().map(|topic| AcknowledgedTopic {
         topic_id: topic.topic_id,
         partitions: topic.partitions.into_iter().map(partition).collect(),
     });
     ShareAcknowledgeResponse {
-        error_code: answer.error_code,
-        acquisition_lock_timeout_ms: answer.acquisition_lock_timeout_ms,
+        error_code: response.error_code,
+        acquisition_lock_timeout_ms: response.acquisition_lock_timeout_ms,
         responses: topics.collect(),
-        node_endpoints: answer.node_endpoints,
+        node_endpoints: response.node_endpoints,
         ..Default::default()
     }
 }
@@ -389,16 +389,19 @@ async fn serve(
         Err(error_code) => return (ShareFetchResponse { error_code, ..Default::default() }, None),
     };
     let member = Member::of(shares, &session.group, &session.member);
-    let mut answers = session.acknowledge(&member, client, request).await;
-    let memory =
-        if acquires { session.acquire(&member, client, request, &mut answers).await } else { None };
+    let mut responses = session.acknowledge(&member, client, request).await;
+    let memory = if acquires {
+        session.acquire(&member, client, request, &mut responses).await
+    } else {
+        None
+    };
     let mut leaders = Leaders::of(&shares.cluster);
     let mut topics: BTreeMap<TopicId, Vec<_>> = BTreeMap::new();
-    for ((id, index), mut answer) in answers {
-        answer.partition_index = index;
+    for ((id, index), mut partition) in responses {
+        partition.partition_index = index;
         match shares.cluster.catalog.get_by_id(id).and_then(|topic| Some(topic.place(index)?.id()))
         {
-            Some(stream) => answer.current_leader = leaders.name(stream),
+            Some(stream) => partition.current_leader = leaders.name(stream),
             // A session is bounded by the partitions that exist.
             None => {
                 let mut state = session.state.lock();
@@ -406,7 +409,7 @@ async fn serve(
                 state.queues.remove(&(id, index));
             }
         }
-        topics.entry(id).or_default().push(answer);
+        topics.entry(id).or_default().push(partition);
     }
     let topics = topics
         .into_iter()

@@ -3,8 +3,7 @@
 mod apache;
 mod cluster;
 mod compaction;
-mod configs;
 pub(crate) mod fetch;
 mod shares;
-mod storage;
-mod transactions;
+pub(crate) mod storage;
+pub(crate) mod transactions;

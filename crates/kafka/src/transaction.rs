@@ -11,7 +11,7 @@
 //!
 //! A transaction ends in two steps. The decision is durable before its producer is told and before any marker is
 //! written, so a coordinator that was lost is followed by one that decides the same. Then every partition gets its marker,
-//! and the id is free for the next transaction. Whoever asks for an id meanwhile waits, and does not have to ask again.
+//! and the id is free for the next transaction. A request for the id waits meanwhile, and need not be sent again.
 //!
 //! A transaction that takes too long, or whose id another producer wants, is aborted under the next epoch, which shuts its
 //! producer out.
@@ -81,7 +81,7 @@ struct Slot {
     /// As the log has it; `None` before the first record is durable.
     durable: Option<Transaction>,
     step: Step,
-    /// The epoch before the present one, if its producer asked for the next: should the answer have been lost, it asks again.
+    /// The epoch before the present one, if its producer asked for the next: should the response have been lost, it asks again.
     epoch_before: Option<i16>,
     /// Requests for which something under way must end first, and when they give up.
     waiting: VecDeque<(Duration, ReplyTo, Request)>,
@@ -336,7 +336,7 @@ impl Coordinator {
                         let done = Response::Done(ErrorCode::None);
                         return self.log(id, Some(next), Some((to, done)));
                     }
-                    // It asks again because the answer was lost.
+                    // It asks again because the response was lost.
                     (Ok(()), State::CompleteCommit, true)
                     | (Ok(()), State::CompleteAbort, false) => ErrorCode::None,
                     _ => ErrorCode::InvalidTxnState,
@@ -361,7 +361,7 @@ impl Coordinator {
         let slot = self.slots.get(id).expect("the caller has looked");
         let Some(current) = slot.durable.clone() else { return };
         let next = match (current.admit(producer), current.state) {
-            // It asks again because the answer was lost, or goes on after its last epoch.
+            // It asks again because the response was lost, or goes on after its last epoch.
             _ if current.has_ended(producer, commits) => {
                 let producer = match current.producer.epoch {
                     ..=EPOCH_MAX => {
@@ -385,8 +385,8 @@ impl Coordinator {
             slot.waiting.push_front((deadline, to, request));
             return self.log(id, Some(next), None);
         }
-        let answer = Response::Producer(Ok(next.producer));
-        self.log(id, Some(next), Some((to, answer)));
+        let response = Response::Producer(Ok(next.producer));
+        self.log(id, Some(next), Some((to, response)));
     }
 
     /// Gives an id that has a producer to the next one, or to the same in its next life.
@@ -408,7 +408,7 @@ impl Coordinator {
             return self.reply(to, Response::Producer(Err(ErrorCode::ProducerFenced)));
         }
         if current.state == State::Ongoing {
-            // Whoever held the id is shut out, and its transaction with it. The request goes on after that.
+            // The previous producer is fenced, and its transaction aborted. The request goes on after that.
             slot.epoch_before = known.map(|known| known.epoch);
             let aborted = current.clone().shut_out(now.wall_ms);
             let request = Request::Begin { id: id.to_owned(), timeout_ms, known, unused };
@@ -571,7 +571,7 @@ fn after(now: Now, ms: i64) -> Duration {
     now.monotonic + Duration::from_millis(u64::try_from(ms).unwrap_or(0))
 }
 
-/// The answer that refuses a request.
+/// The response that refuses a request.
 fn refused(request: &Request, code: ErrorCode) -> Response {
     match request {
         Request::Begin { .. } | Request::End { unused: Some(_), .. } => {

@@ -87,14 +87,14 @@ table::messages! {
     }
 }
 
-/// A request of a client, with its answer: what [`encode_request`] and [`decode_response`] go by.
+/// A request of a client, with its response: what [`encode_request`] and [`decode_response`] go by.
 pub trait Call: Wire {
     /// The API it belongs to.
     const API: ApiKey;
     /// What answers it.
     type Response: Wire;
 
-    /// The body of an answer to it.
+    /// The body of a response to it.
     fn answer_in(response: &mut Response) -> Option<&mut Self::Response>;
 }
 
@@ -105,7 +105,7 @@ impl ApiKey {
         self.version_min() <= version && version <= self.version_max()
     }
 
-    /// What an ApiVersions answer lists.
+    /// What an ApiVersions response lists.
     #[must_use]
     pub fn advertised() -> Vec<ApiVersion> {
         let advertise = |api: &ApiKey| ApiVersion {
@@ -117,7 +117,7 @@ impl ApiKey {
     }
 
     /// SUBTLE: a client that asks for versions does not know yet whether the broker understands
-    /// flexible headers, so the header of that answer never is.
+    /// flexible headers, so the header of that response never is.
     fn response_header_flexible(self, version: i16) -> bool {
         self != ApiKey::ApiVersions && self.flexible(version)
     }
@@ -136,7 +136,7 @@ pub struct RequestHeader {
     pub api_key: i16,
     /// Version of the API; it may be one we do not serve.
     pub api_version: i16,
-    /// Comes back in the answer.
+    /// Comes back in the response.
     pub correlation_id: i32,
     /// What the client calls itself.
     pub client_id: Option<String>,
@@ -240,14 +240,14 @@ fn encode_response<T: Wire>(
     writer.frame()
 }
 
-/// Reads the answer to a request of type `R`: correlation id and body.
+/// Reads the response to a request of type `R`: correlation id and body.
 ///
-/// An ApiVersions answer may come in version 0 although a later one was asked for: a broker that
+/// An ApiVersions response may come in version 0 although a later one was asked for: a broker that
 /// does not serve the version asked for says so in version 0, with UNSUPPORTED_VERSION. It is read
 /// as such.
 ///
 /// # Errors
-/// [`DecodeError`] when the frame is no such answer. `at` counts from the start of `frame`.
+/// [`DecodeError`] when the frame is no such response. `at` counts from the start of `frame`.
 pub fn decode_response<R: Call>(
     version: i16,
     frame: Bytes,

@@ -468,7 +468,7 @@ impl Batch {
 }
 
 /// Cuts a blob of record batches into batches, without copying and without looking at records. A
-/// fault ends the iteration; a broker that cuts its answer at a number of bytes leaves a
+/// fault ends the iteration; a broker that cuts its response at a number of bytes leaves a
 /// [`BatchError::Truncated`] at the end.
 #[derive(Clone, Debug)]
 pub struct Batches {

@@ -1,4 +1,4 @@
-//! Rules as Kafka's tools see and change them: the numbers of the protocol, filters, and what is refused.
+//! ACLs as Kafka's tools see and change them: the numbers of the protocol, filters, and what is refused.
 
 use thetis_access::{ANY_NAME, CLUSTER, Change, Operation, Pattern, Permission, Resource, Rule};
 
@@ -10,12 +10,12 @@ use crate::wire::{
     DeleteAclsResponse, DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse, ErrorCode,
 };
 
-/// Bytes of the texts in a rule: it is a key in metadata.
+/// Bytes of the texts in an ACL: it is a key in metadata.
 const RULE_BYTES_MAX: usize = 1024;
 
 /// In a filter: whatever it is.
 const ANY: i8 = 1;
-/// In a filter: all rules that are about a resource of the name.
+/// In a filter: all ACLs that are about a resource of the name.
 const MATCH: i8 = 2;
 
 const RESOURCES: [(i8, Resource); 6] = [
@@ -38,21 +38,21 @@ fn number<T: PartialEq>(table: &[(i8, T)], value: &T) -> i8 {
 /// What a number means; the refusal names it as `what`.
 fn meaning<T: Copy>(table: &[(i8, T)], number: i8, what: &str) -> Result<T, Refusal> {
     let found = table.iter().find(|(known, _)| *known == number).map(|(_, value)| *value);
-    found.ok_or_else(|| invalid(format!("{number} is no {what} of a rule")))
+    found.ok_or_else(|| invalid(format!("{number} is no {what} of an ACL")))
 }
 
 fn operation(number: i8) -> Result<Operation, Refusal> {
     let found = Operation::ALL.into_iter().find(|operation| *operation as i8 == number);
-    found.ok_or_else(|| invalid(format!("{number} is no operation of a rule")))
+    found.ok_or_else(|| invalid(format!("{number} is no operation of an ACL")))
 }
 
 fn invalid(why: String) -> Refusal {
     (ErrorCode::InvalidRequest, why)
 }
 
-/// Why there are no rules to speak of, unless there are.
+/// Why there are no ACLs to speak of, unless there are.
 fn disabled(broker: &Broker) -> Option<Refusal> {
-    let why = "rules are not obeyed here; set access.obey_rules";
+    let why = "ACLs are not enforced here; set access.obey_rules";
     (!broker.access.obeys_rules()).then(|| (ErrorCode::SecurityDisabled, why.to_owned()))
 }
 
@@ -67,38 +67,38 @@ pub(super) fn describe(broker: &Broker, request: DescribeAclsRequest) -> Describ
         permission_type: request.permission_type,
     };
     let found = disabled(broker).map_or_else(|| matching(broker, &filter), Err);
-    let mut rules = match found {
-        Ok(rules) => rules,
+    let mut acls = match found {
+        Ok(acls) => acls,
         Err((error_code, why)) => {
             let error_message = Some(why);
             return DescribeAclsResponse { error_code, error_message, ..Default::default() };
         }
     };
-    rules.sort();
+    acls.sort();
     let about =
         |a: &Rule, b: &Rule| (a.resource, a.pattern, &a.name) == (b.resource, b.pattern, &b.name);
-    let resources = rules.chunk_by(about).map(|rules| DescribeAclsResource {
-        resource_type: number(&RESOURCES, &rules[0].resource),
-        resource_name: rules[0].name.clone(),
-        pattern_type: number(&PATTERNS, &rules[0].pattern),
-        acls: rules.iter().map(described).collect(),
+    let resources = acls.chunk_by(about).map(|acls| DescribeAclsResource {
+        resource_type: number(&RESOURCES, &acls[0].resource),
+        resource_name: acls[0].name.clone(),
+        pattern_type: number(&PATTERNS, &acls[0].pattern),
+        acls: acls.iter().map(described).collect(),
     });
     DescribeAclsResponse { resources: resources.collect(), ..DescribeAclsResponse::default() }
 }
 
-fn described(rule: &Rule) -> AclDescription {
+fn described(acl: &Rule) -> AclDescription {
     AclDescription {
-        principal: rule.principal.clone(),
-        host: rule.host.clone(),
-        operation: rule.operation as i8,
-        permission_type: number(&PERMISSIONS, &rule.permission),
+        principal: acl.principal.clone(),
+        host: acl.host.clone(),
+        operation: acl.operation as i8,
+        permission_type: number(&PERMISSIONS, &acl.permission),
     }
 }
 
 pub(super) fn create(broker: &Broker, request: CreateAclsRequest) -> CreateAclsResponse {
     let checked = request.creations.into_iter().map(|wish| match disabled(broker) {
         Some(refusal) => Err(refusal),
-        None => rule(wish),
+        None => acl(wish),
     });
     let checked: Vec<Result<Rule, Refusal>> = checked.collect();
     let changes = checked.iter().flatten().cloned().map(Change::AddRule);
@@ -119,8 +119,8 @@ fn change(broker: &Broker, changes: impl Iterator<Item = Change>) -> Result<(), 
     changed.map_err(|failed| (error_codes::of_kind(failed.kind()), failed.to_string()))
 }
 
-fn rule(wish: AclCreation) -> Result<Rule, Refusal> {
-    let rule = Rule {
+fn acl(wish: AclCreation) -> Result<Rule, Refusal> {
+    let acl = Rule {
         resource: meaning(&RESOURCES, wish.resource_type, "resource type")?,
         pattern: meaning(&PATTERNS, wish.resource_pattern_type, "pattern type")?,
         name: wish.resource_name,
@@ -129,20 +129,20 @@ fn rule(wish: AclCreation) -> Result<Rule, Refusal> {
         operation: operation(wish.operation)?,
         permission: meaning(&PERMISSIONS, wish.permission_type, "permission type")?,
     };
-    if rule.name.is_empty() || rule.host.is_empty() {
-        return Err(invalid("a rule names a resource and a host; * stands for all".to_owned()));
+    if acl.name.is_empty() || acl.host.is_empty() {
+        return Err(invalid("an ACL names a resource and a host; * stands for all".to_owned()));
     }
-    if rule.resource == Resource::Cluster && rule.name != CLUSTER {
-        return Err(invalid(format!("the cluster's name is {CLUSTER}, not {}", rule.name)));
+    if acl.resource == Resource::Cluster && acl.name != CLUSTER {
+        return Err(invalid(format!("the cluster's name is {CLUSTER}, not {}", acl.name)));
     }
-    if rule.principal.split_once(':').is_none_or(|(kind, _)| kind.is_empty()) {
-        let why = format!("{:?} is no principal; write it like User:alice", rule.principal);
+    if acl.principal.split_once(':').is_none_or(|(kind, _)| kind.is_empty()) {
+        let why = format!("{:?} is no principal; write it like User:alice", acl.principal);
         return Err(invalid(why));
     }
-    if rule.name.len() + rule.principal.len() + rule.host.len() > RULE_BYTES_MAX {
-        return Err(invalid(format!("the names of a rule have at most {RULE_BYTES_MAX} bytes")));
+    if acl.name.len() + acl.principal.len() + acl.host.len() > RULE_BYTES_MAX {
+        return Err(invalid(format!("the names of an ACL have at most {RULE_BYTES_MAX} bytes")));
     }
-    Ok(rule)
+    Ok(acl)
 }
 
 pub(super) fn delete(broker: &Broker, request: DeleteAclsRequest) -> DeleteAclsResponse {
@@ -153,27 +153,26 @@ pub(super) fn delete(broker: &Broker, request: DeleteAclsRequest) -> DeleteAclsR
     let found: Vec<Result<Vec<Rule>, Refusal>> = found.collect();
     let changes = found.iter().flatten().flatten().cloned().map(Change::RemoveRule);
     let written = change(broker, changes);
-    let results = found.into_iter().map(|found| {
-        match found.and_then(|rules| written.clone().and(Ok(rules))) {
-            Ok(rules) => DeleteAclsFilterResult {
-                matching_acls: rules.into_iter().map(deleted).collect(),
+    let results =
+        found.into_iter().map(|found| match found.and_then(|acls| written.clone().and(Ok(acls))) {
+            Ok(acls) => DeleteAclsFilterResult {
+                matching_acls: acls.into_iter().map(deleted).collect(),
                 ..DeleteAclsFilterResult::default()
             },
             Err((error_code, why)) => {
                 let error_message = Some(why);
                 DeleteAclsFilterResult { error_code, error_message, ..Default::default() }
             }
-        }
-    });
+        });
     DeleteAclsResponse { filter_results: results.collect(), ..DeleteAclsResponse::default() }
 }
 
-fn deleted(rule: Rule) -> DeleteAclsMatchingAcl {
-    let AclDescription { principal, host, operation, permission_type } = described(&rule);
+fn deleted(acl: Rule) -> DeleteAclsMatchingAcl {
+    let AclDescription { principal, host, operation, permission_type } = described(&acl);
     DeleteAclsMatchingAcl {
-        resource_type: number(&RESOURCES, &rule.resource),
-        resource_name: rule.name,
-        pattern_type: number(&PATTERNS, &rule.pattern),
+        resource_type: number(&RESOURCES, &acl.resource),
+        resource_name: acl.name,
+        pattern_type: number(&PATTERNS, &acl.pattern),
         principal,
         host,
         operation,
@@ -198,23 +197,23 @@ fn matching(broker: &Broker, filter: &DeleteAclsFilter) -> Result<Vec<Rule>, Ref
     let operation = unless_any(filter.operation, operation)?;
     let permission =
         unless_any(filter.permission_type, |it| meaning(&PERMISSIONS, it, "permission type"))?;
-    let is_named = |rule: &Rule| match &filter.resource_name_filter {
+    let is_named = |acl: &Rule| match &filter.resource_name_filter {
         None => true,
-        Some(name) if filter.pattern_type_filter != MATCH => rule.name == *name,
-        Some(name) => match rule.pattern {
-            Pattern::Literal => rule.name == *name || rule.name == ANY_NAME,
-            Pattern::Prefixed => name.starts_with(&rule.name),
+        Some(name) if filter.pattern_type_filter != MATCH => acl.name == *name,
+        Some(name) => match acl.pattern {
+            Pattern::Literal => acl.name == *name || acl.name == ANY_NAME,
+            Pattern::Prefixed => name.starts_with(&acl.name),
         },
     };
     let is_said = |said: &Option<String>, of: &String| said.as_ref().is_none_or(|said| said == of);
-    let is_meant = |rule: &&Rule| {
-        kind.is_none_or(|kind| rule.resource == kind)
-            && pattern.is_none_or(|pattern| rule.pattern == pattern)
-            && operation.is_none_or(|operation| rule.operation == operation)
-            && permission.is_none_or(|permission| rule.permission == permission)
-            && is_said(&filter.principal_filter, &rule.principal)
-            && is_said(&filter.host_filter, &rule.host)
-            && is_named(rule)
+    let is_meant = |acl: &&Rule| {
+        kind.is_none_or(|kind| acl.resource == kind)
+            && pattern.is_none_or(|pattern| acl.pattern == pattern)
+            && operation.is_none_or(|operation| acl.operation == operation)
+            && permission.is_none_or(|permission| acl.permission == permission)
+            && is_said(&filter.principal_filter, &acl.principal)
+            && is_said(&filter.host_filter, &acl.host)
+            && is_named(acl)
     };
     Ok(broker.access.state().rules.iter().filter(is_meant).cloned().collect())
 }

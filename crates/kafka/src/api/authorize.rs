@@ -24,23 +24,23 @@ use crate::wire::{
     Response,
 };
 
-/// Has an answer say what was refused, too.
+/// Has a response say what was refused, too.
 pub(crate) type Amend = Box<dyn FnOnce(&mut Response) + Send>;
 
 /// What becomes of a request.
 pub(crate) enum Verdict {
     /// It is done as it is.
     Granted(Request),
-    /// What is left of it is done, and its answer completed.
+    /// What is left of it is done, and its response completed.
     Partly(Request, Amend),
-    /// Nothing of it is done; this is its answer.
+    /// Nothing of it is done; this is its response.
     Denied(Response),
 }
 
 /// The gate of one connection.
 #[derive(Default)]
 pub(crate) struct Gate {
-    /// The fetch session that was opened here, and the generation of the rules that allowed it.
+    /// The fetch session that was opened here, and the generation of the ACLs that allowed it.
     fetch_session: Arc<Mutex<(i32, u64)>>,
 }
 
@@ -184,7 +184,7 @@ where
     if may { Verdict::Granted(request.into()) } else { Verdict::Denied(refusal(&request).into()) }
 }
 
-/// A request whose answer is completed.
+/// A request whose response is completed.
 fn partly<R: Call + Into<Request>>(
     request: R,
     amend: impl FnOnce(&mut R::Response) + Send + 'static,
@@ -197,7 +197,7 @@ fn partly<R: Call + Into<Request>>(
     Verdict::Partly(request.into(), Box::new(amend))
 }
 
-/// What is left of a request from which `refused` was taken out; `amend` tells that in its answer.
+/// What is left of a request from which `refused` was taken out; `amend` tells that in its response.
 fn without<R: Call + Into<Request>, T: Send + 'static>(
     request: R,
     refused: Vec<T>,
@@ -205,7 +205,7 @@ fn without<R: Call + Into<Request>, T: Send + 'static>(
 ) -> Verdict {
     match refused.is_empty() {
         true => Verdict::Granted(request.into()),
-        false => partly(request, |answer| amend(answer, refused)),
+        false => partly(request, |response| amend(response, refused)),
     }
 }
 
@@ -216,12 +216,12 @@ fn take_out<T>(items: &mut Vec<T>, may: impl FnMut(&T) -> bool) -> Vec<T> {
     refused
 }
 
-/// An answer, completed if it has to be.
+/// A response, completed if it has to be.
 pub(crate) async fn completed(
-    answer: impl Future<Output = Result<Option<Reply>, SilentFailure>>,
+    response: impl Future<Output = Result<Option<Reply>, SilentFailure>>,
     amend: Option<Amend>,
 ) -> Result<Option<Reply>, SilentFailure> {
-    let mut reply = answer.await?;
+    let mut reply = response.await?;
     if let (Some(reply), Some(amend)) = (&mut reply, amend) {
         amend(&mut reply.response);
     }

@@ -1,6 +1,8 @@
 //! Configurations of topics, brokers, groups and client metrics: what tools ask for and change.
 
 mod broker;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 

@@ -8,7 +8,7 @@ use thetis_catalog::TopicId;
 
 use super::Client;
 use super::blocking;
-use super::groups::{unasked, wire};
+use super::groups::{of_unreachable, wire};
 use super::metadata::operations;
 use crate::broker::Broker;
 use crate::cluster::wire_id;
@@ -78,25 +78,25 @@ async fn heartbeat_or_fault(
         session_timeout: times.session_timeout,
         is_share,
     };
-    let answer = loop {
+    let response = loop {
         match broker.groups.ask(Request::Consume(beat.clone())).await {
             Ok(Response::Match(pattern)) => {
                 beat.matches = Some(blocking(|| matches(broker, &client, &pattern))?);
             }
-            Ok(Response::Consume(answer)) => break answer,
-            Ok(_) => return Err((ErrorCode::UnknownServerError, "no answer".to_owned())),
-            Err(why) => return Err((unasked(why), why.to_string())),
+            Ok(Response::Consume(response)) => break response,
+            Ok(_) => return Err((ErrorCode::UnknownServerError, "no response".to_owned())),
+            Err(why) => return Err((of_unreachable(why), why.to_string())),
         }
     };
-    let answer = answer.map_err(|code| (wire(code), refusal(code, &beat)))?;
+    let response = response.map_err(|code| (wire(code), refusal(code, &beat)))?;
     Ok(ConsumerGroupHeartbeatResponse {
-        member_id: Some(answer.member_id),
-        member_epoch: answer.epoch,
-        heartbeat_interval_ms: match answer.waits {
+        member_id: Some(response.member_id),
+        member_epoch: response.epoch,
+        heartbeat_interval_ms: match response.waits {
             true => times.heartbeat_interval_ms.min(WAITING_INTERVAL_MS),
             false => times.heartbeat_interval_ms,
         },
-        assignment: answer.share.map(|share| ConsumerAssignment {
+        assignment: response.share.map(|share| ConsumerAssignment {
             topic_partitions: by_topic(&share)
                 .map(|(id, partitions)| ConsumerPartitions { topic_id: wire_id(id), partitions })
                 .collect(),
@@ -245,7 +245,7 @@ pub(super) async fn describe_one(
             let why = format!("there is no group {group_id:?} of the type {kind}");
             return refused(ErrorCode::GroupIdNotFound, why);
         }
-        Err(why) => return refused(unasked(why), why.to_string()),
+        Err(why) => return refused(of_unreachable(why), why.to_string()),
     };
     let assignment = |share: &Share| DescribedAssignment {
         topic_partitions: by_topic(share)

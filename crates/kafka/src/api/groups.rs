@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::Client;
 use super::metadata::operations;
 use crate::broker::Broker;
-use crate::coordinator::{Unasked, partition_of};
+use crate::coordinator::{Unreachable, partition_of};
 use crate::group::OFFSETS_TOPIC;
 use crate::group::message::{
     Commit, CommitPartition, FetchOffsets, FetchedOffset, Heartbeat, InTransaction, Join, Leave,
@@ -31,10 +31,10 @@ use crate::wire::{
 };
 
 /// What a client is told when the coordinator was not asked.
-pub(super) fn unasked(why: Unasked) -> ErrorCode {
+pub(super) fn of_unreachable(why: Unreachable) -> ErrorCode {
     match why {
-        Unasked::Elsewhere => ErrorCode::NotCoordinator,
-        Unasked::NotAvailable => ErrorCode::CoordinatorNotAvailable,
+        Unreachable::Elsewhere => ErrorCode::NotCoordinator,
+        Unreachable::NotAvailable => ErrorCode::CoordinatorNotAvailable,
     }
 }
 
@@ -53,10 +53,10 @@ macro_rules! asked {
         match $broker.groups.ask($request).await {
             Ok($kind(response)) => Ok(response),
             Ok(other) => {
-                tracing::error!(?other, "the coordinator answered another question");
+                tracing::error!(?other, "the coordinator responded to another kind of request");
                 Err(ErrorCode::UnknownServerError)
             }
-            Err(why) => Err(unasked(why)),
+            Err(why) => Err(of_unreachable(why)),
         }
     };
 }
@@ -143,8 +143,8 @@ pub(super) async fn heartbeat(broker: &Broker, request: HeartbeatRequest) -> Hea
         group_instance_id: request.group_instance_id,
         generation: request.generation_id,
     };
-    let answer = asked!(broker, Request::Heartbeat(heartbeat), Response::Heartbeat);
-    let error_code = answer.map_or_else(|code| code, wire);
+    let response = asked!(broker, Request::Heartbeat(heartbeat), Response::Heartbeat);
+    let error_code = response.map_or_else(|code| code, wire);
     HeartbeatResponse { error_code, ..HeartbeatResponse::default() }
 }
 
@@ -188,7 +188,7 @@ pub(super) async fn leave(
     }
 }
 
-/// Stands for the coordinator's answer about a partition until there is one.
+/// Stands for the coordinator's response about a partition until there is one.
 const TAKEN: ErrorCode = ErrorCode::CoordinatorNotAvailable;
 
 /// First version of TxnOffsetCommit with topic ids, and whose clients know `STALE_MEMBER_EPOCH`.
@@ -293,7 +293,7 @@ async fn ask_to_commit(
         match broker.groups.ask(Request::Commit(commit.clone())).await {
             Ok(Response::Commit(codes)) => return Ok(codes),
             Ok(_) => {}
-            Err(why) => return Err(unasked(why)),
+            Err(why) => return Err(of_unreachable(why)),
         }
     }
 }
@@ -305,7 +305,7 @@ pub(super) async fn commit_within(
 ) -> OffsetCommitResponse {
     // Partitions of topics that do not exist are refused here; the coordinator knows no topics.
     let mut known = Vec::new();
-    let mut answers: Vec<OffsetCommitTopicResponse> = Vec::new();
+    let mut responses: Vec<OffsetCommitTopicResponse> = Vec::new();
     for topic in request.topics {
         let exists = broker.cluster.topic(&topic.name);
         let (mut taken, mut partitions) = (Vec::new(), Vec::new());
@@ -327,7 +327,7 @@ pub(super) async fn commit_within(
             }
         }
         let name = topic.name.clone();
-        answers.push(OffsetCommitTopicResponse { name, partitions, ..Default::default() });
+        responses.push(OffsetCommitTopicResponse { name, partitions, ..Default::default() });
         known.push((topic.name, taken));
     }
     if known.iter().any(|(_, partitions)| !partitions.is_empty()) {
@@ -341,22 +341,25 @@ pub(super) async fn commit_within(
             transaction: None,
         };
         match ask_to_commit(broker, commit, transaction).await {
-            Ok(topics) => merge_codes(&mut answers, topics),
+            Ok(topics) => merge_codes(&mut responses, topics),
             Err(code) => {
-                let partitions = answers.iter_mut().flat_map(|topic| &mut topic.partitions);
+                let partitions = responses.iter_mut().flat_map(|topic| &mut topic.partitions);
                 let taken = partitions.filter(|partition| partition.error_code == TAKEN);
                 taken.for_each(|partition| partition.error_code = code);
             }
         }
     }
-    OffsetCommitResponse { topics: answers, ..OffsetCommitResponse::default() }
+    OffsetCommitResponse { topics: responses, ..OffsetCommitResponse::default() }
 }
 
 /// Puts the coordinator's codes in their places; both lists are in the order of the request.
-fn merge_codes(answers: &mut [OffsetCommitTopicResponse], topics: Vec<(String, Vec<(i32, Code)>)>) {
-    for (answer, (_, codes)) in answers.iter_mut().zip(topics) {
+fn merge_codes(
+    responses: &mut [OffsetCommitTopicResponse],
+    topics: Vec<(String, Vec<(i32, Code)>)>,
+) {
+    for (response, (_, codes)) in responses.iter_mut().zip(topics) {
         let mut codes = codes.into_iter();
-        for partition in &mut answer.partitions {
+        for partition in &mut response.partitions {
             if partition.error_code == TAKEN
                 && let Some((_, code)) = codes.next()
             {
@@ -384,15 +387,15 @@ pub(super) async fn fetch_offsets(
         topics: request.topics,
         ..OffsetFetchGroup::default()
     };
-    let mut answer = fetch_group(broker, group, requires_stable).await;
+    let mut response = fetch_group(broker, group, requires_stable).await;
     // Before version 2 there is no code but those of the partitions.
     if version < 2 {
-        let of_partition = answer.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
-        of_partition.for_each(|partition| partition.error_code = answer.error_code);
+        let of_partition = response.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+        of_partition.for_each(|partition| partition.error_code = response.error_code);
     }
     OffsetFetchResponse {
-        topics: answer.topics,
-        error_code: answer.error_code,
+        topics: response.topics,
+        error_code: response.error_code,
         ..OffsetFetchResponse::default()
     }
 }
@@ -414,13 +417,13 @@ async fn fetch_group(
         requires_stable,
         member: member_id.map(|id| (id, member_epoch)),
     };
-    let answer = match broker.groups.ask(Request::FetchOffsets(fetch)).await {
+    let response = match broker.groups.ask(Request::FetchOffsets(fetch)).await {
         Ok(Response::FetchOffsets(found)) => Ok(found),
         Ok(Response::NoOffsets(code)) => Err(wire(code)),
         Ok(_) => Err(ErrorCode::UnknownServerError),
-        Err(why) => Err(unasked(why)),
+        Err(why) => Err(of_unreachable(why)),
     };
-    let (error_code, found) = match answer {
+    let (error_code, found) = match response {
         Ok(found) => (ErrorCode::None, found),
         Err(code) => {
             let nothing = |topic: OffsetFetchTopic| {
@@ -451,11 +454,11 @@ async fn fetch_group(
 }
 
 pub(super) async fn list(broker: &Broker, request: ListGroupsRequest) -> ListGroupsResponse {
-    let answers = match broker.groups.ask_all(&Request::List).await {
-        Ok(answers) => answers,
+    let responses = match broker.groups.ask_all(&Request::List).await {
+        Ok(responses) => responses,
         Err(why) => {
             return ListGroupsResponse {
-                error_code: unasked(why),
+                error_code: of_unreachable(why),
                 ..ListGroupsResponse::default()
             };
         }
@@ -464,8 +467,8 @@ pub(super) async fn list(broker: &Broker, request: ListGroupsRequest) -> ListGro
         filter.is_empty() || filter.iter().any(|asked| asked.eq_ignore_ascii_case(value))
     };
     let mut groups = BTreeMap::new();
-    for answer in answers {
-        let Response::List(listings) = answer else { continue };
+    for response in responses {
+        let Response::List(listings) = response else { continue };
         for listing in listings {
             let group_type = listing.kind;
             if is_asked(&request.states_filter, listing.state)
@@ -534,8 +537,8 @@ pub(super) async fn delete(broker: &Broker, request: DeleteGroupsRequest) -> Del
     let mut results = Vec::new();
     for group_id in request.groups_names {
         let ask = Request::DeleteGroup { group_id: group_id.clone() };
-        let answer = asked!(broker, ask, Response::DeleteGroup);
-        let error_code = answer.map_or_else(|code| code, wire);
+        let response = asked!(broker, ask, Response::DeleteGroup);
+        let error_code = response.map_or_else(|code| code, wire);
         results.push(DeletedGroup { group_id, error_code, ..DeletedGroup::default() });
     }
     DeleteGroupsResponse { results, ..DeleteGroupsResponse::default() }
@@ -570,10 +573,10 @@ pub(super) async fn delete_offsets(
         Ok(Response::DeleteOffsets { code: Code::None, topics }) => topics,
         Ok(Response::DeleteOffsets { code, .. }) => return refused(wire(code)),
         Ok(other) => {
-            tracing::error!(?other, "the coordinator answered another question");
+            tracing::error!(?other, "the coordinator responded to another kind of request");
             return refused(ErrorCode::UnknownServerError);
         }
-        Err(why) => return refused(unasked(why)),
+        Err(why) => return refused(of_unreachable(why)),
     };
     // The coordinator answers in the order of what it was asked: the partitions that exist.
     for (topic, (_, codes)) in topics.iter_mut().zip(codes) {

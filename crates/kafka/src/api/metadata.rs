@@ -205,7 +205,7 @@ fn found(nodes: &Nodes<'_>, topic: &Arc<Topic>) -> MetadataTopic {
     }
 }
 
-/// Partitions in one answer to DescribeTopicPartitions, whatever the client asks (`max.request.partition.size.limit`).
+/// Partitions in one response to DescribeTopicPartitions, whatever the client asks (`max.request.partition.size.limit`).
 const DESCRIBED_PARTITIONS_MAX: usize = 2_000;
 
 /// Topics by name, from the cursor on, until there are as many partitions as asked for.

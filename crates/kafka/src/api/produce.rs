@@ -27,7 +27,7 @@ use crate::wire::{
 /// Bytes the records of one batch may expand to while a topic's configuration needs a look at them.
 const EXPANDED_BYTES_MAX: usize = 256 << 20;
 
-/// How long an answer waits for objects to have a batch that is committed, if its topic promises that.
+/// How long a response waits for objects to have a batch that is committed, if its topic promises that.
 /// Longer than clients wait by themselves: until they give up, or it is so, nothing can be said that
 /// is true and does not make them send the batch again.
 const PUBLISHED_WAIT_MAX: Duration = Duration::from_secs(300);
@@ -73,7 +73,7 @@ pub(crate) fn refuse(
 pub(crate) struct PlacedProduce {
     broker: Arc<Broker>,
     acks: i16,
-    /// The answers for topics, without those for their partitions.
+    /// The responses for topics, without those for their partitions.
     topics: Vec<(ProduceTopicResponse, Vec<PlacedPartition>)>,
 }
 
@@ -147,8 +147,8 @@ pub(crate) async fn place(
             false => (broker.cluster.topic_by_id(topic.topic_id), ErrorCode::UnknownTopicId),
         };
         let ProduceTopic { name, topic_id, partition_data } = topic;
-        let answer = ProduceTopicResponse { name, topic_id, ..ProduceTopicResponse::default() };
-        placed.topics.push((answer, Vec::with_capacity(partition_data.len())));
+        let response = ProduceTopicResponse { name, topic_id, ..ProduceTopicResponse::default() };
+        placed.topics.push((response, Vec::with_capacity(partition_data.len())));
         for partition in partition_data {
             let index = partition.index;
             let place = found.as_ref().and_then(|topic| topic.place(index));
@@ -466,10 +466,10 @@ impl PlacedProduce {
         let mut responses = Vec::with_capacity(self.topics.len());
         let mut all_done = true;
         let mut leaders = Leaders::of(&self.broker.cluster);
-        for (mut answer, partitions) in self.topics {
+        for (mut topic, partitions) in self.topics {
             let mut partition_responses = Vec::with_capacity(partitions.len());
             for partition in partitions {
-                // Also with acks=0: nobody waits for the answer, but a request that comes later on
+                // Also with acks=0: nobody waits for the response, but a request that comes later on
                 // the same connection sees what this one stored.
                 let settled = match partition.outcome {
                     Ok(placed) => placed.settle(self.acks != 0).await,
@@ -482,8 +482,8 @@ impl PlacedProduce {
                 all_done &= response.error_code == ErrorCode::None;
                 partition_responses.push(response);
             }
-            answer.partition_responses = partition_responses;
-            responses.push(answer);
+            topic.partition_responses = partition_responses;
+            responses.push(topic);
         }
         match self.acks {
             0 if all_done => Ok(None),

@@ -58,15 +58,15 @@ pub(super) async fn heartbeat(
         topic_partitions: Some(Vec::new()),
         ..Default::default()
     };
-    let answer = consumer_groups::heartbeat(broker, request, client, true).await;
+    let response = consumer_groups::heartbeat(broker, request, client, true).await;
     ShareGroupHeartbeatResponse {
         throttle_time_ms: 0,
-        error_code: answer.error_code,
-        error_message: answer.error_message,
-        member_id: answer.member_id,
-        member_epoch: answer.member_epoch,
-        heartbeat_interval_ms: answer.heartbeat_interval_ms,
-        assignment: answer.assignment,
+        error_code: response.error_code,
+        error_message: response.error_message,
+        member_id: response.member_id,
+        member_epoch: response.member_epoch,
+        heartbeat_interval_ms: response.heartbeat_interval_ms,
+        assignment: response.assignment,
     }
 }
 
@@ -163,8 +163,8 @@ async fn lag(broker: &Broker, topic: &str, stored: &OffsetFetchPartitionResponse
             topics: vec![ListOffsetsTopic { name: topic.name.clone(), partitions }],
             ..Default::default()
         };
-        let answer = broker.peers.ask(place.id(), LIST_VERSION, &request).await.ok()?;
-        Offset(u64::try_from(answer.topics.first()?.partitions.first()?.offset).ok()?)
+        let response = broker.peers.ask(place.id(), LIST_VERSION, &request).await.ok()?;
+        Offset(u64::try_from(response.topics.first()?.partitions.first()?.offset).ok()?)
     };
     Some(Deliveries::decode(start, stored.metadata.as_deref()?).lag(end))
 }
@@ -245,15 +245,15 @@ pub(super) async fn delete_offsets(
         OffsetDeleteTopic { name, partitions: partitions.collect() }
     });
     let request = OffsetDeleteRequest { group_id: request.group_id, topics: topics.collect() };
-    let answer = groups::delete_offsets(broker, request).await;
-    let topics = answer.topics.into_iter().map(|topic| DeletedShareTopic {
+    let response = groups::delete_offsets(broker, request).await;
+    let topics = response.topics.into_iter().map(|topic| DeletedShareTopic {
         topic_id: id_of(broker, &topic.name),
         topic_name: topic.name,
         error_code: topic.partitions.first().map_or(ErrorCode::None, |it| it.error_code),
         error_message: None,
     });
     DeleteShareGroupOffsetsResponse {
-        error_code: answer.error_code,
+        error_code: response.error_code,
         responses: topics.collect(),
         ..Default::default()
     }

@@ -112,15 +112,15 @@ fn spec(broker: &Broker, topic: &CreatableTopic) -> Result<TopicSpec, Fault> {
     let nodes = Nodes::of(&broker.cluster);
     let mut configs = BTreeMap::new();
     let partitions = if topic.assignments.is_empty() {
-        let (factor, copies) = (topic.replication_factor, nodes.copies());
-        if factor != -1 && !(1..=copies).contains(&factor) {
+        let (factor, replicas) = (topic.replication_factor, nodes.replication_factor());
+        if factor != -1 && !(1..=replicas).contains(&factor) {
             let why = format!(
-                "replication factor {factor}: the copies kept of each partition are {copies}; \
+                "replication factor {factor}: the replicas kept of each partition are {replicas}; \
                  ask for that or less, or for -1"
             );
             return Err((ErrorCode::InvalidReplicationFactor, why));
         }
-        if (1..copies).contains(&factor) {
+        if (1..replicas).contains(&factor) {
             configs.insert(config::REPLICAS.to_owned(), factor.to_string());
         }
         match topic.num_partitions {
@@ -138,7 +138,7 @@ fn spec(broker: &Broker, topic: &CreatableTopic) -> Result<TopicSpec, Fault> {
         let dense = (0..).zip(&indexes).all(|(index, found)| index == *found);
         let assigned = topic.assignments.iter().map(|assignment| &assignment.broker_ids[..]);
         let factor = assigned_factor(&nodes, assigned)?;
-        if factor < nodes.copies() {
+        if factor < nodes.replication_factor() {
             configs.insert(config::REPLICAS.to_owned(), factor.to_string());
         }
         if !dense {
@@ -163,25 +163,26 @@ fn assigned_factor<'a>(
     nodes: &Nodes<'_>,
     assigned: impl Iterator<Item = &'a [i32]>,
 ) -> Result<i16, Fault> {
-    let (known, copies) = (nodes.known(), nodes.copies());
+    let (known, replicas) = (nodes.known(), nodes.replication_factor());
     let mut factor = None;
     for ids in assigned {
         let count = i16::try_from(ids.len()).unwrap_or(i16::MAX);
         let why = if known.iter().filter(|id| ids.contains(id)).count() != ids.len() {
             format!("{ids:?} are not different brokers out of {known:?}")
-        } else if !(1..=copies).contains(&count) || *factor.get_or_insert(count) != count {
-            format!("assign each partition to the same number of brokers, 1 to {copies}")
+        } else if !(1..=replicas).contains(&count) || *factor.get_or_insert(count) != count {
+            format!("assign each partition to the same number of brokers, 1 to {replicas}")
         } else {
             continue;
         };
         return Err((ErrorCode::InvalidReplicaAssignment, why));
     }
-    Ok(factor.unwrap_or(copies))
+    Ok(factor.unwrap_or(replicas))
 }
 
 fn created(broker: &Broker, spec: &TopicSpec, topic: Option<&Topic>) -> CreatableTopicResult {
-    let asked = spec.configs.get(config::REPLICAS).and_then(|copies| copies.parse().ok());
-    let replication_factor = asked.unwrap_or_else(|| Nodes::of(&broker.cluster).copies());
+    let asked = spec.configs.get(config::REPLICAS).and_then(|replicas| replicas.parse().ok());
+    let replication_factor =
+        asked.unwrap_or_else(|| Nodes::of(&broker.cluster).replication_factor());
     let configs = config::KEYS.iter().map(|key| {
         let set = spec.configs.get(key.name).map(String::as_str);
         let (default, is_servers) = broker.catalog.defaults().get(key);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::blocking;
-use super::groups::unasked;
+use super::groups::of_unreachable;
 use crate::broker::Broker;
 use crate::coordinator::partition_of;
 use crate::error_codes;
@@ -74,7 +74,7 @@ async fn producer(broker: &Broker, request: InitProducerIdRequest) -> Result<Pro
     match broker.transactions.ask(&id, ask).await {
         Ok(Response::Producer(producer)) => producer,
         Ok(other) => Err(unexpected(&other)),
-        Err(why) => Err(unasked(why)),
+        Err(why) => Err(of_unreachable(why)),
     }
 }
 
@@ -113,7 +113,7 @@ async fn add(
         transaction;
     let producer = Producer { id: transaction.producer_id, epoch: transaction.producer_epoch };
     let exists = |topic: &TxnTopic| {
-        // Only nodes take the server's own topics into a transaction.
+        // Only nodes take internal topics into a transaction.
         let found =
             broker.cluster.topic(&topic.name).filter(|it| version >= 4 || !it.is_internal());
         let exists = |index: &i32| found.as_ref().is_some_and(|it| it.place(*index).is_some());
@@ -221,7 +221,7 @@ async fn end_and_renew(
     match broker.transactions.ask(&id, ask).await {
         Ok(Response::Producer(producer)) => producer,
         Ok(other) => Err(unexpected(&other)),
-        Err(why) => Err(unasked(why)),
+        Err(why) => Err(of_unreachable(why)),
     }
 }
 
@@ -243,12 +243,12 @@ async fn done(broker: &Broker, id: &str, ask: Request, version: i16) -> ErrorCod
         }
         Ok(Response::Done(code)) => code,
         Ok(other) => unexpected(&other),
-        Err(why) => unasked(why),
+        Err(why) => of_unreachable(why),
     }
 }
 
 fn unexpected(response: &Response) -> ErrorCode {
-    tracing::error!(?response, "the coordinator answered another question");
+    tracing::error!(?response, "the coordinator responded to another kind of request");
     ErrorCode::UnknownServerError
 }
 
@@ -336,7 +336,7 @@ pub(super) async fn describe(
                 .map(|(_, transaction)| transaction)
                 .ok_or(ErrorCode::TransactionalIdNotFound),
             Ok(other) => Err(unexpected(&other)),
-            Err(why) => Err(unasked(why)),
+            Err(why) => Err(of_unreachable(why)),
         };
         transaction_states.push(match found {
             Ok(transaction) => described(id, transaction),
@@ -377,10 +377,10 @@ pub(super) async fn list(
             return ListTransactionsResponse { error_code, ..Default::default() };
         }
     };
-    let answers = match broker.transactions.ask_all(&Request::List).await {
-        Ok(answers) => answers,
+    let responses = match broker.transactions.ask_all(&Request::List).await {
+        Ok(responses) => responses,
         Err(why) => {
-            let error_code = unasked(why);
+            let error_code = of_unreachable(why);
             return ListTransactionsResponse { error_code, ..ListTransactionsResponse::default() };
         }
     };
@@ -393,7 +393,7 @@ pub(super) async fn list(
             && (producers.is_empty() || producers.contains(&it.producer.id))
             && (request.duration_filter < 0 || is_long)
     };
-    let known = answers.into_iter().filter_map(|answer| match answer {
+    let known = responses.into_iter().filter_map(|response| match response {
         Response::Transactions(known) => Some(known),
         _ => None,
     });

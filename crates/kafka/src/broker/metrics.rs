@@ -48,7 +48,7 @@ impl Broker {
             let times = times.snapshot();
             // Nobody uses all APIs, and each has many series.
             if times.buckets.iter().any(|count| *count > 0) {
-                let help = "Time from the arrival of a Kafka request until its answer is ready, \
+                let help = "Time from the arrival of a Kafka request until its response is ready, \
                             including time spent waiting for new records or for other members";
                 let labels = [("api", api.name())];
                 samples.add("kafka_request_seconds", help, &labels, Figure::Latency(times));

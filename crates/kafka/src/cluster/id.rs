@@ -28,7 +28,7 @@ pub(crate) fn cluster_id(catalog: &Catalog) -> Result<String, MetaError> {
             continue;
         }
         let put = Write::put(key.clone(), CLUSTER_ID.seal(made.as_bytes()));
-        // Whoever was first, what is stored is read next.
+        // Another node may have been first; the next round reads what is stored.
         let _ = meta.write(put.only_if(Condition::Absent))?;
     }
 }

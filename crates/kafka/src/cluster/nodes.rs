@@ -14,7 +14,7 @@ use crate::wire::{ErrorCode, LeaderIdAndEpoch, NodeEndpoint};
 /// The epoch of a leader that is not known.
 const NO_EPOCH: i32 = -1;
 
-/// Added to the epoch of a shard's owner to make the leader epoch of its partitions. Clients ignore a leader with a lower
+/// Added to the epoch of a shard's leader to make the leader epoch of its partitions. Clients ignore a leader with a lower
 /// epoch than they know. They know those of the streams, too, from the time before the node was in a cluster and from
 /// records; a stream's epoch rises with each start, and does not get this far.
 const LEADER_EPOCHS: i32 = 1 << 24;
@@ -30,7 +30,7 @@ pub(crate) struct Address {
     pub(crate) rack: Option<String>,
 }
 
-/// Who serves a partition, and who has copies of it.
+/// Who serves a partition, and who has replicas of it.
 pub(crate) struct Placement {
     pub(crate) error_code: ErrorCode,
     pub(crate) leader_id: i32,
@@ -41,7 +41,7 @@ pub(crate) struct Placement {
 }
 
 impl Placement {
-    /// The copies whose nodes are there.
+    /// The replicas whose nodes are there.
     pub(crate) fn in_sync(&self) -> Vec<i32> {
         self.replicas.iter().copied().filter(|id| !self.offline.contains(id)).collect()
     }
@@ -89,7 +89,7 @@ impl Nodes<'_> {
         self.view.leader(partition.id().shard()).0.map(address)
     }
 
-    /// Where a partition is. A topic that was created with fewer copies than there are is shown with so many.
+    /// Where a partition is. A topic that was created with fewer replicas than there are is shown with so many.
     pub(crate) fn placement(&self, topic: &Topic, partition: &Partition) -> Placement {
         let shard = partition.id().shard();
         let (leader_id, leader_epoch) = match partition {
@@ -98,11 +98,11 @@ impl Nodes<'_> {
             }
             _ => {
                 let (leader, epoch) = self.view.leader(shard);
-                (leader.map_or(NOBODY, |node| wire_id(node.id)), epoch_of_owner(epoch))
+                (leader.map_or(NOBODY, |node| wire_id(node.id)), epoch_of_leader(epoch))
             }
         };
-        let copies = self.view.shards.get(&shard).map(|shard| &shard.copies);
-        let mut replicas: Vec<i32> = copies.into_iter().flatten().copied().map(wire_id).collect();
+        let holders = self.view.shards.get(&shard).map(|shard| &shard.copies);
+        let mut replicas: Vec<i32> = holders.into_iter().flatten().copied().map(wire_id).collect();
         if leader_id != NOBODY {
             replicas.retain(|id| *id != leader_id);
             replicas.insert(0, leader_id);
@@ -124,20 +124,20 @@ impl Nodes<'_> {
         }
     }
 
-    /// Copies that a new partition gets.
-    pub(crate) fn copies(&self) -> i16 {
-        let copies = self.view.shards.values().map(|shard| shard.copies.len()).max();
-        i16::try_from(copies.unwrap_or(1).max(1)).unwrap_or(i16::MAX)
+    /// Replicas that a new partition gets.
+    pub(crate) fn replication_factor(&self) -> i16 {
+        let replicas = self.view.shards.values().map(|shard| shard.copies.len()).max();
+        i16::try_from(replicas.unwrap_or(1).max(1)).unwrap_or(i16::MAX)
     }
 
-    /// The ids of the nodes that are there or have copies.
+    /// The ids of the nodes that are there or have replicas.
     pub(crate) fn known(&self) -> BTreeSet<i32> {
-        let with_copies = self.view.shards.values().flat_map(|shard| &shard.copies);
-        self.all().iter().map(|node| node.id).chain(with_copies.copied().map(wire_id)).collect()
+        let with_replicas = self.view.shards.values().flat_map(|shard| &shard.copies);
+        self.all().iter().map(|node| node.id).chain(with_replicas.copied().map(wire_id)).collect()
     }
 }
 
-/// The leaders that one answer names for partitions which other nodes serve, or are about to (KIP-951). Clients of
+/// The leaders that one response names for partitions which other nodes serve, or are about to (KIP-951). Clients of
 /// partitions that are still here go over without an error.
 pub(crate) struct Leaders {
     /// None where there is only one node.
@@ -164,7 +164,7 @@ impl Leaders {
             let Address { id: node_id, host, port, rack } = leader;
             self.endpoints.push(NodeEndpoint { node_id, host, port, rack });
         }
-        LeaderIdAndEpoch { leader_id, leader_epoch: epoch_of_owner(epoch) }
+        LeaderIdAndEpoch { leader_id, leader_epoch: epoch_of_leader(epoch) }
     }
 
     /// Where those that were named can be reached.
@@ -173,7 +173,7 @@ impl Leaders {
     }
 }
 
-fn epoch_of_owner(epoch: u32) -> i32 {
+fn epoch_of_leader(epoch: u32) -> i32 {
     i32::try_from(epoch).map_or(i32::MAX, |epoch| LEADER_EPOCHS.saturating_add(epoch))
 }
 

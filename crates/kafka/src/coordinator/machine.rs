@@ -19,7 +19,7 @@ pub struct Now {
     pub monotonic: Duration,
 }
 
-/// Whom an answer goes to; chosen by the caller, never looked into.
+/// Whom a response goes to; chosen by the caller, never looked into.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplyTo(pub u64);
 
@@ -42,14 +42,14 @@ pub enum Written {
     /// Committed, and durable at the level the log's stream asks for.
     Durable,
     /// Certainly not in the log, now or after a restart. A caller that cannot be certain MUST NOT
-    /// say so: it drops this machine and replays the log into a new one (law CERTAIN).
+    /// say so: it drops this machine and replays the log into a new one (invariant CERTAIN).
     Not,
 }
 
 /// What happens to a machine that is asked `Q`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event<Q> {
-    /// A client or the front asks for something.
+    /// A client or the broker asks for something.
     Request {
         /// Whom to answer. Every request gets exactly one [`Effect::Reply`].
         reply_to: ReplyTo,
@@ -70,7 +70,7 @@ pub enum Event<Q> {
 /// What the caller has to do, in this order. `R` answers requests, `T` is what else may be wanted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect<R, T = Infallible> {
-    /// Send this answer.
+    /// Send this response.
     Reply {
         /// Whom to.
         to: ReplyTo,

@@ -1,4 +1,4 @@
-//! One coordinator at work: performs its effects on the partition, keeps its timers, and brings each answer to who
+//! One coordinator at work: performs its effects on the partition, keeps its timers, and brings each response to who
 //! asked. Decides nothing.
 
 use std::collections::HashMap;
@@ -115,7 +115,7 @@ impl<M: Machine> Running<M> {
         }
     }
 
-    /// The answer to come; an error when the machine is gone.
+    /// The response to come; an error when the machine is gone.
     pub(crate) async fn ask(
         self: &Arc<Self>,
         request: M::Request,
@@ -144,7 +144,7 @@ impl<M: Machine> Running<M> {
                 match effect {
                     Effect::Reply { to, response } => {
                         if let Some(waiting) = inner.waiting.remove(&to) {
-                            // Whoever asked may be gone.
+                            // The requester may be gone.
                             let _ = waiting.send(response);
                         }
                     }
@@ -182,14 +182,14 @@ impl<M: Machine> Running<M> {
     /// Hands an entry to the stream, and waits for room where there is none: the records of a machine keep the
     /// order of its events.
     fn place(&self, append: &Append) -> Result<Appending, AppendError> {
-        let mut patience = Patience::default();
-        if let Some(appending) = self.stream.try_append(append, &mut patience)? {
+        let mut backoff = Patience::default();
+        if let Some(appending) = self.stream.try_append(append, &mut backoff)? {
             return Ok(appending);
         }
         tokio::task::block_in_place(|| {
             loop {
-                std::thread::sleep(patience.pause());
-                if let Some(appending) = self.stream.try_append(append, &mut patience)? {
+                std::thread::sleep(backoff.pause());
+                if let Some(appending) = self.stream.try_append(append, &mut backoff)? {
                     return Ok(appending);
                 }
             }
@@ -221,7 +221,7 @@ impl<M: Machine> Inner<M> {
         self.end();
     }
 
-    /// Whoever waits is told that nobody answers.
+    /// Fails all requests that wait.
     fn end(&mut self) {
         self.machine = None;
         self.waiting.clear();

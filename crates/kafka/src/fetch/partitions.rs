@@ -1,6 +1,6 @@
 //! The partitions of one fetch, or of a fetch session through all its fetches.
 //!
-//! Owns which of them are looked at for an answer: the *queue*, in which those wait that may have something to tell.
+//! Owns which of them are looked at for a response: the *queue*, in which those wait that may have something to tell.
 //! All others have a listener that puts them there, so a fetch costs what has changed, however many partitions the
 //! session has. How a partition is read is the business of [`super`].
 
@@ -16,7 +16,7 @@ use thetis_stream::{Lifecycle, Listener};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::sessions::{Next, Told};
-use super::{Fetcher, PartitionAnswer, READ_COMMITTED, WantedPartition};
+use super::{Fetcher, PartitionResult, READ_COMMITTED, WantedPartition};
 use crate::cluster::nodes::known_epoch;
 use crate::error_codes::stream_of;
 use crate::partition::Partition as Kept;
@@ -43,7 +43,7 @@ pub(super) struct Partitions {
     /// Whether the reader waits for transactions to end.
     is_committed: bool,
     all: HashMap<Key, Partition>,
-    /// Those that are looked at for the next answer, in this order.
+    /// Those that are looked at for the next response, in this order.
     queue: VecDeque<Key>,
     /// Made when something has to be waited for.
     changes: Option<Changes>,
@@ -179,7 +179,7 @@ impl Partitions {
             let changes = self.changes.get_or_insert_with(Changes::new);
             let key = tokio::select! {
                 () = &mut deadline => break,
-                // The answer may have to name another node.
+                // The response may have to name another node.
                 () = &mut moved => break,
                 Some(key) = changes.receiver.recv() => key,
             };
@@ -194,34 +194,34 @@ impl Partitions {
                 break;
             }
         }
-        // What else has come goes into the same answer.
+        // What else has come goes into the same response.
         self.hear_changes(fetcher);
     }
 
-    /// Those to look at for an answer.
+    /// Those to look at for a response.
     pub(super) fn queued(&self) -> Vec<WantedPartition> {
         self.queue.iter().map(|key| self.all[key].wanted.clone()).collect()
     }
 
-    /// All answers to [`Partitions::queued`], for a request without a session.
-    pub(super) fn name(&mut self, answers: Vec<PartitionAnswer>) -> Vec<(Key, PartitionAnswer)> {
-        std::mem::take(&mut self.queue).into_iter().zip(answers).collect()
+    /// All responses to [`Partitions::queued`], for a request without a session.
+    pub(super) fn name(&mut self, responses: Vec<PartitionResult>) -> Vec<(Key, PartitionResult)> {
+        std::mem::take(&mut self.queue).into_iter().zip(responses).collect()
     }
 
-    /// The answers to [`Partitions::queued`] that tell the client something, or all of them. Decides what is looked at
+    /// The responses to [`Partitions::queued`] that tell the client something, or all of them. Decides what is looked at
     /// for the next one.
     pub(super) fn settle(
         &mut self,
-        answers: Vec<PartitionAnswer>,
+        responses: Vec<PartitionResult>,
         is_full: bool,
-    ) -> Vec<(Key, PartitionAnswer)> {
+    ) -> Vec<(Key, PartitionResult)> {
         let (mut told, mut last) = (Vec::new(), VecDeque::new());
-        for (key, answer) in self.name(answers) {
+        for (key, response) in self.name(responses) {
             let partition = self.all.get_mut(&key).expect("what is forgotten leaves the queue");
             let offset = partition.wanted.asked.fetch_offset;
-            let turn = partition.told.hear(offset, answer.as_ref().map_err(|code| *code));
+            let turn = partition.told.hear(offset, response.as_ref().map_err(|code| *code));
             let next = match turn.next {
-                Next::Rests if !self.rests(&key, &answer) => Next::Stays,
+                Next::Rests if !self.rests(&key, &response) => Next::Stays,
                 next => next,
             };
             match next {
@@ -230,7 +230,7 @@ impl Partitions {
                 Next::Rests => {}
             }
             if is_full || turn.is_news {
-                told.push((key, answer));
+                told.push((key, response));
             }
         }
         self.queue.append(&mut last);
@@ -238,13 +238,13 @@ impl Partitions {
     }
 
     /// Lets a partition rest until its stream changes; false if it has changed since it was read.
-    fn rests(&mut self, key: &Key, answer: &PartitionAnswer) -> bool {
+    fn rests(&mut self, key: &Key, response: &PartitionResult) -> bool {
         self.listen(key);
         let Some(Partition { wanted, is_queued, .. }) = self.all.get_mut(key) else { return true };
-        let (Ok(found), Ok(answer)) = (&wanted.found, answer) else { return false };
+        let (Ok(found), Ok(response)) = (&wanted.found, response) else { return false };
         let stream = found.stream();
-        let is_unchanged = stream.committed_end().0.cast_signed() == answer.high_watermark
-            && stream.trim_offset().0.cast_signed() == answer.log_start_offset
+        let is_unchanged = stream.committed_end().0.cast_signed() == response.high_watermark
+            && stream.trim_offset().0.cast_signed() == response.log_start_offset
             && stream.lifecycle() != Lifecycle::Deleting;
         *is_queued = !is_unchanged;
         is_unchanged

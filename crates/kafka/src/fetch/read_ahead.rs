@@ -1,4 +1,4 @@
-//! Reading ahead for a quick consumer whose records come from a device or an object store: while one answer is sent, the
+//! Reading ahead for a quick consumer whose records come from a device or an object store: while one response is sent, the
 //! entries of the next are read and checked. Owns when that is done and how long they are kept.
 //!
 //! PERF: for records in memory, the second thread costs more than it saves.
@@ -15,7 +15,7 @@ use thetis_types::{Epoch, Offset, StoredEntry, StreamId, turn};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-/// Smaller answers are read faster than another thread is woken.
+/// Smaller responses are read faster than another thread is woken.
 const BYTES_MIN: usize = 256 << 10;
 /// A consumer that fetches again within this time is quick, and what was read ahead is kept so long.
 const QUICK_MAX: Duration = Duration::from_millis(200);

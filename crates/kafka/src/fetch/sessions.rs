@@ -139,7 +139,7 @@ pub(crate) struct Told {
     log_start_offset: i64,
 }
 
-/// Whether an answer mentions a partition, and when the partition is looked at again.
+/// Whether a response mentions a partition, and when the partition is looked at again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Turn {
     /// It has records, an error or other offsets than the client knows.
@@ -147,12 +147,12 @@ pub(crate) struct Turn {
     pub(crate) next: Next,
 }
 
-/// When a partition is looked at again after an answer.
+/// When a partition is looked at again after a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// For the next answer, in its old place: it had something that did not fit, or an error.
+    /// For the next response, in its old place: it had something that did not fit, or an error.
     Stays,
-    /// For the next answer, after all others: it had its turn.
+    /// For the next response, after all others: it had its turn.
     Last,
     /// When something changes.
     Rests,
@@ -162,21 +162,21 @@ impl Told {
     /// Of a partition that was not mentioned yet.
     pub(crate) const NOTHING: Told = Told { high_watermark: -1, log_start_offset: -1 };
 
-    /// Decides what becomes of an answer to a reader at `offset`; the client knows afterwards what it says.
+    /// Decides what becomes of a response to a reader at `offset`; the client knows afterwards what it says.
     pub(crate) fn hear(
         &mut self,
         offset: i64,
-        answer: Result<&FetchPartitionResponse, ErrorCode>,
+        response: Result<&FetchPartitionResponse, ErrorCode>,
     ) -> Turn {
-        let Ok(answer) = answer else {
+        let Ok(response) = response else {
             // Once the error is gone, the client is told so.
             *self = Told::NOTHING;
             return Turn { is_news: true, next: Next::Stays };
         };
-        let &FetchPartitionResponse { high_watermark, log_start_offset, .. } = answer;
+        let &FetchPartitionResponse { high_watermark, log_start_offset, .. } = response;
         let known = std::mem::replace(self, Told { high_watermark, log_start_offset });
-        let is_diverging = answer.diverging_epoch != DivergingEpoch::default();
-        let has_records = answer.records.len_bytes() > 0;
+        let is_diverging = response.diverging_epoch != DivergingEpoch::default();
+        let has_records = response.records.len_bytes() > 0;
         let next = match () {
             () if has_records => Next::Last,
             () if is_diverging || high_watermark > offset => Next::Stays,

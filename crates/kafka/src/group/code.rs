@@ -40,7 +40,7 @@ pub enum Code {
     NonEmptyGroup = 68,
     /// There is no such group.
     GroupIdNotFound = 69,
-    /// Join again with the member id in this answer.
+    /// Join again with the member id in this response.
     MemberIdRequired = 79,
     /// The group is full.
     GroupMaxSizeReached = 81,
@@ -65,7 +65,7 @@ impl Code {
         self as i16
     }
 
-    /// What the caller should do, in the terms of the house; `None` for [`Code::None`].
+    /// What the caller should do; `None` for [`Code::None`].
     #[must_use]
     pub const fn kind(self) -> Option<ErrorKind> {
         Some(match self {
@@ -95,7 +95,7 @@ impl Code {
     }
 
     /// Whether what was asked for happened. A refusal is certain: when the fate of a record is not
-    /// known the coordinator gives no answer at all (see [`super::Written`]).
+    /// known the coordinator gives no response at all (see [`super::Written`]).
     #[must_use]
     pub const fn outcome(self) -> Outcome {
         match self {

@@ -13,7 +13,7 @@ use super::settings::Settings;
 use super::share_groups::{SHARE_LEADER, SHARE_TOOL};
 use super::state::{Group, Turn};
 
-/// Topics of an answer, each with a code for its partitions.
+/// Topics of a response, each with a code for its partitions.
 pub(super) type Codes = Vec<(String, Vec<(i32, Code)>)>;
 
 impl Group {

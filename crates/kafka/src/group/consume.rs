@@ -46,12 +46,12 @@ impl Presence {
     }
 }
 
-/// A request that was handled, and its answer.
+/// A request that was handled, and its response.
 #[derive(Debug)]
 pub(super) struct Heard {
     pub(super) reply_to: ReplyTo,
-    pub(super) answer: Response,
-    /// The answer if the log does not take the change.
+    pub(super) response: Response,
+    /// The response if the log does not take the change.
     pub(super) unwritten: Response,
     pub(super) seen: Option<Seen>,
 }
@@ -151,16 +151,16 @@ impl Group {
             }
         }
         next.retarget(turn.topics);
-        let answer = |(reply_to, beat, refused): (ReplyTo, ConsumerHeartbeat, Option<Code>)| {
-            let answer = refused.map_or_else(|| Ok(next.answer(&beat)), Err);
+        let hear = |(reply_to, beat, refused): (ReplyTo, ConsumerHeartbeat, Option<Code>)| {
+            let response = refused.map_or_else(|| Ok(next.response(&beat)), Err);
             Heard {
                 reply_to,
-                seen: answer.is_ok().then(|| Seen::of(&beat)),
-                answer: Response::Consume(answer),
+                seen: response.is_ok().then(|| Seen::of(&beat)),
+                response: Response::Consume(response),
                 unwritten: Response::Consume(Err(Code::CoordinatorNotAvailable)),
             }
         };
-        let heard: Vec<Heard> = heard.into_iter().map(answer).collect();
+        let heard: Vec<Heard> = heard.into_iter().map(hear).collect();
         if upgrades && heard.iter().all(|heard| heard.seen.is_none()) {
             return self.consumers_replaced(turn, None, heard);
         }
@@ -232,11 +232,11 @@ impl Group {
             }
             self.consumers = Some(next);
         }
-        for Heard { reply_to, answer, seen, .. } in heard {
+        for Heard { reply_to, response, seen, .. } in heard {
             if let Some(seen) = seen {
                 self.see(turn, &seen);
             }
-            turn.outbox.reply(reply_to, answer);
+            turn.outbox.reply(reply_to, response);
         }
     }
 

@@ -1,5 +1,5 @@
 //! The members of a group of the consumer protocol (KIP-848): who reads what, and how that changes. Pure values; the log,
-//! the timers and the answers are in `consume.rs`.
+//! the timers and the responses are in `consume.rs`.
 //!
 //! ```text
 //! a member comes, goes or subscribes anew; a topic comes, grows or goes
@@ -22,7 +22,7 @@ use super::member::timeout;
 use super::message::{ConsumerHeartbeat, Consuming, Protocol};
 use super::settings::CONSUMER_SESSION_TIMEOUT;
 
-mod assign;
+pub(super) mod assign;
 pub(super) mod record;
 
 pub use assign::ASSIGNORS;
@@ -49,7 +49,7 @@ pub trait Topics: Send + Sync {
 pub struct Consumer {
     /// The epoch of the group that it has caught up with; [`LEAVING_FOR_NOW`] while it is away.
     pub epoch: i32,
-    /// The epoch before: an answer with the present one may have been lost.
+    /// The epoch before: a response with the present one may have been lost.
     pub previous_epoch: i32,
     /// Its static name.
     pub group_instance_id: Option<String>,
@@ -181,7 +181,7 @@ impl Consumers {
         Ok(())
     }
 
-    /// Takes over what a member says of itself. [`Consumers::retarget`] and [`Consumers::answer`] come next.
+    /// Takes over what a member says of itself. [`Consumers::retarget`] and [`Consumers::response`] come next.
     pub(super) fn hear(&mut self, beat: &ConsumerHeartbeat, size_max: usize) -> Result<(), Code> {
         let instance = beat.group_instance_id.as_deref();
         if beat.epoch == 0 {
@@ -212,7 +212,7 @@ impl Consumers {
                     return Ok(());
                 }
                 epoch if epoch == member.epoch => {}
-                // The answer with the present epoch was lost.
+                // The response with the present epoch was lost.
                 epoch if epoch == member.previous_epoch && epoch < member.epoch => {
                     let owned = beat.owned.as_ref();
                     if !self.is_share
@@ -369,7 +369,7 @@ impl Consumers {
     }
 
     /// Takes the member one step towards the target, and tells it where it is now.
-    pub(super) fn answer(&mut self, beat: &ConsumerHeartbeat) -> Consuming {
+    pub(super) fn response(&mut self, beat: &ConsumerHeartbeat) -> Consuming {
         let member_id = beat.member_id.clone();
         let Some(before) = self.members.get(&member_id).filter(|_| beat.epoch >= 0) else {
             return Consuming { member_id, epoch: beat.epoch, share: None, waits: false };
@@ -386,11 +386,11 @@ impl Consumers {
         let wanted = self.target.shares.get(&member_id);
         let waits = wanted.is_some_and(|wanted| !wanted.is_subset(&member.assigned));
         let epoch = member.epoch;
-        let answer = Consuming { member_id: member_id.clone(), epoch, share, waits };
+        let response = Consuming { member_id: member_id.clone(), epoch, share, waits };
         if member != **before {
             self.members.insert(member_id, Arc::new(member));
         }
-        answer
+        response
     }
 
     /// A member after the next step. `owned` is what it says it reads; `None`: as it said before.

@@ -11,7 +11,7 @@ use tokio::sync::mpsc::unbounded_channel;
 use super::{
     Code, Coordinator, Effect, Event, Loading, Now, Record, Request, Response, Settings, Topics,
 };
-use crate::coordinator::{Coordinators, Machine, Unasked};
+use crate::coordinator::{Coordinators, Machine, Unreachable};
 use crate::partition::End;
 use crate::wire::ErrorCode;
 
@@ -83,7 +83,7 @@ impl Groups {
     }
 
     /// Asks the coordinator of the request's group.
-    pub(crate) async fn ask(&self, request: Request) -> Result<Response, Unasked> {
+    pub(crate) async fn ask(&self, request: Request) -> Result<Response, Unreachable> {
         let group = request.group_id().unwrap_or_default().to_owned();
         self.coordinators.ask(&group, request).await
     }
@@ -99,13 +99,13 @@ impl Groups {
             Ok(Response::EndTransaction(Code::TransactionCoordinatorFenced)) => {
                 Err(ErrorCode::TransactionCoordinatorFenced)
             }
-            Ok(_) | Err(Unasked::NotAvailable) => Err(ErrorCode::CoordinatorNotAvailable),
-            Err(Unasked::Elsewhere) => Err(ErrorCode::NotLeaderOrFollower),
+            Ok(_) | Err(Unreachable::NotAvailable) => Err(ErrorCode::CoordinatorNotAvailable),
+            Err(Unreachable::Elsewhere) => Err(ErrorCode::NotLeaderOrFollower),
         }
     }
 
     /// Asks all coordinators of this node the same; none if there is no offsets topic yet.
-    pub(crate) async fn ask_all(&self, request: &Request) -> Result<Vec<Response>, Unasked> {
+    pub(crate) async fn ask_all(&self, request: &Request) -> Result<Vec<Response>, Unreachable> {
         self.coordinators.ask_all(request).await
     }
 

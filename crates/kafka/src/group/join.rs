@@ -52,8 +52,8 @@ impl Group {
     /// Handles a join that passed [`check`].
     pub(super) fn join(&mut self, turn: &mut Turn<'_>, to: ReplyTo, join: Join) {
         if self.is_share() {
-            let answer = Joined::refused(Code::InconsistentGroupProtocol, &join.member_id);
-            return turn.outbox.reply(to, Response::Join(answer));
+            let response = Joined::refused(Code::InconsistentGroupProtocol, &join.member_id);
+            return turn.outbox.reply(to, Response::Join(response));
         }
         if self.has_consumers() {
             return self.join_consumers(turn, to, join);
@@ -141,7 +141,7 @@ impl Group {
         }
     }
 
-    /// The answer to a member of the present generation.
+    /// The response to a member of the present generation.
     pub(super) fn joined(&self, member_id: &str) -> Joined {
         Joined {
             code: Code::None,
@@ -204,8 +204,8 @@ impl Group {
         member.session_timeout = timeout(join.session_timeout_ms);
         member.rebalance_timeout = rebalance_timeout(join);
         if let Some(superseded) = std::mem::replace(&mut member.awaiting_join, awaiting_join) {
-            let answer = Joined::refused(Code::RebalanceInProgress, member_id);
-            turn.outbox.reply(superseded, Response::Join(answer));
+            let response = Joined::refused(Code::RebalanceInProgress, member_id);
+            turn.outbox.reply(superseded, Response::Join(response));
         }
     }
 
@@ -223,7 +223,7 @@ impl Group {
         self.answer_waiting(turn, &holder, Code::FencedInstanceId);
         let Some(before) = self.members.get(&holder).cloned() else { return };
         self.rename_member(&holder, &member_id);
-        // In a stable group the answer goes out when the new id is durable, not by a rebalance.
+        // In a stable group the response goes out when the new id is durable, not by a rebalance.
         self.update_member(turn, &member_id, &join, None);
         if let Some(member) = self.members.get_mut(&member_id) {
             member.client_id = clipped(&join.client_id);
@@ -234,8 +234,8 @@ impl Group {
             let value = self.to_record(|m| m.assignment.clone());
             if value.len() > GROUP_RECORD_BYTES_MAX {
                 self.undo_static_rejoin(&member_id, before, leader_before);
-                let answer = Joined::refused(Code::UnknownServerError, "");
-                turn.outbox.reply(to, Response::Join(answer));
+                let response = Joined::refused(Code::UnknownServerError, "");
+                turn.outbox.reply(to, Response::Join(response));
                 return;
             }
             let rejoin = StaticRejoin {
@@ -258,16 +258,16 @@ impl Group {
 
     /// Answers a static member whose return to a stable group is durable.
     pub(super) fn static_rejoined(&mut self, turn: &mut Turn<'_>, rejoin: StaticRejoin) {
-        let mut answer = self.joined(&rejoin.member_id);
+        let mut response = self.joined(&rejoin.member_id);
         if rejoin.can_skip_assignment {
-            answer.skip_assignment = self.is_leader(&rejoin.member_id);
+            response.skip_assignment = self.is_leader(&rejoin.member_id);
         } else {
             // A client that does not know the field must not take itself for the leader: it would
             // assign, and a stable group would not hand that on. The old id is nobody's any more.
-            answer.leader = rejoin.leader_before.unwrap_or_default();
-            answer.members = Vec::new();
+            response.leader = rejoin.leader_before.unwrap_or_default();
+            response.members = Vec::new();
         }
-        turn.outbox.reply(rejoin.reply_to, Response::Join(answer));
+        turn.outbox.reply(rejoin.reply_to, Response::Join(response));
     }
 
     /// Puts a static member back as it was before its return, which the log did not take.
@@ -410,7 +410,7 @@ impl Group {
         let wait = self.rebalance_timeout().max(MIN_REBALANCE_WAIT);
         self.sync_deadline = Some(turn.now.monotonic + wait);
         self.pending_sync = self.members.keys().cloned().collect();
-        let answers: Vec<(ReplyTo, Joined)> = self
+        let responses: Vec<(ReplyTo, Joined)> = self
             .members
             .values()
             .filter_map(|m| Some((m.awaiting_join?, self.joined(&m.id))))
@@ -420,8 +420,8 @@ impl Group {
             member.is_new = false;
             member.touch(turn.now.monotonic);
         }
-        for (to, answer) in answers {
-            turn.outbox.reply(to, Response::Join(answer));
+        for (to, response) in responses {
+            turn.outbox.reply(to, Response::Join(response));
         }
     }
 

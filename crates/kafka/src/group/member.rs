@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::message::{JoinedMember, Protocol, ReplyTo};
 use super::record::MemberValue;
 
-/// A member. At most one of its join and its sync waits for an answer.
+/// A member. At most one of its join and its sync waits for a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Member {
     pub(super) id: String,
@@ -24,7 +24,7 @@ pub(super) struct Member {
     pub(super) is_new: bool,
     pub(super) awaiting_join: Option<ReplyTo>,
     pub(super) awaiting_sync: Option<ReplyTo>,
-    /// When it is taken for gone; `None` while it waits for an answer of ours.
+    /// When it is taken for gone; `None` while it waits for a response of ours.
     pub(super) session_deadline: Option<Duration>,
 }
 

@@ -1,6 +1,6 @@
 //! What goes into the coordinator and what comes out of it: plain values, no wire types.
 //!
-//! Owns the vocabulary only. The front's map turns requests of the wire into these and these
+//! Owns the vocabulary only. The broker's map turns requests of the wire into these and these
 //! answers into responses of the version that was asked.
 
 use std::collections::BTreeSet;
@@ -194,7 +194,7 @@ pub struct ConsumerHeartbeat {
     pub topics: Option<Vec<String>>,
     /// Regular expression by which it subscribes; empty for none.
     pub pattern: Option<String>,
-    /// The answer to [`Response::Match`].
+    /// The response to [`Response::Match`].
     pub matches: Option<Matches>,
     /// The assignor that it wants.
     pub assignor: Option<String>,
@@ -292,7 +292,7 @@ pub struct FetchOffsets {
     pub member: Option<(String, i32)>,
 }
 
-/// An answer.
+/// A response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Response {
     /// To [`Request::Join`].
@@ -350,7 +350,7 @@ pub struct JoinedMember {
     pub metadata: Bytes,
 }
 
-/// Answer to a join.
+/// Response to a join.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Joined {
     /// Result.
@@ -388,7 +388,7 @@ impl Joined {
     }
 }
 
-/// Answer to a sync.
+/// Response to a sync.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Synced {
     /// Result.
@@ -409,7 +409,7 @@ impl Synced {
     }
 }
 
-/// Answer to a heartbeat of the consumer protocol.
+/// Response to a heartbeat of the consumer protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Consuming {
     /// The member.
@@ -422,7 +422,7 @@ pub struct Consuming {
     pub waits: bool,
 }
 
-/// Answer to a leave.
+/// Response to a leave.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Left {
     /// About the request as a whole.

@@ -121,8 +121,8 @@ impl Group {
             return turn.outbox.reply(to, refusal(Code::InconsistentGroupProtocol));
         };
         if is_first && join.requires_known_member_id && join.group_instance_id.is_none() {
-            let answer = Joined::refused(Code::MemberIdRequired, &join.member_id);
-            return turn.outbox.reply(to, Response::Join(answer));
+            let response = Joined::refused(Code::MemberIdRequired, &join.member_id);
+            return turn.outbox.reply(to, Response::Join(response));
         }
         let classic = Classic {
             session_timeout_ms: join.session_timeout_ms,
@@ -135,15 +135,15 @@ impl Group {
         }
         next.retarget(turn.topics);
         // Without a leader, no member assigns.
-        let answer = Response::Join(Joined {
-            generation: next.answer(&beat).epoch,
+        let response = Response::Join(Joined {
+            generation: next.response(&beat).epoch,
             protocol_type: Some(join.protocol_type),
             protocol,
             ..Joined::refused(Code::None, &join.member_id)
         });
         let seen = Some(Seen { rebalancing: Rebalancing::Joined, ..Seen::of(&beat) });
         let unwritten = refusal(Code::CoordinatorNotAvailable);
-        self.replace_consumers(turn, next, vec![Heard { reply_to: to, answer, unwritten, seen }]);
+        self.replace_consumers(turn, next, vec![Heard { reply_to: to, response, unwritten, seen }]);
     }
 
     pub(super) fn sync_consumers(&mut self, turn: &mut Turn<'_>, to: ReplyTo, sync: &Sync) {
@@ -195,7 +195,7 @@ impl Group {
         };
         let heard = Heard {
             reply_to: to,
-            answer: Response::Heartbeat(code),
+            response: Response::Heartbeat(code),
             unwritten: Response::Heartbeat(Code::CoordinatorNotAvailable),
             seen: Some(Seen::of_classic(&beat.member_id, &member, rebalancing)),
         };
@@ -216,14 +216,14 @@ impl Group {
             }
             (named, code)
         });
-        let answer = Response::Leave(Left { code: Code::None, members: members.collect() });
+        let response = Response::Leave(Left { code: Code::None, members: members.collect() });
         let unwritten =
             Response::Leave(Left { code: Code::CoordinatorNotAvailable, members: Vec::new() });
         next.retarget(turn.topics);
         self.replace_consumers(
             turn,
             next,
-            vec![Heard { reply_to: to, answer, unwritten, seen: None }],
+            vec![Heard { reply_to: to, response, unwritten, seen: None }],
         );
     }
 

@@ -149,7 +149,7 @@ impl OffsetTable {
     }
 }
 
-/// An offset as read; the answer for a partition that has none.
+/// An offset as read; the response for a partition that has none.
 pub(super) fn fetched(partition: i32, value: Option<&OffsetValue>) -> FetchedOffset {
     FetchedOffset {
         partition,

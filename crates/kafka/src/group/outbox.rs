@@ -38,7 +38,7 @@ pub(super) enum Pending {
         reply_to: ReplyTo,
         offsets: Vec<(OffsetName, OffsetValue)>,
         transaction: Option<InTransaction>,
-        /// The answer when the batch is durable.
+        /// The response when the batch is durable.
         codes: Vec<(String, Vec<(i32, super::Code)>)>,
     },
     /// The end of a transaction in which these offsets were committed.

@@ -34,7 +34,7 @@ impl Group {
         })
     }
 
-    /// Takes offsets out of an answer that an open transaction may change.
+    /// Takes offsets out of a response that an open transaction may change.
     pub(super) fn hide_unstable(&self, topics: &mut [(String, Vec<FetchedOffset>)]) {
         for (topic, offsets) in topics {
             for fetched in offsets {

@@ -1,6 +1,6 @@
-//! What happens when the log has settled a batch: state follows, then answers go out.
+//! What happens when the log has settled a batch: state follows, then responses go out.
 //!
-//! Owns the order of those two (law ACK-DURABLE). CRASH(@A), CRASH(@B): before the first nobody
+//! Owns the order of those two (invariant ACK-DURABLE). CRASH(@A), CRASH(@B): before the first nobody
 //! was answered, whether the record is in the log or not.
 
 use bytes::Bytes;
@@ -138,8 +138,8 @@ impl Coordinator {
                 let holder = rejoin.before.id.clone();
                 group.undo_static_rejoin(&rejoin.member_id, rejoin.before, rejoin.leader_before);
                 group.touch(turn, &holder);
-                let answer = Joined::refused(Code::CoordinatorNotAvailable, "");
-                turn.outbox.reply(rejoin.reply_to, Response::Join(answer));
+                let response = Joined::refused(Code::CoordinatorNotAvailable, "");
+                turn.outbox.reply(rejoin.reply_to, Response::Join(response));
             }
         });
         self.resume(now, &group_id);

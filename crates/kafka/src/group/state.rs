@@ -95,7 +95,7 @@ pub(super) struct Group {
     /// A record of the group is on its way: requests wait in `deferred`, timers stand still.
     ///
     /// That no request meets a group between two durable states is what makes its refusals
-    /// durable (law REFUSE-DURABLE), and lets every settlement find the group as it left it.
+    /// durable (invariant REFUSE-DURABLE), and lets every settlement find the group as it left it.
     pub(super) is_settling: bool,
     pub(super) deferred: VecDeque<(ReplyTo, Request)>,
     /// When the coordinator will look at the timers; never later than the earliest of them.

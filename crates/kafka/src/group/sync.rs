@@ -39,8 +39,8 @@ impl Group {
             return;
         }
         if let Some(superseded) = member.awaiting_sync.replace(to) {
-            let answer = Synced::refused(Code::RebalanceInProgress);
-            turn.outbox.reply(superseded, Response::Sync(answer));
+            let response = Synced::refused(Code::RebalanceInProgress);
+            turn.outbox.reply(superseded, Response::Sync(response));
         }
         if self.is_leader(&sync.member_id) {
             self.assign(turn, sync.assignments);
@@ -89,15 +89,15 @@ impl Group {
         mut assignments: BTreeMap<String, Bytes>,
     ) {
         self.state = State::Stable;
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for member in self.members.values_mut() {
             member.assignment = assignments.remove(&member.id).unwrap_or_default();
             if let Some(to) = member.awaiting_sync.take() {
                 member.touch(turn.now.monotonic);
-                answers.push((to, member.assignment.clone()));
+                responses.push((to, member.assignment.clone()));
             }
         }
-        for (to, assignment) in answers {
+        for (to, assignment) in responses {
             let response = Response::Sync(self.synced(assignment));
             turn.outbox.reply(to, response);
         }
@@ -214,7 +214,7 @@ impl Group {
             if !due(member.session_deadline) {
                 // An earlier one's end completed the rebalance, which started this one's session.
             } else if waits_for_us && !member.is_new {
-                // It cannot speak before we do; its session starts anew with our answer.
+                // It cannot speak before we do; its session starts anew with our response.
                 member.session_deadline = None;
             } else {
                 self.expel(turn, &member_id, Code::UnknownMemberId);

@@ -55,12 +55,12 @@ pub(crate) struct ActiveProducer {
 impl Partition {
     /// Writes that a transaction has ended, and waits until that is committed. A repeated or late marker ends no later transaction.
     pub(crate) async fn end_transaction(&self, end: End, now_ms: i64) -> Result<(), Refused> {
-        let mut patience = Patience::default();
+        let mut backoff = Patience::default();
         let mut appending = loop {
-            if let Some(appending) = self.try_end(end, &mut patience, now_ms)? {
+            if let Some(appending) = self.try_end(end, &mut backoff, now_ms)? {
                 break appending;
             }
-            tokio::time::sleep(patience.pause()).await;
+            tokio::time::sleep(backoff.pause()).await;
         };
         appending.start();
         // Objects may be late with their copy; the marker is committed then, too.
@@ -77,7 +77,7 @@ impl Partition {
     pub fn try_end(
         &self,
         end: End,
-        patience: &mut Patience,
+        backoff: &mut Patience,
         now_ms: i64,
     ) -> Result<Option<Appending>, Refused> {
         let End { producer, coordinator_epoch, commits, .. } = end;
@@ -87,7 +87,7 @@ impl Partition {
         let entry = Entry { record_count: 1, max_timestamp: now_ms, format, payload };
         let append = Append::of(entry);
         let Some(mut slot) = self.state.try_lock_for(STATE_WAIT_MAX) else {
-            patience.wait_longer();
+            backoff.wait_longer();
             return Ok(None);
         };
         let state = self.loaded(&mut slot, now_ms)?;
@@ -101,7 +101,7 @@ impl Partition {
         if state.fences.refuses(producer.id, coordinator_epoch) {
             return Err(Refused::CoordinatorFenced);
         }
-        let Some(appending) = self.stream.try_append(&append, patience)? else { return Ok(None) };
+        let Some(appending) = self.stream.try_append(&append, backoff)? else { return Ok(None) };
         let offset = appending.range().start;
         state.isolation.marked(Marker { offset, producer_id: producer.id, commits });
         state.ends.add(producer.id);

@@ -1,7 +1,7 @@
 //! What one partition knows of its idempotent producers, so that a batch sent twice is stored once.
 //!
 //! Owns the sequence numbers: which batch comes next from whom, and where the last five of each
-//! landed. Pure; the front asks [`Producers::check`] before it appends, and tells the fate of each
+//! landed. Pure; the broker asks [`Producers::check`] before it appends, and tells the fate of each
 //! append. Does not own transactions ([`crate::isolation`]), nor the log.
 //!
 //! The life of a batch, for one partition, in the order of its offsets:
@@ -13,7 +13,7 @@
 //! ```
 //!
 //! After an append whose fate is unknown the caller drops this state and replays it from the log
-//! (law CERTAIN). State after a restart is a snapshot (`docs/formats/producer-snapshot.md`) and a
+//! (invariant CERTAIN). State after a restart is a snapshot (`docs/formats/producer-snapshot.md`) and a
 //! walk over the batch headers behind it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -64,7 +64,7 @@ pub struct BatchFacts {
     pub base_sequence: i32,
     /// Records; at least one.
     pub record_count: u32,
-    /// The timestamp that an answer to this batch carries, milliseconds since 1970; -1 for none.
+    /// The timestamp that a response to this batch carries, milliseconds since 1970; -1 for none.
     pub timestamp_ms: i64,
 }
 
@@ -81,7 +81,7 @@ pub enum Verdict {
         timestamp_ms: i64,
     },
     /// Whether it is a duplicate, or to be refused, hangs on an append in flight: check again when
-    /// the batch at this offset is confirmed or rolled back (laws ACK-DURABLE, REFUSE-DURABLE).
+    /// the batch at this offset is confirmed or rolled back (invariants ACK-DURABLE, REFUSE-DURABLE).
     Wait {
         /// First offset of the batch in flight.
         until: Offset,
@@ -366,7 +366,7 @@ impl Producer {
             None => return verdict,
         };
         match verdict {
-            // The answer to a repeat of a durable batch hangs on nothing in flight, unless a new
+            // The response to a repeat of a durable batch hangs on nothing in flight, unless a new
             // epoch is about to begin.
             Verdict::Duplicate { .. } if self.newest().epoch == self.position.epoch => verdict,
             Verdict::Append if self.in_flight.len() < BATCHES_IN_FLIGHT_MAX => verdict,

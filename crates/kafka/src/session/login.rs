@@ -120,7 +120,7 @@ impl Login {
         let known = MECHANISMS.iter().filter(|(_, sasl)| has_tokens || *sasl != Sasl::Token);
         let mechanisms = known.clone().map(|(name, _)| (*name).to_owned()).collect();
         let answer = |error_code| SaslHandshakeResponse { error_code, mechanisms };
-        // Whoever is known and may stay so has no reason to ask.
+        // A client whose authentication does not expire has no reason to ask.
         if self.caller.is_some() && self.expires.is_none() {
             return (answer(ErrorCode::IllegalSaslState), true);
         }
@@ -152,11 +152,11 @@ impl Login {
                 (refused(ErrorCode::IllegalSaslState, why), self.caller.is_some())
             }
             Some(Err(Denied(why))) => (refused(ErrorCode::SaslAuthenticationFailed, why), false),
-            Some(Ok((None, answer))) => {
-                let auth_bytes = answer.into();
+            Some(Ok((None, response))) => {
+                let auth_bytes = response.into();
                 (SaslAuthenticateResponse { auth_bytes, ..Default::default() }, true)
             }
-            Some(Ok((Some(user), answer))) => {
+            Some(Ok((Some(user), response))) => {
                 let caller = Caller::new(&self.access, &user, self.host.clone());
                 if self.caller.as_ref().is_some_and(|known| known.principal() != caller.principal())
                 {
@@ -168,12 +168,12 @@ impl Login {
                 let lifetime = self.lifetime.into_iter().chain(self.token_lifetime).min();
                 self.expires = lifetime.map(|lifetime| now + lifetime);
                 let lifetime_ms = lifetime.map_or(0, |lifetime| lifetime.as_millis());
-                let answer = SaslAuthenticateResponse {
-                    auth_bytes: answer.into(),
+                let response = SaslAuthenticateResponse {
+                    auth_bytes: response.into(),
                     session_lifetime_ms: i64::try_from(lifetime_ms).unwrap_or(i64::MAX),
                     ..SaslAuthenticateResponse::default()
                 };
-                (answer, true)
+                (response, true)
             }
         }
     }
@@ -192,9 +192,9 @@ impl Login {
             Step::Token(Sasl::Scram(mechanism)) => {
                 let find = |user: &str| self.access.credential(user, mechanism);
                 let begun = Exchange::begin(token, &self.access.nonce(), find);
-                Some(begun.map_err(denied).map(|(exchange, answer)| {
+                Some(begun.map_err(denied).map(|(exchange, response)| {
                     self.step = Step::Proof(exchange);
-                    (None, answer)
+                    (None, response)
                 }))
             }
             Step::Token(Sasl::Token) => {
@@ -202,7 +202,7 @@ impl Login {
             }
             Step::Proof(exchange) => {
                 let done = exchange.finish(token).map_err(denied);
-                Some(done.map(|(user, answer)| (Some(user), answer)))
+                Some(done.map(|(user, response)| (Some(user), response)))
             }
         }
     }

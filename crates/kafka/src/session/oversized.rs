@@ -1,6 +1,6 @@
 //! A Produce request over the limit on requests, read past without keeping its records, so that it can be
-//! refused in an answer. Apache Kafka closes the connection, and producers on librdkafka then send the same
-//! bytes again, many times a second. Owns no answer.
+//! refused in a response. Apache Kafka closes the connection, and producers on librdkafka then send the same
+//! bytes again, many times a second. Owns no response.
 
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::AsyncRead;

@@ -1,4 +1,4 @@
-//! The way back to a client: answers leave in the order of the requests. Owns how they are written, and for how long a
+//! The way back to a client: responses leave in the order of the requests. Owns how they are written, and for how long a
 //! client that is over its quota is not listened to.
 
 use std::io::{self, IoSlice};
@@ -29,7 +29,7 @@ pub(super) struct Responses {
     pub(super) broker: Arc<Broker>,
     pub(super) listener: Arc<Listener>,
     pub(super) connection: Attended,
-    /// Requests whose answers are not written.
+    /// Requests whose responses are not written.
     pub(super) waiting: AtomicUsize,
     /// Those of them before which no Produce may run ahead.
     pub(super) behind: AtomicUsize,
@@ -38,7 +38,7 @@ pub(super) struct Responses {
 }
 
 impl Responses {
-    /// Whether a request waits for its answer.
+    /// Whether a request waits for its response.
     pub(super) fn are_awaited(&self) -> bool {
         self.waiting.load(Ordering::Acquire) > 0
     }
@@ -81,7 +81,7 @@ impl Responses {
         }
     }
 
-    /// Waits for the answer to a request and sends it.
+    /// Waits for the response to a request and sends it.
     pub(super) async fn write(&self, outstanding: Outstanding) -> Result<(), SessionError> {
         let Outstanding { asked, reply, blocks } = outstanding;
         let Asked { api, arrived, version, correlation_id, metered } = asked;
@@ -101,7 +101,7 @@ impl Responses {
                 other.readdress(&self.broker.cluster, &mut response);
             }
             let segments = match &response {
-                Response::SaslAuthenticate(answer) if version == UNFRAMED => unframed(answer),
+                Response::SaslAuthenticate(body) if version == UNFRAMED => unframed(body),
                 response => response.encode(version, correlation_id)?,
             };
             drop(response);
@@ -113,12 +113,12 @@ impl Responses {
     }
 }
 
-/// The answer to a token that came without header. A refusal has no form there: the connection just ends.
-fn unframed(answer: &SaslAuthenticateResponse) -> Vec<Bytes> {
-    if answer.error_code != ErrorCode::None {
+/// The response to a token that came without header. A refusal has no form there: the connection just ends.
+fn unframed(response: &SaslAuthenticateResponse) -> Vec<Bytes> {
+    if response.error_code != ErrorCode::None {
         return Vec::new();
     }
-    let token = answer.auth_bytes.clone();
+    let token = response.auth_bytes.clone();
     let length = i32::try_from(token.len()).unwrap_or(i32::MAX).to_be_bytes();
     vec![Bytes::copy_from_slice(&length), token]
 }

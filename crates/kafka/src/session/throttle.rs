@@ -43,21 +43,21 @@ impl Throttle {
 
 /// Bytes of records that a client is sent.
 pub(crate) fn taken_bytes(response: &Response) -> usize {
-    if let Response::ShareFetch(answer) = response {
-        let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
+    if let Response::ShareFetch(body) = response {
+        let partitions = body.responses.iter().flat_map(|topic| &topic.partitions);
         return partitions.map(|partition| partition.records.len_bytes()).sum();
     }
-    let Response::Fetch(answer) = response else { return 0 };
-    let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
+    let Response::Fetch(body) = response else { return 0 };
+    let partitions = body.responses.iter().flat_map(|topic| &topic.partitions);
     partitions.map(|partition| partition.records.len_bytes()).sum()
 }
 
 /// Tells a client how long it has to wait.
 pub(crate) fn tell(response: &mut Response, wait_ms: i32) {
     match response {
-        Response::Produce(answer) => answer.throttle_time_ms = wait_ms,
-        Response::Fetch(answer) => answer.throttle_time_ms = wait_ms,
-        Response::ShareFetch(answer) => answer.throttle_time_ms = wait_ms,
+        Response::Produce(body) => body.throttle_time_ms = wait_ms,
+        Response::Fetch(body) => body.throttle_time_ms = wait_ms,
+        Response::ShareFetch(body) => body.throttle_time_ms = wait_ms,
         _ => {}
     }
 }

@@ -16,7 +16,7 @@ use crate::fetch;
 use crate::records::BatchHeader;
 use crate::wire::{AcknowledgementBatch, AcquiredRecords, ErrorCode, Records};
 
-/// Bytes read from one partition for one answer.
+/// Bytes read from one partition for one response.
 const READ_BYTES_MAX: usize = 1 << 20;
 
 /// What clients are told while progress cannot be loaded or stored. They try again after it, and not after the coordinator's
@@ -52,7 +52,7 @@ impl<'a> Member<'a> {
     }
 }
 
-/// What may still go into one answer.
+/// What may still go into one response.
 pub(super) struct Budget {
     pub(super) records: usize,
     pub(super) bytes: usize,

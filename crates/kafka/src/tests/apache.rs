@@ -40,7 +40,7 @@ const HEADING: &str = "## Answers that differ from Apache Kafka's";
 /// The variable that says how many requests of each version are sent.
 const REQUESTS: &str = "THETIS_KAFKA_ANSWERS";
 
-/// How long an answer may take.
+/// How long a response may take.
 const ANSWER_WAIT: Duration = Duration::from_secs(10);
 
 /// How often, and how many times, a server is asked whether new topics are ready.
@@ -62,7 +62,7 @@ impl Server {
         Server { address, connection: None, ids: Vec::new(), transaction: Vec::new() }
     }
 
-    /// The answer; none if the server closes the connection instead, or is silent.
+    /// The response; none if the server closes the connection instead, or is silent.
     fn ask<R: Call + Debug>(&mut self, version: i16, request: &R) -> Option<R::Response> {
         let frame = encode_request(version, 1, Some("test"), request).unwrap().concat();
         let answered = self.exchange(&self.with_ids(frame));
@@ -89,9 +89,9 @@ impl Server {
         connection.write_all(frame)?;
         let mut length = [0; 4];
         connection.read_exact(&mut length)?;
-        let mut answer = vec![0; usize::try_from(i32::from_be_bytes(length)).unwrap()];
-        connection.read_exact(&mut answer)?;
-        Ok(answer.into())
+        let mut response = vec![0; usize::try_from(i32::from_be_bytes(length)).unwrap()];
+        connection.read_exact(&mut response)?;
+        Ok(response.into())
     }
 
     /// Puts this server's ids where generated ones stand for them.
@@ -107,7 +107,7 @@ impl Server {
         frame
     }
 
-    /// What an answer says, with names in place of ids.
+    /// What a response says, with names in place of ids.
     fn read(&self, answer: Option<impl Debug>) -> Value {
         let mut printed = answer.map_or("closed".to_owned(), |answer| format!("{answer:#?}"));
         for ((name, _), id) in TOPICS.iter().zip(&self.ids) {
@@ -199,7 +199,7 @@ impl Server {
     }
 }
 
-/// Both servers, and where their answers differed.
+/// Both servers, and where their responses differed.
 struct Pair {
     apache: Server,
     thetis: Server,

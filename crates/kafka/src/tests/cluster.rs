@@ -272,8 +272,8 @@ async fn ask(broker: &Arc<Broker>, request: impl Into<Request>, version: i16) ->
         consumer: Default::default(),
         caller: None,
     };
-    let answer = api::respond(broker.clone(), request.into(), version, client).await;
-    answer.unwrap().expect("it is answered").response
+    let response = api::respond(broker.clone(), request.into(), version, client).await;
+    response.unwrap().expect("it is answered").response
 }
 
 /// Sends a record of an idempotent producer.
@@ -422,9 +422,9 @@ async fn a_transaction_has_partitions_of_several_nodes() {
         assert_eq!(add(&coordinator, producer, vec![0, 1, 2, 3]).await, ErrorCode::None);
         for (partition, leader) in (0..).zip(&leaders) {
             let leader = &cluster.nodes[usize::try_from(*leader).unwrap()];
-            let answer = produce(leader, producer, partition, round).await;
+            let response = produce(leader, producer, partition, round).await;
             assert_eq!(
-                (answer.error_code, answer.base_offset),
+                (response.error_code, response.base_offset),
                 (ErrorCode::None, 2 * i64::from(round))
             );
         }
@@ -436,7 +436,7 @@ async fn a_transaction_has_partitions_of_several_nodes() {
     }
 }
 
-/// Of very many partitions that move at once, each would have to wait for an answer of other nodes.
+/// Of very many partitions that move at once, each would have to wait for a response of other nodes.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_short_partition_is_written_without_a_look_into_metadata() {
     let environment = environment();
@@ -485,10 +485,10 @@ async fn clients_follow_a_planned_move_without_an_error() {
     cluster.shards.plan(0, 1);
     let next = cluster.leader(index).await;
     assert_eq!((next.leader_id, next.leader_epoch), (1, before.leader_epoch + 1));
-    let answer = cluster.send(0, index, 1).await;
-    let endpoint = &answer.node_endpoints[0];
+    let response = cluster.send(0, index, 1).await;
+    let endpoint = &response.node_endpoints[0];
     assert_eq!((endpoint.node_id, endpoint.host.as_str()), (1, "node-1"));
-    let partition = &answer.responses[0].partition_responses[0];
+    let partition = &response.responses[0].partition_responses[0];
     assert_eq!((partition.base_offset, &partition.current_leader), (1, &next));
 
     let broker = Arc::clone(&cluster.nodes[1]);
@@ -497,8 +497,8 @@ async fn clients_follow_a_planned_move_without_an_error() {
         tokio::task::yield_now().await;
     }
     cluster.shards.serve(0, 1);
-    let answer = early.await.unwrap();
-    assert_eq!(answer.responses[0].partition_responses[0].base_offset, 2);
+    let response = early.await.unwrap();
+    assert_eq!(response.responses[0].partition_responses[0].base_offset, 2);
     assert_eq!(cluster.leader(index).await, next);
 }
 

@@ -1,4 +1,4 @@
-//! Fetch sessions over streams in memory: what an answer mentions, what wakes a waiting fetch, which partition comes first in the next answer.
+//! Fetch sessions over streams in memory: what a response mentions, what wakes a waiting fetch, which partition comes first in the next response.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -27,7 +27,7 @@ const BY_NAME: i16 = 12;
 /// The first version whose requests have ids of topics.
 const BY_ID: i16 = 13;
 
-type Answer = Pin<Box<dyn Future<Output = FetchResponse> + Send>>;
+type PendingResponse = Pin<Box<dyn Future<Output = FetchResponse> + Send>>;
 
 /// A client that speaks of one topic.
 struct Client {
@@ -77,7 +77,7 @@ impl Client {
     }
 
     /// Sends a request of the session that names these partitions, with offsets, and forgets those.
-    fn send(&self, named: &[(i32, i64)], forgotten: &[i32], min_bytes: usize) -> Answer {
+    fn send(&self, named: &[(i32, i64)], forgotten: &[i32], min_bytes: usize) -> PendingResponse {
         let (name, id) = (self.topic.name.clone(), wire_id(self.topic.id));
         let partition = |&(partition, fetch_offset): &(i32, i64)| FetchPartition {
             partition,
@@ -102,7 +102,7 @@ impl Client {
         Box::pin(async move { broker.fetcher.fetch(request, version, &Default::default()).await.0 })
     }
 
-    /// Partitions that the answer mentions, with the bytes of their records; their error instead, if they have one.
+    /// Partitions that the response mentions, with the bytes of their records; their error instead, if they have one.
     fn read(&mut self, response: &FetchResponse) -> Vec<(i32, Result<usize, ErrorCode>)> {
         assert_eq!(response.error_code, ErrorCode::None);
         self.session = (response.session_id, self.session.1 + 1);
@@ -121,8 +121,8 @@ impl Client {
     }
 }
 
-async fn is_pending(answer: &mut Answer) -> bool {
-    std::future::poll_fn(|context| Poll::Ready(answer.as_mut().poll(context).is_pending())).await
+async fn is_pending(response: &mut PendingResponse) -> bool {
+    std::future::poll_fn(|context| Poll::Ready(response.as_mut().poll(context).is_pending())).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -148,20 +148,20 @@ async fn a_waiting_fetch_hears_of_every_partition() {
     let mut client = Client::new(BY_ID);
     client.fetch(&[(0, 0), (1, 0), (2, 0)]).await;
     for (place, offset) in [(2, 0), (0, 0), (2, 1)] {
-        let mut answer = client.send(&[], &[], 1);
-        assert!(is_pending(&mut answer).await);
+        let mut response = client.send(&[], &[], 1);
+        assert!(is_pending(&mut response).await);
         let batch = append(&client.topic, place);
-        assert_eq!(client.read(&answer.await), [(place, Ok(batch))]);
+        assert_eq!(client.read(&response.await), [(place, Ok(batch))]);
         assert_eq!(client.fetch(&[(place, offset + 1)]).await, []);
     }
     // What has come counts together.
     let batch = append(&client.topic, 0);
-    let mut answer = client.send(&[], &[], 3 * batch);
-    assert!(is_pending(&mut answer).await);
+    let mut response = client.send(&[], &[], 3 * batch);
+    assert!(is_pending(&mut response).await);
     append(&client.topic, 1);
-    assert!(is_pending(&mut answer).await);
+    assert!(is_pending(&mut response).await);
     append(&client.topic, 1);
-    assert_eq!(client.read(&answer.await), [(0, Ok(batch)), (1, Ok(2 * batch))]);
+    assert_eq!(client.read(&response.await), [(0, Ok(batch)), (1, Ok(2 * batch))]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -171,8 +171,9 @@ async fn partitions_have_their_turn_when_an_answer_is_full() {
     let batch = (0..3).map(|partition| append(&client.topic, partition)).max().unwrap();
     client.bytes_max = batch;
     for round in 0..6 {
-        let answer = client.fetch(&[]).await;
-        let full: Vec<i32> = answer.iter().filter(|it| it.1 == Ok(batch)).map(|it| it.0).collect();
+        let response = client.fetch(&[]).await;
+        let full: Vec<i32> =
+            response.iter().filter(|it| it.1 == Ok(batch)).map(|it| it.0).collect();
         assert_eq!(full, [round % 3]);
     }
 }
@@ -196,10 +197,10 @@ async fn a_deleted_topic_is_an_error_until_it_is_there_again() {
     {
         let mut client = Client::new(version);
         client.fetch(&[(0, 0)]).await;
-        let mut answer = client.send(&[], &[], 1);
-        assert!(is_pending(&mut answer).await);
+        let mut response = client.send(&[], &[], 1);
+        assert!(is_pending(&mut response).await);
         client.broker.delete_topic("orders").unwrap();
-        assert_eq!(client.read(&answer.await), [(0, Err(code))]);
+        assert_eq!(client.read(&response.await), [(0, Err(code))]);
         assert_eq!(client.fetch(&[]).await, [(0, Err(code))]);
         let batch = append(&create(&client.broker, "orders"), 0);
         let expected = if version == BY_NAME { Ok(batch) } else { Err(code) };
@@ -212,10 +213,10 @@ async fn a_session_belongs_to_no_connection() {
     let mut client = Client::new(BY_ID);
     client.fetch(&[(0, 0)]).await;
     let (id, epoch) = client.session;
-    let mut answer = client.send(&[], &[], 1);
-    assert!(is_pending(&mut answer).await);
+    let mut response = client.send(&[], &[], 1);
+    assert!(is_pending(&mut response).await);
     // The connection ends, and with it the request; its epoch is used up.
-    drop(answer);
+    drop(response);
     let refused = client.send(&[], &[], 0).await;
     assert_eq!((refused.error_code, refused.session_id), (ErrorCode::InvalidFetchSessionEpoch, 0));
     client.session = (id, epoch + 1);
@@ -255,7 +256,7 @@ async fn one_append_wakes_each_waiting_fetch_once() {
     let client = Client::new(BY_ID);
     let waiting = || (client.send(&[(0, 0)], &[], 1 << 16), Arc::new(Woken::default()));
     let mut fetches = [waiting(), waiting(), waiting()];
-    let poll = |(fetch, woken): &mut (Answer, Arc<Woken>)| {
+    let poll = |(fetch, woken): &mut (PendingResponse, Arc<Woken>)| {
         let waker = Waker::from(woken.clone());
         assert!(fetch.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
     };

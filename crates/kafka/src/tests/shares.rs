@@ -1,4 +1,4 @@
-//! Share groups through all of the front, on a store in memory.
+//! Share groups through all of the broker, on a store in memory.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,15 +66,15 @@ impl Worker {
         };
         self.epoch += 1;
         let reply = api::respond(self.broker.clone(), request.into(), 2, self.client.clone()).await;
-        let Response::ShareFetch(mut answer) = reply.unwrap().unwrap().response else { panic!() };
-        Ok(answer.responses.pop().ok_or(answer.error_code)?.partitions.remove(0))
+        let Response::ShareFetch(mut response) = reply.unwrap().unwrap().response else { panic!() };
+        Ok(response.responses.pop().ok_or(response.error_code)?.partitions.remove(0))
     }
 
     /// First offset, last offset and delivery count of each run.
     pub(crate) async fn fetch(&mut self, max_records: i32) -> Vec<(i64, i64, i16)> {
-        let answer = self.send(max_records, 0, Vec::new()).await.unwrap();
-        assert_eq!(answer.error_code, ErrorCode::None);
-        answer
+        let response = self.send(max_records, 0, Vec::new()).await.unwrap();
+        assert_eq!(response.error_code, ErrorCode::None);
+        response
             .acquired_records
             .iter()
             .map(|it| (it.first_offset, it.last_offset, it.delivery_count))
@@ -120,8 +120,8 @@ pub(crate) async fn beat(
 /// Start offset and lag of each partition.
 pub(crate) async fn progress(broker: &Arc<Broker>) -> Vec<(i64, i64)> {
     let groups = vec![ShareOffsetsGroup { group_id: GROUP.into(), topics: None }];
-    let answer = ask(broker, 1, DescribeShareGroupOffsetsRequest { groups }).await;
-    answer.groups[0]
+    let response = ask(broker, 1, DescribeShareGroupOffsetsRequest { groups }).await;
+    response.groups[0]
         .topics
         .iter()
         .flat_map(|it| &it.partitions)

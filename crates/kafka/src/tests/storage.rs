@@ -33,8 +33,8 @@ use crate::{Broker, Settings};
 
 const TOPIC: &str = "orders";
 
-/// For all answers of a node together: half of its memory.
-const ANSWERS_BYTES: usize = 32 << 10;
+/// For all responses of a node together: half of its memory.
+const RESPONSES_BYTES: usize = 32 << 10;
 
 pub(crate) struct Node {
     journal: MemoryWal,
@@ -72,7 +72,7 @@ impl Node {
         let defaults = BTreeMap::from([("thetis.profile".into(), profile.to_string())]);
         let catalog = Catalog::open(Arc::new(store), Defaults::new(defaults).unwrap()).unwrap();
         let mut settings = Settings { offsets_partitions: 1, ..Settings::default() };
-        settings.clients.memory = Memory::new(2 * ANSWERS_BYTES);
+        settings.clients.memory = Memory::new(2 * RESPONSES_BYTES);
         let broker = Broker::open(Arc::new(catalog), settings).unwrap();
         Node { journal, objects, meta, clock, broker }
     }
@@ -109,8 +109,8 @@ impl Node {
         self.broker.catalog.create(spec).unwrap()
     }
 
-    /// Places a batch of one record of an idempotent producer; the answer is to be waited for.
-    async fn produce(&self, base_sequence: i32) -> Answer<ProducePartitionResponse> {
+    /// Places a batch of one record of an idempotent producer; the response is to be waited for.
+    async fn produce(&self, base_sequence: i32) -> PendingResponse<ProducePartitionResponse> {
         let batch = BatchBuilder::new(Attributes::new(Codec::None));
         let mut batch = batch.producer(7, 0, base_sequence);
         batch.push(0, None, Some(b"value"), &[]).unwrap();
@@ -135,7 +135,7 @@ impl Node {
     }
 
     /// Reads each topic from its first offset, waiting until there are `min_bytes` in all.
-    fn fetch(&self, topics: &[&str], min_bytes: usize) -> Answer<Reply> {
+    fn fetch(&self, topics: &[&str], min_bytes: usize) -> PendingResponse<Reply> {
         let partition =
             FetchPartition { partition_max_bytes: 1 << 10, ..FetchPartition::default() };
         let topic = |name: &&str| {
@@ -148,8 +148,8 @@ impl Node {
             topics: topics.iter().map(topic).collect(),
             ..FetchRequest::default()
         };
-        let answer = api::respond(self.broker.clone(), WireRequest::Fetch(request), 11, client());
-        Box::pin(async { answer.await.unwrap().unwrap() })
+        let response = api::respond(self.broker.clone(), WireRequest::Fetch(request), 11, client());
+        Box::pin(async { response.await.unwrap().unwrap() })
     }
 
     /// Looks for transactions in a topic, as the first reader does.
@@ -158,7 +158,7 @@ impl Node {
         partition.stable_end().unwrap();
     }
 
-    fn commit(&self, offset: i64) -> Answer<Response> {
+    fn commit(&self, offset: i64) -> PendingResponse<Response> {
         let partition = CommitPartition {
             partition: 0,
             offset,
@@ -192,7 +192,7 @@ pub(crate) fn client() -> Client {
     Client { id: String::new(), host: String::new(), consumer: Default::default(), caller: None }
 }
 
-type Answer<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+type PendingResponse<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// Appends a batch of one record with a value of `bytes`. Returns the batch's own bytes.
 fn append(topic: &Topic, bytes: usize) -> usize {
@@ -214,8 +214,8 @@ fn sizes(reply: &Reply) -> Vec<usize> {
     partitions.map(|partition| partition.records.len_bytes()).collect()
 }
 
-async fn is_pending<T>(answer: &mut Answer<T>) -> bool {
-    std::future::poll_fn(|context| Poll::Ready(answer.as_mut().poll(context).is_pending())).await
+async fn is_pending<T>(response: &mut PendingResponse<T>) -> bool {
+    std::future::poll_fn(|context| Poll::Ready(response.as_mut().poll(context).is_pending())).await
 }
 
 fn committed() -> Response {
@@ -236,8 +236,8 @@ async fn a_committed_batch_is_answered_when_objects_have_it_however_late() {
     let mut repeat = node.produce(0).await;
     assert!(is_pending(&mut repeat).await, "the repeat promises what the first did");
     node.objects.release();
-    for answer in [first, repeat] {
-        let ProducePartitionResponse { error_code, base_offset, .. } = answer.await;
+    for response in [first, repeat] {
+        let ProducePartitionResponse { error_code, base_offset, .. } = response.await;
         assert_eq!((error_code, base_offset), (ErrorCode::None, 0));
     }
     assert_eq!(topic.partition(0).unwrap().committed_end(), Offset(1));
@@ -312,7 +312,7 @@ async fn a_lost_record_stops_neither_producers_nor_groups() {
 async fn an_older_copy_of_metadata_confuses_nothing() {
     let node = Node::new(Profile::WalOnly);
     node.create(TOPIC, &[]);
-    node.broker.next_producer_id().unwrap();
+    node.broker.producer_ids.next().unwrap();
     let (older, meta) = (node.copy_meta(), node.meta.clone());
     let node = node.reopen(meta);
     let entry = |word| thetis_types::Entry::of_records(&[Bytes::from_static(word)], 0).unwrap();
@@ -321,9 +321,9 @@ async fn an_older_copy_of_metadata_confuses_nothing() {
         topic.partition(0).unwrap().append(&append).unwrap().wait().unwrap().range.start
     };
     append(&node.create("later", &[]), b"old");
-    let producer = node.broker.next_producer_id().unwrap();
+    let producer = node.broker.producer_ids.next().unwrap();
     let node = node.reopen(older);
-    assert!(node.broker.next_producer_id().unwrap() > producer);
+    assert!(node.broker.producer_ids.next().unwrap() > producer);
     let newer = node.create("newer", &[]);
     assert_eq!(append(&newer, b"new"), Offset(0));
     drop(newer);
@@ -371,7 +371,7 @@ async fn committed_offsets_are_compacted_once_there_are_many() {
     assert!(stream.bytes_between(Offset(0), stream.committed_end()).unwrap() < 1_000);
     let group_id = "billing".into();
     let fetch = FetchOffsets { group_id, topics: None, requires_stable: false, member: None };
-    let found = node.broker.groups.ask(&node.broker, Request::FetchOffsets(fetch)).await;
+    let found = node.broker.groups.ask(Request::FetchOffsets(fetch)).await;
     let Ok(Response::FetchOffsets(topics)) = found else { panic!("{found:?}") };
     assert_eq!(topics[0].1[0].offset, commits);
 }
@@ -407,7 +407,7 @@ async fn a_waiting_reader_reads_nothing_until_there_is_enough() {
     assert_eq!(node.journal.reads(), reads + 1);
 }
 
-/// Readers that took their answers slowly held as much memory as they asked for.
+/// Readers that took their responses slowly held as much memory as they asked for.
 #[tokio::test(flavor = "multi_thread")]
 async fn answers_that_are_not_taken_hold_no_more_than_the_memory_for_them() {
     let node = Node::new(Profile::WalOnly);
@@ -427,7 +427,7 @@ async fn answers_that_are_not_taken_hold_no_more_than_the_memory_for_them() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_batch_larger_than_all_memory_for_answers_is_sent_all_the_same() {
     let node = Node::new(Profile::WalOnly);
-    let batch = append(&node.create(TOPIC, &[]), 4 * ANSWERS_BYTES);
+    let batch = append(&node.create(TOPIC, &[]), 4 * RESPONSES_BYTES);
     assert_eq!(sizes(&node.fetch(&[TOPIC], 1).await), [batch]);
 }
 

@@ -1,4 +1,4 @@
-//! Transactions through all of the front, on a store in memory: what readers see while one is open, after its end, and after
+//! Transactions through all of the broker, on a store in memory: what readers see while one is open, after its end, and after
 //! a crash.
 
 use std::sync::Arc;

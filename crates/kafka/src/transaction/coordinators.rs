@@ -12,7 +12,7 @@ use super::{
     Coordinator, Loading, MarkerWriter, Markers, Partitions, Producer, Request, Response, Settings,
 };
 use crate::coordinator::machine::{Effect, Event, Now, Record};
-use crate::coordinator::{Coordinators, Machine, Unasked};
+use crate::coordinator::{Coordinators, Machine, Unreachable};
 use crate::peers::Peers;
 use crate::wire::{AddPartitionsToTxnRequest, AddPartitionsToTxnTransaction, ErrorCode, TxnTopic};
 
@@ -78,12 +78,12 @@ impl Transactions {
     }
 
     /// Asks the coordinator of a transactional id.
-    pub(crate) async fn ask(&self, id: &str, request: Request) -> Result<Response, Unasked> {
+    pub(crate) async fn ask(&self, id: &str, request: Request) -> Result<Response, Unreachable> {
         self.coordinators.ask(id, request).await
     }
 
     /// Asks all coordinators of this node the same.
-    pub(crate) async fn ask_all(&self, request: &Request) -> Result<Vec<Response>, Unasked> {
+    pub(crate) async fn ask_all(&self, request: &Request) -> Result<Vec<Response>, Unreachable> {
         self.coordinators.ask_all(request).await
     }
 
@@ -131,8 +131,8 @@ impl Transactions {
         let code = match self.ask(&named.transactional_id, request).await {
             Ok(Response::Done(code)) => code,
             Ok(_) => ErrorCode::UnknownServerError,
-            Err(Unasked::NotAvailable) => ErrorCode::CoordinatorNotAvailable,
-            Err(Unasked::Elsewhere) => self.ask_elsewhere(named).await,
+            Err(Unreachable::NotAvailable) => ErrorCode::CoordinatorNotAvailable,
+            Err(Unreachable::Elsewhere) => self.ask_elsewhere(named).await,
         };
         match code {
             ErrorCode::None => Ok(()),
@@ -157,11 +157,11 @@ impl Transactions {
             transactions: vec![transaction],
             ..AddPartitionsToTxnRequest::default()
         };
-        let answer = self.peers.ask(stream, VERIFY_VERSION, &request).await;
-        let answer = answer.inspect_err(|error| {
+        let response = self.peers.ask(stream, VERIFY_VERSION, &request).await;
+        let response = response.inspect_err(|error| {
             tracing::debug!(id, %error, "the coordinator of a transaction does not answer");
         });
-        let results = answer.into_iter().flat_map(|answer| answer.results_by_transaction);
+        let results = response.into_iter().flat_map(|response| response.results_by_transaction);
         let mut partitions = results
             .flat_map(|result| result.topic_results)
             .flat_map(|topic| topic.results_by_partition);

@@ -71,8 +71,8 @@ impl MarkerWriter {
             ..WritableTxnMarker::default()
         };
         let request = WriteTxnMarkersRequest { markers: vec![marker] };
-        let answer = self.peers.ask(stream, MARKERS_VERSION, &request).await;
-        let answer = answer.map_err(|error| {
+        let response = self.peers.ask(stream, MARKERS_VERSION, &request).await;
+        let response = response.map_err(|error| {
             tracing::debug!(topic, partition = index, %error, "its node does not answer");
             match error.kind() {
                 io::ErrorKind::AddrNotAvailable | io::ErrorKind::ConnectionRefused => {
@@ -81,7 +81,7 @@ impl MarkerWriter {
                 _ => ErrorCode::RequestTimedOut,
             }
         })?;
-        let topics = answer.markers.into_iter().flat_map(|marker| marker.topics);
+        let topics = response.markers.into_iter().flat_map(|marker| marker.topics);
         let code = topics.flat_map(|topic| topic.partitions).next().map(|it| it.error_code);
         match code.unwrap_or(ErrorCode::UnknownServerError) {
             ErrorCode::None => Ok(()),

@@ -51,7 +51,7 @@ pub enum Request {
         producer: Producer,
         /// Whether to commit.
         commits: bool,
-        /// Give the producer its next epoch with the answer (KIP-890), or this id, which nobody had, if there is none.
+        /// Give the producer its next epoch with the response (KIP-890), or this id, which nobody had, if there is none.
         unused: Option<i64>,
     },
     /// All markers that [`Markers`] asked for are written.
@@ -68,7 +68,7 @@ pub enum Request {
     List,
 }
 
-/// An answer.
+/// A response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Response {
     /// To [`Request::Begin`], and to [`Request::End`] if it gives the next epoch.

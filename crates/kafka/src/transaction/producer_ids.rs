@@ -36,7 +36,7 @@ impl ProducerIds {
         Ok(id)
     }
 
-    /// A lost answer costs a block of ids, of which there are enough: the next try reads what is
+    /// A lost response costs a block of ids, of which there are enough: the next try reads what is
     /// there and goes on behind it.
     fn reserve(&self) -> Result<Range<i64>, MetaError> {
         let meta = &self.environment.meta;

@@ -15,7 +15,7 @@ struct Scene {
     written: Written,
     /// Ends of transactions that were not brought to their partitions yet.
     markers: Vec<Markers>,
-    answers: BTreeMap<ReplyTo, Response>,
+    responses: BTreeMap<ReplyTo, Response>,
     asked: u64,
 }
 
@@ -29,7 +29,7 @@ impl Scene {
             log: Vec::new(),
             written: Written::Durable,
             markers: Vec::new(),
-            answers: BTreeMap::new(),
+            responses: BTreeMap::new(),
             asked: 0,
         }
     }
@@ -38,7 +38,7 @@ impl Scene {
         for effect in self.coordinator.apply(self.now, event) {
             match effect {
                 Effect::Reply { to, response } => {
-                    assert!(self.answers.insert(to, response).is_none(), "answered twice");
+                    assert!(self.responses.insert(to, response).is_none(), "answered twice");
                 }
                 Effect::Do(markers) => self.markers.push(markers),
                 Effect::Persist { token, records } => {
@@ -61,7 +61,7 @@ impl Scene {
 
     fn ask(&mut self, request: Request) -> Response {
         let asked = self.ask_later(request);
-        self.answers.remove(&asked).expect("answered at once")
+        self.responses.remove(&asked).expect("answered at once")
     }
 
     fn begin(&mut self, known: Option<Producer>) -> Result<Producer, ErrorCode> {
@@ -131,7 +131,7 @@ fn each_end_gives_the_next_epoch() {
     let second = Producer { epoch: 1, ..first };
     assert_eq!(scene.ask(end_and_renew(first, true)), next(second));
     assert_eq!(scene.mark().producer, second);
-    // The answer was lost.
+    // The response was lost.
     assert_eq!(scene.ask(end_and_renew(first, true)), next(second));
     assert_eq!(scene.done(add(first, 1)), ErrorCode::ProducerFenced);
     let refused = Response::Producer(Err(ErrorCode::InvalidTxnState));
@@ -150,10 +150,10 @@ fn a_producer_without_epochs_left_gets_another_id() {
     slot.durable.as_mut().unwrap().producer = last;
     assert_eq!(scene.done(add(last, 1)), ErrorCode::None);
     let asked = scene.ask_later(end_and_renew(last, true));
-    assert_eq!(scene.answers.get(&asked), None);
+    assert_eq!(scene.responses.get(&asked), None);
     assert_eq!(scene.mark().producer, Producer { epoch: i16::MAX, ..first });
     let renewed = Producer { id: 8_000, epoch: 0 };
-    assert_eq!(scene.answers[&asked], Response::Producer(Ok(renewed)));
+    assert_eq!(scene.responses[&asked], Response::Producer(Ok(renewed)));
     assert_eq!(scene.done(add(renewed, 1)), ErrorCode::None);
 }
 
@@ -172,16 +172,16 @@ fn the_next_transaction_waits_until_all_partitions_know_of_the_last() {
     assert_eq!(scene.done(verify(producer, 2)), ErrorCode::InvalidTxnState);
     assert_eq!(scene.done(end(producer, true)), ErrorCode::None);
     let next = scene.ask_later(add(producer, 2));
-    assert_eq!(scene.answers.get(&next), None);
+    assert_eq!(scene.responses.get(&next), None);
     let Markers { commits, partitions, .. } = scene.mark();
     assert!(commits);
     assert_eq!(partitions["orders"], BTreeSet::from([1]));
-    assert_eq!(scene.answers[&next], Response::Done(ErrorCode::None));
+    assert_eq!(scene.responses[&next], Response::Done(ErrorCode::None));
     assert_eq!(scene.done(end(producer, false)), ErrorCode::None);
     let Markers { commits, partitions, .. } = scene.mark();
     assert!(!commits);
     assert_eq!(partitions["orders"], BTreeSet::from([2]));
-    // The answers were lost.
+    // The responses were lost.
     assert_eq!(scene.done(end(producer, false)), ErrorCode::None);
     assert_eq!(scene.done(end(producer, true)), ErrorCode::InvalidTxnState);
 }
@@ -195,7 +195,7 @@ fn a_new_producer_shuts_out_the_one_before_and_aborts_its_transaction() {
     let Markers { producer, commits, .. } = scene.mark();
     assert_eq!((producer.epoch, commits), (1, false));
     let new = Producer { epoch: 2, ..old };
-    assert_eq!(scene.answers[&asked], Response::Producer(Ok(new)));
+    assert_eq!(scene.responses[&asked], Response::Producer(Ok(new)));
     for refused in [add(old, 1), end(old, true), verify(old, 1)] {
         assert_eq!(scene.done(refused), ErrorCode::ProducerFenced);
     }
@@ -296,7 +296,7 @@ fn who_waits_too_long_is_told_to_try_again() {
     scene.done(end(producer, true));
     let next = scene.ask_later(add(producer, 1));
     scene.pass(WAIT_MAX);
-    assert_eq!(scene.answers[&next], Response::Done(ErrorCode::ConcurrentTransactions));
+    assert_eq!(scene.responses[&next], Response::Done(ErrorCode::ConcurrentTransactions));
 }
 
 #[test]

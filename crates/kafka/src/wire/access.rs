@@ -1,4 +1,4 @@
-//! SaslHandshake and SaslAuthenticate; users with passwords; rules (ACLs); quotas.
+//! SaslHandshake and SaslAuthenticate; users with passwords; ACLs; quotas.
 
 use bytes::Bytes;
 
@@ -90,7 +90,7 @@ messages! {
         error_message: Option<String> [0.., nullable 0],
     }
 
-    /// Asks for rules. What is null, or ANY (1), is about all.
+    /// Asks for ACLs. What is null, or ANY (1), is about all.
     pub struct DescribeAclsRequest {
         resource_type_filter: i8 [0..],
         resource_name_filter: Option<String> [0.., nullable 0],
@@ -100,14 +100,14 @@ messages! {
         operation: i8 [0..],
         permission_type: i8 [0..],
     }
-    /// The rules, by what they are about.
+    /// The ACLs, by what they are about.
     pub struct DescribeAclsResponse {
         throttle_time_ms: i32 [0..],
         error_code: ErrorCode [0..],
         error_message: Option<String> [0.., nullable 0],
         resources: Vec<DescribeAclsResource> [0..],
     }
-    /// The rules about one name.
+    /// The ACLs about one name.
     pub struct DescribeAclsResource {
         resource_type: i8 [0..],
         resource_name: String [0..],
@@ -122,11 +122,11 @@ messages! {
         permission_type: i8 [0..],
     }
 
-    /// Adds rules.
+    /// Adds ACLs.
     pub struct CreateAclsRequest {
         creations: Vec<AclCreation> [0..],
     }
-    /// One rule.
+    /// One ACL.
     pub struct AclCreation {
         resource_type: i8 [0..],
         resource_name: String [0..],
@@ -141,13 +141,13 @@ messages! {
         throttle_time_ms: i32 [0..],
         results: Vec<AclCreationResult> [0..],
     }
-    /// Whether one rule was added.
+    /// Whether one ACL was added.
     pub struct AclCreationResult {
         error_code: ErrorCode [0..],
         error_message: Option<String> [0.., nullable 0],
     }
 
-    /// Takes rules away.
+    /// Takes ACLs away.
     pub struct DeleteAclsRequest {
         filters: Vec<DeleteAclsFilter> [0..],
     }

@@ -59,7 +59,7 @@ macro_rules! apis {
                 }
             }
 
-            /// Lowest version an ApiVersions answer names.
+            /// Lowest version an ApiVersions response names.
             ///
             /// SUBTLE: for Produce this is 0, which is refused. Clients on librdkafka look for the
             /// old versions in the list before they compress, and never send them.
@@ -127,7 +127,7 @@ macro_rules! apis {
             }
         }
 
-        /// An answer with its body.
+        /// A response with its body.
         #[expect(missing_docs, reason = "the names are the protocol's")]
         #[derive(Clone, PartialEq, Eq, Debug)]
         pub enum Response {
@@ -135,7 +135,7 @@ macro_rules! apis {
         }
 
         impl Response {
-            /// As [`decode_response`], for the answer to a request of any API.
+            /// As [`decode_response`], for the response to a request of any API.
             ///
             /// # Errors
             /// As that.

@@ -25,9 +25,9 @@ messages! {
         replica_id: i32 [0..=14] = -1,
         replica_state: ReplicaState [15.., tag 1],
         max_wait_ms: i32 [0..],
-        /// Fewest bytes worth an answer before `max_wait_ms` is over.
+        /// Fewest bytes worth a response before `max_wait_ms` is over.
         min_bytes: i32 [0..],
-        /// Bytes of the whole answer, exceeded only by its first batch.
+        /// Bytes of the whole response, exceeded only by its first batch.
         max_bytes: i32 [3..] = i32::MAX,
         /// 0 read_uncommitted, 1 read_committed.
         isolation_level: i8 [4..],
@@ -98,7 +98,7 @@ messages! {
         diverging_epoch: DivergingEpoch [12.., tag 0],
         current_leader: LeaderIdAndEpoch [12.., tag 1],
         snapshot_id: SnapshotId [12.., tag 2],
-        /// Transactions whose records in this answer a read_committed consumer drops; null under
+        /// Transactions whose records in this response a read_committed consumer drops; null under
         /// read_uncommitted.
         aborted_transactions: Option<Vec<AbortedTransaction>> [4.., nullable 4],
         /// -1 to keep reading here.

@@ -196,7 +196,7 @@ nullable!([<T: Wire>] Vec<T>, 4, elements, |writer, value| {
     writer.elements(value.map(Vec::as_slice));
 });
 
-/// Record batches of a Fetch answer: pieces as they lie in memory, sent one after the other and
+/// Record batches of a Fetch response: pieces as they lie in memory, sent one after the other and
 /// never copied together. Null on the wire reads as empty.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Records {

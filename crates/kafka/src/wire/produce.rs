@@ -1,4 +1,4 @@
-//! Produce and InitProducerId: what a producer sends, and the answers. Record batches pass through
+//! Produce and InitProducerId: what a producer sends, and the responses. Record batches pass through
 //! as bytes; `crate::records` looks inside.
 
 use bytes::Bytes;
@@ -11,7 +11,7 @@ messages! {
     pub struct ProduceRequest {
         /// Transactional id of the producer; null outside transactions.
         transactional_id: Option<String> [3.., nullable 3],
-        /// 0 for no answer at all, 1 for the leader, -1 for all in-sync replicas.
+        /// 0 for no response at all, 1 for the leader, -1 for all in-sync replicas.
         acks: i16 [0..],
         /// Milliseconds to wait for the replicas.
         timeout_ms: i32 [0..],

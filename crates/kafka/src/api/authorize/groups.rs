@@ -51,8 +51,8 @@ pub(super) fn find_coordinator(
         });
     }
     let refused = take_out(&mut request.coordinator_keys, may);
-    without(request, refused, move |answer, refused| {
-        answer.coordinators.extend(refused.into_iter().map(|key| Coordinator {
+    without(request, refused, move |response, refused| {
+        response.coordinators.extend(refused.into_iter().map(|key| Coordinator {
             key,
             error_code,
             node_id: -1,
@@ -110,9 +110,9 @@ pub(super) fn describe_consumers(
 ) -> Verdict {
     let refused = take_out(&mut request.group_ids, |group| may_describe(caller, group));
     let caller = Arc::clone(caller);
-    partly(request, move |answer| {
+    partly(request, move |response| {
         let may = |name: &String| caller.may(Operation::Describe, Resource::Topic, name);
-        for group in &mut answer.groups {
+        for group in &mut response.groups {
             if group.authorized_operations > 0 {
                 let allowed = caller.operations(Resource::Group, &group.group_id);
                 group.authorized_operations &= allowed.0.cast_signed();
@@ -131,7 +131,7 @@ pub(super) fn describe_consumers(
                 };
             }
         }
-        answer.groups.extend(refused.into_iter().map(|group_id| DescribedConsumerGroup {
+        response.groups.extend(refused.into_iter().map(|group_id| DescribedConsumerGroup {
             group_id,
             error_code: DENIED,
             ..DescribedConsumerGroup::default()
@@ -179,8 +179,8 @@ pub(super) fn commit(
     let refused = take_out(&mut request.topics, |topic| {
         may_topic(broker, caller, Operation::Read, &topic.name, topic.topic_id)
     });
-    without(request, refused, |answer, refused| {
-        answer.topics.extend(uncommitted(refused, TOPIC_DENIED));
+    without(request, refused, |response, refused| {
+        response.topics.extend(uncommitted(refused, TOPIC_DENIED));
     })
 }
 
@@ -213,8 +213,8 @@ pub(super) fn fetch_offsets(
         // Only from version 2 on there is a place for an error of the group.
         let topics = request.topics.filter(|_| version < 2).unwrap_or_default();
         let topics = unfetched(topics, DENIED).collect();
-        let answer = OffsetFetchResponse { topics, error_code: DENIED, ..Default::default() };
-        return Verdict::Denied(answer.into());
+        let response = OffsetFetchResponse { topics, error_code: DENIED, ..Default::default() };
+        return Verdict::Denied(response.into());
     }
     let may = |topic: &OffsetFetchTopic| {
         may_topic(broker, caller, Operation::Describe, &topic.name, topic.topic_id)
@@ -227,23 +227,23 @@ pub(super) fn fetch_offsets(
     let in_groups = request.groups.iter_mut();
     refused.extend(in_groups.map(|group| (group.group_id.clone(), take(&mut group.topics))));
     let caller = Arc::clone(caller);
-    partly(request, move |answer| {
-        // Whoever asked for all topics does not hear of the others.
+    partly(request, move |response| {
+        // A client that asked for all topics does not hear of the others.
         let may = |topic: &OffsetFetchTopicResponse| {
             // An id that no topic has comes back without a name.
             topic.name.is_empty() && topic.topic_id != Uuid::ZERO
                 || caller.may(Operation::Describe, Resource::Topic, &topic.name)
         };
-        answer.topics.retain(may);
-        answer.groups.iter_mut().for_each(|group| group.topics.retain(may));
+        response.topics.retain(may);
+        response.groups.iter_mut().for_each(|group| group.topics.retain(may));
         for (name, topics) in refused {
             let rows = unfetched(topics, TOPIC_DENIED);
-            match answer.groups.iter_mut().find(|group| group.group_id == name) {
+            match response.groups.iter_mut().find(|group| group.group_id == name) {
                 Some(group) => group.topics.extend(rows),
-                None => answer.topics.extend(rows),
+                None => response.topics.extend(rows),
             }
         }
-        answer.groups.extend(groups.into_iter().map(|group| OffsetFetchGroupResponse {
+        response.groups.extend(groups.into_iter().map(|group| OffsetFetchGroupResponse {
             group_id: group.group_id,
             error_code: DENIED,
             ..OffsetFetchGroupResponse::default()
@@ -253,9 +253,9 @@ pub(super) fn fetch_offsets(
 
 pub(super) fn list(caller: &Arc<Caller>, request: ListGroupsRequest) -> Verdict {
     let caller = Arc::clone(caller);
-    partly(request, move |answer| {
+    partly(request, move |response| {
         if !caller.may_all(Operation::Describe) {
-            answer.groups.retain(|group| may_describe(&caller, &group.group_id));
+            response.groups.retain(|group| may_describe(&caller, &group.group_id));
         }
     })
 }
@@ -263,15 +263,15 @@ pub(super) fn list(caller: &Arc<Caller>, request: ListGroupsRequest) -> Verdict 
 pub(super) fn describe(caller: &Arc<Caller>, mut request: DescribeGroupsRequest) -> Verdict {
     let refused = take_out(&mut request.groups, |group| may_describe(caller, group));
     let caller = Arc::clone(caller);
-    partly(request, move |answer| {
-        for group in &mut answer.groups {
+    partly(request, move |response| {
+        for group in &mut response.groups {
             // Where nobody asked, only the highest bit is set.
             if group.authorized_operations > 0 {
                 let allowed = caller.operations(Resource::Group, &group.group_id);
                 group.authorized_operations &= allowed.0.cast_signed();
             }
         }
-        answer.groups.extend(refused.into_iter().map(|group_id| DescribedGroup {
+        response.groups.extend(refused.into_iter().map(|group_id| DescribedGroup {
             group_id,
             error_code: DENIED,
             ..DescribedGroup::default()
@@ -282,22 +282,22 @@ pub(super) fn describe(caller: &Arc<Caller>, mut request: DescribeGroupsRequest)
 pub(super) fn delete(caller: &Caller, mut request: DeleteGroupsRequest) -> Verdict {
     let may = |group: &String| caller.may(Operation::Delete, Resource::Group, group);
     let refused = take_out(&mut request.groups_names, may);
-    without(request, refused, |answer, refused| {
+    without(request, refused, |response, refused| {
         let row =
             |group_id| DeletedGroup { group_id, error_code: DENIED, ..DeletedGroup::default() };
-        answer.results.extend(refused.into_iter().map(row));
+        response.results.extend(refused.into_iter().map(row));
     })
 }
 
 pub(super) fn delete_offsets(caller: &Caller, mut request: OffsetDeleteRequest) -> Verdict {
     if !caller.may(Operation::Delete, Resource::Group, &request.group_id) {
-        let answer = OffsetDeleteResponse { error_code: DENIED, ..Default::default() };
-        return Verdict::Denied(answer.into());
+        let response = OffsetDeleteResponse { error_code: DENIED, ..Default::default() };
+        return Verdict::Denied(response.into());
     }
     let may = |name: &str| caller.may(Operation::Read, Resource::Topic, name);
     let refused = take_out(&mut request.topics, |topic| may(&topic.name));
-    without(request, refused, |answer, refused| {
-        answer.topics.extend(refused.into_iter().map(|topic| OffsetDeleteTopicResponse {
+    without(request, refused, |response, refused| {
+        response.topics.extend(refused.into_iter().map(|topic| OffsetDeleteTopicResponse {
             name: topic.name,
             partitions: Vec::from_iter(topic.partitions.iter().map(|it| {
                 let partition_index = it.partition_index;

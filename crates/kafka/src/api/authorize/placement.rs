@@ -20,7 +20,7 @@ use crate::wire::{
 
 const DENIED: ErrorCode = ErrorCode::ClusterAuthorizationFailed;
 
-/// Requests that are refused as a whole, by an error code of their answers.
+/// Requests that are refused as a whole, by an error code of their responses.
 macro_rules! of_cluster {
     ($($name:ident($request:ident => $response:ident) needs $operation:ident;)*) => {$(
         pub(super) fn $name(caller: &Caller, request: $request) -> Verdict {
@@ -86,18 +86,18 @@ pub(super) fn topic_partitions(
     let refused: Vec<DescribedTopic> = refused.collect();
     // Without a name the request would ask for all.
     if request.topics.is_empty() {
-        let answer = DescribeTopicPartitionsResponse { topics: refused, ..Default::default() };
-        return Verdict::Denied(answer.into());
+        let response = DescribeTopicPartitionsResponse { topics: refused, ..Default::default() };
+        return Verdict::Denied(response.into());
     }
     let caller = Arc::clone(caller);
-    partly(request, move |answer| {
-        for topic in &mut answer.topics {
+    partly(request, move |response| {
+        for topic in &mut response.topics {
             if topic.topic_authorized_operations > 0 {
                 let name = topic.name.as_deref().unwrap_or_default();
                 let allowed = caller.operations(Resource::Topic, name);
                 topic.topic_authorized_operations &= allowed.0.cast_signed();
             }
         }
-        answer.topics.extend(refused);
+        response.topics.extend(refused);
     })
 }

@@ -80,8 +80,8 @@ pub(super) fn acknowledge(caller: &Caller, request: ShareAcknowledgeRequest) -> 
 
 pub(super) fn describe(caller: &Arc<Caller>, request: ShareGroupDescribeRequest) -> Verdict {
     let caller = Arc::clone(caller);
-    partly(request, move |answer| {
-        for group in &mut answer.groups {
+    partly(request, move |response| {
+        for group in &mut response.groups {
             let topics = group.members.iter().flat_map(|member| &member.subscribed_topic_names);
             let error_code =
                 judge(&caller, (Operation::Describe, &group.group_id), Operation::Describe, topics);
@@ -108,13 +108,13 @@ pub(super) fn describe_offsets(
         caller.may(Operation::Describe, Resource::Group, &it.group_id)
     });
     let caller = Arc::clone(caller);
-    partly(request, move |answer| {
-        for group in &mut answer.groups {
+    partly(request, move |response| {
+        for group in &mut response.groups {
             group
                 .topics
                 .retain(|it| caller.may(Operation::Describe, Resource::Topic, &it.topic_name));
         }
-        answer.groups.extend(refused.into_iter().map(|it| GroupProgress {
+        response.groups.extend(refused.into_iter().map(|it| GroupProgress {
             group_id: it.group_id,
             error_code: DENIED,
             ..Default::default()

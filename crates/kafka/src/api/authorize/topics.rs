@@ -34,8 +34,8 @@ pub(super) fn produce(broker: &Broker, caller: &Caller, mut request: ProduceRequ
     let refused = take_out(&mut request.topic_data, |topic| {
         may_topic(broker, caller, Operation::Write, &topic.name, topic.topic_id)
     });
-    without(request, refused, |answer, refused| {
-        answer.responses.extend(refuse_produce(
+    without(request, refused, |response, refused| {
+        response.responses.extend(refuse_produce(
             refused,
             DENIED,
             "writing to the topic is not allowed",
@@ -44,7 +44,7 @@ pub(super) fn produce(broker: &Broker, caller: &Caller, mut request: ProduceRequ
 }
 
 /// Judges what a request names. The partitions of a session are those that were judged when it was opened: it ends with
-/// the rules that allowed them, and nobody else can use it.
+/// the ACLs that allowed them, and nobody else can use it.
 pub(super) fn fetch(
     gate: &Gate,
     broker: &Broker,
@@ -73,9 +73,9 @@ pub(super) fn fetch(
         (request.session_id, request.session_epoch) = (0, -1);
         request.forgotten_topics_data.clear();
     }
-    partly(request, move |answer| {
-        *known.lock() = (answer.session_id, generation);
-        answer.responses.extend(refused.into_iter().map(|topic| FetchTopicResponse {
+    partly(request, move |response| {
+        *known.lock() = (response.session_id, generation);
+        response.responses.extend(refused.into_iter().map(|topic| FetchTopicResponse {
             topic: topic.topic,
             topic_id: topic.topic_id,
             partitions: Vec::from_iter(topic.partitions.iter().map(|it| FetchPartitionResponse {
@@ -91,8 +91,8 @@ pub(super) fn fetch(
 pub(super) fn list_offsets(caller: &Caller, mut request: ListOffsetsRequest) -> Verdict {
     let may = |name: &str| caller.may(Operation::Describe, Resource::Topic, name);
     let refused = take_out(&mut request.topics, |topic| may(&topic.name));
-    without(request, refused, |answer, refused| {
-        answer.topics.extend(refused.into_iter().map(|topic| ListOffsetsTopicResponse {
+    without(request, refused, |response, refused| {
+        response.topics.extend(refused.into_iter().map(|topic| ListOffsetsTopicResponse {
             name: topic.name,
             partitions: Vec::from_iter(topic.partitions.iter().map(|it| {
                 ListOffsetsPartitionResponse {
@@ -111,8 +111,8 @@ pub(super) fn for_leader_epoch(
 ) -> Verdict {
     let may = |name: &str| caller.may(Operation::Describe, Resource::Topic, name);
     let refused = take_out(&mut request.topics, |topic| may(&topic.topic));
-    without(request, refused, |answer, refused| {
-        answer.topics.extend(refused.into_iter().map(|topic| OffsetForLeaderTopicResult {
+    without(request, refused, |response, refused| {
+        response.topics.extend(refused.into_iter().map(|topic| OffsetForLeaderTopicResult {
             topic: topic.topic,
             partitions: Vec::from_iter(topic.partitions.iter().map(|it| EpochEndOffset {
                 partition: it.partition,
@@ -151,26 +151,26 @@ pub(super) fn metadata(
     let asks_all = asked.is_none();
     let mut refused = asked.map_or_else(Vec::new, |topics| take_out(topics, is_allowed));
     if version == 0 && !asks_all && request.topics.as_ref().is_some_and(Vec::is_empty) {
-        // Nothing is left, which would ask for all: the refused names stay, and their answers are replaced.
+        // Nothing is left, which would ask for all: the refused names stay, and their responses are replaced.
         request.topics = Some(refused.clone());
         request.allow_auto_topic_creation = false;
     }
     let caller = Arc::clone(caller);
-    partly(request, move |answer| {
+    partly(request, move |response| {
         let name = |topic: &MetadataTopic| topic.name.clone().unwrap_or_default();
         let may_see =
             |topic: &MetadataTopic| caller.may(Operation::Describe, Resource::Topic, &name(topic));
         let is_refused = |topic: &MetadataTopic| refused.iter().any(|it| it.name == topic.name);
-        answer.topics.retain(|topic| if asks_all { may_see(topic) } else { !is_refused(topic) });
-        for topic in &mut answer.topics {
+        response.topics.retain(|topic| if asks_all { may_see(topic) } else { !is_refused(topic) });
+        for topic in &mut response.topics {
             // Where nobody asked, only the highest bit is set.
             if topic.topic_authorized_operations > 0 {
                 let allowed = caller.operations(Resource::Topic, &name(topic));
                 topic.topic_authorized_operations &= allowed.0.cast_signed();
             }
         }
-        cluster_operations(&caller, &mut answer.cluster_authorized_operations);
-        answer.topics.extend(refused.drain(..).map(|topic| MetadataTopic {
+        cluster_operations(&caller, &mut response.cluster_authorized_operations);
+        response.topics.extend(refused.drain(..).map(|topic| MetadataTopic {
             error_code: DENIED,
             name: topic.name,
             topic_id: topic.topic_id,
@@ -179,7 +179,7 @@ pub(super) fn metadata(
     })
 }
 
-/// Leaves in an answer what the client may do with the cluster, if it asked.
+/// Leaves in a response what the client may do with the cluster, if it asked.
 fn cluster_operations(caller: &Caller, operations: &mut i32) {
     if *operations > 0 {
         let allowed = caller.operations(Resource::Cluster, thetis_access::CLUSTER);
@@ -192,8 +192,8 @@ fn cluster_operations(caller: &Caller, operations: &mut i32) {
 
 pub(super) fn describe_cluster(caller: &Arc<Caller>, request: DescribeClusterRequest) -> Verdict {
     let caller = Arc::clone(caller);
-    partly(request, move |answer| {
-        cluster_operations(&caller, &mut answer.cluster_authorized_operations);
+    partly(request, move |response| {
+        cluster_operations(&caller, &mut response.cluster_authorized_operations);
     })
 }
 
@@ -202,14 +202,14 @@ pub(super) fn create(caller: &Arc<Caller>, mut request: CreateTopicsRequest) -> 
     let may = |name: &str| may_all || caller.may(Operation::Create, Resource::Topic, name);
     let refused = take_out(&mut request.topics, |topic| may(&topic.name));
     let caller = Arc::clone(caller);
-    partly(request, move |answer| {
-        for topic in &mut answer.topics {
+    partly(request, move |response| {
+        for topic in &mut response.topics {
             if !caller.may(Operation::DescribeConfigs, Resource::Topic, &topic.name) {
                 topic.topic_config_error_code = DENIED;
                 (topic.num_partitions, topic.replication_factor, topic.configs) = (-1, -1, None);
             }
         }
-        answer.topics.extend(refused.into_iter().map(|topic| CreatableTopicResult {
+        response.topics.extend(refused.into_iter().map(|topic| CreatableTopicResult {
             name: topic.name,
             error_code: DENIED,
             error_message: Some("creating the topic is not allowed".to_owned()),
@@ -237,8 +237,8 @@ pub(super) fn delete(
             .into_iter()
             .map(|name| DeleteTopicState { name: Some(name), ..DeleteTopicState::default() }),
     );
-    without(request, refused, |answer, refused| {
-        answer.responses.extend(refused.into_iter().map(|topic| DeletableTopicResult {
+    without(request, refused, |response, refused| {
+        response.responses.extend(refused.into_iter().map(|topic| DeletableTopicResult {
             name: topic.name,
             topic_id: topic.topic_id,
             error_code: DENIED,
@@ -250,8 +250,8 @@ pub(super) fn delete(
 pub(super) fn delete_records(caller: &Caller, mut request: DeleteRecordsRequest) -> Verdict {
     let may = |name: &str| caller.may(Operation::Delete, Resource::Topic, name);
     let refused = take_out(&mut request.topics, |topic| may(&topic.name));
-    without(request, refused, |answer, refused| {
-        answer.topics.extend(refused.into_iter().map(|topic| DeleteRecordsTopicResult {
+    without(request, refused, |response, refused| {
+        response.topics.extend(refused.into_iter().map(|topic| DeleteRecordsTopicResult {
             name: topic.name,
             partitions: Vec::from_iter(topic.partitions.iter().map(|it| {
                 DeleteRecordsPartitionResult {
@@ -267,8 +267,8 @@ pub(super) fn delete_records(caller: &Caller, mut request: DeleteRecordsRequest)
 pub(super) fn create_partitions(caller: &Caller, mut request: CreatePartitionsRequest) -> Verdict {
     let may = |name: &str| caller.may(Operation::Alter, Resource::Topic, name);
     let refused = take_out(&mut request.topics, |topic| may(&topic.name));
-    without(request, refused, |answer, refused| {
-        answer.results.extend(refused.into_iter().map(|topic| CreatePartitionsTopicResult {
+    without(request, refused, |response, refused| {
+        response.results.extend(refused.into_iter().map(|topic| CreatePartitionsTopicResult {
             name: topic.name,
             error_code: DENIED,
             error_message: None,
@@ -304,7 +304,7 @@ pub(super) fn describe_configs(caller: &Caller, mut request: DescribeConfigsRequ
         }));
         code.is_none()
     });
-    without(request, refused, |answer, refused| answer.results.extend(refused))
+    without(request, refused, |response, refused| response.results.extend(refused))
 }
 
 fn unaltered(caller: &Caller, kind: i8, name: &str) -> Option<AlterConfigsResourceResponse> {
@@ -325,7 +325,7 @@ pub(super) fn alter_configs(caller: &Caller, mut request: AlterConfigsRequest) -
         refused.extend(refusal);
         may
     });
-    without(request, refused, |answer, refused| answer.responses.extend(refused))
+    without(request, refused, |response, refused| response.responses.extend(refused))
 }
 
 pub(super) fn alter_some_configs(
@@ -339,5 +339,5 @@ pub(super) fn alter_some_configs(
         refused.extend(refusal);
         may
     });
-    without(request, refused, |answer, refused| answer.responses.extend(refused))
+    without(request, refused, |response, refused| response.responses.extend(refused))
 }

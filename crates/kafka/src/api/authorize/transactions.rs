@@ -27,7 +27,7 @@ fn may_write(caller: &Caller, id: &str) -> bool {
 pub(super) fn init_producer_id(caller: &Caller, request: InitProducerIdRequest) -> Verdict {
     let (may, error_code) = match &request.transactional_id {
         Some(id) => (may_write(caller, id), DENIED),
-        // Whoever may write anywhere may do so without repeats.
+        // A client that may write to any topic may be idempotent.
         None => (
             caller.may_all(Operation::IdempotentWrite)
                 || caller.may_with_any(Operation::Write, Resource::Topic),
@@ -137,8 +137,8 @@ pub(super) fn commit_offsets(
     let refused = take_out(&mut request.topics, |topic| {
         may_topic(broker, caller, Operation::Read, &topic.name, topic.topic_id)
     });
-    without(request, refused, |answer, refused| {
-        answer.topics.extend(uncommitted(refused, ErrorCode::TopicAuthorizationFailed));
+    without(request, refused, |response, refused| {
+        response.topics.extend(uncommitted(refused, ErrorCode::TopicAuthorizationFailed));
     })
 }
 
@@ -148,8 +148,8 @@ pub(super) fn describe_producers(
 ) -> Verdict {
     let may = |name: &str| caller.may(Operation::Read, Resource::Topic, name);
     let refused = take_out(&mut request.topics, |topic| may(&topic.name));
-    without(request, refused, |answer, refused| {
-        answer.topics.extend(refused.into_iter().map(|topic| DescribeProducersTopicResponse {
+    without(request, refused, |response, refused| {
+        response.topics.extend(refused.into_iter().map(|topic| DescribeProducersTopicResponse {
             name: topic.name,
             partitions: Vec::from_iter(topic.partition_indexes.iter().map(|index| {
                 DescribeProducersPartition {
@@ -168,8 +168,8 @@ fn may_describe(caller: &Caller, id: &str) -> bool {
 
 pub(super) fn describe(caller: &Caller, mut request: DescribeTransactionsRequest) -> Verdict {
     let refused = take_out(&mut request.transactional_ids, |id| may_describe(caller, id));
-    without(request, refused, |answer, refused| {
-        answer.transaction_states.extend(refused.into_iter().map(|id| DescribedTransaction {
+    without(request, refused, |response, refused| {
+        response.transaction_states.extend(refused.into_iter().map(|id| DescribedTransaction {
             error_code: DENIED,
             transactional_id: id,
             ..DescribedTransaction::default()
@@ -179,7 +179,7 @@ pub(super) fn describe(caller: &Caller, mut request: DescribeTransactionsRequest
 
 pub(super) fn list(caller: &Arc<Caller>, request: ListTransactionsRequest) -> Verdict {
     let caller = Arc::clone(caller);
-    partly(request, move |answer| {
-        answer.transaction_states.retain(|it| may_describe(&caller, &it.transactional_id));
+    partly(request, move |response| {
+        response.transaction_states.retain(|it| may_describe(&caller, &it.transactional_id));
     })
 }

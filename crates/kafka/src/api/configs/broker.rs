@@ -121,7 +121,7 @@ fn broker_configs(broker: &Broker) -> Vec<(&'static str, ConfigType, String)> {
         (
             "default.replication.factor",
             ConfigType::Int,
-            Nodes::of(&broker.cluster).copies().to_string(),
+            Nodes::of(&broker.cluster).replication_factor().to_string(),
         ),
         ("fetch.max.bytes", ConfigType::Int, settings.fetch_bytes_max.to_string()),
         ("group.consumer.assignors", ConfigType::List, ASSIGNORS.join(",")),

@@ -8,7 +8,7 @@ use crate::wire::Records;
 const START: Duration = Duration::from_secs(1_000);
 const LATER: Duration = Duration::from_secs(1_000 + IDLE_MIN.as_secs());
 
-/// Opened, and its first answer sent.
+/// Opened, and its first response sent.
 fn opened(
     sessions: &mut Sessions<&'static str>,
     now: Duration,
@@ -30,7 +30,7 @@ fn each_request_continues_with_the_next_epoch() {
         assert_eq!(sessions.resume(7, epoch + 1, true), Err(ErrorCode::InvalidFetchSessionEpoch));
         assert_eq!(sessions.resume(7, epoch, false), Err(ErrorCode::FetchSessionTopicIdError));
         assert_eq!(sessions.resume(7, epoch, true), Ok("state"));
-        // Neither the same request again nor the next one before the answer.
+        // Neither the same request again nor the next one before the response.
         assert_eq!(sessions.resume(7, epoch, true), Err(ErrorCode::InvalidFetchSessionEpoch));
         assert_eq!(sessions.resume(7, epoch + 1, true), Err(ErrorCode::InvalidFetchSessionEpoch));
         sessions.finish(START, 7, "state", 3);

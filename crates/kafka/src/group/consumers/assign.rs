@@ -22,13 +22,13 @@ pub(in crate::group) enum Assignor {
 }
 
 /// A member, as assignors see it.
-pub(super) struct Reader<'a> {
+pub(in crate::group) struct Reader<'a> {
     /// What it subscribes to.
-    pub(super) topics: BTreeSet<TopicId>,
+    pub(in crate::group) topics: BTreeSet<TopicId>,
     /// What it has, or was to have.
-    pub(super) has: &'a Share,
+    pub(in crate::group) has: &'a Share,
     /// Where it stands among the members: static ones first, by their names, so that a restart moves nothing.
-    pub(super) order: (Option<&'a str>, &'a str),
+    pub(in crate::group) order: (Option<&'a str>, &'a str),
 }
 
 impl Assignor {
@@ -49,7 +49,7 @@ impl Assignor {
     }
 
     /// The share of each reader. `topics` are those subscribed to, with the numbers of their partitions.
-    pub(super) fn assign(
+    pub(in crate::group) fn assign(
         self,
         topics: &BTreeSet<(TopicId, i32)>,
         readers: &[Reader<'_>],

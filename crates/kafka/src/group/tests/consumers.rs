@@ -58,12 +58,12 @@ pub(super) fn shown() -> Request {
 }
 
 impl Scene {
-    /// The answer to a heartbeat, without what went to the log.
+    /// The response to a heartbeat, without what went to the log.
     pub(super) fn consume(&mut self, beat: ConsumerHeartbeat) -> String {
         let who = beat.member_id.clone();
         let said = self.ask(&who, Request::Consume(beat));
-        let answers = said.lines().filter(|line| !line.starts_with("log: "));
-        answers.collect::<Vec<_>>().join("\n")
+        let responses = said.lines().filter(|line| !line.starts_with("log: "));
+        responses.collect::<Vec<_>>().join("\n")
     }
 }
 
@@ -102,7 +102,7 @@ fn epochs_fence_members() {
     assert_eq!(scene.consume(beat("a", 2)), "a: consume FencedMemberEpoch");
     scene.topics.set("t", 2);
     assert_eq!(scene.consume(beat("a", 1)), "a: epoch 2 (t-0 t-1)");
-    // The answer was lost: the member says again what it has.
+    // The response was lost: the member says again what it has.
     let again = owning(&scene, "a", 1, &[0]);
     assert_eq!(scene.consume(again), "a: epoch 2 as before");
     assert_eq!(scene.consume(beat("a", 1)), "a: consume FencedMemberEpoch");

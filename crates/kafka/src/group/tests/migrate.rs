@@ -41,9 +41,9 @@ fn classic(join: Join, user_data: &[u8]) -> Scene {
 }
 
 #[track_caller]
-fn expect(scene: &mut Scene, request: Request, answer: &str) {
+fn expect(scene: &mut Scene, request: Request, response: &str) {
     let said = scene.ask("c", request);
-    assert_eq!(said.lines().find_map(|line| line.strip_prefix("c: ")), Some(answer));
+    assert_eq!(said.lines().find_map(|line| line.strip_prefix("c: ")), Some(response));
 }
 
 #[test]

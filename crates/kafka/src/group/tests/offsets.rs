@@ -139,7 +139,7 @@ fn an_offset_in_a_transaction_counts_when_that_commits() {
     let done = "f: offsets t-0=5/-1\"\"\nf: offsets t-0=5/-1\"\"\n";
     assert_eq!(both(&mut s), done);
     assert_eq!(s.ask("m", end(true)), "m: ended None\n", "a second marker");
-    // An answer of the transaction's coordinator that the end has overtaken.
+    // A response of the transaction's coordinator that the end has overtaken.
     assert_eq!(ask_commit(&mut s, pending(9, 0)), "c: unverified\n");
     let ends = s.ask("c", Request::CountEnds { group_id: "g".into() });
     assert_eq!(ends, "c: 3 ends\n");

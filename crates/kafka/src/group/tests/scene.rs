@@ -168,7 +168,7 @@ impl Scene {
         loading.start(self.now)
     }
 
-    /// Requests without an answer yet.
+    /// Requests without a response yet.
     pub(super) fn unanswered(&self) -> usize {
         self.asked.len()
     }

@@ -6,10 +6,10 @@ use super::Server;
 use super::response::Value;
 use crate::wire::*;
 
-/// The answers to a member that joins, works and leaves, in `version` of JoinGroup and what belongs to it.
+/// The responses to a member that joins, works and leaves, in `version` of JoinGroup and what belongs to it.
 pub(super) fn live(server: &mut Server, version: i16) -> Vec<Value> {
     let group_id = format!("members-{version}");
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     let mut join = JoinGroupRequest {
         group_id: group_id.clone(),
         session_timeout_ms: 10_000,
@@ -19,11 +19,11 @@ pub(super) fn live(server: &mut Server, version: i16) -> Vec<Value> {
         ..JoinGroupRequest::default()
     };
     let mut joined = server.ask(version, &join).expect("an answer");
-    answers.push(format!("{joined:#?}"));
+    responses.push(format!("{joined:#?}"));
     if joined.error_code == ErrorCode::MemberIdRequired {
         join.member_id = joined.member_id.clone();
         joined = server.ask(version, &join).expect("an answer");
-        answers.push(format!("{joined:#?}"));
+        responses.push(format!("{joined:#?}"));
     }
     let JoinGroupResponse { member_id, generation_id, .. } = joined;
     let sync = SyncGroupRequest {
@@ -38,26 +38,26 @@ pub(super) fn live(server: &mut Server, version: i16) -> Vec<Value> {
         }],
         ..SyncGroupRequest::default()
     };
-    answers.push(format!("{:#?}", server.ask(version.min(5), &sync)));
+    responses.push(format!("{:#?}", server.ask(version.min(5), &sync)));
     let beat = HeartbeatRequest {
         group_id: group_id.clone(),
         generation_id,
         member_id: member_id.clone(),
         ..HeartbeatRequest::default()
     };
-    answers.push(format!("{:#?}", server.ask(version.min(4), &beat)));
+    responses.push(format!("{:#?}", server.ask(version.min(4), &beat)));
     let described = DescribeGroupsRequest { groups: vec![group_id.clone()], ..Default::default() };
-    answers.push(format!("{:#?}", server.ask(version.min(5), &described)));
+    responses.push(format!("{:#?}", server.ask(version.min(5), &described)));
     let leave = LeaveGroupRequest {
         group_id,
         member_id: member_id.clone(),
         members: vec![LeavingMember { member_id: member_id.clone(), ..Default::default() }],
     };
-    answers.push(format!("{:#?}", server.ask(version.min(5), &leave)));
-    answers.push(format!("{:#?}", server.ask(version.min(5), &described)));
-    let named = |answer: String| match member_id.is_empty() {
-        true => answer,
-        false => answer.replace(&member_id, "the member"),
+    responses.push(format!("{:#?}", server.ask(version.min(5), &leave)));
+    responses.push(format!("{:#?}", server.ask(version.min(5), &described)));
+    let named = |response: String| match member_id.is_empty() {
+        true => response,
+        false => response.replace(&member_id, "the member"),
     };
-    answers.into_iter().map(|answer| Value::parse(&named(answer))).collect()
+    responses.into_iter().map(|response| Value::parse(&named(response))).collect()
 }

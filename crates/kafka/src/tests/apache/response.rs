@@ -1,4 +1,4 @@
-//! An answer as a tree of named values, and how two of them differ.
+//! A response as a tree of named values, and how two of them differ.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ const KEYS: [&str; 18] = [
 /// Keys that tell nothing.
 const EMPTY: [&str; 2] = ["None", "\"\""];
 
-/// A value of an answer.
+/// A value of a response.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Value {
     /// A number, a text, a code, nothing.
@@ -111,7 +111,7 @@ impl Value {
     }
 }
 
-/// Where two answers differ: the path of the field, and both values.
+/// Where two responses differ: the path of the field, and both values.
 pub(super) type Difference = (String, String, String);
 
 /// Compares answers, `path` being that of `theirs` and `ours`. `same` says which values of a field count as equal.

@@ -217,13 +217,13 @@ fn an_answer_has_the_header_of_its_api() {
 
 #[test]
 fn a_refused_version_of_api_versions_is_understood() {
-    let answer = ApiVersionsResponse {
+    let response = ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion,
         api_keys: ApiKey::advertised(),
         ..Default::default()
     };
-    let frame = unframed(Response::from(answer.clone()).encode(0, 1).unwrap());
-    assert_eq!(decode_response::<ApiVersionsRequest>(4, frame), Ok((1, answer)));
+    let frame = unframed(Response::from(response.clone()).encode(0, 1).unwrap());
+    assert_eq!(decode_response::<ApiVersionsRequest>(4, frame), Ok((1, response)));
 }
 
 #[test]
