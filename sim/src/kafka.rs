@@ -125,7 +125,7 @@ impl History {
 
     /// Whether a round was made.
     fn compact(&self, front: &Front) -> bool {
-        let done = compact(&front.partitions[COMPACTED], &self.configs, &mut || true);
+        let done = compact(&front.partitions[COMPACTED], self.configs.typed(), &mut || true);
         schedule::note(format_args!("compaction: {done:?}"));
         match done {
             Ok(true) => self.world.tally.count("kafka: compacted"),

@@ -39,6 +39,8 @@ pub(crate) struct Client {
     pub(crate) id: String,
     /// Where it connects from, as `/address`.
     pub(crate) host: String,
+    /// Whether it is another node of the cluster.
+    pub(crate) is_node: bool,
     /// How it fetches.
     pub(crate) consumer: Consumer,
     /// What it may do; `None`: everything.
@@ -157,7 +159,7 @@ pub(crate) async fn respond(
             blocking(|| metadata::find_coordinator(broker, request, version)).into()
         }
         Request::CreateTopics(request) => blocking(|| topics::create(broker, request)).into(),
-        Request::DeleteTopics(request) => topics::delete(broker, request).await.into(),
+        Request::DeleteTopics(request) => blocking(|| topics::delete(broker, request)).into(),
         Request::CreatePartitions(request) => {
             blocking(|| topics::create_partitions(broker, request)).into()
         }
@@ -230,6 +232,9 @@ pub(crate) async fn respond(
         Request::ListGroups(request) => groups::list(broker, request).await.into(),
         Request::DescribeGroups(request) => groups::describe(broker, request, version).await.into(),
         Request::DeleteGroups(request) => groups::delete(broker, request).await.into(),
+        Request::OffsetDelete(request) if client.is_node && request.group_id.is_empty() => {
+            broker.cleanup.serve(request).await.into()
+        }
         Request::OffsetDelete(request) => groups::delete_offsets(broker, request).await.into(),
         Request::DescribeAcls(request) => acls::describe(broker, request).into(),
         Request::CreateAcls(request) => blocking(|| acls::create(broker, request)).into(),

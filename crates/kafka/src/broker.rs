@@ -6,7 +6,9 @@ mod metrics;
 use std::sync::Arc;
 
 use thetis_access::Access;
-use thetis_catalog::{Catalog, CatalogError, Change, Environment, Format, Topic, TopicSpec};
+use thetis_catalog::{
+    Catalog, CatalogError, Change, Environment, Format, Topic, TopicHooks, TopicSpec,
+};
 use thetis_committed::Committed;
 use tokio::sync::mpsc::unbounded_channel;
 
@@ -14,6 +16,7 @@ pub use self::metrics::GroupLag;
 use self::metrics::RequestTimes;
 use crate::cluster::{Cluster, cluster_id};
 use crate::configs::GroupConfigs;
+use crate::deletion::Cleanup;
 use crate::fetch::Fetcher;
 use crate::group::Groups;
 use crate::partition::{Registry, compactor};
@@ -40,6 +43,7 @@ pub struct Broker {
     pub(crate) producer_ids: ProducerIds,
     pub(crate) fetcher: Fetcher,
     pub(crate) shares: Arc<Shares>,
+    pub(crate) cleanup: Arc<Cleanup>,
     pub(crate) request_times: RequestTimes,
 }
 
@@ -52,21 +56,19 @@ impl Broker {
     pub fn open(catalog: Arc<Catalog>, settings: Settings) -> Result<Arc<Broker>, CatalogError> {
         let broker = Arc::new(Broker::assemble(catalog, settings)?);
         broker.committed.register_kafka(broker.partitions.clone());
-        if broker.catalog.is_clustered() {
-            broker.follow_catalog();
+        broker.follow_catalog();
+        broker.catalog.register(Arc::<Cleanup>::downgrade(&broker.cleanup));
+        // In a cluster that needs other nodes, and is left to maintenance.
+        if !broker.catalog.is_clustered() {
+            let cleanup: Arc<dyn TopicHooks> = broker.cleanup.clone();
+            broker.catalog.finish_deletions_of(&[cleanup]);
         }
         Ok(broker)
     }
 
     fn assemble(catalog: Arc<Catalog>, settings: Settings) -> Result<Broker, CatalogError> {
         let environment = catalog.environment().clone();
-        let cluster = Arc::new(Cluster {
-            catalog: catalog.clone(),
-            node_id: settings.node_id,
-            advertised: settings.advertised.clone(),
-            rack: settings.rack.clone(),
-            moved: Arc::default(),
-        });
+        let cluster = cluster(&catalog, &settings);
         let peers = Arc::new(Peers::new(catalog.clone(), settings.nodes.clone()));
         let partitions =
             Arc::new(Registry::new(environment.meta.clone(), settings.producer_expiration));
@@ -108,6 +110,13 @@ impl Broker {
             fetch_bytes_max,
         ));
         Ok(Broker {
+            cleanup: Arc::new(Cleanup {
+                catalog: catalog.clone(),
+                partitions: partitions.clone(),
+                groups: groups.clone(),
+                peers: peers.clone(),
+                runtime: tokio::runtime::Handle::current(),
+            }),
             cluster_id: cluster_id(&catalog)?,
             access: access(&environment, &settings)?,
             producer_ids: ProducerIds::new(environment),
@@ -127,11 +136,13 @@ impl Broker {
         })
     }
 
-    /// Has this node's state follow the streams that it serves, and the topics that others delete.
+    /// Has this node's state follow the streams that it serves, and the topics that are deleted.
     fn follow_catalog(self: &Arc<Self>) {
         let (tell, mut changes) = unbounded_channel();
         // Streams may have moved before the listener was there.
-        let _ = tell.send(Change::Moved);
+        if self.catalog.is_clustered() {
+            let _ = tell.send(Change::Moved);
+        }
         let moved = Arc::clone(&self.cluster.moved);
         let committed = Arc::clone(&self.committed);
         self.catalog.listen(move |change| {
@@ -148,7 +159,7 @@ impl Broker {
                 match change {
                     Change::Moved => broker.follow_streams().await,
                     Change::Planned => {}
-                    Change::Deleted(topic) => broker.groups.forget_topic(&topic.name).await,
+                    Change::Deleted(topic) => broker.follow_deletion(&topic).await,
                 }
             }
         });
@@ -160,6 +171,14 @@ impl Broker {
         self.fetcher.end_sessions();
         self.groups.follow().await;
         self.transactions.follow().await;
+    }
+
+    /// Drops the partitions of a deleted topic. [`Cleanup`] does the rest, unless a node of an earlier release deleted it.
+    async fn follow_deletion(&self, topic: &Topic) {
+        self.partitions.remove(topic.partitions.iter().map(thetis_catalog::Partition::id));
+        if self.catalog.is_clustered() {
+            self.groups.forget_if_deleted(&topic.name).await;
+        }
     }
 
     /// Compacts all partitions of this node that are due, and returns how many. Blocks, perhaps for long. `goes_on` is
@@ -189,15 +208,6 @@ impl Broker {
         }
     }
 
-    /// Deletes a topic and what the broker keeps beside it.
-    pub(crate) fn delete_topic(&self, name: &str) -> Result<Arc<Topic>, CatalogError> {
-        let topic = self.catalog.delete(name)?;
-        if let Err(error) = self.partitions.remove(&topic) {
-            tracing::warn!(topic = name, %error, "the snapshots of a deleted topic stay");
-        }
-        Ok(topic)
-    }
-
     /// What clients of this node see and what it keeps to.
     #[must_use]
     pub fn settings(&self) -> &Settings {
@@ -216,6 +226,16 @@ impl Broker {
     pub fn committed(&self) -> &Arc<Committed> {
         &self.committed
     }
+}
+
+fn cluster(catalog: &Arc<Catalog>, settings: &Settings) -> Arc<Cluster> {
+    Arc::new(Cluster {
+        catalog: catalog.clone(),
+        node_id: settings.node_id,
+        advertised: settings.advertised.clone(),
+        rack: settings.rack.clone(),
+        moved: Arc::default(),
+    })
 }
 
 fn committed(environment: &Environment, settings: &Settings) -> Arc<Committed> {

@@ -79,9 +79,9 @@ pub(crate) fn of_stream(error: &StreamError) -> ErrorCode {
 
 pub(crate) fn of_catalog(error: &CatalogError) -> ErrorCode {
     match error {
-        CatalogError::Name { .. } | CatalogError::Internal { .. } => {
-            ErrorCode::InvalidTopicException
-        }
+        CatalogError::Name { .. }
+        | CatalogError::NameClash { .. }
+        | CatalogError::Internal { .. } => ErrorCode::InvalidTopicException,
         CatalogError::PartitionCount { .. } | CatalogError::PartitionsNotMore { .. } => {
             ErrorCode::InvalidPartitions
         }

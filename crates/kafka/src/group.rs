@@ -230,7 +230,7 @@ impl Coordinator {
                 let listings = self.groups.values().map(Group::listing).collect();
                 self.outbox.reply(to, Response::List(listings));
             }
-            Request::ForgetTopic { topic } => self.forget_topic(to, topic, None),
+            Request::ForgetTopic { topic } => self.forget_pending(to, topic),
             Request::CountEnds { .. } => {
                 self.outbox.reply(to, Response::Ends(self.ends.count()));
             }

@@ -21,6 +21,7 @@
 //! | `transaction` | transaction coordinators, their markers, producer ids |
 //! | `fetch` | Fetch: sessions, waiting, reading |
 //! | `share` | share groups: sessions, deliveries, progress |
+//! | `deletion` | removing what is kept for a deleted topic |
 //! | `listener` | what a listener asks of its clients |
 //! | `settings` | the settings of a broker |
 //! | `broker` | the features of one node, put together |
@@ -34,6 +35,7 @@ mod broker;
 mod cluster;
 mod configs;
 pub mod coordinator;
+mod deletion;
 mod error_codes;
 mod fetch;
 pub mod group;

@@ -20,7 +20,7 @@ use std::time::Duration;
 use thetis_committed::kafka::walk;
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Key, MetaError, MetaStore, Write, write_all};
-use thetis_stream::{Append, AppendError, Appending, Patience, Stream};
+use thetis_stream::{Append, AppendError, Appending, Lifecycle, Patience, Stream};
 use thetis_types::sync::Mutex;
 use thetis_types::{Offset, StreamId, planted};
 
@@ -425,11 +425,6 @@ impl Partition {
         let snapshot = self.state.lock().as_mut().map(|state| state.snapshot(&self.stream));
         snapshot.map_or(Ok(()), |snapshot| snapshot.write(&*self.meta))
     }
-
-    /// What removes the saved producers and coordinator epochs of a stream that is deleted.
-    pub(crate) fn removal(stream: StreamId) -> [Write; 2] {
-        [key(stream), fences_key(stream)].map(Write::delete)
-    }
 }
 
 #[derive(Default)]
@@ -484,16 +479,33 @@ impl State {
         }
         writes.extend(self.saved.update(id, &mut self.isolation, covered, trim));
         writes.push(Write::put(key(id), PRODUCERS.seal(&self.producers.encode(covered))));
+        // The catalog may have removed the records already.
+        if stream.lifecycle() == Lifecycle::Deleting {
+            writes.clear();
+        }
         Snapshot { writes, confirmation: self.saved.confirmation(covered) }
     }
 }
 
+/// All that is saved of a partition is under one of these keys, followed by the id of its stream.
+pub(crate) fn saved_prefixes() -> [Key; 3] {
+    [producers_prefix(), fences_prefix(), Saved::prefix()]
+}
+
+fn producers_prefix() -> Key {
+    Key::of("kafka").word("producers")
+}
+
+fn fences_prefix() -> Key {
+    Key::of("kafka").word("coordinator-epochs")
+}
+
 fn key(stream: StreamId) -> Key {
-    Key::of("kafka").word("producers").number(stream.0)
+    producers_prefix().number(stream.0)
 }
 
 fn fences_key(stream: StreamId) -> Key {
-    Key::of("kafka").word("coordinator-epochs").number(stream.0)
+    fences_prefix().number(stream.0)
 }
 
 fn facts(header: &BatchHeader, timestamp_ms: i64) -> BatchFacts {

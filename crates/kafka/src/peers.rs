@@ -45,7 +45,7 @@ impl Peers {
         request: &R,
     ) -> io::Result<R::Response> {
         let view = self.catalog.view();
-        let address = view.leader(stream.shard()).0.and_then(|node| node.kafka_nodes.clone());
+        let address = view.leader_of(stream).0.and_then(|node| node.kafka_nodes.clone());
         let address = address.ok_or(io::ErrorKind::AddrNotAvailable)?;
         let asked = self.ask_at(address, self.tls.as_ref(), version, request);
         let response = tokio::time::timeout(ANSWER_WAIT_MAX, asked).await;

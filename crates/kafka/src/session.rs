@@ -390,6 +390,7 @@ impl Requests<'_> {
                 let client = Client {
                     id: client_id.unwrap_or_default(),
                     host: format!("/{}", self.peer.ip()),
+                    is_node: self.responses.listener.is_for_nodes,
                     consumer: self.consumer.clone(),
                     caller: Some(caller),
                 };

@@ -3,7 +3,9 @@
 mod apache;
 mod cluster;
 mod compaction;
+mod configs;
+mod deletion;
 pub(crate) mod fetch;
 mod shares;
-pub(crate) mod storage;
-pub(crate) mod transactions;
+mod storage;
+mod transactions;

@@ -4,13 +4,13 @@
 //! Open transactions stand in one record, which is replaced; aborted ones in pages, which are added. So
 //! there may be as many as a partition holds.
 
-use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::{Buf, BufMut, Bytes};
 use thetis_meta::record::{RecordError, RecordKind};
-use thetis_meta::{Component, Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Write};
+use thetis_meta::{Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Write};
 use thetis_types::{Offset, StreamId};
 
 use super::{Aborted, Isolation};
@@ -136,31 +136,15 @@ impl Saved {
         std::iter::once(key(stream)).chain(pages).map(Write::delete)
     }
 
-    /// What removes the records of streams that are deleted.
-    pub fn removals(
-        meta: &dyn MetaStore,
-        streams: &HashSet<StreamId>,
-    ) -> Result<Vec<Write>, MetaError> {
-        let mut writes = Vec::new();
-        let mut range = Some(KeyRange::under(all()));
-        while let Some(part) = range {
-            let page = meta.range(&part, PAGE_ITEMS_MAX)?;
-            let of = |key: &Key| key.components().into_iter().nth(2);
-            let is_gone = |key: &Key| matches!(of(key), Some(Component::Number(id)) if streams.contains(&StreamId(id)));
-            let gone = page.items.into_iter().map(|item| item.key).filter(is_gone);
-            writes.extend(gone.map(Write::delete));
-            range = page.next;
-        }
-        Ok(writes)
+    /// All records of a stream are under this key, followed by the stream's id.
+    #[must_use]
+    pub fn prefix() -> Key {
+        Key::of("kafka").word("transactions")
     }
 }
 
-fn all() -> Key {
-    Key::of("kafka").word("transactions")
-}
-
 fn key(stream: StreamId) -> Key {
-    all().number(stream.0)
+    Saved::prefix().number(stream.0)
 }
 
 fn encode_open(isolation: &Isolation, covered: Offset) -> Vec<u8> {
@@ -246,7 +230,7 @@ mod tests {
         write_all(&meta, writes).unwrap();
         let (_, found, _) = Saved::load(&meta, stream).unwrap().unwrap();
         assert_eq!(found, isolation);
-        let removals = Saved::removals(&meta, &HashSet::from([stream])).unwrap();
+        let removals = again.removal(stream).collect();
         write_all(&meta, removals).unwrap();
         assert!(Saved::load(&meta, stream).unwrap().is_none());
     }

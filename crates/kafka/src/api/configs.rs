@@ -1,8 +1,6 @@
 //! Configurations of topics, brokers, groups and client metrics: what tools ask for and change.
 
 mod broker;
-#[cfg(test)]
-mod tests;
 
 use std::collections::BTreeMap;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use thetis_catalog::Topic;
-use thetis_catalog::config::RETENTION_MS;
+use thetis_catalog::config::{Compression, TimestampType};
 use thetis_stream::{Append, Appending, Stream};
 use thetis_types::{Entry, EntryFormat, OffsetRange, Outcome, StreamId};
 
@@ -249,7 +249,7 @@ fn entry_of(
     bytes: Bytes,
     now_ms: i64,
 ) -> Result<(BatchHeader, Entry, i64), Refused> {
-    let is_stamped = topic.configs().get("message.timestamp.type") == "LogAppendTime";
+    let is_stamped = topic.config().timestamp_type == TimestampType::LogAppendTime;
     let (header, bytes) =
         if is_stamped { (header, bytes) } else { dated(topic, header, bytes, now_ms)? };
     check_topic_rules(topic, &header, &bytes, (!is_stamped).then_some(now_ms))?;
@@ -283,9 +283,9 @@ impl Refused {
 
 /// Whether retention deletes a batch with this largest timestamp at once.
 fn is_outdated(topic: &Topic, max_timestamp: i64, now_ms: i64) -> bool {
-    let kept = topic.configs().number(RETENTION_MS);
+    let kept = topic.config().retention_ms;
     let is_old = max_timestamp >= 0 && kept >= 0 && now_ms.saturating_sub(max_timestamp) > kept;
-    is_old && topic.configs().cleans_by("delete")
+    is_old && topic.config().cleanup.deletes
 }
 
 /// Whether producers may write to a topic at all.
@@ -308,7 +308,7 @@ fn tell_of_outdated(topic: &Topic, partition: i32, offsets: OffsetRange, timesta
         partition,
         %offsets,
         timestamp_ms,
-        "retention.ms" = topic.configs().number(RETENTION_MS),
+        "retention.ms" = topic.config().retention_ms,
         "records arrived that are older than the topic keeps them: the next round of retention deletes them. Told once an \
          hour for each partition"
     );
@@ -325,7 +325,7 @@ fn dated(
 ) -> Result<(BatchHeader, Bytes), Refused> {
     let after = header.max_timestamp.saturating_sub(now_ms);
     let is_impossible = header.max_timestamp < header.base_timestamp
-        || (after > 0 && after > topic.configs().number("message.timestamp.after.max.ms"));
+        || (after > 0 && after > topic.config().timestamp_after_max_ms);
     if !is_impossible && header.attributes.codec()? != Codec::None {
         return Ok((header, bytes));
     }
@@ -354,15 +354,15 @@ fn check_topic_rules(
     now_ms: Option<i64>,
 ) -> Result<(), Refused> {
     check_size(topic, bytes)?;
-    let configs = topic.configs();
+    let config = topic.config();
     if let Some(now_ms) = now_ms
         && header.max_timestamp >= 0
     {
         let after = header.max_timestamp.saturating_sub(now_ms);
         let before = now_ms.saturating_sub(header.base_timestamp);
-        if after > configs.number("message.timestamp.after.max.ms")
-            || before > configs.number("message.timestamp.before.max.ms")
-            || after.max(before) > configs.number("message.timestamp.difference.max.ms")
+        if after > config.timestamp_after_max_ms
+            || before > config.timestamp_before_max_ms
+            || after.max(before) > config.timestamp_difference_max_ms
         {
             let message = Some(format!(
                 "timestamps up to {} are outside what the topic allows around {now_ms}",
@@ -375,14 +375,14 @@ fn check_topic_rules(
             });
         }
     }
-    if configs.cleans_by("compact") {
+    if config.cleanup.compacts {
         check_keys(header, bytes)?;
     }
     Ok(())
 }
 
 fn check_size(topic: &Topic, batch: &Bytes) -> Result<(), Refused> {
-    let (bytes, max) = (batch.len(), topic.configs().number("max.message.bytes"));
+    let (bytes, max) = (batch.len(), topic.config().max_message_bytes);
     if i64::try_from(bytes).is_ok_and(|bytes| bytes <= max) {
         return Ok(());
     }
@@ -414,18 +414,21 @@ fn compressed(
     header: BatchHeader,
     bytes: Bytes,
 ) -> Result<(BatchHeader, Bytes), Refused> {
-    let configs = topic.configs();
-    let codec = match configs.get("compression.type") {
-        "producer" => return Ok((header, bytes)),
-        "uncompressed" => Codec::None,
-        name => name.parse().expect("checked when it was set"),
+    let config = topic.config();
+    let codec = match config.compression {
+        Compression::Producer => return Ok((header, bytes)),
+        Compression::Uncompressed => Codec::None,
+        Compression::Gzip => Codec::Gzip,
+        Compression::Snappy => Codec::Snappy,
+        Compression::Lz4 => Codec::Lz4,
+        Compression::Zstd => Codec::Zstd,
     };
     if header.attributes.codec()? == codec {
         return Ok((header, bytes));
     }
     let level = match codec {
-        Codec::Gzip => i32::try_from(configs.number("compression.gzip.level")).ok(),
-        Codec::Zstd => i32::try_from(configs.number("compression.zstd.level")).ok(),
+        Codec::Gzip => i32::try_from(config.gzip_level).ok(),
+        Codec::Zstd => i32::try_from(config.zstd_level).ok(),
         _ => None,
     };
     let bytes = records::recompress(&Batch { header, bytes }, codec, level, EXPANDED_BYTES_MAX)?;

@@ -2,13 +2,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use thetis_catalog::{
-    CatalogError, FOLLOWED_WITHIN, Format, Topic, TopicSpec, config, is_internal,
-};
+use thetis_catalog::{CatalogError, Format, Topic, TopicSpec, config, is_internal};
 use thetis_types::Offset;
 use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
 
-use super::blocking;
 use crate::broker::Broker;
 use crate::cluster::nodes::Nodes;
 use crate::cluster::wire_id;
@@ -204,52 +201,46 @@ fn created(broker: &Broker, spec: &TopicSpec, topic: Option<&Topic>) -> Creatabl
     }
 }
 
-pub(super) async fn delete(broker: &Broker, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
+pub(super) fn delete(broker: &Broker, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
     let named = |name| DeleteTopicState { name: Some(name), topic_id: Uuid::ZERO };
     let asked = request.topics.into_iter().chain(request.topic_names.into_iter().map(named));
-    let mut responses = Vec::new();
-    for topic in asked {
-        responses.push(delete_one(broker, topic).await);
-    }
-    let is_any_gone = responses.iter().any(|response| response.error_code == ErrorCode::None);
-    if is_any_gone && broker.catalog.is_clustered() {
-        tokio::time::sleep(FOLLOWED_WITHIN).await;
-    }
-    DeleteTopicsResponse { responses, ..DeleteTopicsResponse::default() }
-}
-
-async fn delete_one(broker: &Broker, asked: DeleteTopicState) -> DeletableTopicResult {
-    let by_id = asked.topic_id != Uuid::ZERO;
-    let name = match &asked.name {
-        _ if by_id => broker.cluster.topic_by_id(asked.topic_id).map(|t| t.name.clone()),
-        name => name.clone(),
-    };
-    let refused = |error_code, message: String| DeletableTopicResult {
-        name: asked.name.clone(),
-        topic_id: asked.topic_id,
-        error_code,
-        error_message: Some(message),
-    };
-    if by_id == asked.name.is_some() {
-        let why = "give either the topic's name or its id".to_owned();
-        return refused(ErrorCode::InvalidRequest, why);
-    }
-    let Some(name) = name else {
-        return refused(ErrorCode::UnknownTopicId, "no topic has this id".into());
-    };
-    // Another node may have made it a moment ago.
-    let _ = broker.cluster.topic(&name);
-    match blocking(|| broker.delete_topic(&name)) {
-        Ok(topic) => {
-            broker.groups.forget_topic(&name).await;
-            DeletableTopicResult {
-                name: Some(name),
+    let asked: Vec<_> = asked.map(|topic| (name_to_delete(broker, &topic), topic)).collect();
+    let names: Vec<&str> = asked.iter().filter_map(|(name, _)| name.as_deref().ok()).collect();
+    let mut outcomes = broker.catalog.delete_all(&names).into_iter();
+    let responses = asked.into_iter().map(|(name, asked)| {
+        let deleted = name.and_then(|_| {
+            outcomes.next().expect("one outcome for each name").map_err(|error| fault_of(&error))
+        });
+        match deleted {
+            Ok(topic) => DeletableTopicResult {
+                name: Some(topic.name.clone()),
                 topic_id: wire_id(topic.id),
                 error_code: ErrorCode::None,
                 error_message: None,
-            }
+            },
+            Err((error_code, message)) => DeletableTopicResult {
+                name: asked.name,
+                topic_id: asked.topic_id,
+                error_code,
+                error_message: Some(message),
+            },
         }
-        Err(failed) => refused(error_codes::of_catalog(&failed), failed.to_string()),
+    });
+    DeleteTopicsResponse { responses: responses.collect(), ..DeleteTopicsResponse::default() }
+}
+
+fn name_to_delete(broker: &Broker, asked: &DeleteTopicState) -> Result<String, Fault> {
+    match (&asked.name, asked.topic_id != Uuid::ZERO) {
+        (Some(name), false) => {
+            // Another node may have made it a moment ago.
+            let _ = broker.cluster.topic(name);
+            Ok(name.clone())
+        }
+        (None, true) => match broker.cluster.topic_by_id(asked.topic_id) {
+            Some(topic) => Ok(topic.name.clone()),
+            None => Err((ErrorCode::UnknownTopicId, "no topic has this id".into())),
+        },
+        _ => Err((ErrorCode::InvalidRequest, "give either the topic's name or its id".into())),
     }
 }
 
@@ -318,7 +309,7 @@ fn cut(
     if topic.is_internal() {
         return Err(ErrorCode::InvalidTopicException);
     }
-    if topic.configs().cleans_by("compact") && !topic.configs().cleans_by("delete") {
+    if topic.config().cleanup.compacts && !topic.config().cleanup.deletes {
         return Err(ErrorCode::PolicyViolation);
     }
     let before = match partition.offset {

@@ -44,6 +44,6 @@ fn comes(cluster: &Cluster, topic: Option<&Arc<Topic>>, index: i32) -> bool {
         return false;
     };
     let view = cluster.catalog.view();
-    let heir = view.shards.get(&id.shard()).and_then(|shard| shard.heir);
-    heir.is_some_and(|heir| i32::try_from(heir) == Ok(cluster.node_id))
+    let next_leader = view.placement(*id).and_then(|shard| shard.heir);
+    next_leader.is_some_and(|next_leader| i32::try_from(next_leader) == Ok(cluster.node_id))
 }

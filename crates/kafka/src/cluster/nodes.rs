@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use thetis_catalog::config::REPLICAS;
 use thetis_catalog::{Node, Partition, Topic, View};
 use thetis_types::StreamId;
 
@@ -86,28 +85,27 @@ impl Nodes<'_> {
         if !self.cluster.catalog.is_clustered() {
             return self.all().into_iter().find(|node| node.id == self.me());
         }
-        self.view.leader(partition.id().shard()).0.map(address)
+        self.view.leader_of(partition.id()).0.map(address)
     }
 
     /// Where a partition is. A topic that was created with fewer replicas than there are is shown with so many.
     pub(crate) fn placement(&self, topic: &Topic, partition: &Partition) -> Placement {
-        let shard = partition.id().shard();
         let (leader_id, leader_epoch) = match partition {
             Partition::Here(stream) if !self.cluster.catalog.is_clustered() => {
                 (self.me(), leader_epoch(stream))
             }
             _ => {
-                let (leader, epoch) = self.view.leader(shard);
+                let (leader, epoch) = self.view.leader_of(partition.id());
                 (leader.map_or(NOBODY, |node| wire_id(node.id)), epoch_of_leader(epoch))
             }
         };
-        let holders = self.view.shards.get(&shard).map(|shard| &shard.copies);
+        let holders = self.view.placement(partition.id()).map(|shard| &shard.copies);
         let mut replicas: Vec<i32> = holders.into_iter().flatten().copied().map(wire_id).collect();
         if leader_id != NOBODY {
             replicas.retain(|id| *id != leader_id);
             replicas.insert(0, leader_id);
         }
-        let shown = usize::try_from(topic.configs().number(REPLICAS)).ok();
+        let shown = usize::try_from(topic.config().replicas).ok();
         replicas.truncate(shown.filter(|shown| *shown > 0).unwrap_or(replicas.len()));
         let is_there = |id: i32| {
             id == self.me() || u32::try_from(id).is_ok_and(|id| self.view.nodes.contains_key(&id))
@@ -155,7 +153,7 @@ impl Leaders {
     /// The node to which a client should go with a partition; none if it is right here.
     pub(crate) fn name(&mut self, stream: StreamId) -> LeaderIdAndEpoch {
         let Some(view) = &self.view else { return LeaderIdAndEpoch::default() };
-        let (leader, epoch) = view.leader(stream.shard());
+        let (leader, epoch) = view.leader_of(stream);
         let Some(leader) = leader.map(address).filter(|leader| leader.id != self.me) else {
             return LeaderIdAndEpoch::default();
         };

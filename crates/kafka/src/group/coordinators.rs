@@ -115,18 +115,39 @@ impl Groups {
         self.forget_deleted().await;
     }
 
-    /// Removes what groups committed for topics that were deleted while nobody served the groups.
+    /// Removes the offsets of topics that a node of an earlier release deleted while these groups had no coordinator.
     async fn forget_deleted(&self) {
         let mut unknown = BTreeSet::new();
-        self.each_committed(|_, topic, _, _| {
+        let mut check = |topic: &str| {
             if !unknown.contains(topic) && self.catalog.get(topic).is_none() {
                 unknown.insert(topic.to_owned());
             }
+        };
+        self.coordinators.each(|coordinator| {
+            coordinator.each_committed(|_, topic, _, _| check(topic));
+            coordinator.each_pending_topic(&mut check);
         });
         for topic in unknown {
-            if let Ok(None) = tokio::task::block_in_place(|| self.catalog.find(&topic)) {
-                self.forget_topic(&topic).await;
-            }
+            self.forget_if_deleted(&topic).await;
+        }
+    }
+
+    /// Removes what the groups of this node committed for a topic, unless a topic of that name exists.
+    pub(crate) async fn forget_if_deleted(&self, topic: &str) {
+        if !matches!(tokio::task::block_in_place(|| self.catalog.find(topic)), Ok(None)) {
+            return;
+        }
+        if self.ask_all(&Request::ForgetTopic { topic: topic.to_owned() }).await.is_err() {
+            tracing::warn!(topic, "offsets committed for a deleted topic could not be removed");
+        }
+    }
+
+    /// Removes what the groups in one partition of the offsets topic committed for a deleted topic.
+    pub(crate) async fn forget_topic(&self, index: usize, topic: &str) -> Result<(), Unreachable> {
+        let request = Request::ForgetTopic { topic: topic.to_owned() };
+        match self.coordinators.ask_partition(index, request).await? {
+            Response::ForgetTopic(Code::None) => Ok(()),
+            _ => Err(Unreachable::NotAvailable),
         }
     }
 
@@ -134,13 +155,5 @@ impl Groups {
     /// group wait meanwhile.
     pub(crate) fn each_committed(&self, mut show: impl FnMut(&str, &str, i32, i64)) {
         self.coordinators.each(|coordinator| coordinator.each_committed(&mut show));
-    }
-
-    /// Removes what groups of this node committed for a topic that is gone.
-    pub(crate) async fn forget_topic(&self, topic: &str) {
-        let request = Request::ForgetTopic { topic: topic.to_owned() };
-        if self.ask_all(&request).await.is_err() {
-            tracing::warn!(topic, "offsets committed for a deleted topic could not be removed");
-        }
     }
 }

@@ -62,6 +62,8 @@ pub(super) enum Pending {
         offsets: Vec<OffsetName>,
         topics: Vec<(String, Vec<(i32, super::Code)>)>,
     },
+    /// Some offsets of a deleted topic in open transactions, with their producers; the rest follows.
+    ForgetUncommitted { topic: String, reply_to: ReplyTo, offsets: Vec<(i64, OffsetName)> },
     /// Some offsets of a deleted topic; the rest follows.
     ForgetTopic { topic: String, reply_to: ReplyTo, offsets: Vec<OffsetName> },
 }
@@ -124,8 +126,22 @@ impl Outbox {
         self.in_flight.values().any(|(pending, _)| match pending {
             Pending::Commit { transaction: Some(it), .. } => it.producer_id == producer_id,
             Pending::EndTransaction { producer_id: id, .. } => *id == producer_id,
+            Pending::ForgetUncommitted { offsets, .. } => {
+                offsets.iter().any(|it| it.0 == producer_id)
+            }
             _ => false,
         })
+    }
+
+    /// Offsets of open transactions that are on their way to the log, with their producers.
+    pub(super) fn pending_offsets(&self) -> impl Iterator<Item = (i64, &OffsetName)> {
+        let commits = self.in_flight.values().filter_map(|(pending, _)| match pending {
+            Pending::Commit { transaction: Some(it), offsets, .. } => {
+                Some((it.producer_id, offsets))
+            }
+            _ => None,
+        });
+        commits.flat_map(|(id, offsets)| offsets.iter().map(move |(name, _)| (id, name)))
     }
 
     /// Producers whose fence is on its way to the log.

@@ -138,6 +138,63 @@ impl Coordinator {
         self.outbox.persist(records, pending);
     }
 
+    /// Removes a deleted topic's offsets from open transactions, a batch at a time, and then its ordinary offsets. In the
+    /// other order, a transaction could commit in between.
+    pub(super) fn forget_pending(&mut self, to: ReplyTo, topic: String) {
+        let mut offsets: Vec<(i64, OffsetName)> = Vec::new();
+        for (group_id, group) in &self.groups {
+            for (producer_id, pending) in &group.in_transactions {
+                offsets.extend(pending.keys().filter(|(name, _)| *name == topic).map(
+                    |(topic, partition)| {
+                        let name = OffsetName {
+                            group_id: group_id.clone(),
+                            topic: topic.clone(),
+                            partition: *partition,
+                        };
+                        (*producer_id, name)
+                    },
+                ));
+            }
+        }
+        let in_flight = self.outbox.pending_offsets().filter(|(_, name)| name.topic == topic);
+        offsets.extend(in_flight.map(|(producer_id, name)| (producer_id, name.clone())));
+        if offsets.is_empty() {
+            return self.forget_topic(to, topic, None);
+        }
+        offsets.truncate(TOMBSTONES_PER_BATCH_MAX);
+        let keys = offsets
+            .iter()
+            .map(|(id, it)| record::pending_key(*id, &it.group_id, &it.topic, it.partition));
+        let records = keys.map(record::tombstone).collect();
+        self.outbox.persist(records, Pending::ForgetUncommitted { topic, reply_to: to, offsets });
+    }
+
+    /// The log has the tombstones of [`Coordinator::forget_pending`], or has refused them.
+    pub(super) fn settle_forget_pending(
+        &mut self,
+        now: Now,
+        to: ReplyTo,
+        topic: String,
+        offsets: Vec<(i64, OffsetName)>,
+        durable: bool,
+    ) {
+        if !durable {
+            return self.outbox.reply(to, Response::ForgetTopic(Code::CoordinatorNotAvailable));
+        }
+        for (producer_id, OffsetName { group_id, topic, partition }) in offsets {
+            self.set_pending(producer_id, &group_id, (topic, partition), None);
+            // Drops a group that has nothing else.
+            self.with_group(now, &group_id, |_, _| {});
+        }
+        self.forget_pending(to, topic);
+    }
+
+    /// Shows the topic of each offset in an open transaction.
+    pub(super) fn each_pending_topic(&self, mut show: impl FnMut(&str)) {
+        let pending = self.groups.values().flat_map(|group| group.in_transactions.values());
+        pending.flat_map(BTreeMap::keys).for_each(|(topic, _)| show(topic));
+    }
+
     /// Refuses the marker of an earlier transaction.
     fn check_end(&self, end: End) -> Result<(), Code> {
         if self.open_epochs.get(&end.producer.id).is_some_and(|open| end.precedes(*open)) {

@@ -84,15 +84,29 @@ impl Coordinator {
                 };
                 self.outbox.reply(reply_to, response);
             }
-            Pending::ForgetTopic { topic, reply_to, offsets } => {
-                self.settle_tombstones(now, &offsets, durable);
-                if durable {
-                    self.forget_topic(reply_to, topic, offsets.last());
-                } else {
-                    let response = Response::ForgetTopic(Code::CoordinatorNotAvailable);
-                    self.outbox.reply(reply_to, response);
-                }
+            Pending::ForgetUncommitted { topic, reply_to, offsets } => {
+                self.settle_forget_pending(now, reply_to, topic, offsets, durable);
             }
+            Pending::ForgetTopic { topic, reply_to, offsets } => {
+                self.settle_forget_topic(now, reply_to, topic, &offsets, durable);
+            }
+        }
+    }
+
+    fn settle_forget_topic(
+        &mut self,
+        now: Now,
+        reply_to: ReplyTo,
+        topic: String,
+        offsets: &[OffsetName],
+        durable: bool,
+    ) {
+        self.settle_tombstones(now, offsets, durable);
+        if durable {
+            self.forget_topic(reply_to, topic, offsets.last());
+        } else {
+            let response = Response::ForgetTopic(Code::CoordinatorNotAvailable);
+            self.outbox.reply(reply_to, response);
         }
     }
 

@@ -1,7 +1,8 @@
 //! Goes through the compacted topics of this node and writes anew what is worth it. Which records stay is decided in
 //! [`crate::partition::compaction`].
 
-use thetis_catalog::{Catalog, Configs};
+use thetis_catalog::Catalog;
+use thetis_catalog::config::TopicConfig;
 use thetis_meta::MetaError;
 use thetis_stream::{Read, ReadError, Stream, StreamError};
 use thetis_types::{Entry, EntryFormat, Epoch, Offset, StoredEntry, planted};
@@ -66,7 +67,7 @@ pub(crate) fn compact_all(
 ) -> usize {
     let mut compacted = 0;
     for topic in catalog.list() {
-        if !topic.is_internal() && !topic.configs().cleans_by("compact") {
+        if !topic.is_internal() && !topic.config().cleanup.compacts {
             continue;
         }
         for stream in topic.here() {
@@ -76,7 +77,7 @@ pub(crate) fn compact_all(
             if topic.is_internal() && has_little_new(stream) {
                 continue;
             }
-            match compact(&partitions.of(stream), topic.configs(), &mut goes_on) {
+            match compact(&partitions.of(stream), topic.config(), &mut goes_on) {
                 Err(Failure::Stopped) => return compacted,
                 Ok(is_done) => compacted += usize::from(is_done),
                 Err(error) => {
@@ -99,7 +100,7 @@ fn has_little_new(stream: &Stream) -> bool {
 /// Why it stays as it was.
 pub fn compact(
     partition: &Partition,
-    configs: &Configs,
+    config: &TopicConfig,
     goes_on: &mut impl FnMut() -> bool,
 ) -> Result<bool, Failure> {
     let stream = partition.stream();
@@ -107,7 +108,7 @@ pub fn compact(
     let progress =
         progress.get_or_insert(Progress { clean_until: Offset(0), new_from: stream.open_from() });
     let now_ms = stream.believed_ms();
-    let Some(until) = worth_it(partition, configs, progress.new_from, now_ms)? else {
+    let Some(until) = worth_it(partition, config, progress.new_from, now_ms)? else {
         return Ok(false);
     };
     let is_fragmented = stream.is_fragmented()?;
@@ -128,7 +129,7 @@ pub fn compact(
         partition.save()?;
     }
     let left = rewriting.left();
-    let kept_ms = configs.number("delete.retention.ms");
+    let kept_ms = config.delete_retention_ms;
     // That of the entry before, for the empty batch that may stand for it.
     let mut last_epoch = None;
     each(stream, left.start, left.end, goes_on, |entry| {
@@ -160,14 +161,14 @@ pub fn compact(
 /// Where compacting a partition would end now; `None` when it is not time.
 fn worth_it(
     partition: &Partition,
-    configs: &Configs,
+    config: &TopicConfig,
     new_from: Offset,
     now_ms: i64,
 ) -> Result<Option<Offset>, Failure> {
     let stream = partition.stream();
     let dirty_from = new_from.max(stream.trim_offset());
     let end = partition.stable_end()?;
-    let until = match configs.number("min.compaction.lag.ms") {
+    let until = match config.min_compaction_lag_ms {
         _ if planted("compaction: open transactions take part") => stream.committed_end(),
         0 => end,
         lag_ms => first_since(stream, dirty_from, end, now_ms.saturating_sub(lag_ms))?,
@@ -177,11 +178,11 @@ fn worth_it(
     }
     let bytes = |from, until| stream.bytes_between(from, until);
     let (dirty, all) = (bytes(dirty_from, until)?, bytes(Offset(0), until)?);
-    let share: f64 = configs.get("min.cleanable.dirty.ratio").parse().unwrap_or(0.5);
+    let share = config.min_cleanable_dirty_ratio;
     #[expect(clippy::cast_precision_loss, reason = "a share need not be exact")]
     let is_dirty = dirty as f64 >= share * all as f64;
     let oldest = stream.headers(dirty_from, 1)?.first().map_or(now_ms, |it| it.max_timestamp);
-    let is_overdue = now_ms.saturating_sub(oldest) > configs.number("max.compaction.lag.ms");
+    let is_overdue = now_ms.saturating_sub(oldest) > config.max_compaction_lag_ms;
     Ok((is_dirty || is_overdue).then_some(until))
 }
 

@@ -1,20 +1,20 @@
 //! The [`Partition`] of each stream that this node serves, made on first use. Also the source from which the filter of
 //! transactions (`thetis_committed`) learns how Kafka's transactions stand.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use thetis_catalog::{Catalog, Topic};
+use thetis_catalog::Catalog;
 use thetis_committed::CommittedError;
 use thetis_committed::kafka::Transactions;
 use thetis_meta::{MetaError, MetaStore, write_all};
-use thetis_stream::Stream;
+use thetis_stream::{Lifecycle, Stream};
 use thetis_types::{Offset, OffsetRange, StreamId};
 
 use super::{Partition, Refused};
-use crate::isolation::{Aborted, Saved};
+use crate::isolation::Aborted;
 
 /// All partitions of this node.
 pub(crate) struct Registry {
@@ -32,15 +32,17 @@ impl Registry {
     /// The partition of a stream.
     pub(crate) fn of(&self, stream: &Stream) -> Arc<Partition> {
         let mut partitions = self.partitions.lock();
-        let made = || {
-            Arc::new(Partition::new(stream.clone(), self.meta.clone(), self.producer_expiration))
-        };
-        let partition = partitions.entry(stream.id()).or_insert_with(made);
-        // The stream was away, and another leader has written to it.
-        if !partition.is_of(stream) {
-            *partition = made();
+        // One of the same id may be of a stream that was away since, and to which another leader has written.
+        if let Some(known) = partitions.get(&stream.id()).filter(|known| known.is_of(stream)) {
+            return known.clone();
         }
-        partition.clone()
+        let made =
+            Arc::new(Partition::new(stream.clone(), self.meta.clone(), self.producer_expiration));
+        // A request that the deletion has overtaken must leave nothing behind.
+        if stream.lifecycle() != Lifecycle::Deleting {
+            partitions.insert(stream.id(), made.clone());
+        }
+        made
     }
 
     /// Drops the partitions that this node no longer serves.
@@ -50,14 +52,10 @@ impl Registry {
         });
     }
 
-    /// Removes what is kept for the partitions of a deleted topic, in memory and in metadata. Blocks.
-    pub(crate) fn remove(&self, topic: &Topic) -> Result<(), MetaError> {
-        let ids: HashSet<StreamId> =
-            topic.partitions.iter().map(thetis_catalog::Partition::id).collect();
-        self.partitions.lock().retain(|id, _| !ids.contains(id));
-        let mut removals = Saved::removals(&*self.meta, &ids)?;
-        removals.extend(ids.into_iter().flat_map(Partition::removal));
-        write_all(&*self.meta, removals)
+    /// Drops the partitions of deleted streams.
+    pub(crate) fn remove(&self, streams: impl Iterator<Item = StreamId>) {
+        let mut partitions = self.partitions.lock();
+        streams.for_each(|id| drop(partitions.remove(&id)));
     }
 
     /// Saves what the next start would otherwise have to replay. Blocks.

@@ -269,6 +269,7 @@ async fn ask(broker: &Arc<Broker>, request: impl Into<Request>, version: i16) ->
     let client = Client {
         id: "test".into(),
         host: String::new(),
+        is_node: false,
         consumer: Default::default(),
         caller: None,
     };
@@ -575,8 +576,9 @@ async fn offsets_of_a_topic_go_when_another_node_deletes_it() {
     assert!(cluster.nodes[other].catalog.find(TOPIC).unwrap().is_some());
     let request = DeleteTopicsRequest { topic_names: vec![TOPIC.into()], ..Default::default() };
     cluster.ask(other, Request::DeleteTopics(request), 5).await;
-    assert!(cluster.nodes[coordinator].catalog.refresh().unwrap());
-    while cluster.committed(coordinator).await != Ok(-1) {
-        tokio::task::yield_now().await;
-    }
+    assert_eq!(
+        cluster.committed(coordinator).await,
+        Ok(-1),
+        "before its node learns of the deletion"
+    );
 }

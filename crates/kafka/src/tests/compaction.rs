@@ -126,9 +126,8 @@ async fn any_number_of_rounds_may_fail() {
     let large = "a".repeat(200_000);
     append(&topic, &[&large]);
     let partition = node.broker.partitions.of(topic.partition(0).unwrap());
-    let compact = |goes_on| {
-        crate::partition::compactor::compact(&partition, topic.configs(), &mut || goes_on)
-    };
+    let compact =
+        |goes_on| crate::partition::compactor::compact(&partition, topic.config(), &mut || goes_on);
     compact(true).unwrap();
     for _ in 0..300 {
         append(&topic, &["b"]);

@@ -199,7 +199,7 @@ async fn a_deleted_topic_is_an_error_until_it_is_there_again() {
         client.fetch(&[(0, 0)]).await;
         let mut response = client.send(&[], &[], 1);
         assert!(is_pending(&mut response).await);
-        client.broker.delete_topic("orders").unwrap();
+        client.broker.catalog.delete("orders").unwrap();
         assert_eq!(client.read(&response.await), [(0, Err(code))]);
         assert_eq!(client.fetch(&[]).await, [(0, Err(code))]);
         let batch = append(&create(&client.broker, "orders"), 0);

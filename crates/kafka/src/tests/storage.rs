@@ -189,7 +189,13 @@ impl Node {
 }
 
 pub(crate) fn client() -> Client {
-    Client { id: String::new(), host: String::new(), consumer: Default::default(), caller: None }
+    Client {
+        id: String::new(),
+        host: String::new(),
+        is_node: false,
+        consumer: Default::default(),
+        caller: None,
+    }
 }
 
 type PendingResponse<T> = Pin<Box<dyn Future<Output = T> + Send>>;

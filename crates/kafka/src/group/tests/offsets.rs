@@ -99,6 +99,26 @@ fn a_marker_of_a_deposed_coordinator_is_refused() {
     assert_eq!(s.ask("m", end_by(0, false)), aborted, "a coordinator of an earlier release");
 }
 
+/// The transaction committed them later, and the group skipped records of the next topic of that name.
+#[test]
+fn offsets_in_open_transactions_go_with_their_topic() {
+    let forget = || Request::ForgetTopic { topic: "t".into() };
+    for is_in_flight in [false, true] {
+        let mut s = Scene::new();
+        s.log = if is_in_flight { Log::Holds } else { Log::Takes };
+        ask_commit(&mut s, pending(5, 0));
+        s.log = Log::Holds;
+        assert_eq!(s.ask("d", forget()), "log: g/t-0 of 7 gone\n");
+        assert_eq!(s.ask("m", end(true)), "m: ended CoordinatorNotAvailable\n");
+        s.log = Log::Takes;
+        while s.unanswered() > 0 {
+            s.settle(Written::Durable);
+        }
+        assert_eq!(s.ask("m", end(true)), "m: ended None\n");
+        assert_eq!(s.replayed().snapshot(), []);
+    }
+}
+
 #[test]
 fn a_fence_expires() {
     let mut s = Scene::new();

@@ -2,37 +2,37 @@
 
 use thetis_types::Profile;
 
-use super::{operation, resource_type};
 use crate::tests::storage::Node;
 use crate::tests::transactions::ask;
 use crate::wire::*;
+
+/// The type of the resource.
+const BROKER: i8 = 4;
+
+/// Operations on a setting.
+const SET: i8 = 0;
+const DELETE: i8 = 1;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_keeps_tuning_and_refuses_what_clients_would_notice() {
     let node = Node::new(Profile::WalOnly);
     for (name, config_operation, value, expected, shown) in [
-        ("log.flush.interval.messages", operation::SET, Some("7"), ErrorCode::None, "7"),
-        ("num.io.threads", operation::SET, Some("9"), ErrorCode::None, "9"),
-        ("num.io.threads", operation::SET, Some("0"), ErrorCode::InvalidRequest, "9"),
-        ("num.io.threads", operation::DELETE, None, ErrorCode::None, "8"),
-        (
-            "log.cleanup.policy",
-            operation::SET,
-            Some("compact"),
-            ErrorCode::InvalidRequest,
-            "delete",
-        ),
-        ("log.cleanup.policy", operation::DELETE, None, ErrorCode::None, "delete"),
+        ("log.flush.interval.messages", SET, Some("7"), ErrorCode::None, "7"),
+        ("num.io.threads", SET, Some("9"), ErrorCode::None, "9"),
+        ("num.io.threads", SET, Some("0"), ErrorCode::InvalidRequest, "9"),
+        ("num.io.threads", DELETE, None, ErrorCode::None, "8"),
+        ("log.cleanup.policy", SET, Some("compact"), ErrorCode::InvalidRequest, "delete"),
+        ("log.cleanup.policy", DELETE, None, ErrorCode::None, "delete"),
     ] {
         let name = name.to_owned();
         let asked = DescribeConfigsResource {
-            resource_type: resource_type::BROKER,
+            resource_type: BROKER,
             resource_name: "1".to_owned(),
             configuration_keys: Some(vec![name.clone()]),
         };
         let value = value.map(str::to_owned);
         let resource = AlterConfigsResource {
-            resource_type: resource_type::BROKER,
+            resource_type: BROKER,
             resource_name: "1".to_owned(),
             configs: vec![AlterableConfig { name, config_operation, value }],
         };

@@ -1,0 +1,112 @@
+//! Removes what Kafka keeps for a deleted topic: the offsets of all groups, and the snapshots of its partitions. The catalog
+//! calls this on one node, through whichever protocol the topic was deleted, and again until it succeeds.
+//!
+//! A coordinator on another node is reached by an OffsetDelete without a group id (docs/protocols/kafka.md).
+
+use std::sync::Arc;
+
+use thetis_catalog::{Catalog, Deletion, HookError, TopicHooks};
+use thetis_types::StreamId;
+use tokio::runtime::Handle;
+use tokio::task::block_in_place;
+
+use crate::coordinator::Unreachable;
+use crate::group::{Groups, OFFSETS_TOPIC};
+use crate::partition::{Registry, saved_prefixes};
+use crate::peers::Peers;
+use crate::wire::{
+    ErrorCode, OffsetDeletePartition, OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteTopic,
+};
+
+/// Version of OffsetDelete between nodes.
+const VERSION: i16 = 0;
+
+/// Kafka's part in the deletion of a topic.
+pub(crate) struct Cleanup {
+    pub(crate) catalog: Arc<Catalog>,
+    pub(crate) partitions: Arc<Registry>,
+    pub(crate) groups: Arc<Groups>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) runtime: Handle,
+}
+
+impl TopicHooks for Cleanup {
+    fn name(&self) -> &'static str {
+        "kafka"
+    }
+
+    fn deleted(&self, deletion: &Deletion) -> Result<(), HookError> {
+        self.partitions.remove(deletion.streams().iter().copied());
+        for prefix in saved_prefixes() {
+            deletion.remove_by_stream(&prefix)?;
+        }
+        let Some(offsets) = self.catalog.find(OFFSETS_TOPIC)? else { return Ok(()) };
+        let names = deletion.names()?;
+        let forget = async {
+            for (index, partition) in offsets.partitions.iter().enumerate() {
+                self.forget(index, partition.id(), &names).await.map_err(|why| {
+                    format!("the offsets in partition {index} of {OFFSETS_TOPIC} are not removed yet: {why}")
+                })?;
+            }
+            Ok(())
+        };
+        block_in_place(|| self.runtime.block_on(forget))
+    }
+}
+
+impl Cleanup {
+    /// Has the coordinator of one partition of the offsets topic remove the offsets of these topics.
+    async fn forget(
+        &self,
+        index: usize,
+        stream: StreamId,
+        names: &[&str],
+    ) -> Result<(), HookError> {
+        for name in names {
+            match self.groups.forget_topic(index, name).await {
+                Err(Unreachable::Elsewhere) => {
+                    return self.forget_remote(index, stream, names).await;
+                }
+                forgotten => forgotten?,
+            }
+        }
+        Ok(())
+    }
+
+    async fn forget_remote(
+        &self,
+        index: usize,
+        stream: StreamId,
+        names: &[&str],
+    ) -> Result<(), HookError> {
+        let partition = OffsetDeletePartition { partition_index: i32::try_from(index)? };
+        let topic = |name: &&str| OffsetDeleteTopic {
+            name: (*name).to_owned(),
+            partitions: vec![partition.clone()],
+        };
+        let request = OffsetDeleteRequest {
+            group_id: String::new(),
+            topics: names.iter().map(topic).collect(),
+        };
+        match self.peers.ask(stream, VERSION, &request).await?.error_code {
+            ErrorCode::None => Ok(()),
+            // A node of an earlier release, which removes the offsets when it learns of the deletion.
+            ErrorCode::InvalidGroupId | ErrorCode::NotCoordinator => Ok(()),
+            code => Err(code.name().into()),
+        }
+    }
+
+    /// Serves the request of [`Cleanup::forget_remote`].
+    pub(crate) async fn serve(&self, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
+        for topic in request.topics {
+            for partition in topic.partitions {
+                let index = usize::try_from(partition.partition_index).unwrap_or(usize::MAX);
+                if self.groups.forget_topic(index, &topic.name).await.is_err() {
+                    let error_code = ErrorCode::CoordinatorNotAvailable;
+                    return OffsetDeleteResponse { error_code, ..Default::default() };
+                }
+            }
+        }
+        OffsetDeleteResponse::default()
+    }
+}
