@@ -1,6 +1,5 @@
 //! Faults other than a crash: rot, full disks, failed flushes, newer formats; and reclaim under
 //! crashes at every call.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -4,7 +4,6 @@
 //!
 //! Also asserts that the histories reach every row of the crash table that a crash can cause;
 //! those that only damage causes are in `damage.rs`.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,5 +1,4 @@
 //! The golden file of format version 1: read as it is, and written again byte for byte.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,7 +1,6 @@
 //! One call of the disk fails, each kind and each occurrence in turn; the directory goes under the
 //! running journal; a real file system fills up. What was waited for is there, reads go on, the
 //! error says what happened, and there is a way back.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,13 +1,13 @@
 //! Every order that memory and threads allow, of the pieces that work without the journal's lock.
 //! They are compiled here from their sources, with a model checker's primitives.
 
-#[path = "../src/marks.rs"]
+#[path = "../../src/marks.rs"]
 #[expect(dead_code, reason = "a piece of the crate, not all of it used here")]
 mod marks;
-#[path = "../src/parked.rs"]
+#[path = "../../src/parked.rs"]
 mod parked;
 
-mod primitive {
+pub(crate) mod primitive {
     pub(crate) use loom::sync::Arc;
     pub(crate) use loom::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
     pub(crate) use loom::thread::{self, Thread};

@@ -1,5 +1,4 @@
 //! What `extent` says of a directory is what an open keeps of it, whatever a crash left.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
 use std::sync::Arc;
 

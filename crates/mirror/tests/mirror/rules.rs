@@ -1,7 +1,4 @@
 //! What an owner promises besides keeping records: whom it waits for, who wins, and that copies are equal.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
-
-mod nodes;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -9,11 +6,12 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nodes::{Cluster, Owned, SHARD};
 use thetis_journal::sim::append_next;
 use thetis_journal::{Journal, Options, OsDisk, extent};
 use thetis_mirror::{CopyState, Tcp, fence};
 use thetis_types::{Durability, Offset, StreamId};
+
+use crate::nodes::{Cluster, Owned, SHARD};
 
 /// How long something is watched that must not happen.
 const A_WHILE: Duration = Duration::from_millis(200);

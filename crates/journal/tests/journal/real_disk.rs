@@ -1,6 +1,5 @@
 //! The journal over a real directory: what is waited for is there after the next open, and one
 //! directory belongs to one journal.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
@@ -349,7 +348,7 @@ fn appending_until_killed(
     answered: usize,
 ) -> (std::process::Child, impl Iterator<Item = String>) {
     let mut child = std::process::Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "appends_until_killed", "--ignored", "--nocapture"])
+        .args(["--exact", "real_disk::appends_until_killed", "--ignored", "--nocapture"])
         .env(KILL_DIR, dir)
         .stdout(std::process::Stdio::piped())
         .spawn()

@@ -1,6 +1,5 @@
 //! A device that does not keep up with what is appended: appends wait for it at a limit and are refused
 //! after a time; nobody else is held up; all goes on when the device does (law BOUNDED).
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,6 +1,5 @@
 //! A bit flipped at places spread over every file, and a file cut at every border of its frames: what is read
 //! is right or an error, and a stream ends early only where nobody could know better.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
 use std::sync::Arc;
 

@@ -1,6 +1,5 @@
 //! Entries that a device has and memory has not, of streams written side by side: read through a ring of the kernel
 //! and without one, after a close and after a kill.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 #![expect(
     unsafe_code,
     reason = "a filter of system calls is installed by hand, as containers have it"
@@ -146,7 +145,7 @@ fn after_a_kill_all_that_was_answered_is_read() {
     const ROUNDS: usize = 300;
     let dir = tempfile::tempdir().unwrap();
     let mut child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "appends_until_killed", "--ignored", "--nocapture"])
+        .args(["--exact", "cold_reads::appends_until_killed", "--ignored", "--nocapture"])
         .env(DIR, dir.path())
         .stdout(Stdio::piped())
         .spawn()

@@ -1,18 +1,16 @@
 //! Sealed files that are damaged or lost on some replicas: the sound ones survive, and the leader serves every record.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
-
-mod nodes;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use nodes::{Cluster, Owned, SHARD};
 use tempfile::TempDir;
 use thetis_journal::Options;
 use thetis_journal::sim::append_next;
 use thetis_mirror::{CopyState, Refusal};
 use thetis_types::{Durability, Offset, StreamId};
+
+use crate::nodes::{Cluster, Owned, SHARD};
 
 const STREAM: StreamId = StreamId(1);
 const RECORDS: u64 = 24;

@@ -1,5 +1,4 @@
 //! Space is given back as fast as it is written, whatever lies between what is dead.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,19 +1,17 @@
 //! Histories of a shard whose nodes are cut off, slowed, killed and emptied while threads append. After each takeover,
 //! every acknowledged record is there, once and in order.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
-
-mod nodes;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use nodes::{Cluster, Owned};
 use thetis_journal::sim::append_next;
 use thetis_journal::{Journal, Options};
 use thetis_mirror::CopyState;
 use thetis_types::clock::{Entropy, SeededEntropy};
 use thetis_types::{Durability, Offset, StreamId};
+
+use crate::nodes::{Cluster, Owned};
 
 const STREAMS: u64 = 4;
 /// The one whose older records are given up while it grows.

@@ -1,7 +1,5 @@
 //! Three nodes of one shard in this process: real directories and sockets, and between them gates that can be cut or
 //! slowed. Plays the part of metadata, too: it alone gives epochs and names the copies.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
-#![allow(dead_code, reason = "each test uses a part")]
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};

@@ -1,5 +1,4 @@
 //! A file prepared ahead is told from a used one by a look, and a used one is never taken for it.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
 use std::sync::Arc;
 use std::time::Duration;

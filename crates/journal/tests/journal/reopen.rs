@@ -1,6 +1,5 @@
 //! The power fails again while a crashed journal is being opened, at every call of the open: what
 //! the second open finds is a beginning of what was appended, never one with a hole.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,0 +1,19 @@
+//! The journal's integration tests. `descriptors.rs` lowers a limit of the process, so it is a binary of its own.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
+
+mod cold_reads;
+mod damage;
+mod damage_sweep;
+mod extent;
+mod faults;
+mod golden;
+mod histories;
+mod orderings;
+mod real_disk;
+mod reopen;
+mod slow_device;
+mod space;
+mod unused_files;
+
+// The sources that `orderings` compiles again look for it here.
+use orderings::primitive;

@@ -1,0 +1,7 @@
+//! Three replicas of a shard in one process, over real directories and sockets.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
+
+mod damage;
+mod nodes;
+mod rules;
+mod takeover;
