@@ -23,18 +23,18 @@
 //! | `takeover` | finding a new owner |
 //! | `served` | a shard that this node serves, from opening to letting go |
 //! | `objects` | the place of a shard in the object store |
-//! | `copies` | how many copies a shard has, and where |
-//! | `moves` | which node should serve a shard that is served |
+//! | `placement` | how many copies a shard has, and where |
+//! | `balance` | which node should serve a shard that is served |
 //! | `health` | what is wrong, for operators |
 
-mod copies;
+mod balance;
 #[cfg(test)]
 mod faults_test;
 mod health;
-mod moves;
 #[cfg(test)]
 mod nodes_test;
 mod objects;
+mod placement;
 mod presence;
 mod records;
 mod served;
@@ -127,7 +127,7 @@ pub enum Error {
 
 impl Error {
     /// Whether it may work in a moment.
-    fn passes(&self) -> bool {
+    fn is_retryable(&self) -> bool {
         let kind = match self {
             Error::Meta(error) => error.kind(),
             Error::Catalog(error) => error.kind(),
@@ -300,7 +300,7 @@ impl Cluster {
     pub fn moves_to(&self, shard: ShardId) -> Option<u32> {
         let state = Arc::clone(&self.node.seen.lock().0);
         let nodes = state.copies.get(&shard)?.iter().map(|copy| copy.node).collect();
-        moves::better_owner(shard, state.terms.get(&shard)?.0.owner?, &nodes, &state)
+        balance::better_owner(shard, state.terms.get(&shard)?.0.owner?, &nodes, &state)
     }
 
     /// The name of a node that is there.
@@ -377,7 +377,7 @@ fn insist<T>(clock: &dyn Clock, ask: impl Fn() -> Result<T, Error>) -> Result<T,
     let until = clock.monotonic().saturating_add(START_WAIT_MAX);
     loop {
         match ask() {
-            Err(error) if error.passes() && clock.monotonic() < until => {
+            Err(error) if error.is_retryable() && clock.monotonic() < until => {
                 tracing::info!(%error, "waiting for the cluster");
                 thread::sleep(LOOK_EVERY);
             }
@@ -395,7 +395,7 @@ fn register(meta: &dyn MetaStore, mut record: NodeRecord, is_founder: bool) -> R
             Some((id, _)) => (*id, Condition::Any),
             None => {
                 // A node that was removed has left its shard, and keeps its number.
-                let homes = state.terms.keys().copied().map(moves::home);
+                let homes = state.terms.keys().copied().map(balance::home);
                 match state.nodes.keys().copied().chain(homes).max() {
                     Some(last) => (last + 1, Condition::Absent),
                     // That of a node that runs alone.

@@ -257,6 +257,6 @@ fn no_node_gets_its_number_before_the_founder() {
         let record = NodeRecord { node: Node::default(), name, copies: String::new() };
         crate::register(&*place.environment.meta, record, is_founder)
     };
-    assert!(register(12, false).unwrap_err().passes());
+    assert!(register(12, false).unwrap_err().is_retryable());
     assert_eq!([register(11, true).unwrap(), register(12, false).unwrap()], [1, 2]);
 }

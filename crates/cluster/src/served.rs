@@ -14,8 +14,8 @@ use thetis_types::{ShardId, planted, thread};
 use thetis_wal::journal::JournalWal;
 use thetis_wal::{FlushError, Wal};
 
-use crate::copies::Plan;
-use crate::moves::{STEADY, better_owner};
+use crate::balance::{STEADY, better_owner};
+use crate::placement::Plan;
 use crate::records::{CopyRecord, Heir, State, Term, heir_key, read_copies, seal_heir, term_key};
 use crate::{Error, Running};
 

@@ -15,8 +15,8 @@ use crate::files::JournalFile;
 use crate::format::frame::{FrameHeader, HEADER, Kind};
 use crate::index::{Index, push_entry};
 use crate::journal::{Append, Journal, Log, Position};
-use crate::patience::Patience;
 use crate::shared::Shared;
+use crate::try_append::Patience;
 use crate::writer::{Next, Writer, frames_bytes_max};
 
 /// Bytes a trim mark takes at most.

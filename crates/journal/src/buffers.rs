@@ -10,7 +10,7 @@ use thetis_types::sync::Mutex;
 
 use crate::disk::{File, ReadBuffer};
 use crate::format::{BLOCK, mem};
-use crate::huge::HUGE_PAGE;
+use crate::huge_page::HUGE_PAGE;
 
 /// Bytes that a buffer takes, wherever in a block they begin.
 pub(crate) const BUFFER_BYTES: u64 = HUGE_PAGE as u64 - BLOCK;

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 
-use crate::huge::{HUGE_PAGE, HugePage};
+use crate::huge_page::{HUGE_PAGE, HugePage};
 use crate::mapping::Mapping;
 
 /// Bytes of a chunk. Its memory is a huge page, unless it is mapped.

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-pub use crate::huge::ReadBuffer;
+pub use crate::huge_page::ReadBuffer;
 pub use crate::mapping::Mapping;
 
 /// What the operator asks for.

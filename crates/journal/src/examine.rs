@@ -1,6 +1,6 @@
 //! What is found in a directory: each file by itself, and how an open tells of all of them. Reads and changes nothing.
 //!
-//! What follows from it is decided in `judge`.
+//! What follows from it is decided in `classify`.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -3,13 +3,13 @@
 //!
 //! Decides nothing itself: what counts is what [`Journal::open`](crate::Journal::open) would keep.
 
+use crate::classify::{classify, data_end};
 use crate::disk::{Disk, File};
 use crate::error::OpenError;
 use crate::examine::{Candidate, Content, Expected, Recovery, examine, read_footer, read_header};
 use crate::format::file;
 use crate::format::{mem, u32_at};
 use crate::journal::Position;
-use crate::judge::{data_end, judge};
 use crate::recover::write_again;
 use crate::spare;
 
@@ -112,7 +112,7 @@ fn look(disk: &dyn Disk) -> Result<Found, OpenError> {
         let expected = if has_room { Expected::Unused } else { Expected::Frames };
         candidates.extend(examine(disk, *sequence, expected, &mut recovery)?);
     }
-    let verdicts = judge(&candidates, &mut recovery)?;
+    let verdicts = classify(&candidates, &mut recovery)?;
     let (mut end, mut ends) = (0, Vec::new());
     for (candidate, verdict) in candidates.iter().zip(&verdicts) {
         let ends_at = match &candidate.content {

@@ -17,14 +17,14 @@ use crate::files::{Handles, JournalFile};
 use crate::flush::Leader;
 use crate::format::block_ceil;
 use crate::format::file::FileHeader;
-use crate::garbage::Garbage;
+use crate::free_space::Room;
 use crate::index::Stream;
-use crate::marks::{Marks, Use};
 use crate::options::Options;
 use crate::prepare::{Pace, prepare};
+use crate::reclaim_policy::Garbage;
 use crate::recover;
-use crate::room::Room;
 use crate::shared::Shared;
+use crate::watermarks::{Marks, Use};
 use crate::writer::{Then, Writer};
 
 /// Smallest file: the header block, a pad and a block of frames.

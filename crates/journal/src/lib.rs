@@ -18,10 +18,10 @@
 //!
 //! | from bottom to top | owns |
 //! |---|---|
-//! | `crc` | sums |
+//! | `crc` | checksums |
 //! | `format` | the bytes on disk, encoded and decoded |
 //! | `error` | what can go wrong |
-//! | `huge` | memory as large as a huge page |
+//! | `huge_page` | memory as large as a huge page |
 //! | `mapping` | a file as memory |
 //! | `chunk` | memory that one thread fills while others read |
 //! | `disk` | the port to the disk, and the real one |
@@ -31,91 +31,91 @@
 //! | `spare` | what a sealed file says of its streams, once more |
 //! | `scan` | the frames of a file, over whatever flaws lie between |
 //! | `examine` | what is found in a directory |
-//! | `judge` | which of it is whole, torn or damaged |
+//! | `classify` | which of it is whole, torn or damaged |
 //! | `verify` | reading everything and comparing it |
 //! | `inspect` | looking into files, for people |
 //! | `primitive` | atomics and threads, which tests replace with a model checker's |
 //! | `parked` | a thread that sleeps until it is told something |
-//! | `marks` | how far things are safe, readable without the lock |
-//! | `gather` | whether a flush waits for company |
-//! | `lag` | how far the device may fall behind |
-//! | `patience` | how an append that must not block has fared |
+//! | `watermarks` | how far things are safe, readable without the lock |
+//! | `commit_delay` | whether a flush waits for more appends |
+//! | `backpressure` | how far the device may fall behind |
+//! | `try_append` | the retries of an append that must not block |
 //! | `options` | the settings |
-//! | `room` | whether a full disk takes writes |
-//! | `garbage` | which files are worth giving back |
+//! | `free_space` | whether a copy-on-write file system has room for writes |
+//! | `reclaim_policy` | which files are worth reclaiming |
 //! | `writer` | the write buffer |
 //! | `shared` | the state that all threads share |
 //! | `flush` | group commit |
-//! | `behind` | flushes that nobody waits for, and appends that wait for them |
+//! | `background_flush` | flushes that nobody waits for, and appends that wait for them |
 //! | `prepare` | the next file, made ahead |
 //! | `seal` | the footers of full files |
 //! | `progress` | telling how far an open is |
 //! | `recover` | the open: what is torn is cut, what is damaged is kept |
 //! | `journal` | the journal as its callers see it |
 //! | `extent` | how far a directory goes, told without opening it |
-//! | `sealed` | checking one sealed file |
+//! | `integrity` | checking one sealed file |
 //! | `append` | appends to a stream |
 //! | `fetch` | the bytes of frames, from memory or file |
 //! | `read` | reads of a stream |
-//! | `reclaim` | giving space back |
-//! | `holders` | what keeps each file |
+//! | `reclaim` | reclaiming space |
+//! | `file_usage` | what keeps each file |
 //! | `sim` | a disk for simulations |
 
 mod append;
-mod behind;
+mod background_flush;
+mod backpressure;
 mod buffers;
 mod chunk;
+mod classify;
+mod commit_delay;
 mod crc;
 pub mod disk;
 mod error;
 mod examine;
 mod extent;
 mod fetch;
+mod file_usage;
 mod files;
 mod flush;
 mod format;
-mod garbage;
-mod gather;
-mod holders;
-mod huge;
+mod free_space;
+mod huge_page;
 mod index;
 pub mod inspect;
+mod integrity;
 mod journal;
-mod judge;
-mod lag;
 mod mapping;
-mod marks;
 mod options;
 mod parked;
 #[cfg(test)]
 mod parked_test;
-mod patience;
 mod prepare;
 mod primitive;
 mod progress;
 mod read;
 mod reclaim;
+mod reclaim_policy;
 mod recover;
-mod room;
 mod scan;
 mod seal;
-mod sealed;
 mod shared;
 pub mod sim;
 mod spare;
+mod try_append;
 pub mod verify;
+mod watermarks;
 mod writer;
 
 pub use disk::{Disk, File, IoChoice, IoPath, OsDisk};
 pub use error::{AppendError, FlushError, OpenError, ReadError, ReclaimError};
 pub use examine::{CrashRow, Damage, RecoveredStream, Recovery, TornTail};
 pub use extent::{Extent, Seal, durable_extent, extent, is_blank, seal_of};
+pub use file_usage::FileUse;
 pub use format::Flaw;
 pub use format::frame::{FrameHeader, Kind};
-pub use holders::FileUse;
+pub use integrity::{Depth, Integrity, SealedFile};
 pub use journal::{Append, Journal, Log, Position, Refusal, Stats};
 pub use options::Options;
-pub use patience::Patience;
 pub use read::{EntryHeader, EntryPlace};
 pub use reclaim::ReclaimReport;
-pub use sealed::{Depth, Integrity, SealedFile};
+pub use try_append::Patience;

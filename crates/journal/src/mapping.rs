@@ -27,7 +27,7 @@ const ALIGN: usize = 4096;
 const PRESENT_BYTES: usize = 16 << 20;
 /// Bytes made present in one call, so that it does not hold the address space for long.
 const POPULATE_STEP: usize = 1 << 20;
-/// Most bytes synced in one call; who syncs goes in smaller steps where frames allow it (`behind`).
+/// Most bytes synced in one call; who syncs goes in smaller steps where frames allow it (`background_flush`).
 const SYNC_STEP: usize = 32 << 20;
 
 /// The first bytes of a file, as memory.

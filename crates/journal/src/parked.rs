@@ -1,4 +1,4 @@
-//! A thread that sleeps until it is told what to do, or for a time. Knows nothing of flushes; `tests/orderings.rs`
+//! A thread that sleeps until it is told what to do, or for a time. Knows nothing of flushes; `tests/journal/orderings.rs`
 //! walks through every order of it.
 
 use std::time::Duration;

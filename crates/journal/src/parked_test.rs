@@ -1,4 +1,4 @@
-//! What a sleeper sees, for Miri. Beside its module, which `tests/orderings.rs` compiles as well.
+//! What a sleeper sees, for Miri. Beside its module, which `tests/journal/orderings.rs` compiles as well.
 
 use std::cell::UnsafeCell;
 

@@ -15,8 +15,8 @@ use crate::disk::{Disk, File, Promise, is_full};
 use crate::files::{Handles, JournalFile};
 use crate::format::file::{self, FRAMES_AT, FileHeader};
 use crate::format::{block_ceil, mem};
-use crate::marks::{Marks, Use};
 use crate::shared::Shared;
+use crate::watermarks::{Marks, Use};
 use crate::writer::{Next, Writer, file_bytes_for};
 
 /// Bytes of a flush, in the mean, from which on files are not written ahead.

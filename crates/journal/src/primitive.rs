@@ -1,4 +1,4 @@
-//! What the small concurrent pieces (`marks`, `parked`) are made of. The test `orderings` compiles
+//! What the small concurrent pieces (`watermarks`, `parked`) are made of. The test `orderings` compiles
 //! those pieces again with the primitives of a model checker in place of these.
 
 pub(crate) use std::sync::Arc;

@@ -25,10 +25,10 @@ use crate::files::JournalFile;
 use crate::format::file;
 use crate::format::footer::Row;
 use crate::format::frame::{FrameHeader, Kind};
-use crate::garbage::{FileRuns, Filling, Runs, Unfinished, Victim, worth_evacuating};
 use crate::index::{Run, Stream};
 use crate::journal::{Journal, Log, Position};
 use crate::read::view;
+use crate::reclaim_policy::{FileRuns, Filling, Runs, Unfinished, Victim, worth_evacuating};
 
 /// Payload bytes read at once while copying.
 const COPY_BYTES_MAX: u64 = 1 << 20;

@@ -2,7 +2,7 @@
 //! damage is fenced off and kept.
 //!
 //! The rows `@A`.. are those of the crash table in `docs/formats/journal.md`, section 7. Which
-//! apply is decided in `examine`, in `judge` and here; [`Recovery::rows`] says which did.
+//! apply is decided in `examine`, in `classify` and here; [`Recovery::rows`] says which did.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 
 use thetis_types::StreamId;
 
+use crate::classify::{Verdict, classify, data_end, scanned_entries};
 use crate::disk::{Disk, Promise, is_full, read_vec};
 use crate::error::OpenError;
 use crate::examine::{
@@ -21,7 +22,6 @@ use crate::format::BLOCK;
 use crate::format::file::{self, FRAMES_AT};
 use crate::format::footer::Fence;
 use crate::index::Streams;
-use crate::judge::{Verdict, data_end, judge, scanned_entries};
 use crate::progress::{self, Progress};
 use crate::scan::WINDOW;
 use crate::seal;
@@ -71,7 +71,7 @@ fn recover_telling(
         progress.scanned_bytes.store(recovery.scanned_bytes, Ordering::Relaxed);
     }
     let next_base = candidates.iter().map(|it| it.end().next_multiple_of(BLOCK)).max().unwrap_or(0);
-    let verdicts = judge(&candidates, &mut recovery)?;
+    let verdicts = classify(&candidates, &mut recovery)?;
     let (candidates, verdicts) = cut_behind(disk, candidates, verdicts, &mut recovery)?;
     let streams = Streams::default();
     let mut files = BTreeMap::new();

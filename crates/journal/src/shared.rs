@@ -12,11 +12,11 @@ use thetis_types::sync::{Condvar, Mutex, RwLock};
 
 use crate::disk::{Disk, File, IoPath};
 use crate::files::{Handles, JournalFile};
-use crate::garbage::Garbage;
+use crate::free_space::Room;
 use crate::index::Streams;
-use crate::marks::Marks;
 use crate::options::Options;
-use crate::room::Room;
+use crate::reclaim_policy::Garbage;
+use crate::watermarks::Marks;
 use crate::writer::{Next, Writer};
 
 /// What every handle shares.

@@ -6,6 +6,7 @@ use std::io;
 
 use thetis_types::{Epoch, Offset, OffsetRange, StreamId};
 
+use crate::classify::{Verdict, classify, scanned_entries};
 use crate::disk::{Disk, read_vec};
 use crate::error::OpenError;
 use crate::examine::{
@@ -16,7 +17,6 @@ use crate::format::footer::{self, Footer, Row, RunRecord, SealedRows};
 use crate::format::frame::{FrameHeader, Kind};
 use crate::format::{all_zero, block_ceil};
 use crate::index::{Index, Run};
-use crate::judge::{Verdict, judge, scanned_entries};
 use crate::scan::{Scan, ScanError, scan};
 use crate::spare;
 
@@ -105,7 +105,7 @@ pub fn verify(disk: &dyn Disk, mut progress: impl FnMut(Progress)) -> Result<Rep
     for sequence in sequences {
         candidates.extend(examine(disk, sequence, Expected::Frames, &mut recovery)?);
     }
-    let verdicts = judge(&candidates, &mut recovery)?;
+    let verdicts = classify(&candidates, &mut recovery)?;
     report.findings.extend(recovery.damage.iter().map(Finding::damage));
     report.findings.extend(recovery.cut.iter().map(Finding::torn));
     let mut streams = BTreeMap::new();

@@ -21,18 +21,18 @@ use std::time::Duration;
 
 use thetis_types::{Durability, Offset, StreamId};
 
+use crate::backpressure::{Lag, Undurable};
 use crate::chunk::{CHUNK, Chunk, Pen};
+use crate::commit_delay::Gather;
 use crate::disk::Mapping;
 use crate::error::{AppendError, FlushError};
 use crate::files::JournalFile;
 use crate::format::file::FRAMES_AT;
 use crate::format::frame::{self, FrameHeader, HEADER, Salt, frame_at};
 use crate::format::{BLOCK, block_ceil, mem};
-use crate::gather::Gather;
-use crate::lag::{Lag, Undurable};
-use crate::marks::Marks;
 use crate::options::Options;
 use crate::parked::Parked;
+use crate::watermarks::Marks;
 
 /// Chunks kept for reuse; the rest goes back to the allocator.
 const POOL_CHUNKS_MAX: usize = 8;

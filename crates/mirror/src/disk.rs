@@ -1,6 +1,6 @@
 //! The disk of a shard's owner: each change is made in the local directory and in the copies on other nodes.
 //!
-//! Owns the numbering of files and the way of one change; what counts is decided in `order`, and how copies are
+//! Owns the numbering of files and the way of one change; what counts is decided in `change_order`, and how copies are
 //! reached in `link`.
 
 use std::any::Any;
@@ -17,14 +17,14 @@ use thetis_journal::{Disk, IoChoice, IoPath, SealedFile};
 use thetis_types::sync::{Condvar, Mutex};
 use thetis_types::{ShardId, planted};
 
-use crate::copy::{Copy, found, is_content};
-use crate::cut::pieces;
+use crate::change_order::{CONTENTS, Ended, Link, Order};
 use crate::ids::{CopyId, Member};
 use crate::inventory::Inventory;
 use crate::link;
 use crate::network::Network;
-use crate::order::{CONTENTS, Ended, Link, Order};
 use crate::repair;
+use crate::replica::{Copy, found, is_content};
+use crate::split_write::pieces;
 use crate::wire::{Change, Data, Refusal};
 
 /// How copies are kept up.

@@ -145,7 +145,7 @@ impl Inventory {
         }
         if self.store(&state).is_err() {
             // A full disk must still be able to reclaim files, and no list is better than a wrong one.
-            crate::copy::found(self.disk.remove(FILE.name))?;
+            crate::replica::found(self.disk.remove(FILE.name))?;
         }
         self.disk.sync_dir()?;
         state.is_stale = false;

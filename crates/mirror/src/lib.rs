@@ -21,22 +21,18 @@
 //! The messages are described in `docs/protocols/mirror.md`, what a directory knows of itself in
 //! `docs/formats/shard-copy.md`.
 
-mod copy;
-#[cfg(test)]
-mod copy_test;
-mod cut;
+mod catch_up;
+mod change_order;
 mod disk;
 mod identity;
 mod ids;
 mod inventory;
 mod link;
 mod network;
-mod order;
-#[cfg(test)]
-mod order_test;
 mod repair;
+mod replica;
 mod service;
-mod stage;
+mod split_write;
 mod state_file;
 mod tcp;
 mod wire;

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use thetis_types::{ShardId, planted, thread};
 
+use crate::catch_up;
+use crate::change_order::{Ended, Link, Order};
 use crate::disk::Mirror;
 use crate::ids::{CopyId, Reach};
 use crate::network::{Network, SILENCE_MAX, Socket};
-use crate::order::{Ended, Link, Order};
-use crate::stage;
 use crate::wire::{self, Answer, Data, Receiver, Refusal, Request};
 
 /// How often a copy that has nothing to do is asked whether it is there.
@@ -175,7 +175,7 @@ fn follow(mirror: &Mirror, copy: CopyId, address: &str) -> io::Result<()> {
         let send = || {
             let sent = match applied.filter(|applied| resumes(mirror, copy, *applied)) {
                 Some(applied) => applied + u64::from(planted("copy: changes may be missing")),
-                None => stage::bring_up(mirror, copy, &*stream, sealed)?,
+                None => catch_up::bring_up(mirror, copy, &*stream, sealed)?,
             };
             send_changes(mirror, copy, &*stream, sent, &is_over)
         };

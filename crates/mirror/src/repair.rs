@@ -12,10 +12,10 @@ use thetis_journal::{Depth, Disk, Integrity, Position, SealedFile};
 use thetis_types::sync::mpsc;
 use thetis_types::{ShardId, planted, thread};
 
-use crate::copy::{Copy, found};
 use crate::ids::Member;
 use crate::link;
 use crate::network::{Network, SILENCE_MAX, Socket};
+use crate::replica::{Copy, found};
 use crate::wire::{self, Answer, Data, Receiver, Refusal, Request};
 
 /// Bytes of the newest sealed files that are read whole; of the others, header and footer are read. Clients wait

@@ -8,11 +8,11 @@ use thetis_journal::Disk;
 use thetis_types::ShardId;
 use thetis_types::sync::Mutex;
 
-use crate::copy::Copy;
 use crate::disk::{MirrorDisk, Options};
 use crate::ids::{CopyId, Member, Reach};
 use crate::network::{Network, Socket};
 use crate::repair;
+use crate::replica::Copy;
 use crate::wire::{self, Answer, Data, Receiver, Refusal, Request};
 
 /// Bytes read ahead: small messages arrive several at a time.
@@ -140,7 +140,7 @@ impl Copies {
     fn begin(
         &self,
         first: Request,
-    ) -> Result<(Answer, Option<(Arc<Copy>, crate::copy::Connection)>), Refusal> {
+    ) -> Result<(Answer, Option<(Arc<Copy>, crate::replica::Connection)>), Refusal> {
         match first {
             Request::Fence { version, .. } | Request::Attach { version, .. }
                 if !wire::VERSIONS.contains(&version) =>

@@ -1,11 +1,11 @@
 //! Every order that memory and threads allow, of the pieces that work without the journal's lock.
 //! They are compiled here from their sources, with a model checker's primitives.
 
-#[path = "../../src/marks.rs"]
-#[expect(dead_code, reason = "a piece of the crate, not all of it used here")]
-mod marks;
 #[path = "../../src/parked.rs"]
 mod parked;
+#[path = "../../src/watermarks.rs"]
+#[expect(dead_code, reason = "a piece of the crate, not all of it used here")]
+mod watermarks;
 
 pub(crate) mod primitive {
     pub(crate) use loom::sync::Arc;
@@ -22,10 +22,10 @@ pub(crate) mod primitive {
 }
 
 use loom::sync::Mutex;
-use marks::{Marks, Use};
 use parked::{Parked, Told};
 use primitive::{Arc, AtomicU64, Ordering, thread};
 use thetis_types::Durability;
+use watermarks::{Marks, Use};
 
 /// Whoever sees a mark sees what was copied below it, with no lock.
 #[test]

@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 
 use thetis_types::StreamId;
 
-use crate::garbage::{Filling, worth_evacuating};
 use crate::journal::Journal;
+use crate::reclaim_policy::{Filling, worth_evacuating};
 
 /// A file of the journal, and what keeps it.
 #[derive(Clone, Debug, PartialEq, Eq)]

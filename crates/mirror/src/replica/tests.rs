@@ -8,7 +8,7 @@ use thetis_journal::sim::{Call, Fault, SimDisk, append_next};
 use thetis_journal::{Disk, Journal, Options};
 use thetis_types::schedule::{Setting, run};
 
-use crate::copy::{Connection, Copy};
+use crate::replica::{Connection, Copy};
 use crate::wire::{Change, Level, Placed, Refusal};
 use thetis_types::{Durability, ShardId, StreamId};
 

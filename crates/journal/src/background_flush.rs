@@ -1,4 +1,4 @@
-//! Flushing that nobody waits for, and the appends that wait for it. How far it may fall behind is decided in `lag`,
+//! Flushing that nobody waits for, and the appends that wait for it. How far it may fall behind is decided in `backpressure`,
 //! what one flush does in `flush`.
 //!
 //! What is copied into a mapped file is with the operating system at once, as fast as memory is. The
@@ -14,9 +14,9 @@ use thetis_types::Durability;
 
 use crate::error::AppendError;
 use crate::flush::Leader;
-use crate::patience::Patience;
 use crate::primitive::park;
 use crate::shared::Shared;
+use crate::try_append::Patience;
 use crate::writer::{Region, Writer};
 
 /// The longest that a full file waits for a flush that nobody asks for.

@@ -357,3 +357,6 @@ impl Link {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

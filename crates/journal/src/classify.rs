@@ -36,7 +36,7 @@ struct Next {
 
 /// Decides about every flaw of every scanned file. Walks from the newest file to the oldest,
 /// because what is newer proves what was durable before it.
-pub(crate) fn judge(
+pub(crate) fn classify(
     candidates: &[Candidate],
     recovery: &mut Recovery,
 ) -> Result<Vec<Verdict>, OpenError> {
@@ -71,7 +71,7 @@ pub(crate) fn judge(
                     proven = proven.max(candidate.proves());
                     next = Some(Next { end, is_sealed: true });
                 }
-                verdict = judge_file(candidate, scan, proven, next, recovery);
+                verdict = classify_file(candidate, scan, proven, next, recovery);
                 if let Some(spare) = &candidate.spare {
                     lose_ends(spare, scan, &candidate.file.name(), &mut verdict, recovery);
                 }
@@ -85,7 +85,7 @@ pub(crate) fn judge(
     Ok(verdicts)
 }
 
-fn judge_file(
+fn classify_file(
     candidate: &Candidate,
     scan: &Scan,
     proven: u64,

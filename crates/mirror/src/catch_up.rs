@@ -16,12 +16,12 @@ use thetis_journal::disk::{File, Promise};
 use thetis_journal::{Depth, Integrity, SealedFile, seal_of};
 use thetis_types::{planted, thread};
 
-use crate::cut::pieces;
+use crate::change_order::{CONTENTS, Ended, Ranges, widen};
 use crate::disk::Mirror;
 use crate::ids::CopyId;
 use crate::link::live;
 use crate::network::Socket;
-use crate::order::{CONTENTS, Ended, Ranges, widen};
+use crate::split_write::pieces;
 use crate::wire::{self, Change, Data, Placed, Request, Sealed};
 
 /// Bytes left at which a copy begins to follow.

@@ -2,8 +2,8 @@
 
 use thetis_types::schedule::{Setting, run};
 
+use crate::change_order::{Ended, Order};
 use crate::ids::{CopyId, Member, Reach, fences_needed, quorum};
-use crate::order::{Ended, Order};
 use crate::wire::{Change, Data};
 
 fn members(copies: &[u64]) -> Vec<Member> {

@@ -4,12 +4,16 @@
 //! contents are at each moment what the owner could have left by a crash. New contents are staged beside the old
 //! and take their place in one step.
 
+mod session;
+#[cfg(test)]
+mod tests;
+
 use std::any::Any;
 use std::collections::{BTreeMap, HashSet};
-use std::io::{self, IoSlice};
+use std::io;
 use std::sync::Arc;
 
-use thetis_journal::disk::{File, Promise};
+use thetis_journal::disk::Promise;
 use thetis_journal::{
     Depth, Disk, Integrity, IoChoice, SealedFile, durable_extent, extent, seal_of,
 };
@@ -17,6 +21,7 @@ use thetis_types::ShardId;
 use thetis_types::planted;
 use thetis_types::sync::{Mutex, MutexGuard};
 
+use self::session::{Held, Session, write};
 use crate::identity::{self, Identity};
 use crate::ids::{CopyId, Reach};
 use crate::inventory::Inventory;
@@ -26,18 +31,6 @@ use crate::wire::{Change, Placed, Refusal, Sealed};
 const STAGED: &str = ".staged.prepare";
 /// The file that a directory's lock is taken on.
 const LOCK: &str = "lock";
-/// Files of a copy that are held open. Only the newest are written.
-const OPEN_FILES_MAX: usize = 16;
-/// Zeros written at once.
-const ZEROS: usize = 64 << 10;
-/// Parts of a write of zeros.
-const PARTS_MAX: usize = 64;
-
-/// Zeros that direct writes take.
-#[repr(align(4096))]
-struct Zeros([u8; ZEROS]);
-static NOTHING: Zeros = Zeros([0; ZEROS]);
-
 /// What is told when the copy of a node that owns the shard is fenced. It returns once the owner writes no more.
 pub(crate) type OnFence = Box<dyn Fn(u64) + Send + Sync>;
 
@@ -63,20 +56,6 @@ pub(crate) struct Connection {
     number: u64,
     epoch: u64,
     session: u64,
-}
-
-/// What is known of the files while the changes of one owner arrive.
-struct Session {
-    /// The last change applied; `None` while new contents are staged.
-    applied: Option<u64>,
-    files: BTreeMap<u64, Held>,
-    /// Where the data end that were staged in each file. Behind that it has the zeros that it was created with.
-    staged: BTreeMap<u64, u64>,
-}
-
-struct Held {
-    name: String,
-    io: Option<Arc<dyn File>>,
 }
 
 /// Whether the name belongs to the shard's contents, and not to this node's directory.
@@ -510,101 +489,6 @@ impl State {
         self.identity.moves.clear();
         self.identity.removals.clear();
         Ok(self.identity.write(disk)?)
-    }
-}
-
-impl Session {
-    fn apply(
-        &mut self,
-        disk: &dyn Disk,
-        inventory: &Inventory,
-        change: Change,
-        data: &[u8],
-    ) -> io::Result<()> {
-        if let Change::Create { name, .. } | Change::Rename { name, .. } = &change {
-            check_name(name)?;
-        }
-        match change {
-            Change::Create { file, name, bytes } => {
-                self.forget(&name, file);
-                let io = Some(disk.create(&name, bytes)?);
-                self.hold(file, Held { name, io })
-            }
-            Change::Rename { file, name } => {
-                let Some(held) = self.files.get_mut(&file) else { return Ok(()) };
-                inventory.rename(&held.name, &name)?;
-                held.name.clone_from(&name);
-                self.forget(&name, file);
-                Ok(())
-            }
-            Change::Remove { file } => match self.files.remove(&file) {
-                Some(held) => found(inventory.remove(&held.name)),
-                None => Ok(()),
-            },
-            Change::SyncDir => disk.sync_dir(),
-            Change::Write { file, at, zeros, level } => {
-                let Some(io) = self.io(disk, file)? else { return Ok(()) };
-                write(&*io, at, data, zeros, level.into())
-            }
-            Change::Sync { file } => self.io(disk, file)?.map_or(Ok(()), |io| io.sync()),
-            Change::Truncate { file, bytes } => {
-                self.io(disk, file)?.map_or(Ok(()), |io| io.truncate(bytes))
-            }
-        }
-    }
-
-    /// Another file takes this name.
-    fn forget(&mut self, name: &str, taker: u64) {
-        self.files.retain(|file, held| held.name != name || *file == taker);
-    }
-
-    fn hold(&mut self, file: u64, held: Held) -> io::Result<()> {
-        let is_open = held.io.is_some();
-        self.files.insert(file, held);
-        if is_open { self.close_oldest() } else { Ok(()) }
-    }
-
-    fn close_oldest(&mut self) -> io::Result<()> {
-        let mut open = self.files.values_mut().filter(|held| held.io.is_some());
-        let oldest = open.next();
-        if open.count() >= OPEN_FILES_MAX
-            && let Some(io) = oldest.and_then(|oldest| oldest.io.take())
-        {
-            // Staged parts of it may not be durable, and nobody would see that a later sync fails.
-            io.sync()?;
-        }
-        Ok(())
-    }
-
-    /// The open file; `None` for one that was removed, whose changes nobody can see.
-    fn io(&mut self, disk: &dyn Disk, file: u64) -> io::Result<Option<Arc<dyn File>>> {
-        let Some(held) = self.files.get_mut(&file) else { return Ok(None) };
-        if let Some(io) = &held.io {
-            return Ok(Some(Arc::clone(io)));
-        }
-        let io = disk.open(&held.name)?;
-        held.io = Some(Arc::clone(&io));
-        self.close_oldest()?;
-        Ok(Some(io))
-    }
-}
-
-/// Writes `data` and `zeros` zeros behind it.
-fn write(io: &dyn File, mut at: u64, data: &[u8], zeros: u64, promise: Promise) -> io::Result<()> {
-    let mut parts = vec![IoSlice::new(data)];
-    let mut left = zeros;
-    loop {
-        while left > 0 && parts.len() < PARTS_MAX {
-            let now = usize::try_from(left).unwrap_or(ZEROS).min(ZEROS);
-            parts.push(IoSlice::new(&NOTHING.0[..now]));
-            left -= now as u64;
-        }
-        io.write_at(&parts, at, promise)?;
-        at += parts.iter().map(|part| part.len() as u64).sum::<u64>();
-        parts.clear();
-        if left == 0 {
-            return Ok(());
-        }
     }
 }
 

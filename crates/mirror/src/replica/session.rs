@@ -1,0 +1,139 @@
+//! The files of a replica while it follows one leader: their numbers, which are open, and how a change is applied.
+
+use std::collections::BTreeMap;
+use std::io::{self, IoSlice};
+use std::sync::Arc;
+
+use thetis_journal::Disk;
+use thetis_journal::disk::{File, Promise};
+
+use super::{check_name, found};
+use crate::inventory::Inventory;
+use crate::wire::Change;
+
+/// Files of a copy that are held open. Only the newest are written.
+const OPEN_FILES_MAX: usize = 16;
+/// Zeros written at once.
+const ZEROS: usize = 64 << 10;
+/// Parts of a write of zeros.
+const PARTS_MAX: usize = 64;
+
+/// Zeros that direct writes take.
+#[repr(align(4096))]
+struct Zeros([u8; ZEROS]);
+static NOTHING: Zeros = Zeros([0; ZEROS]);
+
+/// What is known of the files while the changes of one owner arrive.
+pub(super) struct Session {
+    /// The last change applied; `None` while new contents are staged.
+    pub(super) applied: Option<u64>,
+    pub(super) files: BTreeMap<u64, Held>,
+    /// Where the data end that were staged in each file. Behind that it has the zeros that it was created with.
+    pub(super) staged: BTreeMap<u64, u64>,
+}
+
+pub(super) struct Held {
+    pub(super) name: String,
+    pub(super) io: Option<Arc<dyn File>>,
+}
+
+impl Session {
+    pub(super) fn apply(
+        &mut self,
+        disk: &dyn Disk,
+        inventory: &Inventory,
+        change: Change,
+        data: &[u8],
+    ) -> io::Result<()> {
+        if let Change::Create { name, .. } | Change::Rename { name, .. } = &change {
+            check_name(name)?;
+        }
+        match change {
+            Change::Create { file, name, bytes } => {
+                self.forget(&name, file);
+                let io = Some(disk.create(&name, bytes)?);
+                self.hold(file, Held { name, io })
+            }
+            Change::Rename { file, name } => {
+                let Some(held) = self.files.get_mut(&file) else { return Ok(()) };
+                inventory.rename(&held.name, &name)?;
+                held.name.clone_from(&name);
+                self.forget(&name, file);
+                Ok(())
+            }
+            Change::Remove { file } => match self.files.remove(&file) {
+                Some(held) => found(inventory.remove(&held.name)),
+                None => Ok(()),
+            },
+            Change::SyncDir => disk.sync_dir(),
+            Change::Write { file, at, zeros, level } => {
+                let Some(io) = self.io(disk, file)? else { return Ok(()) };
+                write(&*io, at, data, zeros, level.into())
+            }
+            Change::Sync { file } => self.io(disk, file)?.map_or(Ok(()), |io| io.sync()),
+            Change::Truncate { file, bytes } => {
+                self.io(disk, file)?.map_or(Ok(()), |io| io.truncate(bytes))
+            }
+        }
+    }
+
+    /// Another file takes this name.
+    fn forget(&mut self, name: &str, taker: u64) {
+        self.files.retain(|file, held| held.name != name || *file == taker);
+    }
+
+    pub(super) fn hold(&mut self, file: u64, held: Held) -> io::Result<()> {
+        let is_open = held.io.is_some();
+        self.files.insert(file, held);
+        if is_open { self.close_oldest() } else { Ok(()) }
+    }
+
+    fn close_oldest(&mut self) -> io::Result<()> {
+        let mut open = self.files.values_mut().filter(|held| held.io.is_some());
+        let oldest = open.next();
+        if open.count() >= OPEN_FILES_MAX
+            && let Some(io) = oldest.and_then(|oldest| oldest.io.take())
+        {
+            // Staged parts of it may not be durable, and nobody would see that a later sync fails.
+            io.sync()?;
+        }
+        Ok(())
+    }
+
+    /// The open file; `None` for one that was removed, whose changes nobody can see.
+    pub(super) fn io(&mut self, disk: &dyn Disk, file: u64) -> io::Result<Option<Arc<dyn File>>> {
+        let Some(held) = self.files.get_mut(&file) else { return Ok(None) };
+        if let Some(io) = &held.io {
+            return Ok(Some(Arc::clone(io)));
+        }
+        let io = disk.open(&held.name)?;
+        held.io = Some(Arc::clone(&io));
+        self.close_oldest()?;
+        Ok(Some(io))
+    }
+}
+
+/// Writes `data` and `zeros` zeros behind it.
+pub(super) fn write(
+    io: &dyn File,
+    mut at: u64,
+    data: &[u8],
+    zeros: u64,
+    promise: Promise,
+) -> io::Result<()> {
+    let mut parts = vec![IoSlice::new(data)];
+    let mut left = zeros;
+    loop {
+        while left > 0 && parts.len() < PARTS_MAX {
+            let now = usize::try_from(left).unwrap_or(ZEROS).min(ZEROS);
+            parts.push(IoSlice::new(&NOTHING.0[..now]));
+            left -= now as u64;
+        }
+        io.write_at(&parts, at, promise)?;
+        at += parts.iter().map(|part| part.len() as u64).sum::<u64>();
+        parts.clear();
+        if left == 0 {
+            return Ok(());
+        }
+    }
+}
