@@ -1,5 +1,6 @@
-//! Which node should serve a shard that is served: its own one where possible, no node that is to leave, and none that
-//! has two more than another. The owner looks at this and hands over; only it knows whether others have all.
+//! Chooses which node should lead a shard: its home node where possible, no node that is draining, and none that leads
+//! two shards more than another. The current leader decides and hands over, because only it knows which followers are
+//! caught up.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,14 +9,15 @@ use thetis_types::ShardId;
 
 use crate::records::State;
 
-/// How long a better owner must have been one before a shard moves there: a node that keeps restarting gets nothing.
+/// How long a node must remain the better leader before a shard moves to it, so that a node that keeps restarting gets
+/// none.
 pub(crate) const STEADY: Duration = Duration::from_secs(10);
 
-/// The node that should serve `shard` instead of `owner`, if there is one among `whole`: the other nodes whose copies
+/// The node that should serve `shard` instead of `leader`, if there is one among `whole`: the other nodes whose replicas
 /// have everything.
-pub(crate) fn better_owner(
+pub(crate) fn better_leader(
     shard: ShardId,
-    owner: u32,
+    leader: u32,
     whole: &BTreeSet<u32>,
     state: &State,
 ) -> Option<u32> {
@@ -24,13 +26,13 @@ pub(crate) fn better_owner(
         state.alive.contains(node) && record.is_some_and(|record| !record.node.is_draining)
     };
     let home = home(shard);
-    if (home == owner || whole.contains(&home)) && stays(&home) {
-        return (home != owner).then_some(home);
+    if (home == leader || whole.contains(&home)) && stays(&home) {
+        return (home != leader).then_some(home);
     }
     let served = |node: u32| state.terms.values().filter(|(it, _)| it.owner == Some(node)).count();
-    let others = whole.iter().copied().filter(|node| *node != owner && stays(node));
+    let others = whole.iter().copied().filter(|node| *node != leader && stays(node));
     let best = others.min_by_key(|node| (served(*node), *node))?;
-    (!stays(&owner) || served(best) + 1 < served(owner)).then_some(best)
+    (!stays(&leader) || served(best) + 1 < served(leader)).then_some(best)
 }
 
 /// The node that brought the shard.
@@ -46,8 +48,8 @@ mod tests {
     use super::*;
     use crate::records::{NodeRecord, Term};
 
-    /// Nodes 1 to 4, all there, and the owners of shards 0, 1, ...
-    fn state(owners: &[u32], draining: &[u32]) -> State {
+    /// Nodes 1 to 4, all there, and the leaders of shards 0, 1, ...
+    fn state(leaders: &[u32], draining: &[u32]) -> State {
         let mut state = State::default();
         for id in 1..=4 {
             let kafka = ("localhost".to_owned(), 9092);
@@ -58,8 +60,8 @@ mod tests {
             state.nodes.insert(id, record);
             state.alive.insert(id);
         }
-        for (shard, owner) in (0..).zip(owners) {
-            let term = Term::new(1, Some(*owner));
+        for (shard, leader) in (0..).zip(leaders) {
+            let term = Term::new(1, Some(*leader));
             state.terms.insert(ShardId(shard), (term, Version(1)));
         }
         state
@@ -68,10 +70,10 @@ mod tests {
     #[test]
     fn a_shard_moves_home_or_off_a_node_that_leaves_or_serves_too_many() {
         /// What happens to shard 0.
-        fn expect(better: Option<u32>, owners: &[u32], draining: &[u32], whole: &[u32]) {
+        fn expect(better: Option<u32>, leaders: &[u32], draining: &[u32], whole: &[u32]) {
             let whole = whole.iter().copied().collect();
-            let found = better_owner(ShardId(0), owners[0], &whole, &state(owners, draining));
-            assert_eq!(found, better, "{owners:?}, leaving {draining:?}, everything on {whole:?}");
+            let found = better_leader(ShardId(0), leaders[0], &whole, &state(leaders, draining));
+            assert_eq!(found, better, "{leaders:?}, leaving {draining:?}, everything on {whole:?}");
         }
         // It is at home, its node is back, and is back without all records.
         expect(None, &[1, 1, 1], &[], &[2, 3]);
@@ -81,7 +83,7 @@ mod tests {
         expect(Some(2), &[1, 2, 3, 4, 4], &[1], &[2, 4]);
         expect(None, &[1, 2, 3], &[1], &[]);
         expect(None, &[1, 2, 3], &[1, 2, 3, 4], &[2, 3]);
-        // Its node has no copy; another one serves two fewer, or one.
+        // Its node has no replica; another one serves two fewer, or one.
         expect(Some(4), &[2, 2, 3], &[], &[4]);
         expect(None, &[2, 2, 3], &[], &[3]);
     }

@@ -1,4 +1,4 @@
-//! What a disk or metadata may do to the owner of a shard: fail, and do late what it was asked long ago.
+//! What a disk or metadata may do to the leader of a shard: fail, and do late what it was asked long ago.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,15 +12,17 @@ use thetis_meta::{
 use thetis_types::ShardId;
 use thetis_types::sync::Mutex;
 
-use crate::nodes_test::{Place, Started, append, contents, copies_are, make_topic, stream, until};
+use crate::nodes_test::{
+    Place, Started, append, contents, make_topic, replicas_are, stream, until,
+};
 use crate::records::{State, copies_key};
 
 fn appends(node: &Started, what: &str) {
     until("the shard takes records", || append(&stream(&[node], 0), what).ok());
 }
 
-/// A shard that cannot be opened, or whose journal stops after an error of the disk, keeps its owner as long as others
-/// see that node. So it is the owner that has to begin a new term.
+/// A shard that cannot be opened, or whose journal stops after an error of the disk, keeps its leader as long as others
+/// see that node. So it is the leader that has to begin a new term.
 #[test]
 fn a_shard_goes_on_after_errors_of_the_disk() {
     let place = Place::new();
@@ -51,7 +53,7 @@ fn a_shard_goes_on_after_errors_of_the_disk() {
     );
 }
 
-/// Metadata that answers "unknown" to the first write that makes a shard and to the first that changes its copies. It
+/// Metadata that responds "unknown" to the first write that makes a shard and to the first that changes its replicas. It
 /// keeps both for later.
 struct Late {
     store: Arc<dyn MetaStore>,
@@ -59,20 +61,20 @@ struct Late {
 }
 
 #[test]
-fn a_late_write_does_not_bring_back_former_copies() {
+fn a_late_write_does_not_bring_back_former_replicas() {
     let mut place = Place::new();
     let store = Arc::clone(&place.environment.meta);
     let late = Arc::new(Late { store: Arc::clone(&store), held: Mutex::default() });
     place.environment.meta = late.clone();
     let first = place.start(11);
-    copies_are(&first, 1);
+    replicas_are(&first, 1);
     let _second = place.start(12);
-    copies_are(&first, 2);
+    replicas_are(&first, 2);
     let _third = place.start(13);
-    copies_are(&first, 3);
+    replicas_are(&first, 3);
     let before = State::read(&*store).unwrap().copies;
     let held = std::mem::take(&mut *late.held.lock());
-    assert_eq!(held.len(), 2, "those that made the shard, and those that made it two copies");
+    assert_eq!(held.len(), 2, "those that made the shard, and those that made it two replicas");
     held.into_iter().for_each(|writes| drop(store.batch(writes).unwrap()));
     assert_eq!(State::read(&*store).unwrap().copies, before);
 }
@@ -83,7 +85,9 @@ impl MetaStore for Late {
         let is_new = held.iter().all(|it| it.len() != writes.len());
         if is_new && writes[0].key == copies_key(ShardId(0)) {
             held.push(writes);
-            return Err(MetaError::Unknown { cause: Arc::new(std::io::Error::other("no answer")) });
+            return Err(MetaError::Unknown {
+                cause: Arc::new(std::io::Error::other("no response")),
+            });
         }
         drop(held);
         self.store.batch(writes)

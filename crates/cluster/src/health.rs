@@ -1,4 +1,5 @@
-//! What is wrong with the cluster as one node sees it, for operators. Asks nobody, so it answers when nothing else does.
+//! What is wrong with the cluster as one node sees it, for operators. Uses only cached state, so it works while
+//! metadata is unreachable.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use thetis_types::measure::Samples;
 use crate::Cluster;
 use crate::served::Served;
 
-/// How long metadata may give no answer before that is a fault: longer than an election.
+/// How long metadata may give no response before that is a fault: longer than an election.
 const SILENCE_MAX: Duration = Duration::from_secs(4);
 
 /// A sentence for each thing that is wrong, by kind.
@@ -19,16 +20,17 @@ struct Health {
     nodes_away: Vec<String>,
     unserved: Vec<String>,
     without_quorum: Vec<String>,
-    copies_away: Vec<String>,
+    replicas_away: Vec<String>,
 }
 
 impl Health {
-    fn look_at_copies(&mut self, served: &Served, named: &[u32]) {
+    fn look_at_replicas(&mut self, served: &Served, named: &[u32]) {
         let (shard, mut lacking) = (served.shard, Vec::new());
-        for copy in served.disk.status() {
-            let node = copy.node;
-            if let CopyState::Away { why, .. } = &copy.state {
-                self.copies_away.push(format!("the copy of {shard} on node {node} is away: {why}"));
+        for replica in served.disk.status() {
+            let node = replica.node;
+            if let CopyState::Away { why, .. } = &replica.state {
+                self.replicas_away
+                    .push(format!("the replica of {shard} on node {node} is away: {why}"));
                 lacking
                     .extend(named.iter().filter(|it| u64::from(**it) == node).map(u32::to_string));
             }
@@ -36,7 +38,7 @@ impl Health {
         let needed = quorum(named.len());
         if named.len() < needed + lacking.len() {
             self.without_quorum.push(format!(
-                "{shard} acknowledges nothing (ACK-DURABLE): a record must be on {needed} of its {} copies; bring back node {}",
+                "{shard} acknowledges nothing (ACK-DURABLE): a record must be on {needed} of its {} replicas; bring back node {}",
                 named.len(),
                 lacking.join(" or "),
             ));
@@ -48,23 +50,24 @@ impl Cluster {
     /// What keeps the cluster from its work, the worst first. None of it is mended by restarting this node.
     #[must_use]
     pub fn faults(&self) -> Vec<Fault> {
-        let Health { silence, nodes_away, unserved, without_quorum, copies_away } = self.health();
+        let Health { silence, nodes_away, unserved, without_quorum, replicas_away } = self.health();
         let silent = (silence > SILENCE_MAX).then(|| {
             format!(
-                "the cluster's metadata has not answered for {} s, so no topic and no owner can change (ONE-AUTHORITY); this node \
+                "the cluster's metadata has not answered for {} s, so no topic and no leader can change (ONE-AUTHORITY); this node \
                  must reach more than half of the nodes that vote, or the store of metadata.url if that is set",
                 silence.as_secs()
             )
         });
-        let all =
-            silent.into_iter().chain([without_quorum, unserved, nodes_away, copies_away].concat());
+        let all = silent
+            .into_iter()
+            .chain([without_quorum, unserved, nodes_away, replicas_away].concat());
         all.map(|what| Fault { what, passes: true }).collect()
     }
 
-    /// Adds the same as figures.
+    /// Adds the same as metrics.
     pub fn measure(&self, into: &mut Samples) {
         let health = self.health();
-        let help = "Time since the cluster's metadata last answered this node";
+        let help = "Time since the cluster's metadata last responded to this node";
         into.gauge("cluster_metadata_silence_seconds", help, health.silence.as_secs());
         into.gauge("cluster_nodes_away", "Nodes that are missed", health.nodes_away.len() as u64);
         into.gauge(
@@ -72,11 +75,10 @@ impl Cluster {
             "Shards that no node serves",
             health.unserved.len() as u64,
         );
-        let help = "Shards of this node that reach too few copies to acknowledge a record";
+        let help = "Shards of this node that reach too few replicas to acknowledge a record";
         into.gauge("cluster_shards_without_quorum", help, health.without_quorum.len() as u64);
         let files: usize = self.underreplicated_files().into_values().sum();
-        let help =
-            "Journal files that not all of their copies have, of the shards that this node serves";
+        let help = "Journal files that not all of their replicas have, of the shards that this node serves";
         into.gauge("cluster_underreplicated_files", help, files as u64);
     }
 
@@ -95,11 +97,11 @@ impl Cluster {
                 let (needed, copies) =
                     (thetis_mirror::fences_needed(shard.copies.len()), &shard.copies);
                 health.unserved.push(format!(
-                    "no node serves {id} (FENCE): {needed} of its copies on the nodes {copies:?} must answer first"
+                    "no node serves {id} (FENCE): {needed} of its replicas on the nodes {copies:?} must respond first"
                 ));
             }
             let served = self.node.served.lock().get(id).cloned();
-            served.inspect(|served| health.look_at_copies(served, &shard.copies));
+            served.inspect(|served| health.look_at_replicas(served, &shard.copies));
         }
         health
     }

@@ -1,29 +1,30 @@
 //! Which node serves which streams. The streams of a cluster lie in shards; one node at a time serves a shard, and
-//! others have copies of it. Here nodes find each other, take over the shards of nodes that are lost, hand over their
-//! own when they leave, and keep up the number of copies.
+//! others have replicas of it. Here nodes find each other, take over the shards of nodes that are lost, hand over their
+//! own when they leave, and keep up the number of replicas.
 //!
 //! ```text
 //!  metadata:  node, alive, term, copies          topics
 //!                       |                          |
 //!  every change -> State::read -> follow the view, refresh the catalog
 //!                       |
-//!                       +-- an owner is gone       -> takeover: fence copies, name the one that goes farthest
-//!                       +-- this node is the owner -> served: mirrored disk, journal, store, catalog
-//!                       |                             moves: another node should be
-//!                       +-- another one is         -> stop serving
+//!                       +-- a leader is gone        -> takeover: fence replicas, name the one that goes farthest
+//!                       +-- this node is the leader -> served: mirrored disk, journal, store, catalog
+//!                       |                              balance: hand over to a better leader
+//!                       +-- another one is          -> stop serving
 //! ```
 //!
-//! No promise rests on time or on two nodes agreeing about who is there. Metadata gives each term of ownership to
-//! one node, and copies refuse the nodes that had earlier ones. Any number of nodes may try to take a shard over at once.
+//! No promise rests on time or on two nodes agreeing about who is there. Metadata gives each term of leadership to
+//! one node, and replicas refuse the nodes that had earlier ones. Any number of nodes may try to take a shard over at
+//! once.
 //!
 //! | module | contains |
 //! |---|---|
 //! | `records` | what metadata says of nodes and shards |
 //! | `presence` | the lease by which others see that a node is there |
-//! | `takeover` | finding a new owner |
+//! | `takeover` | finding a new leader |
 //! | `served` | a shard that this node serves, from opening to letting go |
 //! | `objects` | the place of a shard in the object store |
-//! | `placement` | how many copies a shard has, and where |
+//! | `placement` | how many replicas a shard has, and where |
 //! | `balance` | which node should serve a shard that is served |
 //! | `health` | what is wrong, for operators |
 
@@ -73,13 +74,14 @@ pub struct Options {
     pub defaults: Defaults,
     /// Names the node for ever: the same at each start over the same directory.
     pub name: u64,
-    /// Whether it has founded the cluster. Others wait until that node is known: the first shard has what it stored before.
+    /// Whether it has founded the cluster. Others wait until that node is known: the first shard has what it stored
+    /// before.
     pub is_founder: bool,
     /// What others are to know of it. Its number is given by the cluster.
     pub node: Node,
-    /// Where other nodes reach the copies that this one keeps, `host:port`.
+    /// Where other nodes reach the replicas that this one keeps, `host:port`.
     pub address: String,
-    /// The copies that this node keeps, its own shards among them.
+    /// The replicas that this node keeps, its own shards among them.
     pub copies: Arc<Copies>,
     /// How journals work.
     pub journal: thetis_journal::Options,
@@ -117,7 +119,7 @@ pub enum Error {
         "the node that founded the cluster has not finished its first start; start it without --join"
     )]
     NoFounder,
-    /// A copy of this node cannot be used.
+    /// A replica of this node cannot be used.
     #[error("{0}")]
     Copy(#[from] thetis_mirror::Refusal),
     /// A thread could not be started.
@@ -126,7 +128,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether it may work in a moment.
+    /// Whether another attempt may succeed.
     fn is_retryable(&self) -> bool {
         let kind = match self {
             Error::Meta(error) => error.kind(),
@@ -157,14 +159,14 @@ struct Running {
     /// The last term of each shard that this node has begun, perhaps in an earlier process. Whatever ended it, the node
     /// does not begin it again: it takes the shard over, as from a lost node.
     past: Mutex<BTreeMap<ShardId, u64>>,
-    /// The last term of each shard that this node has given to an owner, and when by the monotonic clock.
+    /// The last term of each shard that this node has given to a leader, and when by the monotonic clock.
     given: Mutex<BTreeMap<ShardId, (u64, Duration)>>,
-    /// The epoch in which each shard was found without an owner, and when by the monotonic clock.
+    /// The epoch in which each shard was found without a leader, and when by the monotonic clock.
     lost: Mutex<BTreeMap<ShardId, (u64, Duration)>>,
     served: Mutex<BTreeMap<ShardId, Arc<Served>>>,
     /// What metadata said last, and when by the monotonic clock.
     seen: Mutex<(Arc<State>, Duration)>,
-    /// Told when the journal of a shard has much to give back.
+    /// Told when the journal of a shard has much to reclaim.
     reclaimer: Arc<OnceLock<Box<dyn Fn() + Send + Sync>>>,
     /// Shards that a thread is busy with.
     busy: Mutex<BTreeSet<ShardId>>,
@@ -176,22 +178,22 @@ impl Cluster {
     /// soon after.
     ///
     /// # Errors
-    /// Metadata does not answer, or the node cannot be reached by others.
+    /// Metadata does not respond, or the node cannot be reached by others.
     pub fn join(options: Options) -> Result<Cluster, Error> {
         let Options { environment, defaults, name, node, address, copies, .. } = options;
         let meta = Arc::clone(&environment.meta);
         let clock = Arc::clone(&environment.clock);
         let record = NodeRecord { node, name, copies: address };
-        let me = insist(&*clock, || register(&*meta, record.clone(), options.is_founder))?;
-        let presence = insist(&*clock, || Ok(Presence::begin(Arc::clone(&meta), me)?))?;
-        let state = insist(&*clock, || State::read(&*meta))?;
+        let me = retry(&*clock, || register(&*meta, record.clone(), options.is_founder))?;
+        let presence = retry(&*clock, || Ok(Presence::begin(Arc::clone(&meta), me)?))?;
+        let state = retry(&*clock, || State::read(&*meta))?;
         let is_mine = |(term, _): &(Term, _)| {
             term.owner == Some(me) && !planted("cluster: a restart keeps its epoch")
         };
         let past = state.terms.iter().filter(|(_, term)| is_mine(term));
         let past = past.map(|(shard, (term, _))| (*shard, term.epoch)).collect();
         let open = || Ok(Catalog::open_clustered(environment.clone(), defaults.clone())?);
-        let catalog = Arc::new(insist(&*clock, open)?);
+        let catalog = Arc::new(retry(&*clock, open)?);
         catalog.set_view(state.view());
         let node = Arc::new(Running {
             me,
@@ -210,7 +212,7 @@ impl Cluster {
             busy: Mutex::default(),
             is_over: AtomicBool::new(false),
         });
-        insist(&*clock, || node.found_shard())?;
+        retry(&*clock, || node.found_shard())?;
         let spawn = |name: &str, work: fn(&Arc<Running>)| {
             let node = Arc::clone(&node);
             thread::Builder::new().name(name.into()).spawn(move || work(&node))
@@ -256,7 +258,7 @@ impl Cluster {
         Ok(state.nodes.iter().find(|(_, record)| record.name == name).map(|(node, _)| *node))
     }
 
-    /// Forgets a node that is gone for good: its copies are made elsewhere at once.
+    /// Forgets a node that is gone for good: its replicas are made elsewhere at once.
     ///
     /// # Errors
     /// As [`Cluster::lost`].
@@ -295,12 +297,12 @@ impl Cluster {
         Ok(())
     }
 
-    /// The node that is to serve a shard instead of its owner, once its copy has everything.
+    /// The node that is to serve a shard instead of its leader, once its replica has everything.
     #[must_use]
     pub fn moves_to(&self, shard: ShardId) -> Option<u32> {
         let state = Arc::clone(&self.node.seen.lock().0);
-        let nodes = state.copies.get(&shard)?.iter().map(|copy| copy.node).collect();
-        balance::better_owner(shard, state.terms.get(&shard)?.0.owner?, &nodes, &state)
+        let nodes = state.copies.get(&shard)?.iter().map(|replica| replica.node).collect();
+        balance::better_leader(shard, state.terms.get(&shard)?.0.owner?, &nodes, &state)
     }
 
     /// The name of a node that is there.
@@ -310,7 +312,7 @@ impl Cluster {
         state.nodes.get(&node).filter(|_| state.alive.contains(&node)).map(|record| record.name)
     }
 
-    /// Calls `notify` whenever one of the [journals](Cluster::journals) has much to give back. Only the first call counts.
+    /// Calls `notify` whenever one of the [journals](Cluster::journals) has much to reclaim. Only the first call counts.
     pub fn when_worth_reclaiming(&self, notify: impl Fn() + Send + Sync + 'static) {
         let _ = self.node.reclaimer.set(Box::new(notify));
     }
@@ -321,14 +323,14 @@ impl Cluster {
         self.node.served.lock().values().filter_map(|it| it.journal.lock().clone()).collect()
     }
 
-    /// How the copies of the shards that this node serves are, by node, in words.
+    /// The state of each replica of the shards that this node leads, by node, as text.
     #[must_use]
     pub fn copies(&self) -> BTreeMap<ShardId, BTreeMap<u32, String>> {
         let served = self.node.served.lock();
-        served.iter().map(|(shard, served)| (*shard, served.copy_states(self.node.me))).collect()
+        served.iter().map(|(shard, served)| (*shard, served.replica_states(self.node.me))).collect()
     }
 
-    /// The files of each shard that this node serves which not all copies have.
+    /// The files of each shard that this node serves which not all replicas have.
     #[must_use]
     pub fn underreplicated_files(&self) -> BTreeMap<ShardId, usize> {
         let served = self.node.served.lock();
@@ -342,7 +344,7 @@ impl Cluster {
         let mut state = State::read(&*self.node.environment.meta).unwrap_or_default();
         state.alive.remove(&self.node.me);
         for served in served {
-            self.node.hand_over(&served, served.better_owner(self.node.me, &state));
+            self.node.hand_over(&served, served.better_leader(self.node.me, &state));
         }
         drop(self.presence.lock().take());
     }
@@ -372,8 +374,8 @@ pub fn view(meta: &dyn MetaStore) -> Result<View, Error> {
     Ok(State::read(meta)?.view())
 }
 
-/// What `ask` gives, asked again for a while as long as metadata is unavailable: all nodes may be starting.
-fn insist<T>(clock: &dyn Clock, ask: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
+/// Calls `ask`, and retries for a while if metadata is unavailable: all nodes may be starting.
+fn retry<T>(clock: &dyn Clock, ask: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
     let until = clock.monotonic().saturating_add(START_WAIT_MAX);
     loop {
         match ask() {
@@ -381,7 +383,7 @@ fn insist<T>(clock: &dyn Clock, ask: impl Fn() -> Result<T, Error>) -> Result<T,
                 tracing::info!(%error, "waiting for the cluster");
                 thread::sleep(LOOK_EVERY);
             }
-            answer => return answer,
+            response => return response,
         }
     }
 }
@@ -420,11 +422,11 @@ impl Running {
         if meta.get(&records::term_key(shard))?.is_some() {
             return Ok(());
         }
-        // SUBTLE: a try whose answer was lost may still arrive. It must not replace what the owner has written since.
+        // SUBTLE: a try whose response was lost may still arrive. It must not replace what the leader has written since.
         let known = meta.get(&records::copies_key(shard))?;
         let known = known.map_or(Condition::Absent, |it| Condition::Version(it.version));
-        let (copy, _) = self.copies.fence(shard, 1)?;
-        let copies = [CopyRecord { node: self.me, copy: copy.0 }];
+        let (replica, _) = self.copies.fence(shard, 1)?;
+        let copies = [CopyRecord { node: self.me, copy: replica.0 }];
         let term = records::seal_term(&Term::new(1, Some(self.me)));
         // The term comes last: without it there is no shard, and the next start writes both again.
         let writes = vec![
@@ -469,12 +471,13 @@ impl Running {
                 }
                 Err(error) => tracing::warn!(%error, "the state of the cluster is not known"),
             }
-            // Copies are brought up, and nodes are missed for a while, without a change in metadata.
+            // Replicas are brought up, and nodes are missed for a while, without a change in metadata.
             false
         });
     }
 
-    /// Tells copies of nodes that are missed since `before`, and looks whether nodes that copies do not reach are gone.
+    /// Reconnects to nodes whose lease has ended since `before`, and checks whether the nodes of unreachable replicas
+    /// are down.
     fn miss_others(&self, before: &State, state: &State) {
         let served: Vec<Arc<Served>> = self.served.lock().values().cloned().collect();
         for node in before.alive.difference(&state.alive) {

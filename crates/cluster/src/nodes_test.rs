@@ -1,4 +1,4 @@
-//! Three nodes in one process: real journals, real copies over loopback, one metadata store in memory.
+//! Three nodes in one process: real journals, real replicas over loopback, one metadata store in memory.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,7 +21,7 @@ use crate::records::{NodeRecord, State};
 use crate::{Cluster, Options};
 
 /// Longer than any of it takes on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 struct RealClock(Instant);
 
@@ -112,7 +112,7 @@ pub(crate) fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
         if let Some(found) = look() {
             return found;
         }
-        assert!(begun.elapsed() < PATIENCE, "{what}");
+        assert!(begun.elapsed() < TIMEOUT, "{what}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
@@ -148,8 +148,8 @@ pub(crate) fn contents(stream: &Stream) -> Vec<String> {
     found
 }
 
-pub(crate) fn copies_are(node: &Cluster, count: usize) {
-    until("every shard has its copies", || {
+pub(crate) fn replicas_are(node: &Cluster, count: usize) {
+    until("every shard has its replicas", || {
         let view = node.catalog().view();
         let is_whole =
             view.shards.len() == count && view.shards.values().all(|it| it.copies.len() == count);
@@ -162,7 +162,7 @@ fn what_a_lost_node_acknowledged_is_served_by_another() {
     let place = Place::new();
     let nodes = [place.start(11), place.start(12), place.start(13)];
     assert_eq!(nodes.each_ref().map(|it| it.node()), [1, 2, 3]);
-    copies_are(&nodes[0], 3);
+    replicas_are(&nodes[0], 3);
     make_topic(&nodes[0], 6);
     let all: Vec<&Started> = nodes.iter().collect();
     let mut said: Vec<Vec<String>> = vec![Vec::new(); 6];
@@ -184,7 +184,7 @@ fn what_a_lost_node_acknowledged_is_served_by_another() {
         said[index as usize].push(what);
         assert_eq!(contents(&stream(&left, index)), said[index as usize]);
     }
-    // It comes back, gets its copies, and those that go are not missed.
+    // It comes back, gets its replicas, and those that go are not missed.
     let second = place.start(12);
     assert_eq!(second.node(), 2);
     first.leave();
@@ -197,24 +197,24 @@ fn what_a_lost_node_acknowledged_is_served_by_another() {
     }
 }
 
-/// The owner may have given its shard other copies after somebody looked and before its term ended. What it acknowledged
-/// meanwhile is in those alone.
+/// The leader may have given its shard other replicas after somebody looked and before its term ended. What it
+/// acknowledged meanwhile is in those alone.
 #[test]
-fn a_takeover_asks_the_copies_that_count_when_the_term_has_ended() {
+fn a_takeover_asks_the_replicas_that_count_when_the_term_has_ended() {
     let place = Place::new();
     let [first, second, third] = [place.start(11), place.start(12), place.start(13)];
-    copies_are(&first, 3);
+    replicas_are(&first, 3);
     let meta = &*place.environment.meta;
     let shard = ShardId(second.node() - 1);
     let mut outdated = State::read(meta).unwrap();
-    outdated.copies.get_mut(&shard).unwrap().retain(|copy| copy.node == third.node());
+    outdated.copies.get_mut(&shard).unwrap().retain(|replica| replica.node == third.node());
     // Only this call takes it over.
     first.node.busy.lock().insert(shard);
     first.node.take_over(shard, &outdated).unwrap();
     first.node.busy.lock().remove(&shard);
     // All three go equally far, and then the third is not chosen.
-    let owner = State::read(meta).unwrap().terms[&shard].0.owner;
-    assert!(owner.is_some() && owner != Some(third.node()), "{owner:?}");
+    let leader = State::read(meta).unwrap().terms[&shard].0.owner;
+    assert!(leader.is_some() && leader != Some(third.node()), "{leader:?}");
 }
 
 #[test]
@@ -222,7 +222,7 @@ fn a_drained_node_serves_nothing_until_it_takes_part_again() {
     let place = Place::new();
     let nodes = [place.start(11), place.start(12), place.start(13)];
     let [first, second, third] = &nodes;
-    copies_are(first, 3);
+    replicas_are(first, 3);
     let shard = ShardId(second.node() - 1);
     let serves = |node: &Cluster| {
         node.catalog().stores().iter().any(|it| it.limits().shard == shard).then_some(())
@@ -231,7 +231,7 @@ fn a_drained_node_serves_nothing_until_it_takes_part_again() {
     assert!(first.drain(second.node(), true).unwrap());
     until("another node serves the shard", || serves(first).or_else(|| serves(third)));
     assert!(second.catalog().stores().is_empty());
-    // Each change of owner has taken one epoch: the next owner had everything, so nothing was fenced.
+    // Each change of leader has taken one epoch: the next leader had everything, so nothing was fenced.
     let term = |state: State| state.terms[&shard].0.clone();
     assert_eq!(term(State::read(&*place.environment.meta).unwrap()).epoch, 2);
     assert!(first.drain(second.node(), false).unwrap());
@@ -243,7 +243,7 @@ fn a_drained_node_serves_nothing_until_it_takes_part_again() {
 fn a_node_without_a_quorum_can_still_stop() {
     let place = Place::new();
     let [first, second, third] = [place.start(11), place.start(12), place.start(13)];
-    copies_are(&first, 3);
+    replicas_are(&first, 3);
     drop((second, third));
     // Nobody can take over what it serves, and nobody waits for that.
     first.leave();

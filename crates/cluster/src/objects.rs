@@ -1,6 +1,6 @@
-//! The place of a shard in the object store. It belongs to the shard, not to a node: the next owner goes on there.
+//! The place of a shard in the object store. It belongs to the shard, not to a node: the next leader goes on there.
 //!
-//! A former owner can do no harm. Which objects count is in the shard's metadata, which its term guards; it deletes only
+//! A former leader can do no harm. Which objects count is in the shard's metadata, which its term guards; it deletes only
 //! what metadata has given up, and overwrites nothing.
 
 use std::io;
@@ -25,7 +25,7 @@ pub struct Objects {
 }
 
 impl Objects {
-    /// The object log of a shard that this node owns, as `meta` knows it.
+    /// The object log of a shard that this node leads, as `meta` knows it.
     pub(crate) fn open(
         &self,
         shard: ShardId,

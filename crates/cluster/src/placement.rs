@@ -1,5 +1,5 @@
-//! How many copies a shard has, and where. Its owner sees to that: nodes that are new get copies, a node whose disk
-//! was emptied gets its copy anew, and one that stays away is replaced.
+//! Decides how many replicas a shard has, and where. The leader gives replicas to new nodes, rebuilds the replica of a
+//! node whose disk was emptied, and replaces a node that stays away.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,19 +14,19 @@ use crate::records::{CopyRecord, State, copies_key, seal_copies};
 use crate::served::{Served, members};
 use crate::{Error, Running};
 
-/// Copies of each shard, where there are so many nodes.
-const COPIES: usize = 3;
+/// Replicas of each shard, where there are so many nodes.
+const REPLICAS: usize = 3;
 
-/// How long a node may be away before its copies are made elsewhere.
+/// How long a node may be away before its replicas are made elsewhere.
 const REPLACED_AFTER: Duration = Duration::from_secs(600);
 
-/// How long a copy may be out of reach, on a node that is there, before it is asked whether it is still the same.
+/// How long a replica on a live node may be unreachable before the leader checks whether its disk was replaced.
 const ASKED_AFTER: Duration = Duration::from_secs(3);
 
-/// Pause between two steps towards the copies that a shard should have.
+/// Pause between two steps towards the replicas that a shard should have.
 const STEP_EVERY: Duration = Duration::from_millis(250);
 
-/// The copies of a shard as its owner wants them.
+/// The replicas of a shard as its leader wants them.
 pub(crate) struct Plan {
     /// Those that metadata names.
     settled: Vec<CopyRecord>,
@@ -43,13 +43,13 @@ impl Plan {
         Plan { settled, version, next: None, missed: BTreeMap::new() }
     }
 
-    /// The nodes that are to have copies: those that have them and are not lost, then others with few.
+    /// The nodes that are to have replicas: those that have them and are not lost, then others with few.
     fn nodes(&mut self, me: u32, state: &State, clock: &dyn Clock) -> Vec<u32> {
         let now = clock.monotonic();
         self.missed.retain(|node, _| !state.alive.contains(node));
-        for copy in &self.settled {
-            if !state.alive.contains(&copy.node) {
-                self.missed.entry(copy.node).or_insert(now);
+        for replica in &self.settled {
+            if !state.alive.contains(&replica.node) {
+                self.missed.entry(replica.node).or_insert(now);
             }
         }
         let is_kept = |node: &u32| {
@@ -58,7 +58,7 @@ impl Plan {
                 && since.is_none_or(|since| now.saturating_sub(*since) < REPLACED_AFTER)
         };
         let mut nodes: Vec<u32> =
-            self.settled.iter().map(|copy| copy.node).filter(is_kept).collect();
+            self.settled.iter().map(|replica| replica.node).filter(is_kept).collect();
         if !nodes.contains(&me) {
             nodes.push(me);
         }
@@ -68,17 +68,18 @@ impl Plan {
     }
 }
 
-/// Adds some of `others` to `nodes` until there are enough, and has them take the place of nodes other than `me` that stand
-/// in one rack while there is another. Nodes without a rack stand together.
+/// Adds some of `others` to `nodes` until there are enough, and has them take the place of nodes other than `me` that
+/// stand in one rack while there is another. Nodes without a rack stand together.
 fn spread(mut nodes: Vec<u32>, me: u32, mut others: BTreeSet<u32>, state: &State) -> Vec<u32> {
     let rack = |node: u32| state.nodes.get(&node).and_then(|it| it.node.rack.as_deref());
-    let held = |node: u32| state.copies.values().flatten().filter(|copy| copy.node == node).count();
+    let held =
+        |node: u32| state.copies.values().flatten().filter(|replica| replica.node == node).count();
     others.retain(|node| !nodes.contains(node));
     loop {
         let is_used = |node: u32| nodes.iter().any(|it| rack(*it) == rack(node));
         let best = others.iter().copied().min_by_key(|node| (is_used(*node), held(*node)));
         let Some(best) = best else { return nodes };
-        if nodes.len() >= COPIES {
+        if nodes.len() >= REPLICAS {
             let shares = |node: u32| nodes.iter().filter(|it| rack(**it) == rack(node)).count() > 1;
             let spare = nodes.iter().rposition(|node| *node != me && shares(*node));
             let Some(spare) = spare.filter(|_| !is_used(best)) else { return nodes };
@@ -90,10 +91,10 @@ fn spread(mut nodes: Vec<u32>, me: u32, mut others: BTreeSet<u32>, state: &State
 }
 
 impl Served {
-    /// How the copies are, in words; that of this node, `me`, is what it serves.
-    pub(crate) fn copy_states(&self, me: u32) -> BTreeMap<u32, String> {
-        let others = self.disk.status().into_iter().map(|copy| {
-            let state = match copy.state {
+    /// The state of each replica as text, including that of this node, `me`.
+    pub(crate) fn replica_states(&self, me: u32) -> BTreeMap<u32, String> {
+        let others = self.disk.status().into_iter().map(|replica| {
+            let state = match replica.state {
                 CopyState::Follows => "follows".to_owned(),
                 CopyState::CatchesUp { bytes_left } => {
                     format!("is brought up, {} MB to go", bytes_left / 1_000_000)
@@ -102,7 +103,7 @@ impl Served {
                     format!("away for {} s: {why}", since.as_secs())
                 }
             };
-            (u32::try_from(copy.node).unwrap_or(0), state)
+            (u32::try_from(replica.node).unwrap_or(0), state)
         });
         others.chain([(me, "serves".to_owned())]).collect()
     }
@@ -114,9 +115,9 @@ impl Served {
         }
     }
 
-    /// Sees to the copies for as long as the shard is served. A step may wait long for a node that hangs, so this has a
-    /// thread of its own.
-    pub(crate) fn keep_copies(&self, node: &Running, mut plan: Plan) {
+    /// Maintains the replicas for as long as the shard is served. Runs in its own thread, because a step may wait long
+    /// for a node that hangs.
+    pub(crate) fn keep_replicas(&self, node: &Running, mut plan: Plan) {
         loop {
             thread::sleep(STEP_EVERY);
             if self.disk.is_stopped() || node.is_over() {
@@ -124,7 +125,7 @@ impl Served {
             }
             let state = Arc::clone(&node.seen.lock().0);
             if let Err(error) = self.next_step(node, &state, &mut plan) {
-                tracing::warn!(shard = %self.shard, %error, "the copies of a shard stay as they are for now");
+                tracing::warn!(shard = %self.shard, %error, "the replicas of a shard stay as they are for now");
             }
         }
     }
@@ -134,22 +135,23 @@ impl Served {
             let wanted = plan.nodes(node.me, state, &*node.environment.clock);
             let wanted = self.named(node, &wanted, plan, state);
             if wanted != plan.settled {
-                tracing::info!(shard = %self.shard, nodes = ?wanted.iter().map(|it| it.node).collect::<Vec<_>>(), "a shard gets other copies");
+                tracing::info!(shard = %self.shard, nodes = ?wanted.iter().map(|it| it.node).collect::<Vec<_>>(), "a shard gets other replicas");
                 self.disk.replace(&members(&wanted, state))?;
                 plan.next = Some(wanted);
             }
             return Ok(());
         };
-        let is_lost =
-            |copy: &CopyRecord| !state.alive.contains(&copy.node) || self.is_long_away(copy);
+        let is_lost = |replica: &CopyRecord| {
+            !state.alive.contains(&replica.node) || self.is_long_away(replica)
+        };
         if self.disk.may_settle() || planted("cluster: new copies are named at once") {
-            if let Some(version) = self.name_copies(&*node.environment.meta, &next, plan)? {
+            if let Some(version) = self.name_replicas(&*node.environment.meta, &next, plan)? {
                 self.disk.settle();
                 (plan.settled, plan.version, plan.next) = (next, version, None);
             }
         } else if next.iter().filter(|it| !is_lost(it)).count() < quorum(next.len()) {
             if self.disk.is_joining() {
-                // They have no say yet, and are not waited for.
+                // The new replicas are in no quorum yet, so the change can be abandoned.
                 self.disk.replace(&members(&plan.settled, state))?;
                 self.disk.settle();
                 plan.next = None;
@@ -161,18 +163,18 @@ impl Served {
         Ok(())
     }
 
-    fn is_long_away(&self, copy: &CopyRecord) -> bool {
-        let status = self.disk.status().into_iter().find(|it| it.copy.0 == copy.copy);
+    fn is_long_away(&self, replica: &CopyRecord) -> bool {
+        let status = self.disk.status().into_iter().find(|it| it.copy.0 == replica.copy);
         status.is_some_and(
             |it| matches!(it.state, CopyState::Away { since, .. } if since > ASKED_AFTER),
         )
     }
 
-    /// Has metadata name `next`, and returns the version of that record; `None` if the shard has another owner.
+    /// Has metadata name `next`, and returns the version of that record; `None` if the shard has another leader.
     ///
-    /// SUBTLE: a write whose answer was lost may still arrive after later ones. It must not replace what they wrote, so
-    /// each replaces only the record that this owner knows.
-    fn name_copies(
+    /// SUBTLE: a write whose response was lost may still arrive after later ones. It must not replace what they wrote, so
+    /// each replaces only the record that this leader knows.
+    fn name_replicas(
         &self,
         meta: &dyn MetaStore,
         next: &[CopyRecord],
@@ -196,23 +198,24 @@ impl Served {
         })
     }
 
-    /// The copies on `nodes`. Those that are new are asked for their names, and those that cannot be reached although
-    /// their node is there.
+    /// The replicas on `nodes`. Asks a node for the id of its replica if the node is new, or is alive while its replica
+    /// is unreachable.
     fn named(&self, here: &Running, nodes: &[u32], plan: &Plan, state: &State) -> Vec<CopyRecord> {
-        let is_odd =
-            |copy: &CopyRecord| state.alive.contains(&copy.node) && self.is_long_away(copy);
+        let is_odd = |replica: &CopyRecord| {
+            state.alive.contains(&replica.node) && self.is_long_away(replica)
+        };
         let mut copies = Vec::new();
         for node in nodes {
-            let known = plan.settled.iter().find(|copy| copy.node == *node).copied();
+            let known = plan.settled.iter().find(|replica| replica.node == *node).copied();
             if let Some(known) = known.filter(|known| !is_odd(known)) {
                 copies.push(known);
                 continue;
             }
             let address = state.nodes.get(node).map(|it| it.copies.as_str()).unwrap_or_default();
             match fence(address, here.copies.network(), self.shard, self.epoch) {
-                Ok((copy, _)) => copies.push(CopyRecord { node: *node, copy: copy.0 }),
+                Ok((replica, _)) => copies.push(CopyRecord { node: *node, copy: replica.0 }),
                 Err(error) => {
-                    tracing::debug!(shard = %self.shard, node, %error, "a copy cannot be made there yet");
+                    tracing::debug!(shard = %self.shard, node, %error, "a replica cannot be made there yet");
                     copies.extend(known);
                 }
             }
@@ -248,7 +251,7 @@ mod tests {
         expect(&["", "", "", ""], &[1], &[1, 2, 3]);
         expect(&["a", "a", "b", "c"], &[1], &[1, 3, 4]);
         expect(&["a", "a", "a", "b"], &[1], &[1, 4, 2]);
-        // They were alone when the copies were made.
+        // They were alone when the replicas were made.
         expect(&["a", "a", "a", "b"], &[1, 2, 3], &[1, 2, 4]);
         expect(&["a", "a", "a", "b", "c"], &[2, 3, 1], &[1, 4, 5]);
         expect(&["a", "b", "b", "b"], &[1, 2, 3], &[1, 2, 3]);

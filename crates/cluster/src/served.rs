@@ -1,4 +1,4 @@
-//! A shard that this node serves: from the disk with its copies to the streams that clients see, and back.
+//! A shard that this node serves: from the disk with its replicas to the streams that clients see, and back.
 
 use std::sync::Arc;
 use std::sync::mpsc::RecvTimeoutError;
@@ -14,22 +14,22 @@ use thetis_types::{ShardId, planted, thread};
 use thetis_wal::journal::JournalWal;
 use thetis_wal::{FlushError, Wal};
 
-use crate::balance::{STEADY, better_owner};
+use crate::balance::{STEADY, better_leader};
 use crate::placement::Plan;
 use crate::records::{CopyRecord, Heir, State, Term, heir_key, read_copies, seal_heir, term_key};
 use crate::{Error, Running};
 
-/// Bytes of a journal's first file. Clients wait while it is made, on a quorum of the copies.
+/// Bytes of a journal's first file. Clients wait while it is made, on a quorum of the replicas.
 const FIRST_FILE_BYTES: u64 = 256 << 10;
-/// How long a node that leaves waits for a quorum of the copies to have all that it has.
+/// How long a node that leaves waits for a quorum of the replicas to have all that it has.
 const CLOSE_MAX: Duration = Duration::from_secs(10);
 /// How long a shard is still served after its move was announced.
 const NOTICE: Duration = Duration::from_millis(15);
 /// How long a node that hands over waits for the next one to have everything.
-const HEIR_WAIT: Duration = Duration::from_secs(1);
+const HANDOVER_WAIT: Duration = Duration::from_secs(1);
 
 /// What a shard does about its journal on the disks of nodes. With BookKeeper that may be empty, and then the other
-/// streams need not wait for a quorum of its copies.
+/// streams need not wait for a quorum of its replicas.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Local {
     Needed,
@@ -39,7 +39,7 @@ enum Local {
     Skipped,
 }
 
-/// Whether enough nodes with a copy of `shard` are there to write to it.
+/// Whether enough nodes with a replica of `shard` are there to write to it.
 fn has_quorum(shard: ShardId, state: &State) -> bool {
     state.copies.get(&shard).is_none_or(|copies| {
         copies.iter().filter(|it| state.alive.contains(&it.node)).count() >= quorum(copies.len())
@@ -61,12 +61,12 @@ pub(crate) struct Served {
     better: Mutex<Option<(u32, Duration, Version)>>,
 }
 
-/// The copies as the mirrored disk wants them.
+/// The replicas as the mirrored disk wants them.
 pub(crate) fn members(copies: &[CopyRecord], state: &State) -> Vec<Member> {
-    let member = |copy: &CopyRecord| Member {
-        node: copy.node.into(),
-        copy: CopyId(copy.copy),
-        address: state.nodes.get(&copy.node).map(|it| it.copies.clone()).unwrap_or_default(),
+    let member = |replica: &CopyRecord| Member {
+        node: replica.node.into(),
+        copy: CopyId(replica.copy),
+        address: state.nodes.get(&replica.node).map(|it| it.copies.clone()).unwrap_or_default(),
     };
     copies.iter().map(member).collect()
 }
@@ -87,7 +87,7 @@ impl Served {
         }
     }
 
-    /// Flushes to a quorum of the copies, but does not wait for ever for one.
+    /// Flushes to a quorum of the replicas, but does not wait for ever for one.
     fn close_in_time(&self, store: &Store) -> Result<(), FlushError> {
         let (closed, closing) = mpsc::sync_channel::<()>(1);
         thread::scope(|scope| {
@@ -102,38 +102,39 @@ impl Served {
         })
     }
 
-    /// The nodes whose copies cannot be reached.
+    /// The nodes whose replicas cannot be reached.
     pub(crate) fn away(&self) -> Vec<u32> {
         let copies = self.disk.status().into_iter();
-        let away = copies.filter(|copy| matches!(copy.state, CopyState::Away { .. }));
-        away.filter_map(|copy| u32::try_from(copy.node).ok()).collect()
+        let away = copies.filter(|replica| matches!(replica.state, CopyState::Away { .. }));
+        away.filter_map(|replica| u32::try_from(replica.node).ok()).collect()
     }
 
     /// The node that should serve the shard instead of `me`, if one could.
-    pub(crate) fn better_owner(&self, me: u32, state: &State) -> Option<u32> {
-        let copies = self.disk.status().into_iter().filter(|copy| copy.state == CopyState::Follows);
-        let whole = copies.filter_map(|copy| u32::try_from(copy.node).ok()).collect();
-        better_owner(self.shard, me, &whole, state)
+    pub(crate) fn better_leader(&self, me: u32, state: &State) -> Option<u32> {
+        let copies =
+            self.disk.status().into_iter().filter(|replica| replica.state == CopyState::Follows);
+        let whole = copies.filter_map(|replica| u32::try_from(replica.node).ok()).collect();
+        better_leader(self.shard, me, &whole, state)
     }
 
     /// The same, once it has been so for a while; at once where this node is to leave, or an operator asks.
-    fn steadily_better_owner(&self, node: &Running, state: &State) -> Option<u32> {
+    fn steadily_better_leader(&self, node: &Running, state: &State) -> Option<u32> {
         let now = node.environment.clock.monotonic();
-        let found = self.better_owner(node.me, state);
+        let found = self.better_leader(node.me, state);
         let mut better = self.better.lock();
-        let known = better.filter(|(owner, ..)| Some(*owner) == found);
-        *better = known.or(found.map(|owner| (owner, now, state.balance)));
-        let (owner, since, balance) = (*better)?;
+        let known = better.filter(|(leader, ..)| Some(*leader) == found);
+        *better = known.or(found.map(|leader| (leader, now, state.balance)));
+        let (leader, since, balance) = (*better)?;
         let is_leaving = state.nodes.get(&node.me).is_some_and(|it| it.node.is_draining);
         (is_leaving || balance != state.balance || now.saturating_sub(since) >= STEADY)
-            .then_some(owner)
+            .then_some(leader)
     }
 
-    /// Writes nothing more, and lets go of the copy on this node.
+    /// Writes nothing more, and lets go of the replica on this node.
     pub(crate) fn stop(&self) {
         self.disk.stop();
         if let Some(store) = self.store.lock().take() {
-            // What was acknowledged is in the copies; what was not fails now.
+            // What was acknowledged is in the replicas; what was not fails now.
             let _ = store.close();
         }
         self.disk.give_back();
@@ -144,7 +145,7 @@ impl Running {
     /// Serves `shard` under a term that metadata has given to this node.
     ///
     /// # Errors
-    /// Its copy here cannot be used, or another node has taken over.
+    /// Its replica here cannot be used, or another node has taken over.
     pub(crate) fn serve(
         self: &Arc<Running>,
         shard: ShardId,
@@ -154,7 +155,7 @@ impl Running {
     ) -> Result<(), Error> {
         let Some(copies) = read_copies(&*self.environment.meta, shard)? else { return Ok(()) };
         let members = members(&copies.0, state);
-        // Its epoch serves for one try: copies know by it whose changes to take.
+        // An epoch is good for one attempt: replicas accept only one session of each.
         if !planted("cluster: a failed opening keeps its epoch") {
             self.past.lock().insert(shard, term.epoch);
         }
@@ -182,7 +183,7 @@ impl Running {
         // From now on it is stopped when another node takes over, also while the next steps wait for a quorum.
         self.served.lock().insert(shard, Arc::clone(&served));
         let (node, kept) = (Arc::clone(self), Arc::clone(&served));
-        let keep = move || kept.keep_copies(&node, Plan::of(copies));
+        let keep = move || kept.keep_replicas(&node, Plan::of(copies));
         let keeping = thread::Builder::new().name("cluster-copies".into()).spawn(keep);
         let opened = keeping.map_err(Error::from).and_then(|_| self.open(shard, &served, guard));
         if opened.is_err() {
@@ -245,7 +246,7 @@ impl Running {
 
     /// Hands a shard over if another node should rather serve it.
     pub(crate) fn offer(self: &Arc<Running>, served: Arc<Served>, state: &Arc<State>) {
-        if let Some(better) = served.steadily_better_owner(self, state) {
+        if let Some(better) = served.steadily_better_leader(self, state) {
             self.begin(served.shard, state, move |node, _| {
                 node.hand_over(&served, Some(better));
                 Ok(())
@@ -253,9 +254,9 @@ impl Running {
         }
     }
 
-    /// Tells all nodes who is about to serve a shard, and clients through them, while this one still does.
-    fn announce(&self, served: &Served, heir: u32) {
-        let record = seal_heir(Heir { epoch: served.epoch, node: heir });
+    /// Announces the next leader to all nodes, and through them to clients, while this node still serves the shard.
+    fn announce(&self, served: &Served, next_leader: u32) {
+        let record = seal_heir(Heir { epoch: served.epoch, node: next_leader });
         let write = Write::put(heir_key(served.shard), record).guarded_by(served.guard.clone());
         match self.environment.meta.write(write) {
             Ok(_) => thread::sleep(NOTICE),
@@ -264,32 +265,35 @@ impl Running {
         }
     }
 
-    /// Lets go of a shard in order, and has another node serve it at once: `heir` if that has everything, else the
-    /// one whose copy goes farthest.
+    /// Stops serving a shard and passes it to `next_leader` if that is caught up. Otherwise a takeover chooses the
+    /// leader.
     ///
-    /// A node with everything needs no fence: this one acknowledges nothing after it looked.
-    pub(crate) fn hand_over(&self, served: &Served, heir: Option<u32>) {
+    /// A node that is caught up needs no fence, because this node acknowledges nothing after that check.
+    pub(crate) fn hand_over(&self, served: &Served, next_leader: Option<u32>) {
         let shard = served.shard;
         let journal = served.journal.lock().take();
-        if let (Some(heir), Some(journal)) = (heir, journal) {
+        if let (Some(next_leader), Some(journal)) = (next_leader, journal) {
             // While clients are still served.
-            journal.wind_down(HEIR_WAIT);
-            served.disk.wait_for(heir.into(), HEIR_WAIT);
-            self.announce(served, heir);
+            journal.wind_down(HANDOVER_WAIT);
+            served.disk.wait_for(next_leader.into(), HANDOVER_WAIT);
+            self.announce(served, next_leader);
         }
         self.catalog.leave(shard);
         if let Some(store) = served.store.lock().take()
             && let Err(error) = served.close_in_time(&store)
         {
-            tracing::warn!(%shard, %error, "what was acknowledged below disk may not be on all copies");
+            tracing::warn!(%shard, %error, "what was acknowledged below disk may not be on all replicas");
         }
-        let ready =
-            heir.and_then(|heir| Some((heir, served.disk.end_with(heir.into(), HEIR_WAIT)?)));
+        let ready = next_leader.and_then(|next_leader| {
+            Some((next_leader, served.disk.end_with(next_leader.into(), HANDOVER_WAIT)?))
+        });
         self.let_go(shard, served);
-        let mut next = Term::new(served.epoch + 1, ready.as_ref().map(|(heir, _)| *heir));
-        next.equal = ready.into_iter().flat_map(|(_, equal)| equal).map(|copy| copy.0).collect();
+        let mut next =
+            Term::new(served.epoch + 1, ready.as_ref().map(|(next_leader, _)| *next_leader));
+        next.equal =
+            ready.into_iter().flat_map(|(_, equal)| equal).map(|replica| replica.0).collect();
         match self.write_term(shard, &next, served.guard.version) {
-            Ok(_) => tracing::info!(%shard, heir = next.owner, "handed a shard over"),
+            Ok(_) => tracing::info!(%shard, next_leader = next.owner, "handed a shard over"),
             Err(error) => {
                 tracing::warn!(%shard, %error, "a shard may wait until it is missed");
             }

@@ -1,8 +1,8 @@
-//! Bringing up a copy that is new, was restarted or is far behind: what it lacks is staged beside what it has, in
-//! rounds, while the owner goes on. When little is left, changes are kept for the copy, the rest is staged, and it
-//! switches.
+//! Catches up a replica that is new, was restarted or is far behind. The leader stages the missing files beside the
+//! replica's own, in rounds, while it goes on writing. When little is left, it starts to queue changes for the replica,
+//! stages the rest, and has the replica switch to the new contents.
 //!
-//! SUBTLE: the contents that a copy switches to are those after one change, `last`:
+//! SUBTLE: the contents that a replica switches to are those after one change, `last`:
 //! 1. From `last` on, changes are kept for it. 2. Those up to `last` end on the local disk. 3. What they touched is
 //!    staged. It may have parts of later changes; those are sent again and change nothing.
 
@@ -24,27 +24,27 @@ use crate::network::Socket;
 use crate::split_write::pieces;
 use crate::wire::{self, Change, Data, Placed, Request, Sealed};
 
-/// Bytes left at which a copy begins to follow.
+/// Bytes left at which a replica begins to follow.
 const REST_BYTES_MAX: u64 = 4 << 20;
 /// Bytes read and sent at once.
 const STEP: u64 = 1 << 20;
 
 struct Stager<'a> {
     mirror: &'a Mirror,
-    copy: CopyId,
+    replica: CopyId,
     stream: &'a dyn Socket,
-    /// Files that the copy has already.
+    /// Files that the replica has already.
     kept: BTreeSet<u64>,
 }
 
-/// Brings up a copy that has the files `sealed`. Returns the last change that it has then; later ones are kept for it.
+/// Brings up a replica that has the files `sealed`. Returns the last change that it has then; later ones are kept for it.
 pub(crate) fn bring_up(
     mirror: &Mirror,
-    copy: CopyId,
+    replica: CopyId,
     stream: &dyn Socket,
     sealed: Vec<(String, Sealed)>,
 ) -> io::Result<u64> {
-    let mut stager = Stager { mirror, copy, stream, kept: BTreeSet::new() };
+    let mut stager = Stager { mirror, replica, stream, kept: BTreeSet::new() };
     let mut lacking = stager.begin(&sealed.into_iter().collect())?;
     loop {
         let bytes_left = stager.measure(&lacking)?;
@@ -55,7 +55,7 @@ pub(crate) fn bring_up(
             if let Some(io) = stager.open(file)? {
                 stager.stage(file, &*io, range)?;
             }
-            live(&mut mirror.order.lock(), copy)?.files_left -= 1;
+            live(&mut mirror.order.lock(), replica)?.files_left -= 1;
         }
         lacking = stager.touched()?;
     }
@@ -63,12 +63,12 @@ pub(crate) fn bring_up(
 }
 
 impl Stager<'_> {
-    /// Notes what changes from now on. Returns what the copy lacks.
+    /// Notes what changes from now on. Returns what the replica lacks.
     fn begin(&mut self, sealed: &HashMap<String, Sealed>) -> io::Result<Ranges> {
         let names = self.mirror.names.lock();
         let mut order = self.mirror.order.lock();
-        let is_equal = self.mirror.options.equal.contains(&self.copy) && order.is_untouched();
-        let link = live(&mut order, self.copy)?;
+        let is_equal = self.mirror.options.equal.contains(&self.replica) && order.is_untouched();
+        let link = live(&mut order, self.replica)?;
         link.unfollow();
         link.touched = Some(BTreeMap::new());
         link.away = None;
@@ -84,7 +84,7 @@ impl Stager<'_> {
         let mut last_kept = None;
         for (file, name) in files {
             let here = match sealed.get(&name) {
-                // A file that is gone by now is nobody's.
+                // A file that was removed meanwhile has no seal.
                 Some(_) => {
                     seal_of(&*self.mirror.local, &name).unwrap_or_default().map(Sealed::from)
                 }
@@ -108,12 +108,12 @@ impl Stager<'_> {
     /// What was changed since the last look.
     fn touched(&mut self) -> io::Result<Ranges> {
         let mut order = self.mirror.order.lock();
-        let touched = live(&mut order, self.copy)?.touched.as_mut().map(std::mem::take);
+        let touched = live(&mut order, self.replica)?.touched.as_mut().map(std::mem::take);
         drop(order);
         Ok(self.whole(touched.unwrap_or_default()))
     }
 
-    /// A file that the copy was to keep and that changed after all is staged from the beginning.
+    /// A file that the replica was to keep and that changed after all is staged from the beginning.
     fn whole(&mut self, mut touched: Ranges) -> Ranges {
         for (file, range) in &mut touched {
             if self.kept.remove(file) {
@@ -132,7 +132,7 @@ impl Stager<'_> {
             }
         }
         let mut order = self.mirror.order.lock();
-        let link = live(&mut order, self.copy)?;
+        let link = live(&mut order, self.replica)?;
         link.bytes_left = bytes_left;
         link.files_left = lacking.len();
         Ok(bytes_left)
@@ -198,22 +198,22 @@ impl Stager<'_> {
                 wire::send(&mut &*self.stream, &Request::Stage { file, len, at, zeros }, &data)?;
             }
             at = end;
-            self.pause(bytes.len() as u64)?;
+            self.throttle(bytes.len() as u64)?;
             if at >= range.end.min(len) {
                 return Ok(());
             }
         }
     }
 
-    /// Leaves the network and the disks to others for a while.
-    fn pause(&self, bytes: u64) -> io::Result<()> {
+    /// Limits the rate of a catch-up, so that appends keep their share of network and disks.
+    fn throttle(&self, bytes: u64) -> io::Result<()> {
         wire::send(&mut &*self.stream, &Request::Ping, &Data::default())?;
         let mut order = self.mirror.order.lock();
-        let link = live(&mut order, self.copy)?;
+        let link = live(&mut order, self.replica)?;
         link.bytes_left = link.bytes_left.saturating_sub(bytes);
         drop(order);
         if !self.mirror.order.lock().counts(CONTENTS) {
-            // The shard is not served until a copy has everything.
+            // The shard is not served until a replica has everything.
             return Ok(());
         }
         let rate = self.mirror.options.copied_bytes_per_second.max(1);
@@ -221,7 +221,7 @@ impl Stager<'_> {
         Ok(())
     }
 
-    /// Stages the rest and has the copy switch to it.
+    /// Stages the rest and has the replica switch to it.
     fn finish(&mut self, mut lacking: Ranges) -> io::Result<u64> {
         let merge = |lacking: &mut Ranges, touched: Ranges| {
             touched.into_iter().for_each(|(file, range)| widen(lacking, file, range));
@@ -231,7 +231,7 @@ impl Stager<'_> {
         let mut order = self.mirror.order.lock();
         let last = order.last;
         let unfinished: Vec<u64> = order.unfinished(last).collect();
-        let link = live(&mut order, self.copy)?;
+        let link = live(&mut order, self.replica)?;
         link.follows = true;
         let touched = link.touched.as_mut().map(std::mem::take).unwrap_or_default();
         drop(order);
@@ -247,8 +247,8 @@ impl Stager<'_> {
 
         let mut order = self.mirror.order.lock();
         while order.unfinished(last).next().is_some() {
-            live(&mut order, self.copy)?;
-            self.mirror.answered.wait(&mut order);
+            live(&mut order, self.replica)?;
+            self.mirror.progressed.wait(&mut order);
         }
         drop(order);
         merge(&mut lacking, self.touched()?);
@@ -260,7 +260,7 @@ impl Stager<'_> {
         let place = |(file, name)| Placed { file, name, is_kept: self.kept.contains(&file) };
         let files = files.into_iter().map(place).collect();
         wire::send(&mut &*self.stream, &Request::Switch { number: last, files }, &Data::default())?;
-        live(&mut self.mirror.order.lock(), self.copy)?.touched = None;
+        live(&mut self.mirror.order.lock(), self.replica)?.touched = None;
         Ok(last)
     }
 }

@@ -1,8 +1,8 @@
-//! The order of an owner's changes, and which of them count. Owns what is waiting for which copy; does no I/O.
+//! The order of a leader's changes, and which of them count. Owns what is waiting for which replica; does no I/O.
 //!
 //! ```text
 //! change:  done locally -+
-//!          queue of each copy -> sent -> applied there -> acked -+-> counts when a quorum has it
+//!          queue of each replica -> sent -> applied there -> acked -+-> counts when a quorum has it
 //! ```
 
 use std::collections::{BTreeMap, VecDeque};
@@ -17,9 +17,9 @@ use crate::ids::{CopyId, Member, quorum};
 use crate::network::Socket;
 use crate::wire::{Change, Data};
 
-/// The change that stands for all that the directory held before the owner came.
+/// The change that stands for all that the directory held before the leader came.
 pub(crate) const CONTENTS: u64 = 1;
-/// Bytes of changes kept for a copy that others do not wait for. One that is further behind is brought up by copying.
+/// Bytes of changes kept for a replica that others do not wait for. One that is further behind is brought up by copying.
 const QUEUE_BYTES_MAX: u64 = 64 << 20;
 /// Bytes that a change takes in memory besides its data, about.
 const CHANGE_BYTES: u64 = 256;
@@ -32,7 +32,7 @@ pub(crate) struct Numbered {
     pub(crate) data: Data,
 }
 
-/// Why an owner may write no more.
+/// Why a leader may write no more.
 #[derive(Clone, Debug)]
 pub(crate) enum Ended {
     /// Its disk is no longer used.
@@ -43,7 +43,7 @@ pub(crate) enum Ended {
     Local { why: String },
 }
 
-/// What is known of another node's copy.
+/// What is known of another node's replica.
 #[derive(Debug, Default)]
 pub(crate) struct Link {
     pub(crate) node: u64,
@@ -55,9 +55,9 @@ pub(crate) struct Link {
     queue_bytes: u64,
     /// Changes are put into the queue.
     pub(crate) follows: bool,
-    /// Bytes changed in each file since the copying looked, while it copies.
+    /// During a catch-up: the bytes of each file that changed since the last round.
     pub(crate) touched: Option<Ranges>,
-    /// Bytes to copy, and the files that have them.
+    /// Bytes to send, and the files that have them.
     pub(crate) bytes_left: u64,
     pub(crate) files_left: usize,
     pub(crate) socket: Option<Arc<dyn Socket>>,
@@ -65,25 +65,25 @@ pub(crate) struct Link {
     pub(crate) away: Option<(Duration, String)>,
 }
 
-/// The state of an owner.
+/// The state of a leader.
 #[derive(Debug, Default)]
 pub(crate) struct Order {
-    /// This node's copy.
+    /// This node's replica.
     pub(crate) own: Option<CopyId>,
     /// The last change.
     pub(crate) last: u64,
     /// Changes being made on the local disk that have no number yet.
     running: usize,
-    /// One has failed, perhaps after a part that copies do not have.
+    /// A local change has failed, perhaps after writing a part that the followers do not have.
     has_failed: bool,
     /// Those that have one, and their files.
     unfinished: BTreeMap<u64, u64>,
-    /// The sets of copies of which each must have a quorum; the last is the newest.
+    /// The sets of replicas of which each must have a quorum; the last is the newest.
     sets: Vec<Vec<CopyId>>,
-    /// The last change before the newest set had a say.
+    /// The last change that needed no quorum of the newest set.
     replaced_at: u64,
-    /// A set that has none yet, and the last change before it was given: changes must not wait until its copies are brought
-    /// up.
+    /// A set that needs no quorum yet, and the last change before it was given. Changes must not wait until its
+    /// replicas have caught up.
     joining: Option<(Vec<CopyId>, u64)>,
     pub(crate) links: BTreeMap<CopyId, Link>,
     pub(crate) ended: Option<Ended>,
@@ -113,7 +113,7 @@ impl Ended {
         io::Error::other(match self {
             Ended::Stopped => "the shard's disk was stopped on this node".to_owned(),
             Ended::Fenced { epoch } => {
-                format!("another owner of the shard was chosen, in epoch {epoch}")
+                format!("another leader of the shard was chosen, in epoch {epoch}")
             }
             Ended::Local { why } => format!("the disk failed before: {why}"),
         })
@@ -121,24 +121,26 @@ impl Ended {
 }
 
 impl Order {
-    /// That of an owner whose directory has everything up to change `last`.
+    /// The state of a leader whose directory has everything up to change `last`.
     pub(crate) fn behind(last: u64) -> Order {
         Order { last, ..Order::default() }
     }
 
-    /// Gives the shard another set of copies. It must have a quorum as well once [`Order::may_settle`] finds that one has
-    /// caught up. Returns the copies that nobody keeps up yet.
-    pub(crate) fn replace(&mut self, copies: &[Member], now: Duration) -> Vec<CopyId> {
+    /// Gives the shard another set of replicas. It must have a quorum as well once [`Order::may_settle`] finds that one
+    /// has caught up. Returns the replicas that nobody keeps up yet.
+    pub(crate) fn replace(&mut self, replicas: &[Member], now: Duration) -> Vec<CopyId> {
         let mut new = Vec::new();
-        for Member { node, copy, address } in copies.iter().filter(|it| Some(it.copy) != self.own) {
-            let link = self.links.entry(*copy).or_insert_with(|| {
-                new.push(*copy);
+        for Member { node, copy: replica, address } in
+            replicas.iter().filter(|it| Some(it.copy) != self.own)
+        {
+            let link = self.links.entry(*replica).or_insert_with(|| {
+                new.push(*replica);
                 Link { away: Some((now, "not reached yet".to_owned())), ..Link::default() }
             });
             link.node = *node;
             link.address.clone_from(address);
         }
-        let set: Vec<CopyId> = copies.iter().map(|it| it.copy).collect();
+        let set: Vec<CopyId> = replicas.iter().map(|it| it.copy).collect();
         match self.sets.last() {
             None => self.add(set),
             Some(newest) if *newest == set => self.joining = None,
@@ -152,7 +154,7 @@ impl Order {
         self.replaced_at = self.last;
     }
 
-    /// Whether the set given last has no say yet.
+    /// Whether the set given last needs no quorum yet.
     pub(crate) fn is_joining(&self) -> bool {
         self.joining.is_some()
     }
@@ -170,27 +172,27 @@ impl Order {
         !before && self.sets.last().is_some_and(|set| self.has_quorum(set, self.replaced_at))
     }
 
-    /// Whether the copy on `node` has every change that was ever made.
+    /// Whether the replica on `node` has every change that was ever made.
     pub(crate) fn is_whole(&self, node: u64) -> bool {
         self.is_still() && self.has(node, self.last)
     }
 
-    /// Whether the copy on `node` has every change up to `number`.
+    /// Whether the replica on `node` has every change up to `number`.
     pub(crate) fn has(&self, node: u64, number: u64) -> bool {
         self.links.values().any(|it| it.node == node && it.acked >= number)
     }
 
-    /// The copies, this node's among them, that are equal byte for byte once nothing more is changed. What one was
+    /// The replicas, this node's among them, that are equal byte for byte once nothing more is changed. What one was
     /// staged with may have had parts of later changes, but it has all of these by now.
     pub(crate) fn equal(&self) -> Vec<CopyId> {
         if !self.is_still() || self.has_failed || matches!(self.ended, Some(Ended::Local { .. })) {
             return Vec::new();
         }
         let whole = self.links.iter().filter(|(_, link)| link.acked >= self.last);
-        whole.map(|(copy, _)| *copy).chain(self.own).collect()
+        whole.map(|(replica, _)| *replica).chain(self.own).collect()
     }
 
-    /// Whether nothing was changed since the owner came.
+    /// Whether nothing was changed since the leader came.
     pub(crate) fn is_untouched(&self) -> bool {
         self.last == CONTENTS && self.is_still()
     }
@@ -200,8 +202,8 @@ impl Order {
         let newest = self.sets.split_off(self.sets.len().saturating_sub(1));
         self.sets = newest;
         let Order { sets, links, .. } = self;
-        links.retain(|copy, link| {
-            let stays = sets.iter().any(|set| set.contains(copy));
+        links.retain(|replica, link| {
+            let stays = sets.iter().any(|set| set.contains(replica));
             if !stays {
                 link.hang_up();
             }
@@ -210,13 +212,14 @@ impl Order {
     }
 
     fn has_quorum(&self, set: &[CopyId], number: u64) -> bool {
-        let has = |copy: &&CopyId| {
-            Some(**copy) == self.own || self.links.get(copy).is_some_and(|it| it.acked >= number)
+        let has = |replica: &&CopyId| {
+            Some(**replica) == self.own
+                || self.links.get(replica).is_some_and(|it| it.acked >= number)
         };
         set.iter().filter(has).count() >= quorum(set.len())
     }
 
-    /// Whether enough copies have the change, which is done locally.
+    /// Whether enough replicas have the change, which is done locally.
     pub(crate) fn counts(&self, number: u64) -> bool {
         if planted("mirror: an owner serves before a quorum has its contents")
             && self.links.values().all(|link| link.acked == 0)
@@ -256,7 +259,7 @@ impl Order {
         self.submit(changes)
     }
 
-    /// A change to `file` that is done locally and by the copies at the same time.
+    /// A change to `file` that is done locally and by the replicas at the same time.
     pub(crate) fn begin_everywhere(
         &mut self,
         file: u64,
@@ -307,11 +310,11 @@ impl Order {
         let is_long = |link: &Link| link.queue_bytes > QUEUE_BYTES_MAX;
         let long: Vec<_> = self.links.iter().filter(|(_, link)| is_long(link)).collect();
         let first = |link: &Link| link.queue.front().map_or(0, |change| change.number);
-        // Whom others wait for is never given up: the queue is as long as what they wrote.
+        // A replica that the quorum depends on is never dropped: writers wait for it, which bounds its queue.
         let given_up = long.into_iter().filter(|(_, link)| self.counts(first(link)));
-        let given_up: Vec<CopyId> = given_up.map(|(copy, _)| *copy).collect();
-        for copy in given_up {
-            if let Some(link) = self.links.get_mut(&copy) {
+        let given_up: Vec<CopyId> = given_up.map(|(replica, _)| *replica).collect();
+        for replica in given_up {
+            if let Some(link) = self.links.get_mut(&replica) {
                 link.unfollow();
                 link.hang_up();
             }
@@ -319,9 +322,9 @@ impl Order {
         self.last
     }
 
-    /// A copy has everything up to `number`.
-    pub(crate) fn acked(&mut self, copy: CopyId, number: u64) {
-        let Some(link) = self.links.get_mut(&copy) else { return };
+    /// A replica has everything up to `number`.
+    pub(crate) fn acked(&mut self, replica: CopyId, number: u64) {
+        let Some(link) = self.links.get_mut(&replica) else { return };
         link.acked = link.acked.max(number);
         while let Some(first) = link.queue.front().filter(|first| first.number <= number) {
             link.queue_bytes -= first.bytes();

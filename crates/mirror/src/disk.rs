@@ -1,6 +1,6 @@
-//! The disk of a shard's owner: each change is made in the local directory and in the copies on other nodes.
+//! The disk of a shard's leader: each change is made in the local directory and in the replicas on other nodes.
 //!
-//! Owns the numbering of files and the way of one change; what counts is decided in `change_order`, and how copies are
+//! Owns the numbering of files and the way of one change; what counts is decided in `change_order`, and how replicas are
 //! reached in `link`.
 
 use std::any::Any;
@@ -23,17 +23,17 @@ use crate::inventory::Inventory;
 use crate::link;
 use crate::network::Network;
 use crate::repair;
-use crate::replica::{Copy, found, is_content};
+use crate::replica::{Replica, found, is_content};
 use crate::split_write::pieces;
 use crate::wire::{Change, Data, Refusal};
 
-/// How copies are kept up.
+/// Settings of replication.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Bytes a second copied to a node that was away or is new. Less leaves more of the network and the disks to
-    /// flushes; more has the copy back sooner.
+    /// flushes; more has the replica back sooner.
     pub copied_bytes_per_second: u64,
-    /// Copies, this node's among them, that the last owner left equal ([`MirrorDisk::end_with`]). They need not be
+    /// Replicas, this node's among them, that the last leader left equal ([`MirrorDisk::end_with`]). They need not be
     /// compared before the shard is served.
     pub equal: Vec<CopyId>,
 }
@@ -44,7 +44,7 @@ impl Default for Options {
     }
 }
 
-/// How a copy on another node is.
+/// The state of a follower.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum CopyState {
     /// It gets each change at once.
@@ -54,7 +54,7 @@ pub enum CopyState {
         /// Bytes to go, about.
         bytes_left: u64,
     },
-    /// It does not answer, or refuses.
+    /// It does not respond, or refuses.
     Away {
         /// For how long.
         since: Duration,
@@ -63,18 +63,18 @@ pub enum CopyState {
     },
 }
 
-/// A copy on another node, and how it is.
+/// A follower and its state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CopyStatus {
     /// The node.
     pub node: u64,
-    /// The copy.
+    /// The replica.
     pub copy: CopyId,
-    /// How it is.
+    /// Its state.
     pub state: CopyState,
 }
 
-/// What an owner's disk, its files and its connections share.
+/// What a leader's disk, its files and its connections share.
 pub(crate) struct Mirror {
     pub(crate) shard: ShardId,
     pub(crate) epoch: u64,
@@ -88,13 +88,13 @@ pub(crate) struct Mirror {
     /// Held while a name changes, so that names and their numbers agree.
     pub(crate) names: Mutex<Names>,
     pub(crate) order: Mutex<Order>,
-    /// Tells changes that a copy has answered or a local write ended.
-    pub(crate) answered: Condvar,
-    /// Tells connections that there is something to send.
+    /// Notified when a follower acknowledges a change or a local write ends.
+    pub(crate) progressed: Condvar,
+    /// Notified when there is a change to send.
     pub(crate) work: Condvar,
 }
 
-/// The files of the directory, and the numbers by which copies know them.
+/// The files of the directory, and the numbers by which replicas know them.
 #[derive(Default)]
 pub(crate) struct Names {
     last: u64,
@@ -102,14 +102,14 @@ pub(crate) struct Names {
     names: HashMap<u64, String>,
 }
 
-/// A shard's directory on this node, with copies on others. A change returns once the local disk and so many copies
-/// have it that a quorum has; without them it waits. When another owner was chosen, every change fails.
+/// A shard's directory on this node, with replicas on others. A change returns once a quorum has it, the local disk
+/// included, and waits until then. After another leader was chosen, every change fails.
 ///
-/// Reads are local. Dropping the disk, after the journal that uses it, ends the ownership.
+/// Reads are local. Dropping the disk, after the journal that uses it, ends the leadership.
 pub struct MirrorDisk {
     mirror: Arc<Mirror>,
-    copy: Arc<Copy>,
-    is_given_back: AtomicBool,
+    replica: Arc<Replica>,
+    is_released: AtomicBool,
 }
 
 struct MirrorFile {
@@ -140,7 +140,7 @@ impl Names {
         }
     }
 
-    /// The file's number; zero, which copies ignore, for one that belongs to this node alone.
+    /// The file's number; zero, which replicas ignore, for one that belongs to this node alone.
     fn number(&self, name: &str) -> u64 {
         self.numbers.get(name).copied().unwrap_or(0)
     }
@@ -157,34 +157,34 @@ impl Names {
 
 impl MirrorDisk {
     pub(crate) fn open(
-        copy: &Arc<Copy>,
+        replica: &Arc<Replica>,
         epoch: u64,
-        copies: &[Member],
+        replicas: &[Member],
         mut options: Options,
         network: Arc<dyn Network>,
     ) -> Result<Arc<MirrorDisk>, Refusal> {
-        let own = copy.id();
-        if !copies.iter().any(|member| member.copy == own) {
-            let why = format!("{own} of this node is not among the shard's copies");
+        let own = replica.id();
+        if !replicas.iter().any(|member| member.copy == own) {
+            let why = format!("{own} of this node is not among the shard's replicas");
             return Err(Refusal::failed(why));
         }
-        if repair::before_leading(copy, epoch, copies, &network)? {
+        if repair::before_leading(replica, epoch, replicas, &network)? {
             // What is left of a broken file differs from replica to replica.
             options.equal.clear();
         }
-        let local = Arc::clone(copy.disk());
+        let local = Arc::clone(replica.disk());
         let mirror = Arc::new(Mirror {
-            shard: copy.shard(),
+            shard: replica.shard(),
             epoch,
             session: local.random().max(1),
             options,
             network,
             local,
-            inventory: Arc::clone(copy.inventory()),
-            unrepaired: copy.inventory().damaged(),
+            inventory: Arc::clone(replica.inventory()),
+            unrepaired: replica.inventory().damaged(),
             names: Mutex::default(),
             order: Mutex::new(Order::behind(CONTENTS)),
-            answered: Condvar::new(),
+            progressed: Condvar::new(),
             work: Condvar::new(),
         });
         let fenced = Arc::downgrade(&mirror);
@@ -193,21 +193,21 @@ impl MirrorDisk {
                 mirror.stop_writing(Ended::Fenced { epoch });
             }
         };
-        copy.lend(epoch, mirror.session, Box::new(on_fence))?;
+        replica.lend(epoch, mirror.session, Box::new(on_fence))?;
         let disk = MirrorDisk {
             mirror: Arc::clone(&mirror),
-            copy: Arc::clone(copy),
-            is_given_back: AtomicBool::new(false),
+            replica: Arc::clone(replica),
+            is_released: AtomicBool::new(false),
         };
         for name in mirror.local.list()?.iter().filter(|name| is_content(name)) {
             mirror.names.lock().add(name);
         }
         mirror.order.lock().own = Some(own);
-        disk.replace(copies)?;
+        disk.replace(replicas)?;
         Ok(Arc::new(disk))
     }
 
-    /// Gives the shard other copies. From when a quorum of the new ones has caught up, a
+    /// Gives the shard other replicas. From when a quorum of the new ones has caught up, a
     /// change needs one of the old and one of the new.
     ///
     /// Then: wait until [`MirrorDisk::may_settle`], write the set to metadata, and call [`MirrorDisk::settle`] once it
@@ -215,14 +215,14 @@ impl MirrorDisk {
     ///
     /// # Errors
     /// No thread can be started.
-    pub fn replace(&self, copies: &[Member]) -> io::Result<()> {
+    pub fn replace(&self, replicas: &[Member]) -> io::Result<()> {
         let now = self.mirror.local.elapsed();
-        let new = self.mirror.order.lock().replace(copies, now);
-        self.mirror.answered.notify_all();
-        new.into_iter().try_for_each(|copy| link::start(&self.mirror, copy))
+        let new = self.mirror.order.lock().replace(replicas, now);
+        self.mirror.progressed.notify_all();
+        new.into_iter().try_for_each(|replica| link::start(&self.mirror, replica))
     }
 
-    /// The copies on `node` are at `address` from now on.
+    /// The replicas on `node` are at `address` from now on.
     pub fn readdress(&self, node: u64, address: &str) {
         let mut order = self.mirror.order.lock();
         for link in order.links.values_mut().filter(|it| it.node == node && it.address != address) {
@@ -249,31 +249,31 @@ impl MirrorDisk {
         self.mirror.order.lock().ended.is_some()
     }
 
-    /// Whether a quorum of the newest copies has everything that was ever acknowledged. Before that, metadata must not
+    /// Whether a quorum of the newest replicas has everything that was ever acknowledged. Before that, metadata must not
     /// name them: they could be asked, and know less than those they replace.
     #[must_use]
     pub fn may_settle(&self) -> bool {
         self.mirror.order.lock().may_settle()
     }
 
-    /// Whether the copies given last are still brought up: others may be given instead.
+    /// Whether the replicas given last are still brought up: others may be given instead.
     #[must_use]
     pub fn is_joining(&self) -> bool {
         self.mirror.order.lock().is_joining()
     }
 
-    /// Metadata names the copies given last: earlier ones are no longer needed.
+    /// Metadata names the replicas given last: earlier ones are no longer needed.
     pub fn settle(&self) {
         self.mirror.order.lock().settle();
-        self.mirror.answered.notify_all();
+        self.mirror.progressed.notify_all();
         self.mirror.work.notify_all();
     }
 
-    /// Waits until a quorum of the copies has what this node's had when it became the owner. [`Disk::lock`] does, and
+    /// Waits until a quorum of the replicas has what this node's had when it became the leader. [`Disk::lock`] does, and
     /// so does opening a journal: nothing is served that only one disk has.
     ///
     /// # Errors
-    /// Another owner was chosen, or the disk was stopped.
+    /// Another leader was chosen, or the disk was stopped.
     pub fn wait_for_quorum(&self) -> io::Result<()> {
         self.mirror.wait(CONTENTS)
     }
@@ -284,50 +284,50 @@ impl MirrorDisk {
         self.mirror.stop_writing(Ended::Stopped);
     }
 
-    /// Waits until the copy on `node` has every change, but no longer than `patience`; then fails every change. If the
-    /// copy has all that were ever made, its node may become the owner without a fence: returns the copies that are equal
-    /// to it then.
+    /// Waits until the replica on `node` has every change, but no longer than `timeout`; then fails every change. If the
+    /// replica has all that were ever made, its node may become the leader without a fence: returns the replicas that
+    /// are equal to it then.
     #[must_use]
-    pub fn end_with(&self, node: u64, patience: Duration) -> Option<Vec<CopyId>> {
-        self.wait_until(patience, |order| order.is_whole(node));
+    pub fn end_with(&self, node: u64, timeout: Duration) -> Option<Vec<CopyId>> {
+        self.wait_until(timeout, |order| order.is_whole(node));
         self.stop();
         let order = self.mirror.order.lock();
         (order.is_whole(node) || planted("mirror: any copy may go on without a fence"))
             .then(|| order.equal())
     }
 
-    /// Waits until the copy on `node` has every change made so far, but no longer than `patience`.
-    pub fn wait_for(&self, node: u64, patience: Duration) {
+    /// Waits until the replica on `node` has every change made so far, but no longer than `timeout`.
+    pub fn wait_for(&self, node: u64, timeout: Duration) {
         let last = self.mirror.order.lock().last;
-        self.wait_until(patience, |order| order.has(node, last));
+        self.wait_until(timeout, |order| order.has(node, last));
     }
 
-    fn wait_until(&self, patience: Duration, is_so: impl Fn(&Order) -> bool) {
-        let until = self.mirror.local.elapsed().saturating_add(patience);
+    fn wait_until(&self, timeout: Duration, is_so: impl Fn(&Order) -> bool) {
+        let until = self.mirror.local.elapsed().saturating_add(timeout);
         let mut order = self.mirror.order.lock();
         while !is_so(&order) && order.ended.is_none() {
             let left = until.saturating_sub(self.mirror.local.elapsed());
             if left.is_zero() {
                 return;
             }
-            self.mirror.answered.wait_for(&mut order, left);
+            self.mirror.progressed.wait_for(&mut order, left);
         }
     }
 
-    /// Ends the ownership although somebody may still hold the disk, to read. The journal must have been closed.
+    /// Ends the leadership although somebody may still hold the disk, to read. The journal must have been closed.
     pub fn give_back(&self) {
         self.stop();
-        if !self.is_given_back.swap(true, Ordering::AcqRel) {
-            self.copy.take_back();
+        if !self.is_released.swap(true, Ordering::AcqRel) {
+            self.replica.take_back();
         }
     }
 
-    /// How the copies on other nodes are.
+    /// The state of each follower.
     #[must_use]
     pub fn status(&self) -> Vec<CopyStatus> {
         let now = self.mirror.local.elapsed();
         let order = self.mirror.order.lock();
-        let status = order.links.iter().map(|(copy, link)| {
+        let status = order.links.iter().map(|(replica, link)| {
             let state = match &link.away {
                 Some((since, why)) => {
                     CopyState::Away { since: now.saturating_sub(*since), why: why.clone() }
@@ -337,12 +337,12 @@ impl MirrorDisk {
                 }
                 None => CopyState::Follows,
             };
-            CopyStatus { node: link.node, copy: *copy, state }
+            CopyStatus { node: link.node, copy: *replica, state }
         });
         status.collect()
     }
 
-    /// Files that not all copies have as they are here.
+    /// Files that not all replicas have as they are here.
     #[must_use]
     pub fn underreplicated_files(&self) -> usize {
         let files = self.mirror.names.lock().numbers.len();
@@ -371,17 +371,17 @@ impl Mirror {
     fn stop_writing(&self, why: Ended) {
         let mut order = self.order.lock();
         order.end(why);
-        self.answered.notify_all();
+        self.progressed.notify_all();
         self.work.notify_all();
         while !order.is_still() {
-            self.answered.wait(&mut order);
+            self.progressed.wait(&mut order);
         }
     }
 
     /// Ends all writing without waiting for what is being written.
     pub(crate) fn end(&self, why: Ended) {
         self.order.lock().end(why);
-        self.answered.notify_all();
+        self.progressed.notify_all();
         self.work.notify_all();
     }
 
@@ -395,12 +395,12 @@ impl Mirror {
             if order.counts(number) {
                 return Ok(());
             }
-            self.answered.wait(&mut order);
+            self.progressed.wait(&mut order);
         }
     }
 
-    /// Makes a change on the local disk, then on the copies. It has a place in their order only if it succeeded here:
-    /// a full disk is the journal's to deal with, and nobody else's.
+    /// Makes a change on the local disk, then on the followers. They get it only if it succeeded here, so a full disk
+    /// is left to the journal.
     fn first_here<T>(
         &self,
         touched: Option<(u64, Range<u64>)>,
@@ -415,8 +415,8 @@ impl Mirror {
         Ok((outcome?, number))
     }
 
-    /// Makes a change on the local disk and on the copies at the same time. Should it fail here, nobody knows any more
-    /// what this disk has, and another node is the better owner.
+    /// Makes a change on the local disk and on the followers at the same time. If it fails here, the local contents are
+    /// unknown, and the term ends.
     fn at_once(
         &self,
         file: u64,
@@ -433,14 +433,14 @@ impl Mirror {
             order.end(Ended::Local { why: error.to_string() });
         }
         drop(order);
-        self.answered.notify_all();
+        self.progressed.notify_all();
         outcome?;
         self.wait(number)
     }
 
     fn tell(&self) {
         self.work.notify_all();
-        self.answered.notify_all();
+        self.progressed.notify_all();
     }
 }
 

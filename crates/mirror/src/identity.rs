@@ -1,4 +1,4 @@
-//! The file by which a directory knows which copy it is, whom it obeys and whose contents it has:
+//! The file by which a directory knows which replica it is, whom it obeys and whose contents it has:
 //! `docs/formats/shard-copy.md`.
 
 use std::io;
@@ -18,12 +18,12 @@ const FILE: StateFile = StateFile { name: NAME, magic: *b"THTSCOPY" };
 pub(crate) struct Identity {
     /// The number of the shard.
     pub(crate) shard: u32,
-    pub(crate) copy: CopyId,
+    pub(crate) replica: CopyId,
     /// Changes of earlier epochs are refused.
     pub(crate) fence: u64,
-    /// The only owner of that epoch whose changes are taken; zero while there is none.
+    /// The only leader of that epoch whose changes are taken; zero while there is none.
     pub(crate) session: u64,
-    /// The epoch whose owner's contents the directory has.
+    /// The epoch whose leader's contents the directory has.
     pub(crate) contents: u64,
     /// What is left to do of the last switch to new contents.
     pub(crate) moves: Vec<(String, String)>,
@@ -60,7 +60,7 @@ mod tests {
         let example = include_bytes!("../golden/copy-v1");
         let identity = Identity {
             shard: 3,
-            copy: CopyId(0x0102_0304_0506_0708),
+            replica: CopyId(0x0102_0304_0506_0708),
             fence: 7,
             session: 9,
             contents: 6,

@@ -1,22 +1,22 @@
-//! The nouns of this crate: copies, and how far a copy goes.
+//! The identity of a replica, how far its journal goes, and the sizes of quorums.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// One directory that holds, or is to hold, a shard's files. Random: a directory that was emptied is another copy.
+/// One directory that holds, or is to hold, a shard's files. Random: a directory that was emptied is another replica.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct CopyId(pub u64);
 
-/// How far a copy goes. The larger one has everything that the smaller one has and that was ever acknowledged.
+/// How far a replica goes. The larger one has everything that the smaller one has and that was ever acknowledged.
 ///
-/// The epoch decides first: an owner that was cut off may have written further than its successor, but nobody was
+/// The epoch decides first: a leader that was cut off may have written further than its successor, but nobody was
 /// told so.
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize,
 )]
 pub struct Reach {
-    /// The last epoch whose owner the copy was equal to, up to where it goes. Zero for a copy that never was.
+    /// The last epoch whose leader the replica was equal to, up to where it goes. Zero for a replica that never was.
     pub epoch: u64,
     /// The journal position behind its last whole frame.
     pub position: u64,
@@ -25,31 +25,31 @@ pub struct Reach {
     pub sound: bool,
 }
 
-/// One of the copies that metadata names for a shard.
+/// One of the replicas that metadata names for a shard.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Member {
     /// The node that keeps it; only reported.
     pub node: u64,
-    /// The copy. A node that has another one by now counts for nothing.
+    /// The replica. A node that has another one by now counts for nothing.
     pub copy: CopyId,
-    /// Where the node's [`Copies`](crate::Copies) answer, as `host:port`.
+    /// Where the node's [`Copies`](crate::Copies) respond, as `host:port`.
     pub address: String,
 }
 
-/// How many of `copies` must have a change before it counts.
+/// How many of `replicas` must have a change before it counts.
 #[must_use]
-pub const fn quorum(copies: usize) -> usize {
-    copies / 2 + 1
+pub const fn quorum(replicas: usize) -> usize {
+    replicas / 2 + 1
 }
 
-/// How many of `copies` must be fenced so that no quorum is left without a fenced one.
+/// How many of `replicas` must be fenced so that every quorum includes a fenced one.
 #[must_use]
-pub const fn fences_needed(copies: usize) -> usize {
-    copies - quorum(copies) + 1
+pub const fn fences_needed(replicas: usize) -> usize {
+    replicas - quorum(replicas) + 1
 }
 
 impl fmt::Display for CopyId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "copy {:016x}", self.0)
+        write!(f, "replica {:016x}", self.0)
     }
 }

@@ -1,21 +1,21 @@
-//! Copies of a shard's journal on other nodes, byte for byte alike while it is written, so that no acknowledged
+//! Replicas of a shard's journal on other nodes, byte for byte alike while it is written, so that no acknowledged
 //! record is lost with a node.
 //!
 //! ```text
-//! journal -> MirrorDisk (the owner) --+--> the directory of this node
-//!                                     +--> connection --> Copies of another node --> its directory
+//! journal -> MirrorDisk (the leader) --+--> the directory of this node
+//!                                      +--> connection --> `Copies` of another node --> its directory
 //! ```
 //!
-//! A node has one [`Copies`] for all shards. What decides who owns a shard stands above this crate; it does so:
+//! A node has one [`Copies`] for all shards. The crate above this one chooses a shard's leader:
 //!
 //! 1. Raise the shard's epoch in metadata.
-//! 2. [`fence`] its copies with that epoch, until [`fences_needed`] have answered with the ids that metadata names.
-//! 3. Name the node with the largest [`Reach`] as the owner, in metadata.
+//! 2. [`fence`] its replicas with that epoch, until [`fences_needed`] have responded with the ids that metadata names.
+//! 3. Name the node with the largest [`Reach`] as the leader, in metadata.
 //! 4. There, [`Copies::own`] restores damaged files from other replicas and gives a disk for
-//!    [`Journal::open`](thetis_journal::Journal::open), which waits until a quorum has what this copy has, and then
+//!    [`Journal::open`](thetis_journal::Journal::open), which waits until a quorum has what this replica has, and then
 //!    recovers as after a crash.
 //!
-//! An owner that was replaced can acknowledge nothing: enough copies refuse it. A restart is no exception: it goes
+//! A leader that was replaced can acknowledge nothing: enough replicas refuse it. A restart is no exception: it goes
 //! through all four steps.
 //!
 //! The messages are described in `docs/protocols/mirror.md`, what a directory knows of itself in

@@ -1,5 +1,5 @@
-//! An owner's connection to one copy: finds it, brings it up, sends what changes and hears what counts. Tries again
-//! for as long as the copy belongs to the shard.
+//! A leader's connection to one follower: connects, catches it up, sends changes and receives acknowledgements.
+//! Reconnects for as long as the replica belongs to the shard.
 
 use std::io::{self, BufReader};
 use std::ops::RangeInclusive;
@@ -14,28 +14,28 @@ use crate::change_order::{Ended, Link, Order};
 use crate::disk::Mirror;
 use crate::ids::{CopyId, Reach};
 use crate::network::{Network, SILENCE_MAX, Socket};
-use crate::wire::{self, Answer, Data, Receiver, Refusal, Request};
+use crate::wire::{self, Data, Receiver, Refusal, Request, Response};
 
-/// How often a copy that has nothing to do is asked whether it is there.
+/// How often a replica that has nothing to do is asked whether it is there.
 const PING_EVERY: Duration = Duration::from_secs(1);
-/// Pause before the next try to reach a copy, and the longest: a copy that cannot be brought up, perhaps for lack of
-/// room, is tried more and more rarely.
-const RETRY: Duration = Duration::from_millis(200);
-const RETRY_MAX: Duration = Duration::from_secs(2);
+/// The backoff between attempts to reach a replica. It grows while a replica cannot catch up, for instance because its
+/// disk is full.
+const BACKOFF_MIN: Duration = Duration::from_millis(200);
+const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
-/// Why a node's copy was not fenced, or perhaps was.
+/// Why a node's replica was not fenced, or perhaps was.
 #[derive(Debug, thiserror::Error)]
 pub enum FenceError {
     /// It refuses.
     #[error(transparent)]
     Refused(Refusal),
-    /// It was not reached, or its answer was lost: it may be fenced.
+    /// It was not reached, or its response was lost: it may be fenced.
     #[error("could not reach the node: {0}")]
     Unreached(#[source] io::Error),
 }
 
-/// Has the copy on another node refuse every epoch before `epoch` from now on. Says which copy it is and how far it
-/// goes. A node without the shard makes an empty copy and fences that.
+/// Has the replica on another node refuse every epoch before `epoch` from now on. Says which replica it is and how far it
+/// goes. A node without the shard makes an empty replica and fences that.
 ///
 /// # Errors
 /// [`FenceError`]. Fencing again does no harm.
@@ -58,155 +58,159 @@ pub(crate) fn fence_in(
 ) -> Result<(CopyId, Reach), FenceError> {
     let first = |version| Request::Fence { version, shard: shard.0, epoch };
     // It may have to read the newest files first.
-    let answer = begin(address, network, versions, 2 * SILENCE_MAX, first);
-    match answer.map_err(FenceError::Unreached)?.1 {
-        Answer::Fenced { copy, reach } => Ok((copy, reach)),
-        Answer::Refused(refusal) => Err(FenceError::Refused(refusal)),
-        answer => Err(FenceError::Unreached(unexpected(&answer))),
+    let response = begin(address, network, versions, 2 * SILENCE_MAX, first);
+    match response.map_err(FenceError::Unreached)?.1 {
+        Response::Fenced { replica, reach } => Ok((replica, reach)),
+        Response::Refused(refusal) => Err(FenceError::Refused(refusal)),
+        response => Err(FenceError::Unreached(unexpected(&response))),
     }
 }
 
-pub(crate) fn unexpected(answer: &Answer) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("an answer to another question: {answer:?}"))
+pub(crate) fn unexpected(response: &Response) -> io::Error {
+    io::Error::new(
+        io::ErrorKind::InvalidData,
+        format!("a response to another request: {response:?}"),
+    )
 }
 
-/// Connects to a node and says the first thing, in the highest of `versions` that the node speaks as well. Returns what
-/// it answers. Nothing arrives behind that unless it is asked for.
+/// Connects to a node and sends the first request, in the highest of `versions` that the node speaks too. Returns the
+/// response; nothing more arrives until the next request.
 pub(crate) fn begin(
     address: &str,
     network: &dyn Network,
     versions: RangeInclusive<u16>,
-    patience: Duration,
+    timeout: Duration,
     first: impl Fn(u16) -> Request,
-) -> io::Result<(Arc<dyn Socket>, Answer)> {
+) -> io::Result<(Arc<dyn Socket>, Response)> {
     let mut version = *versions.end();
     loop {
         let stream = network.connect(address)?;
-        stream.set_patience(patience)?;
+        stream.set_patience(timeout)?;
         wire::send(&mut &*stream, &first(version), &Data::default())?;
         match Receiver::new(&*stream).receive()?.0 {
-            Answer::Refused(Refusal::Version { version: theirs })
+            Response::Refused(Refusal::Version { version: theirs })
                 if theirs < version && versions.contains(&theirs) =>
             {
                 version = theirs;
             }
-            answer => {
+            response => {
                 stream.set_patience(SILENCE_MAX)?;
-                return Ok((stream, answer));
+                return Ok((stream, response));
             }
         }
     }
 }
 
-/// Begins to keep up one copy.
-pub(crate) fn start(mirror: &Arc<Mirror>, copy: CopyId) -> io::Result<()> {
+/// Starts the thread that replicates to one follower.
+pub(crate) fn start(mirror: &Arc<Mirror>, replica: CopyId) -> io::Result<()> {
     let mirror = Arc::clone(mirror);
-    let keep = move || keep(&mirror, copy);
+    let keep = move || keep(&mirror, replica);
     thread::Builder::new().name("mirror".into()).spawn(keep).map(drop)
 }
 
-/// Keeps up one copy until it no longer belongs to the shard, or the owner stops.
-fn keep(mirror: &Mirror, copy: CopyId) {
-    let mut pause = RETRY;
+/// Replicates to one follower until it no longer belongs to the shard, or the leader stops.
+fn keep(mirror: &Mirror, replica: CopyId) {
+    let mut backoff = BACKOFF_MIN;
     loop {
-        let address = match live(&mut mirror.order.lock(), copy) {
+        let address = match live(&mut mirror.order.lock(), replica) {
             Ok(link) => link.address.clone(),
             Err(_) => return,
         };
-        let outcome = follow(mirror, copy, &address);
+        let outcome = follow(mirror, replica, &address);
         let was_silent = outcome.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::TimedOut);
         let why = outcome
             .err()
             .map_or_else(|| "it closed the connection".to_owned(), |it| it.to_string());
         let now = mirror.local.elapsed();
         let mut order = mirror.order.lock();
-        let Ok(link) = live(&mut order, copy) else { return };
+        let Ok(link) = live(&mut order, replica) else { return };
         link.socket = None;
         if link.away.is_none() {
-            tracing::warn!(shard = mirror.shard.0, node = link.node, why, "a copy is away");
+            tracing::warn!(shard = mirror.shard.0, node = link.node, why, "a replica is away");
         }
-        pause = if link.follows || was_silent { RETRY } else { (2 * pause).min(RETRY_MAX) };
+        backoff =
+            if link.follows || was_silent { BACKOFF_MIN } else { (2 * backoff).min(BACKOFF_MAX) };
         let since = link.away.take().map_or(now, |(since, _)| since);
         link.away = Some((since, why));
         drop(order);
-        thread::sleep(pause);
+        thread::sleep(backoff);
     }
 }
 
-/// The copy, if anybody wants it to be kept up.
-pub(crate) fn live(order: &mut Order, copy: CopyId) -> io::Result<&mut Link> {
+/// The link to a replica, unless the term has ended or the replica has left the shard.
+pub(crate) fn live(order: &mut Order, replica: CopyId) -> io::Result<&mut Link> {
     if let Some(ended) = &order.ended {
         return Err(ended.error());
     }
-    order.links.get_mut(&copy).ok_or_else(|| io::Error::other("the copy is no longer wanted"))
+    order.links.get_mut(&replica).ok_or_else(|| io::Error::other("the replica is no longer wanted"))
 }
 
 /// One connection, from the first message to its end.
-fn follow(mirror: &Mirror, copy: CopyId, address: &str) -> io::Result<()> {
+fn follow(mirror: &Mirror, replica: CopyId, address: &str) -> io::Result<()> {
     let first = |version| Request::Attach {
         version,
         shard: mirror.shard.0,
         epoch: mirror.epoch,
         session: mirror.session,
-        copy,
+        replica,
     };
-    let (stream, answer) = begin(address, &*mirror.network, wire::VERSIONS, SILENCE_MAX, first)?;
-    live(&mut mirror.order.lock(), copy)?.socket = Some(Arc::clone(&stream));
-    let (applied, sealed) = match answer {
-        Answer::Attached { applied, sealed } => (applied, sealed),
-        Answer::Refused(refusal) => return Err(refused(mirror, copy, refusal)),
-        answer => return Err(unexpected(&answer)),
+    let (stream, response) = begin(address, &*mirror.network, wire::VERSIONS, SILENCE_MAX, first)?;
+    live(&mut mirror.order.lock(), replica)?.socket = Some(Arc::clone(&stream));
+    let (applied, sealed) = match response {
+        Response::Attached { applied, sealed } => (applied, sealed),
+        Response::Refused(refusal) => return Err(refused(mirror, replica, refusal)),
+        response => return Err(unexpected(&response)),
     };
-    let mut answers = Receiver::new(BufReader::new(&*stream));
+    let mut responses = Receiver::new(BufReader::new(&*stream));
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
-        let hear = || {
-            let outcome = hear(mirror, copy, &mut answers);
+        let receive_acks = || {
+            let outcome = receive_acks(mirror, replica, &mut responses);
             stream.hang_up();
-            // Under the lock: whoever sends looks and then sleeps under it.
+            // Under the lock: the sender checks the flag and goes to sleep under it.
             let order = mirror.order.lock();
             is_over.store(true, Ordering::Release);
             drop(order);
             mirror.work.notify_all();
             outcome
         };
-        let hearing =
-            thread::Builder::new().name("mirror-hear".into()).spawn_scoped(scope, hear)?;
+        let receiver =
+            thread::Builder::new().name("mirror-acks".into()).spawn_scoped(scope, receive_acks)?;
         let send = || {
-            let sent = match applied.filter(|applied| resumes(mirror, copy, *applied)) {
+            let sent = match applied.filter(|applied| resumes(mirror, replica, *applied)) {
                 Some(applied) => applied + u64::from(planted("copy: changes may be missing")),
-                None => catch_up::bring_up(mirror, copy, &*stream, sealed)?,
+                None => catch_up::bring_up(mirror, replica, &*stream, sealed)?,
             };
-            send_changes(mirror, copy, &*stream, sent, &is_over)
+            send_changes(mirror, replica, &*stream, sent, &is_over)
         };
         let sent = send();
         stream.hang_up();
-        // What the copy said last tells more than a broken connection.
-        let heard = hearing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        heard.and(sent)
+        // What the replica said last tells more than a broken connection.
+        let received = receiver.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        received.and(sent)
     })
 }
 
 /// Whether the changes behind `applied` are all still here.
-fn resumes(mirror: &Mirror, copy: CopyId, applied: u64) -> bool {
+fn resumes(mirror: &Mirror, replica: CopyId, applied: u64) -> bool {
     let mut order = mirror.order.lock();
     let last = order.last;
-    let Ok(link) = live(&mut order, copy) else { return false };
+    let Ok(link) = live(&mut order, replica) else { return false };
     if !link.follows || (applied < last && link.next(applied).is_none()) {
         return false;
     }
     link.away = None;
     link.touched = None;
-    order.acked(copy, applied);
+    order.acked(replica, applied);
     drop(order);
-    mirror.answered.notify_all();
+    mirror.progressed.notify_all();
     true
 }
 
 /// Sends changes as they come, from the one behind `sent` on.
 fn send_changes(
     mirror: &Mirror,
-    copy: CopyId,
+    replica: CopyId,
     stream: &dyn Socket,
     mut sent: u64,
     is_over: &AtomicBool,
@@ -215,7 +219,7 @@ fn send_changes(
         let next = {
             let mut order = mirror.order.lock();
             loop {
-                let link = live(&mut order, copy)?;
+                let link = live(&mut order, replica)?;
                 if !link.follows {
                     return Err(io::Error::other("it was too slow; it is brought up by copying"));
                 }
@@ -240,32 +244,32 @@ fn send_changes(
     }
 }
 
-/// Hears what a copy has, until the connection ends.
-fn hear(
+/// Receives a follower's acknowledgements until the connection ends.
+fn receive_acks(
     mirror: &Mirror,
-    copy: CopyId,
-    answers: &mut Receiver<BufReader<&dyn Socket>>,
+    replica: CopyId,
+    responses: &mut Receiver<BufReader<&dyn Socket>>,
 ) -> io::Result<()> {
     loop {
-        match answers.receive()?.0 {
-            Answer::Done { number } => {
-                mirror.order.lock().acked(copy, number);
-                mirror.answered.notify_all();
+        match responses.receive()?.0 {
+            Response::Done { number } => {
+                mirror.order.lock().acked(replica, number);
+                mirror.progressed.notify_all();
             }
-            Answer::Alive => {}
-            Answer::Refused(refusal) => return Err(refused(mirror, copy, refusal)),
-            answer => return Err(unexpected(&answer)),
+            Response::Alive => {}
+            Response::Refused(refusal) => return Err(refused(mirror, replica, refusal)),
+            response => return Err(unexpected(&response)),
         }
     }
 }
 
-/// What follows from a refusal.
-fn refused(mirror: &Mirror, copy: CopyId, refusal: Refusal) -> io::Error {
+/// Acts on a refusal, and turns it into an error.
+fn refused(mirror: &Mirror, replica: CopyId, refusal: Refusal) -> io::Error {
     match refusal {
         Refusal::Fenced { epoch } => mirror.end(Ended::Fenced { epoch }),
         Refusal::OtherCopy { .. } => {
             // What it had is gone.
-            if let Ok(link) = live(&mut mirror.order.lock(), copy) {
+            if let Ok(link) = live(&mut mirror.order.lock(), replica) {
                 link.acked = 0;
             }
         }

@@ -1,16 +1,16 @@
-//! The port through which owners and copies reach each other. `tcp` is the real network; a simulation has its own.
+//! The port through which leaders and replicas reach each other. `tcp` is the real network; a simulation has its own.
 
 use std::fmt::Debug;
 use std::io::{self, IoSlice, Read, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long the other side may say nothing, or take nothing. An owner asks each second whether a copy is there.
+/// How long the other side may say nothing, or take nothing. A leader asks each second whether a replica is there.
 pub const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// The way to other nodes.
 pub trait Network: Send + Sync {
-    /// Connects to the copies at `address`.
+    /// Connects to the replicas at `address`.
     ///
     /// # Errors
     /// The node cannot be reached, or one of the two refuses the other.
@@ -35,7 +35,7 @@ pub trait Socket: Send + Sync + Debug {
     ///
     /// # Errors
     /// The connection is broken.
-    fn set_patience(&self, patience: Duration) -> io::Result<()>;
+    fn set_patience(&self, timeout: Duration) -> io::Result<()>;
     /// Ends the connection, also for threads that wait on it.
     fn hang_up(&self);
 }

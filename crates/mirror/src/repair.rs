@@ -15,8 +15,8 @@ use thetis_types::{ShardId, planted, thread};
 use crate::ids::Member;
 use crate::link;
 use crate::network::{Network, SILENCE_MAX, Socket};
-use crate::replica::{Copy, found};
-use crate::wire::{self, Answer, Data, Receiver, Refusal, Request};
+use crate::replica::{Replica, found};
+use crate::wire::{self, Data, Receiver, Refusal, Request, Response};
 
 /// Bytes of the newest sealed files that are read whole; of the others, header and footer are read. Clients wait
 /// meanwhile.
@@ -44,7 +44,7 @@ struct Damaged {
 /// # Errors
 /// The node must not lead now: a file is broken, and a replica that could not be asked may have it.
 pub(crate) fn before_leading(
-    replica: &Copy,
+    replica: &Replica,
     epoch: u64,
     members: &[Member],
     network: &Arc<dyn Network>,
@@ -95,7 +95,7 @@ pub(crate) fn before_leading(
 }
 
 /// Checks every file of the inventory.
-fn find_damage(replica: &Copy, shard: ShardId) -> io::Result<Vec<Damaged>> {
+fn find_damage(replica: &Replica, shard: ShardId) -> io::Result<Vec<Damaged>> {
     let inventory = replica.inventory();
     inventory.add_sealed()?;
     let mut damaged = Vec::new();
@@ -150,7 +150,7 @@ fn greet(
 
 /// Restores the files that `member` has undamaged, and takes them out of `damaged`.
 fn fetch_all(
-    replica: &Copy,
+    replica: &Replica,
     epoch: u64,
     member: &Member,
     network: &dyn Network,
@@ -190,7 +190,7 @@ fn length(disk: &dyn Disk, name: &str) -> u64 {
     disk.open(name).and_then(|io| io.len()).unwrap_or(0)
 }
 
-/// Copies `file` from the node at `address` to [`FETCHED`] and checks all of it; `None` if the node does not have it.
+/// Downloads `file` from the node at `address` to [`FETCHED`] and checks all of it; `None` if the node does not have it.
 fn fetch(
     disk: &dyn Disk,
     shard: ShardId,
@@ -208,9 +208,9 @@ fn fetch(
     let mut at = 0;
     loop {
         let (len, data) = match responses.receive()? {
-            (Answer::Part { len }, data) if !data.is_empty() => (len, data),
-            (Answer::NoFile, _) => return Ok(None),
-            (Answer::Refused(refusal), _) => return Err(io::Error::other(refusal)),
+            (Response::Part { len }, data) if !data.is_empty() => (len, data),
+            (Response::NoFile, _) => return Ok(None),
+            (Response::Refused(refusal), _) => return Err(io::Error::other(refusal)),
             (response, _) => return Err(link::unexpected(&response)),
         };
         let io = match &target {
@@ -227,7 +227,7 @@ fn fetch(
 }
 
 /// Goes on without files that no replica has. The journal's open keeps what is left of them.
-fn give_up(replica: &Copy, shard: ShardId, files: &[SealedFile]) -> io::Result<()> {
+fn give_up(replica: &Replica, shard: ShardId, files: &[SealedFile]) -> io::Result<()> {
     let names: Vec<String> = files.iter().map(SealedFile::name).collect();
     tracing::error!(%shard, files = ?names, "no replica has these journal files undamaged");
     replica.inventory().forget(names.iter().map(String::as_str))
@@ -242,7 +242,7 @@ pub(crate) fn send_file(
     let file = SealedFile { sequence, id, crc, end: Position(0) };
     let name = file.name();
     if let Integrity::Broken(_) | Integrity::Replaced = file.check(disk, &name, Depth::Footer)? {
-        return wire::send(&mut socket, &Answer::NoFile, &Data::default());
+        return wire::send(&mut socket, &Response::NoFile, &Data::default());
     }
     let io = disk.open(&name)?;
     let len = io.len()?;
@@ -250,7 +250,7 @@ pub(crate) fn send_file(
     while at < len {
         let bytes = (len - at).min(PART_BYTES);
         let part = io.read_vec(at, usize::try_from(bytes).map_err(io::Error::other)?)?;
-        wire::send(&mut socket, &Answer::Part { len }, &Data::new(part))?;
+        wire::send(&mut socket, &Response::Part { len }, &Data::new(part))?;
         at += bytes;
     }
     Ok(())

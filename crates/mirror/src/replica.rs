@@ -1,7 +1,7 @@
-//! One shard's directory on this node: applies the changes of its owner in their order, and obeys fences.
+//! One shard's directory on this node: applies the changes of its leader in their order, and obeys fences.
 //!
-//! Never decides what a journal's files mean: it neither cuts, seals nor removes one unless the owner did. Its
-//! contents are at each moment what the owner could have left by a crash. New contents are staged beside the old
+//! Never decides what a journal's files mean: it neither cuts, seals nor removes one unless the leader did. Its
+//! contents are at each moment what the leader could have left by a crash. New contents are staged beside the old
 //! and take their place in one step.
 
 mod session;
@@ -31,11 +31,11 @@ use crate::wire::{Change, Placed, Refusal, Sealed};
 const STAGED: &str = ".staged.prepare";
 /// The file that a directory's lock is taken on.
 const LOCK: &str = "lock";
-/// What is told when the copy of a node that owns the shard is fenced. It returns once the owner writes no more.
+/// Called when the replica of the leader's own node is fenced. Returns once the leader has stopped writing.
 pub(crate) type OnFence = Box<dyn Fn(u64) + Send + Sync>;
 
 /// One shard's directory.
-pub(crate) struct Copy {
+pub(crate) struct Replica {
     disk: Arc<dyn Disk>,
     inventory: Arc<Inventory>,
     state: Mutex<State>,
@@ -47,10 +47,10 @@ struct State {
     /// Counts connections. Only the last one may change anything.
     connections: u64,
     session: Option<Session>,
-    owner: Option<OnFence>,
+    leader: Option<OnFence>,
 }
 
-/// An owner's connection.
+/// A leader's connection.
 #[derive(Clone, Copy)]
 pub(crate) struct Connection {
     number: u64,
@@ -63,7 +63,7 @@ pub(crate) fn is_content(name: &str) -> bool {
     name != LOCK && name != identity::NAME && !name.starts_with("copy.") && !name.ends_with(STAGED)
 }
 
-/// Refuses names that an owner has no business with: of this node's own files, or outside of the directory.
+/// Refuses names that a leader must not use: this node's own files, and paths outside the directory.
 fn check_name(name: &str) -> io::Result<()> {
     let is_plain = |one: char| one.is_ascii_alphanumeric() || ".-_".contains(one);
     if is_content(name) && !name.is_empty() && !name.starts_with('.') && name.chars().all(is_plain)
@@ -84,9 +84,9 @@ pub(crate) fn found(outcome: io::Result<()>) -> io::Result<()> {
         .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
-impl Copy {
-    /// The copy on `disk`, which becomes a new one when it does not know what it is.
-    pub(crate) fn open(shard: ShardId, disk: Arc<dyn Disk>) -> Result<Copy, Refusal> {
+impl Replica {
+    /// Opens the replica on `disk`. A directory without an identity becomes a new replica.
+    pub(crate) fn open(shard: ShardId, disk: Arc<dyn Disk>) -> Result<Replica, Refusal> {
         let lock = disk.lock()?;
         disk.choose_io(IoChoice::Auto)?;
         let identity = match Identity::read(&*disk)? {
@@ -96,11 +96,11 @@ impl Copy {
             }
             Some(identity) => identity,
             None => {
-                let copy = CopyId(disk.random().max(1));
+                let replica = CopyId(disk.random().max(1));
                 let (moves, removals) = (Vec::new(), Vec::new());
                 let new = Identity {
                     shard: shard.0,
-                    copy,
+                    replica,
                     fence: 0,
                     session: 0,
                     contents: 0,
@@ -112,10 +112,10 @@ impl Copy {
             }
         };
         let mut state =
-            State { identity, lock: Some(lock), connections: 0, session: None, owner: None };
+            State { identity, lock: Some(lock), connections: 0, session: None, leader: None };
         let inventory = Arc::new(Inventory::open(Arc::clone(&disk))?);
         state.finish_switch(&*disk, &inventory)?;
-        Ok(Copy { disk, inventory, state: Mutex::new(state) })
+        Ok(Replica { disk, inventory, state: Mutex::new(state) })
     }
 
     pub(crate) fn shard(&self) -> ShardId {
@@ -123,7 +123,7 @@ impl Copy {
     }
 
     pub(crate) fn id(&self) -> CopyId {
-        self.state.lock().identity.copy
+        self.state.lock().identity.replica
     }
 
     pub(crate) fn disk(&self) -> &Arc<dyn Disk> {
@@ -144,7 +144,7 @@ impl Copy {
         if epoch < state.identity.fence {
             return Err(Refusal::Fenced { epoch: state.identity.fence });
         }
-        if state.owner.is_some() {
+        if state.leader.is_some() {
             return Err(Refusal::Owner);
         }
         state.hold(&*self.disk)?;
@@ -152,7 +152,7 @@ impl Copy {
         Ok(act()?)
     }
 
-    /// Refuses all epochs before `epoch` from now on, and says how far the copy goes.
+    /// Refuses all epochs before `epoch` from now on, and says how far the replica goes.
     pub(crate) fn fence(&self, epoch: u64) -> Result<(CopyId, Reach), Refusal> {
         let mut state = self.state.lock();
         state.finish_switch(&*self.disk, &self.inventory)?;
@@ -164,10 +164,10 @@ impl Copy {
             planted("copy: an empty one is not fenced") && state.identity.contents == 0;
         if epoch > known && !is_passed_over {
             state.obey(&*self.disk, epoch, 0)?;
-            state.stop_owner(epoch);
+            state.stop_leader(epoch);
         }
-        // CRASH: 1. This copy is found the longest and gets an owner, whose epoch its contents have from then on. 2. With
-        // the power goes what was not durable. 3. By its epoch it still wins over copies that have more.
+        // CRASH: what is reported must be durable. Otherwise this replica becomes the leader, and its contents get the
+        // new epoch; the power fails and takes their end; and by its epoch it still wins over replicas that have more.
         let look =
             if planted("copy: it says more than is durable") { extent } else { durable_extent };
         let extent = look(&*self.disk).map_err(Refusal::failed)?;
@@ -188,26 +188,28 @@ impl Copy {
             position: end.0,
             sound: extent.damaged == 0 && self.inventory.damaged().is_empty(),
         };
-        Ok((state.identity.copy, reach))
+        Ok((state.identity.replica, reach))
     }
 
-    /// Begins to take changes of one owner. Returns the connection's number, and the last change applied when the
-    /// copy has followed this owner before.
+    /// Begins to take changes of one leader. Returns the connection's number, and the last change applied when the
+    /// replica has followed this leader before.
     pub(crate) fn attach(
         &self,
-        copy: CopyId,
+        replica: CopyId,
         epoch: u64,
         session: u64,
     ) -> Result<(Connection, Option<u64>), Refusal> {
         let mut state = self.state.lock();
-        if copy != state.identity.copy && !planted("copy: an emptied disk counts as the old one") {
-            return Err(Refusal::OtherCopy { copy: state.identity.copy });
+        if replica != state.identity.replica
+            && !planted("copy: an emptied disk counts as the old one")
+        {
+            return Err(Refusal::OtherCopy { copy: state.identity.replica });
         }
         state.admit(epoch, session)?;
-        if state.owner.is_some() {
+        if state.leader.is_some() {
             // It was replaced and does not know yet. The directory is free once it is done.
             state.obey(&*self.disk, epoch, session)?;
-            state.stop_owner(epoch);
+            state.stop_leader(epoch);
             return Err(Refusal::Owner);
         }
         state.hold(&*self.disk)?;
@@ -249,7 +251,7 @@ impl Copy {
     ) -> Result<(), Refusal> {
         let mut state = self.state.lock();
         if state.session(connection)?.applied.is_some() {
-            // The owner does not have all changes any more that the copy lacks.
+            // The leader does not have all changes any more that the replica lacks.
             state.begin_staging(&*self.disk)?;
         }
         let session = state.session(connection)?;
@@ -308,7 +310,7 @@ impl Copy {
         Ok(())
     }
 
-    /// Puts what was staged in the place of what the copy had.
+    /// Puts what was staged in the place of what the replica had.
     ///
     /// CRASH: the new identity is the commit. Before it is durable, staged files are nobody's; after it, the next open
     /// does the rest of the moves and removals, each of which may have been done.
@@ -338,7 +340,7 @@ impl Copy {
         }
         self.disk.sync_dir()?;
         if files.iter().all(|file| file.is_kept) {
-            // The newest one among them: it gets the epoch of an owner, as in a fence.
+            // The newest one among them: it gets the epoch of a leader, as in a fence.
             durable_extent(&*self.disk).map_err(Refusal::failed)?;
         }
         let mut held = std::mem::take(&mut session.files);
@@ -355,7 +357,7 @@ impl Copy {
         Ok(())
     }
 
-    /// Applies the next change of the owner.
+    /// Applies the next change of the leader.
     pub(crate) fn apply(
         &self,
         connection: Connection,
@@ -383,17 +385,17 @@ impl Copy {
         }
     }
 
-    /// Gives the directory to an owner on this node, of an epoch that nobody has used.
+    /// Gives the directory to a leader on this node, of an epoch that nobody has used.
     pub(crate) fn lend(&self, epoch: u64, session: u64, on_fence: OnFence) -> Result<(), Refusal> {
         let mut state = self.state.lock();
         state.admit(epoch, session)?;
-        if state.owner.is_some() {
+        if state.leader.is_some() {
             return Err(Refusal::Owner);
         }
         state.hold(&*self.disk)?;
         state.finish_switch(&*self.disk, &self.inventory)?;
         if state.identity.fence < epoch {
-            // The last owner named this node without a fence. See there.
+            // The last leader named this node without a fence. See there.
             durable_extent(&*self.disk).map_err(Refusal::failed)?;
         }
         state.session = None;
@@ -401,19 +403,19 @@ impl Copy {
         let new = Identity { fence: epoch, session, contents, ..state.identity.clone() };
         new.write(&*self.disk)?;
         state.identity = new;
-        state.owner = Some(on_fence);
+        state.leader = Some(on_fence);
         state.lock = None;
         Ok(())
     }
 
-    /// The owner on this node is done with the directory.
+    /// The leader on this node is done with the directory.
     pub(crate) fn take_back(&self) {
-        self.state.lock().owner = None;
+        self.state.lock().leader = None;
     }
 }
 
 impl State {
-    /// Whether an owner of this epoch and session may write.
+    /// Whether a leader of this epoch and session may write.
     fn admit(&self, epoch: u64, session: u64) -> Result<(), Refusal> {
         let Identity { fence, session: known, .. } = self.identity;
         let is_taken = epoch == fence
@@ -437,14 +439,14 @@ impl State {
         Ok(())
     }
 
-    /// Has an owner on this node write no more.
-    fn stop_owner(&self, epoch: u64) {
-        if let Some(on_fence) = &self.owner {
+    /// Has a leader on this node write no more.
+    fn stop_leader(&self, epoch: u64) {
+        if let Some(on_fence) = &self.leader {
             on_fence(epoch);
         }
     }
 
-    /// Takes the directory's lock back from an owner on this node.
+    /// Takes the directory's lock back from a leader on this node.
     fn hold(&mut self, disk: &dyn Disk) -> Result<(), Refusal> {
         if self.lock.is_none() {
             self.lock = Some(disk.lock()?);
@@ -452,7 +454,7 @@ impl State {
         Ok(())
     }
 
-    /// New contents are staged from now on; what is left of others is nobody's.
+    /// Starts to stage new contents, and removes the staged files of earlier attempts.
     fn begin_staging(&mut self, disk: &dyn Disk) -> io::Result<()> {
         for name in disk.list()?.iter().filter(|name| name.ends_with(STAGED)) {
             disk.remove(name)?;
@@ -468,7 +470,7 @@ impl State {
     fn session(&mut self, connection: Connection) -> Result<&mut Session, Refusal> {
         self.admit(connection.epoch, connection.session)?;
         let is_last = connection.number == self.connections;
-        let replaced = || Refusal::failed("another connection of the owner took over");
+        let replaced = || Refusal::failed("another connection of the leader took over");
         self.session.as_mut().filter(|_| is_last).ok_or_else(replaced)
     }
 
@@ -492,7 +494,7 @@ impl State {
     }
 }
 
-impl std::fmt::Debug for Copy {
+impl std::fmt::Debug for Replica {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let state: MutexGuard<'_, State> = self.state.lock();
         f.debug_struct("Copy").field("identity", &state.identity).finish_non_exhaustive()

@@ -1,4 +1,4 @@
-//! The copies that a node keeps, and what it answers about them. Owns which directory belongs to which shard.
+//! The replicas that a node keeps, and what it reports about them. Owns which directory belongs to which shard.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufReader};
@@ -12,23 +12,23 @@ use crate::disk::{MirrorDisk, Options};
 use crate::ids::{CopyId, Member, Reach};
 use crate::network::{Network, Socket};
 use crate::repair;
-use crate::replica::Copy;
-use crate::wire::{self, Answer, Data, Receiver, Refusal, Request};
+use crate::replica::Replica;
+use crate::wire::{self, Data, Receiver, Refusal, Request, Response};
 
 /// Bytes read ahead: small messages arrive several at a time.
 const READ_BYTES: usize = 64 << 10;
 
 type Directories = Box<dyn Fn(ShardId) -> io::Result<Arc<dyn Disk>> + Send + Sync>;
 
-/// The copies that this node keeps of many shards.
+/// The replicas that this node keeps of many shards.
 pub struct Copies {
     directories: Directories,
     network: Arc<dyn Network>,
-    open: Mutex<BTreeMap<ShardId, Arc<Copy>>>,
+    open: Mutex<BTreeMap<ShardId, Arc<Replica>>>,
 }
 
 impl Copies {
-    /// The copies in the directories that `directory` gives. It is asked once for each shard that somebody names, and
+    /// The replicas in the directories that `directory` gives. It is asked once for each shard that somebody names, and
     /// makes the directory where there is none. Only `Copies` and the journal opened over [`Copies::own`] may use it.
     pub fn new(
         directory: impl Fn(ShardId) -> io::Result<Arc<dyn Disk>> + Send + Sync + 'static,
@@ -43,27 +43,27 @@ impl Copies {
         &*self.network
     }
 
-    fn copy(&self, shard: ShardId) -> Result<Arc<Copy>, Refusal> {
+    fn replica(&self, shard: ShardId) -> Result<Arc<Replica>, Refusal> {
         let mut open = self.open.lock();
-        if let Some(copy) = open.get(&shard) {
-            return Ok(Arc::clone(copy));
+        if let Some(replica) = open.get(&shard) {
+            return Ok(Arc::clone(replica));
         }
-        let copy = Arc::new(Copy::open(shard, (self.directories)(shard)?)?);
-        open.insert(shard, Arc::clone(&copy));
-        Ok(copy)
+        let replica = Arc::new(Replica::open(shard, (self.directories)(shard)?)?);
+        open.insert(shard, Arc::clone(&replica));
+        Ok(replica)
     }
 
-    /// Has this node's copy refuse every epoch before `epoch` from now on, also if the node owns the shard: then its
-    /// journal acknowledges nothing any more. Says which copy it is and how far it goes.
+    /// Has this node's replica refuse every epoch before `epoch` from now on, also if the node leads the shard: then its
+    /// journal acknowledges nothing any more. Says which replica it is and how far it goes.
     ///
     /// # Errors
     /// `Fenced` when it obeys a later epoch already; `Failed` when its disk fails, and then nothing is promised.
     pub fn fence(&self, shard: ShardId, epoch: u64) -> Result<(CopyId, Reach), Refusal> {
-        self.copy(shard)?.fence(epoch)
+        self.replica(shard)?.fence(epoch)
     }
 
-    /// Makes this node the owner of a shard, whose journal is to be opened over the returned disk. `copies` are all
-    /// that metadata names, this node's among them. The epoch is one that metadata gave to this owner alone; a restart
+    /// Makes this node the leader of a shard, whose journal is to be opened over the returned disk. `replicas` are all
+    /// that metadata names, this node's among them. The epoch is one that metadata gave to this leader alone; a restart
     /// needs a new one. Damaged files are first restored from the other replicas.
     ///
     /// # Errors
@@ -73,10 +73,10 @@ impl Copies {
         self: &Arc<Self>,
         shard: ShardId,
         epoch: u64,
-        copies: &[Member],
+        replicas: &[Member],
         options: Options,
     ) -> Result<Arc<MirrorDisk>, Refusal> {
-        MirrorDisk::open(&self.copy(shard)?, epoch, copies, options, Arc::clone(&self.network))
+        MirrorDisk::open(&self.replica(shard)?, epoch, replicas, options, Arc::clone(&self.network))
     }
 
     /// Serves one connection until the other side closes it, or is refused.
@@ -86,53 +86,56 @@ impl Copies {
     pub fn answer(&self, socket: &dyn Socket) -> io::Result<()> {
         let mut receiver = Receiver::new(BufReader::with_capacity(READ_BYTES, socket));
         let mut out = socket;
-        let mut say = |answer: &Answer| wire::send(&mut out, answer, &Data::default());
+        let mut respond = |response: &Response| wire::send(&mut out, response, &Data::default());
         let (first, _) = receiver.receive::<Request>()?;
         if let Request::Fetch { shard, sequence, id, crc } = first {
-            return match self.copy(ShardId(shard)) {
-                Ok(copy) => repair::send_file(&**copy.disk(), (sequence, id, crc), socket),
-                Err(refusal) => say(&Answer::Refused(refusal)),
+            return match self.replica(ShardId(shard)) {
+                Ok(replica) => repair::send_file(&**replica.disk(), (sequence, id, crc), socket),
+                Err(refusal) => respond(&Response::Refused(refusal)),
             };
         }
         let is_unchecked =
             matches!(first, Request::Attach { version, .. } if version < wire::FETCH_SINCE);
-        let (copy, connection) = match self.begin(first) {
-            Ok((answer, None)) => return say(&answer),
-            Ok((answer, Some(attached))) => {
-                say(&answer)?;
+        let (replica, connection) = match self.begin(first) {
+            Ok((response, None)) => return respond(&response),
+            Ok((response, Some(attached))) => {
+                respond(&response)?;
                 attached
             }
-            Err(refusal) => return say(&Answer::Refused(refusal)),
+            Err(refusal) => return respond(&Response::Refused(refusal)),
         };
         loop {
             let (request, data) = receiver.receive::<Request>()?;
             let outcome = match request {
-                Request::Change { number, change } => copy
+                Request::Change { number, change } => replica
                     .apply(connection, number, change, data)
-                    .map(|()| Some(Answer::Done { number })),
+                    .map(|()| Some(Response::Done { number })),
                 Request::Stage { file, len, at, zeros } => {
-                    copy.stage(connection, file, len, at, data, zeros).map(|()| None)
+                    replica.stage(connection, file, len, at, data, zeros).map(|()| None)
                 }
                 Request::Switch { number, files } => {
-                    let checked =
-                        if is_unchecked { copy.check_switch(connection, &files) } else { Ok(()) };
-                    let switched = checked.and_then(|()| copy.switch(connection, number, files));
-                    switched.map(|()| Some(Answer::Done { number }))
+                    let checked = if is_unchecked {
+                        replica.check_switch(connection, &files)
+                    } else {
+                        Ok(())
+                    };
+                    let switched = checked.and_then(|()| replica.switch(connection, number, files));
+                    switched.map(|()| Some(Response::Done { number }))
                 }
-                Request::Ping => Ok(Some(Answer::Alive)),
+                Request::Ping => Ok(Some(Response::Alive)),
                 Request::Fence { .. } | Request::Attach { .. } | Request::Fetch { .. } => {
                     Err(Refusal::failed("a connection has one purpose"))
                 }
             };
             match outcome {
-                Ok(Some(answer)) => say(&answer)?,
+                Ok(Some(response)) => respond(&response)?,
                 Ok(None) => {}
-                Err(refusal) => return say(&Answer::Refused(refusal)),
+                Err(refusal) => return respond(&Response::Refused(refusal)),
             }
         }
     }
 
-    /// Answers the first request of a connection. An owner's goes on.
+    /// Responds to the first request of a connection. A leader's goes on.
     #[expect(
         clippy::type_complexity,
         reason = "the two halves of an attachment, named by the caller"
@@ -140,7 +143,7 @@ impl Copies {
     fn begin(
         &self,
         first: Request,
-    ) -> Result<(Answer, Option<(Arc<Copy>, crate::replica::Connection)>), Refusal> {
+    ) -> Result<(Response, Option<(Arc<Replica>, crate::replica::Connection)>), Refusal> {
         match first {
             Request::Fence { version, .. } | Request::Attach { version, .. }
                 if !wire::VERSIONS.contains(&version) =>
@@ -148,16 +151,16 @@ impl Copies {
                 Err(Refusal::Version { version: *wire::VERSIONS.end() })
             }
             Request::Fence { shard, epoch, .. } => {
-                let (copy, reach) = self.fence(ShardId(shard), epoch)?;
-                Ok((Answer::Fenced { copy, reach }, None))
+                let (replica, reach) = self.fence(ShardId(shard), epoch)?;
+                Ok((Response::Fenced { replica, reach }, None))
             }
-            Request::Attach { shard, epoch, session, copy, .. } => {
-                let here = self.copy(ShardId(shard))?;
-                let (connection, applied) = here.attach(copy, epoch, session)?;
+            Request::Attach { shard, epoch, session, replica, .. } => {
+                let here = self.replica(ShardId(shard))?;
+                let (connection, applied) = here.attach(replica, epoch, session)?;
                 let sealed = if applied.is_none() { here.sealed()? } else { Vec::new() };
-                Ok((Answer::Attached { applied, sealed }, Some((here, connection))))
+                Ok((Response::Attached { applied, sealed }, Some((here, connection))))
             }
-            _ => Err(Refusal::failed("a connection begins with a fence or an owner")),
+            _ => Err(Refusal::failed("a connection begins with a fence or a leader")),
         }
     }
 }

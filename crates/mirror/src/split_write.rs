@@ -10,7 +10,7 @@ use crate::wire::{Change, DATA_BYTES_MAX, Data};
 const RUN: usize = 64 << 10;
 static NOTHING: [u8; RUN] = [0; RUN];
 
-/// What `parts`, written to byte `at` of `file`, are to the copies. Only the last change keeps the promise; it does so
+/// What `parts`, written to byte `at` of `file`, are to the replicas. Only the last change keeps the promise; it does so
 /// for all.
 pub(crate) fn pieces(
     file: u64,

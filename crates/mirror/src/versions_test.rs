@@ -20,7 +20,7 @@ fn version_1_has_these_bytes() {
     let name = || "a".to_owned();
     let requests = [
         Request::Fence { version: 1, shard: 7, epoch: 300 },
-        Request::Attach { version: 1, shard: 7, epoch: 300, session: 5, copy: CopyId(9) },
+        Request::Attach { version: 1, shard: 7, epoch: 300, session: 5, replica: CopyId(9) },
         Request::Stage { file: 1, len: 2, at: 3, zeros: 4 },
         Request::Switch { number: 300, files: vec![file(1, "a", true), file(2, "b", false)] },
         change(Change::Create { file: 1, name: name(), bytes: 2 }),
@@ -36,13 +36,13 @@ fn version_1_has_these_bytes() {
     ];
     let reach = Reach { epoch: 300, position: 5, sound: true };
     let sealed = Sealed::from(thetis_journal::Seal { file: 1, bytes: 2, crc: 3 });
-    let refused = Answer::Refused;
-    let answers = [
-        Answer::Fenced { copy: CopyId(9), reach },
-        Answer::Attached { applied: Some(300), sealed: Vec::new() },
-        Answer::Attached { applied: None, sealed: vec![(name(), sealed)] },
-        Answer::Done { number: 300 },
-        Answer::Alive,
+    let refused = Response::Refused;
+    let responses = [
+        Response::Fenced { replica: CopyId(9), reach },
+        Response::Attached { applied: Some(300), sealed: Vec::new() },
+        Response::Attached { applied: None, sealed: vec![(name(), sealed)] },
+        Response::Done { number: 300 },
+        Response::Alive,
         refused(Refusal::Fenced { epoch: 300 }),
         refused(Refusal::OtherCopy { copy: CopyId(9) }),
         refused(Refusal::Owner),
@@ -50,8 +50,8 @@ fn version_1_has_these_bytes() {
         refused(Refusal::Failed { why: name() }),
     ];
     let requests = requests.iter().map(|it| hex(postcard::to_allocvec(it).unwrap()));
-    let answers = answers.iter().map(|it| hex(postcard::to_allocvec(it).unwrap()));
-    let all: Vec<String> = requests.chain(answers).collect();
+    let responses = responses.iter().map(|it| hex(postcard::to_allocvec(it).unwrap()));
+    let all: Vec<String> = requests.chain(responses).collect();
     let golden = include_str!("../golden/messages-v1.txt");
     assert_eq!(all, golden.lines().collect::<Vec<_>>());
 }
@@ -62,8 +62,8 @@ fn version_2_has_these_bytes() {
     let request = Request::Fetch { shard: 7, sequence: 300, id: 5, crc: 9 };
     let all = [
         hex(postcard::to_allocvec(&request).unwrap()),
-        hex(postcard::to_allocvec(&Answer::Part { len: 300 }).unwrap()),
-        hex(postcard::to_allocvec(&Answer::NoFile).unwrap()),
+        hex(postcard::to_allocvec(&Response::Part { len: 300 }).unwrap()),
+        hex(postcard::to_allocvec(&Response::NoFile).unwrap()),
     ];
     assert_eq!(all[..], include_str!("../golden/messages-v2.txt").lines().collect::<Vec<_>>());
 }
@@ -72,7 +72,7 @@ fn hex(bytes: Vec<u8>) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn ask(address: SocketAddr, versions: RangeInclusive<u16>) -> Answer {
+fn ask(address: SocketAddr, versions: RangeInclusive<u16>) -> Response {
     let first = |version| Request::Fence { version, shard: SHARD.0, epoch: 1 };
     begin(&address.to_string(), &Tcp::default(), versions, SILENCE_MAX, first).unwrap().1
 }
@@ -82,12 +82,16 @@ fn a_later_release_speaks_as_an_earlier_one_does() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().to_owned();
     let open = move |_| Ok(Arc::new(OsDisk::new(&path)?) as Arc<dyn Disk>);
-    let copies = Copies::new(open, Arc::new(Tcp::default()));
-    let serving = Tcp::default().serve(&copies, TcpListener::bind("127.0.0.1:0").unwrap()).unwrap();
+    let replicas = Copies::new(open, Arc::new(Tcp::default()));
+    let serving =
+        Tcp::default().serve(&replicas, TcpListener::bind("127.0.0.1:0").unwrap()).unwrap();
     let next = *VERSIONS.end() + 1;
-    assert!(matches!(ask(serving.address(), *VERSIONS.start()..=next), Answer::Fenced { .. }));
+    assert!(matches!(ask(serving.address(), *VERSIONS.start()..=next), Response::Fenced { .. }));
     let version = *VERSIONS.end();
-    assert_eq!(ask(serving.address(), next..=next), Answer::Refused(Refusal::Version { version }));
+    assert_eq!(
+        ask(serving.address(), next..=next),
+        Response::Refused(Refusal::Version { version })
+    );
 }
 
 /// A node of a release that no longer speaks any version of this one.
@@ -102,8 +106,8 @@ fn releases_that_are_too_far_apart_are_told_so() {
             let (request, _) = Receiver::new(&stream).receive::<Request>().unwrap();
             let Request::Fence { version, .. } = request else { panic!("{request:?}") };
             asked.store(version, Ordering::SeqCst);
-            let answer = Answer::Refused(Refusal::Version { version: 99 });
-            wire::send(&mut &stream, &answer, &Data::default()).unwrap();
+            let response = Response::Refused(Refusal::Version { version: 99 });
+            wire::send(&mut &stream, &response, &Data::default()).unwrap();
         });
         let refused =
             fence(&address.to_string(), &Tcp::default(), SHARD, 1).unwrap_err().to_string();

@@ -1,4 +1,4 @@
-//! What an owner and a copy tell each other: `docs/protocols/mirror.md` is the text, this module its code.
+//! What a leader and a replica tell each other: `docs/protocols/mirror.md` is the text, this module its code.
 
 use std::io::{self, IoSlice, Read, Write};
 use std::ops::RangeInclusive;
@@ -18,7 +18,7 @@ pub(crate) const VERSIONS: RangeInclusive<u16> = 1..=2;
 pub(crate) const FETCH_SINCE: u16 = 2;
 /// Bytes of files in one message.
 pub(crate) const DATA_BYTES_MAX: usize = 4 << 20;
-/// Bytes of the rest of a message. The longest is the list of all sealed files of a copy.
+/// Bytes of the rest of a message. The longest is the list of all sealed files of a replica.
 const FIELDS_BYTES_MAX: usize = 16 << 20;
 /// Bytes before the fields.
 const HEAD: usize = 16;
@@ -27,17 +27,17 @@ const BLOCK: usize = 4096;
 /// PERF: from this size on, a device takes data faster from a huge page (`docs/design/journal-io.md`).
 const LARGE_BYTES_MIN: usize = 16 << 10;
 
-/// What a copy is asked.
+/// What a replica is asked.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
     /// Refuse every epoch before this one from now on, and say how far you go.
     Fence { version: u16, shard: u32, epoch: u64 },
-    /// From now on the changes of this owner follow. A session is one life of an owner.
-    Attach { version: u16, shard: u32, epoch: u64, session: u64, copy: CopyId },
-    /// Part of a file that the copy is to have later: the data, then so many zeros, from `at` on. The file has `len`
+    /// The changes of this leader follow. A session is one attempt of a node to lead.
+    Attach { version: u16, shard: u32, epoch: u64, session: u64, replica: CopyId },
+    /// Part of a file that the replica is to have later: the data, then so many zeros, from `at` on. The file has `len`
     /// bytes.
     Stage { file: u64, len: u64, at: u64, zeros: u64 },
-    /// What was staged takes the place of what the copy had. It is now as the owner was after change `number`.
+    /// What was staged takes the place of what the replica had. It is now as the leader was after change `number`.
     Switch { number: u64, files: Vec<Placed> },
     /// The next change.
     Change { number: u64, change: Change },
@@ -47,13 +47,13 @@ pub(crate) enum Request {
     Fetch { shard: u32, sequence: u64, id: u64, crc: u32 },
 }
 
-/// A file of the owner.
+/// A file of the leader.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Placed {
-    /// The number that the owner gave it for this session.
+    /// The number that the leader gave it for this session.
     pub(crate) file: u64,
     pub(crate) name: String,
-    /// The copy had the same before, so it was not staged.
+    /// The replica had the same before, so it was not staged.
     pub(crate) is_kept: bool,
 }
 
@@ -97,15 +97,15 @@ pub(crate) enum Level {
     Durable,
 }
 
-/// What a copy answers.
+/// What a replica sends back.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) enum Answer {
+pub(crate) enum Response {
     /// To [`Request::Fence`].
-    Fenced { copy: CopyId, reach: Reach },
-    /// To [`Request::Attach`]. With `applied`, the copy follows this session and has everything up to that change;
+    Fenced { replica: CopyId, reach: Reach },
+    /// To [`Request::Attach`]. With `applied`, the replica follows this session and has everything up to that change;
     /// without, it wants to be told anew, but for the files that it has `sealed`.
     Attached { applied: Option<u64>, sealed: Vec<(String, Sealed)> },
-    /// The copy has all changes up to this one, each as safe as was asked.
+    /// The replica has all changes up to this one, each as safe as was asked.
     Done { number: u64 },
     /// To [`Request::Ping`].
     Alive,
@@ -117,16 +117,16 @@ pub(crate) enum Answer {
     NoFile,
 }
 
-/// Why a copy refuses. Nothing of what was refused happened.
+/// Why a replica refuses. Nothing of what was refused happened.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
-    /// A later owner, or somebody who looks for one, was here.
-    #[error("the copy is fenced by epoch {epoch}")]
+    /// A later leader, or a takeover, has fenced the replica.
+    #[error("the replica is fenced by epoch {epoch}")]
     Fenced {
         /// The epoch it obeys.
         epoch: u64,
     },
-    /// The node has another copy of the shard than the one meant: its disk was replaced or emptied.
+    /// The node has another replica of the shard than the one meant: its disk was replaced or emptied.
     #[error(
         "the node has {copy} of the shard, not the one asked for; its disk was replaced or emptied"
     )]
@@ -134,7 +134,7 @@ pub enum Refusal {
         /// The one it has.
         copy: CopyId,
     },
-    /// The node itself owns the shard, or is about to.
+    /// The node itself leads the shard, or is about to.
     #[error("the node serves the shard itself")]
     Owner,
     /// The two speak different versions.
@@ -162,7 +162,7 @@ pub(crate) struct Sealed {
     crc: u32,
 }
 
-/// Bytes of a file on their way, and their checksum, computed once for all copies.
+/// Bytes of a file on their way, and their checksum, computed once for all replicas.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Data {
     pub(crate) bytes: Bytes,

@@ -6,16 +6,17 @@ use crate::change_order::{Ended, Order};
 use crate::ids::{CopyId, Member, Reach, fences_needed, quorum};
 use crate::wire::{Change, Data};
 
-fn members(copies: &[u64]) -> Vec<Member> {
-    let member = |copy: &u64| Member { node: *copy, copy: CopyId(*copy), address: String::new() };
-    copies.iter().map(member).collect()
+fn members(replicas: &[u64]) -> Vec<Member> {
+    let member =
+        |replica: &u64| Member { node: *replica, copy: CopyId(*replica), address: String::new() };
+    replicas.iter().map(member).collect()
 }
 
-/// The owner has copy 1.
-fn owner(copies: &[u64]) -> Order {
+/// The leader has replica 1.
+fn leader(replicas: &[u64]) -> Order {
     let mut order = Order::behind(1);
     order.own = Some(CopyId(1));
-    order.replace(&members(copies), std::time::Duration::ZERO);
+    order.replace(&members(replicas), std::time::Duration::ZERO);
     for link in order.links.values_mut() {
         link.follows = true;
     }
@@ -30,23 +31,27 @@ fn change(order: &mut Order, bytes: usize) -> u64 {
 #[test]
 fn a_majority_counts_and_its_fences_leave_none() {
     assert_eq!([1, 2, 3, 4, 5].map(quorum), [1, 2, 2, 3, 3]);
-    for copies in 1..10 {
-        assert_eq!(copies - fences_needed(copies), quorum(copies) - 1, "too few without a fence");
+    for replicas in 1..10 {
+        assert_eq!(
+            replicas - fences_needed(replicas),
+            quorum(replicas) - 1,
+            "too few without a fence"
+        );
     }
-    assert!(owner(&[1]).counts(1));
-    let mut order = owner(&[1, 2, 3]);
+    assert!(leader(&[1]).counts(1));
+    let mut order = leader(&[1, 2, 3]);
     let number = change(&mut order, 0);
     assert!(!order.counts(number));
     order.acked(CopyId(3), number);
     assert!(order.counts(number) && !order.counts(number + 1));
 }
 
-/// 1. A record counts with copies 1 and 3. 2. Copy 3 is replaced by 4; metadata still names 3. 3. The next record is
+/// 1. A record counts with replicas 1 and 3. 2. Replica 3 is replaced by 4; metadata still names 3. 3. The next record is
 ///    on 1 and 4. 4. Node 1 is lost, and 2 and 3 are asked: neither has it.
 #[test]
-fn while_copies_are_replaced_both_sets_have_a_say() {
+fn while_replicas_are_replaced_both_sets_have_a_say() {
     let steps = || {
-        let mut order = owner(&[1, 2, 3]);
+        let mut order = leader(&[1, 2, 3]);
         let before = change(&mut order, 0);
         order.acked(CopyId(3), before);
         order.replace(&members(&[1, 2, 4]), std::time::Duration::ZERO);
@@ -65,38 +70,38 @@ fn while_copies_are_replaced_both_sets_have_a_say() {
     assert!(run(Setting { planted, ..Setting::default() }, steps).failure.is_some());
 }
 
-/// A node that ran alone gets a second one, which has to copy all that it stored.
+/// A node that ran alone gets a second one, which has to fetch all that it stored.
 #[test]
-fn nobody_waits_until_a_new_copy_is_brought_up() {
-    let mut order = owner(&[1]);
+fn nobody_waits_until_a_new_replica_is_brought_up() {
+    let mut order = leader(&[1]);
     order.replace(&members(&[1, 2]), std::time::Duration::ZERO);
     let number = change(&mut order, 0);
     assert!(order.counts(number) && !order.may_settle());
     order.acked(CopyId(2), number);
     assert!(order.may_settle());
     let next = change(&mut order, 0);
-    assert!(!order.counts(next), "both copies have a say");
+    assert!(!order.counts(next), "both replicas have a say");
     order.acked(CopyId(2), next);
     assert!(order.counts(next));
 }
 
 #[test]
 fn changes_are_kept_without_limit_only_for_whom_others_wait() {
-    let mut order = owner(&[1, 2, 3]);
+    let mut order = leader(&[1, 2, 3]);
     for _ in 0..80 {
         change(&mut order, 1 << 20);
     }
     assert!(order.links.values().all(|link| link.follows && link.queue.len() == 80));
     order.acked(CopyId(2), order.last);
     change(&mut order, 1);
-    let follows = [2, 3].map(|copy| order.links[&CopyId(copy)].follows);
-    assert_eq!(follows, [true, false], "copy 3 is brought up by copying");
+    let follows = [2, 3].map(|replica| order.links[&CopyId(replica)].follows);
+    assert_eq!(follows, [true, false], "replica 3 is brought up by copying");
     assert!(order.links[&CopyId(3)].queue.is_empty());
 }
 
 #[test]
 fn the_end_is_final_and_its_first_reason_stays() {
-    let mut order = owner(&[1, 2, 3]);
+    let mut order = leader(&[1, 2, 3]);
     order.begin().unwrap();
     order.end(Ended::Fenced { epoch: 4 });
     order.end(Ended::Stopped);

@@ -11,7 +11,7 @@ use super::{check_name, found};
 use crate::inventory::Inventory;
 use crate::wire::Change;
 
-/// Files of a copy that are held open. Only the newest are written.
+/// Files of a replica that are held open. Only the newest are written.
 const OPEN_FILES_MAX: usize = 16;
 /// Zeros written at once.
 const ZEROS: usize = 64 << 10;
@@ -23,7 +23,7 @@ const PARTS_MAX: usize = 64;
 struct Zeros([u8; ZEROS]);
 static NOTHING: Zeros = Zeros([0; ZEROS]);
 
-/// What is known of the files while the changes of one owner arrive.
+/// What is known of the files while the changes of one leader arrive.
 pub(super) struct Session {
     /// The last change applied; `None` while new contents are staged.
     pub(super) applied: Option<u64>,

@@ -1,4 +1,4 @@
-//! The rules that a copy keeps, each with the loss that happens without it. A planted fault breaks the rule, and the
+//! The rules that a replica keeps, each with the loss that happens without it. A planted fault breaks the rule, and the
 //! same steps must then fail.
 
 use std::collections::BTreeSet;
@@ -8,7 +8,7 @@ use thetis_journal::sim::{Call, Fault, SimDisk, append_next};
 use thetis_journal::{Disk, Journal, Options};
 use thetis_types::schedule::{Setting, run};
 
-use crate::replica::{Connection, Copy};
+use crate::replica::{Connection, Replica};
 use crate::wire::{Change, Level, Placed, Refusal};
 use thetis_types::{Durability, ShardId, StreamId};
 
@@ -22,16 +22,16 @@ fn rule(fault: &'static str, steps: impl Fn() + Clone + Send + 'static) {
     assert!(broken.failure.is_some(), "nothing fails although {fault:?} is planted");
 }
 
-fn open(disk: &SimDisk) -> Copy {
+fn open(disk: &SimDisk) -> Replica {
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
-    Copy::open(SHARD, disk).unwrap()
+    Replica::open(SHARD, disk).unwrap()
 }
 
-/// Attaches an owner whose directory is empty.
-fn attach(copy: &Copy, epoch: u64, session: u64) -> Result<Connection, Refusal> {
-    let (connection, applied) = copy.attach(copy.id(), epoch, session)?;
+/// Attaches a leader whose directory is empty.
+fn attach(replica: &Replica, epoch: u64, session: u64) -> Result<Connection, Refusal> {
+    let (connection, applied) = replica.attach(replica.id(), epoch, session)?;
     if applied.is_none() {
-        copy.switch(connection, 1, Vec::new())?;
+        replica.switch(connection, 1, Vec::new())?;
     }
     Ok(connection)
 }
@@ -44,20 +44,20 @@ fn create(number: u64, name: &str) -> (u64, Change) {
 fn a_fence_survives_the_power() {
     rule("copy: a fence is not written", || {
         let disk = SimDisk::new(1);
-        let copy = open(&disk);
-        let here = copy.id();
-        copy.fence(2).unwrap();
-        drop(copy);
-        let copy = open(&disk.crash());
-        assert_eq!(copy.id(), here);
-        assert_eq!(attach(&copy, 1, 5).err(), Some(Refusal::Fenced { epoch: 2 }));
+        let replica = open(&disk);
+        let here = replica.id();
+        replica.fence(2).unwrap();
+        drop(replica);
+        let replica = open(&disk.crash());
+        assert_eq!(replica.id(), here);
+        assert_eq!(attach(&replica, 1, 5).err(), Some(Refusal::Fenced { epoch: 2 }));
     });
 }
 
-/// The node whose copy goes farthest becomes the owner. Were less left of it after a loss of power, it would still win over copies
-/// that have more: its contents have the epoch of an owner by then.
+/// The node whose replica goes farthest becomes the leader. Were less left of it after a loss of power, it would still
+/// win over replicas that have more: its contents have the epoch of a leader by then.
 #[test]
-fn what_a_copy_says_survives_the_power() {
+fn what_a_replica_says_survives_the_power() {
     rule("copy: it says more than is durable", || {
         for seed in 0..8 {
             let disk = SimDisk::new(seed);
@@ -80,37 +80,37 @@ fn what_a_copy_says_survives_the_power() {
 }
 
 #[test]
-fn an_old_owner_is_refused_whatever_it_writes() {
+fn an_old_leader_is_refused_whatever_it_writes() {
     rule("copy: an old owner is let in", || {
-        let copy = open(&SimDisk::new(1));
-        let old = attach(&copy, 1, 5).unwrap();
+        let replica = open(&SimDisk::new(1));
+        let old = attach(&replica, 1, 5).unwrap();
         let (number, change) = create(2, "a");
-        copy.apply(old, number, change, &[]).unwrap();
-        copy.fence(2).unwrap();
+        replica.apply(old, number, change, &[]).unwrap();
+        replica.fence(2).unwrap();
         let (number, change) = create(3, "b");
         let refused = Err(Refusal::Fenced { epoch: 2 });
-        assert_eq!(copy.apply(old, number, change, &[]), refused);
-        assert_eq!(attach(&copy, 1, 5).err(), refused.err());
+        assert_eq!(replica.apply(old, number, change, &[]), refused);
+        assert_eq!(attach(&replica, 1, 5).err(), refused.err());
     });
 }
 
 #[test]
-fn two_owners_of_one_epoch_are_one_too_many() {
-    let copy = open(&SimDisk::new(1));
-    attach(&copy, 1, 5).unwrap();
-    assert!(attach(&copy, 1, 5).is_ok(), "the same one connects again");
-    assert_eq!(attach(&copy, 1, 6).err(), Some(Refusal::Fenced { epoch: 1 }));
-    let restarted = copy.lend(1, 7, Box::new(|_| {}));
+fn two_leaders_of_one_epoch_are_one_too_many() {
+    let replica = open(&SimDisk::new(1));
+    attach(&replica, 1, 5).unwrap();
+    assert!(attach(&replica, 1, 5).is_ok(), "the same one connects again");
+    assert_eq!(attach(&replica, 1, 6).err(), Some(Refusal::Fenced { epoch: 1 }));
+    let restarted = replica.lend(1, 7, Box::new(|_| {}));
     assert_eq!(restarted.err(), Some(Refusal::Fenced { epoch: 1 }), "a restart is a takeover");
 }
 
 #[test]
-fn an_emptied_disk_is_another_copy() {
+fn an_emptied_disk_is_another_replica() {
     rule("copy: an emptied disk counts as the old one", || {
         let before = open(&SimDisk::new(1)).id();
-        let copy = open(&SimDisk::new(2));
-        let outcome = copy.attach(before, 1, 5).map(drop);
-        assert_eq!(outcome, Err(Refusal::OtherCopy { copy: copy.id() }));
+        let replica = open(&SimDisk::new(2));
+        let outcome = replica.attach(before, 1, 5).map(drop);
+        assert_eq!(outcome, Err(Refusal::OtherCopy { copy: replica.id() }));
     });
 }
 
@@ -118,39 +118,39 @@ fn an_emptied_disk_is_another_copy() {
 fn changes_apply_in_order_and_without_gaps() {
     rule("copy: changes may be missing", || {
         let disk = SimDisk::new(1);
-        let copy = open(&disk);
-        let owner = attach(&copy, 1, 5).unwrap();
+        let replica = open(&disk);
+        let leader = attach(&replica, 1, 5).unwrap();
         let (_, change) = create(2, "a");
-        assert!(matches!(copy.apply(owner, 3, change, &[]), Err(Refusal::Failed { .. })));
+        assert!(matches!(replica.apply(leader, 3, change, &[]), Err(Refusal::Failed { .. })));
         assert!(disk.open("a").is_err());
     });
 }
 
-/// A node was cut off for so long that its owner no longer has all changes that it lacks.
+/// A node was cut off for so long that its leader no longer has all changes that it lacks.
 #[test]
-fn a_copy_that_followed_can_be_staged_anew() {
+fn a_replica_that_followed_can_be_staged_anew() {
     let disk = SimDisk::new(1);
-    let copy = open(&disk);
-    let owner = attach(&copy, 1, 5).unwrap();
+    let replica = open(&disk);
+    let leader = attach(&replica, 1, 5).unwrap();
     let (number, change) = create(2, "a");
-    copy.apply(owner, number, change, &[]).unwrap();
-    let (owner, applied) = copy.attach(copy.id(), 1, 5).unwrap();
+    replica.apply(leader, number, change, &[]).unwrap();
+    let (leader, applied) = replica.attach(replica.id(), 1, 5).unwrap();
     assert_eq!(applied, Some(2));
-    copy.stage(owner, 9, 4096, 0, b"new", 0).unwrap();
+    replica.stage(leader, 9, 4096, 0, b"new", 0).unwrap();
     let placed = Placed { file: 9, name: "b".to_owned(), is_kept: false };
-    copy.switch(owner, 700, vec![placed]).unwrap();
+    replica.switch(leader, 700, vec![placed]).unwrap();
     assert!(disk.open("a").is_err() && disk.open("b").is_ok());
     let (number, change) = create(701, "c");
-    copy.apply(owner, number, change, &[]).unwrap();
+    replica.apply(leader, number, change, &[]).unwrap();
 }
 
 #[test]
-fn an_owner_names_only_files_of_the_shard() {
+fn a_leader_names_only_files_of_the_shard() {
     for name in ["", ".", "../a", "/a", "a/b", "copy", "lock", "copy.prepare", "1.staged.prepare"] {
-        let copy = open(&SimDisk::new(1));
-        let owner = attach(&copy, 1, 5).unwrap();
+        let replica = open(&SimDisk::new(1));
+        let leader = attach(&replica, 1, 5).unwrap();
         let (number, change) = create(2, name);
-        assert!(matches!(copy.apply(owner, number, change, &[]), Err(Refusal::Failed { .. })));
+        assert!(matches!(replica.apply(leader, number, change, &[]), Err(Refusal::Failed { .. })));
     }
 }
 
@@ -181,7 +181,7 @@ fn a_leader_of_version_1_cannot_replace_a_sound_file_by_a_damaged_one() {
     assert_eq!(check(&[], &[]), Ok(()), "the file was reclaimed");
 }
 
-/// Wherever the node ends, the copy has all of the old contents or all of the new.
+/// Wherever the node ends, the replica has all of the old contents or all of the new.
 #[test]
 fn new_contents_replace_the_old_in_one_step() {
     // Moves, removals, a sync, and the new identity. A file system keeps one name of a renamed file when the power
@@ -201,13 +201,13 @@ fn new_contents_replace_the_old_in_one_step() {
     assert_eq!(seen.len(), 2, "some ended before the commit, some after");
 }
 
-/// Has a copy with the files "a" and "b" switch to other contents, "b" and "c", and ends the node after so many calls.
+/// Has a replica with the files "a" and "b" switch to other contents, "b" and "c", and ends the node after so many calls.
 /// Returns the first byte of each of the three, and how many calls the switch took.
 fn switch_cut_after(cut: Option<(u64, u64, bool)>) -> ([Option<u8>; 3], u64) {
     let (calls, seed, power_fails) = cut.unwrap_or((u64::MAX, 0, false));
     let disk = SimDisk::new(seed);
-    let copy = open(&disk);
-    let owner = attach(&copy, 1, 5).unwrap();
+    let replica = open(&disk);
+    let leader = attach(&replica, 1, 5).unwrap();
     let mut changes = Vec::new();
     for (file, name) in [(1, "a"), (2, "b")] {
         changes.push(Change::Create { file, name: name.to_owned(), bytes: 4096 });
@@ -215,16 +215,16 @@ fn switch_cut_after(cut: Option<(u64, u64, bool)>) -> ([Option<u8>; 3], u64) {
     }
     changes.push(Change::SyncDir);
     for (number, change) in (2..).zip(changes) {
-        copy.apply(owner, number, change, &[1; 4096]).unwrap();
+        replica.apply(leader, number, change, &[1; 4096]).unwrap();
     }
     let before = disk.calls();
     disk.crash_after(calls);
     let switch = || {
-        let (owner, _) = copy.attach(copy.id(), 2, 6)?;
-        copy.stage(owner, 7, 4096, 0, &[2; 4096], 0)?;
-        copy.stage(owner, 8, 4096, 0, &[2; 4096], 0)?;
+        let (leader, _) = replica.attach(replica.id(), 2, 6)?;
+        replica.stage(leader, 7, 4096, 0, &[2; 4096], 0)?;
+        replica.stage(leader, 8, 4096, 0, &[2; 4096], 0)?;
         let place = |file, name: &str| Placed { file, name: name.to_owned(), is_kept: false };
-        copy.switch(owner, 1, vec![place(7, "b"), place(8, "c")])
+        replica.switch(leader, 1, vec![place(7, "b"), place(8, "c")])
     };
     assert_eq!(switch().is_ok(), cut.is_none());
     let calls = disk.calls() - before;

@@ -10,7 +10,7 @@ use thetis_journal::sim::append_next;
 use thetis_mirror::{CopyState, Refusal};
 use thetis_types::{Durability, Offset, StreamId};
 
-use crate::nodes::{Cluster, Owned, SHARD};
+use crate::nodes::{Cluster, Leader, SHARD};
 
 const STREAM: StreamId = StreamId(1);
 const RECORDS: u64 = 24;
@@ -68,7 +68,7 @@ fn until(what: &str, mut holds: impl FnMut() -> bool) {
     panic!("waited in vain until {what}");
 }
 
-fn await_followers(leader: &Owned) {
+fn await_followers(leader: &Leader) {
     until("all follow", || leader.disk.status().iter().all(|it| it.state == CopyState::Follows));
     for follower in leader.disk.status() {
         leader.disk.wait_for(follower.node, Duration::from_secs(120));
@@ -126,12 +126,12 @@ impl Shard {
     }
 
     /// Has `node` lead, whatever the `fenced` replicas report.
-    fn lead(&mut self, node: usize, fenced: &[usize]) -> Owned {
+    fn lead(&mut self, node: usize, fenced: &[usize]) -> Leader {
         self.cluster.fence(fenced);
         self.cluster.own(node, options())
     }
 
-    fn assert_whole(&self, leader: &Owned, context: &str) {
+    fn assert_whole(&self, leader: &Leader, context: &str) {
         let entries = leader.journal.log(STREAM).read(Offset(0), Offset(RECORDS), 1 << 20);
         let payloads: Vec<_> = entries.unwrap().iter().map(|it| it.payload.to_vec()).collect();
         assert!(payloads == (0..RECORDS).map(payload).collect::<Vec<_>>(), "{context}");
@@ -195,15 +195,15 @@ fn a_damaged_spare_replaces_no_sound_one() {
 fn a_node_does_not_lead_while_the_only_sound_file_is_out_of_reach() {
     let mut shard = Shard::new();
     let newest = shard.files.len() - 1;
-    let before = shard.cluster.nodes[0].copies().fence(SHARD, 1).unwrap().1;
+    let before = shard.cluster.nodes[0].replicas().fence(SHARD, 1).unwrap().1;
     Harm::RemovedWithSpare.apply(&shard.path(0, newest));
     Harm::CutShort.apply(&shard.path(1, newest));
     shard.cluster.nodes[2].kill();
     shard.cluster.fence(&[0, 1]);
     let Cluster { nodes, epoch, members, .. } = &shard.cluster;
-    let (_, reach) = nodes[0].copies().fence(SHARD, *epoch).unwrap();
+    let (_, reach) = nodes[0].replicas().fence(SHARD, *epoch).unwrap();
     assert_eq!((reach.position, reach.sound), (before.position, false));
-    let refused = nodes[0].copies().own(SHARD, *epoch, members, Default::default()).err();
+    let refused = nodes[0].replicas().own(SHARD, *epoch, members, Default::default()).err();
     let Some(Refusal::Failed { why }) = refused else { panic!("{refused:?}") };
     assert!(why.contains(&shard.files[newest].0) && why.contains("[2]"), "{why}");
     shard.cluster.nodes[2].start();
@@ -224,7 +224,7 @@ fn a_file_that_every_replica_lost_does_not_stop_the_shard() {
 }
 
 #[test]
-fn a_leader_resigns_rather_than_copy_a_damaged_file() {
+fn a_leader_resigns_rather_than_replica_a_damaged_file() {
     let mut shard = Shard::new();
     for harm in [Harm::CutShort, Harm::Removed, Harm::ByteChanged] {
         let leader = shard.lead(0, &[0, 1, 2]);

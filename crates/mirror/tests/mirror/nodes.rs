@@ -1,5 +1,5 @@
 //! Three nodes of one shard in this process: real directories and sockets, and between them gates that can be cut or
-//! slowed. Plays the part of metadata, too: it alone gives epochs and names the copies.
+//! slowed. Plays the part of metadata, too: it alone gives epochs and names the replicas.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -17,7 +17,7 @@ use thetis_mirror::{
 use thetis_types::ShardId;
 
 pub(crate) const SHARD: ShardId = ShardId(3);
-/// How often a node is asked that should answer.
+/// How often a node is asked that should respond.
 const TRIES_MAX: u32 = 3000;
 
 /// What every connection to a node goes through.
@@ -101,7 +101,7 @@ impl Node {
 
     pub(crate) fn start(&mut self) {
         let path = self.path.clone();
-        let copies = Copies::new(
+        let replicas = Copies::new(
             move |shard| {
                 let disk: Arc<dyn Disk> = Arc::new(OsDisk::new(path.join(shard.0.to_string()))?);
                 Ok(disk)
@@ -109,9 +109,9 @@ impl Node {
             Arc::new(Tcp::default()),
         );
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let serving = Tcp::default().serve(&copies, listener).unwrap();
+        let serving = Tcp::default().serve(&replicas, listener).unwrap();
         self.gate.lead(Some(serving.address().to_string()));
-        self.running = Some((copies, serving));
+        self.running = Some((replicas, serving));
     }
 
     /// Ends the node's part of the process. What was handed to the system stays, as when a process is killed.
@@ -120,7 +120,7 @@ impl Node {
         self.running = None;
     }
 
-    /// Where it answers behind its gate.
+    /// Where it responds behind its gate.
     pub(crate) fn running_at(&self) -> String {
         self.running.as_ref().unwrap().1.address().to_string()
     }
@@ -136,7 +136,7 @@ impl Node {
         std::fs::remove_dir_all(&self.path).unwrap();
     }
 
-    pub(crate) fn copies(&self) -> &Arc<Copies> {
+    pub(crate) fn replicas(&self) -> &Arc<Copies> {
         &self.running.as_ref().unwrap().0
     }
 }
@@ -150,8 +150,8 @@ pub(crate) struct Cluster {
     pub(crate) is_damaged: bool,
 }
 
-/// An owner and its journal.
-pub(crate) struct Owned {
+/// A leader and its journal.
+pub(crate) struct Leader {
     pub(crate) node: usize,
     pub(crate) disk: Arc<MirrorDisk>,
     pub(crate) journal: Journal,
@@ -166,21 +166,21 @@ impl Cluster {
         cluster
     }
 
-    /// What the node says of its copy now.
+    /// What the node says of its replica now.
     pub(crate) fn member(&self, node: usize) -> Member {
         let address = self.nodes[node].gate.address.clone();
-        let mut answers = (0..TRIES_MAX).filter_map(|_| {
-            let answer = fence(&address, &Tcp::default(), SHARD, self.epoch).ok();
-            answer.or_else(|| {
+        let mut responses = (0..TRIES_MAX).filter_map(|_| {
+            let response = fence(&address, &Tcp::default(), SHARD, self.epoch).ok();
+            response.or_else(|| {
                 std::thread::sleep(Duration::from_millis(20));
                 None
             })
         });
-        let (copy, _) = answers.next().unwrap();
-        Member { node: node as u64, copy, address }
+        let (replica, _) = responses.next().unwrap();
+        Member { node: node as u64, copy: replica, address }
     }
 
-    /// Raises the epoch and fences the copies of `nodes`. Returns who goes farthest.
+    /// Raises the epoch and fences the replicas of `nodes`. Returns who goes farthest.
     pub(crate) fn fence(&mut self, nodes: &[usize]) -> usize {
         assert!(nodes.len() >= fences_needed(self.members.len()));
         self.epoch += 1;
@@ -188,13 +188,13 @@ impl Cluster {
         found.max().map(|(_, node)| node).unwrap()
     }
 
-    /// Fences one copy. A node that was just restarted may not have its directory back yet.
+    /// Fences one replica. A node that was just restarted may not have its directory back yet.
     fn fence_one(&self, node: usize) -> Reach {
-        let Member { copy, address, .. } = &self.members[node];
+        let Member { copy: replica, address, .. } = &self.members[node];
         for _ in 0..TRIES_MAX {
             match fence(address, &Tcp::default(), SHARD, self.epoch) {
-                Ok((answered, reach)) => {
-                    assert_eq!(answered, *copy, "metadata names another copy of node {node}");
+                Ok((found, reach)) => {
+                    assert_eq!(found, *replica, "metadata names another replica of node {node}");
                     return reach;
                 }
                 Err(FenceError::Refused(Refusal::Fenced { epoch })) => {
@@ -207,38 +207,42 @@ impl Cluster {
         panic!("node {node} cannot be fenced")
     }
 
-    /// Has `node` own the shard under the epoch of the last fence.
-    pub(crate) fn own(&self, node: usize, options: thetis_journal::Options) -> Owned {
+    /// Has `node` lead the shard under the epoch of the last fence.
+    pub(crate) fn own(&self, node: usize, options: thetis_journal::Options) -> Leader {
         self.own_equal(node, Vec::new(), options)
     }
 
-    /// The same with copies that the last owner left equal.
+    /// The same with replicas that the last leader left equal.
     pub(crate) fn own_equal(
         &self,
         node: usize,
         equal: Vec<CopyId>,
         options: thetis_journal::Options,
-    ) -> Owned {
-        let copies = self.nodes[node].copies();
+    ) -> Leader {
+        let replicas = self.nodes[node].replicas();
         let mirrored = Options { equal, ..Options::default() };
-        let disk = copies.own(SHARD, self.epoch, &self.members, mirrored).unwrap();
+        let disk = replicas.own(SHARD, self.epoch, &self.members, mirrored).unwrap();
         let (journal, recovery) = Journal::open(disk.clone(), options).unwrap();
         assert_eq!(!recovery.damage.is_empty(), self.is_damaged, "{:?}", recovery.damage);
-        Owned { node, disk, journal }
+        Leader { node, disk, journal }
     }
 
-    pub(crate) fn take_over(&mut self, nodes: &[usize], options: thetis_journal::Options) -> Owned {
+    pub(crate) fn take_over(
+        &mut self,
+        nodes: &[usize],
+        options: thetis_journal::Options,
+    ) -> Leader {
         let node = self.fence(nodes);
         self.own(node, options)
     }
 }
 
-impl Owned {
-    /// Ends the owner as when its process is killed.
+impl Leader {
+    /// Ends the leader as when its process is killed.
     pub(crate) fn crash(self) {}
 }
 
-impl Drop for Owned {
+impl Drop for Leader {
     /// A journal that waits for a quorum would not end.
     fn drop(&mut self) {
         self.disk.stop();

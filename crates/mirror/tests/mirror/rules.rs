@@ -1,4 +1,4 @@
-//! What an owner promises besides keeping records: whom it waits for, who wins, and that copies are equal.
+//! What a leader promises besides keeping records: whom it waits for, who wins, and that replicas are equal.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,7 +11,7 @@ use thetis_journal::{Journal, Options, OsDisk, extent};
 use thetis_mirror::{CopyState, Tcp, fence};
 use thetis_types::{Durability, Offset, StreamId};
 
-use crate::nodes::{Cluster, Owned, SHARD};
+use crate::nodes::{Cluster, Leader, SHARD};
 
 /// How long something is watched that must not happen.
 const A_WHILE: Duration = Duration::from_millis(200);
@@ -33,20 +33,20 @@ fn until(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-fn all_follow(owner: &Owned) -> bool {
-    all_follow_but(owner, owner.node)
+fn all_follow(leader: &Leader) -> bool {
+    all_follow_but(leader, leader.node)
 }
 
-/// Whether all copies follow, that of one node aside.
-fn all_follow_but(owner: &Owned, node: usize) -> bool {
-    let others = owner.disk.status().into_iter().filter(|copy| copy.node != node as u64);
-    others.into_iter().all(|copy| copy.state == CopyState::Follows)
+/// Whether all replicas follow, that of one node aside.
+fn all_follow_but(leader: &Leader, node: usize) -> bool {
+    let others = leader.disk.status().into_iter().filter(|replica| replica.node != node as u64);
+    others.into_iter().all(|replica| replica.state == CopyState::Follows)
 }
 
-/// 1. An owner that is cut off writes a record that reaches nobody. 2. Its successor says that there is none, and is
-///    lost. 3. The first one's copy is longer. Were it chosen, the record would appear.
+/// 1. A leader that is cut off writes a record that reaches nobody. 2. Its successor says that there is none, and is
+///    lost. 3. The first one's replica is longer. Were it chosen, the record would appear.
 #[test]
-fn a_longer_copy_of_a_former_owner_does_not_win() {
+fn a_longer_replica_of_a_former_leader_does_not_win() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::new(directory.path());
     let old = cluster.take_over(&[0, 1, 2], Options::default());
@@ -60,7 +60,7 @@ fn a_longer_copy_of_a_former_owner_does_not_win() {
     let journal = old.journal.clone();
     let waits = std::thread::spawn(move || journal.wait(far, Durability::Disk));
     let here = OsDisk::new(cluster.nodes[old.node].path.join(SHARD.0.to_string())).unwrap();
-    until("the old owner's own disk has it", || extent(&here).is_ok_and(|it| it.end >= far));
+    until("the old leader's own disk has it", || extent(&here).is_ok_and(|it| it.end >= far));
 
     for (node, address) in others.iter().zip(addresses) {
         cluster.nodes[*node].gate.lead(Some(address));
@@ -92,14 +92,14 @@ fn a_longer_copy_of_a_former_owner_does_not_win() {
 fn nothing_is_served_that_only_one_disk_has() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::new(directory.path());
-    let owner = cluster.fence(&[0, 1, 2]);
-    let others: Vec<usize> = (0..3).filter(|node| *node != owner).collect();
+    let leader = cluster.fence(&[0, 1, 2]);
+    let others: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
     let address = cluster.nodes[others[0]].running_at();
     others.iter().for_each(|node| cluster.nodes[*node].gate.lead(None));
     let (opened, opens) = mpsc::channel();
     std::thread::scope(|scope| {
         let cluster = &cluster;
-        scope.spawn(move || opened.send(cluster.own(owner, Options::default())).unwrap());
+        scope.spawn(move || opened.send(cluster.own(leader, Options::default())).unwrap());
         assert!(opens.recv_timeout(A_WHILE).is_err());
         cluster.nodes[others[0]].gate.lead(Some(address));
         opens.recv_timeout(AT_MOST).unwrap().crash();
@@ -110,18 +110,18 @@ fn nothing_is_served_that_only_one_disk_has() {
 fn a_change_waits_for_a_quorum_and_is_not_lost() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::new(directory.path());
-    let owner = cluster.take_over(&[0, 1, 2], Options::default());
-    write(&owner.journal, 10);
-    let others: Vec<usize> = (0..3).filter(|node| *node != owner.node).collect();
+    let leader = cluster.take_over(&[0, 1, 2], Options::default());
+    write(&leader.journal, 10);
+    let others: Vec<usize> = (0..3).filter(|node| *node != leader.node).collect();
     let address = cluster.nodes[others[0]].running_at();
     others.iter().for_each(|node| cluster.nodes[*node].gate.lead(None));
     until("both are away", || {
-        let status = owner.disk.status();
-        status.iter().all(|copy| matches!(copy.state, CopyState::Away { .. }))
+        let status = leader.disk.status();
+        status.iter().all(|replica| matches!(replica.state, CopyState::Away { .. }))
     });
     let (done, is_done) = mpsc::channel();
     std::thread::scope(|scope| {
-        let journal = &owner.journal;
+        let journal = &leader.journal;
         scope.spawn(move || {
             write(journal, 20);
             done.send(()).unwrap();
@@ -130,7 +130,7 @@ fn a_change_waits_for_a_quorum_and_is_not_lost() {
         cluster.nodes[others[0]].gate.lead(Some(address));
         is_done.recv_timeout(AT_MOST).unwrap();
     });
-    owner.crash();
+    leader.crash();
 }
 
 /// The contents of a node's directory, without what is its own.
@@ -147,45 +147,45 @@ fn contents(directory: &Path) -> BTreeMap<String, Vec<u8>> {
 }
 
 /// Files fill, are sealed and removed while one node is away and another is restarted. Then one of them is the next
-/// owner, and goes on with what it has.
+/// leader, and goes on with what it has.
 #[test]
-fn copies_become_equal_byte_for_byte() {
+fn replicas_become_equal_byte_for_byte() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::new(directory.path());
     let options = Options { file_bytes: 64 << 10, ..Options::default() };
-    let owner = cluster.take_over(&[0, 1, 2], options.clone());
-    let (away, restarted) = ((owner.node + 1) % 3, (owner.node + 2) % 3);
-    let log = owner.journal.log(StreamId(1));
+    let leader = cluster.take_over(&[0, 1, 2], options.clone());
+    let (away, restarted) = ((leader.node + 1) % 3, (leader.node + 2) % 3);
+    let log = leader.journal.log(StreamId(1));
     for round in 0..6 {
-        (0..40).for_each(|_| write(&owner.journal, 5000));
+        (0..40).for_each(|_| write(&leader.journal, 5000));
         log.trim(log.head().unwrap().end);
-        owner.journal.reclaim().unwrap();
+        leader.journal.reclaim().unwrap();
         match round {
             1 => cluster.nodes[away].kill(),
             3 => {
                 cluster.nodes[away].start();
-                until("it is back", || all_follow(&owner));
+                until("it is back", || all_follow(&leader));
                 cluster.nodes[restarted].kill();
                 cluster.nodes[restarted].start();
             }
             _ => {}
         }
     }
-    owner.journal.close().unwrap();
+    leader.journal.close().unwrap();
     let directories: Vec<_> =
         cluster.nodes.iter().map(|node| node.path.join(SHARD.0.to_string())).collect();
-    let become_equal = |owner: &Owned| {
-        let here = contents(&directories[owner.node]);
+    let become_equal = |leader: &Leader| {
+        let here = contents(&directories[leader.node]);
         assert!(!here.is_empty());
-        until("the copies are equal", || directories.iter().all(|it| contents(it) == here));
+        until("the replicas are equal", || directories.iter().all(|it| contents(it) == here));
     };
-    become_equal(&owner);
+    become_equal(&leader);
 
-    let equal = owner.disk.end_with(away as u64, AT_MOST).unwrap();
+    let equal = leader.disk.end_with(away as u64, AT_MOST).unwrap();
     // Of the third it may not be known yet.
     assert!(equal.len() >= 2, "{equal:?}");
     drop(log);
-    owner.crash();
+    leader.crash();
     cluster.epoch += 1;
     let next = cluster.own_equal(away, equal, options);
     write(&next.journal, 5000);

@@ -11,7 +11,7 @@ use thetis_mirror::CopyState;
 use thetis_types::clock::{Entropy, SeededEntropy};
 use thetis_types::{Durability, Offset, StreamId};
 
-use crate::nodes::{Cluster, Owned};
+use crate::nodes::{Cluster, Leader};
 
 const STREAMS: u64 = 4;
 /// The one whose older records are given up while it grows.
@@ -50,7 +50,7 @@ fn append(journal: &Journal, stream: u64, acked: &AtomicU64, is_over: &AtomicBoo
 fn trim(journal: &Journal, acked: u64, trimmed: &AtomicU64) {
     trimmed.fetch_max(acked / 2, Ordering::Relaxed);
     journal.log(TRIMMED).trim(Offset(acked / 2));
-    // Fails without a quorum, when the owner ends.
+    // Fails without a quorum, when the leader ends.
     let _ = journal.reclaim();
 }
 
@@ -77,9 +77,9 @@ fn check(journal: &Journal, acked: &[AtomicU64], trimmed: &AtomicU64, context: &
     }
 }
 
-/// Something happens to a node that is not the owner's.
-fn disturb(cluster: &mut Cluster, owner: &Owned, dice: &SeededEntropy) {
-    let other = (owner.node + 1 + usize::try_from(dice.next_u64() % 2).unwrap()) % 3;
+/// Something happens to a node that is not the leader's.
+fn disturb(cluster: &mut Cluster, leader: &Leader, dice: &SeededEntropy) {
+    let other = (leader.node + 1 + usize::try_from(dice.next_u64() % 2).unwrap()) % 3;
     let node = &mut cluster.nodes[other];
     match dice.next_u64() % 5 {
         0 => node.gate.slow(Duration::from_micros(dice.next_u64() % 3000)),
@@ -92,21 +92,21 @@ fn disturb(cluster: &mut Cluster, owner: &Owned, dice: &SeededEntropy) {
             node.kill();
             node.empty();
             node.start();
-            // Another copy: it counts once it has everything and metadata names it.
+            // Another replica: it counts once it has everything and metadata names it.
             let mut members = cluster.members.clone();
             members[other] = cluster.member(other);
-            owner.disk.replace(&members).unwrap();
-            while !owner.disk.may_settle() {
+            leader.disk.replace(&members).unwrap();
+            while !leader.disk.may_settle() {
                 std::thread::sleep(Duration::from_millis(1));
             }
             cluster.members = members;
-            owner.disk.settle();
+            leader.disk.settle();
         }
     }
 }
 
 /// Ends the threads of one life, also when the test fails.
-struct Ends<'a>(&'a AtomicBool, &'a Owned);
+struct Ends<'a>(&'a AtomicBool, &'a Leader);
 
 impl Drop for Ends<'_> {
     fn drop(&mut self) {
@@ -122,14 +122,14 @@ fn history(seed: u64) {
     let mut cluster = Cluster::new(directory.path());
     let acked: Vec<AtomicU64> = (0..STREAMS).map(|_| AtomicU64::new(0)).collect();
     let trimmed = AtomicU64::new(0);
-    let mut owner = cluster.take_over(&[0, 1, 2], options());
+    let mut leader = cluster.take_over(&[0, 1, 2], options());
     for life in 0..4 {
         let context = format!("seed {seed} life {life}");
-        check(&owner.journal, &acked, &trimmed, &context);
+        check(&leader.journal, &acked, &trimmed, &context);
         let is_over = AtomicBool::new(false);
         std::thread::scope(|scope| {
-            let _ends = Ends(&is_over, &owner);
-            let (journal, is_over) = (&owner.journal, &is_over);
+            let _ends = Ends(&is_over, &leader);
+            let (journal, is_over) = (&leader.journal, &is_over);
             for (stream, acked) in (1..).zip(&acked) {
                 scope.spawn(move || append(journal, stream, acked, is_over));
             }
@@ -142,26 +142,26 @@ fn history(seed: u64) {
             });
             for _ in 0..4 {
                 std::thread::sleep(Duration::from_millis(dice.next_u64() % 60));
-                disturb(&mut cluster, &owner, &dice);
+                disturb(&mut cluster, &leader, &dice);
             }
             std::thread::sleep(Duration::from_millis(dice.next_u64() % 60));
         });
-        // One node is lost, mostly the owner's; sometimes for a while only.
+        // One node is lost, mostly the leader's; sometimes for a while only.
         let lost =
-            if dice.next_u64().is_multiple_of(4) { (owner.node + 1) % 3 } else { owner.node };
-        owner.crash();
+            if dice.next_u64().is_multiple_of(4) { (leader.node + 1) % 3 } else { leader.node };
+        leader.crash();
         cluster.nodes[lost].kill();
         let left: Vec<usize> = (0..3).filter(|node| *node != lost).collect();
         for node in &left {
             cluster.nodes[*node].gate.slow(Duration::ZERO);
         }
-        owner = cluster.take_over(&left, options());
+        leader = cluster.take_over(&left, options());
         cluster.nodes[lost].start();
     }
-    check(&owner.journal, &acked, &trimmed, &format!("seed {seed} at the end"));
+    check(&leader.journal, &acked, &trimmed, &format!("seed {seed} at the end"));
     let total: u64 = acked.iter().map(|acked| acked.load(Ordering::Relaxed)).sum();
     assert!(total > 0, "seed {seed}: nothing was ever acknowledged");
-    owner.crash();
+    leader.crash();
 }
 
 #[test]
@@ -173,13 +173,13 @@ fn no_acknowledged_record_is_lost_with_a_node() {
 }
 
 #[test]
-fn an_owner_that_was_replaced_acknowledges_nothing() {
+fn a_leader_that_was_replaced_acknowledges_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::new(directory.path());
     let old = cluster.take_over(&[0, 1, 2], options());
-    let write = |owner: &Owned| {
-        let at = append_next(&owner.journal.log(StreamId(1)), |at| payload(1, at)).ok()?;
-        owner.journal.wait(at, Durability::Disk).ok()
+    let write = |leader: &Leader| {
+        let at = append_next(&leader.journal.log(StreamId(1)), |at| payload(1, at)).ok()?;
+        leader.journal.wait(at, Durability::Disk).ok()
     };
     assert_eq!(write(&old), Some(()));
     // It is not told: the others choose among themselves.
@@ -189,8 +189,8 @@ fn an_owner_that_was_replaced_acknowledges_nothing() {
     assert_eq!(write(&new), Some(()));
     assert_eq!(new.journal.log(StreamId(1)).head().unwrap().end, Offset(2));
     old.crash();
-    // Its node follows the new owner, as soon as the old one is gone.
-    while new.disk.status().iter().any(|copy| copy.state != CopyState::Follows) {
+    // Its node follows the new leader, as soon as the old one is gone.
+    while new.disk.status().iter().any(|replica| replica.state != CopyState::Follows) {
         std::thread::sleep(Duration::from_millis(1));
     }
     new.crash();
