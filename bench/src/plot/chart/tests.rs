@@ -1,3 +1,5 @@
+//! Axes, bars and legends, as far as the text of a picture shows them.
+
 use super::*;
 
 /// The texts of a picture.
