@@ -102,10 +102,11 @@ async fn a_cluster_of_three_goes_on_without_its_founder() {
         assert!(later > offset);
         assert_eq!(read(&second, topic, later), "later");
     }
-    let stopping = [second, third].map(|node| tokio::spawn(node.stop()));
-    for stopped in stopping {
-        stopped.await.unwrap().unwrap();
-    }
+    // Keeps both votes on metadata until both nodes have left: a node that stops without a quorum waits for one.
+    let voters = [second.storage.clone(), third.storage.clone()];
+    second.stop().await.unwrap();
+    third.stop().await.unwrap();
+    block_in_place(|| drop(voters));
 }
 
 #[derive(Clone, Copy)]
