@@ -24,7 +24,7 @@ pub(crate) struct ClusterArgs {
 
 #[derive(Subcommand, Debug)]
 enum Command {
-    /// Show the nodes, and for each shard who serves it and how its copies are
+    /// Show the nodes, and for each shard its leader and the state of its replicas
     Status(StatusArgs),
     /// Have a node that was started with --join take its full part: it votes unless five others do, and gets its shards
     Add(NodeArgs),
@@ -34,7 +34,7 @@ enum Command {
     Drain(NodeArgs),
     /// Have a node that was drained serve again, without starting it anew
     Resume(NodeArgs),
-    /// Remove a node that is gone for good: it has no vote any more, and its copies are made elsewhere
+    /// Remove a node that is gone for good: it has no vote any more, and its replicas are made elsewhere
     Remove(NodeArgs),
 }
 
@@ -87,7 +87,7 @@ pub(crate) fn run(config: Option<&Path>, args: &ClusterArgs) -> Result<Exit, Fai
 
 fn balance(config: Option<&Path>, admin: &AdminArgs) -> Result<(), Failure> {
     let node = admin.node(config)?;
-    // Again and again: a copy may have everything only later.
+    // Again and again: a replica may have everything only later.
     await_shards(|| node.post("/cluster/balance"), |it| it.owner.is_some() && it.moves_to.is_none())
 }
 
@@ -97,12 +97,12 @@ fn await_shards(
     is_placed: impl Fn(&ClusterShard) -> bool,
 ) -> Result<(), Failure> {
     for looks in 1.. {
-        // The node hears of its own change a moment after it has answered.
+        // The node hears of its own change a moment after it has responded.
         std::thread::sleep(LOOK_EVERY);
         let Some(shard) = look()?.shards.into_iter().find(|it| !is_placed(it)) else { break };
         if looks == LOOKS_BEFORE_WORD {
             eprintln!(
-                "waiting: no other node has a whole copy of shard {}; `thetis cluster status` shows the copies",
+                "waiting: no other node has a complete replica of shard {}; `thetis cluster status` shows the replicas",
                 shard.shard
             );
         }
@@ -144,17 +144,17 @@ fn status(config: Option<&Path>, args: &StatusArgs) -> Result<Exit, Failure> {
     }
     output::text(&(table.text() + "\n"))?;
     let mut table =
-        Table::new(&["SHARD", "SERVED BY", "TAKEOVERS", "COPIES", "UNDER-REPLICATED FILES"]);
+        Table::new(&["SHARD", "LEADER", "TAKEOVERS", "REPLICAS", "UNDER-REPLICATED FILES"]);
     for shard in &cluster.shards {
-        let copy = |copy: &thetis_admin::ClusterReplica| match &copy.state {
-            Some(state) => format!("{} ({state})", copy.node),
-            None => copy.node.to_string(),
+        let replica = |replica: &thetis_admin::ClusterReplica| match &replica.state {
+            Some(state) => format!("{} ({state})", replica.node),
+            None => replica.node.to_string(),
         };
-        let copies: Vec<String> = shard.copies.iter().map(copy).collect();
-        let owner = shard.owner.map_or("nobody yet".to_owned(), |owner| owner.to_string());
+        let replicas: Vec<String> = shard.copies.iter().map(replica).collect();
+        let leader = shard.owner.map_or("nobody yet".to_owned(), |node| node.to_string());
         let (number, epoch) = (shard.shard.to_string(), shard.epoch.to_string());
         let files = shard.underreplicated_files.map_or("-".to_owned(), |files| files.to_string());
-        table.row([number, owner, epoch, copies.join(", "), files]);
+        table.row([number, leader, epoch, replicas.join(", "), files]);
     }
     output::text(&table.text())?;
     Ok(Exit::Done)

@@ -24,7 +24,7 @@ pub(crate) struct CostArgs {
     topic: String,
     #[command(flatten)]
     admin: AdminArgs,
-    /// Print the answer as one line of JSON.
+    /// Print the result as one line of JSON.
     #[arg(long)]
     json: bool,
 }

@@ -1,5 +1,5 @@
 //! `thetis explain`: where a record lives now, asked of a running node over its admin address
-//! (docs/protocols/admin.md). Owns the question and the printing; the node knows the answer.
+//! (docs/protocols/admin.md). Owns the request and the printing.
 
 use std::path::Path;
 
@@ -21,7 +21,7 @@ pub(crate) struct ExplainArgs {
     record: RecordName,
     #[command(flatten)]
     admin: AdminArgs,
-    /// Print the answer as one line of JSON.
+    /// Print the result as one line of JSON.
     #[arg(long)]
     json: bool,
 }

@@ -18,7 +18,7 @@ pub(crate) const TLS_CA_HINT: &str = "add --tls-ca FILE, the file being the serv
 /// A ClientHello without content, which gets an alert.
 const TLS_PROBE: &[u8] = &[22, 3, 1, 0, 4, 1, 0, 0, 0];
 
-/// One for each protocol; most servers answer more than their own, if only with an error.
+/// One for each protocol; most servers respond to more than their own, if only with an error.
 const PROBES: [&[u8]; 4] = [
     // ApiVersions 0, number 1, of a client without a name.
     &[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff],
@@ -48,7 +48,7 @@ fn ask(address: &Address, probe: &[u8], wait: Duration) -> io::Result<Vec<u8>> {
 }
 
 /// The failure of a command that speaks `wanted` at the address of something else, which `flag` names.
-/// `None` when what answers there cannot be told; `wait` is how long the user waits for any answer.
+/// `None` when the protocol there cannot be told; `wait` is how long the user waits for any response.
 pub(crate) fn wrong_listener(
     address: &Address,
     wanted: Protocol,

@@ -175,7 +175,7 @@ settings! {
         key: "kafka.authenticate", flag: "kafka-authenticate", default: "false",
     }
 
-    /// Time after which a Kafka client has to do so again; 0 for never.
+    /// Time after which a Kafka client has to authenticate again; 0 for never.
     kafka_session_lifetime: Duration {
         key: "kafka.session_lifetime", flag: "kafka-session-lifetime", default: "0ms",
         within: (Duration::ZERO, Duration::from_secs(365 * 86_400)),

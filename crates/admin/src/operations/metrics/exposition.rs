@@ -112,8 +112,8 @@ fn write(figure: &Figure, encoder: &mut MetricEncoder<'_>) -> Result<(), std::fm
     }
 }
 
-// The unit of the format is the second. A figure for people: the last digits do not matter.
-#[expect(clippy::cast_precision_loss, reason = "a figure for people")]
+// The unit of the format is the second. The last digits of a metric do not matter.
+#[expect(clippy::cast_precision_loss, reason = "a metric")]
 fn seconds(us: u64) -> f64 {
     us as f64 / 1e6
 }

@@ -15,7 +15,7 @@ pub(crate) struct Process;
 
 impl Collector for Process {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
-        let Some(Figures { cpu_seconds, gauges }) = figures() else { return Ok(()) };
+        let Some(Usage { cpu_seconds, gauges }) = usage() else { return Ok(()) };
         let help = "Processor time used, in user and system mode";
         encoder
             .encode_descriptor("process_cpu_seconds", help, None, MetricType::Counter)?
@@ -28,15 +28,15 @@ impl Collector for Process {
     }
 }
 
-struct Figures {
+struct Usage {
     cpu_seconds: f64,
     /// Name, help and value.
     gauges: [(&'static str, &'static str, f64); 6],
 }
 
-// Figures for people: the last digits do not matter.
-#[expect(clippy::cast_precision_loss, reason = "figures for people")]
-fn figures() -> Option<Figures> {
+// The last digits of a metric do not matter.
+#[expect(clippy::cast_precision_loss, reason = "metrics")]
+fn usage() -> Option<Usage> {
     let stat = fs::read_to_string("/proc/self/stat").ok()?;
     // The second field is the program's name in brackets, which may contain anything.
     let (_, fields) = stat.rsplit_once(')')?;
@@ -51,7 +51,7 @@ fn figures() -> Option<Figures> {
     let booted: u64 = booted.trim().parse().ok()?;
     let files = fs::read_dir("/proc/self/fd").ok()?.count();
     let files_max = getrlimit(Resource::Nofile).current.map_or(f64::INFINITY, |max| max as f64);
-    Some(Figures {
+    Some(Usage {
         cpu_seconds: cpu.tv_sec as f64 + cpu.tv_nsec as f64 / 1e9,
         gauges: [
             ("process_max_fds", "File descriptors that may be open", files_max),
