@@ -11,8 +11,9 @@ const GROUPS: &str = "consumer.group.ConsumerGroupCommand";
 const SHARES: &str = "consumer.group.ShareGroupCommand";
 const REASSIGN: &str = "reassign.ReassignPartitionsCommand";
 
+/// Alone, because it starts five JVMs at a time, and some tools have short timeouts that cannot be set.
 #[test]
-#[ignore = "ci: java"]
+#[ignore = "ci: java, alone"]
 fn every_tool_does_its_work() {
     const TEST: &str = "apache_tools::every_tool_does_its_work";
     reproduce(TEST);
