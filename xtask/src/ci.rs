@@ -2,11 +2,12 @@
 //! beside what:
 //!
 //! ```text
-//! lint, build tests, install          e2e, packages
-//! release build (low priority)        bench, sim, spec (low priority)
+//! lint, build tests, install     e2e, packages, bench, sim
+//! release build                  spec
 //! ```
 //!
-//! The lower row only computes, so it takes the processor time that the upper row leaves while it waits.
+//! The lower row only computes, at the lowest priority: it takes the processor time that the upper row leaves while it
+//! waits. Tests never run there, because they have time limits.
 
 use std::fs;
 use std::path::Path;
@@ -104,12 +105,19 @@ impl Run<'_> {
             binaries = self.build_and_install().unwrap_or_default();
         });
         thread::scope(|scope| {
-            scope.spawn(|| {
-                lower_priority();
-                self.computing_stages(&binaries);
-            });
+            if self.has(Stage::Specification) {
+                scope.spawn(|| {
+                    lower_priority();
+                    self.specification();
+                });
+            }
             if let Some(server) = &server {
                 self.server_stages(&binaries, server);
+            }
+            for (name, stage) in [("bench", Stage::Bench), ("sim", Stage::Simulation)] {
+                if self.has(stage) {
+                    self.report.step(name, || self.tests(stage, &binaries, None));
+                }
             }
         });
     }
@@ -146,18 +154,11 @@ impl Run<'_> {
         }
     }
 
-    fn computing_stages(&self, binaries: &[TestBinary]) {
-        if self.has(Stage::Specification) {
-            self.report.check("spec", || {
-                ensure!(spec::run(self.repository)?, "a model did not behave as expected");
-                Ok(())
-            });
-        }
-        for (name, stage) in [("sim", Stage::Simulation), ("bench", Stage::Bench)] {
-            if self.has(stage) {
-                self.report.step(name, || self.tests(stage, binaries, None));
-            }
-        }
+    fn specification(&self) {
+        self.report.check("spec", || {
+            ensure!(spec::run(self.repository)?, "a model did not behave as expected");
+            Ok(())
+        });
     }
 
     fn tests(&self, stage: Stage, binaries: &[TestBinary], server: Option<&Path>) -> Result<()> {

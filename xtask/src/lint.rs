@@ -61,7 +61,7 @@ fn rustdoc(repository: &Path) -> Result<()> {
 
 fn python(repository: &Path) -> Result<()> {
     let ruff = tools::ruff(repository)?;
-    for arguments in [["check"].as_slice(), &["format", "--check"]] {
+    for arguments in [["check"].as_slice(), &["format", "--check", "--output-format=concise"]] {
         command::run(
             Command::new(&ruff).args(arguments).arg("--no-cache").current_dir(repository),
         )?;
