@@ -255,9 +255,11 @@ fn certificates_and_passwords_are_shown_and_checked() {
     let [certificate, key, right, wrong] =
         ["certificate.pem", "key.pem", "right", "wrong"].map(|it| files.path(it));
     let logins = format!("ensemble=1&timeout=60s&login_file={right}&zookeeper_login_file={right}");
-    let client = connect(&format!(
+    let url = format!(
         "zk://{secure}/ledgers?{logins}&tls=all&ca={certificate}&certificate={certificate}&key={key}"
-    ));
+    );
+    // On a busy machine, a JVM's first TLS handshake can take longer than the client waits for it.
+    let client = try_connect(&url).unwrap_or_else(|_| connect(&url));
     let mut writer = create(&client, &[]);
     writer.add(&entries(), &|_| false).unwrap();
     assert!(recover_and_read(&client, writer.ledger().id).unwrap() == entries());

@@ -113,7 +113,7 @@ fn create(server: &Server, name: &str, profile: &str) -> String {
 /// One file through all profiles at once, with readers beside the writers, and SIGKILL at a random moment
 /// of each phase: while it is written, while it is copied to objects, while the journal gives it back.
 #[test]
-#[ignore = "ci: s3"]
+#[ignore = "ci: s3, alone"]
 fn one_file_through_each() {
     let test = "profiles::one_file_through_each";
     reproduce(test);

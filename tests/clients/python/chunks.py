@@ -15,8 +15,10 @@ import time
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
 CHUNK_BYTES = itertools.cycle([1_000, 65_536, 300, 200_000, 16_384, 150_001])
-# How long the producer goes on trying over a restart, and the consumer waits for a record.
-PATIENCE_MS = 150_000
+# How long the producer goes on trying. A test may keep the object store away for minutes on a busy machine.
+DELIVERY_TIMEOUT_MS = 600_000
+# How long the consumer waits for the next record.
+IDLE_TIMEOUT_S = 150
 
 
 def produce(options):
@@ -38,7 +40,7 @@ def produce(options):
             "compression.type": options.codec,
             "linger.ms": 5,
             "partitioner": "murmur2_random",
-            "message.timeout.ms": PATIENCE_MS,
+            "message.timeout.ms": DELIVERY_TIMEOUT_MS,
             # Few enough that the acknowledgements seen tell how far the transfer is.
             "queue.buffering.max.messages": 200,
             "reconnect.backoff.max.ms": 500,
@@ -57,7 +59,7 @@ def produce(options):
                     producer.poll(0.1)
             count += 1
             producer.poll(0)
-    left = producer.flush(PATIENCE_MS / 1000)
+    left = producer.flush(DELIVERY_TIMEOUT_MS / 1000)
     if left or failures:
         sys.exit(f"{left} chunks were not delivered; {failures[:5]}")
     if next(acked) != count + 1:
@@ -79,7 +81,7 @@ def consume(options):
     partitions = list(consumer.list_topics(options.topic, 30).topics[options.topic].partitions)
     consumer.assign([TopicPartition(options.topic, partition, 0) for partition in partitions])
     chunks, last, next_offset, ended = {}, {}, {}, set()
-    deadline = time.monotonic() + PATIENCE_MS / 1000
+    deadline = time.monotonic() + IDLE_TIMEOUT_S
     while len(chunks) < options.count if options.count else len(ended) < len(partitions):
         if time.monotonic() > deadline:
             sys.exit(f"only {sorted(ended)} of {partitions} came to their ends, {len(chunks)} chunks")
@@ -105,6 +107,10 @@ def consume(options):
             next_offset[partition] = message.offset() + 1
             last[partition] = index
             chunks[index] = message.value()
+            deadline = time.monotonic() + IDLE_TIMEOUT_S
+            # The test takes a program that is silent for long to hang.
+            if len(chunks) % 100 == 0:
+                print("read", len(chunks))
     if len(last) != len(partitions):
         sys.exit(f"only the partitions {sorted(last)} hold anything")
     with open(options.file, "wb") as file:
