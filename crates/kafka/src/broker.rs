@@ -144,11 +144,7 @@ impl Broker {
             let _ = tell.send(Change::Moved);
         }
         let moved = Arc::clone(&self.cluster.moved);
-        let committed = Arc::clone(&self.committed);
         self.catalog.listen(move |change| {
-            if matches!(change, Change::Moved) {
-                committed.pulsar().streams_moved();
-            }
             moved.raise();
             let _ = tell.send(change.clone());
         });
@@ -219,12 +215,6 @@ impl Broker {
         if let Err(error) = self.partitions.save() {
             tracing::warn!(%error, "the snapshots of partitions were not saved");
         }
-    }
-
-    /// The node's filter of transactions.
-    #[must_use]
-    pub fn committed(&self) -> &Arc<Committed> {
-        &self.committed
     }
 }
 

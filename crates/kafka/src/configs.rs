@@ -163,7 +163,7 @@ pub(crate) const BROKER: Kind = Kind {
         number("background.threads", "10", Allowed::AtLeast(1), NO_POOL),
         long("follower.replication.throttled.rate", UNLIMITED, NO_MOVE),
         long("leader.replication.throttled.rate", UNLIMITED, NO_MOVE),
-        long("log.cleaner.backoff.ms", "15000", "no effect: see upkeep.interval"),
+        long("log.cleaner.backoff.ms", "15000", "no effect: see maintenance.interval"),
         number("log.cleaner.threads", "1", Allowed::AtLeast(1), NO_POOL),
         long("log.flush.interval.messages", UNLIMITED, NO_FLUSH),
         long("log.flush.interval.ms", UNLIMITED, NO_FLUSH),

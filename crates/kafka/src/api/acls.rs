@@ -52,7 +52,7 @@ fn invalid(why: String) -> Refusal {
 
 /// Why there are no ACLs to speak of, unless there are.
 fn disabled(broker: &Broker) -> Option<Refusal> {
-    let why = "ACLs are not enforced here; set access.obey_rules";
+    let why = "ACLs are not enforced here; set access.enforce_acls";
     (!broker.access.obeys_rules()).then(|| (ErrorCode::SecurityDisabled, why.to_owned()))
 }
 

@@ -35,7 +35,7 @@ use crate::{Broker, Settings};
 const DOCUMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/protocols/kafka.md");
 
 /// Where the document lists what differs.
-const HEADING: &str = "## Answers that differ from Apache Kafka's";
+const HEADING: &str = "## Responses that differ from Apache Kafka's";
 
 /// The variable that says how many requests of each version are sent.
 const REQUESTS: &str = "THETIS_KAFKA_ANSWERS";
@@ -402,7 +402,7 @@ async fn both_answer_alike() {
         format!("| `{path}` | {theirs} | {ours} | {times} times, first by {request:.600}\n")
     });
     let lines: String = lines.collect();
-    assert!(lines.is_empty(), "answers differ and {HEADING:?} does not say so:\n{lines}");
+    assert!(lines.is_empty(), "responses differ and {HEADING:?} does not say so:\n{lines}");
 }
 
 /// Whether the document has a row for the difference; `any` in it stands for every value.
