@@ -5,12 +5,8 @@ use serde_json::json;
 use thetis_e2e::driver::Driver;
 use thetis_e2e::reproduce;
 use thetis_e2e::seed::unique;
-use thetis_e2e::wire::Connection;
 
 use crate::cluster::{await_copies, three};
-
-/// So many that the coordinator is still writing markers when it is frozen.
-const PARTITIONS: i32 = 120;
 
 #[test]
 #[ignore = "ci: slow"]
@@ -19,8 +15,6 @@ fn a_frozen_coordinator_commits_no_later_transaction() {
     reproduce(test);
     let Some((nodes, admins)) = three(test) else { return };
     let topic = unique("late");
-    let mut connection = Connection::open(nodes[0].bootstrap()).expect("the server listens");
-    connection.create_topic(&topic, PARTITIONS, &[]);
     let nodes = nodes.each_ref().map(|node| format!("{}={}", node.bootstrap(), node.process()));
     let mut producer =
         Driver::python("late_markers.py", &[&topic, &nodes[0], &nodes[1], &nodes[2]]);

@@ -1,4 +1,4 @@
-"""Commits a transaction over all partitions of a topic, freezes the process of its coordinator at once, opens the next
+"""Commits a transaction over the partitions of a new topic, freezes the process of its coordinator at once, opens the next
 transaction, lets the coordinator go on, aborts, and commits a third. Prints how many records of each a consumer of committed
 records got; judges nothing. Arguments: the topic, and `address=process id` for each node."""
 
@@ -11,9 +11,12 @@ import sys
 from collections import Counter
 
 from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic
 
 WAIT_SECONDS = 120
 ID = "late-markers"
+# So many that the coordinator is still writing markers when it is frozen.
+PARTITIONS = 120
 
 
 def coordinator(address):
@@ -36,6 +39,8 @@ while (frozen_address := coordinator(next(iter(processes)))) is None:
 frozen = int(processes.pop(frozen_address))
 others = list(processes)
 settings = {"bootstrap.servers": ",".join(others), "socket.timeout.ms": 3000, "log_level": 0}
+admin = AdminClient(settings)
+admin.create_topics([NewTopic(topic, PARTITIONS)], request_timeout=WAIT_SECONDS)[topic].result()
 producer = Producer(settings | {"transactional.id": ID, "transaction.timeout.ms": 600_000})
 producer.init_transactions(WAIT_SECONDS)
 metadata = producer.list_topics(topic, WAIT_SECONDS)
