@@ -225,11 +225,9 @@ impl Handles {
         }
     }
 
-    /// Closes files whose frames are durable and that wait for their footer. Sealing opens them again.
-    pub(crate) fn close_unsealed(files: &[Arc<JournalFile>]) {
-        for file in files {
-            file.io.lock().take();
-        }
+    /// Closes a file whose frames are durable and that waits for its footer. Sealing opens it again.
+    pub(crate) fn close_unsealed(file: &JournalFile) {
+        file.io.lock().take();
     }
 
     /// Lets go of the rows of a file that is removed. Else they would stay until younger ones need their room.

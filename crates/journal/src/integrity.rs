@@ -11,7 +11,8 @@ use crate::extent::last_word;
 use crate::files::JournalFile;
 use crate::format::{Flaw, file};
 use crate::journal::Position;
-use crate::{spare, verify};
+use crate::spare;
+use crate::verify;
 
 /// The error number of a device that cannot read a sector.
 const EIO: i32 = 5;

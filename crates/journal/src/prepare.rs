@@ -118,6 +118,14 @@ fn write_zeros(io: &dyn File, until: u64, promise: Promise, pace: &Pace<'_>) -> 
 }
 
 impl Shared {
+    /// Closes files if descriptors are scarce. The sealer may be many files behind, and each of them holds two.
+    fn free_descriptors(&self, unsealed: Vec<Arc<JournalFile>>) {
+        if self.disk.lacks_descriptors() {
+            unsealed.into_iter().for_each(|file| Handles::close_unsealed(&file));
+            self.handles.close();
+        }
+    }
+
     /// Prepares files as they are wanted until the journal stops.
     pub(crate) fn prepare_files(&self) {
         let mut writer = self.writer.lock();
@@ -171,12 +179,7 @@ impl Shared {
             };
             let unsealed: Vec<_> = writer.unsealed.iter().cloned().collect();
             drop(writer);
-            if self.disk.lacks_descriptors() {
-                // The sealer may be many files behind, and each of them holds two descriptors.
-                Handles::close_unsealed(&unsealed);
-                self.handles.close();
-            }
-            drop(unsealed);
+            self.free_descriptors(unsealed);
             let prepare = |header| prepare(&*self.disk, header, made_for, &pace);
             // PERF: half of what one takes is waiting for the device, so several are made side by side.
             thread::scope(|scope| {
