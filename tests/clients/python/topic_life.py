@@ -13,7 +13,7 @@ import time
 from functools import partial
 
 import pulsar
-from confluent_kafka import KafkaException, Producer, TopicPartition
+from confluent_kafka import ConsumerGroupTopicPartitions, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import (
     AdminClient,
     AlterConfigOpType,
@@ -204,6 +204,11 @@ def growth():
     done("DELETE", "wide/partitions")
 
 
+def offset(topic):
+    asked = ConsumerGroupTopicPartitions("g", [TopicPartition(topic, 0)])
+    return result(kafka.list_consumer_group_offsets([asked])).topic_partitions[0].offset
+
+
 def state(topic):
     """What each protocol keeps for a topic."""
     return {
@@ -212,6 +217,7 @@ def state(topic):
         "has schema": admin("GET", f"/schemas/public/default/{topic}/schema")[0] == 200,
         "subscriptions": done("GET", f"{topic}/subscriptions"),
         "has cursor": "bookmark" in text(f"CURSORS {topic}"),
+        "has offset": offset(topic) >= 0,
     }
 
 
@@ -230,6 +236,8 @@ def create_with_state(topic):
     transaction = reader.begin()
     reader.acknowledge(reader.receive()[0], transaction)
     reader.end(transaction, aborts=True)
+    commit = ConsumerGroupTopicPartitions("g", [TopicPartition(topic, 0, 1)])
+    same(result(kafka.alter_consumer_group_offsets([commit])).topic_partitions[0].error, None)
     found = state(topic)
     assert all(found.values()), found
 
