@@ -51,6 +51,9 @@ pub trait ClusterMember: Send + Sync {
     /// The address of the external metadata store, if there is one.
     fn external_store(&self) -> Option<String>;
 
+    /// What is unsafe about how the nodes are set up, though they work.
+    fn warnings(&self) -> Vec<String>;
+
     /// The members that vote.
     fn voters(&self) -> Vec<u64>;
 

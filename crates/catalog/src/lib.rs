@@ -65,7 +65,7 @@ pub use shards::{Environment, shard_key};
 use shards::{Planned, Shards, shard_of};
 pub use topic::{Partition, Partitions, Topic, TopicId, is_internal};
 use topics::Topics;
-pub use view::{Node, Shard, View};
+pub use view::{Level, Node, Shard, View};
 
 /// Partitions of one topic: its record must fit a metadata value.
 pub const PARTITIONS_MAX: u32 = 10_000;

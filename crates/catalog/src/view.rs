@@ -6,6 +6,18 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use thetis_types::ShardId;
 
+/// Which records and messages the nodes of a cluster may use: those of this level and below. Code that writes or sends
+/// something that the last release does not understand checks [`View::level`] first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+pub struct Level(pub u32);
+
+impl Level {
+    /// Nodes greet each other at one port. Level 0 is commit 3401737, which had a port for each service.
+    pub const ONE_PORT: Level = Level(1);
+    /// The highest level that this binary knows.
+    pub const NEWEST: Level = Level::ONE_PORT;
+}
+
 /// A node as it presents itself to the others.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Node {
@@ -47,13 +59,15 @@ pub struct View {
     pub nodes: BTreeMap<u32, Node>,
     /// All shards.
     pub shards: BTreeMap<ShardId, Shard>,
+    /// What the nodes may use.
+    pub level: Level,
 }
 
 impl View {
     /// Of a node that runs alone: nobody asks it for others.
     #[must_use]
     pub fn alone() -> View {
-        View::default()
+        View { level: Level::NEWEST, ..View::default() }
     }
 
     /// The node that serves a shard, if it is there.

@@ -36,6 +36,8 @@ enum Command {
     Resume(NodeArgs),
     /// Remove a node that is gone for good: it has no vote any more, and its replicas are made elsewhere
     Remove(NodeArgs),
+    /// Let the nodes use what is new in this release, once all run it. Older releases cannot join afterwards
+    Upgrade(AdminArgs),
 }
 
 #[derive(Args, Debug)]
@@ -81,6 +83,13 @@ pub(crate) fn run(config: Option<&Path>, args: &ClusterArgs) -> Result<Exit, Fai
         Command::Remove(args) => {
             act(config, args, "remove")?;
             say(&format!("removed node {}", args.node))
+        }
+        Command::Upgrade(admin) => {
+            let cluster: Cluster = admin.node(config)?.post("/cluster/upgrade")?;
+            say(&format!(
+                "the cluster is at level {}; older releases cannot join it",
+                cluster.level
+            ))
         }
     }
 }
@@ -157,5 +166,12 @@ fn status(config: Option<&Path>, args: &StatusArgs) -> Result<Exit, Failure> {
         table.row([number, leader, epoch, replicas.join(", "), files]);
     }
     output::text(&table.text())?;
+    output::text(&format!("\nlevel {}\n", cluster.level))?;
+    if cluster.level_available > cluster.level {
+        let level = cluster.level_available;
+        output::text(&format!(
+            "all nodes know level {level}; `thetis cluster upgrade` raises it, and ends the way back\n"
+        ))?;
+    }
     Ok(Exit::Done)
 }

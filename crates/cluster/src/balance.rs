@@ -56,7 +56,7 @@ mod tests {
             let is_draining = draining.contains(&id);
             let (kafka_nodes, text, rack, listeners) = Default::default();
             let node = Node { id, kafka, kafka_nodes, text, rack, listeners, is_draining };
-            let record = NodeRecord { node, name: id.into(), copies: String::new() };
+            let record = NodeRecord::new(node, id.into(), String::new());
             state.nodes.insert(id, record);
             state.alive.insert(id);
         }

@@ -21,6 +21,7 @@
 //! |---|---|
 //! | `records` | what metadata says of nodes and shards |
 //! | `presence` | the lease by which others see that a node is there |
+//! | `level` | which records and messages the nodes may use, and raising that |
 //! | `takeover` | finding a new leader |
 //! | `served` | a shard that this node serves, from opening to letting go |
 //! | `objects` | the place of a shard in the object store |
@@ -32,6 +33,7 @@ mod balance;
 #[cfg(test)]
 mod faults_test;
 mod health;
+mod level;
 #[cfg(test)]
 mod nodes_test;
 mod objects;
@@ -48,7 +50,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 pub use objects::Objects;
-use thetis_catalog::{Catalog, CatalogError, Defaults, Environment, Node, View};
+use thetis_catalog::{Catalog, CatalogError, Defaults, Environment, Level, Node, View};
 use thetis_meta::{Condition, Key, MetaError, MetaStore, Write};
 pub use thetis_mirror::{Copies, Serving, Tcp};
 use thetis_types::clock::Clock;
@@ -122,6 +124,25 @@ pub enum Error {
     /// A replica of this node cannot be used.
     #[error("{0}")]
     Copy(#[from] thetis_mirror::Refusal),
+    /// The level cannot rise yet.
+    #[error(
+        "the level is unchanged: nodes {nodes:?} last ran an older release; start them with this one, or remove those that \
+         are gone with `thetis cluster remove`"
+    )]
+    OlderNodes {
+        /// Their numbers.
+        nodes: Vec<u32>,
+    },
+    /// The cluster has been upgraded beyond this binary.
+    #[error(
+        "the cluster is at level {}, and this release knows up to {}; start the node with a newer release",
+        level.0,
+        Level::NEWEST.0
+    )]
+    NewerLevel {
+        /// The cluster's level.
+        level: Level,
+    },
     /// A thread could not be started.
     #[error("could not start: {0}")]
     Io(#[from] io::Error),
@@ -183,10 +204,12 @@ impl Cluster {
         let Options { environment, defaults, name, node, address, copies, .. } = options;
         let meta = Arc::clone(&environment.meta);
         let clock = Arc::clone(&environment.clock);
-        let record = NodeRecord { node, name, copies: address };
+        let record = NodeRecord::new(node, name, address);
         let me = retry(&*clock, || register(&*meta, record.clone(), options.is_founder))?;
         let presence = retry(&*clock, || Ok(Presence::begin(Arc::clone(&meta), me)?))?;
         let state = retry(&*clock, || State::read(&*meta))?;
+        // It may have risen while this node registered.
+        level::check_known(&state)?;
         let is_mine = |(term, _): &(Term, _)| {
             term.owner == Some(me) && !planted("cluster: a restart keeps its epoch")
         };
@@ -286,6 +309,21 @@ impl Cluster {
                 return Ok(true);
             }
         }
+    }
+
+    /// Raises the cluster's level to the newest that this binary knows. Older releases cannot join afterwards.
+    ///
+    /// # Errors
+    /// A node last ran an older release, and nothing has changed; or metadata failed, and another call finishes the work.
+    pub fn upgrade(&self) -> Result<(), Error> {
+        level::raise(&*self.node.environment.meta)
+    }
+
+    /// The highest level that all nodes know, whether they run or not.
+    #[must_use]
+    pub fn level_known_to_all(&self) -> Level {
+        let state = &self.node.seen.lock().0;
+        state.nodes.values().map(|record| record.level).min().unwrap_or(Level::NEWEST)
     }
 
     /// Has shards move now that would move after a while.
@@ -392,6 +430,13 @@ fn retry<T>(clock: &dyn Clock, ask: impl Fn() -> Result<T, Error>) -> Result<T, 
 fn register(meta: &dyn MetaStore, mut record: NodeRecord, is_founder: bool) -> Result<u32, Error> {
     loop {
         let state = State::read(meta)?;
+        level::check_known(&state)?;
+        let is_new_cluster = is_founder && state.nodes.is_empty() && state.terms.is_empty();
+        if is_new_cluster && state.level < Level::NEWEST {
+            level::write(meta, &state)?;
+            continue;
+        }
+        record.bars_released = state.level >= Level::ONE_PORT;
         let known = state.nodes.iter().find(|(_, known)| known.name == record.name);
         let (id, condition) = match known {
             Some((id, _)) => (*id, Condition::Any),

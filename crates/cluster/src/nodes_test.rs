@@ -13,6 +13,7 @@ use thetis_catalog::{Defaults, Environment, Format, Node, TopicSpec};
 use thetis_journal::{Disk, OsDisk};
 use thetis_meta::MemoryStore;
 use thetis_mirror::{Copies, Serving, Tcp};
+use thetis_net::peer::{Peers, Port, Service};
 use thetis_stream::{Append, Read, Stream};
 use thetis_types::clock::{Clock, Entropy, SeededEntropy};
 use thetis_types::{Durability, Entry, EntryFormat, Offset, ShardId};
@@ -80,7 +81,9 @@ impl Place {
         let address = listener.local_addr().unwrap().to_string();
         let kafka = ("127.0.0.1".to_owned(), 9092);
         let copies = Copies::new(directory, Arc::new(Tcp::default()));
-        let serving = Tcp::default().serve(&copies, listener).unwrap();
+        let incoming =
+            Port::open(listener, &Peers::default()).unwrap().incoming(Service::Replication);
+        let serving = Tcp::serve(&copies, incoming).unwrap();
         let cluster = Cluster::join(Options {
             environment: self.environment.clone(),
             defaults: Defaults::default(),
@@ -254,7 +257,7 @@ fn a_node_without_a_quorum_can_still_stop() {
 fn no_node_gets_its_number_before_the_founder() {
     let place = Place::new();
     let register = |name, is_founder| {
-        let record = NodeRecord { node: Node::default(), name, copies: String::new() };
+        let record = NodeRecord::new(Node::default(), name, String::new());
         crate::register(&*place.environment.meta, record, is_founder)
     };
     assert!(register(12, false).unwrap_err().is_retryable());

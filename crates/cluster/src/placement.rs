@@ -242,7 +242,7 @@ mod tests {
                 let (kafka_nodes, text, listeners) = Default::default();
                 let is_draining = false;
                 let node = Node { id, kafka, kafka_nodes, text, rack, listeners, is_draining };
-                state.nodes.insert(id, NodeRecord { node, name: id.into(), copies: String::new() });
+                state.nodes.insert(id, NodeRecord::new(node, id.into(), String::new()));
                 state.alive.insert(id);
             }
             let found = spread(nodes.to_vec(), 1, state.alive.clone(), &state);

@@ -137,7 +137,7 @@ mod tests {
             listeners: Default::default(),
             is_draining: false,
         };
-        let record = NodeRecord { node, name: 7, copies };
+        let record = NodeRecord::new(node, 7, copies);
         meta.write(Write::put(node_key(3), seal_node(&record))).unwrap().done().unwrap();
         appear(&meta, 3).unwrap();
         miss(&meta, &crate::Tcp::default(), 3).unwrap();

@@ -6,17 +6,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use thetis_catalog::{Node, Shard, View};
+use thetis_catalog::{Level, Node, Shard, View};
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Component, Key, KeyRange, MetaStore, PAGE_ITEMS_MAX, Version, Versioned};
 use thetis_types::ShardId;
 
 use crate::Error;
 
-const NODE: RecordKind = RecordKind { kind: 0x0801, schema: 1 };
+const NODE: RecordKind = RecordKind { kind: 0x0801, schema: 2 };
+/// The same fields, under the schema that commit 3401737 reads.
+const NODE_AT_LEVEL_0: RecordKind = RecordKind { schema: 1, ..NODE };
 const TERM: RecordKind = RecordKind { kind: 0x0802, schema: 1 };
 const COPIES: RecordKind = RecordKind { kind: 0x0803, schema: 1 };
 const HEIR: RecordKind = RecordKind { kind: 0x0804, schema: 1 };
+const LEVEL: RecordKind = RecordKind { kind: 0x0805, schema: 1 };
 
 /// Everything about nodes and shards.
 pub(crate) fn all() -> Key {
@@ -53,6 +56,11 @@ pub(crate) fn balance_key() -> Key {
     all().word("balance").number(0)
 }
 
+/// The level of the cluster; absent at level 0.
+pub(crate) fn level_key() -> Key {
+    all().word("level").number(0)
+}
+
 /// A node, with what only its like need to know.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct NodeRecord {
@@ -61,6 +69,24 @@ pub(crate) struct NodeRecord {
     pub(crate) name: u64,
     /// Where it keeps copies for others, `host:port`.
     pub(crate) copies: String,
+    /// The highest level that its binary knows.
+    #[serde(default)]
+    pub(crate) level: Level,
+    /// Whether the record has the schema that keeps nodes of commit 3401737 out of the cluster.
+    #[serde(skip)]
+    pub(crate) bars_released: bool,
+}
+
+impl NodeRecord {
+    /// The record of a node with this binary.
+    pub(crate) fn new(node: Node, name: u64, copies: String) -> NodeRecord {
+        NodeRecord { node, name, copies, level: Level::NEWEST, bars_released: false }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct LevelRecord {
+    level: Level,
 }
 
 /// A term of ownership.
@@ -107,10 +133,17 @@ pub(crate) struct State {
     pub(crate) heirs: BTreeMap<ShardId, Heir>,
     /// Changes whenever an operator asks for shards to be spread.
     pub(crate) balance: Version,
+    pub(crate) level: Level,
+    /// The version of the level's record, if there is one.
+    pub(crate) level_version: Option<Version>,
 }
 
 pub(crate) fn seal_node(record: &NodeRecord) -> Bytes {
-    seal(NODE, record)
+    seal(if record.bars_released { NODE } else { NODE_AT_LEVEL_0 }, record)
+}
+
+pub(crate) fn seal_level(level: Level) -> Bytes {
+    seal(LEVEL, &LevelRecord { level })
 }
 
 pub(crate) fn seal_term(term: &Term) -> Bytes {
@@ -135,6 +168,11 @@ fn open<T: DeserializeOwned>(kind: RecordKind, key: &Key, value: &Bytes) -> Resu
     serde_json::from_slice(&payload).map_err(|error| damaged(error.to_string()))
 }
 
+fn open_node(key: &Key, value: &Bytes) -> Result<NodeRecord, Error> {
+    let bars_released = NODE_AT_LEVEL_0.open(value).is_err();
+    Ok(NodeRecord { bars_released, ..open(NODE, key, value)? })
+}
+
 /// The copies of a shard as they are now, and the version of their record; `None` if there is no such shard.
 pub(crate) fn read_copies(
     meta: &dyn MetaStore,
@@ -151,7 +189,7 @@ pub(crate) fn read_node(
     node: u32,
 ) -> Result<Option<(NodeRecord, Version)>, Error> {
     let key = node_key(node);
-    let opened = |stored: Versioned| Ok((open(NODE, &key, &stored.value)?, stored.version));
+    let opened = |stored: Versioned| Ok((open_node(&key, &stored.value)?, stored.version));
     meta.get(&key)?.map(opened).transpose()
 }
 
@@ -170,7 +208,7 @@ impl State {
                 let Ok(number) = u32::try_from(*number) else { continue };
                 let shard = ShardId(number);
                 match what.as_str() {
-                    "node" => drop(state.nodes.insert(number, open(NODE, key, &stored.value)?)),
+                    "node" => drop(state.nodes.insert(number, open_node(key, &stored.value)?)),
                     "alive" => drop(state.alive.insert(number)),
                     "term" => {
                         let term = open(TERM, key, &stored.value)?;
@@ -181,6 +219,10 @@ impl State {
                     }
                     "heir" => drop(state.heirs.insert(shard, open(HEIR, key, &stored.value)?)),
                     "balance" => state.balance = stored.version,
+                    "level" => {
+                        state.level = open::<LevelRecord>(LEVEL, key, &stored.value)?.level;
+                        state.level_version = Some(stored.version);
+                    }
                     _ => {}
                 }
             }
@@ -210,6 +252,7 @@ impl State {
         View {
             nodes: alive.map(|(id, record)| (*id, Node::clone(&record.node))).collect(),
             shards: self.terms.iter().map(shard).collect(),
+            level: self.level,
         }
     }
 }
@@ -234,7 +277,7 @@ mod tests {
                     listeners: Default::default(),
                     is_draining: false,
                 };
-                let record = NodeRecord { node, name: id.into(), copies: String::new() };
+                let record = NodeRecord::new(node, id.into(), String::new());
                 state.nodes.insert(id, record);
                 state.alive.insert(id);
             }

@@ -69,7 +69,7 @@ impl Broker {
     fn assemble(catalog: Arc<Catalog>, settings: Settings) -> Result<Broker, CatalogError> {
         let environment = catalog.environment().clone();
         let cluster = cluster(&catalog, &settings);
-        let peers = Arc::new(Peers::new(catalog.clone(), settings.nodes.clone()));
+        let peers = Arc::new(Peers::new(catalog.clone(), settings.peers.clone()));
         let partitions =
             Arc::new(Registry::new(environment.meta.clone(), settings.producer_expiration));
         let count = settings.offsets_partitions;

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use thetis_net::tls::NodeTls;
+use thetis_net::peer::Incoming;
+use thetis_net::{Options, Source};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
@@ -10,17 +11,12 @@ use crate::broker::Broker;
 use crate::listener::Listener;
 use crate::session;
 
-/// Serves other nodes of the cluster, which must prove themselves by [`Settings::nodes`](crate::Settings) if that is set.
-/// Ends as [`serve`].
-pub async fn serve_nodes(broker: Arc<Broker>, socket: TcpListener, stop: watch::Receiver<bool>) {
+/// Serves other nodes of the cluster, which may do everything. Ends as [`serve`].
+pub async fn serve_nodes(broker: Arc<Broker>, incoming: Incoming, stop: watch::Receiver<bool>) {
     let listener = Listener { is_for_nodes: true, ..Listener::default() };
-    let options = thetis_net::Options {
-        protocol: "kafka-nodes",
-        is_reserved: true,
-        tls: broker.settings.nodes.as_ref().map(NodeTls::listener),
-        ..options(&broker, &listener)
-    };
-    serve_as(broker, listener, socket, options, stop).await;
+    let clients = broker.settings.clients.clone();
+    let options = Options::for_nodes("kafka-nodes", broker.settings.connections_max, clients);
+    serve_as(broker, listener, incoming.into(), options, stop).await;
 }
 
 /// Serves `broker` on a bound socket until `stop` becomes true or its sender is gone; then takes no
@@ -31,12 +27,7 @@ pub async fn serve(
     socket: TcpListener,
     stop: watch::Receiver<bool>,
 ) {
-    let options = options(&broker, &listener);
-    serve_as(broker, listener, socket, options, stop).await;
-}
-
-fn options(broker: &Broker, listener: &Listener) -> thetis_net::Options {
-    thetis_net::Options {
+    let options = Options {
         protocol: "kafka",
         connections_max: broker.settings.connections_max,
         clients: broker.settings.clients.clone(),
@@ -44,19 +35,20 @@ fn options(broker: &Broker, listener: &Listener) -> thetis_net::Options {
         tls: listener.tls.clone(),
         // There is no response before a request that was understood.
         plain_refusal: b"",
-    }
+    };
+    serve_as(broker, listener, socket.into(), options, stop).await;
 }
 
 async fn serve_as(
     broker: Arc<Broker>,
     listener: Listener,
-    socket: TcpListener,
-    options: thetis_net::Options,
+    source: Source,
+    options: Options,
     stop: watch::Receiver<bool>,
 ) {
     let listener = Arc::new(listener);
     let session = move |connection, peer, stop| {
         session::run(broker.clone(), listener.clone(), connection, peer, stop)
     };
-    thetis_net::serve(socket, options, stop, session).await;
+    thetis_net::serve(source, options, stop, session).await;
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use thetis_access::Access;
 use thetis_committed::Committed;
 use thetis_net::Clients;
-use thetis_net::tls::NodeTls;
+use thetis_net::peer::Peers;
 
 use crate::group;
 use crate::listener::Listener;
@@ -44,8 +44,8 @@ pub struct Settings {
     pub access: Option<Arc<Access>>,
     /// The node's filter of transactions, with which the broker registers; without one it makes its own.
     pub committed: Option<Arc<Committed>>,
-    /// By what nodes of a cluster prove themselves to each other; without it they do not.
-    pub nodes: Option<NodeTls>,
+    /// The other nodes of its cluster.
+    pub peers: Peers,
     /// Bytes of one request.
     pub request_bytes_max: usize,
     /// Bytes of records in one Fetch response, whatever the client asks.
@@ -70,7 +70,7 @@ impl Default for Settings {
             connection_idle_max: Duration::from_secs(600),
             connections_max: 10_000,
             clients: Clients::default(),
-            nodes: None,
+            peers: Peers::default(),
             listener: Listener::default(),
             access: None,
             committed: None,

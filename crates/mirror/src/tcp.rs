@@ -1,14 +1,12 @@
-//! The real network: TCP, under TLS if the nodes have certificates. Owns the listener and its threads; knows no message.
+//! The real network: the port between nodes. Owns the thread of each connection; knows no message.
 
 use std::collections::HashMap;
 use std::io::{self, IoSlice, Read as _, Write as _};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, ToSocketAddrs as _};
+use std::net::{Shutdown, SocketAddr, TcpStream, ToSocketAddrs as _};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use thetis_net::NodeSocket;
-use thetis_net::tls::NodeTls;
+use thetis_net::peer::{BlockingConnection, Incoming, Peers, Service};
 use thetis_types::sync::{Condvar, Mutex};
 use thetis_types::thread::{self, JoinHandle};
 
@@ -22,29 +20,23 @@ const REFUSAL_WAIT: Duration = Duration::from_millis(200);
 
 /// The real network.
 #[derive(Clone, Default)]
-pub struct Tcp {
-    /// With it, everything between this node and others is encrypted.
-    pub tls: Option<NodeTls>,
-}
+pub struct Tcp(pub Peers);
 
 impl Tcp {
-    /// Has `copies` answer every node that connects to `listener`, until the returned value is dropped.
+    /// Has `copies` serve every connection of `incoming`, until the returned value is dropped.
     ///
     /// # Errors
     /// No thread can be started.
-    pub fn serve(&self, copies: &Arc<Copies>, listener: TcpListener) -> io::Result<Serving> {
-        let address = listener.local_addr()?;
-        let shared = Arc::new(Connections::default());
-        let (tcp, copies, connections) = (self.clone(), Arc::clone(copies), Arc::clone(&shared));
-        let accept = move || accept(&tcp, &copies, &connections, &listener);
-        let thread = thread::Builder::new().name("copies".into()).spawn(accept)?;
-        Ok(Serving { address, connections: shared, thread: Some(thread) })
-    }
-
-    fn accept(&self, socket: TcpStream) -> io::Result<NodeSocket> {
-        socket.set_nodelay(true)?;
-        limit_silence(&socket)?;
-        NodeSocket::accept(socket, self.tls.as_ref())
+    pub fn serve(copies: &Arc<Copies>, incoming: Incoming) -> io::Result<Serving> {
+        let connections = Arc::new(Connections::default());
+        let accept = {
+            let copies = Arc::clone(copies);
+            let connections = Arc::clone(&connections);
+            let incoming = incoming.clone();
+            move || accept(&copies, &connections, &incoming)
+        };
+        let thread = thread::Builder::new().name("replicas".into()).spawn(accept)?;
+        Ok(Serving { incoming, connections, thread: Some(thread) })
     }
 }
 
@@ -55,9 +47,9 @@ fn limit_silence(socket: &TcpStream) -> io::Result<()> {
 
 impl Network for Tcp {
     fn connect(&self, address: &str) -> io::Result<Arc<dyn Socket>> {
-        let socket = NodeSocket::connect(address, self.tls.as_ref())?;
-        limit_silence(socket.socket())?;
-        Ok(Arc::new(socket))
+        let connection = self.0.connect_blocking(address, Service::Replication)?;
+        limit_silence(connection.socket())?;
+        Ok(Arc::new(connection))
     }
 
     fn is_refused(&self, address: &str) -> bool {
@@ -71,7 +63,7 @@ impl Network for Tcp {
     }
 }
 
-impl Socket for NodeSocket {
+impl Socket for BlockingConnection {
     fn receive(mut self: &Self, into: &mut [u8]) -> io::Result<usize> {
         self.read(into)
     }
@@ -92,7 +84,6 @@ impl Socket for NodeSocket {
 /// Connections being served.
 #[derive(Default)]
 struct Connections {
-    is_over: AtomicBool,
     open: Mutex<HashMap<u64, TcpStream>>,
     /// One was closed.
     closed: Condvar,
@@ -105,9 +96,9 @@ impl Connections {
     }
 }
 
-/// Answers while it lives. Dropping it cuts every connection, and returns when none changes a directory any more.
+/// Serves while it lives. Dropping it cuts every connection, and returns when none changes a directory any more.
 pub struct Serving {
-    address: SocketAddr,
+    incoming: Incoming,
     connections: Arc<Connections>,
     thread: Option<JoinHandle<()>>,
 }
@@ -116,15 +107,13 @@ impl Serving {
     /// Where it listens.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
-        self.address
+        self.incoming.address()
     }
 }
 
 impl Drop for Serving {
     fn drop(&mut self) {
-        self.connections.is_over.store(true, Ordering::Release);
-        // Wakes the thread that accepts.
-        let _ = TcpStream::connect_timeout(&self.address, Duration::from_secs(1));
+        self.incoming.close();
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }
@@ -138,22 +127,20 @@ impl Drop for Serving {
     }
 }
 
-fn accept(tcp: &Tcp, copies: &Arc<Copies>, connections: &Arc<Connections>, listener: &TcpListener) {
+fn accept(copies: &Arc<Copies>, connections: &Arc<Connections>, incoming: &Incoming) {
     let mut number = 0;
-    loop {
-        let accepted = listener.accept();
-        if connections.is_over.load(Ordering::Acquire) {
-            return;
-        }
-        let stream = match accepted {
-            Ok((stream, _)) => stream,
+    while let Some(accepted) = incoming.accept_blocking() {
+        let accepted = accepted.and_then(|connection| {
+            limit_silence(connection.socket())?;
+            Ok((connection.socket().try_clone()?, connection))
+        });
+        let (second, connection) = match accepted {
+            Ok(accepted) => accepted,
             Err(error) => {
-                tracing::warn!(%error, "could not accept a connection for copies");
-                thread::sleep(Duration::from_millis(100));
+                tracing::warn!(%error, "could not accept a connection for replication");
                 continue;
             }
         };
-        let Ok(second) = stream.try_clone() else { continue };
         number += 1;
         {
             let mut open = connections.open.lock();
@@ -163,15 +150,16 @@ fn accept(tcp: &Tcp, copies: &Arc<Copies>, connections: &Arc<Connections>, liste
             }
             open.insert(number, second);
         }
-        let (tcp, copies, others) = (tcp.clone(), Arc::clone(copies), Arc::clone(connections));
-        let answer = move || {
-            if let Err(error) = tcp.accept(stream).and_then(|socket| copies.answer(&socket)) {
-                tracing::debug!(%error, "a connection for copies ended");
+        let copies = Arc::clone(copies);
+        let others = Arc::clone(connections);
+        let serve = move || {
+            if let Err(error) = copies.answer(&connection) {
+                tracing::debug!(%error, "a connection for replication ended");
             }
             drop(copies);
             others.close(number);
         };
-        if let Err(error) = thread::Builder::new().name("copy".into()).spawn(answer) {
+        if let Err(error) = thread::Builder::new().name("replica".into()).spawn(serve) {
             tracing::warn!(%error, "no thread for a connection; the other side tries again");
             connections.close(number);
         }

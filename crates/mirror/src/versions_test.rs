@@ -4,6 +4,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::atomic::AtomicU16;
 
 use thetis_journal::{Disk, OsDisk};
+use thetis_net::peer::{Peers, Port, Service};
 
 use super::*;
 use crate::service::Copies;
@@ -83,8 +84,9 @@ fn a_later_release_speaks_as_an_earlier_one_does() {
     let path = directory.path().to_owned();
     let open = move |_| Ok(Arc::new(OsDisk::new(&path)?) as Arc<dyn Disk>);
     let replicas = Copies::new(open, Arc::new(Tcp::default()));
-    let serving =
-        Tcp::default().serve(&replicas, TcpListener::bind("127.0.0.1:0").unwrap()).unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let incoming = Port::open(listener, &Peers::default()).unwrap().incoming(Service::Replication);
+    let serving = Tcp::serve(&replicas, incoming).unwrap();
     let next = *VERSIONS.end() + 1;
     assert!(matches!(ask(serving.address(), *VERSIONS.start()..=next), Response::Fenced { .. }));
     let version = *VERSIONS.end();
@@ -99,10 +101,11 @@ fn a_later_release_speaks_as_an_earlier_one_does() {
 fn releases_that_are_too_far_apart_are_told_so() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
+    let incoming = Port::open(listener, &Peers::default()).unwrap().incoming(Service::Replication);
     let asked = AtomicU16::new(0);
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            let (stream, _) = listener.accept().unwrap();
+            let stream = incoming.accept_blocking().unwrap().unwrap();
             let (request, _) = Receiver::new(&stream).receive::<Request>().unwrap();
             let Request::Fence { version, .. } = request else { panic!("{request:?}") };
             asked.store(version, Ordering::SeqCst);

@@ -215,7 +215,7 @@ impl Data {
 
 /// Sends one message with the bytes that belong to it.
 pub(crate) fn send(out: &mut impl Write, message: &impl Serialize, data: &Data) -> io::Result<()> {
-    thetis_net::count_message();
+    thetis_net::peer::count_message();
     let fields = postcard::to_allocvec(message).map_err(io::Error::other)?;
     let length = |bytes: usize| u32::try_from(bytes).map_err(io::Error::other);
     let mut head = Vec::with_capacity(HEAD + fields.len());

@@ -1,5 +1,6 @@
 //! The TCP listener that all protocols use: it limits the number of connections, adds TLS, and stops in order.
-//! Also the HTTP layer over it, the blocking socket of clients, connections between nodes, and which protocol a peer speaks, told by its first bytes.
+//! Also the HTTP layer over it, the port between nodes, the blocking socket of clients, and which protocol a peer speaks,
+//! told by its first bytes.
 
 mod attended;
 mod clients;
@@ -9,7 +10,7 @@ pub mod descriptors;
 pub mod http;
 mod listener;
 pub mod memory;
-mod node;
+pub mod peer;
 mod protocol;
 mod socket;
 pub mod tls;
@@ -18,8 +19,7 @@ mod turns;
 pub use attended::Attended;
 pub use clients::{Clients, Connected};
 pub use connection::Connection;
-pub use listener::{Options, serve, told_to_stop};
-pub use node::{NodeSocket, connect_to_node, count_message, messages_to_nodes};
+pub use listener::{Options, Source, serve, told_to_stop};
 pub use protocol::{FIRST_BYTES, Protocol};
 pub use socket::Socket;
 pub use turns::Turns;

@@ -9,12 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::peer::Incoming;
 use crate::tls::{HANDSHAKE_START, NodeFault, READY, Tls, TlsFault};
 use crate::{Clients, Connection, FIRST_BYTES, Protocol};
 
@@ -62,6 +63,63 @@ pub struct Options {
     pub plain_refusal: &'static [u8],
 }
 
+impl Options {
+    /// For a service on the port between nodes. Its connections are accepted however many clients there are.
+    #[must_use]
+    pub fn for_nodes(protocol: &'static str, connections_max: usize, clients: Clients) -> Options {
+        Options {
+            protocol,
+            connections_max,
+            clients,
+            is_reserved: true,
+            tls: None,
+            plain_refusal: b"",
+        }
+    }
+}
+
+/// Where the connections of a listener come from.
+pub enum Source {
+    /// A socket of its own.
+    Socket(TcpListener),
+    /// The port between nodes, which has seen to TLS already.
+    Port(Incoming),
+}
+
+impl From<TcpListener> for Source {
+    fn from(socket: TcpListener) -> Source {
+        Source::Socket(socket)
+    }
+}
+
+impl From<Incoming> for Source {
+    fn from(incoming: Incoming) -> Source {
+        Source::Port(incoming)
+    }
+}
+
+/// A connection that has no session yet.
+enum Accepted {
+    Socket(TcpStream),
+    Greeted(Connection),
+}
+
+impl Source {
+    /// Cancel safe.
+    async fn accept(&self) -> io::Result<(Accepted, SocketAddr)> {
+        match self {
+            Source::Socket(socket) => {
+                let (socket, peer) = socket.accept().await?;
+                Ok((Accepted::Socket(socket), peer))
+            }
+            Source::Port(incoming) => {
+                let (connection, peer) = incoming.accept().await?;
+                Ok((Accepted::Greeted(connection), peer))
+            }
+        }
+    }
+}
+
 /// Why there was no session.
 #[derive(Debug, thiserror::Error)]
 enum HandshakeError {
@@ -91,11 +149,11 @@ pub async fn told_to_stop(stop: &mut watch::Receiver<bool>) {
     let _ = stop.wait_for(|stop| *stop).await;
 }
 
-/// Gives each connection of `socket` a session until `stop` becomes true or its sender is gone; then
+/// Gives each connection of `source` a session until `stop` becomes true or its sender is gone; then
 /// accepts no more, gives sessions, which are to watch `stop` themselves, a few seconds to end, and
 /// returns. Small-packet delay is turned off on every connection.
 pub async fn serve<S, F, E>(
-    socket: TcpListener,
+    source: impl Into<Source>,
     options: Options,
     mut stop: watch::Receiver<bool>,
     session: S,
@@ -104,6 +162,7 @@ pub async fn serve<S, F, E>(
     F: Future<Output = Result<(), E>> + Send,
     E: Display,
 {
+    let source = source.into();
     let options = Arc::new(options);
     let gate = options.clients.gate(options.protocol, options.connections_max, options.is_reserved);
     let said = Arc::new(Said::default());
@@ -114,8 +173,8 @@ pub async fn serve<S, F, E>(
         tokio::select! {
             () = told_to_stop(&mut stop) => break,
             Some(_) = sessions.join_next() => {}
-            accepted = socket.accept() => match accepted {
-                Ok((socket, peer)) => {
+            accepted = source.accept() => match accepted {
+                Ok((accepted, peer)) => {
                     let admitted = match gate.admit() {
                         Ok(admitted) => admitted,
                         Err(max) => {
@@ -128,7 +187,7 @@ pub async fn serve<S, F, E>(
                     let (options, said, session) = (options.clone(), said.clone(), session.clone());
                     let stop = session_stop.clone();
                     sessions.spawn(async move {
-                        one(&options, &said, socket, peer, stop, session).await;
+                        one(&options, &said, accepted, peer, stop, session).await;
                         drop(admitted);
                     });
                 }
@@ -139,7 +198,7 @@ pub async fn serve<S, F, E>(
             }
         }
     }
-    drop(socket);
+    drop(source);
     let drained = async { while sessions.join_next().await.is_some() {} };
     if tokio::time::timeout(DRAIN_TIMEOUT, drained).await.is_err() {
         sessions.shutdown().await;
@@ -186,7 +245,7 @@ impl Said {
 async fn one<S, F, E>(
     options: &Options,
     said: &Said,
-    socket: TcpStream,
+    accepted: Accepted,
     peer: SocketAddr,
     mut stop: watch::Receiver<bool>,
     session: S,
@@ -196,22 +255,10 @@ async fn one<S, F, E>(
     E: Display,
 {
     let protocol = options.protocol;
-    if let Err(error) = socket.set_nodelay(true) {
-        tracing::debug!(protocol, %peer, %error, "could not turn off small-packet delay");
-    }
-    // Otherwise the system takes megabytes of an answer that a client leaves lying, on no budget. What is on its way
-    // does not count, so clients far away are as fast as before.
-    #[cfg(target_os = "linux")]
-    if let Err(error) = socket2::SockRef::from(&socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX) {
-        tracing::debug!(protocol, %peer, %error, "could not limit what waits in the socket");
-    }
     let begun = async {
-        match &options.tls {
-            None => hear(options, socket).await,
-            Some(tls) => {
-                let agreed = tokio::time::timeout(HANDSHAKE_MAX, shake_hands(options, tls, socket));
-                agreed.await.unwrap_or(Err(HandshakeError::Slow))
-            }
+        match accepted {
+            Accepted::Socket(socket) => begin(options, socket, peer).await,
+            Accepted::Greeted(connection) => Ok(connection),
         }
     };
     let begun = tokio::select! {
@@ -229,7 +276,34 @@ async fn one<S, F, E>(
     };
     match session(connection, peer, stop).await {
         Ok(()) => tracing::debug!(protocol, %peer, "connection ended"),
+        // A node that is refused tries again and again.
+        Err(error) if protocol == "cluster" && !said.is_news(peer.ip(), error.to_string()) => {}
         Err(error) => tracing::info!(protocol, %peer, %error, "connection closed"),
+    }
+}
+
+/// Sets a new socket up, and agrees on TLS if the listener has a certificate.
+async fn begin(
+    options: &Options,
+    socket: TcpStream,
+    peer: SocketAddr,
+) -> Result<Connection, HandshakeError> {
+    let protocol = options.protocol;
+    if let Err(error) = socket.set_nodelay(true) {
+        tracing::debug!(protocol, %peer, %error, "could not turn off small-packet delay");
+    }
+    // Otherwise the system takes megabytes of an answer that a client leaves lying, on no budget. What is on its way
+    // does not count, so clients far away are as fast as before.
+    #[cfg(target_os = "linux")]
+    if let Err(error) = socket2::SockRef::from(&socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX) {
+        tracing::debug!(protocol, %peer, %error, "could not limit what waits in the socket");
+    }
+    match &options.tls {
+        None => hear(options, socket).await,
+        Some(tls) => {
+            let agreed = tokio::time::timeout(HANDSHAKE_MAX, shake_hands(options, tls, socket));
+            agreed.await.unwrap_or(Err(HandshakeError::Slow))
+        }
     }
 }
 
@@ -298,11 +372,16 @@ fn http_refusal(options: &Options, spoken: Protocol) -> Option<String> {
 
 /// Says a last word, if the client is still there to hear it.
 async fn refuse(mut socket: TcpStream, answer: &[u8]) {
-    let said = async {
-        socket.write_all(answer).await?;
+    if tokio::time::timeout(REFUSAL_MAX, socket.write_all(answer)).await.is_ok() {
+        linger(socket).await;
+    }
+}
+
+/// Ends a connection so that what was written arrives: a socket that is closed with bytes unread takes that back.
+pub(crate) async fn linger(mut socket: impl AsyncRead + AsyncWrite + Unpin) {
+    let ended = async {
         socket.shutdown().await?;
-        // A socket that is closed with bytes unread takes back what it said last.
         tokio::io::copy(&mut socket.take(REFUSED_BYTES_MAX), &mut tokio::io::sink()).await
     };
-    let _ = tokio::time::timeout(REFUSAL_MAX, said).await;
+    let _ = tokio::time::timeout(REFUSAL_MAX, ended).await;
 }

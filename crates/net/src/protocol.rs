@@ -53,9 +53,11 @@ impl Protocol {
     pub(crate) fn is_of(self, listener: &str) -> bool {
         match self {
             Protocol::Http => ["admin", "pulsar-http"].contains(&listener),
-            // Nodes have listeners of their own, such as "kafka-nodes". Frames of Pulsar begin in the same way.
-            Protocol::Kafka => listener.starts_with("kafka") || listener == "pulsar",
-            Protocol::Text => listener.starts_with("text"),
+            // Frames of Pulsar begin in the same way. Nodes of commit 3401737 send both to the port between nodes.
+            Protocol::Kafka => {
+                listener.starts_with("kafka") || ["pulsar", "cluster"].contains(&listener)
+            }
+            Protocol::Text => listener.starts_with("text") || listener == "cluster",
             Protocol::Tls => false,
         }
     }

@@ -101,7 +101,7 @@ impl Write for Socket {
 }
 
 /// Connects to one of the addresses that `place` stands for.
-pub(crate) fn dial(place: impl ToSocketAddrs) -> io::Result<TcpStream> {
+fn dial(place: impl ToSocketAddrs) -> io::Result<TcpStream> {
     let mut failure = io::Error::new(io::ErrorKind::NotFound, "the name stands for no address");
     for candidate in place.to_socket_addrs()? {
         match TcpStream::connect_timeout(&candidate, CONNECT_WAIT) {

@@ -14,6 +14,7 @@ pub mod encoding;
 mod error;
 pub mod login;
 mod node;
+mod port;
 mod service;
 mod services;
 mod socket;

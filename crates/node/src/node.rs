@@ -13,13 +13,15 @@ use tokio::task::block_in_place;
 
 use crate::config::settings::Settings;
 use crate::config::value::Address;
+use crate::port::NodePort;
 use crate::service::{Context, Listening, Protocol, Service};
 use crate::services::maintenance::Maintenance;
-use crate::services::{admin, kafka, peers, pulsar, text};
-use crate::storage::clustered::{Clustered, Endpoints, is_clustered};
+use crate::services::peers::ForNodes;
+use crate::services::{admin, kafka, pulsar, text};
+use crate::storage::clustered::{Clustered, Endpoints};
 use crate::storage::{Storage, local};
 use crate::supervisor::Tasks;
-use crate::{Error, access, socket};
+use crate::{Error, access};
 
 /// A node whose listeners accept clients. Dropping it without [`Node::stop`] is like a crash: the next start recovers.
 pub struct Node {
@@ -41,27 +43,29 @@ impl Node {
     /// A port, a file, the data directory or the cluster cannot be used. Nothing runs then.
     pub async fn start(settings: &Settings) -> Result<Node, Error> {
         let clients = clients(settings);
-        let node_tls = socket::node_tls(settings)?;
         // Ports first: the cluster learns them when the node joins, and one that is taken is found before any data is touched.
         let kafka = kafka::Sockets::bind(settings).await?;
         let text = text::Sockets::bind(settings).await?;
         let pulsar = pulsar::Sockets::bind(settings).await?;
         let admin = admin::Sockets::bind(settings).await?;
-        let text_bound = text.as_ref().map(|text| text.bound);
-        let peers = peers::Sockets::bind(settings, text_bound, pulsar.has_listeners()).await?;
+        let port = NodePort::open(settings).await?;
 
         let advertised = kafka.advertised.clone();
-        let storage = if is_clustered(settings) {
-            let mut endpoints = Endpoints::new(advertised.clone());
-            kafka.publish(&mut endpoints);
-            pulsar.publish(settings, &mut endpoints);
-            admin.iter().for_each(|admin| admin.publish(&mut endpoints));
-            peers.publish(&mut endpoints);
-            let joined =
-                block_in_place(|| Clustered::start(settings, endpoints, node_tls.as_ref()));
-            Storage::Clustered(Arc::new(joined?))
-        } else {
-            Storage::Alone(local::open(settings)?)
+        let storage = match &port {
+            Some(port) => {
+                let mut endpoints = Endpoints::new(advertised.clone());
+                kafka.publish(&mut endpoints);
+                pulsar.publish(settings, &mut endpoints);
+                admin.iter().for_each(|admin| admin.publish(&mut endpoints));
+                port.publish(
+                    &mut endpoints,
+                    text.as_ref().map(|it| it.bound),
+                    pulsar.has_listeners(),
+                );
+                let joined = block_in_place(|| Clustered::start(settings, endpoints, port))?;
+                Storage::Clustered(Arc::new(joined))
+            }
+            None => Storage::Alone(local::open(settings)?),
         };
         let mut node = Node {
             tasks: Tasks::default(),
@@ -73,19 +77,20 @@ impl Node {
 
         let access = block_in_place(|| access::open(&storage, settings))?;
         let committed = committed(&storage);
-        let context = Context { settings, storage: &storage, access, committed, clients, node_tls };
+        let peers = port.as_ref().map(|port| port.peers.clone()).unwrap_or_default();
+        let context = Context { settings, storage: &storage, access, committed, clients, peers };
         // First: it registers its transactions with the filter, before another protocol reads through that.
         let kafka = kafka.open(&context)?;
         let text = text.map(|text| text.open(&context)).transpose()?;
         let pulsar = pulsar.open(&context)?;
-        let peers = peers.open(&kafka, text.as_ref(), &pulsar);
+        let for_nodes = port.map(|it| ForNodes::open(it.port, &kafka, text.as_ref(), &pulsar));
         let broker = kafka.broker.clone();
 
         node.run(Maintenance::open(&context));
         node.run(kafka);
         text.into_iter().for_each(|text| node.run(text));
         node.run(pulsar);
-        node.run(peers);
+        for_nodes.into_iter().for_each(|service| node.run(service));
         // Last: it reports the metrics of the others.
         if let Some(admin) = admin {
             node.run(admin.open(&context, broker, node.services.clone()));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use thetis_access::Access;
 use thetis_committed::Committed;
 use thetis_net::Clients;
-use thetis_net::tls::NodeTls;
+use thetis_net::peer::Peers;
 use thetis_types::measure::Samples;
 
 use crate::config::settings::Settings;
@@ -47,8 +47,8 @@ pub(crate) struct Context<'a> {
     pub(crate) committed: Arc<Committed>,
     /// The limits on connections and their memory.
     pub(crate) clients: Clients,
-    /// The certificate for connections between nodes.
-    pub(crate) node_tls: Option<NodeTls>,
+    /// The other nodes of the cluster.
+    pub(crate) peers: Peers,
 }
 
 /// Which clients a listener serves.

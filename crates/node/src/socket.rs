@@ -2,11 +2,10 @@
 
 use std::net::SocketAddr;
 
-use thetis_net::tls::{NodeTls, Tls};
+use thetis_net::tls::Tls;
 use tokio::net::TcpListener;
 
 use crate::Error;
-use crate::config::settings::Settings;
 use crate::config::value::{Address, Listen, OptionalFile};
 
 /// Binds a listener if it has an address.
@@ -44,20 +43,5 @@ pub(crate) fn tls(certificate: &OptionalFile, key: &OptionalFile) -> Result<Opti
         return Ok(None);
     };
     let tls = tokio::task::block_in_place(|| Tls::from_files(certificate, key));
-    tls.map(Some).map_err(|error| Error::failed(error.to_string()))
-}
-
-/// What this node shows the other nodes of its cluster, if it has a certificate for that.
-pub(crate) fn node_tls(settings: &Settings) -> Result<Option<NodeTls>, Error> {
-    let files = [
-        &settings.cluster_tls_certificate_file,
-        &settings.cluster_tls_key_file,
-        &settings.cluster_tls_ca_file,
-    ];
-    let [Some(certificate), Some(key), Some(authorities)] = files.map(|file| file.0.as_ref())
-    else {
-        return Ok(None);
-    };
-    let tls = tokio::task::block_in_place(|| NodeTls::from_files(certificate, key, authorities));
     tls.map(Some).map_err(|error| Error::failed(error.to_string()))
 }

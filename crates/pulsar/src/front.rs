@@ -15,7 +15,7 @@ use thetis_catalog::{
 use thetis_committed::Committed;
 use thetis_cursor::Cursors;
 use thetis_net::Clients;
-use thetis_net::tls::NodeTls;
+use thetis_net::peer::Peers;
 use thetis_stream::{Append, AppendError, Appending, Patience, Stream};
 use thetis_types::{ShardId, StreamId};
 use tokio::runtime::Handle;
@@ -39,8 +39,8 @@ pub struct Settings {
     pub advertised: Option<(String, u16)>,
     /// Where they are told to connect if they want TLS.
     pub advertised_tls: Option<(String, u16)>,
-    /// What this node shows the other nodes of its cluster, if they have certificates.
-    pub nodes: Option<NodeTls>,
+    /// The other nodes of its cluster.
+    pub peers: Peers,
     /// Users and rules.
     pub access: Arc<Access>,
     /// Whether clients have to prove that they are a user.

@@ -133,7 +133,7 @@ impl From<Refused> for Failure {
     }
 }
 
-pub use forward::{NODES, serve_nodes};
+pub use forward::serve_nodes;
 
 type Answered = Result<Answer, Failure>;
 

@@ -37,5 +37,5 @@ mod upkeep;
 pub mod wire;
 
 pub use front::{ENCRYPTED, Front, PLAIN, Settings};
-pub use http::{NODES, serve_http, serve_nodes};
+pub use http::{serve_http, serve_nodes};
 pub use session::serve;

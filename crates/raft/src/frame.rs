@@ -54,14 +54,6 @@ pub(crate) enum Verdict {
     Encrypted = 4,
 }
 
-/// What a node without TLS is answered where TLS is needed: a [`Welcome`] that says so.
-pub(crate) const ENCRYPTED: [u8; WELCOME_BYTES] = {
-    let mut bytes = [0; WELCOME_BYTES];
-    let (start, _) = bytes.split_at_mut(8);
-    start.copy_from_slice(b"THMD\x01\0\x04\0");
-    bytes
-};
-
 impl Hello {
     /// What a member says to this.
     pub(crate) fn judge(self, cluster: ClusterId, member: MemberId) -> Verdict {
@@ -155,7 +147,7 @@ pub(crate) async fn write(
         let what = format!("a message of {} bytes is over the limit", message.len());
         return Err(io::Error::new(io::ErrorKind::InvalidInput, what));
     }
-    thetis_net::count_message();
+    thetis_net::peer::count_message();
     let len = u32::try_from(message.len()).expect("the limit is below");
     let mut header = [0; HEADER_BYTES];
     header[..4].copy_from_slice(&len.to_le_bytes());

@@ -33,7 +33,10 @@ async fn greetings_have_the_documented_bytes() {
     welcome.write(&mut bytes).await.unwrap();
     assert_eq!((bytes.len(), bytes[4]), (WELCOME_BYTES, 1));
     assert_eq!(heard(&bytes, async |it| Welcome::read(it).await.unwrap()).await, welcome);
-    let refused = heard(&ENCRYPTED, async |it| Welcome::read(it).await.unwrap()).await;
+    let refused = heard(&[b"THMD\x01\0\x04\0".as_slice(), &[0; 24]].concat(), async |it| {
+        Welcome::read(it).await.unwrap()
+    })
+    .await;
     assert_eq!(refused.verdict, Verdict::Encrypted);
     assert!(
         heard(b"HTTP/1.1 400 Bad Request and more", async |it| Welcome::read(it).await)

@@ -11,8 +11,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
-use thetis_net::connect_to_node;
-use thetis_net::tls::NodeTls;
+use thetis_net::peer::{Peers, Service};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio::time::timeout;
 
@@ -40,18 +39,16 @@ pub trait Network: Send + Sync {
     fn dial(&self, address: &str) -> Dialing;
 }
 
-/// TCP, encrypted when the nodes of the cluster have certificates.
+/// The real network: the port between nodes.
 #[derive(Clone, Debug, Default)]
-pub struct Tcp {
-    /// The certificate of this node.
-    pub tls: Option<NodeTls>,
-}
+pub struct Tcp(pub Peers);
 
 impl Network for Tcp {
     fn dial(&self, address: &str) -> Dialing {
-        let (address, tls) = (address.to_owned(), self.tls.clone());
+        let address = address.to_owned();
+        let peers = self.0.clone();
         Box::pin(async move {
-            let stream = connect_to_node(&address, tls.as_ref()).await?;
+            let stream = peers.connect_at(&address, Service::Metadata).await?;
             Ok(Box::new(stream) as Box<dyn Stream>)
         })
     }

@@ -2,7 +2,6 @@
 //! itself once a second.
 
 use std::io;
-use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +10,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::{Config, SnapshotPolicy};
 use thetis_meta::replica::{Founding, Replica};
 use thetis_meta::{EMBEDDED_FILE, MetaError, Refusal};
-use thetis_net::tls::{NodeTls, Tls};
+use thetis_net::peer::Incoming;
 use thetis_net::{Clients, Connection, Options as Listening, serve, told_to_stop};
 use thetis_types::clock::{Clock, Entropy};
 use tokio::io::AsyncReadExt as _;
@@ -20,7 +19,7 @@ use tokio::task::{JoinHandle, block_in_place};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use crate::engine::Engine;
-use crate::frame::{ENCRYPTED, Hello};
+use crate::frame::Hello;
 use crate::leader::Leader;
 use crate::link::{Link, Links, Network};
 use crate::log::{Identity, LOG_FILE, Log};
@@ -48,14 +47,12 @@ const CUT_AFTER_ENTRIES: u64 = 8192;
 
 /// What a member needs of the world.
 pub struct Options {
-    /// Where other nodes connect to.
-    pub listener: TcpListener,
+    /// The connections of other nodes.
+    pub incoming: Incoming,
     /// How they reach it, `host:port`.
     pub address: String,
     /// How it reaches them.
     pub network: Arc<dyn Network>,
-    /// The certificate of this node; without one it answers in the clear.
-    pub tls: Option<NodeTls>,
     /// The time of leases.
     pub clock: Arc<dyn Clock>,
     /// Names the cluster and the member.
@@ -161,9 +158,7 @@ impl Member {
         match is_member(directory)? {
             true => Member::open(directory, options),
             false => {
-                let listener = options.listener.try_clone().map_err(unavailable)?;
-                let tls = options.tls.as_ref().map(NodeTls::listener);
-                let unclaimed = check_unclaimed(listener, tls, options.silence * 2);
+                let unclaimed = check_unclaimed(options.incoming.clone(), options.silence * 2);
                 Engine::start().map_err(unavailable)?.wait(unclaimed)?;
                 Member::found(directory, options)
             }
@@ -209,8 +204,9 @@ impl Member {
         let host = Host { leader, cluster: identity.cluster, member: identity.member };
         let router = Arc::new(Router::new(links, Some(host.clone()), known));
         let (stop, mut stopped) = watch::channel(false);
-        let tls = options.tls.as_ref().map(NodeTls::listener);
-        engine.wait(listen(options.listener, tls, host.clone(), stopped.clone()))?;
+        let served = host.clone();
+        let session = move |connection, _, stop| served.clone().serve(connection, stop);
+        engine.handle().spawn(serve(options.incoming, listening(), stopped.clone(), session));
         let chores = Chores {
             host: host.clone(),
             router: Arc::clone(&router),
@@ -380,26 +376,9 @@ fn config(silence: Duration) -> Arc<Config> {
     Arc::new(config.validate().expect("the times are in order"))
 }
 
-async fn listen(
-    listener: TcpListener,
-    tls: Option<Tls>,
-    host: Host,
-    stop: watch::Receiver<bool>,
-) -> Result<(), MetaError> {
-    let (socket, options) = listening(listener, tls)?;
-    let session = move |connection, _, stop| host.clone().serve(connection, stop);
-    tokio::spawn(serve(socket, options, stop, session));
-    Ok(())
-}
-
 /// Listens for `time`, and fails if a cluster looks for a member here. Then the node has lost its directory; as a cluster
 /// of its own it would take records from the clients of the old one, which never finds them.
-async fn check_unclaimed(
-    listener: TcpListener,
-    tls: Option<Tls>,
-    time: Duration,
-) -> Result<(), MetaError> {
-    let (socket, options) = listening(listener, tls)?;
+async fn check_unclaimed(incoming: Incoming, time: Duration) -> Result<(), MetaError> {
     let (stop, stopped) = watch::channel(false);
     let (claim, mut claimed) = watch::channel(false);
     let session = move |mut connection: Connection, _, _| {
@@ -412,7 +391,7 @@ async fn check_unclaimed(
             connection.read(&mut [0]).await.map(drop)
         }
     };
-    let serving = tokio::spawn(serve(socket, options, stopped, session));
+    let serving = tokio::spawn(serve(incoming, listening(), stopped, session));
     let is_claimed = matches!(timeout(time, claimed.changed()).await, Ok(Ok(())));
     stop.send_replace(true);
     let _ = serving.await;
@@ -425,21 +404,8 @@ async fn check_unclaimed(
     Ok(())
 }
 
-fn listening(
-    listener: TcpListener,
-    tls: Option<Tls>,
-) -> Result<(tokio::net::TcpListener, Listening), MetaError> {
-    listener.set_nonblocking(true).map_err(unavailable)?;
-    let socket = tokio::net::TcpListener::from_std(listener).map_err(unavailable)?;
-    let options = Listening {
-        protocol: "cluster",
-        connections_max: CONNECTIONS_MAX,
-        clients: Clients::default(),
-        is_reserved: true,
-        tls,
-        plain_refusal: &ENCRYPTED,
-    };
-    Ok((socket, options))
+fn listening() -> Listening {
+    Listening::for_nodes("metadata", CONNECTIONS_MAX, Clients::default())
 }
 
 /// Makes a directory that of a member. The log comes first: a crash before the second step leaves a file that means

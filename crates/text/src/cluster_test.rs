@@ -1,17 +1,19 @@
 //! Two nodes over one metadata store, each with a shard: any of them takes any command, wherever the topic is.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use serde_json::Value;
 use thetis_catalog::{Catalog, Defaults, Node as Peer, Partition};
+use thetis_net::peer::{Endpoint, Peers, Port, Service};
 use thetis_types::Offset;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
 use crate::wire::{LENGTH_BYTES, frame};
-use crate::{Front, Settings, serve};
+use crate::{Front, Settings, serve, serve_nodes};
 
 #[path = "../../catalog/tests/house/nodes.rs"]
 mod nodes;
@@ -30,17 +32,25 @@ impl Cluster {
         let environment = environment();
         let (stop, stopped) = watch::channel(false);
         let (mut ports, mut catalogs) = ([0; 2], Vec::new());
+        let others = Peers::default();
+        let mut directory = HashMap::new();
         for node_id in 0..2 {
             let catalog = Catalog::open_clustered(environment.clone(), Defaults::default());
             let catalog = Arc::new(catalog.unwrap());
             let token = Some("secret".to_owned());
-            let settings = Settings { node_id, token, ..Settings::default() };
+            let settings =
+                Settings { node_id, token, peers: others.clone(), ..Settings::default() };
             let front = Front::open(catalog.clone(), settings).unwrap();
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             ports[node_id as usize] = listener.local_addr().unwrap().port();
+            let port =
+                Port::open(std::net::TcpListener::bind("127.0.0.1:0").unwrap(), &others).unwrap();
+            directory.insert(node_id, Endpoint::Port(port.address().to_string()));
+            tokio::spawn(serve_nodes(front.clone(), port.incoming(Service::Text), stopped.clone()));
             tokio::spawn(serve(front, listener, stopped.clone()));
             catalogs.push(catalog);
         }
+        others.set_directory(directory);
         let peers = [0, 1].map(|id| Peer {
             id,
             kafka: ("127.0.0.1".into(), 1),

@@ -50,36 +50,19 @@ pub(crate) enum Error {
         /// The topic.
         name: String,
     },
-    /// Another node serves the topic, and clients have to ask it themselves.
-    #[error(
-        "topic {name} is served at {host}:{port}; ask there: nodes forward requests to a listener with \
-         TLS only if they have certificates themselves (cluster.tls_certificate_file)"
-    )]
-    NotForwarded {
-        /// The topic.
-        name: String,
-        /// The host of its node.
-        host: String,
-        /// And the port.
-        port: u16,
-    },
     /// The node that serves the topic has not got the request.
-    #[error("the node at {host}:{port}, which serves the topic, cannot be reached: {error}")]
+    #[error("node {node}, which leads the topic, cannot be reached: {error}")]
     Unreached {
-        /// Its host.
-        host: String,
-        /// Its port.
-        port: u16,
+        /// Its number.
+        node: u32,
         /// Why not.
         error: io::Error,
     },
     /// The node that serves the topic has not answered.
-    #[error("the node at {host}:{port}, which serves the topic, did not answer: {error}")]
+    #[error("node {node}, which leads the topic, did not respond: {error}")]
     Unanswered {
-        /// Its host.
-        host: String,
-        /// Its port.
-        port: u16,
+        /// Its number.
+        node: u32,
         /// Why not.
         error: io::Error,
         /// Whether the request may be sent again whatever became of it.
@@ -169,7 +152,6 @@ impl Error {
             Error::SegmentEnded { .. } => ErrorKind::Sealed,
             Error::NoNextSegment { .. }
             | Error::Elsewhere { .. }
-            | Error::NotForwarded { .. }
             | Error::Unreached { .. }
             | Error::Unanswered { .. } => ErrorKind::Unavailable,
             Error::Differs { .. } => ErrorKind::Exists,

@@ -1,50 +1,34 @@
-//! Requests for topics that other nodes of the cluster serve: sent there over connections that are kept, and answered
-//! as they are answered there. Owns these connections, and what it means when one fails.
+//! Requests for topics that other nodes of the cluster lead: sends them there and returns the response as it is. Owns
+//! what it means when the connection fails.
 //!
-//! A connection begins with PEER, by which the other node answers for its own topics only: no request goes further
+//! A connection begins with PEER, by which the other node responds for its own topics only: no request goes further
 //! than one node. A record that GET takes there counts as delivered with the next request on the connection. Should
 //! the client be gone, the connection ends instead, and the record goes back to its queue.
 
-use std::collections::HashMap;
 use std::io;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use parking_lot::Mutex;
-use thetis_net::tls::NodeTls;
-use thetis_net::{Connection, connect_to_node};
+use thetis_net::peer::{Link, Peers, Service};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use crate::wire::{LENGTH_BYTES, frame};
 
-/// Unused connections kept to one node.
-const KEPT_MAX: usize = 64;
-
 /// How long a node may take to accept a connection.
 const CONNECT_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// How long a node may take to answer: longer than any READ waits there.
-const ANSWER_WAIT_MAX: Duration = Duration::from_secs(120);
-
-/// Host and port.
-pub(crate) type Address = (String, u16);
-
-/// The connections to other nodes.
-pub(crate) struct Peers {
-    tls: Option<NodeTls>,
-    unused: Mutex<HashMap<Address, Vec<Peer>>>,
-}
+/// How long a node may take to respond: longer than any READ waits there.
+const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(120);
 
 /// A connection to another node.
 pub(crate) struct Peer {
-    address: Address,
-    socket: Connection,
+    link: Link,
     /// What has arrived and was not taken.
     buffer: BytesMut,
 }
 
-/// Why there is no answer.
+/// Why there is no response.
 pub(crate) enum Failure {
     /// The node has certainly not got the request.
     Unsent(io::Error),
@@ -52,79 +36,56 @@ pub(crate) enum Failure {
     Unanswered(io::Error),
 }
 
-impl Peers {
-    pub(crate) fn new(tls: Option<NodeTls>) -> Peers {
-        Peers { tls, unused: Mutex::default() }
-    }
-
-    /// Sends the body of a request to the node at `address`, whose clients say `token`. Returns the body of the answer,
-    /// and the connection, to be given to [`Peers::keep`] once the answer has its place.
-    ///
-    /// Cancel safety: the request may be done or not.
-    pub(crate) async fn ask(
-        &self,
-        address: &Address,
-        token: Option<&str>,
-        body: &[u8],
-    ) -> Result<(Bytes, Peer), Failure> {
-        let mut peer = match self.unused(address) {
-            Some(peer) => peer,
-            None => within(CONNECT_WAIT_MAX, Peer::connect(address, self.tls.as_ref(), token))
-                .await
-                .map_err(Failure::Unsent)?,
-        };
-        peer.send(body).await.map_err(Failure::Unsent)?;
-        let answer = within(ANSWER_WAIT_MAX, peer.receive()).await;
-        Ok((answer.map_err(Failure::Unanswered)?, peer))
-    }
-
-    /// Takes a connection back that has no answer to come.
-    pub(crate) fn keep(&self, peer: Peer) {
-        let mut unused = self.unused.lock();
-        let same = unused.entry(peer.address.clone()).or_default();
-        if same.len() < KEPT_MAX {
-            same.push(peer);
-        }
-    }
-
-    fn unused(&self, address: &Address) -> Option<Peer> {
-        let mut unused = self.unused.lock();
-        let same = unused.get_mut(address)?;
-        std::iter::from_fn(|| same.pop()).find_map(|mut peer| peer.is_open().then_some(peer))
-    }
+/// Sends the body of a request to a node whose clients say `token`. Returns the body of the response, and the connection,
+/// for [`Peer::keep`] once the response has reached the client.
+///
+/// Cancel safety: the request may be done or not.
+pub(crate) async fn ask(
+    peers: &Peers,
+    node: u32,
+    token: Option<&str>,
+    body: &[u8],
+) -> Result<(Bytes, Peer), Failure> {
+    let connected = within(CONNECT_WAIT_MAX, Peer::connect(peers, node, token)).await;
+    let mut peer = connected.map_err(Failure::Unsent)?;
+    peer.send(body).await.map_err(Failure::Unsent)?;
+    let response = within(RESPONSE_WAIT_MAX, peer.receive()).await;
+    Ok((response.map_err(Failure::Unanswered)?, peer))
 }
 
 impl Peer {
-    async fn connect(
-        address: &Address,
-        tls: Option<&NodeTls>,
-        token: Option<&str>,
-    ) -> io::Result<Peer> {
-        let socket = connect_to_node((address.0.as_str(), address.1), tls).await?;
-        let mut peer = Peer { address: address.clone(), socket, buffer: BytesMut::new() };
-        let greetings = token.map(|token| format!("AUTH {token}")).into_iter();
-        for greeting in greetings.chain(["PEER".to_owned(), "HELLO".to_owned()]) {
-            peer.send(greeting.as_bytes()).await?;
-            let answer = peer.receive().await?;
-            if !answer.starts_with(b"OK") {
-                return Err(io::Error::other(String::from_utf8_lossy(&answer).into_owned()));
+    async fn connect(peers: &Peers, node: u32, token: Option<&str>) -> io::Result<Peer> {
+        let link = peers.connect(node, Service::Text).await?;
+        let mut peer = Peer { link, buffer: BytesMut::new() };
+        if !peer.link.is_new {
+            return Ok(peer);
+        }
+        // A node of commit 3401737 takes these requests at its listener for clients.
+        let login = token.filter(|_| peer.link.is_released()).map(|token| format!("AUTH {token}"));
+        for request in login.into_iter().chain(["PEER".to_owned(), "HELLO".to_owned()]) {
+            peer.send(request.as_bytes()).await?;
+            let response = peer.receive().await?;
+            if !response.starts_with(b"OK") {
+                return Err(io::Error::other(String::from_utf8_lossy(&response).into_owned()));
             }
         }
         Ok(peer)
     }
 
-    /// Whether the other side has neither closed the connection nor said anything unasked.
-    fn is_open(&mut self) -> bool {
-        self.buffer.is_empty() && self.socket.is_open()
+    /// Keeps the connection for the next request, unless the other node has sent something unasked.
+    pub(crate) fn keep(self, peers: &Peers) {
+        if self.buffer.is_empty() {
+            peers.keep(self.link);
+        }
     }
 
     /// Fails only if the request has not left as a whole, and so is none.
     async fn send(&mut self, body: &[u8]) -> io::Result<()> {
-        self.socket.write_all(&frame(body)).await?;
-        self.socket.flush().await
+        self.link.connection.write_all(&frame(body)).await?;
+        self.link.connection.flush().await
     }
 
-    /// The body of the next answer. Cancel safe.
+    /// The body of the next response. Cancel safe.
     pub(crate) async fn receive(&mut self) -> io::Result<Bytes> {
         loop {
             if let Some(length) = self.buffer.first_chunk::<LENGTH_BYTES>() {
@@ -135,19 +96,19 @@ impl Peer {
                     return Ok(framed.freeze());
                 }
             }
-            if self.socket.read_buf(&mut self.buffer).await? == 0 {
+            if self.link.connection.read_buf(&mut self.buffer).await? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
         }
     }
 
-    /// Tells the node that the last answer has reached its client; false when the connection is over.
+    /// Tells the node that the last response has reached its client; false when the connection is over.
     pub(crate) async fn confirm(&mut self) -> bool {
         let told = async {
             self.send(b"PEER").await?;
             self.receive().await
         };
-        within(ANSWER_WAIT_MAX, told).await.is_ok()
+        within(RESPONSE_WAIT_MAX, told).await.is_ok()
     }
 }
 
@@ -159,9 +120,9 @@ pub(crate) struct Relay {
 }
 
 impl Relay {
-    /// From the answer to FOLLOW on.
-    pub(crate) fn new(peer: Peer, answer: &Bytes) -> Relay {
-        Relay { peer, at: next_of(answer).unwrap_or(0) }
+    /// From the response to FOLLOW on.
+    pub(crate) fn new(peer: Peer, response: &Bytes) -> Relay {
+        Relay { peer, at: next_of(response).unwrap_or(0) }
     }
 
     /// Where it goes on.

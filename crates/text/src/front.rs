@@ -15,7 +15,8 @@ use thetis_committed::Committed;
 use thetis_cursor::bookmark::{Bookmark, Bookmarks};
 use thetis_meta::MetaError;
 use thetis_net::Clients;
-use thetis_net::tls::{NodeTls, Tls};
+use thetis_net::peer::Peers;
+use thetis_net::tls::Tls;
 use thetis_stream::Stream;
 use thetis_types::{ErrorKind, Offset, StreamId};
 use tokio::sync::mpsc::unbounded_channel;
@@ -23,7 +24,6 @@ use tokio::sync::mpsc::unbounded_channel;
 use crate::command::{Command, Secret};
 use crate::cursor::{self, CURSOR, Cursors, QUEUE};
 use crate::error::Error;
-use crate::forward::{Address, Peers};
 use crate::queue::Queue;
 use crate::segments;
 
@@ -44,8 +44,8 @@ pub struct Settings {
     pub committed: Option<Arc<Committed>>,
     /// The listener's certificate; without one nothing is encrypted.
     pub tls: Option<Tls>,
-    /// What this node shows other nodes of its cluster; without it they are asked in the clear.
-    pub nodes: Option<NodeTls>,
+    /// The other nodes of its cluster.
+    pub peers: Peers,
     /// Connections at a time; more are closed at once.
     pub connections_max: usize,
     /// The clients of all listeners of the process.
@@ -66,7 +66,7 @@ impl Default for Settings {
             access: None,
             committed: None,
             tls: None,
-            nodes: None,
+            peers: Peers::default(),
             connections_max: 10_000,
             clients: Clients::default(),
             connection_idle_max: Duration::from_secs(3_600),
@@ -92,8 +92,8 @@ impl OpenError {
 pub(crate) enum Place {
     /// Here; or it is refused here.
     Here,
-    /// By the node at this address.
-    Node(Result<Address, Error>),
+    /// By the node with this number.
+    Node(Result<u32, Error>),
     /// By the nodes of the topic's segments.
     Segments,
     /// It is another node's, for one segment.
@@ -109,7 +109,6 @@ pub struct Front {
     pub(crate) cursors: Cursors,
     /// The queues of the topics that GET was asked about since the start.
     queues: Mutex<HashMap<StreamId, Arc<Queue>>>,
-    pub(crate) peers: Peers,
     /// In a cluster, the streams whose cursors were loaded.
     loaded: Mutex<HashMap<StreamId, Stream>>,
 }
@@ -148,7 +147,6 @@ impl Front {
         };
         let own = || Arc::new(Committed::without_broker(meta.clone(), clock.clone()));
         let committed = settings.committed.clone().unwrap_or_else(own);
-        let peers = Peers::new(settings.nodes.clone());
         let front = Arc::new(Front {
             catalog,
             settings,
@@ -156,7 +154,6 @@ impl Front {
             committed,
             cursors,
             queues: Mutex::default(),
-            peers,
             loaded: Mutex::default(),
         });
         front.catalog.register(Arc::<Front>::downgrade(&front));
@@ -231,24 +228,17 @@ impl Front {
             },
         };
         match is_elsewhere {
-            true => Place::Node(self.address(&topic, topic.partitions[0].id())),
+            true => Place::Node(self.leader(&topic, topic.partitions[0].id())),
             false => Place::Here,
         }
     }
 
-    /// The text listener of the node that serves a stream of `topic`, which is another one.
-    pub(crate) fn address(&self, topic: &Topic, stream: StreamId) -> Result<Address, Error> {
+    /// The other node that leads a stream of `topic`.
+    pub(crate) fn leader(&self, topic: &Topic, stream: StreamId) -> Result<u32, Error> {
         let view = self.catalog.view();
-        let owner = view.server_of(stream).filter(|node| node.id != self.settings.node_id);
-        let address = owner.and_then(|node| node.text.clone());
-        match address {
-            // That node's listener for clients proves nothing to nodes.
-            Some((host, port)) if self.settings.tls.is_some() && self.settings.nodes.is_none() => {
-                Err(Error::NotForwarded { name: topic.name.clone(), host, port })
-            }
-            Some(address) => Ok(address),
-            None => Err(Error::Elsewhere { name: topic.name.clone() }),
-        }
+        let leader = view.server_of(stream).filter(|node| node.id != self.settings.node_id);
+        let leader = leader.filter(|node| node.text.is_some());
+        leader.map(|node| node.id).ok_or_else(|| Error::Elsewhere { name: topic.name.clone() })
     }
 
     /// The topic of this name, also if it is not known here yet.

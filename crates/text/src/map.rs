@@ -23,7 +23,7 @@ pub(crate) use self::reading::{Reader, get, read};
 use crate::command::{self, Append, Command, From};
 use crate::cursor::{CURSORS_MAX, save_soon};
 use crate::error::Error;
-use crate::forward::{Address, Failure, Peer};
+use crate::forward::{self, Failure, Peer};
 use crate::front::Front;
 use crate::reply::Reply;
 use crate::segments;
@@ -214,36 +214,35 @@ fn exclusive(front: &Front, command: Command) -> Result<Reply, Error> {
     }
 }
 
-/// Has the node at `place` do a command. Returns its answer, and the connection to give back.
+/// Has another node do a command. Returns its response, and the connection to keep.
 pub(crate) async fn forward(
     front: &Front,
-    place: Address,
+    node: u32,
     command: &Command,
     body: &Bytes,
     stop: &mut watch::Receiver<bool>,
 ) -> Result<(Bytes, Peer), Error> {
     let is_repeatable = command.is_repeatable();
-    let asked = front.peers.ask(&place, front.settings.token.as_deref(), body);
+    let asked = forward::ask(&front.settings.peers, node, front.settings.token.as_deref(), body);
     let asked = tokio::select! {
         asked = asked => asked,
         // Others are to be certain of what became of them.
         () = told_to_stop(stop), if is_repeatable => {
             Err(Failure::Unanswered(io::Error::other("this node stops")))
         }
-        () = is_lost(front, &place) => {
+        () = is_lost(front, node) => {
             Err(Failure::Unanswered(io::Error::other("that node is lost")))
         }
     };
-    let (host, port) = place;
     asked.map_err(|failure| match failure {
-        Failure::Unsent(error) => Error::Unreached { host, port, error },
-        Failure::Unanswered(error) => Error::Unanswered { host, port, error, is_repeatable },
+        Failure::Unsent(error) => Error::Unreached { node, error },
+        Failure::Unanswered(error) => Error::Unanswered { node, error, is_repeatable },
     })
 }
 
-/// Returns when no node of the cluster is at `place` any more. One that is cut off or stopped answers nobody.
-async fn is_lost(front: &Front, place: &Address) {
-    while front.catalog.view().nodes.values().any(|node| node.text.as_ref() == Some(place)) {
+/// Returns when the cluster has lost a node. One that is cut off or stopped responds to nobody.
+async fn is_lost(front: &Front, node: u32) {
+    while front.catalog.view().nodes.contains_key(&node) {
         sleep(LOOK_EVERY).await;
     }
 }

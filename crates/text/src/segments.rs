@@ -104,7 +104,7 @@ impl Segments<'_> {
             Partition::Here(_) => return self.act_here(command).await,
             Partition::Elsewhere(stream) => *stream,
         };
-        let asked = match self.front.address(topic, stream) {
+        let asked = match self.front.leader(topic, stream) {
             Ok(place) => {
                 map::forward(self.front, place, &command, &body, &mut self.stop.clone()).await
             }
@@ -112,7 +112,7 @@ impl Segments<'_> {
         };
         match asked {
             Ok((answer, peer)) => {
-                self.front.peers.keep(peer);
+                peer.keep(&self.front.settings.peers);
                 (Reply::of(answer), None)
             }
             Err(error) => (error.reply(), None),

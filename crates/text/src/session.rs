@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use thetis_access::{ANONYMOUS, Caller};
 use thetis_net::memory::{Held, Pace, STALL_MAX};
-use thetis_net::tls::NodeTls;
+use thetis_net::peer::Incoming;
 use thetis_net::{Attended, Connection, told_to_stop};
 use thetis_types::Offset;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -23,8 +23,8 @@ use tokio::sync::watch;
 use crate::allowed;
 use crate::command::{self, Command};
 use crate::error::Error;
-use crate::forward::{self, Address, Relay};
-use crate::front::{Front, Place};
+use crate::forward::{self, Relay};
+use crate::front::{Front, Place, Settings};
 use crate::map::{self, Placed, Reader};
 use crate::queue::Handed;
 use crate::reply::{Reply, records};
@@ -84,21 +84,15 @@ pub async fn serve(front: Arc<Front>, socket: TcpListener, stop: watch::Receiver
     thetis_net::serve(socket, options, stop, session).await;
 }
 
-/// The same for other nodes, which must prove themselves by [`Settings::nodes`](crate::Settings).
-pub async fn serve_nodes(front: Arc<Front>, socket: TcpListener, stop: watch::Receiver<bool>) {
-    let options = thetis_net::Options {
-        protocol: "text-nodes",
-        connections_max: front.settings.connections_max,
-        clients: front.settings.clients.clone(),
-        is_reserved: true,
-        tls: front.settings.nodes.as_ref().map(NodeTls::listener),
-        plain_refusal: PLAIN_REFUSAL,
-    };
+/// The same for the requests that other nodes forward. Those nodes have checked their clients' rights.
+pub async fn serve_nodes(front: Arc<Front>, incoming: Incoming, stop: watch::Receiver<bool>) {
+    let Settings { connections_max, clients, .. } = &front.settings;
+    let options = thetis_net::Options::for_nodes("text-nodes", *connections_max, clients.clone());
     let session = move |connection, _, stop| {
         let caller = Some(Caller::free(&front.access));
         run(front.clone(), connection, caller, String::new(), stop)
     };
-    thetis_net::serve(socket, options, stop, session).await;
+    thetis_net::serve(incoming, options, stop, session).await;
 }
 
 /// Serves one connection until either side ends it or `stop` becomes true.
@@ -440,7 +434,7 @@ impl Session {
     /// Has another node do a command, behind what was asked before.
     async fn forward(
         &mut self,
-        place: Result<Address, Error>,
+        place: Result<u32, Error>,
         command: &Command,
         body: &Bytes,
     ) -> Result<(), SessionError> {
@@ -464,7 +458,7 @@ impl Session {
                 self.relayed = Some(Relay::new(peer, &answer));
             }
             Command::Get { .. } if !peer.confirm().await => {}
-            _ => self.front.peers.keep(peer),
+            _ => peer.keep(&self.front.settings.peers),
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 //! responds with the cluster.
 
 use serde::{Deserialize, Serialize};
-use thetis_catalog::Node;
+use thetis_catalog::{Level, Node};
 
 use crate::routes::{Error, NoParameters, Parameters, Routes};
 use crate::{Backend, ClusterMember, host_and_port};
@@ -15,6 +15,7 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .post("/cluster/drain", |backend, node| drain(backend, node, true))
         .post("/cluster/resume", |backend, node| drain(backend, node, false))
         .post("/cluster/remove", remove)
+        .post("/cluster/upgrade", upgrade)
 }
 
 /// The nodes and what they serve.
@@ -25,6 +26,12 @@ pub struct Cluster {
     /// The external store that has the metadata; none where the nodes keep it themselves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metadata: Option<String>,
+    /// Which records and messages the nodes may use.
+    #[serde(default)]
+    pub level: u32,
+    /// The level that an upgrade would reach: the highest that all nodes know.
+    #[serde(default)]
+    pub level_available: u32,
     /// The nodes that are there.
     pub nodes: Vec<ClusterNode>,
     /// All shards: each has some of the partitions of all topics.
@@ -122,6 +129,15 @@ fn remove(backend: &Backend, number: NodeNumber) -> Result<Cluster, Error> {
     Ok(describe(member))
 }
 
+/// Raises the level, if all nodes run this release.
+fn upgrade(backend: &Backend, _: NoParameters) -> Result<Cluster, Error> {
+    let member = backend.member()?;
+    member.cluster().upgrade().map_err(Error::unavailable)?;
+    // The node's view follows a moment later.
+    let Level(level) = Level::NEWEST;
+    Ok(Cluster { level, level_available: level, ..describe(member) })
+}
+
 fn unknown(member: &dyn ClusterMember, NodeNumber { node }: NodeNumber) -> Error {
     let flag = if member.external_store().is_some() { "--metadata" } else { "--join" };
     Error::NotFound(format!(
@@ -156,6 +172,8 @@ fn describe(member: &dyn ClusterMember) -> Cluster {
     Cluster {
         node: Some(cluster.node()),
         metadata: member.external_store(),
+        level: view.level.0,
+        level_available: cluster.level_known_to_all().0,
         shards: shards.collect(),
         nodes: view.nodes.values().map(node).collect(),
     }

@@ -21,6 +21,9 @@ pub(super) fn routes(routes: Routes) -> Routes {
 struct Health {
     status: &'static str,
     faults: Vec<String>,
+    /// They do not change the status: no restart and no other node would help.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 async fn health(State(backend): State<Arc<Backend>>) -> Response {
@@ -28,7 +31,8 @@ async fn health(State(backend): State<Arc<Backend>>) -> Response {
         let faults = backend.node.faults();
         let (status, word) = verdict(&faults);
         let faults = faults.into_iter().map(|fault| fault.what).collect();
-        (status, Json(Health { status: word, faults })).into_response()
+        let warnings = backend.member.as_ref().map(|it| it.warnings()).unwrap_or_default();
+        (status, Json(Health { status: word, faults, warnings })).into_response()
     })
     .await
 }

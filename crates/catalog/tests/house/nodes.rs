@@ -58,6 +58,7 @@ impl Nodes {
             copies: self.copies.clone(),
         };
         let view = View {
+            level: thetis_catalog::Level::NEWEST,
             nodes: self.peers.iter().map(|peer| (peer.id, peer.clone())).collect(),
             shards: (0..).map(ShardId).zip((0..2).map(shard)).collect(),
         };

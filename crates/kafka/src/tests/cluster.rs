@@ -1,12 +1,13 @@
 //! Two nodes over one metadata store, each with a shard: what clients are told about partitions and groups of the
 //! other node, and what becomes of them when a shard moves.
 
+use std::net::TcpListener;
 use std::sync::Arc;
 
 use thetis_catalog::{Catalog, Defaults, Environment, Node as Peer};
 use thetis_meta::faults::{FaultRates, FaultyStore};
+use thetis_net::peer::{Directory, Endpoint, Peers, Port, Service};
 use thetis_types::ShardId;
-use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use crate::api;
@@ -43,6 +44,20 @@ struct Cluster {
     _stop: watch::Sender<bool>,
 }
 
+/// Finds the other node in a node's view. No greeting is sent, so a test can put a plain socket in its place.
+struct AsViewed(Arc<Catalog>);
+
+impl Directory for AsViewed {
+    fn endpoint(&self, node: u32, _: Service) -> Option<Endpoint> {
+        let (host, port) = self.0.view().nodes.get(&node)?.kafka_nodes.clone()?;
+        Some(Endpoint::Released(format!("{host}:{port}")))
+    }
+
+    fn admits_released(&self) -> bool {
+        true
+    }
+}
+
 impl Cluster {
     /// Node 0 serves shard 0, and node 1 serves shard 1.
     fn new() -> Cluster {
@@ -54,16 +69,16 @@ impl Cluster {
             let catalog = Catalog::open_clustered(environment.clone(), Defaults::default());
             let mut settings = Settings { node_id, offsets_partitions: 4, ..Settings::default() };
             settings.groups.initial_rebalance_delay = std::time::Duration::ZERO;
-            Broker::open(Arc::new(catalog.unwrap()), settings).unwrap()
+            let catalog = Arc::new(catalog.unwrap());
+            settings.peers.set_directory(AsViewed(catalog.clone()));
+            Broker::open(catalog, settings).unwrap()
         });
         let (stop, stopped) = watch::channel(false);
         let addresses = nodes.each_ref().map(|node| {
-            let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-            listener.set_nonblocking(true).unwrap();
-            let port = listener.local_addr().unwrap().port();
-            let listener = TcpListener::from_std(listener).unwrap();
-            tokio::spawn(serve_nodes(node.clone(), listener, stopped.clone()));
-            ("127.0.0.1".to_owned(), port)
+            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+            let port = Port::open(listener, &Peers::default()).unwrap();
+            tokio::spawn(serve_nodes(node.clone(), port.incoming(Service::Kafka), stopped.clone()));
+            ("127.0.0.1".to_owned(), port.address().port())
         });
         let peers = [0, 1].map(|id| Peer {
             id,

@@ -14,6 +14,7 @@ use thetis_mirror::{
     fences_needed,
 };
 
+use thetis_net::peer::{Peers, Port, Service};
 use thetis_types::ShardId;
 
 pub(crate) const SHARD: ShardId = ShardId(3);
@@ -109,7 +110,9 @@ impl Node {
             Arc::new(Tcp::default()),
         );
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let serving = Tcp::default().serve(&replicas, listener).unwrap();
+        let incoming =
+            Port::open(listener, &Peers::default()).unwrap().incoming(Service::Replication);
+        let serving = Tcp::serve(&replicas, incoming).unwrap();
         self.gate.lead(Some(serving.address().to_string()));
         self.running = Some((replicas, serving));
     }

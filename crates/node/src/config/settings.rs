@@ -352,9 +352,15 @@ settings! {
     /// if possible, and Kafka clients see it. Empty: nowhere in particular.
     cluster_rack: String { key: "cluster.rack", flag: "rack", default: "" }
 
+    /// File with a secret of at least 16 bytes, the same on all nodes, by which they authenticate each other. It
+    /// encrypts nothing. Empty: without certificates, anyone who reaches cluster.listen is taken for a node.
+    cluster_secret_file: OptionalFile {
+        key: "cluster.secret_file", flag: "cluster-secret-file", default: "",
+    }
+
     /// PEM file with the certificate that this node shows other nodes, and those that signed it. Set on all
     /// nodes, with cluster.tls_key_file and cluster.tls_ca_file. Empty: what nodes say to each other is
-    /// neither encrypted nor authenticated.
+    /// not encrypted.
     cluster_tls_certificate_file: OptionalFile {
         key: "cluster.tls_certificate_file", flag: "cluster-tls-certificate-file", default: "",
     }

@@ -79,7 +79,7 @@ impl Sockets {
             auto_create_topics: settings.topic_auto_create,
             clients: context.clients.clone(),
             listener: self.all[0].0.clone(),
-            nodes: context.node_tls.clone(),
+            peers: context.peers.clone(),
             access: Some(context.access.clone()),
             committed: Some(context.committed.clone()),
             ..thetis_kafka::Settings::default()

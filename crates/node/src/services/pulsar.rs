@@ -112,7 +112,7 @@ impl Sockets {
             thetis_pulsar::Settings {
                 advertised: self.advertised(settings, Scheme::Plain),
                 advertised_tls: self.advertised(settings, Scheme::Tls),
-                nodes: context.node_tls.clone(),
+                peers: context.peers.clone(),
                 access: context.access.clone(),
                 authenticates: settings.pulsar_authenticate,
                 token_secret: secret.transpose().map_err(failed)?,

@@ -44,7 +44,7 @@ impl Sockets {
             access: Some(context.access.clone()),
             clients: context.clients.clone(),
             tls,
-            nodes: context.node_tls.clone(),
+            peers: context.peers.clone(),
             segment_records: context.settings.text_segment_records.into(),
             committed: Some(context.committed.clone()),
             ..thetis_text::Settings::default()

@@ -3,17 +3,16 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use thetis::{SystemClock, SystemEntropy};
 use thetis_admin::ClusterMember;
 use thetis_catalog::{Defaults, Environment, Node};
-use thetis_cluster::{Cluster, Copies, Objects, Options, Serving};
+use thetis_cluster::{Cluster, Copies, Objects, Options, Serving, Tcp};
 use thetis_journal::{Disk, OsDisk};
 use thetis_meta::MetaError;
-use thetis_net::tls::NodeTls;
+use thetis_net::peer::Service;
 use thetis_types::ShardId;
 use thetis_types::clock::{Clock, Entropy};
 use thetis_types::measure::Samples;
@@ -23,6 +22,7 @@ use super::metadata::Metadata;
 use crate::Error;
 use crate::config::settings::Settings;
 use crate::config::value::{Address, Listen, OptionalUrl};
+use crate::port::NodePort;
 
 /// How far the port for other nodes is above that for Kafka clients, unless cluster.listen says something else.
 const PORT_ABOVE: u16 = 1000;
@@ -33,9 +33,9 @@ pub(crate) struct Endpoints {
     pub(crate) kafka: Address,
     /// The same for all other listeners, by name or scheme.
     pub(crate) listeners: BTreeMap<String, (String, u16)>,
-    /// Where other nodes send Kafka requests.
+    /// Where nodes of commit 3401737 send Kafka requests.
     pub(crate) kafka_nodes: Option<Address>,
-    /// Where other nodes forward text requests to.
+    /// Where they forward text requests to.
     pub(crate) text: Option<Address>,
 }
 
@@ -57,6 +57,7 @@ pub struct Clustered {
     cluster: Cluster,
     _replicas: Serving,
     metadata: Metadata,
+    warning: Option<String>,
 }
 
 impl Clustered {
@@ -64,32 +65,23 @@ impl Clustered {
     pub(crate) fn start(
         settings: &Settings,
         endpoints: Endpoints,
-        tls: Option<&NodeTls>,
+        port: &NodePort,
     ) -> Result<Clustered, Error> {
         let Endpoints { kafka, listeners, kafka_nodes, text } = endpoints;
         let failed =
             |error: String| Error::failed(format!("could not become part of the cluster: {error}"));
-        let listen = listen(settings);
-        if listen.is_unspecified() {
-            let failure = failed(format!("other nodes cannot reach {listen}"));
-            return Err(failure.hint("name an address of this machine with --cluster HOST:PORT"));
-        }
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
         let objects = objects(settings, &clock)?;
         let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy);
-        let bind = |port| {
-            let listener = TcpListener::bind((listen.host.as_str(), port));
-            let bound = listener.and_then(|it| Ok((it.local_addr()?.port(), it)));
-            bound.map_err(|error| failed(format!("could not listen on {listen}: {error}")))
-        };
-        let at = |port| Address { host: listen.host.clone(), port }.to_string();
-        let metadata = Metadata::start(settings, &kafka, tls, &clock)?;
+        let metadata = Metadata::start(settings, &kafka, port, &clock)?;
+        port.peers.set_cluster(metadata.cluster());
         if let (Metadata::External(_), Some(objects)) = (&metadata, &objects) {
             check_objects(objects, &*metadata.store())?;
         }
-        let (replicas_port, listener) = bind(0)?;
-        let (copies, serving) =
-            replicas(settings, tls, listener).map_err(|it| failed(it.to_string()))?;
+        let network = Arc::new(Tcp(port.peers.clone()));
+        let copies = Copies::new(shard_directory(settings.data_dir.clone()), network);
+        let serving = Tcp::serve(&copies, port.port.incoming(Service::Replication));
+        let serving = serving.map_err(|error| failed(error.to_string()))?;
         let defaults = Defaults::new(topic_defaults(settings));
         let node = Node {
             id: 0,
@@ -111,14 +103,15 @@ impl Clustered {
             name: metadata.name(),
             is_founder: settings.cluster_join == Listen::Off,
             node,
-            address: at(replicas_port),
+            address: port.address.to_string(),
             copies,
             journal: journal_options(settings),
             objects,
             bookkeeper: super::local::bookkeeper(settings)?,
         });
         let cluster = cluster.map_err(|error| failed(error.to_string()))?;
-        Ok(Clustered { cluster, _replicas: serving, metadata })
+        port.follow(cluster.catalog());
+        Ok(Clustered { cluster, _replicas: serving, metadata, warning: port.warning() })
     }
 
     pub(crate) fn cluster(&self) -> &Cluster {
@@ -148,7 +141,7 @@ impl Clustered {
     pub(crate) fn measure(&self, into: &mut Samples) {
         self.cluster.measure(into);
         let help = "Messages sent to other nodes about metadata and replicas";
-        into.counter("cluster_messages", help, thetis_net::messages_to_nodes());
+        into.counter("cluster_messages", help, thetis_net::peer::messages_to_nodes());
     }
 
     /// Removes the nodes that were where others reach this one. Their directory is gone, or this one would be them.
@@ -179,6 +172,10 @@ impl ClusterMember for Clustered {
         self.metadata.place()
     }
 
+    fn warnings(&self) -> Vec<String> {
+        self.warning.iter().cloned().collect()
+    }
+
     fn voters(&self) -> Vec<u64> {
         self.metadata.voters()
     }
@@ -202,18 +199,6 @@ pub(crate) fn is_clustered(settings: &Settings) -> bool {
 /// Where the node stands, if that was said.
 pub(crate) fn rack(settings: &Settings) -> Option<String> {
     Some(settings.cluster_rack.clone()).filter(|rack| !rack.is_empty())
-}
-
-/// The replicas that the node keeps, which others reach through `listener`.
-fn replicas(
-    settings: &Settings,
-    tls: Option<&NodeTls>,
-    listener: TcpListener,
-) -> io::Result<(Arc<Copies>, Serving)> {
-    let network = Arc::new(thetis_cluster::Tcp { tls: tls.cloned() });
-    let copies = Copies::new(shard_directory(settings.data_dir.clone()), network.clone());
-    let serving = network.serve(&copies, listener)?;
-    Ok((copies, serving))
 }
 
 /// The directory of a shard's journal.

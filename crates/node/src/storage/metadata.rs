@@ -1,12 +1,11 @@
 //! Where a node of a cluster has its metadata: with the other nodes, or in an external store. Owns all that differs
 //! between the two.
 
-use std::net::TcpListener;
 use std::sync::Arc;
 
 use thetis::SystemEntropy;
 use thetis_meta::{MetaError, MetaStore};
-use thetis_net::tls::NodeTls;
+use thetis_net::peer::Service;
 use thetis_raft::{Member, MemberId, Tcp};
 use thetis_types::Fault;
 use thetis_types::clock::Clock;
@@ -16,6 +15,7 @@ use super::external::{Membership, check_unbound};
 use crate::Error;
 use crate::config::settings::Settings;
 use crate::config::value::{Address, Listen};
+use crate::port::NodePort;
 
 /// Members that vote. More would make each change slower and no node safer.
 const VOTERS_MAX: usize = 5;
@@ -31,7 +31,7 @@ impl Metadata {
     pub(crate) fn start(
         settings: &Settings,
         kafka: &Address,
-        tls: Option<&NodeTls>,
+        port: &NodePort,
         clock: &Arc<dyn Clock>,
     ) -> Result<Metadata, Error> {
         if let Some(url) = &settings.metadata_url {
@@ -40,7 +40,7 @@ impl Metadata {
             return Ok(Metadata::External(Box::new(membership)));
         }
         check_unbound(&settings.data_dir)?;
-        let member = member(settings, tls, clock).map_err(|error| {
+        let member = member(settings, port, clock).map_err(|error| {
             Error::failed(format!("could not become part of the cluster: {error}"))
         })?;
         let metadata = Metadata::BuiltIn(Arc::new(member));
@@ -54,6 +54,14 @@ impl Metadata {
         match self {
             Metadata::BuiltIn(member) => member.clone(),
             Metadata::External(membership) => membership.store.clone(),
+        }
+    }
+
+    /// Names the cluster.
+    pub(crate) fn cluster(&self) -> u128 {
+        match self {
+            Metadata::BuiltIn(member) => member.status().cluster.0,
+            Metadata::External(membership) => membership.store.id().0.into(),
         }
     }
 
@@ -131,21 +139,11 @@ impl Metadata {
     }
 }
 
-fn member(
-    settings: &Settings,
-    tls: Option<&NodeTls>,
-    clock: &Arc<dyn Clock>,
-) -> Result<Member, String> {
-    let listen = listen(settings);
-    let listener = TcpListener::bind((listen.host.as_str(), listen.port));
-    let bound = listener.and_then(|it| Ok((it.local_addr()?.port(), it)));
-    let (port, listener) =
-        bound.map_err(|error| format!("could not listen on {listen}: {error}"))?;
+fn member(settings: &Settings, port: &NodePort, clock: &Arc<dyn Clock>) -> Result<Member, String> {
     let options = thetis_raft::Options {
-        listener,
-        address: Address { port, ..listen }.to_string(),
-        network: Arc::new(Tcp { tls: tls.cloned() }),
-        tls: tls.cloned(),
+        incoming: port.port.incoming(Service::Metadata),
+        address: port.address.to_string(),
+        network: Arc::new(Tcp(port.peers.clone())),
         clock: Arc::clone(clock),
         entropy: Arc::new(SystemEntropy),
         silence: thetis_raft::Options::SILENCE,

@@ -11,10 +11,9 @@ use axum::http::StatusCode;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thetis_catalog::Partition;
-use thetis_net::tls::NodeTls;
-use thetis_net::{Connection, connect_to_node};
+use thetis_net::Connection;
+use thetis_net::peer::{Incoming, Service};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -24,9 +23,6 @@ use crate::front::Front;
 use crate::names::TopicName;
 use crate::wire::ServerError;
 
-/// The name under which a node publishes the address of [`serve_nodes`].
-pub const NODES: &str = "pulsar-nodes://";
-
 /// Bytes of a request or an answer.
 const LINE_BYTES_MAX: u64 = 64 << 20;
 
@@ -34,7 +30,7 @@ const LINE_BYTES_MAX: u64 = 64 << 20;
 const LINE_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// How long a request waits for a partition that is new or changes hands, and how often it tries.
-const OWNER_WAIT_MAX: Duration = Duration::from_secs(10);
+const LEADER_WAIT_MAX: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 #[derive(Serialize, Deserialize)]
@@ -49,16 +45,16 @@ struct Request {
 /// An answer, or status and reason; none if the node does not serve the partition and has done nothing.
 type Reply = Option<Result<Answer, (u16, String)>>;
 
-/// Has the partition's owner do a request, whose path begins behind the name of the topic.
+/// Has the partition's leader do a request, whose path begins behind the name of the topic.
 pub(super) async fn ask(front: &Arc<Front>, name: &TopicName, asked: &Asked<'_>) -> Answered {
-    let patience = tokio::time::sleep(OWNER_WAIT_MAX);
-    let mut patience = std::pin::pin!(patience);
+    let deadline = tokio::time::sleep(LEADER_WAIT_MAX);
+    let mut deadline = std::pin::pin!(deadline);
     loop {
         let answered = match front.place_of(name)? {
             Some(Partition::Elsewhere(stream)) => {
                 let view = front.catalog.view();
-                match view.server_of(stream).and_then(|node| node.listeners.get(NODES)) {
-                    Some(address) => ask_at(front, address, name, asked).await,
+                match view.server_of(stream) {
+                    Some(node) => ask_at(front, node.id, name, asked).await,
                     None => None,
                 }
             }
@@ -68,7 +64,7 @@ pub(super) async fn ask(front: &Arc<Front>, name: &TopicName, asked: &Asked<'_>)
             return answered;
         }
         tokio::select! {
-            () = &mut patience => break,
+            () = &mut deadline => break,
             () = tokio::time::sleep(RETRY_DELAY) => {}
         }
     }
@@ -88,14 +84,9 @@ async fn ask_here(front: &Arc<Front>, name: &TopicName, asked: &Asked<'_>) -> Op
     }
 }
 
-async fn ask_at(
-    front: &Front,
-    (host, port): &(String, u16),
-    name: &TopicName,
-    asked: &Asked<'_>,
-) -> Option<Answered> {
-    let connecting = connect_to_node((host.as_str(), *port), front.settings.nodes.as_ref());
-    let mut connection = timeout(OWNER_WAIT_MAX, connecting).await.ok()?.ok()?;
+async fn ask_at(front: &Front, node: u32, name: &TopicName, asked: &Asked<'_>) -> Option<Answered> {
+    let connecting = front.settings.peers.connect(node, Service::PulsarAdmin);
+    let mut connection = timeout(LEADER_WAIT_MAX, connecting).await.ok()?.ok()?.connection;
     let request = Request {
         partition: name.to_string(),
         method: asked.method.to_string(),
@@ -120,17 +111,11 @@ async fn ask_at(
 }
 
 /// Serves the admin requests that other nodes of the cluster forward, until told to stop.
-pub async fn serve_nodes(front: Arc<Front>, socket: TcpListener, stop: watch::Receiver<bool>) {
-    let options = thetis_net::Options {
-        protocol: "pulsar-nodes",
-        connections_max: front.settings.connections_max,
-        clients: front.settings.clients.clone(),
-        is_reserved: true,
-        tls: front.settings.nodes.as_ref().map(NodeTls::listener),
-        plain_refusal: b"",
-    };
+pub async fn serve_nodes(front: Arc<Front>, incoming: Incoming, stop: watch::Receiver<bool>) {
+    let crate::Settings { connections_max, clients, .. } = &front.settings;
+    let options = thetis_net::Options::for_nodes("pulsar-nodes", *connections_max, clients.clone());
     let session = move |connection, _, _| answer(front.clone(), connection);
-    thetis_net::serve(socket, options, stop, session).await;
+    thetis_net::serve(incoming, options, stop, session).await;
 }
 
 async fn answer(front: Arc<Front>, mut connection: Connection) -> io::Result<()> {
@@ -150,7 +135,7 @@ async fn answer(front: Arc<Front>, mut connection: Connection) -> io::Result<()>
 async fn write(connection: &mut Connection, value: &impl Serialize) -> io::Result<()> {
     let mut line = serde_json::to_vec(value)?;
     line.push(b'\n');
-    thetis_net::count_message();
+    thetis_net::peer::count_message();
     timeout(LINE_WAIT_MAX, connection.write_all(&line)).await??;
     timeout(LINE_WAIT_MAX, connection.flush()).await?
 }

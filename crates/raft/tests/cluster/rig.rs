@@ -10,6 +10,7 @@ use thetis_meta::{
     Key, KeyRange, LeaseId, MetaError, MetaStore, Page, Renewal, Versioned, Watch, Write,
     WriteOutcome,
 };
+use thetis_net::peer::{Peers, Port, Service};
 use thetis_raft::{Member, MemberId, Options};
 use thetis_types::clock::{Clock, Entropy};
 
@@ -85,7 +86,8 @@ impl World {
         let address = listener.local_addr().expect("it is bound").to_string();
         let network = Arc::new(Socket { at: address.clone(), cables: self.cables.clone() });
         let (clock, silence) = (Arc::clone(&self.clock), self.silence);
-        Options { listener, address, network, tls: None, clock, entropy: Arc::new(Random), silence }
+        let incoming = Port::open(listener, &Peers::default()).unwrap().incoming(Service::Metadata);
+        Options { incoming, address, network, clock, entropy: Arc::new(Random), silence }
     }
 }
 

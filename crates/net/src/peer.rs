@@ -1,0 +1,96 @@
+//! The one port between the nodes of a cluster (docs/protocols/cluster.md). Owns how a node reaches another one, how both
+//! prove that they belong to the cluster, and which service gets a connection. Knows no message of any service.
+//!
+//! ```text
+//!  Peers::connect(node, service) ==TLS, greeting==> Port --> Incoming of that service --> its sessions
+//! ```
+//!
+//! A new kind of call between nodes is a new [`Service`]. Each service has connections of its own, so a slow one holds up
+//! no other.
+
+mod blocking;
+mod dial;
+mod greeting;
+mod port;
+mod released;
+mod secret;
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+pub use blocking::BlockingConnection;
+pub use dial::{Directory, Endpoint, Link, Peers};
+pub use greeting::Refusal;
+pub use port::{Incoming, Port};
+pub use secret::{SECRET_BYTES_MIN, Secret, ShortSecret};
+
+use crate::tls::NodeTls;
+
+/// What a connection between nodes is for. The numbers are on the wire: never reused, zero reserved.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Service {
+    /// Raft, and calls to the cluster's metadata.
+    Metadata = 1,
+    /// A shard's leader writes to a replica.
+    Replication = 2,
+    /// Kafka requests of coordinators and partitions.
+    Kafka = 3,
+    /// Text requests for topics that the other node leads.
+    Text = 4,
+    /// Pulsar's admin requests for partitions that the other node leads.
+    PulsarAdmin = 5,
+}
+
+impl Service {
+    const ALL: [Service; 5] = [
+        Service::Metadata,
+        Service::Replication,
+        Service::Kafka,
+        Service::Text,
+        Service::PulsarAdmin,
+    ];
+}
+
+impl fmt::Display for Service {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Service::Metadata => "metadata",
+            Service::Replication => "replication",
+            Service::Kafka => "Kafka",
+            Service::Text => "text",
+            Service::PulsarAdmin => "Pulsar admin",
+        })
+    }
+}
+
+/// How a node proves that it belongs to its cluster. It asks the same proofs of the other nodes.
+#[derive(Clone, Debug, Default)]
+pub struct Credentials {
+    /// A certificate; with it, connections are encrypted.
+    pub tls: Option<NodeTls>,
+    /// A secret that all nodes share. It encrypts nothing.
+    pub secret: Option<Secret>,
+}
+
+impl Credentials {
+    /// Whether any process that reaches the port is taken for a node.
+    #[must_use]
+    pub fn are_absent(&self) -> bool {
+        self.tls.is_none() && self.secret.is_none()
+    }
+}
+
+static MESSAGES: AtomicU64 = AtomicU64::new(0);
+
+/// Counts a message to another node. Each sender calls this.
+pub fn count_message() {
+    MESSAGES.fetch_add(1, Ordering::Relaxed);
+}
+
+/// Messages that this process has sent to other nodes.
+#[must_use]
+pub fn messages_to_nodes() -> u64 {
+    MESSAGES.load(Ordering::Relaxed)
+}

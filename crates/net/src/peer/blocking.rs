@@ -1,0 +1,135 @@
+//! A connection between nodes for threads that block: one may read while another one writes, also under TLS.
+
+use std::io::{self, IoSlice, Read, Write};
+use std::net::TcpStream;
+
+use parking_lot::Mutex;
+use tokio_rustls::TlsStream;
+
+use crate::Connection;
+
+/// Bytes read from the socket at a time, under TLS.
+const READ_BYTES: usize = 64 << 10;
+
+/// A greeted connection, outside of any runtime.
+#[derive(Debug)]
+pub struct BlockingConnection {
+    socket: TcpStream,
+    tls: Option<Box<Session>>,
+}
+
+#[derive(Debug)]
+struct Session {
+    /// Never held while the other side is waited for.
+    state: Mutex<rustls::Connection>,
+    /// What has arrived and is still encrypted. Held by the thread that reads.
+    arrived: Mutex<Arrived>,
+    /// Records that are to leave in their order. Held by the thread that writes.
+    leaving: Mutex<Vec<u8>>,
+}
+
+#[derive(Debug, Default)]
+struct Arrived {
+    bytes: Vec<u8>,
+    taken: usize,
+}
+
+impl BlockingConnection {
+    pub(super) fn new(connection: Connection) -> io::Result<BlockingConnection> {
+        let (socket, state) = match connection {
+            Connection::Plain(socket) => (socket, None),
+            Connection::Tls(stream) => match *stream {
+                TlsStream::Client(stream) => {
+                    let (socket, state) = stream.into_inner();
+                    (socket, Some(state.into()))
+                }
+                TlsStream::Server(stream) => {
+                    let (socket, state) = stream.into_inner();
+                    (socket, Some(state.into()))
+                }
+            },
+        };
+        let socket = socket.into_std()?;
+        socket.set_nonblocking(false)?;
+        let session = |state| {
+            let state = Mutex::new(state);
+            Box::new(Session { state, arrived: Mutex::default(), leaving: Mutex::default() })
+        };
+        Ok(BlockingConnection { socket, tls: state.map(session) })
+    }
+
+    /// The socket below, to set limits and to cut the connection; not to read or write.
+    #[must_use]
+    pub fn socket(&self) -> &TcpStream {
+        &self.socket
+    }
+}
+
+impl Read for &BlockingConnection {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        match &self.tls {
+            None => (&self.socket).read(buffer),
+            Some(session) => session.read(&self.socket, buffer),
+        }
+    }
+}
+
+impl Write for &BlockingConnection {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_vectored(&[IoSlice::new(bytes)])
+    }
+
+    fn write_vectored(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        match &self.tls {
+            None => (&self.socket).write_vectored(parts),
+            Some(session) => session.write(&self.socket, parts),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Session {
+    fn read(&self, mut socket: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
+        let mut arrived = self.arrived.lock();
+        let Arrived { bytes, taken } = &mut *arrived;
+        loop {
+            {
+                let mut state = self.state.lock();
+                loop {
+                    match state.reader().read(buffer) {
+                        Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                        read => return read,
+                    }
+                    if *taken == bytes.len() {
+                        break;
+                    }
+                    *taken += state.read_tls(&mut &bytes[*taken..])?;
+                    state.process_new_packets().map_err(io::Error::other)?;
+                }
+            }
+            bytes.resize(READ_BYTES, 0);
+            let read = socket.read(bytes);
+            bytes.truncate(*read.as_ref().unwrap_or(&0));
+            *taken = 0;
+            if read? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+    }
+
+    fn write(&self, mut socket: &TcpStream, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        let mut leaving = self.leaving.lock();
+        leaving.clear();
+        let mut state = self.state.lock();
+        let written = state.writer().write_vectored(parts)?;
+        while state.wants_write() {
+            state.write_tls(&mut *leaving)?;
+        }
+        drop(state);
+        socket.write_all(&leaving)?;
+        Ok(written)
+    }
+}

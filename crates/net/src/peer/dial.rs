@@ -1,0 +1,233 @@
+//! The connecting end: reaches a service of another node, and keeps idle connections for the next call.
+
+use std::collections::HashMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use std::{fmt, io};
+
+use parking_lot::Mutex;
+use socket2::{SockRef, TcpKeepalive};
+use tokio::io::AsyncReadExt as _;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+
+use super::greeting::{self, Greeted, Greeter, Refusal};
+use super::{BlockingConnection, Credentials, Service};
+use crate::Connection;
+use crate::tls::{NodeFault, NodeTls, READY};
+
+/// How long a node may take to accept a connection and to greet.
+const CONNECT_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// How long the other host may acknowledge nothing before the connection ends, and how often it is asked. TCP tries ever
+/// more rarely, so after a network failure an old connection stays stuck for seconds in which a new one would work.
+const HOST_SILENCE_MAX: Duration = Duration::from_secs(3);
+const PROBE_EVERY: Duration = Duration::from_secs(1);
+
+/// Idle connections kept to one service of one node.
+const IDLE_MAX: usize = 64;
+
+/// Where a node has a service.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub enum Endpoint {
+    /// Its one port, `host:port`.
+    Port(String),
+    /// The port that a node of commit 3401737 has for this service.
+    Released(String),
+}
+
+/// What this node knows of the others.
+pub trait Directory: Send + Sync {
+    /// Where a node has a service; `None` if the node is not there, or lacks the service.
+    fn endpoint(&self, node: u32, service: Service) -> Option<Endpoint>;
+
+    /// Whether nodes of commit 3401737, which do not greet, may be among them.
+    fn admits_released(&self) -> bool;
+}
+
+/// Nodes that stay where they are, each with all services.
+impl Directory for HashMap<u32, Endpoint> {
+    fn endpoint(&self, node: u32, _: Service) -> Option<Endpoint> {
+        self.get(&node).cloned()
+    }
+
+    fn admits_released(&self) -> bool {
+        self.values().any(|it| matches!(it, Endpoint::Released(_)))
+    }
+}
+
+/// The other nodes of the cluster, as this one reaches them. Clones share everything.
+#[derive(Clone, Default)]
+pub struct Peers(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    credentials: Credentials,
+    cluster: OnceLock<u128>,
+    directory: OnceLock<Box<dyn Directory>>,
+    idle: Mutex<HashMap<(Endpoint, Service), Vec<Connection>>>,
+}
+
+/// A connection to a service of another node.
+#[derive(Debug)]
+pub struct Link {
+    /// The connection.
+    pub connection: Connection,
+    /// Whether nothing was said on it since the greeting.
+    pub is_new: bool,
+    to: (Endpoint, Service),
+}
+
+impl Link {
+    /// Whether it leads to a node of commit 3401737.
+    #[must_use]
+    pub fn is_released(&self) -> bool {
+        matches!(self.to.0, Endpoint::Released(_))
+    }
+}
+
+impl Peers {
+    /// For a node with these credentials.
+    #[must_use]
+    pub fn new(credentials: Credentials) -> Peers {
+        Peers(Arc::new(Shared { credentials, ..Shared::default() }))
+    }
+
+    /// How this node proves itself.
+    #[must_use]
+    pub fn credentials(&self) -> &Credentials {
+        &self.0.credentials
+    }
+
+    /// Names the cluster, once the node knows it. Nodes of other clusters are refused from then on.
+    pub fn set_cluster(&self, cluster: u128) {
+        let _ = self.0.cluster.set(cluster);
+    }
+
+    /// Says where nodes are, by their numbers. Only the first call counts.
+    pub fn set_directory(&self, directory: impl Directory + 'static) {
+        let _ = self.0.directory.set(Box::new(directory));
+    }
+
+    /// As [`Directory::endpoint`].
+    #[must_use]
+    pub fn endpoint(&self, node: u32, service: Service) -> Option<Endpoint> {
+        self.0.directory.get()?.endpoint(node, service)
+    }
+
+    /// An idle connection to a service of a node, or a new one.
+    ///
+    /// # Errors
+    /// `AddrNotAvailable` without an [endpoint](Peers::endpoint); otherwise as [`Peers::connect_at`].
+    pub async fn connect(&self, node: u32, service: Service) -> io::Result<Link> {
+        let endpoint = self.endpoint(node, service).ok_or(io::ErrorKind::AddrNotAvailable)?;
+        let to = (endpoint, service);
+        if let Some(connection) = self.take_idle(&to) {
+            return Ok(Link { connection, is_new: false, to });
+        }
+        let connection = match &to.0 {
+            Endpoint::Port(address) => self.connect_at(address, service).await?,
+            Endpoint::Released(address) => {
+                self.check_without_greeting()?;
+                timeout(CONNECT_WAIT_MAX, self.open(address, service)).await??
+            }
+        };
+        Ok(Link { connection, is_new: true, to })
+    }
+
+    /// Keeps a connection for the next call. No response may be outstanding on it.
+    pub fn keep(&self, link: Link) {
+        let mut idle = self.0.idle.lock();
+        let same = idle.entry(link.to).or_default();
+        if same.len() < IDLE_MAX {
+            same.push(link.connection);
+        }
+    }
+
+    /// A new connection to a service of the node at `address`, `host:port`.
+    ///
+    /// # Errors
+    /// The node cannot be reached, or one of the two refuses the other: a [`NodeFault`] or a [`Refusal`]. The service
+    /// has received nothing.
+    pub async fn connect_at(&self, address: &str, service: Service) -> io::Result<Connection> {
+        let connected = async {
+            let mut connection = self.open(address, service).await?;
+            match self.greeter().greet(&mut connection, service).await? {
+                Greeted::Agreed => Ok(connection),
+                Greeted::HungUp if self.check_without_greeting().is_ok() => {
+                    self.open(address, service).await
+                }
+                Greeted::HungUp => Err(greeting::no_node()),
+            }
+        };
+        timeout(CONNECT_WAIT_MAX, connected).await?
+    }
+
+    /// The same for a thread that is in no runtime. Reads and writes have no time limit.
+    ///
+    /// # Errors
+    /// As [`Peers::connect_at`].
+    pub fn connect_blocking(
+        &self,
+        address: &str,
+        service: Service,
+    ) -> io::Result<BlockingConnection> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let connected = runtime.block_on(self.connect_at(address, service));
+        let connected = connected.and_then(BlockingConnection::new);
+        // A lookup of the name may still be under way.
+        runtime.shutdown_background();
+        connected
+    }
+
+    pub(super) fn greeter(&self) -> Greeter<'_> {
+        let cluster = self.0.cluster.get().copied().unwrap_or(0);
+        Greeter { cluster, secret: self.0.credentials.secret.as_ref() }
+    }
+
+    /// Whether this node talks to nodes that do not greet.
+    pub(super) fn check_without_greeting(&self) -> Result<(), Refusal> {
+        if self.0.credentials.secret.is_some() {
+            return Err(Refusal::OneSecret);
+        }
+        // A node that starts learns the level from metadata, for which it has to talk to the others first.
+        match self.0.directory.get().is_none_or(|it| it.admits_released()) {
+            true => Ok(()),
+            false => Err(Refusal::Version),
+        }
+    }
+
+    fn take_idle(&self, to: &(Endpoint, Service)) -> Option<Connection> {
+        let mut idle = self.0.idle.lock();
+        let same = idle.get_mut(to)?;
+        std::iter::from_fn(|| same.pop()).find_map(|mut it| it.is_open().then_some(it))
+    }
+
+    /// Connects, and agrees on TLS if the nodes have certificates. Small-packet delay is off.
+    async fn open(&self, address: &str, service: Service) -> io::Result<Connection> {
+        let socket = TcpStream::connect(address).await?;
+        socket.set_nodelay(true)?;
+        // A replica with a slow disk takes nothing for longer than that, and replication has a ping of its own.
+        if service != Service::Replication {
+            let options = SockRef::from(&socket);
+            let probes = TcpKeepalive::new().with_time(PROBE_EVERY).with_interval(PROBE_EVERY);
+            options.set_tcp_keepalive(&probes)?;
+            options.set_tcp_user_timeout(Some(HOST_SILENCE_MAX))?;
+        }
+        let Some(tls) = &self.0.credentials.tls else { return Ok(Connection::Plain(socket)) };
+        let agreed = async {
+            let connector = TlsConnector::from(Arc::clone(&tls.client));
+            let mut stream = connector.connect(NodeTls::name(), socket).await?;
+            stream.read_exact(&mut [0; READY.len()]).await?;
+            Ok(Connection::Tls(Box::new(stream.into())))
+        };
+        agreed.await.map_err(NodeFault::explain)
+    }
+}
+
+impl fmt::Debug for Peers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Peers").field("credentials", &self.0.credentials).finish_non_exhaustive()
+    }
+}

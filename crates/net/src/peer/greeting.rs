@@ -1,0 +1,200 @@
+//! The first bytes of a connection between nodes: the service, the cluster, and the proof of a shared secret. The layout
+//! is in docs/protocols/cluster.md.
+
+use std::io;
+
+use ring::rand::{SecureRandom as _, SystemRandom};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use super::secret::{End, PROOF_BYTES, Secret};
+use super::{Service, released};
+use crate::Connection;
+use crate::tls::NodeFault;
+
+pub(super) const MAGIC: [u8; 4] = *b"THPT";
+
+/// Versions of the greeting that this release speaks.
+const VERSION_MIN: u8 = 1;
+const VERSION_MAX: u8 = 1;
+
+const NONCE_BYTES: usize = 16;
+const HELLO_BYTES: usize = 40;
+const RESPONSE_BYTES: usize = 32;
+
+/// The verdict that lets a connection go on.
+const AGREED: u8 = 0;
+
+/// Why a node turns another one away. Both of them log these words. The numbers are on the wire.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Refusal {
+    /// They share no version of the greeting, or the service is newer than the accepting node.
+    #[error("the two nodes speak no common version; upgrade the older one")]
+    Version = 1,
+    /// Both know their cluster, and it is not the same.
+    #[error("the two nodes belong to different clusters; check the addresses")]
+    OtherCluster = 2,
+    /// One has a secret, and the other has none.
+    #[error(
+        "only one of the two nodes has a shared secret: set cluster.secret_file on all nodes, or on none"
+    )]
+    OneSecret = 3,
+    /// A proof is wrong.
+    #[error(
+        "the two nodes have different secrets: cluster.secret_file must have the same contents on all nodes"
+    )]
+    WrongSecret = 4,
+    /// The service has ended, or too many connections wait for it.
+    #[error("the node does not take connections for this service now")]
+    Unavailable = 5,
+}
+
+impl Refusal {
+    /// What a verdict means; one of a later release counts as a difference of versions.
+    fn check(verdict: u8) -> Result<(), Refusal> {
+        match verdict {
+            AGREED => Ok(()),
+            2 => Err(Refusal::OtherCluster),
+            3 => Err(Refusal::OneSecret),
+            4 => Err(Refusal::WrongSecret),
+            5 => Err(Refusal::Unavailable),
+            _ => Err(Refusal::Version),
+        }
+    }
+}
+
+impl From<Refusal> for io::Error {
+    fn from(refusal: Refusal) -> io::Error {
+        io::Error::new(io::ErrorKind::ConnectionRefused, refusal)
+    }
+}
+
+/// What one end brings to a greeting.
+#[derive(Clone, Copy)]
+pub(super) struct Greeter<'a> {
+    /// Its cluster; zero while it does not know.
+    pub(super) cluster: u128,
+    pub(super) secret: Option<&'a Secret>,
+}
+
+/// How a greeting ended that nobody refused.
+#[derive(PartialEq, Eq)]
+pub(super) enum Greeted {
+    Agreed,
+    /// The other end closed the connection without a byte, as nodes of commit 3401737 do.
+    HungUp,
+}
+
+impl Greeter<'_> {
+    /// Asks the node at the other end for a service.
+    pub(super) async fn greet(
+        self,
+        connection: &mut Connection,
+        service: Service,
+    ) -> io::Result<Greeted> {
+        let mut hello = [0; HELLO_BYTES];
+        hello[..4].copy_from_slice(&MAGIC);
+        hello[4] = VERSION_MIN;
+        hello[5] = VERSION_MAX;
+        hello[6] = service as u8;
+        hello[7] = self.secret.is_some().into();
+        hello[8..24].copy_from_slice(&self.cluster.to_le_bytes());
+        hello[24..].copy_from_slice(&nonce()?);
+        send(connection, &hello).await?;
+
+        let mut response = [0; RESPONSE_BYTES];
+        match connection.read_exact(&mut response[..1]).await {
+            Err(error) if is_hang_up(&error) => return Ok(Greeted::HungUp),
+            read => drop(read?),
+        }
+        connection.read_exact(&mut response[1..]).await?;
+        if response == released::TLS_NEEDED {
+            return Err(io::Error::new(io::ErrorKind::ConnectionRefused, NodeFault::Encrypted));
+        }
+        if !response.starts_with(&MAGIC) {
+            return Err(no_node());
+        }
+        Refusal::check(response[5])?;
+
+        let Some(secret) = self.secret else { return Ok(Greeted::Agreed) };
+        let exchange = [&hello[..], &response].concat();
+        send(connection, secret.prove(End::Connecting, &exchange).as_ref()).await?;
+        Refusal::check(connection.read_u8().await?)?;
+        let mut proof = [0; PROOF_BYTES];
+        connection.read_exact(&mut proof).await?;
+        match secret.is_proven(End::Accepting, &exchange, &proof) {
+            true => Ok(Greeted::Agreed),
+            false => Err(Refusal::WrongSecret.into()),
+        }
+    }
+
+    /// Responds to a greeting. `reserve` says whether the service takes the connection; what it returns is returned
+    /// once the other end has proven itself.
+    pub(super) async fn respond<T>(
+        self,
+        connection: &mut Connection,
+        reserve: impl FnOnce(Service) -> Option<T>,
+    ) -> io::Result<T> {
+        let mut hello = [0; HELLO_BYTES];
+        connection.read_exact(&mut hello).await?;
+        let reserved = self.judge(&hello).and_then(|it| reserve(it).ok_or(Refusal::Unavailable));
+
+        let mut response = [0; RESPONSE_BYTES];
+        response[..4].copy_from_slice(&MAGIC);
+        response[4] = VERSION_MAX;
+        response[5] = reserved.as_ref().map_or_else(|refusal| *refusal as u8, |_| AGREED);
+        response[16..].copy_from_slice(&nonce()?);
+        send(connection, &response).await?;
+        let reserved = reserved?;
+
+        let Some(secret) = self.secret else { return Ok(reserved) };
+        let exchange = [&hello[..], &response].concat();
+        let mut proof = [0; PROOF_BYTES];
+        connection.read_exact(&mut proof).await?;
+        // Our proof comes second: a stranger gets nothing to try guesses on.
+        if !secret.is_proven(End::Connecting, &exchange, &proof) {
+            send(connection, &[Refusal::WrongSecret as u8]).await?;
+            return Err(Refusal::WrongSecret.into());
+        }
+        let proof = secret.prove(End::Accepting, &exchange);
+        send(connection, &[&[AGREED], proof.as_ref()].concat()).await?;
+        Ok(reserved)
+    }
+
+    /// The service that a hello asks for.
+    fn judge(self, hello: &[u8; HELLO_BYTES]) -> Result<Service, Refusal> {
+        if hello[4] > VERSION_MAX || hello[5] < VERSION_MIN {
+            return Err(Refusal::Version);
+        }
+        if (hello[7] != 0) != self.secret.is_some() {
+            return Err(Refusal::OneSecret);
+        }
+        let cluster = u128::from_le_bytes(hello[8..24].try_into().expect("sixteen bytes"));
+        if cluster != 0 && self.cluster != 0 && cluster != self.cluster {
+            return Err(Refusal::OtherCluster);
+        }
+        Service::ALL.into_iter().find(|it| *it as u8 == hello[6]).ok_or(Refusal::Version)
+    }
+}
+
+/// The other end speaks something else.
+pub(super) fn no_node() -> io::Error {
+    let what = "no node of a cluster is there: it does not speak the protocol between nodes";
+    io::Error::new(io::ErrorKind::InvalidData, what)
+}
+
+/// A socket that is closed with bytes unread resets the connection.
+pub(super) fn is_hang_up(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset)
+}
+
+async fn send(connection: &mut Connection, bytes: &[u8]) -> io::Result<()> {
+    connection.write_all(bytes).await?;
+    connection.flush().await
+}
+
+fn nonce() -> io::Result<[u8; NONCE_BYTES]> {
+    let mut nonce = [0; NONCE_BYTES];
+    let filled = SystemRandom::new().fill(&mut nonce);
+    filled.map_err(|_| io::Error::other("the system gives no random bytes"))?;
+    Ok(nonce)
+}

@@ -1,0 +1,271 @@
+//! Two nodes over loopback: which of them agree, what the others are told, and which service gets a connection.
+
+use std::collections::HashMap;
+use std::io::{self, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::thread;
+
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose, IsCa, KeyPair,
+};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use super::*;
+use crate::tls::TlsError;
+
+/// Makes certificates.
+struct Authority(CertifiedIssuer<'static, KeyPair>);
+
+impl Authority {
+    fn new() -> Authority {
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        Authority(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
+    }
+
+    /// What a node has that trusts `trusted` and whose certificate is of this authority.
+    fn node(
+        &self,
+        trusted: &str,
+        purposes: &[ExtendedKeyUsagePurpose],
+    ) -> Result<NodeTls, TlsError> {
+        let directory = tempfile::tempdir().unwrap();
+        let key = KeyPair::generate().unwrap();
+        let mut params = CertificateParams::new(["elsewhere".to_owned()]).unwrap();
+        params.extended_key_usages = purposes.to_vec();
+        let write = |name: &str, pem: String| {
+            std::fs::write(directory.path().join(name), pem).unwrap();
+            directory.path().join(name)
+        };
+        let certificate = write("node.pem", params.signed_by(&key, &self.0).unwrap().pem());
+        let (key, authority) =
+            (write("key.pem", key.serialize_pem()), write("ca.pem", trusted.into()));
+        NodeTls::from_files(&certificate, &key, &authority)
+    }
+}
+
+fn node(tls: Option<&NodeTls>, secret: Option<&str>) -> Peers {
+    let secret = secret.map(|it| Secret::new(it.as_bytes()).unwrap());
+    Peers::new(Credentials { tls: tls.cloned(), secret })
+}
+
+fn port(peers: &Peers) -> Port {
+    Port::open(TcpListener::bind("127.0.0.1:0").unwrap(), peers).unwrap()
+}
+
+/// Connects one to the other; both ends of the connection.
+fn meet(client: &Peers, server: &Peers) -> io::Result<[BlockingConnection; 2]> {
+    let port = port(server);
+    let incoming = port.incoming(Service::Replication);
+    let connected = client.connect_blocking(&port.address().to_string(), Service::Replication)?;
+    Ok([connected, incoming.accept_blocking().unwrap()?])
+}
+
+fn told(client: &Peers, server: &Peers) -> String {
+    meet(client, server).map_or_else(|error| error.to_string(), |_| "agreed".to_owned())
+}
+
+const SECRET: &str = "sixteen bytes, or more";
+
+#[test]
+fn two_threads_share_a_connection() {
+    let authority = Authority::new();
+    let tls = authority.node(&authority.0.pem(), &[]).unwrap();
+    for peers in [node(None, None), node(None, Some(SECRET)), node(Some(&tls), Some(SECRET))] {
+        let [client, server] = meet(&peers, &peers).unwrap();
+        let sent: Vec<u8> = (0..4_000_000_u32).flat_map(u32::to_le_bytes).collect();
+        thread::scope(|scope| {
+            for mut end in [&client, &server] {
+                let sent = &sent;
+                scope.spawn(move || end.write_all(sent).unwrap());
+                scope.spawn(move || {
+                    let mut received = vec![0; sent.len()];
+                    end.read_exact(&mut received).unwrap();
+                    assert!(received == *sent);
+                });
+            }
+        });
+        client.socket().shutdown(std::net::Shutdown::Both).unwrap();
+        assert!((&server).read_exact(&mut [0]).is_err());
+    }
+}
+
+#[test]
+fn nodes_of_other_authorities_are_refused() {
+    let ours = Authority::new();
+    let others = Authority::new();
+    let both = ours.0.pem() + &others.0.pem();
+    let member = node(Some(&ours.node(&ours.0.pem(), &[]).unwrap()), None);
+    let stranger = node(Some(&others.node(&others.0.pem(), &[]).unwrap()), None);
+    // It believes ours, so that the other side has to refuse.
+    let trusting = node(Some(&others.node(&both, &[]).unwrap()), None);
+    let plain = node(None, None);
+    let refuses = "the other node's certificate is signed by no authority in cluster.tls_ca_file";
+    for (client, server, expected) in [
+        (&member, &member, "agreed"),
+        (&member, &stranger, refuses),
+        (&stranger, &member, refuses),
+        (&trusting, &member, "the other node refuses this node's certificate"),
+        (&member, &trusting, refuses),
+        (&member, &plain, "the other node does not seem to use TLS"),
+        (&plain, &member, "the other node uses TLS between nodes"),
+    ] {
+        let told = told(client, server);
+        assert!(told.starts_with(expected), "{told:?} is not {expected:?}");
+    }
+}
+
+#[test]
+fn nodes_with_another_secret_or_cluster_are_refused() {
+    let member = node(None, Some(SECRET));
+    let other = node(None, Some("another secret, as long"));
+    let without = node(None, None);
+    let of_cluster = |cluster| {
+        let peers = node(None, Some(SECRET));
+        peers.set_cluster(cluster);
+        peers
+    };
+    for (client, server, expected) in [
+        (&member, &other, Refusal::WrongSecret.to_string()),
+        (&member, &without, Refusal::OneSecret.to_string()),
+        (&without, &member, Refusal::OneSecret.to_string()),
+        (&of_cluster(1), &of_cluster(2), Refusal::OtherCluster.to_string()),
+        (&of_cluster(1), &of_cluster(1), "agreed".to_owned()),
+        // It is about to join.
+        (&member, &of_cluster(1), "agreed".to_owned()),
+    ] {
+        assert_eq!(told(client, server), expected);
+    }
+    assert!(Secret::new(&[7; SECRET_BYTES_MIN - 1]).is_err());
+}
+
+#[test]
+fn a_listener_that_agrees_without_the_secret_is_refused() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let impostor = thread::spawn(move || {
+        let (mut socket, _) = listener.accept().unwrap();
+        socket.read_exact(&mut [0; 40]).unwrap();
+        socket.write_all(&[b"THPT\x01".as_slice(), &[0; 27]].concat()).unwrap();
+        // It agrees, and sends the proof back that it was given.
+        let mut proof = [0; 33];
+        socket.read_exact(&mut proof[1..]).unwrap();
+        socket.write_all(&proof).unwrap();
+    });
+    let refused = node(None, Some(SECRET)).connect_blocking(&address, Service::Kafka).unwrap_err();
+    assert_eq!(refused.to_string(), Refusal::WrongSecret.to_string());
+    impostor.join().unwrap();
+}
+
+#[tokio::test]
+async fn each_service_gets_its_connections_and_idle_ones_are_used_again() {
+    let authority = Authority::new();
+    let tls = authority.node(&authority.0.pem(), &[]).unwrap();
+    for peers in [node(None, None), node(Some(&tls), None)] {
+        let port = port(&peers);
+        let endpoint = Endpoint::Port(port.address().to_string());
+        peers.set_directory(HashMap::from([(1, endpoint)]));
+        for service in Service::ALL {
+            // Before the service has started.
+            let mut link = peers.connect(1, service).await.unwrap();
+            assert!(link.is_new);
+            link.connection.write_u8(service as u8).await.unwrap();
+            link.connection.flush().await.unwrap();
+            let incoming = port.incoming(service);
+            let (mut accepted, _) = incoming.accept().await.unwrap();
+            assert_eq!(accepted.read_u8().await.unwrap(), service as u8);
+            peers.keep(link);
+            assert!(!peers.connect(1, service).await.unwrap().is_new);
+            drop(incoming);
+            let refused = peers.connect(1, service).await.unwrap_err();
+            assert_eq!(refused.to_string(), Refusal::Unavailable.to_string());
+        }
+        let unknown = peers.connect(2, Service::Kafka).await.unwrap_err();
+        assert_eq!(unknown.kind(), io::ErrorKind::AddrNotAvailable);
+    }
+}
+
+/// How the connections of commit 3401737 begin.
+const WITHOUT_GREETING: [(Service, &[u8]); 6] = [
+    (Service::Metadata, b"THMD\x01\0\x01\0"),
+    (Service::Replication, b"\x04\0\0\0\0\x3a\x91\x07"),
+    (Service::Kafka, b"\0\0\0\x35\0\x1b\0\x01"),
+    (Service::Text, b"\x04\0\0\0PEER"),
+    (Service::Text, b"\0\x01\0\0AUTH"),
+    (Service::PulsarAdmin, b"{\"partition\""),
+];
+
+#[tokio::test]
+async fn released_nodes_reach_every_service_without_a_greeting() {
+    let authority = Authority::new();
+    let tls = authority.node(&authority.0.pem(), &[]).unwrap();
+    for tls in [None, Some(&tls)] {
+        for (service, first) in WITHOUT_GREETING {
+            let peers = node(tls, None);
+            let port = port(&peers);
+            let endpoint = Endpoint::Released(port.address().to_string());
+            peers.set_directory(HashMap::from([(1, endpoint)]));
+            let mut link = peers.connect(1, service).await.unwrap();
+            link.connection.write_all(first).await.unwrap();
+            link.connection.flush().await.unwrap();
+            let (mut accepted, _) = port.incoming(service).accept().await.unwrap();
+            let mut received = vec![0; first.len()];
+            accepted.read_exact(&mut received).await.unwrap();
+            assert_eq!(received, first);
+        }
+    }
+}
+
+#[test]
+fn a_secret_or_an_upgrade_ends_connections_without_a_greeting() {
+    let upgraded = node(None, None);
+    upgraded.set_directory(HashMap::new());
+    for peers in [upgraded, node(None, Some(SECRET))] {
+        let port = port(&peers);
+        for (service, first) in WITHOUT_GREETING {
+            let mut socket = TcpStream::connect(port.address()).unwrap();
+            socket.write_all(first).unwrap();
+            let mut response = Vec::new();
+            // It ends either way; an accepted connection would stay open.
+            let _ = socket.read_to_end(&mut response);
+            let is_told = response == released::UPGRADE_NEEDED;
+            assert_eq!(is_told, service == Service::Metadata, "{service}");
+        }
+    }
+}
+
+#[test]
+fn a_released_node_that_hangs_up_is_called_again_without_a_greeting() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let released = thread::spawn(move || {
+        [(); 3].map(|()| {
+            let mut first = [0; 4];
+            listener.accept().unwrap().0.read_exact(&mut first).unwrap();
+            first
+        })
+    });
+    let peers = node(None, None);
+    let connection = peers.connect_blocking(&address, Service::Metadata).unwrap();
+    (&connection).write_all(b"THMD").unwrap();
+    peers.set_directory(HashMap::new());
+    assert!(peers.connect_blocking(&address, Service::Metadata).is_err());
+    assert_eq!(released.join().unwrap(), [*b"THPT", *b"THMD", *b"THPT"]);
+}
+
+#[test]
+fn a_certificate_that_others_would_refuse_is_found_at_the_start() {
+    let (ours, others) = (Authority::new(), Authority::new());
+    let wrong = ours.node(&others.0.pem(), &[]).unwrap_err().to_string();
+    assert!(
+        wrong.contains("node.pem: it is signed by no authority in cluster.tls_ca_file"),
+        "{wrong}"
+    );
+    for purpose in [ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth] {
+        let wrong = ours.node(&ours.0.pem(), &[purpose]).unwrap_err().to_string();
+        assert!(wrong.contains("must be for clients and for servers"), "{wrong}");
+    }
+    let public = ours.0.pem().repeat(17);
+    let wrong = ours.node(&public, &[]).unwrap_err().to_string();
+    assert!(wrong.contains("ca.pem holds the authorities of the public web"), "{wrong}");
+}

@@ -1,0 +1,156 @@
+//! This node's port for the other nodes of its cluster, and where it finds theirs. Owns what the settings and the records
+//! of nodes mean to `thetis_net::peer`.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
+
+use thetis_catalog::{Catalog, Level};
+use thetis_net::peer::{Credentials, Directory, Endpoint, Peers, Port, Secret, Service};
+use thetis_net::tls::NodeTls;
+
+use crate::Error;
+use crate::config::settings::Settings;
+use crate::config::value::{Address, Listen};
+use crate::socket::bind;
+use crate::storage::clustered::{Endpoints, is_clustered, listen};
+
+/// The name under which a node publishes its port. A node of commit 3401737 has none.
+const PUBLISHED_AS: &str = "peer://";
+
+/// The name under which a node says that it takes Pulsar's admin requests, and where nodes of commit 3401737 send them.
+const PULSAR_ADMIN: &str = "pulsar-nodes://";
+
+/// The port, listening.
+pub(crate) struct NodePort {
+    pub(crate) port: Port,
+    /// Where other nodes reach it.
+    pub(crate) address: Address,
+    pub(crate) peers: Peers,
+}
+
+impl NodePort {
+    /// `None` for a node that runs alone.
+    pub(crate) async fn open(settings: &Settings) -> Result<Option<NodePort>, Error> {
+        let peers = Peers::new(tokio::task::block_in_place(|| credentials(settings))?);
+        if !is_clustered(settings) {
+            return Ok(None);
+        }
+        let mut wanted = listen(settings);
+        if wanted.is_unspecified() {
+            let why =
+                format!("could not become part of the cluster: other nodes cannot reach {wanted}");
+            return Err(
+                Error::failed(why).hint("name an address of this machine with --cluster HOST:PORT")
+            );
+        }
+        // Such nodes find each other's ports in the external store, at each start.
+        if settings.metadata_url.is_some() && settings.cluster_listen == Listen::Off {
+            wanted.port = 0;
+        }
+        let (socket, bound) = bind(&wanted, "cluster").await?;
+        let address = Address { port: bound.port(), ..wanted };
+        let port = socket.into_std().and_then(|socket| Port::open(socket, &peers));
+        let port =
+            port.map_err(|error| Error::failed(format!("could not listen on {address}: {error}")))?;
+        let port = NodePort { port, address, peers };
+        if let Some(warning) = port.warning() {
+            tracing::warn!("{warning}");
+        }
+        Ok(Some(port))
+    }
+
+    /// What operators should know if nothing keeps strangers out.
+    pub(crate) fn warning(&self) -> Option<String> {
+        self.peers.credentials().are_absent().then(|| {
+            format!(
+                "nodes do not authenticate each other, so anyone who reaches {} can read and change everything: set \
+                 cluster.secret_file or cluster.tls_certificate_file on all nodes",
+                self.address
+            )
+        })
+    }
+
+    /// Names the port, also in the places where nodes of commit 3401737 look for a port of each service.
+    pub(crate) fn publish(
+        &self,
+        endpoints: &mut Endpoints,
+        text: Option<SocketAddr>,
+        has_pulsar: bool,
+    ) {
+        endpoints.add(PUBLISHED_AS, self.address.clone());
+        endpoints.kafka_nodes = Some(self.address.clone());
+        // Without TLS between nodes, they forward to the listener for clients.
+        endpoints.text = text.map(|bound| match self.peers.credentials().tls {
+            Some(_) => self.address.clone(),
+            None => Address { port: bound.port(), ..endpoints.kafka.clone() },
+        });
+        if has_pulsar {
+            endpoints.add(PULSAR_ADMIN, self.address.clone());
+        }
+    }
+
+    /// From now on other nodes are found by their numbers.
+    pub(crate) fn follow(&self, catalog: &Arc<Catalog>) {
+        self.peers.set_directory(Records(Arc::downgrade(catalog)));
+    }
+}
+
+/// The records of the nodes, as the catalog last saw them.
+struct Records(Weak<Catalog>);
+
+impl Directory for Records {
+    fn endpoint(&self, node: u32, service: Service) -> Option<Endpoint> {
+        let view = self.0.upgrade()?.view();
+        let node = view.nodes.get(&node)?;
+        let port = node.listeners.get(PUBLISHED_AS);
+        let own = match service {
+            Service::Kafka => node.kafka_nodes.as_ref(),
+            Service::Text => node.text.as_ref(),
+            Service::PulsarAdmin => node.listeners.get(PULSAR_ADMIN),
+            _ => port,
+        }?;
+        let text =
+            |(host, port): &(String, u16)| Address { host: host.clone(), port: *port }.to_string();
+        Some(match port {
+            Some(port) => Endpoint::Port(text(port)),
+            None => Endpoint::Released(text(own)),
+        })
+    }
+
+    fn admits_released(&self) -> bool {
+        self.0.upgrade().is_some_and(|catalog| catalog.view().level < Level::ONE_PORT)
+    }
+}
+
+/// Reads the files by which this node proves itself. Blocks.
+fn credentials(settings: &Settings) -> Result<Credentials, Error> {
+    let files = [
+        &settings.cluster_tls_certificate_file,
+        &settings.cluster_tls_key_file,
+        &settings.cluster_tls_ca_file,
+    ];
+    let tls = match files.map(|file| file.0.as_ref()) {
+        [Some(certificate), Some(key), Some(authorities)] => {
+            let tls = NodeTls::from_files(certificate, key, authorities);
+            Some(tls.map_err(|error| Error::failed(error.to_string()))?)
+        }
+        _ => None,
+    };
+    Ok(Credentials { tls, secret: secret(settings)? })
+}
+
+fn secret(settings: &Settings) -> Result<Option<Secret>, Error> {
+    let Some(path) = &settings.cluster_secret_file.0 else { return Ok(None) };
+    if !is_clustered(settings) {
+        let error = Error::settings("cluster.secret_file is set, and the node runs alone");
+        return Err(
+            error.hint("add --cluster HOST:PORT or --join HOST:PORT, or leave the setting out")
+        );
+    }
+    let failed = |why: String| {
+        Error::failed(format!("cluster.secret_file {}: {why}", path.display()))
+            .hint("make one file for all nodes, such as with: openssl rand -hex 32 > FILE")
+    };
+    let text = crate::encoding::read(path).map_err(|error| failed(error.to_string()))?;
+    Secret::new(text.trim().as_bytes()).map(Some).map_err(|error| failed(error.to_string()))
+}
