@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, Output, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -14,7 +14,7 @@ use thetis_e2e::wire::requests::eventually;
 use thetis_e2e::{reproduce, say};
 use thetis_text::client::Client;
 
-use crate::cluster::await_copies;
+use crate::cluster::{await_copies, seen};
 use crate::lost_nodes::TextWriter;
 
 /// The variable that names the binary of the last release.
@@ -121,14 +121,19 @@ impl Cluster {
         Cluster { nodes, clients }
     }
 
-    /// Starts one node after the other again with `program`, as docs/operations/cluster.md says.
-    fn restart_each(&mut self, program: &Path) {
-        for index in 0..self.nodes.len() {
-            say(&format!("  node {} starts again", index + 1));
-            self.nodes[index].stop();
-            self.nodes[index].start(program);
-            self.await_progress();
-        }
+    /// Starts a node again with the program under test, as docs/operations/cluster.md says.
+    fn restart(&mut self, index: usize) {
+        say(&format!("  node {} starts again", index + 1));
+        self.nodes[index].stop();
+        self.nodes[index].start(&server::program());
+        self.await_progress();
+    }
+
+    /// Runs `thetis cluster upgrade` at the first node.
+    fn raise_level(&self) -> Output {
+        let mut command = server::run("cluster");
+        command.args(["upgrade", "--admin", &self.nodes[0].admin]);
+        command.output().expect("the program can be started")
     }
 
     /// Waits until the cluster is whole, and serves every client as it is now.
@@ -164,7 +169,23 @@ fn nothing_is_lost_doubled_or_wrongly_visible() {
     });
     cluster.await_progress();
 
-    cluster.restart_each(&server::program());
+    cluster.restart(0);
+    cluster.restart(1);
+    let early = cluster.raise_level();
+    assert_eq!(early.status.code(), Some(1), "one node is still old: {early:?}");
+    assert_eq!(seen(&cluster.nodes[0].admin)["level"], 0);
+    cluster.restart(2);
+
+    let raised = cluster.raise_level();
+    assert!(raised.status.success(), "all nodes are new: {raised:?}");
+    for node in &cluster.nodes {
+        eventually("each node has the new level", || {
+            (seen(&node.admin)["level"] == 1).then_some(())
+        });
+    }
+    cluster.await_progress();
+    // From this start on, a node has only one port for the others.
+    (0..cluster.nodes.len()).for_each(|index| cluster.restart(index));
 
     is_over.store(true, Ordering::Relaxed);
     let text = text.join().expect("it writes to the end");
