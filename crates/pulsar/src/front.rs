@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use thetis_access::{Access, Caller, Operation, Resource, TokenSecret};
-use thetis_catalog::config::{DURABILITY, PARTITIONED};
+use thetis_catalog::config::{DURABILITY, PARTITIONED, RETENTION_MS};
 use thetis_catalog::{
     Catalog, CatalogError, Change, Format, Location, Named, Partitions, Topic, TopicHooks,
     TopicSpec,
@@ -326,6 +326,9 @@ impl Front {
         }
         if partitions.is_some() {
             configs.push((PARTITIONED.to_owned(), "true".to_owned()));
+        }
+        if self.may_have_released_leaders() {
+            configs.push((RETENTION_MS.to_owned(), "-1".to_owned()));
         }
         let spec = TopicSpec {
             name: name.stored(),

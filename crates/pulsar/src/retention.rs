@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use thetis_catalog::config::{RETENTION_BYTES, RETENTION_MS};
-use thetis_catalog::{HookError, Retention, RetentionPolicies, RetentionPolicy, Topic};
+use thetis_catalog::{HookError, Level, Retention, RetentionPolicies, RetentionPolicy, Topic};
 use thetis_stream::Stream;
 use thetis_types::Offset;
 use tokio::task::block_in_place;
@@ -80,6 +80,12 @@ impl RetentionPolicies for AllPolicies<'_> {
 }
 
 impl Front {
+    /// Whether a node of commit 3401737 may lead a partition. Such a node trims by the topic's settings without regard to
+    /// subscriptions, so no limit may be put there.
+    pub(crate) fn may_have_released_leaders(&self) -> bool {
+        self.catalog.view().level < Level::ONE_PORT
+    }
+
     /// The retention of a topic as a policy, rounded up; none if it has none of its own. With `inherits`, also if only its
     /// namespace has one.
     pub(crate) fn retention_of(
@@ -110,6 +116,13 @@ impl Front {
         name: &TopicName,
         policy: Option<&Value>,
     ) -> Result<(), Refused> {
+        let limited = policy.filter(|policy| parse(policy) != Retention::FOREVER);
+        if let Some(policy) = limited.filter(|_| self.may_have_released_leaders()) {
+            return self.change_policies(Kind::Topic, &name.to_string(), |all| {
+                all.remove(IN_SETTINGS);
+                all.insert(RETENTION.into(), policy.clone());
+            });
+        }
         // First, so that the backlog is protected before a short retention counts.
         self.change_policies(Kind::Topic, &name.to_string(), |all| match policy {
             Some(policy) => {
