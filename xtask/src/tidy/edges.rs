@@ -27,15 +27,19 @@ const TABLE: &[(&str, &[&str])] = &[
     ("thetis-bookkeeper", &["thetis-external"]),
     ("thetis-records", &["thetis-types"]),
     ("thetis-committed", &["thetis-types", "thetis-meta", "thetis-stream", "thetis-records"]),
-    ("thetis-kafka", FRONT),
-    ("thetis-pulsar", FRONT),
-    ("thetis-text", FRONT),
-    ("thetis-admin", FRONT),
+    ("thetis-schema", &["thetis-meta"]),
+    ("thetis-kafka", PROTOCOL),
+    ("thetis-pulsar", PROTOCOL),
+    ("thetis-text", PROTOCOL),
     ("thetis-cluster", CORE),
     ("thetis-cluster", &["thetis-mirror"]),
+    ("thetis-admin", PROTOCOL),
+    ("thetis-admin", &["thetis-cluster", "thetis-wal"]),
     ("thetis", CORE),
     ("thetis", &["thetis-committed"]),
+    ("thetis-node", ANY),
     ("thetis-cli", ANY),
+    ("thetis-cli", &["thetis-node"]),
     ("thetis-sim", ANY),
     // From outside only.
     ("thetis-e2e", &[]),
@@ -43,18 +47,20 @@ const TABLE: &[(&str, &[&str])] = &[
     // It measures with the S3 server that the tests start, and slows and counts as they do.
     ("thetis-bench", &["thetis-e2e"]),
     ("thetis-fuzz", ANY),
+    ("thetis-fuzz", &["thetis-node"]),
     ("xtask", &[]),
 ];
 
-/// A front knows one protocol and nothing of storage. It keeps small records of its own, such as
+/// A protocol server knows one protocol and nothing of storage. It keeps small records of its own, such as
 /// the next producer id, in metadata.
-const FRONT: &[&str] = &[
+const PROTOCOL: &[&str] = &[
     "thetis-types",
     "thetis-meta",
     "thetis-stream",
     "thetis-catalog",
     "thetis-cursor",
     "thetis-records",
+    "thetis-schema",
     "thetis-committed",
     "thetis-net",
     "thetis-access",
@@ -83,6 +89,7 @@ const ANY: &[&str] = &[
     "thetis-catalog",
     "thetis-cursor",
     "thetis-records",
+    "thetis-schema",
     "thetis-committed",
     "thetis-net",
     "thetis-access",
