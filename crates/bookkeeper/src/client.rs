@@ -74,7 +74,7 @@ impl Client {
     ) -> Result<Arc<Client>, Error> {
         let tls = url.tls()?;
         let tree: Box<dyn registry::Tree> = match &url.store {
-            Some(store) => Box::new(flat::Flat(thetis_external::PlainStore::new(store)?)),
+            Some(store) => Box::new(flat::Flat(thetis_meta_external::PlainStore::new(store)?)),
             None => Box::new(zookeeper::ZooKeeper::new(url, tls.clone(), &clock, &entropy)?),
         };
         let registry = Arc::new(Registry::open(tree, &url.root)?);

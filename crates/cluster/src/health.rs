@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use thetis_mirror::{CopyState, quorum};
+use thetis_replication::{CopyState, quorum};
 use thetis_types::Fault;
 use thetis_types::measure::Samples;
 
@@ -95,7 +95,7 @@ impl Cluster {
         for (id, shard) in &view.shards {
             if view.owner(*id).is_none() {
                 let (needed, copies) =
-                    (thetis_mirror::fences_needed(shard.copies.len()), &shard.copies);
+                    (thetis_replication::fences_needed(shard.copies.len()), &shard.copies);
                 health.unserved.push(format!(
                     "no node serves {id} (FENCE): {needed} of its replicas on the nodes {copies:?} must respond first"
                 ));

@@ -52,7 +52,7 @@ use std::time::Duration;
 pub use objects::Objects;
 use thetis_catalog::{Catalog, CatalogError, Defaults, Environment, Level, Node, View};
 use thetis_meta::{Condition, Key, MetaError, MetaStore, Write};
-pub use thetis_mirror::{Copies, Serving, Tcp};
+pub use thetis_replication::{Copies, Serving, Tcp};
 use thetis_types::clock::Clock;
 use thetis_types::sync::Mutex;
 use thetis_types::thread::{self, JoinHandle};
@@ -123,7 +123,7 @@ pub enum Error {
     NoFounder,
     /// A replica of this node cannot be used.
     #[error("{0}")]
-    Copy(#[from] thetis_mirror::Refusal),
+    Copy(#[from] thetis_replication::Refusal),
     /// The level cannot rise yet.
     #[error(
         "the level is unchanged: nodes {nodes:?} last ran an older release; start them with this one, or remove those that \

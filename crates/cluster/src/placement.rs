@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_meta::{Condition, MetaStore, Version, Write, WriteOutcome};
-use thetis_mirror::{CopyState, fence, quorum};
+use thetis_replication::{CopyState, fence, quorum};
 use thetis_types::clock::Clock;
 use thetis_types::{planted, thread};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_meta::{LeaseId, MetaError, MetaStore, Renewal, Write};
-use thetis_mirror::Network;
+use thetis_replication::Network;
 use thetis_types::sync::{Condvar, Mutex};
 use thetis_types::thread::{self, JoinHandle};
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use thetis_catalog::shard_key;
 use thetis_journal::Journal;
 use thetis_meta::{Guard, MetaStore, ScopedStore, Version, Write};
-use thetis_mirror::{CopyId, CopyState, Member, MirrorDisk, quorum};
+use thetis_replication::{CopyId, CopyState, Member, MirrorDisk, quorum};
 use thetis_stream::{Engines, Limits, Store};
 use thetis_types::sync::{Mutex, mpsc};
 use thetis_types::{ShardId, planted, thread};
@@ -160,7 +160,7 @@ impl Running {
             self.past.lock().insert(shard, term.epoch);
         }
         let equal = term.equal.iter().copied().map(CopyId).collect();
-        let options = thetis_mirror::Options { equal, ..Default::default() };
+        let options = thetis_replication::Options { equal, ..Default::default() };
         let disk = self.copies.own(shard, term.epoch, &members, options)?;
         let guard = Guard { key: term_key(shard), version };
         let is_optional =

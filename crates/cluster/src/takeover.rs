@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_meta::{Condition, Version, Write};
-use thetis_mirror::{CopyId, Reach, fence, fences_needed};
+use thetis_replication::{CopyId, Reach, fence, fences_needed};
 use thetis_types::sync::mpsc;
 use thetis_types::{ShardId, planted, thread};
 

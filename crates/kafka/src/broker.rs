@@ -9,7 +9,7 @@ use thetis_access::Access;
 use thetis_catalog::{
     Catalog, CatalogError, Change, Environment, Format, Topic, TopicHooks, TopicSpec,
 };
-use thetis_committed::Committed;
+use thetis_isolation::Committed;
 use tokio::sync::mpsc::unbounded_channel;
 
 pub use self::metrics::GroupLag;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use parking_lot::Mutex;
-use thetis_committed::Committed;
+use thetis_isolation::Committed;
 use thetis_net::memory::{Held, Pace};
 use thetis_net::{Clients, Turns};
 use thetis_records::convert::to_kafka;

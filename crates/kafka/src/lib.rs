@@ -9,7 +9,7 @@
 //! | from bottom to top | owns |
 //! |---|---|
 //! | `records` | record batches (of `thetis_records`) |
-//! | `isolation` | open and aborted transactions of a partition (of `thetis_committed`) |
+//! | `isolation` | open and aborted transactions of a partition (of `thetis_isolation`) |
 //! | `wire` | frames and messages |
 //! | `error_codes` | the Kafka error code for each error |
 //! | `peers` | requests to other nodes |
@@ -55,5 +55,5 @@ pub use broker::{Broker, GroupLag};
 pub use listener::{Listener, Other};
 pub use server::{serve, serve_nodes};
 pub use settings::Settings;
-pub use thetis_committed::isolation;
+pub use thetis_isolation::isolation;
 pub use thetis_records::kafka as records;

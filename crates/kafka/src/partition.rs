@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
-use thetis_committed::kafka::walk;
+use thetis_isolation::kafka::walk;
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Key, MetaError, MetaStore, Write, write_all};
 use thetis_stream::{Append, AppendError, Appending, Lifecycle, Patience, Stream};

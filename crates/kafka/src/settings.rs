@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_access::Access;
-use thetis_committed::Committed;
+use thetis_isolation::Committed;
 use thetis_net::Clients;
 use thetis_net::peer::Peers;
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use thetis_access::{Caller, Operation, Resource};
 use thetis_catalog::TopicId;
-use thetis_committed::Committed;
+use thetis_isolation::Committed;
 use thetis_net::Clients;
 use thetis_net::memory::{Held, Pace};
 use tokio::time::Instant;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_catalog::{Change, Environment};
-use thetis_committed::Committed;
+use thetis_isolation::Committed;
 use thetis_net::memory::Memory;
 use thetis_net::{Clients, descriptors};
 use tokio::task::block_in_place;

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use thetis_access::Access;
-use thetis_committed::Committed;
+use thetis_isolation::Committed;
 use thetis_net::Clients;
 use thetis_net::peer::Peers;
 use thetis_types::measure::Samples;

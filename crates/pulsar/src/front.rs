@@ -12,8 +12,8 @@ use thetis_catalog::{
     Catalog, CatalogError, Change, Format, Location, Named, Partitions, Topic, TopicHooks,
     TopicSpec,
 };
-use thetis_committed::Committed;
 use thetis_cursor::Cursors;
+use thetis_isolation::Committed;
 use thetis_net::Clients;
 use thetis_net::peer::Peers;
 use thetis_stream::{Append, AppendError, Appending, Patience, Stream};

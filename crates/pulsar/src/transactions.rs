@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use thetis_catalog::{Catalog, Partition as Place};
-use thetis_committed::Committed;
-pub(crate) use thetis_committed::State;
-pub(crate) use thetis_committed::pulsar::{Part, Transaction, TransactionId};
-use thetis_committed::pulsar::{TRANSACTION, abort, all_key, key};
+use thetis_isolation::Committed;
+pub(crate) use thetis_isolation::State;
+pub(crate) use thetis_isolation::pulsar::{Part, Transaction, TransactionId};
+use thetis_isolation::pulsar::{TRANSACTION, abort, all_key, key};
 use thetis_meta::Key;
 use thetis_meta::record::RecordKind;
 use thetis_types::{Offset, StreamId};

@@ -19,21 +19,21 @@ use crate::store::Shared;
 
 mod acts;
 mod appending;
+mod backoff;
 mod bill;
 mod calls;
 mod copy;
 mod explain;
 mod forms;
-mod patience;
 mod read;
 mod rewrite;
 mod roll;
 
 pub use appending::Appending;
+pub use backoff::Patience;
 use calls::Calls;
 pub use explain::Explained;
 pub(crate) use forms::{Form, Forms};
-pub use patience::Patience;
 pub use read::{Fate, Read};
 pub use rewrite::Rewriting;
 

@@ -3,7 +3,7 @@
 use std::io;
 
 use thetis_catalog::CatalogError;
-use thetis_committed::CommittedError;
+use thetis_isolation::CommittedError;
 use thetis_meta::MetaError;
 use thetis_stream::{AppendError, StreamError};
 use thetis_types::{BatchError, ErrorKind, Offset, Outcome, SplitError};

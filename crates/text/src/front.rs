@@ -11,8 +11,8 @@ use thetis_catalog::{
     Catalog, Change, Deletion, Environment, Format, HookError, Partition, Partitions, Topic,
     TopicHooks,
 };
-use thetis_committed::Committed;
 use thetis_cursor::bookmark::{Bookmark, Bookmarks};
+use thetis_isolation::Committed;
 use thetis_meta::MetaError;
 use thetis_net::Clients;
 use thetis_net::peer::Peers;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 #[cfg(feature = "convert")]
-use thetis_committed::{Committed, CommittedError};
+use thetis_isolation::{Committed, CommittedError};
 use thetis_stream::{Read, Store, Stream};
 use thetis_types::Offset;
 

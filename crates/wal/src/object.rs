@@ -13,7 +13,7 @@
 //! | `collect` | what may be deleted |
 //! | `hollow` | which objects are emptied so that they can go |
 //! | `orphans` | objects that a listing finds and nothing names |
-//! | `gone` | logs that must never begin again |
+//! | `tombstones` | logs that must never begin again |
 //! | `holds` | telling people what keeps space |
 //! | `spending` | which log caused what requests |
 //! | `regroup` | which pieces are merged, and when the result counts |
@@ -24,12 +24,10 @@
 //! Locks in this order: collector, publishing, a log, the queue.
 
 mod access;
-mod certain;
 mod collect;
 mod fetch;
 mod format;
 mod gather;
-mod gone;
 mod holds;
 mod hollow;
 mod index;
@@ -37,15 +35,17 @@ pub mod inspect;
 mod log;
 pub mod marker;
 mod merge;
+mod merge_cache;
 mod orphans;
 mod piece;
 pub mod rebuild;
 mod record;
 mod regroup;
+mod resend;
 mod spending;
+mod tombstones;
 mod trims;
 pub mod verify;
-mod whole;
 mod writer;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};

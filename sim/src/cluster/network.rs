@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
-use thetis_mirror::{Copies, Network, SILENCE_MAX, Socket};
+use thetis_replication::{Copies, Network, SILENCE_MAX, Socket};
 use thetis_types::sync::{Condvar, Mutex};
 use thetis_types::{schedule, thread};
 

@@ -1,7 +1,7 @@
 //! BookKeeper's metadata in etcd or Oxia, as the driver of Apache Pulsar keeps it there: each node of the tree is a key.
 
 use bytes::Bytes;
-use thetis_external::{ExternalError, PlainStore};
+use thetis_meta_external::{ExternalError, PlainStore};
 
 use super::Error;
 use super::registry::Tree;

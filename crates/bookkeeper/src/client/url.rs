@@ -7,7 +7,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_external::StoreUrl;
+use thetis_meta_external::StoreUrl;
 use thetis_net::tls::{self, ClientConfig};
 
 use super::Error;

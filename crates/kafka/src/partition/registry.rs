@@ -1,5 +1,5 @@
 //! The [`Partition`] of each stream that this node serves, made on first use. Also the source from which the filter of
-//! transactions (`thetis_committed`) learns how Kafka's transactions stand.
+//! transactions (`thetis_isolation`) learns how Kafka's transactions stand.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use thetis_catalog::Catalog;
-use thetis_committed::CommittedError;
-use thetis_committed::kafka::Transactions;
+use thetis_isolation::CommittedError;
+use thetis_isolation::kafka::Transactions;
 use thetis_meta::{MetaError, MetaStore, write_all};
 use thetis_stream::{Lifecycle, Stream};
 use thetis_types::{Offset, OffsetRange, StreamId};

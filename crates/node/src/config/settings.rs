@@ -5,7 +5,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use thetis_external::StoreUrl;
+use thetis_meta_external::StoreUrl;
 use thetis_types::{Durability, Profile};
 
 use super::bookkeeper::BookKeeperUrl;

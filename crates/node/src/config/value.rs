@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use thetis_external::{StoreUrl, UrlError};
+use thetis_meta_external::{StoreUrl, UrlError};
 use thetis_types::{Durability, Profile, ProfileError};
 
 /// A type that settings can have.

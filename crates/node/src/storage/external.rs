@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use thetis::{SystemClock, SystemEntropy};
-use thetis_external::{ExternalStore, StoreId, StoreUrl, Trouble};
 use thetis_meta::replica::{Founding, Replica};
 use thetis_meta::{
     EMBEDDED_FILE, Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Refusal, Write,
 };
+use thetis_meta_external::{ExternalStore, StoreId, StoreUrl, Trouble};
 use thetis_types::clock::{Clock, Entropy};
 
 use super::JOURNAL;

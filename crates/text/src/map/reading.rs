@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use thetis_catalog::Format;
-use thetis_committed::Committed;
+use thetis_isolation::Committed;
 use thetis_net::memory::{Held, Pace};
 use thetis_net::{Clients, told_to_stop};
 use thetis_stream::Stream;

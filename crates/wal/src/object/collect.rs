@@ -20,7 +20,6 @@ use thetis_object::metered::Purpose;
 use thetis_types::Offset;
 
 use super::Shared;
-use super::certain::Fate;
 use super::hollow::Hollow;
 use super::index::{Filed, Index};
 use super::log::{self, LogState};
@@ -28,6 +27,7 @@ use super::orphans::Listing;
 use super::piece::{ObjectId, Piece};
 use super::record::{self, IndexHead, ObjectRecord, ObjectState, Share};
 use super::regroup::Round;
+use super::resend::Fate;
 use super::trims::Told;
 use super::writer::{taken_over, untouched};
 use crate::{AppendError, LogId, Reclaimed};

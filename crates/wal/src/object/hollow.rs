@@ -10,12 +10,12 @@ use std::sync::Arc;
 use thetis_meta::{Condition, Write};
 
 use super::Shared;
-use super::certain::Fate;
 use super::collect::refused;
 use super::log::LogState;
 use super::piece::ObjectId;
 use super::record::{self, ObjectRecord, ObjectState};
 use super::regroup::Round;
+use super::resend::Fate;
 use super::writer::{taken_over, untouched};
 use crate::{AppendError, LogId};
 

@@ -9,14 +9,14 @@ use thetis_meta::{Condition, Write};
 use thetis_object::metered::{Act, Purpose};
 
 use super::Shared;
-use super::certain::Fate;
 use super::fetch::{FetchError, Fetcher};
 use super::index::{Filed, Index};
 use super::log::{self, LoadError, LogState};
 use super::merge::{self, MergeError};
+use super::merge_cache::WholeObjects;
 use super::piece::{ObjectId, Piece};
 use super::record::{self, IndexRecord, ObjectRecord, ObjectState, Share};
-use super::whole::WholeObjects;
+use super::resend::Fate;
 use crate::{AppendError, LogId};
 
 /// What one round of merging has in hand.

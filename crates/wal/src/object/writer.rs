@@ -23,13 +23,13 @@ use thetis_object::{ObjectError, ObjectKey, ObjectStore};
 use thetis_types::sync::MutexGuard;
 use thetis_types::{Durability, Fault};
 
-use super::certain::{self, Fate};
 use super::format::{self, Slice};
 use super::gather::{Gather, Gathered, Next, held_bytes};
 use super::index::Index;
 use super::log::LogState;
 use super::piece::{ObjectId, Piece};
 use super::record::{self, IndexHead, ObjectRecord, ObjectState, RunRecord, Share};
+use super::resend::{self, Fate};
 use super::{Cached, Queue, Shared};
 use crate::{AppendError, FlushError, LogId, Position, Then};
 
@@ -481,7 +481,7 @@ impl Shared {
     /// cluster has taken over: nothing of this one counts any more.
     pub(crate) fn write(&self, writes: Vec<Write>) -> Option<Vec<Fate>> {
         let mut tries = 0;
-        let fates = certain::write(&*self.meta, writes, &mut |error| match error {
+        let fates = resend::write(&*self.meta, writes, &mut |error| match error {
             MetaError::Refused(Refusal::Fenced) => {
                 self.stop(self.queue.lock(), FlushError { detail: error.to_string() });
                 false

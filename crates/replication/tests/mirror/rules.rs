@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use thetis_journal::sim::append_next;
 use thetis_journal::{Journal, Options, OsDisk, extent};
-use thetis_mirror::{CopyState, Tcp, fence};
+use thetis_replication::{CopyState, Tcp, fence};
 use thetis_types::{Durability, Offset, StreamId};
 
 use crate::nodes::{Cluster, Leader, SHARD};

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use thetis_external::ExternalStore;
 use thetis_meta::conformance::ManualClock;
 use thetis_meta::{
     Key, KeyRange, LeaseId, Leases, MetaError, MetaStore, Page, Renewal, Versioned, Watch, Write,
     WriteOutcome,
 };
+use thetis_meta_external::ExternalStore;
 use thetis_types::clock::Clock as _;
 
 use crate::checks::{LONG, insist};

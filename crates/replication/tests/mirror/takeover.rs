@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use thetis_journal::sim::append_next;
 use thetis_journal::{Journal, Options};
-use thetis_mirror::CopyState;
+use thetis_replication::CopyState;
 use thetis_types::clock::{Entropy, SeededEntropy};
 use thetis_types::{Durability, Offset, StreamId};
 

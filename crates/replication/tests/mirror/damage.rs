@@ -7,7 +7,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 use thetis_journal::Options;
 use thetis_journal::sim::append_next;
-use thetis_mirror::{CopyState, Refusal};
+use thetis_replication::{CopyState, Refusal};
 use thetis_types::{Durability, Offset, StreamId};
 
 use crate::nodes::{Cluster, Leader, SHARD};

@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use thetis_e2e::wire::requests::eventually;
-use thetis_external::{ExternalStore, StoreId, Trouble};
 use thetis_meta::conformance::{Seeded, suite};
 use thetis_meta::faults::{FaultRates, FaultyStore};
 use thetis_meta::{
     BATCH_WRITES_MAX, Condition, Guard, Key, KeyRange, MetaError, MetaStore, Renewal, Resolved,
     VALUE_BYTES_MAX, Version, Wake, Write, WriteOutcome, resolve, write_all,
 };
+use thetis_meta_external::{ExternalStore, StoreId, Trouble};
 
 use crate::manual::Manual;
 use crate::relay::Relay;

@@ -8,7 +8,7 @@ mod manual;
 mod oxia;
 mod relay;
 
-use thetis_external::{ExternalStore, StoreId, StoreUrl};
+use thetis_meta_external::{ExternalStore, StoreId, StoreUrl};
 
 /// An address whose timeout no busy machine reaches.
 fn patient(url: &str) -> StoreUrl {

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use thetis_journal::{Disk, Journal, OsDisk};
-use thetis_mirror::{
+use thetis_replication::{
     Copies, CopyId, FenceError, Member, MirrorDisk, Options, Reach, Refusal, Serving, Tcp, fence,
     fences_needed,
 };

@@ -18,7 +18,7 @@
 //! A leader that was replaced can acknowledge nothing: enough replicas refuse it. A restart is no exception: it goes
 //! through all four steps.
 //!
-//! The messages are described in `docs/protocols/mirror.md`, what a directory knows of itself in
+//! The messages are described in `docs/protocols/replication.md`, what a directory knows of itself in
 //! `docs/formats/shard-copy.md`.
 
 mod catch_up;
