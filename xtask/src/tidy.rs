@@ -43,7 +43,7 @@ impl File {
 
     /// Whether the file holds nothing but tests, by its place or name.
     fn is_test(&self) -> bool {
-        self.path.ends_with("_test.rs")
+        self.path.ends_with("/tests.rs")
             || ["/tests/", "/benches/", "tests/e2e/"].iter().any(|part| self.path.contains(part))
     }
 }

@@ -241,4 +241,4 @@ fn follow(access: &Weak<Access>) {
 }
 
 #[cfg(test)]
-mod test;
+mod tests;

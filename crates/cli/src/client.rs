@@ -176,5 +176,4 @@ impl Client {
 }
 
 #[cfg(test)]
-#[path = "client_test.rs"]
 mod tests;

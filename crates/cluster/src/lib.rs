@@ -30,18 +30,16 @@
 //! | `health` | what is wrong, for operators |
 
 mod balance;
-#[cfg(test)]
-mod faults_test;
 mod health;
 mod level;
-#[cfg(test)]
-mod nodes_test;
 mod objects;
 mod placement;
 mod presence;
 mod records;
 mod served;
 mod takeover;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -14,7 +14,7 @@ mod cursor;
 mod cursors;
 mod delivery;
 #[cfg(test)]
-mod keys_test;
+mod tests;
 
 pub use cursor::{Cursor, RANGES_MAX};
 pub use cursors::{Cursors, CursorsError, Position};

@@ -87,8 +87,6 @@ mod journal;
 mod mapping;
 mod options;
 mod parked;
-#[cfg(test)]
-mod parked_test;
 mod prepare;
 mod primitive;
 mod progress;
@@ -101,6 +99,8 @@ mod seal;
 mod shared;
 pub mod sim;
 mod spare;
+#[cfg(test)]
+mod tests;
 mod try_append;
 pub mod verify;
 mod watermarks;

@@ -28,7 +28,6 @@
 //! | `api` | authorization and a handler for each request |
 //! | `session` | one connection: authentication, quotas, the order of responses |
 //! | `server` | accepting connections |
-//! | `tests` | tests through the whole broker |
 
 mod api;
 mod broker;

@@ -490,5 +490,4 @@ pub(crate) fn refuse_io(error: io::Error) -> MetaError {
 }
 
 #[cfg(test)]
-#[path = "embedded_test.rs"]
 mod tests;

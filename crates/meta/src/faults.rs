@@ -193,5 +193,4 @@ fn unknown() -> MetaError {
 }
 
 #[cfg(test)]
-#[path = "faults_test.rs"]
 mod tests;

@@ -341,5 +341,4 @@ impl KeyRange {
 }
 
 #[cfg(test)]
-#[path = "key_test.rs"]
 mod tests;

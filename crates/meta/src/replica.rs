@@ -378,5 +378,4 @@ fn refuse(fault: DatabaseOpenFault, path: &Path) -> MetaError {
 }
 
 #[cfg(test)]
-#[path = "replica_test.rs"]
 mod tests;

@@ -248,5 +248,4 @@ impl ObjectStore for FaultyObjects {
 }
 
 #[cfg(test)]
-#[path = "faults_test.rs"]
 mod tests;

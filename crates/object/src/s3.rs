@@ -292,5 +292,4 @@ fn beyond(key: &ObjectKey, range: &Range<u64>, size: u64) -> ObjectError {
 }
 
 #[cfg(test)]
-#[path = "s3_test.rs"]
 mod tests;

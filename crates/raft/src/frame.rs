@@ -187,5 +187,4 @@ pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Op
 }
 
 #[cfg(test)]
-#[path = "frame_test.rs"]
 mod tests;

@@ -304,5 +304,4 @@ impl RaftLogStorage<Types> for Log {
 }
 
 #[cfg(test)]
-#[path = "log_test.rs"]
 mod tests;

@@ -124,5 +124,4 @@ pub(crate) enum News {
 }
 
 #[cfg(test)]
-#[path = "message_test.rs"]
 mod tests;

@@ -21,7 +21,7 @@ mod compression;
 mod control;
 mod read;
 #[cfg(test)]
-mod records_test;
+mod tests;
 mod varint;
 
 use std::cmp::Ordering;

@@ -279,5 +279,4 @@ fn refused(mirror: &Mirror, replica: CopyId, refusal: Refusal) -> io::Error {
 }
 
 #[cfg(test)]
-#[path = "versions_test.rs"]
 mod tests;

@@ -15,10 +15,6 @@
 
 mod allowed;
 pub mod client;
-#[cfg(test)]
-mod client_test;
-#[cfg(test)]
-mod cluster_test;
 pub mod command;
 mod cursor;
 mod error;
@@ -30,7 +26,7 @@ pub mod reply;
 mod segments;
 mod session;
 #[cfg(test)]
-mod session_test;
+mod tests;
 pub mod wire;
 
 pub use front::{Front, OpenError, Settings};

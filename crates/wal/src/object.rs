@@ -517,4 +517,4 @@ impl Drop for ObjectWal {
 }
 
 #[cfg(test)]
-mod test;
+mod tests;

@@ -128,9 +128,9 @@ mod tests {
         assert_eq!(check(&fits).len(), 0);
         let long = File::new("crates/a/src/a.rs", &format!("//! A.\n{body}// one\n{tests}"));
         assert_eq!(check(&long).len(), 1);
-        let elsewhere = File::new("crates/a/src/a_test.rs", &long.text);
+        let elsewhere = File::new("crates/a/src/a/tests.rs", &long.text);
         assert_eq!(check(&elsewhere).len(), 0);
-        let sibling = format!("//! A.\n#[cfg(test)]\nmod a_test;\n{body}");
+        let sibling = format!("//! A.\n#[cfg(test)]\nmod tests;\n{body}");
         assert_eq!(check(&File::new("crates/a/src/a.rs", &sibling)).len(), 1);
     }
 

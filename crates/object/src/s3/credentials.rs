@@ -290,5 +290,4 @@ impl CredentialProvider for FileProvider {
 }
 
 #[cfg(test)]
-#[path = "credentials_test.rs"]
 mod tests;

@@ -268,4 +268,4 @@ fn inside(piece: &Piece, from: Offset, until: Offset) -> Option<Range<Offset>> {
 }
 
 #[cfg(test)]
-pub(crate) mod fetch_test;
+pub(crate) mod tests;

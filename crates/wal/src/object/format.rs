@@ -53,4 +53,4 @@ fn corrupt<T>(at: u64, why: &'static str) -> Result<T, Flaw> {
 }
 
 #[cfg(test)]
-pub(crate) mod format_test;
+pub(crate) mod tests;

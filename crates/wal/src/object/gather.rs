@@ -148,5 +148,4 @@ impl Waiting {
 }
 
 #[cfg(test)]
-#[path = "gather_test.rs"]
 mod tests;

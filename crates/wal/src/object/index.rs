@@ -389,5 +389,4 @@ fn cover(records: &[Arc<Filed>], shunned: &[ObjectId]) -> Vec<Best> {
 }
 
 #[cfg(test)]
-#[path = "index_test.rs"]
 mod tests;

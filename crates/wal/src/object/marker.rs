@@ -390,5 +390,4 @@ impl ObjectStore for Marked {
 }
 
 #[cfg(test)]
-#[path = "marker_test.rs"]
 mod tests;

@@ -95,4 +95,4 @@ fn look(objects: &dyn ObjectStore, written: &Listed, bytes: u64) -> Result<(), M
 }
 
 #[cfg(test)]
-mod merge_test;
+mod tests;

@@ -497,5 +497,4 @@ fn take_piece(bytes: &mut &[u8], log: LogId) -> Result<Piece, RecordError> {
 }
 
 #[cfg(test)]
-#[path = "record_test.rs"]
 mod tests;

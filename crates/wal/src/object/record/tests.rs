@@ -78,7 +78,7 @@ fn bytes_of(text: &str) -> Bytes {
 fn golden_bytes_read_back() {
     let (head, record, object) = (head(), record(), object());
     let written = [hex("index head", &head.encode()), hex("index record", &record.encode())];
-    let (same, old) = include_str!("../../golden/object-index-v1.txt")
+    let (same, old) = include_str!("../../../golden/object-index-v1.txt")
         .split_once("object record\n")
         .expect("three of them");
     assert_eq!(written.concat(), same);
@@ -87,7 +87,7 @@ fn golden_bytes_read_back() {
         hex("run record", &run().encode()),
         hex("gone logs", &gone().encode()),
     ];
-    assert_eq!(written.concat(), include_str!("../../golden/object-index-v2.txt"));
+    assert_eq!(written.concat(), include_str!("../../../golden/object-index-v2.txt"));
     // One that does not say how much is whose.
     let decoded = ObjectRecord::decode(&bytes_of(old)).unwrap();
     let whole = |share: Share| Share { bytes: object.bytes, ..share };

@@ -15,12 +15,12 @@ use super::*;
 use crate::{Append, FormState, ReadError};
 
 mod crashes;
-mod giving_back;
 mod killed;
 mod merging;
 mod orphans;
 mod owners;
 mod rebuilding;
+mod reclaiming;
 
 /// Stores that outlive every engine over them.
 struct World {

@@ -10,7 +10,6 @@ use super::*;
 use crate::conformance::{ManualClock, Seeded, suite};
 use crate::{Condition, Version};
 
-#[path = "disk_test.rs"]
 mod disk;
 
 use disk::{Call, Disk, DiskFault};

@@ -53,7 +53,7 @@ fn version_1_has_these_bytes() {
     let requests = requests.iter().map(|it| hex(postcard::to_allocvec(it).unwrap()));
     let responses = responses.iter().map(|it| hex(postcard::to_allocvec(it).unwrap()));
     let all: Vec<String> = requests.chain(responses).collect();
-    let golden = include_str!("../golden/messages-v1.txt");
+    let golden = include_str!("../../golden/messages-v1.txt");
     assert_eq!(all, golden.lines().collect::<Vec<_>>());
 }
 
@@ -66,7 +66,7 @@ fn version_2_has_these_bytes() {
         hex(postcard::to_allocvec(&Response::Part { len: 300 }).unwrap()),
         hex(postcard::to_allocvec(&Response::NoFile).unwrap()),
     ];
-    assert_eq!(all[..], include_str!("../golden/messages-v2.txt").lines().collect::<Vec<_>>());
+    assert_eq!(all[..], include_str!("../../golden/messages-v2.txt").lines().collect::<Vec<_>>());
 }
 
 fn hex(bytes: Vec<u8>) -> String {

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use crate::wire::{LENGTH_BYTES, frame};
 use crate::{Front, Settings, serve, serve_nodes};
 
-#[path = "../../catalog/tests/house/nodes.rs"]
+#[path = "../../../catalog/tests/house/nodes.rs"]
 mod nodes;
 use nodes::{Nodes, environment};
 

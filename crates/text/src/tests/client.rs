@@ -12,7 +12,7 @@ use crate::Settings;
 use crate::client::{Client, Error, Refusal};
 use crate::command::From;
 use crate::reply::Records;
-use crate::session_test::Node;
+use crate::tests::session::Node;
 use crate::wire::{LENGTH_BYTES, REQUEST_BYTES_MAX, frame};
 
 fn connect(address: SocketAddr) -> Client {

@@ -16,7 +16,7 @@ use super::store::mem;
 use super::{DiskCache, FetchError, Fetcher};
 use crate::EntryHeader;
 use crate::object::format::encode;
-use crate::object::format::format_test::{OBJECT, record, slice};
+use crate::object::format::tests::{OBJECT, record, slice};
 use crate::object::piece::{ObjectId, Piece};
 
 const MIB: u64 = 1 << 20;

@@ -10,9 +10,9 @@ use thetis_types::{Epoch, Offset, StoredEntry, StreamId};
 
 use super::{CREATE_TRIES_MAX, Fetcher, MergeError, merge};
 use crate::LogId;
-use crate::object::fetch::fetch_test::Counting;
+use crate::object::fetch::tests::Counting;
 use crate::object::format::encode;
-use crate::object::format::format_test::{record, slice};
+use crate::object::format::tests::{record, slice};
 use crate::object::piece::{ObjectId, Piece};
 
 const INTO: ObjectId = ObjectId { run: 2, sequence: 1 };

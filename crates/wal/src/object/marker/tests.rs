@@ -224,7 +224,7 @@ fn a_bucket_that_is_away_is_checked_before_its_first_request() {
 
 #[test]
 fn golden_bytes_read_back() {
-    let golden = include_bytes!("../../golden/store-marker-v1.tht");
+    let golden = include_bytes!("../../../golden/store-marker-v1.tht");
     assert_eq!(seal(0x0001_0203_0405_0607_0809_0a0b_0c0d_0e0f), golden[..]);
     let known = Known { is_created: true, id: 9, place: "s3://bucket/é".to_owned() };
     assert_eq!(Known::decode(&known.encode()).unwrap(), known);

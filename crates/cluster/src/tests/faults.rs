@@ -12,10 +12,10 @@ use thetis_meta::{
 use thetis_types::ShardId;
 use thetis_types::sync::Mutex;
 
-use crate::nodes_test::{
+use crate::records::{State, copies_key};
+use crate::tests::nodes::{
     Place, Started, append, contents, make_topic, replicas_are, stream, until,
 };
-use crate::records::{State, copies_key};
 
 fn appends(node: &Started, what: &str) {
     until("the shard takes records", || append(&stream(&[node], 0), what).ok());

@@ -75,6 +75,6 @@ fn version_1_has_these_bytes() {
     ];
     let requests = requests.iter().map(|request| hex(&encode(request)));
     let all: Vec<String> = requests.chain(answers.iter().map(|answer| hex(answer))).collect();
-    let golden = include_str!("../golden/messages-v1.txt");
+    let golden = include_str!("../../golden/messages-v1.txt");
     assert_eq!(all, golden.lines().collect::<Vec<_>>());
 }

@@ -413,9 +413,10 @@ fn unescaped(line: &str) -> Vec<u8> {
 /// Clients in the field hold us to every byte of these.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transcripts_are_followed_to_the_byte() {
-    for transcript in
-        [include_str!("../golden/first.transcript"), include_str!("../golden/second.transcript")]
-    {
+    for transcript in [
+        include_str!("../../golden/first.transcript"),
+        include_str!("../../golden/second.transcript"),
+    ] {
         let settings = Settings { address: "node:9091".to_owned(), ..Settings::default() };
         let node = Node::start(settings).await;
         let mut client = node.client().await;

@@ -1,0 +1,4 @@
+//! Tests of several nodes in one process.
+
+mod faults;
+mod nodes;

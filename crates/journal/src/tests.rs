@@ -1,0 +1,3 @@
+//! Tests that cannot stand in their module, because `tests/` compiles that a second time.
+
+mod parked;

@@ -1,0 +1,5 @@
+//! Tests of the server through its socket.
+
+mod client;
+mod cluster;
+mod session;
