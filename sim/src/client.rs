@@ -149,7 +149,7 @@ impl Client {
         schedule::note(format_args!("{sent}: {error}"));
         if let AppendError::Refused { why: Refusal::ExpectedOffset { actual, .. }, stream } = error
         {
-            // A refusal is a promise, too (law REFUSE-DURABLE).
+            // A refusal is a promise, too (invariant REFUSE-DURABLE).
             self.world.oracle.told_end(*stream, *actual);
         }
         self.world.oracle.answer(sent, Err(error));

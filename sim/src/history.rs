@@ -22,7 +22,7 @@ const STARTS_MAX: usize = 100;
 /// Appends of a stream whose fate a new process is asked for.
 const FATES_MAX: usize = 20;
 
-/// Plays one history; what breaks a law panics.
+/// Plays one history; what breaks an invariant panics.
 pub(crate) fn play(tally: Arc<Tally>) {
     let rules = if once_in(4) { Rules::SHARED } else { Rules::ALONE };
     let world = Arc::new(World::new(tally, rules.is_shared));

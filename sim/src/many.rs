@@ -18,7 +18,7 @@ pub struct Summary {
     pub elapsed: Duration,
     /// How often each fault struck, and what clients did.
     pub counts: BTreeMap<&'static str, u64>,
-    /// Seeds that broke a law, and which.
+    /// Seeds that broke an invariant, and which.
     pub failures: BTreeMap<u64, String>,
 }
 

@@ -1,5 +1,5 @@
 //! What was promised to whom, and whether it is kept: one plain record of each stream, and a panic that
-//! names the law when an answer contradicts it. Its lock is not the simulation's: nobody else runs while
+//! names the invariant when an answer contradicts it. Its lock is not the simulation's: nobody else runs while
 //! an answer is judged.
 //!
 //! Every record names itself by its bytes, so that what is lost, doubled, moved or invented shows.
@@ -48,7 +48,7 @@ pub(crate) struct Sent {
     pub(crate) value: u64,
     /// What is appended now cannot come before this.
     floor: u64,
-    /// Its session was replaced, so by law FENCE it never succeeds.
+    /// Its session was replaced, so by invariant FENCE it never succeeds.
     is_replaced: bool,
     /// It has no session, and must not succeed while this one is held.
     held_by: Option<Epoch>,

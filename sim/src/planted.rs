@@ -1,7 +1,7 @@
-//! Faults that the simulation is known to find, each with the law it breaks. Where one strikes is at the
+//! Faults that the simulation is known to find, each with the invariant it breaks. Where one strikes is at the
 //! call of `planted` that names it: in the devices and engines here, a few in the core itself.
 
-/// A law of ARCHITECTURE.md, and a fault that breaks it.
+/// An invariant of ARCHITECTURE.md, and a fault that breaks it.
 pub const FAULTS: [(&str, &str); 25] = [
     ("ACK-DURABLE", "disk: a flush is answered and not done"),
     ("ACK-DURABLE", "disk: a failed flush is answered as done"),

@@ -13,7 +13,9 @@ fn every_planted_fault_is_found() {
     std::thread::scope(|scope| {
         for _ in 0..2 {
             scope.spawn(|| {
-                while let Some((law, planted)) = FAULTS.get(next.fetch_add(1, Ordering::Relaxed)) {
+                while let Some((invariant, planted)) =
+                    FAULTS.get(next.fetch_add(1, Ordering::Relaxed))
+                {
                     let broken = (1..=SEEDS_MAX).find_map(|seed| {
                         let setting = Setting { seed, planted, ..Setting::default() };
                         Some((seed, play(setting).failure?))
@@ -21,9 +23,9 @@ fn every_planted_fault_is_found() {
                     if let Some((seed, failure)) = broken {
                         found.fetch_add(1, Ordering::Relaxed);
                         let what = failure.lines().nth(1).unwrap_or(&failure);
-                        println!("{law}: {planted}\n    seed {seed}: {what:.150}");
+                        println!("{invariant}: {planted}\n    seed {seed}: {what:.150}");
                     } else {
-                        println!("{law}: {planted}\n    NOT FOUND");
+                        println!("{invariant}: {planted}\n    NOT FOUND");
                     }
                 }
             });

@@ -1,4 +1,4 @@
-//! Seeds that once broke a law, some more, and as many fresh ones as there is time for; and that a seed is a
+//! Seeds that once broke an invariant, some more, and as many fresh ones as there is time for; and that a seed is a
 //! history.
 
 use std::fmt;
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use thetis_sim::{Outcome, Setting, Summary, cluster, play, play_many, seeds};
 use tracing_subscriber::fmt::format::Writer;
 
-/// Seeds that broke a law when they were fresh. A change of the simulation makes other histories of them;
+/// Seeds that broke an invariant when they were fresh. A change of the simulation makes other histories of them;
 /// what each found has a test of its own where it was mended.
 const KEPT: [(u64, &str); 11] = [
     (15, "a file was called damaged whose last cut had not become durable"),
@@ -56,14 +56,14 @@ fn play_all((play, one_seed): Kind, next: impl Fn() -> Option<u64> + Sync) {
 }
 
 #[test]
-fn no_seed_breaks_a_law() {
+fn no_seed_breaks_a_invariant() {
     let kept = KEPT.iter().map(|(seed, _)| *seed);
     kept.for_each(|seed| assert_eq!(play(recorded(seed)).failure, None, "seed {seed}"));
     play_all(NODE, seeds(1, 61));
 }
 
 #[test]
-fn no_seed_breaks_a_law_in_a_cluster() {
+fn no_seed_breaks_a_invariant_in_a_cluster() {
     play_all(CLUSTER, seeds(1, 31));
 }
 

@@ -3,7 +3,7 @@
 
 mod edges;
 mod formats;
-mod laws;
+mod invariants;
 mod licences;
 mod links;
 mod order;
@@ -65,7 +65,7 @@ pub(crate) fn run(repository: &Path) -> Result<bool> {
     findings.extend(edges::check(&metadata));
     findings.extend(order::check(&files));
     findings.extend(licences::check(&metadata, &text_of(&files, "deny.toml")?)?);
-    findings.extend(laws::check(&files));
+    findings.extend(invariants::check(&files));
     findings.extend(formats::check(&files));
     findings.extend(links::check(repository, &files));
     for finding in &findings {

@@ -148,7 +148,7 @@ impl LedgerFile {
         }
     }
 
-    /// Fails on a node that was taken over (law FENCE): its term ended in metadata before its ledgers were fenced.
+    /// Fails on a node that was taken over (invariant FENCE): its term ended in metadata before its ledgers were fenced.
     fn next_ledger(&self) -> io::Result<Writer> {
         let writer = self.owned.create(true)?;
         self.owned.assign(writer.ledger().id, Role::Continues(self.id))?;

@@ -199,7 +199,7 @@ impl Owned {
         Ok(())
     }
 
-    /// Deletes the ledgers that are part of no file (law COLLECT-SAFE).
+    /// Deletes the ledgers that are part of no file (invariant COLLECT-SAFE).
     pub(crate) fn collect(&self) -> io::Result<()> {
         let _alone = self.collecting.lock();
         for (id, record, version) in self.unused() {

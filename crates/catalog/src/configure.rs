@@ -83,7 +83,7 @@ impl Catalog {
         let (wanted, default) = (parsed.durability(), self.shards.environment.durability);
         let level = wanted.unwrap_or(default);
         // SUBTLE: these are several writes, and no stream may be weaker than its topic says after
-        // any of them (law ACK-DURABLE). So what gets stronger does so before the topic says it,
+        // any of them (invariant ACK-DURABLE). So what gets stronger does so before the topic says it,
         // what gets weaker after. A repeated call finds what is left to do by the streams' own
         // levels, not by what the topic said before. The profile that promises most is like that too.
         let is_said_anew = wanted != topic.configs().durability();

@@ -20,7 +20,7 @@ pub(crate) enum Exit {
     Damaged = 3,
     /// No server answers at the address.
     Unreachable = 4,
-    /// Some records may or may not have been written (law CERTAIN).
+    /// Some records may or may not have been written (invariant CERTAIN).
     Uncertain = 5,
 }
 

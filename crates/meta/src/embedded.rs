@@ -4,7 +4,7 @@
 //!
 //! An answer is durable: every group of writes is flushed before anyone of it is answered.
 //! A group that changes nothing (all conditions lost) needs none, since it was judged by state
-//! that is durable already (law REFUSE-DURABLE).
+//! that is durable already (invariant REFUSE-DURABLE).
 //!
 //! What a fault of the medium becomes, in the order it is decided:
 //!

@@ -42,7 +42,7 @@ pub enum Resolved {
 /// ```
 ///
 /// An unconditional put counts any other value as another's write, an unconditional delete any
-/// value as not yet deleted. Reads only; idempotent. Law CERTAIN rests on it.
+/// value as not yet deleted. Reads only; idempotent. Invariant CERTAIN rests on it.
 ///
 /// # Errors
 /// [`Refusal::NoToken`] for a put without a token; otherwise as [`MetaStore::get`].

@@ -181,7 +181,7 @@ pub trait ObjectStore: Send + Sync {
 
     /// Objects whose keys begin with `prefix`, as whole path segments, in order, beginning after
     /// `after`: at most `keys_max` of them, and at least one where there is one. A listing finds
-    /// candidates; it authorises nothing (law COLLECT-SAFE).
+    /// candidates; it authorises nothing (invariant COLLECT-SAFE).
     ///
     /// # Errors
     /// The store did not answer.

@@ -1,4 +1,4 @@
-//! The laws of ARCHITECTURE.md that can be seen on one stream's state, one predicate each.
+//! The invariants of ARCHITECTURE.md that can be seen on one stream's state, one predicate each.
 //! Checked after every event in debug builds; those that guard an acknowledgement, always.
 
 use thetis_types::{Durability, Head};

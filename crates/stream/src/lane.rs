@@ -1,7 +1,7 @@
 //! One stream: the shell around its [`StreamState`]. Owns the lock under which the state is asked
 //! and the entry handed to the WAL, so that order in the WAL is order in the stream; wakes those who
 //! wait for the head. Decides nothing itself. A process holds its directory by a lock, and a stream
-//! has one lane, so there is one place that advances its head (law ONE-AUTHORITY).
+//! has one lane, so there is one place that advances its head (invariant ONE-AUTHORITY).
 
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -343,7 +343,7 @@ impl Stream {
         Ok(Some(Appending::safe(lane.clone(), placement, level, asked, head)))
     }
 
-    /// A refusal leaves when what it speaks of is safe (law REFUSE-DURABLE).
+    /// A refusal leaves when what it speaks of is safe (invariant REFUSE-DURABLE).
     #[cold]
     fn refused(&self, why: Refusal, after: Option<Mark>) -> Refusal {
         if let Some(mark) = after.filter(|_| !planted("a refusal does not wait")) {

@@ -1,7 +1,7 @@
 //! The stream core: append, commit, read, trim, seal, delete, recover.
 //!
 //! A stream is a sequence of records with consecutive offsets. A record is committed exactly when the head of
-//! its stream advances over it (law ONE-HEAD). Only this process changes the head, so the compare-and-set
+//! its stream advances over it (invariant ONE-HEAD). Only this process changes the head, so the compare-and-set
 //! happens in memory, in [`state::StreamState`]. It becomes durable with the data, because each frame of the
 //! WAL contains the head version that it produces. An append therefore writes no metadata.
 //!
@@ -11,7 +11,7 @@
 //!                      entry to the WAL                                       state.place
 //!   Wal::wait, when    the WAL makes many entries durable at once
 //!   settle             the head advances over everything durable, readers wake   state.safe
-//!   Receipt            is returned only now                                   (law ACK-DURABLE)
+//!   Receipt            is returned only now                                   (invariant ACK-DURABLE)
 //! ```
 //!
 //! [`state`] makes all decisions, as functions on a plain value without I/O. `lane` carries them out. Time and

@@ -29,7 +29,7 @@ pub(crate) struct Piece {
 }
 
 /// The nearest of `forms` that holds `at`, among those that have not `failed` there. `None` when
-/// nothing is left, which for a committed offset is a loss and never the end of the stream (law
+/// nothing is left, which for a committed offset is a loss and never the end of the stream (invariant
 /// SAME-VIEW).
 ///
 /// ```text

@@ -24,7 +24,7 @@ pub const INCARNATION: RecordKind = RecordKind { kind: 0x0102, schema: 1 };
 pub const NEXT_STREAM: RecordKind = RecordKind { kind: 0x0103, schema: 1 };
 
 /// What a stream allows. Trimming, sealing and deleting are acts of their own, each with its own
-/// field here; an acknowledgement touches none of them (law ACK-IS-NOT-TRIM).
+/// field here; an acknowledgement touches none of them (invariant ACK-IS-NOT-TRIM).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Lifecycle {

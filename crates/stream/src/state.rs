@@ -68,7 +68,7 @@ pub struct Refused {
     /// The reason.
     pub why: Refusal,
     /// The refusal MUST NOT leave before this is safe, because it speaks of state that is still in
-    /// flight (law REFUSE-DURABLE).
+    /// flight (invariant REFUSE-DURABLE).
     pub after: Option<(Position, Durability)>,
 }
 
@@ -205,7 +205,7 @@ impl StreamState {
     }
 
     /// While a session is held, only its holder appends; a session that was taken over or has
-    /// lapsed appends nothing, ever (law FENCE).
+    /// lapsed appends nothing, ever (invariant FENCE).
     fn authorise(&self, session: Option<Session>, now: Duration) -> Result<(), Refusal> {
         let live = self.held.as_ref().filter(|held| now < held.lapses_at).map(|held| held.session);
         match (session, live) {
@@ -240,7 +240,7 @@ impl StreamState {
     }
 
     /// Event: everything up to `at` is safe at `level`. The head advances over what that covers
-    /// (law ONE-HEAD: the compare-and-set); returns whether it did.
+    /// (invariant ONE-HEAD: the compare-and-set); returns whether it did.
     pub fn safe(&mut self, at: Position, level: Durability) -> bool {
         for weaker in Durability::ALL.into_iter().filter(|other| *other <= level) {
             let mark = &mut self.safe[weaker as usize];

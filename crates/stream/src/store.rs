@@ -129,7 +129,7 @@ impl Shared {
         self.is_ended.load(Ordering::Acquire)
     }
 
-    /// Counts `bytes` as in flight (law BOUNDED).
+    /// Counts `bytes` as in flight (invariant BOUNDED).
     pub(crate) fn take_off(&self, bytes: u64) -> Result<(), Refusal> {
         let max = self.limits.in_flight_bytes_max;
         let before = self.in_flight_bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -187,7 +187,7 @@ impl Shared {
 }
 
 /// Whether `write` happened; with another write in front of it, which happens if this one does. A lost answer is
-/// resolved by reading back the write's token (law CERTAIN).
+/// resolved by reading back the write's token (invariant CERTAIN).
 fn is_done(meta: &dyn MetaStore, first: Option<Write>, write: Write) -> Result<bool, MetaError> {
     let batch = first.into_iter().chain([write.clone()]).collect();
     let outcome = meta.batch(batch).map(|mut outcomes| outcomes.pop());

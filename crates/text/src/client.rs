@@ -96,7 +96,7 @@ impl Error {
         }
     }
 
-    /// Whether the request took effect (law CERTAIN).
+    /// Whether the request took effect (invariant CERTAIN).
     #[must_use]
     pub fn outcome(&self) -> Outcome {
         match self {
@@ -140,7 +140,7 @@ impl Refusal {
         }
     }
 
-    /// Whether the request took effect (law CERTAIN). If another server gives an unknown reason for a failed PUT,
+    /// Whether the request took effect (invariant CERTAIN). If another server gives an unknown reason for a failed PUT,
     /// it may have.
     #[must_use]
     pub fn outcome(&self) -> Outcome {

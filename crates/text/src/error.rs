@@ -167,7 +167,7 @@ impl Error {
         }
     }
 
-    /// Whether what was asked happened (law CERTAIN).
+    /// Whether what was asked happened (invariant CERTAIN).
     fn outcome(&self) -> Outcome {
         match self {
             Error::Append(error) => error.outcome(),

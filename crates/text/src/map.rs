@@ -70,7 +70,7 @@ impl Placed {
         }
     }
 
-    /// Returns once the records are committed and safe (law ACK-DURABLE).
+    /// Returns once the records are committed and safe (invariant ACK-DURABLE).
     ///
     /// Cancel safety: the records are appended whether this is waited for or not.
     pub(crate) async fn receipt(self) -> Result<Receipt, Error> {

@@ -1,4 +1,4 @@
-//! What streams cost while nothing happens, by an allocator that counts: the law BOUNDED for memory.
+//! What streams cost while nothing happens, by an allocator that counts: the invariant BOUNDED for memory.
 
 #[path = "shared/allocated.rs"]
 mod allocated;

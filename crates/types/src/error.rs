@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// Whether a mutation happened (law CERTAIN).
+/// Whether a mutation happened (invariant CERTAIN).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Outcome {
     /// Certainly not: retry freely.

@@ -3,7 +3,7 @@
 use crate::{Durability, Epoch, HeadVersion, Offset, OffsetRange, StreamId};
 
 /// The head of a stream. A record is committed exactly when the head advances over it by a
-/// compare-and-set on `version` (law ONE-HEAD).
+/// compare-and-set on `version` (invariant ONE-HEAD).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Head {
     /// Commits so far.

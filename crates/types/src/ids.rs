@@ -50,7 +50,7 @@ pub const SHARDS_MAX: u32 = 1 << (u64::BITS - SHARD_SHIFT);
 pub struct Offset(pub u64);
 
 /// One term of ownership of a stream. Raised by each takeover; nothing done under a lower epoch
-/// becomes visible after the first durable act of a higher one (law FENCE).
+/// becomes visible after the first durable act of a higher one (invariant FENCE).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Epoch(pub u32);
 

@@ -1,4 +1,4 @@
-//! Limits that hold everywhere: name, unit, reason (law BOUNDED). Limits of one crate live there.
+//! Limits that hold everywhere: name, unit, reason (invariant BOUNDED). Limits of one crate live there.
 
 /// Bytes of one entry. The frame's length field is 32 bits; half of that leaves room for its
 /// header and for arithmetic.

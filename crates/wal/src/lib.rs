@@ -78,7 +78,7 @@ pub trait Wal: Send + Sync {
     }
 
     /// Gives back space that the owners of streams have declared dead by [`Log::trim`] and
-    /// [`Log::discard`], and nothing else (law COLLECT-SAFE).
+    /// [`Log::discard`], and nothing else (invariant COLLECT-SAFE).
     ///
     /// # Errors
     /// Refused by the device; nothing that lives was touched, a later call goes on.

@@ -280,7 +280,7 @@ impl ClientError {
         }
     }
 
-    /// Whether the request was carried out (law CERTAIN).
+    /// Whether the request was carried out (invariant CERTAIN).
     pub(crate) fn outcome(&self) -> Outcome {
         match self {
             ClientError::Uncertain { .. } => Outcome::MayHaveCommitted,

@@ -2,7 +2,7 @@
 //!
 //! The producer is idempotent wherever the server allows it: each batch carries a producer id and a
 //! sequence, so that a batch whose answer was lost is sent again as the same attempt and the server
-//! answers with what became of the first (law CERTAIN). A server that gives out no producer ids is
+//! answers with what became of the first (invariant CERTAIN). A server that gives out no producer ids is
 //! written to once, and a lost answer is then reported as uncertain.
 
 use std::collections::BTreeMap;

@@ -1,5 +1,5 @@
 //! A device that does not keep up with what is appended: appends wait for it at a limit and are refused
-//! after a time; nobody else is held up; all goes on when the device does (law BOUNDED).
+//! after a time; nobody else is held up; all goes on when the device does (invariant BOUNDED).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

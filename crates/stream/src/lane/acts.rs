@@ -76,7 +76,7 @@ impl Stream {
     }
 
     /// Ends the stream: it refuses appends from now on, and waiting readers are woken. Writes nothing, because the
-    /// caller has already made the deletion durable (law REFUSE-DURABLE).
+    /// caller has already made the deletion durable (invariant REFUSE-DURABLE).
     pub(crate) fn end(&self) {
         self.lane.open.lock().state.moved_to(Lifecycle::Deleting);
         self.tell();
@@ -102,7 +102,7 @@ impl Stream {
     }
 
     /// Pauses appends, lets what is in flight settle, and makes `next` durable before anyone is
-    /// refused on account of it (law REFUSE-DURABLE).
+    /// refused on account of it (invariant REFUSE-DURABLE).
     fn move_to(&self, next: Lifecycle) -> Result<(), StreamError> {
         let lane = &self.lane;
         let paused = Pause::of(lane)?;
@@ -139,7 +139,7 @@ impl Stream {
     }
 
     /// Takes the exclusive right to append, for `lease` unless renewed. A session held by someone
-    /// else is taken over: its holder appends nothing more (law FENCE).
+    /// else is taken over: its holder appends nothing more (invariant FENCE).
     ///
     /// # Errors
     /// The stream takes no appends, or metadata or the WAL failed; call again.
@@ -157,7 +157,7 @@ impl Stream {
         let paused = Pause::of(lane)?;
         self.drain()?;
         // The WAL or the checkpoint may know a higher epoch than metadata counts, when metadata was
-        // restored from an older copy; a new session must be above that, too (law FENCE).
+        // restored from an older copy; a new session must be above that, too (invariant FENCE).
         let least = lane.shared.takeovers_beyond(self.epoch());
         let record = self.update(|record| {
             record.takeovers = record.takeovers.saturating_add(1).max(least);

@@ -55,7 +55,7 @@ impl Patience {
 
 impl Stream {
     /// [`Stream::append`] for tasks: `None` when the append would have to wait, for the device, for the next file, for
-    /// another act on the stream, or because a refusal may not leave yet (law REFUSE-DURABLE). The caller tries again
+    /// another act on the stream, or because a refusal may not leave yet (invariant REFUSE-DURABLE). The caller tries again
     /// after [`Patience::pause`]. Nothing is held in between, and the append has no place: appends that must keep their
     /// order are tried one after the other. Whoever holds appendings that nobody has started starts them before.
     ///

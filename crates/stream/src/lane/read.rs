@@ -99,7 +99,7 @@ impl View {
         self.forms().map(|form| (form.held.range.start, Arc::as_ptr(&form.log).cast()))
     }
 
-    /// Never silence where something is committed (law SAME-VIEW).
+    /// Never silence where something is committed (invariant SAME-VIEW).
     fn some<T>(&self, items: Vec<T>, at: Offset) -> Result<Option<Vec<T>>, ReadError> {
         match items.is_empty() {
             true => Err(ReadError::missing(self.stream, at)),

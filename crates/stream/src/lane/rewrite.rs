@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Readers see the old form or the new one, never a mix: the stream's record names the one log instead of the others in a
-//! single write (law PUBLISH). What a crash leaves are logs that no stream names; the next start knows them by a record that was
+//! single write (invariant PUBLISH). What a crash leaves are logs that no stream names; the next start knows them by a record that was
 //! written before them.
 
 use std::cell::Cell;

@@ -78,7 +78,7 @@ impl ObjectLog {
     }
 
     /// Asks the best piece for `at`; when it fails, the next best, until one answers or none is
-    /// left: then a failure is the answer (law SAME-VIEW: never silence), first of all one that may
+    /// left: then a failure is the answer (invariant SAME-VIEW: never silence), first of all one that may
     /// pass. Returns where the piece ends, too.
     fn ask<T>(
         &self,

@@ -1,5 +1,5 @@
 //! Giving back space: what a log has left, and objects that no log names any more. Owns the proof
-//! that an object may go (law COLLECT-SAFE); what is dead is the owners' word.
+//! that an object may go (invariant COLLECT-SAFE); what is dead is the owners' word.
 //!
 //! ```text
 //!  log     trim, discard --> the index leaves a slice --> no reader holds it --> its record forgets the log

@@ -1,5 +1,5 @@
 //! Objects that are there and that nothing names. Owns the listing that finds them and the proof without
-//! which none is deleted: a listing alone authorises nothing (law COLLECT-SAFE).
+//! which none is deleted: a listing alone authorises nothing (invariant COLLECT-SAFE).
 //!
 //! The record of an object is written before the object and deleted after it. So an object without a
 //! record is

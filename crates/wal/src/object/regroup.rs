@@ -1,5 +1,5 @@
 //! Fewer and larger pieces: neighbours of a log are merged into one object, which counts once an index
-//! record of the next generation names it (law PUBLISH). Which pieces are neighbours is `index`'s
+//! record of the next generation names it (invariant PUBLISH). Which pieces are neighbours is `index`'s
 //! affair, the copying `merge`'s, and when the sources may go the collector's.
 
 use std::sync::Arc;

@@ -21,7 +21,7 @@ pub(crate) enum Fate {
 /// asked after each failure, and waits; `None` once it refuses: then any of them may have happened.
 ///
 /// Each put has a condition and a token of its own, unless it may be made twice. So a write can be sent
-/// again as it is: of two that arrive at most one wins, and the other finds the token of the first (law
+/// again as it is: of two that arrive at most one wins, and the other finds the token of the first (invariant
 /// CERTAIN).
 pub(crate) fn write(
     meta: &dyn MetaStore,

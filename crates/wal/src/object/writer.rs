@@ -82,7 +82,7 @@ impl Shared {
     }
 
     /// Makes and commits objects until the engine stops. An object is there, whole, before metadata
-    /// hears of it (law OBJECT-FIRST).
+    /// hears of it (invariant OBJECT-FIRST).
     pub(crate) fn work(&self) {
         while let Some((turn, gather)) = self.next_gather() {
             let made = self.make(&gather);

@@ -1,4 +1,4 @@
-//! The laws of ARCHITECTURE.md: every id stands in the code of a crate, so that no law is only prose.
+//! The invariants of ARCHITECTURE.md: every id stands in the code of a crate, so that no invariant is only prose.
 
 use super::File;
 
@@ -6,23 +6,27 @@ const ARCHITECTURE: &str = "ARCHITECTURE.md";
 /// Letters of the shortest id; a shorter word in capitals heads some other table.
 const ID_LETTERS_MIN: usize = 4;
 
-/// Laws that no code names; the file itself must be there.
+/// Invariants that no code names; the file itself must be there.
 pub(crate) fn check(files: &[File]) -> Vec<String> {
     let Some(architecture) = files.iter().find(|file| file.path == ARCHITECTURE) else {
-        return vec![format!("{ARCHITECTURE} is missing: it holds the table of the laws")];
+        return vec![format!("{ARCHITECTURE} is missing: it holds the table of the invariants")];
     };
-    let laws = laws(&architecture.text);
-    if laws.is_empty() {
-        return vec![format!("{ARCHITECTURE} has no table whose first column holds the laws' ids")];
+    let invariants = invariants(&architecture.text);
+    if invariants.is_empty() {
+        return vec![format!(
+            "{ARCHITECTURE} has no table whose first column holds the invariants' ids"
+        )];
     }
     let code = |file: &&File| file.is_rust() && file.path.starts_with("crates/");
-    let missing = |law: &&String| !files.iter().filter(code).any(|file| names(&file.text, law));
-    let report = |law: &String| format!("{ARCHITECTURE}: no code under crates/ names {law}");
-    laws.iter().filter(missing).map(report).collect()
+    let missing =
+        |invariant: &&String| !files.iter().filter(code).any(|file| names(&file.text, invariant));
+    let report =
+        |invariant: &String| format!("{ARCHITECTURE}: no code under crates/ names {invariant}");
+    invariants.iter().filter(missing).map(report).collect()
 }
 
 /// The ids in the first cells of table rows: capitals and hyphens.
-fn laws(text: &str) -> Vec<String> {
+fn invariants(text: &str) -> Vec<String> {
     let cells = text.lines().filter_map(|line| line.trim().strip_prefix('|')?.split('|').next());
     let bare = |cell: &str| cell.trim().trim_matches(['`', '*']).to_owned();
     let is_id = |cell: &String| {
@@ -33,22 +37,24 @@ fn laws(text: &str) -> Vec<String> {
 }
 
 /// Whether the id stands there by itself, not as a part of a longer one.
-fn names(text: &str, law: &str) -> bool {
+fn names(text: &str, invariant: &str) -> bool {
     let part = |one: char| one.is_ascii_uppercase() || one == '-' || one == '_';
-    text.match_indices(law)
-        .any(|(at, _)| !text[..at].ends_with(part) && !text[at + law.len()..].starts_with(part))
+    text.match_indices(invariant).any(|(at, _)| {
+        !text[..at].ends_with(part) && !text[at + invariant.len()..].starts_with(part)
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const TABLE: &str = "| id | law |\n|---|---|\n| `ONE-HEAD` | a |\n| DENSE | b |\n| TLS | c |\n";
+    const TABLE: &str =
+        "| id | invariant |\n|---|---|\n| `ONE-HEAD` | a |\n| DENSE | b |\n| TLS | c |\n";
 
     #[test]
-    fn every_law_needs_code() {
+    fn every_invariant_needs_code() {
         let architecture = File::new(ARCHITECTURE, TABLE);
-        assert_eq!(laws(TABLE), ["ONE-HEAD", "DENSE"]);
+        assert_eq!(invariants(TABLE), ["ONE-HEAD", "DENSE"]);
         let code = File::new("crates/stream/src/a.rs", "// INVARIANT(ONE-HEAD): x\n// DENSE-SET\n");
         let findings = check(&[architecture, code]);
         assert_eq!(findings.len(), 1, "{findings:?}");
@@ -56,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn without_laws_it_fails() {
+    fn without_invariants_it_fails() {
         assert_eq!(check(&[]).len(), 1);
         assert_eq!(check(&[File::new(ARCHITECTURE, "prose\n")]).len(), 1);
         let elsewhere = File::new("xtask/src/a.rs", "// ONE-HEAD DENSE\n");
