@@ -30,6 +30,7 @@
 //! | `health` | what is wrong, for operators |
 
 mod balance;
+mod error;
 mod health;
 mod level;
 mod objects;
@@ -42,19 +43,19 @@ mod takeover;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+pub use error::Error;
 pub use objects::Objects;
-use thetis_catalog::{Catalog, CatalogError, Defaults, Environment, Level, Node, View};
-use thetis_meta::{Condition, Key, MetaError, MetaStore, Write};
+use thetis_catalog::{Catalog, Defaults, Environment, Level, Node, View};
+use thetis_meta::{Condition, Key, MetaStore, Write};
 pub use thetis_replication::{Copies, Serving, Tcp};
 use thetis_types::clock::Clock;
 use thetis_types::sync::Mutex;
 use thetis_types::thread::{self, JoinHandle};
-use thetis_types::{ErrorKind, ShardId, planted};
+use thetis_types::{ShardId, planted};
 
 use presence::Presence;
 use records::{CopyRecord, NodeRecord, State, Term};
@@ -89,74 +90,6 @@ pub struct Options {
     pub objects: Option<Objects>,
     /// Opens the journal that a shard has in BookKeeper, if they have one. The same on all nodes.
     pub bookkeeper: Option<thetis_wal::OpenWal>,
-}
-
-/// Why a node is not part of its cluster.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// Metadata failed.
-    #[error(transparent)]
-    Meta(#[from] MetaError),
-    /// Topics cannot be read.
-    #[error(transparent)]
-    Catalog(#[from] CatalogError),
-    /// A record cannot be understood.
-    #[error("the record {key} cannot be read: {detail}")]
-    Record {
-        /// Its key.
-        key: Key,
-        /// Why not.
-        detail: String,
-    },
-    /// Only a node that is gone can be removed.
-    #[error("node {node} is there; stop it first")]
-    Alive {
-        /// The node.
-        node: u32,
-    },
-    /// No node can be part of a cluster before the one that has founded it.
-    #[error(
-        "the node that founded the cluster has not finished its first start; start it without --join"
-    )]
-    NoFounder,
-    /// A replica of this node cannot be used.
-    #[error("{0}")]
-    Copy(#[from] thetis_replication::Refusal),
-    /// The level cannot rise yet.
-    #[error(
-        "the level is unchanged: nodes {nodes:?} last ran an older release; start them with this one, or remove those that \
-         are gone with `thetis cluster remove`"
-    )]
-    OlderNodes {
-        /// Their numbers.
-        nodes: Vec<u32>,
-    },
-    /// The cluster has been upgraded beyond this binary.
-    #[error(
-        "the cluster is at level {}, and this release knows up to {}; start the node with a newer release",
-        level.0,
-        Level::NEWEST.0
-    )]
-    NewerLevel {
-        /// The cluster's level.
-        level: Level,
-    },
-    /// A thread could not be started.
-    #[error("could not start: {0}")]
-    Io(#[from] io::Error),
-}
-
-impl Error {
-    /// Whether another attempt may succeed.
-    fn is_retryable(&self) -> bool {
-        let kind = match self {
-            Error::Meta(error) => error.kind(),
-            Error::Catalog(error) => error.kind(),
-            Error::NoFounder => return true,
-            _ => return false,
-        };
-        kind == ErrorKind::Unavailable
-    }
 }
 
 /// A node of a cluster. Dropping it without [`Cluster::leave`] is what a crash is to the others.
