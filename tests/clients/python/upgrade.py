@@ -6,6 +6,8 @@ while a cluster is upgraded. Fails by an assertion.
 It prints `running` when all clients work. For the line `progress` it prints `progressed` once every client has got
 further. For `check` it stops them, and compares what they were told with what readers saw meanwhile and see now."""
 
+import faulthandler
+import functools
 import itertools
 import json
 import os
@@ -29,6 +31,7 @@ ABORT_EVERY = 3
 PAUSE_S = 0.05
 # What each client has to do for `progress`: at least one commit and one abort.
 STEPS = ABORT_EVERY
+TRANSACTION_NOT_FOUND = 24
 
 bootstrap, pulsar_addresses, http_addresses = sys.argv[1], sys.argv[2].split(","), sys.argv[3].split(",")
 writers_stop, readers_stop = threading.Event(), threading.Event()
@@ -37,7 +40,10 @@ writers_stop, readers_stop = threading.Event(), threading.Event()
 def eventually(what, holds):
     deadline = time.monotonic() + WAIT_S
     while not holds():
-        assert time.monotonic() < deadline, f"waited in vain until {what}"
+        if time.monotonic() > deadline:
+            # Shows the call in which each client waits.
+            faulthandler.dump_traceback()
+            raise TimeoutError(f"waited in vain until {what}")
         time.sleep(0.05)
 
 
@@ -278,14 +284,18 @@ class PulsarTransactions(PulsarLoad):
             except self.FAILURES:
                 commits = False
                 self.reconnect()
-            self.repeat(
-                lambda transaction=transaction, commits=commits: self.connections[0].end(
-                    transaction, aborts=not commits
-                )
-            )
+            self.repeat(functools.partial(self.end, transaction, commits))
             if commits:
                 for sent, message_id in zip(self.sent, ids):
                     sent.append((message_id[1], message_id[2], number))
+
+    def end(self, transaction, commits):
+        try:
+            self.connections[0].end(transaction, aborts=not commits)
+        except wire.Refused as refused:
+            # An earlier try has ended it, and the node stopped before it responded. The readers check the result.
+            if refused.args[0] != TRANSACTION_NOT_FOUND:
+                raise
 
     def reconnect(self):
         """A connection to a coordinator, then a producer for each partition."""
