@@ -1,4 +1,4 @@
-//! A program against the client of the text protocol as it was released with commit 5b1f15f: every public
+//! A program against the client of the text protocol as it was released with commits 5b1f15f and 3401737: every public
 //! item of `thetis_text::client` and what its signatures name, and at the end a program that runs. The rules are
 //! those of `crates/thetis/tests/released_api.rs`.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -32,6 +32,9 @@ fn given<T>(_field: T) {}
 #[test]
 fn the_client_has_its_functions() {
     let _: fn(&str, u16, Option<&Arc<ClientConfig>>) -> Done<Client> = Client::connect;
+    let _: fn(&str, u16, Option<&Arc<ClientConfig>>, Duration) -> Done<Client> =
+        Client::connect_within;
+    let _: fn(&mut Client, &str, &str) -> Done<()> = Client::log_in;
     let _: fn(&mut Client, Option<Duration>) -> Done<()> = Client::set_wait;
     let _: fn(&mut Client, &[u8]) -> Done<Bytes> = Client::ask;
     let _: fn(&mut Client) -> Done<Bytes> = Client::receive;

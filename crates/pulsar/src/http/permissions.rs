@@ -53,7 +53,7 @@ pub(super) fn act(
             return Ok(Answer::Is(json!(all)));
         }
         (&Method::POST, [_]) if !front.settings.access.obeys_rules() => {
-            let reason = "rules are not obeyed here; set access.obey_rules";
+            let reason = "ACLs are not enforced here; set access.enforce_acls";
             return Err(Failure::new(StatusCode::NOT_IMPLEMENTED, reason));
         }
         (&Method::POST, [role]) => (role, asked.read()?),
