@@ -150,7 +150,16 @@ class KafkaTransactions(KafkaLoad):
     """Each transaction writes its number to every partition, and commits it as the offset of a group."""
 
     def write(self):
-        producer = Producer(self.settings | {"transactional.id": "decides", "transaction.timeout.ms": 600_000})
+        # If the group's coordinator leaves Metadata, send_offsets_to_transaction of librdkafka waits until some connection
+        # changes its state and the coordinator has aged out of a cache (confluentinc/librdkafka#5511). These bring both about.
+        wake_up = {
+            "connections.max.idle.ms": 1000,
+            "topic.metadata.refresh.interval.ms": 3000,
+            "metadata.max.age.ms": 6000,
+        }
+        producer = Producer(
+            self.settings | wake_up | {"transactional.id": "decides", "transaction.timeout.ms": 600_000}
+        )
         member = self.consumer()
         self.aborted = 0
         insist(producer.init_transactions, WAIT_S)
