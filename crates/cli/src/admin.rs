@@ -171,6 +171,13 @@ impl Node {
         if status != StatusCode::OK {
             let error = serde_json::from_slice::<serde_json::Value>(&body).ok();
             return Err(match error.as_ref().and_then(|error| error["error"].as_str()) {
+                Some(why) if status == StatusCode::UNAUTHORIZED => Failure::new(Exit::Failed, why)
+                    .hint("name a file with user and password: --login FILE"),
+                Some(why) if why.starts_with("there is no such page") => Failure::new(
+                    Exit::Failed,
+                    format!("{self} does not know {path}; nothing was done"),
+                )
+                .hint("the node may run an older release than this command"),
                 Some(why) => Failure::new(Exit::Failed, why),
                 None => self.strange(status.as_u16()),
             });
