@@ -1,7 +1,7 @@
 //! Markers of a transaction coordinator that was replaced end no later transaction. Here the coordinator is a process that
 //! is frozen at about the right moment; the tests of the Kafka crate hold a marker back at exactly that moment.
 
-use serde_json::json;
+use serde_json::{Value, json};
 use thetis_e2e::driver::Driver;
 use thetis_e2e::reproduce;
 use thetis_e2e::seed::unique;
@@ -21,7 +21,8 @@ fn a_frozen_coordinator_commits_no_later_transaction() {
     producer.await_word("resumed");
     await_copies(&admins);
     producer.send("abort");
-    let seen = producer.finish_json().remove(0);
+    let seen = producer.finish().pop().expect("it prints what it has read");
+    let seen: Value = serde_json::from_str(&seen).expect("it is JSON");
     let partitions = &seen["partitions"];
     assert!(partitions.as_u64() > Some(0), "{seen}");
     assert_eq!(seen["read"], json!({ "first": partitions, "last": partitions }));
