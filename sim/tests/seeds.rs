@@ -56,14 +56,14 @@ fn play_all((play, one_seed): Kind, next: impl Fn() -> Option<u64> + Sync) {
 }
 
 #[test]
-fn no_seed_breaks_a_invariant() {
+fn no_seed_breaks_an_invariant() {
     let kept = KEPT.iter().map(|(seed, _)| *seed);
     kept.for_each(|seed| assert_eq!(play(recorded(seed)).failure, None, "seed {seed}"));
     play_all(NODE, seeds(1, 61));
 }
 
 #[test]
-fn no_seed_breaks_a_invariant_in_a_cluster() {
+fn no_seed_breaks_an_invariant_in_a_cluster() {
     play_all(CLUSTER, seeds(1, 31));
 }
 
