@@ -32,8 +32,8 @@ fn given<T>(_field: T) {}
 #[test]
 fn the_client_has_its_functions() {
     let _: fn(&str, u16, Option<&Arc<ClientConfig>>) -> Done<Client> = Client::connect;
-    let _: fn(&str, u16, Option<&Arc<ClientConfig>>, Duration) -> Done<Client> =
-        Client::connect_within;
+    type Trust = Arc<ClientConfig>;
+    let _: fn(&str, u16, Option<&Trust>, Duration) -> Done<Client> = Client::connect_within;
     let _: fn(&mut Client, &str, &str) -> Done<()> = Client::log_in;
     let _: fn(&mut Client, Option<Duration>) -> Done<()> = Client::set_wait;
     let _: fn(&mut Client, &[u8]) -> Done<Bytes> = Client::ask;
