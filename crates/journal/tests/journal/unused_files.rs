@@ -48,18 +48,27 @@ fn a_prepared_file_is_not_read_whole() {
     assert_eq!(found.streams[0].head.end, Offset(10));
 }
 
+/// What a crash leaves with three more entries in the last file, and that file's name. `None` if the journal went on to
+/// another file between them: it may then have sealed the one before, and an open does not scan a sealed file.
+fn crashed_in_second_file() -> Option<(SimDisk, String)> {
+    let mut second = None;
+    let disk = crashed(|journal| {
+        // Does not fit into the first file, which is left with room.
+        append(journal, 4_000_000);
+        append(journal, SMALL);
+        append(journal, SMALL);
+        // Of the files that are prepared by then, any may have been taken.
+        let file_of = |offset| journal.log(StreamId(1)).place(Offset(offset)).unwrap().file;
+        second = Some(file_of(10)).filter(|file| *file == file_of(12));
+    });
+    Some((disk, second?))
+}
+
 #[test]
 fn a_used_file_whose_beginning_is_lost_is_damage() {
     for lost in [4096, 1 << 20] {
-        let mut second = String::new();
-        let disk = crashed(|journal| {
-            // Does not fit into the first file, which is left with room.
-            append(journal, 4_000_000);
-            append(journal, SMALL);
-            append(journal, SMALL);
-            // Of the files that are prepared by then, any may have been taken.
-            second = journal.log(StreamId(1)).place(Offset(10)).unwrap().file;
-        });
+        let (disk, second) =
+            std::iter::repeat_with(crashed_in_second_file).flatten().next().unwrap();
         (4096..4096 + lost).for_each(|at| disk.set_byte(&second, at, 0).unwrap());
         let (journal, found) = open(&disk);
         assert!(found.rows.contains(&CrashRow::D), "{lost}: {found:?}");
