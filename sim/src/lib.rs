@@ -56,7 +56,7 @@ pub const KAFKA_EVERY: u64 = 10;
 /// What a seed gave.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// The invariant that broke, or who waits for whom; nothing when all is well.
+    /// The invariant that broke, or which threads wait for each other; nothing when all is well.
     pub failure: Option<String>,
     /// Two runs share it only if they did the same in the same order.
     pub fingerprint: u64,

@@ -1,5 +1,5 @@
 //! Installs what the tests need and a machine with only Rust does not have: Debian packages, and under `.tools/` Python
-//! environments, a model checker, Apache Kafka, BookKeeper, etcd and an S3 server. Everything is pinned, and what is there
+//! environments, a model checker, Apache Kafka, BookKeeper, etcd and an S3 server. Everything is pinned, and a tool that is there
 //! already is not installed again. The product needs none of it.
 
 use std::fs;

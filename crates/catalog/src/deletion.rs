@@ -20,7 +20,7 @@ const DELETION: RecordKind = RecordKind { kind: 0x0202, schema: 1 };
 /// Keys read at a time in the search for those of deleted streams. Few, because the search skips other streams between pages.
 const SEARCH_PAGE_ITEMS: usize = 64;
 
-/// A deleted topic, and who has yet to remove what it kept for it.
+/// A deleted topic, and the protocols that have yet to remove their state for it.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct DeletionRecord {
     pub(crate) topic: TopicRecord,

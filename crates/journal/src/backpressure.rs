@@ -1,5 +1,5 @@
 //! How far the device may fall behind what is appended, and when an append is let through (invariant BOUNDED). Decides
-//! on plain values; who waits and who syncs is `background_flush`.
+//! on plain values; the waiting and the syncing are in `background_flush`.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -29,7 +29,7 @@ pub(crate) struct Address {
     pub(crate) rack: Option<String>,
 }
 
-/// Who serves a partition, and who has replicas of it.
+/// The leader and the replicas of a partition.
 pub(crate) struct Placement {
     pub(crate) error_code: ErrorCode,
     pub(crate) leader_id: i32,
