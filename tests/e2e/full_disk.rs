@@ -20,9 +20,10 @@ use crate::device_errors::health;
 
 /// Batches that a journal on btrfs takes after the disk is full, at most: the file system says so late.
 const TAKEN_WHILE_FULL_MAX: i64 = 5;
-/// Room for a few journal files, and the ballast that takes some of it away.
-const DISK: &str = "320m";
-const BALLAST_BYTES: usize = 100 << 20;
+/// Room for a few journal files, and the ballast that takes some of it away. That is room for two files: a node is
+/// healthy when it has the one in use and the next.
+const DISK: &str = "380m";
+const BALLAST_BYTES: usize = 160 << 20;
 /// Produce requests of about 900 KB: more than the disk holds.
 const PRODUCES_MAX: i64 = 500;
 

@@ -28,6 +28,8 @@ pub(crate) struct Report {
 struct Totals {
     passed: usize,
     failed: Vec<String>,
+    /// A few lines about each test that failed. In a long output, they are easiest to find at its end.
+    causes: Vec<String>,
     skipped: Vec<String>,
     steps: Vec<Step>,
 }
@@ -56,6 +58,11 @@ impl Report {
             Outcome::Failed => totals.failed.push(name.to_owned()),
             Outcome::Skipped(why) => totals.skipped.push(format!("{name}: {why}")),
         }
+    }
+
+    /// Keeps why the test `name` failed, for the conclusion.
+    pub(crate) fn note_cause(&self, name: &str, lines: &[&str]) {
+        self.totals().causes.push(format!("{name}:\n    {}", lines.join("\n    ")));
     }
 
     /// Runs a step and records its duration. An error is printed and counted as a failure.
@@ -89,6 +96,9 @@ impl Report {
             println!("{:>7} {:>7}  {name}", clock_time(*start), clock_time(*duration));
         }
         println!("{:>7} {:>7}  total\n", "", clock_time(self.began.elapsed()));
+        for cause in &totals.causes {
+            println!("{cause}\n");
+        }
         for name in &totals.skipped {
             println!("skipped: {name}");
         }

@@ -28,6 +28,9 @@ const PROPERTY_SEED: &str = "20261201";
 const SKIPPED: &str = "SKIPPED";
 /// The last lines of a failed test's output that are printed. Its log has all.
 const FAILURE_LINES_SHOWN: usize = 200;
+/// The lines that are printed again at the end of the run, and how many of them follow the first panic.
+const CAUSE_LINES: usize = 16;
+const CAUSE_LINES_AFTER_PANIC: usize = 4;
 
 /// A test that some stage runs.
 #[derive(Debug)]
@@ -99,7 +102,7 @@ pub(crate) fn run(tests: &[&Test<'_>], server: Option<&Path>, report: &Report) -
     ensure!(!tests.is_empty(), "there is no such test");
     let jobs = jobs()?;
     let run_and_count = |test: &Test<'_>| {
-        let outcome = run_one(test, server).unwrap_or_else(|error| {
+        let outcome = run_one(test, server, report).unwrap_or_else(|error| {
             println!("FAILED  {test}: {error:#}");
             Outcome::Failed
         });
@@ -135,7 +138,7 @@ fn jobs() -> Result<usize> {
 }
 
 /// Runs one test and prints a line about it, or its output if it fails.
-fn run_one(test: &Test<'_>, server: Option<&Path>) -> Result<Outcome> {
+fn run_one(test: &Test<'_>, server: Option<&Path>, report: &Report) -> Result<Outcome> {
     let path = log_path(test)?;
     // Not a pipe: a server that outlives a failed test would keep it open.
     let log =
@@ -169,9 +172,17 @@ fn run_one(test: &Test<'_>, server: Option<&Path>) -> Result<Outcome> {
             };
             let path = path.display();
             println!("FAILED  {seconds:6.1} s  {test}\n    {shown}\n    {end}; the log is {path}");
+            report.note_cause(&test.to_string(), cause(&lines));
         }
     }
     Ok(outcome)
+}
+
+/// The lines of a failed test's output that are likeliest to say why: those at its first panic, or the last.
+fn cause<'a>(lines: &'a [&'a str]) -> &'a [&'a str] {
+    let panic = lines.iter().position(|line| line.contains("panicked at"));
+    let end = panic.map_or(lines.len(), |at| lines.len().min(at + 1 + CAUSE_LINES_AFTER_PANIC));
+    &lines[end.saturating_sub(CAUSE_LINES)..end]
 }
 
 /// `target/debug/test-logs/PACKAGE/TARGET/NAME.log`, in a directory that exists.
@@ -213,6 +224,15 @@ mod tests {
         assert_eq!(judge(false, PASSED), Outcome::Failed);
         assert_eq!(judge(true, "running 1 test\n"), Outcome::Failed);
         assert_eq!(judge(true, "test result: ok. 0 passed; 0 failed\n"), Outcome::Failed);
+    }
+
+    #[test]
+    fn the_cause_of_a_failure_is_at_its_first_panic() {
+        let mut lines = vec!["log"; 100];
+        assert_eq!(cause(&lines[..3]), ["log"; 3]);
+        lines[40..42].copy_from_slice(&["thread 'a' panicked at a.rs:1:1:", "why"]);
+        lines[90] = "thread 'b' panicked at b.rs:1:1:";
+        assert!(cause(&lines).contains(&"why") && cause(&lines).len() == CAUSE_LINES);
     }
 
     #[test]

@@ -195,8 +195,16 @@ class KafkaClient:
         )
 
     def end(self, writer: Producer, commits: bool) -> None:
+        """Returns when the transaction is complete. Until then, a new coordinator would write its markers again."""
         to = self.coordinator(TRANSACTION, writer.transactional_id)
         self.ask(to, "EndTxn", 1, lambda it: it, committed=commits, **writer.fields())
+
+        def is_complete() -> bool:
+            ids = [writer.transactional_id]
+            found = self.ask(to, "DescribeTransactions", 0, lambda it: it.transaction_states[0], transactional_ids=ids)
+            return found.transaction_state.startswith("Complete")
+
+        eventually("the transaction is complete", is_complete)
 
     def produce(self, writer: Producer, index: int, messages: list[Message], time_ms: int, is_compressed: bool) -> int:
         """Returns the offset of the first message."""

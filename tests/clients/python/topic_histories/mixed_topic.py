@@ -9,7 +9,7 @@ import pulsar_wire as wire
 from pulsar_wire import numbers
 
 from . import kafka_client
-from .history import Difference, History, eventually, listed
+from .history import Difference, History, Interrupted, eventually, listed
 from .kafka_client import KafkaClient
 from .model import Partition, Record, State, pairs, shown
 from .pulsar_client import Delivery, Fields, Message, PulsarClient, pack
@@ -139,6 +139,8 @@ class MixedTopic(History):
             partition.end_transaction(OPEN_IN[protocol], commits)
             if index in marked:
                 partition.append_marker()
+                if self.kafka.offset(index, kafka_client.LATEST) > partition.end:
+                    raise Interrupted(f"partition {index} has got the marker twice, as it may when a leader changes")
             expected = partition.start, partition.stable_end, partition.end
             self.await_equal(f"start, stable end and end of {index}", lambda at=index: self.bounds(at), expected)
 
