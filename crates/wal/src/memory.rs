@@ -36,6 +36,8 @@ struct Inner {
     full: bool,
     /// Nothing is said to be safe while this is so.
     is_holding: bool,
+    /// But for what lies up to here.
+    released: Position,
     /// How many wait meanwhile, and whom to call after it.
     waiting: usize,
     held: Vec<(Position, Durability, Then)>,
@@ -101,6 +103,17 @@ impl MemoryWal {
             let result = self.inner.lock().reach(at, level);
             then(result);
         }
+    }
+
+    /// Makes only the appends up to `until` safe, and calls whoever is to be called about them.
+    pub fn release_until(&self, until: Position) {
+        let held: Vec<_> = {
+            let mut inner = self.inner.lock();
+            inner.released = until;
+            inner.safe = inner.safe.map(|safe| safe.max(until.0));
+            inner.held.extract_if(.., |(at, ..)| *at <= until).collect()
+        };
+        held.into_iter().for_each(|(_, _, then)| then(Ok(())));
     }
 
     /// Returns once so many block in [`Log::wait`] because of [`MemoryWal::hold`].
@@ -277,7 +290,7 @@ impl Log for MemoryLog {
 
     fn reached(&self, at: Position, level: Durability) -> bool {
         let inner = self.wal.inner.lock();
-        !inner.is_holding && inner.safe[level as usize] >= at.0
+        (!inner.is_holding || at <= inner.released) && inner.safe[level as usize] >= at.0
     }
 
     fn when(&self, at: Position, level: Durability, then: Then) {

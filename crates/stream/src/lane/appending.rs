@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use thetis_types::thread::{self, Thread};
-use thetis_types::{Durability, Head, OffsetRange, Receipt};
+use thetis_types::{Durability, Head, Offset, OffsetRange, Receipt};
 use thetis_wal::FlushError;
 
 use super::calls::{Ask, Calls};
@@ -80,13 +80,22 @@ impl Lane {
     }
 
     fn called(lane: Arc<Lane>, ask: Ask, result: Result<(), FlushError>) {
-        let Ask { mark, end } = ask;
-        let (head, advances) = lane.settle_quietly(&mark, result.as_ref());
+        let Ask { mark, mut end } = ask;
+        let (mut head, mut advances) = lane.settle_quietly(&mark, result.as_ref());
         let (calls, moved) = (lane.calls().clone(), lane.moved.clone());
         // Also when that is safe already: the WAL calls in order, so whoever is answered is
         // answered by the last call that holds the lane for it.
-        if let Some(next) = calls.called() {
+        if let Some(next) = calls.called(end) {
             lane.call(next);
+        }
+        // PERF: the next call may come with a later flush. The appends before its own have no call, and those that this
+        // flush made safe would wait for that one too. Its own append is left to it, because it holds the lane.
+        if let Some(next) = calls.first_owed().filter(|next| result.is_ok() && *next > end) {
+            if let Some(safe) = lane.last_safe_before(next) {
+                let settled = lane.settle_quietly(&safe, Ok(&()));
+                (head, advances) = (settled.0, advances || settled.1);
+            }
+            end = Offset(next.0 - 1);
         }
         // Before anyone is told, who waits for the answer or follows the stream: they may drop the
         // last handle of the store and open its directory again, which these would still hold.
@@ -95,6 +104,14 @@ impl Lane {
         if advances {
             moved.raise();
         }
+    }
+
+    /// Of the appends in flight that end before `end`, the last of those in a row that are safe already.
+    fn last_safe_before(&self, end: Offset) -> Option<Mark> {
+        let open = self.open.lock();
+        let before = open.state.in_flight().take_while(|it| it.head.end < end);
+        let last = before.take_while(|it| open.log.reached(it.at, it.level)).last()?;
+        Some(Mark { log: open.log.clone(), at: last.at, level: last.level })
     }
 }
 
@@ -243,11 +260,12 @@ mod tests {
     use bytes::Bytes;
     use thetis_meta::MemoryStore;
     use thetis_types::clock::{ManualClock, SeededEntropy};
-    use thetis_types::{Entry, EntryFormat, Offset};
+    use thetis_types::{Entry, EntryFormat};
+    use thetis_wal::Position;
     use thetis_wal::memory::MemoryWal;
 
     use super::*;
-    use crate::{Append, Limits, Store, StreamSpec};
+    use crate::{Append, Limits, Store, Stream, StreamSpec};
 
     /// Notes, when it is woken, how many handles the lane has.
     #[derive(Default)]
@@ -263,10 +281,7 @@ mod tests {
         }
     }
 
-    /// Whoever waits for the answer, and whoever follows the stream.
-    #[test]
-    fn whoever_is_told_holds_the_last_handle() {
-        let wal = MemoryWal::default();
+    fn stream_in(wal: &MemoryWal) -> (Store, Stream) {
         let clock = Arc::new(ManualClock::default());
         let meta = Arc::new(MemoryStore::new(clock.clone()));
         let entropy = Arc::new(SeededEntropy::new(1));
@@ -274,12 +289,42 @@ mod tests {
             Store::open(Arc::new(wal.clone()), meta, clock, entropy, Limits::default())
                 .expect("opens");
         let stream = store.create(&[StreamSpec::default()]).expect("creates").remove(0);
+        (store, stream)
+    }
+
+    fn append(stream: &Stream) -> Appending {
         let payload = Bytes::from_static(b"record");
         let entry =
             Entry { record_count: 1, max_timestamp: -1, format: EntryFormat::Record, payload };
+        stream.append(&Append::of(entry)).expect("is placed")
+    }
+
+    #[test]
+    fn appends_are_answered_with_their_own_flush_and_not_with_the_next() {
+        let wal = MemoryWal::default();
+        let (_store, stream) = stream_in(&wal);
+        wal.hold();
+        let mut waiting: Vec<_> = (0..10).map(|_| append(&stream).into_future()).collect();
+        let mut answered = || {
+            let mut context = Context::from_waker(Waker::noop());
+            waiting.retain_mut(|it| it.as_mut().poll(&mut context).is_pending());
+            10 - waiting.len()
+        };
+        assert_eq!(answered(), 0);
+        wal.release_until(Position(7));
+        assert_eq!((answered(), stream.committed_end()), (7, Offset(7)));
+        wal.release();
+        assert_eq!(answered(), 10);
+    }
+
+    /// Whoever waits for the answer, and whoever follows the stream.
+    #[test]
+    fn whoever_is_told_holds_the_last_handle() {
+        let wal = MemoryWal::default();
+        let (_store, stream) = stream_in(&wal);
         let (count, followed) = (Arc::new(Count::default()), Arc::new(Count::default()));
         wal.hold();
-        let appending = stream.append(&Append::of(entry)).expect("is placed");
+        let appending = append(&stream);
         let held = Arc::strong_count(&appending.lane);
         for count in [&count, &followed] {
             count.lane.set(Arc::downgrade(&appending.lane)).expect("set once");

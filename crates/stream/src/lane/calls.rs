@@ -31,15 +31,15 @@ pub(super) struct Calls {
 #[derive(Clone)]
 pub(super) struct Ask {
     pub(super) mark: Mark,
-    /// Where the append that lies before the mark ends. Nothing behind it is answered with it: that
-    /// has a call of its own, which may still hold the lane. It tells which of two asks is the
-    /// farther one, also when their logs differ.
+    /// Where the append that lies before the mark ends. It tells which of two asks is the farther one, also when their
+    /// logs differ.
     pub(super) end: Offset,
 }
 
 #[derive(Default)]
 struct Inner {
-    owed: usize,
+    /// The ends of the appends that the WAL will call back about, in order.
+    owed: Vec<Offset>,
     /// The farthest append the WAL was asked about.
     asked: Offset,
     /// The farthest that somebody wants to be told of, if the WAL was not asked about it.
@@ -51,11 +51,11 @@ struct Inner {
 
 impl Inner {
     fn ask(&mut self) -> Option<Ask> {
-        if self.owed == OWED_MAX {
+        if self.owed.len() == OWED_MAX {
             return None;
         }
         let wanted = self.wanted.take()?;
-        self.owed += 1;
+        self.owed.push(wanted.end);
         self.asked = wanted.end;
         Some(wanted)
     }
@@ -73,11 +73,16 @@ impl Calls {
         inner.ask()
     }
 
-    /// The WAL called back. What it is to be asked about next.
-    pub(super) fn called(&self) -> Option<Ask> {
+    /// The WAL called back about the append that ends at `end`. What it is to be asked about next.
+    pub(super) fn called(&self, end: Offset) -> Option<Ask> {
         let mut inner = self.inner.lock();
-        inner.owed -= 1;
+        inner.owed.retain(|owed| *owed != end);
         inner.ask()
+    }
+
+    /// The end of the first append that the WAL has yet to call back about.
+    pub(super) fn first_owed(&self) -> Option<Offset> {
+        self.inner.lock().owed.first().copied()
     }
 
     /// Appends up to `end` are committed; after a failure, no other will be.
@@ -157,14 +162,15 @@ mod tests {
             let mark = Mark { log: log.clone(), at: Position(at), level: Durability::Disk };
             calls.want(Ask { mark, end: Offset(at) }).map(|ask| ask.end.0)
         };
-        let called = || calls.called().map(|ask| ask.end.0);
+        let called = |at| calls.called(Offset(at)).map(|ask| ask.end.0);
         let asked: Vec<_> = (1..=10).filter_map(want).collect();
         assert_eq!(asked, [1, 2, 3]);
-        assert_eq!(called(), Some(10));
-        assert_eq!(called(), None);
+        assert_eq!(called(1), Some(10));
+        assert_eq!(called(2), None);
         assert_eq!(want(4), None, "asked for with the tenth");
-        assert_eq!(called(), None);
-        assert_eq!(called(), None);
+        assert_eq!(called(3), None);
+        assert_eq!(calls.first_owed(), Some(Offset(10)));
+        assert_eq!(called(10), None);
         assert_eq!(want(11), Some(11));
     }
 
