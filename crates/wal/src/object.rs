@@ -96,7 +96,8 @@ pub const APPEND_BYTES_MAX: u64 = thetis_object::OBJECT_BYTES_MAX / 2;
 /// What an [`ObjectWal`] keeps to.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// How long the first entry of an object waits for others. Each object costs a request.
+    /// How long the first entry of an object waits for others. Each object costs a request. With 250 ms or less, a
+    /// lone writer does not wait.
     pub linger: Duration,
     /// Bytes of an object that end that wait; one append may have more.
     pub object_bytes: u64,
@@ -268,8 +269,8 @@ pub(crate) struct Queue {
     workers: usize,
     /// Everything up to here had its turn.
     past: Position,
-    /// One of the workers looks again when the linger is over.
-    is_watched: bool,
+    /// When one of the workers looks again, because the linger is over.
+    watched_until: Option<Duration>,
     calls: Vec<(Position, Then)>,
     is_telling: bool,
     /// Committed entries that are still in memory, oldest first.

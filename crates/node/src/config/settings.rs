@@ -472,7 +472,7 @@ settings! {
     objects_url: OptionalUrl { key: "objects.url", flag: "objects", default: "" }
 
     /// How long the first record of an object waits for others. Shorter acknowledges records of the
-    /// OBJECT_WAL profiles sooner and makes more requests.
+    /// OBJECT_WAL profiles sooner and makes more requests. With 250ms or less, a lone producer does not wait.
     objects_linger: Duration {
         key: "objects.linger", flag: "objects-linger", default: "250ms",
         within: (Duration::ZERO, Duration::from_secs(60)),

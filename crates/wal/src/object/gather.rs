@@ -16,6 +16,13 @@ const HELD_BYTES: u64 = 160;
 /// have.
 pub(crate) const SLICES_MAX: usize = thetis_meta::VALUE_BYTES_MAX / 32;
 
+/// How long a writer waits for others that have not come lately: the rest of its request may still arrive.
+const LONE_LINGER: Duration = Duration::from_millis(1);
+/// A longer linger than this is there to save requests, and is never cut short.
+const ADAPTED_LINGER_MAX: Duration = Duration::from_millis(250);
+/// From this rate on, a log that appends again before its last append is committed lingers like many.
+const LONE_BYTES_PER_MILLISECOND_MAX: u128 = 1 << 10;
+
 /// When an object is made.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Due {
@@ -23,6 +30,8 @@ pub(crate) struct Due {
     pub(crate) linger: Duration,
     /// Bytes that end the wait.
     pub(crate) bytes: u64,
+    /// Whether an earlier object is not committed yet.
+    pub(crate) is_uploading: bool,
 }
 
 /// The entries of one log in one object, right after one another.
@@ -50,7 +59,24 @@ pub(crate) struct Gather {
     /// It did not wait for its linger.
     pub(crate) is_full: bool,
     bytes: u64,
+    appends: usize,
     since: Duration,
+}
+
+impl Gather {
+    fn only_log(&self) -> Option<LogId> {
+        self.slices.keys().next().copied().filter(|_| self.slices.len() == 1)
+    }
+}
+
+/// What the last object says about the load.
+#[derive(Debug)]
+struct Last {
+    only_log: Option<LogId>,
+    bytes: u64,
+    appends: usize,
+    since: Duration,
+    made: Duration,
 }
 
 /// All that waits.
@@ -61,6 +87,7 @@ pub(crate) struct Waiting {
     /// Due, oldest first.
     full: VecDeque<Gather>,
     end: Position,
+    last: Option<Last>,
 }
 
 /// What to do next.
@@ -120,6 +147,7 @@ impl Waiting {
         open.last = self.end;
         open.held_bytes += held;
         open.bytes += bytes;
+        open.appends += 1;
         if open.bytes >= due.bytes {
             self.close();
         }
@@ -140,16 +168,39 @@ impl Waiting {
             self.close();
         }
         if let Some(full) = self.full.pop_front() {
-            return Next::Make(full);
+            return self.make(full, now);
         }
         if self.open.slices.is_empty() {
             return Next::Idle;
         }
-        let left = due.linger.saturating_sub(now.saturating_sub(self.open.since));
+        let linger = if self.is_lone(due, now) { due.linger.min(LONE_LINGER) } else { due.linger };
+        let left = linger.saturating_sub(now.saturating_sub(self.open.since));
         if at_once || left.is_zero() {
-            return Next::Make(std::mem::take(&mut self.open));
+            let open = std::mem::take(&mut self.open);
+            return self.make(open, now);
         }
         Next::In(left)
+    }
+
+    /// Whether waiting would bring nobody else into the open object: nothing came for a whole linger before it, or one log
+    /// writes by itself, slowly or one append after the other.
+    fn is_lone(&self, due: Due, now: Duration) -> bool {
+        if due.is_uploading || due.linger > ADAPTED_LINGER_MAX {
+            return false;
+        }
+        let (open, Some(last)) = (&self.open, &self.last) else { return true };
+        let was_quiet = open.since.saturating_sub(last.made) >= due.linger;
+        let is_alone = last.only_log.is_some() && last.only_log == open.only_log();
+        let takes_turns = last.appends == 1 && open.appends == 1;
+        let bytes_max = LONE_BYTES_PER_MILLISECOND_MAX * now.saturating_sub(last.since).as_millis();
+        let is_slow = u128::from(last.bytes + open.bytes) <= bytes_max;
+        was_quiet || (is_alone && (takes_turns || is_slow))
+    }
+
+    fn make(&mut self, gather: Gather, now: Duration) -> Next {
+        let Gather { bytes, appends, since, .. } = gather;
+        self.last = Some(Last { only_log: gather.only_log(), bytes, appends, since, made: now });
+        Next::Make(gather)
     }
 }
 

@@ -58,7 +58,8 @@ impl Shared {
     /// When the next object is due.
     pub(crate) fn due(&self, queue: &Queue) -> Due {
         let outstanding = queue.in_flight() + queue.waiting.full();
-        Due { linger: self.options.linger, bytes: object_bytes(&self.options, outstanding) }
+        let bytes = object_bytes(&self.options, outstanding);
+        Due { linger: self.options.linger, bytes, is_uploading: queue.in_flight() > 0 }
     }
 
     /// Starts one more worker if each has an object, unless that is because a store is away.

@@ -88,8 +88,8 @@ impl Shared {
                 return None;
             }
             let at_once = queue.is_closing;
-            let due = self.due(&queue);
-            match queue.waiting.next(due, self.clock.monotonic(), at_once) {
+            let (due, now) = (self.due(&queue), self.clock.monotonic());
+            match queue.waiting.next(due, now, at_once) {
                 Next::Make(gather) => {
                     let turn = queue.taken;
                     queue.taken += 1;
@@ -97,11 +97,14 @@ impl Shared {
                     self.work.notify_one();
                     return Some((turn, gather));
                 }
-                // One of the workers looks again in time.
-                Next::In(left) if !queue.is_watched => {
-                    queue.is_watched = true;
+                // One of the workers looks again in time. The end of an upload may make that time earlier.
+                Next::In(left) if queue.watched_until.is_none_or(|until| now + left < until) => {
+                    let until = Some(now + left);
+                    queue.watched_until = until;
                     let _ = self.work.wait_for(&mut queue, left);
-                    queue.is_watched = false;
+                    if queue.watched_until == until {
+                        queue.watched_until = None;
+                    }
                 }
                 Next::In(_) | Next::Idle => self.work.wait(&mut queue),
             }

@@ -5,7 +5,7 @@ use thetis_types::{AttemptId, EntryFormat, Epoch, HeadVersion, Offset};
 
 use super::*;
 
-const DUE: Due = Due { linger: Duration::from_millis(250), bytes: 10_000 };
+const DUE: Due = Due { linger: Duration::from_millis(250), bytes: 10_000, is_uploading: true };
 
 fn slice(bytes: usize) -> Gathered {
     let entry = StoredEntry {
@@ -70,4 +70,61 @@ fn a_slice_has_no_gap_and_an_object_no_more_slices_than_its_record_names() {
     }
     let objects = due(&mut waiting, 0, true);
     assert_eq!(objects.iter().map(Vec::len).collect::<Vec<_>>(), [SLICES_MAX, 1]);
+}
+
+/// Plays `writers` logs for ten seconds, with a store that takes 20 ms. Each appends `bytes` every `pace_ms`, while fewer than
+/// `in_flight_max` of its appends wait. Returns the number of objects and the longest wait in milliseconds.
+fn play(
+    linger_ms: u64,
+    writers: u64,
+    (bytes, pace_ms, in_flight_max): (usize, u64, usize),
+) -> (usize, u64) {
+    let mut waiting = Waiting::default();
+    let mut appends: VecDeque<(Position, u64, u64)> = VecDeque::new();
+    let mut uploads: VecDeque<(Position, u64)> = VecDeque::new();
+    let (mut objects, mut longest) = (0, 0);
+    for now in 0..10_000 {
+        while let Some((last, _)) = uploads.pop_front_if(|(_, end)| *end <= now) {
+            while let Some((.., began)) = appends.pop_front_if(|(at, ..)| *at <= last) {
+                longest = longest.max(now - began);
+            }
+        }
+        let due = Due { linger: ms(linger_ms), bytes: 4 << 20, is_uploading: !uploads.is_empty() };
+        for log in (0..writers).filter(|log| (now + log) % pace_ms == 0) {
+            if appends.iter().filter(|it| it.1 == log).count() < in_flight_max {
+                appends.push_back((
+                    waiting.add(LogId(log), slice(bytes), true, due, ms(now)),
+                    log,
+                    now,
+                ));
+            }
+        }
+        if let Next::Make(gather) = waiting.next(due, ms(now), false) {
+            objects += 1;
+            uploads.push_back((gather.last, now + 20));
+        }
+    }
+    (objects, longest)
+}
+
+#[test]
+fn a_lone_writer_waits_for_two_uploads_at_most() {
+    let (rarely, in_turn, steadily) = ((1_000, 700, 1), (1 << 20, 1, 1), (1_000, 2, usize::MAX));
+    assert_eq!(play(250, 1, rarely).1, 21);
+    assert_eq!(play(250, 1, in_turn).1, 21);
+    assert!(play(250, 1, steadily).1 <= 41);
+    assert_eq!(play(300, 1, rarely).1, 320);
+}
+
+#[test]
+fn under_load_there_is_an_object_for_each_linger() {
+    for (writers, load) in [
+        (1, (10_000, 2, usize::MAX)),
+        (1, (128 << 10, 1, 5)),
+        (2, (1_000, 1, 1)),
+        (16, (1_000, 20, 5)),
+    ] {
+        let (objects, _) = play(250, writers, load);
+        assert!(objects <= 41, "{objects} objects of {writers} writers with {load:?}");
+    }
 }
