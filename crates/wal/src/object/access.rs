@@ -84,7 +84,7 @@ impl ObjectLog {
     fn ask<T>(
         &self,
         at: Offset,
-        ask: impl Fn(&Fetcher, &Piece) -> Result<T, FetchError>,
+        ask: impl Fn(&Fetcher, &Index, &Piece) -> Result<T, FetchError>,
     ) -> Result<(T, Offset), ReadError> {
         let state = &self.state;
         let io = |error: LoadError| {
@@ -107,7 +107,7 @@ impl ObjectLog {
         &self,
         index: &Index,
         at: Offset,
-        ask: &impl Fn(&Fetcher, &Piece) -> Result<T, FetchError>,
+        ask: &impl Fn(&Fetcher, &Index, &Piece) -> Result<T, FetchError>,
     ) -> Result<(T, Offset), ReadError> {
         let (shared, state) = (&self.shared, &self.state);
         let stream = state.stream;
@@ -115,7 +115,7 @@ impl ObjectLog {
         let mut failure = ReadError::missing(stream, at);
         let mut next = index.at(at).or_else(|| Some(index.another(at, &tried)?.1));
         while let Some(piece) = next {
-            let error = match ask(&shared.fetcher, piece) {
+            let error = match ask(&shared.fetcher, index, piece) {
                 Ok(answer) => return Ok((answer, piece.range.end)),
                 Err(error) => error,
             };
@@ -139,21 +139,20 @@ impl ObjectLog {
         Err(failure)
     }
 
-    /// What there is from `at` on, before `until`, in one place: in the tail, or in a piece up to
-    /// where that or the tail begins.
+    /// What there is from `at` on, before `until`, in one place: in the tail, or in a piece. `ask` is told where
+    /// the pieces end for this reader.
     fn part<T>(
         &self,
         at: Offset,
         until: Offset,
         pick: impl FnOnce(&mut dyn DoubleEndedIterator<Item = &StoredEntry>) -> Vec<T>,
-        ask: impl Fn(&Fetcher, &Piece, Offset) -> Result<Vec<T>, FetchError>,
+        ask: impl Fn(&Fetcher, &Index, &Piece, Offset) -> Result<Vec<T>, FetchError>,
     ) -> Result<Vec<T>, ReadError> {
         if let Some(found) = self.in_tail(at, until, pick) {
             return Ok(found);
         }
         let stop = self.tail_start(at, until);
-        let ask = |fetcher: &Fetcher, piece: &Piece| ask(fetcher, piece, stop.min(piece.range.end));
-        Ok(self.ask(at, ask)?.0)
+        Ok(self.ask(at, |fetcher, index, piece| ask(fetcher, index, piece, stop))?.0)
     }
 
     /// The first offset of the tail at or above `from`, at most `until`: up to there objects are
@@ -239,7 +238,10 @@ impl Log for ObjectLog {
                 at,
                 until,
                 |entries| take_up_to(entries, left, must),
-                |fetcher, piece, stop| fetcher.entries(piece, at, stop, left),
+                |fetcher, index, piece, stop| {
+                    let later = |at| index.at(at).filter(|_| at < stop).map(Arc::as_ref);
+                    fetcher.entries_and_ahead(piece, at..stop, left, &later)
+                },
             );
             let found = match found {
                 Ok(found) => take_up_to(&mut found.iter(), left, must),
@@ -273,7 +275,7 @@ impl Log for ObjectLog {
                 at,
                 until,
                 |entries| entries.take(left).map(header).collect(),
-                |fetcher, piece, stop| fetcher.headers(piece, at, stop, left),
+                |fetcher, _, piece, stop| fetcher.headers(piece, at, stop, left),
             );
             let found = match found {
                 Ok(found) => found,
@@ -302,7 +304,7 @@ impl Log for ObjectLog {
             if let Some(found) = tail {
                 return Ok(found);
             }
-            let (found, end) = self.ask(at, |fetcher, piece| {
+            let (found, end) = self.ask(at, |fetcher, _, piece| {
                 if piece.max_time.0 < timestamp {
                     return Ok(None);
                 }
@@ -327,7 +329,7 @@ impl Log for ObjectLog {
             });
             let (found, end) = match tail {
                 Some(found) => (found, until),
-                None => self.ask(at, |fetcher, piece| {
+                None => self.ask(at, |fetcher, _, piece| {
                     if at <= piece.range.start && piece.range.end <= until {
                         return Ok(Some((piece.max_time.1, piece.max_time.0)));
                     }
@@ -360,7 +362,7 @@ impl Log for ObjectLog {
                 return Ok(bytes + found);
             }
             let stop = self.tail_start(at, until);
-            let (found, end) = self.ask(at, |fetcher, piece| {
+            let (found, end) = self.ask(at, |fetcher, _, piece| {
                 if at <= piece.range.start && piece.range.end <= stop {
                     return Ok(piece.payload_bytes);
                 }

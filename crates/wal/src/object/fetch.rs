@@ -22,7 +22,7 @@ use thetis_object::ObjectStore;
 use thetis_types::measure::Samples;
 use thetis_types::{Offset, StoredEntry};
 
-use self::ahead::Ahead;
+use self::ahead::{Ahead, Read};
 pub use self::disk::DiskCache;
 use self::store::{Store, Walk};
 use super::format::Flaw;
@@ -33,6 +33,9 @@ use crate::EntryHeader;
 
 /// Bytes asked for at once, unless one entry is larger. A reader waits for all of them.
 const REQUEST_BYTES_MAX: u64 = 4 << 20;
+
+/// Finds the piece in which a reader will go on at an offset, if it will.
+pub(crate) type Later<'a> = &'a dyn Fn(Offset) -> Option<&'a Piece>;
 
 /// A part of a piece that cannot be given. Another object may have the same range.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -81,7 +84,7 @@ impl Fetcher {
         ledger: Arc<Ledger>,
     ) -> Fetcher {
         let store = Arc::new(Store::new(objects, cache_bytes_max, disk, ledger));
-        let ahead = Ahead::new(cache_bytes_max, {
+        let ahead = Ahead::new({
             let store = Arc::clone(&store);
             move |job| store.fetch_ahead(job)
         });
@@ -101,11 +104,22 @@ impl Fetcher {
         until: Offset,
         bytes_max: usize,
     ) -> Result<Vec<StoredEntry>, FetchError> {
+        self.entries_and_ahead(piece, from..until, bytes_max, &|_| None)
+    }
+
+    /// The same, with readahead into the `later` pieces.
+    pub(crate) fn entries_and_ahead<'a>(
+        &self,
+        piece: &'a Piece,
+        Range { start: from, end: until }: Range<Offset>,
+        bytes_max: usize,
+        later: Later<'a>,
+    ) -> Result<Vec<StoredEntry>, FetchError> {
         let mut entries: Vec<StoredEntry> = Vec::new();
         let Some(Range { start: from, end: until }) = inside(piece, from, until) else {
             return Ok(entries);
         };
-        let trail = self.ahead.follow((piece.object, piece.at), from);
+        let trail = self.ahead.follow(piece.log, from);
         let index = self.store.index(piece)?;
         let enough = index.block_after_payload(from, bytes_max as u64);
         let walk = Walk { index: &index, from, until, enough, goes_on: trail.is_some() };
@@ -124,9 +138,13 @@ impl Fetcher {
         };
         // What was wrong behind them meets whoever goes on.
         let next = last.range().end;
-        if next < piece.range.end {
-            self.ahead.leave(&index, from, next, trail);
-        }
+        let read = Read {
+            piece,
+            range: from..next,
+            payload_bytes: entries.iter().map(|entry| entry.payload.len() as u64).sum(),
+            fetched_bytes: index.bytes(0..index.block_of(Offset(next.0 - 1)) + 1),
+        };
+        self.ahead.leave(&read, trail, self.store.room_ahead(), later);
         Ok(entries)
     }
 

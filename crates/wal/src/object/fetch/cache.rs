@@ -93,6 +93,12 @@ impl Cache {
         state.new.bytes + state.kept.bytes
     }
 
+    /// Bytes that may come in before a block that nobody has asked for leaves again.
+    pub(super) fn room_for_new(&self) -> u64 {
+        let kept_bytes = self.state.lock().kept.bytes;
+        self.bytes_max.saturating_sub(kept_bytes).max(self.bytes_max / 4)
+    }
+
     /// The first block of `keys`, or the right to fetch it and those missing right behind it. Waits
     /// while another fetches the first. `is_use`: the asker did not just have it.
     pub(super) fn find<'a>(&'a self, keys: &'a [Key], is_use: bool) -> Found<'a> {

@@ -125,27 +125,37 @@ impl Store {
 
     /// The index of a slice.
     pub(super) fn index(&self, piece: &Piece) -> Result<Arc<Index>, FetchError> {
-        let place = (piece.object, piece.at + piece.frames_bytes);
-        let places = [place];
-        let claim = match self.find(&places, true) {
+        self.index_as_found(piece, self.find(&[index_place(piece)], true), SMALL_BYTES)
+    }
+
+    /// An index that is missing is fetched, and the frames with it if both have at most `whole_max` bytes.
+    fn index_as_found(
+        &self,
+        piece: &Piece,
+        found: Found<'_>,
+        whole_max: u64,
+    ) -> Result<Arc<Index>, FetchError> {
+        let place = index_place(piece);
+        let claim = match found {
             Found::Held(Block::Index(index, _)) => return Ok(index),
             Found::Held(Block::Frames(_)) => return Err(confused(place)),
             Found::Missing(claim) => claim,
         };
         let read = |range| self.read(piece.log, piece.object, range);
-        let fetched = match fetch_index(piece, SMALL_BYTES, read) {
+        let fetched = match fetch_index(piece, whole_max, read) {
             Err(FetchError::Damaged { .. }) => {
                 self.forget(place);
-                fetch_index(piece, SMALL_BYTES, read)
+                fetch_index(piece, whole_max, read)
             }
             fetched => fetched,
         };
         let (index, frames) = fetched?;
         let index = Arc::new(index);
-        self.cache.keep(place, Block::Index(Arc::clone(&index), piece.index_bytes), true);
+        // First, so that whoever finds the index does not fetch them again.
         if let Some(frames) = frames {
             self.keep(&index, 0..index.blocks(), &frames, false);
         }
+        self.cache.keep(place, Block::Index(Arc::clone(&index), piece.index_bytes), true);
         drop(claim);
         Ok(index)
     }
@@ -203,19 +213,29 @@ impl Store {
         found
     }
 
+    /// Bytes that all readers together may have ahead of them. The other half of the room is for what comes in unforeseen.
+    pub(super) fn room_ahead(&self) -> u64 {
+        self.cache.room_for_new() / 2
+    }
+
     /// Fetches what a reader will want. What goes wrong here meets the reader there.
     pub(super) fn fetch_ahead(&self, job: &Job) {
-        let mut blocks = job.blocks.clone();
+        let Job { piece, bytes } = job;
+        let whole_max = if *bytes == (0..piece.frames_bytes) { u64::MAX } else { SMALL_BYTES };
+        let places = [index_place(piece)];
+        let Ok(index) = self.index_as_found(piece, self.cache.find(&places, false), whole_max)
+        else {
+            return;
+        };
+        let mut blocks = index.within(0, bytes.start)..index.within(0, bytes.end);
         while !blocks.is_empty() {
-            let keys = keys(&job.index, blocks.clone());
+            let keys: Vec<Key> = blocks.clone().map(|block| index.place(block)).collect();
             blocks.start += match self.cache.find(&keys, false) {
                 Found::Held(_) => 1,
-                Found::Missing(claim) => {
-                    match self.fetch(&job.index, blocks.start, &claim, false) {
-                        Ok(fetched) => fetched.len(),
-                        Err(_) => return,
-                    }
-                }
+                Found::Missing(claim) => match self.fetch(&index, blocks.start, &claim, false) {
+                    Ok(fetched) => fetched.len(),
+                    Err(_) => return,
+                },
             };
         }
     }
@@ -268,6 +288,10 @@ impl Store {
             disk.forget(place);
         }
     }
+}
+
+fn index_place(piece: &Piece) -> Key {
+    (piece.object, piece.at + piece.frames_bytes)
 }
 
 /// The index of a slice, with the frames if both have at most `whole_max` bytes.

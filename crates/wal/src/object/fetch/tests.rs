@@ -245,13 +245,53 @@ fn who_goes_on_finds_the_next_blocks_in_memory() {
     }
 }
 
+/// One object for each `count` of the entries.
+fn stored_in_pieces(store: &Counting, entries: &[StoredEntry], count: usize) -> Vec<Piece> {
+    let store_one = |(sequence, entries)| {
+        let object = ObjectId { sequence, ..OBJECT };
+        let (parts, mut pieces) = encode(object, &[slice(1, entries)]);
+        store.create(&object.key(), &parts).unwrap();
+        pieces.remove(0)
+    };
+    (0..).zip(entries.chunks(count)).map(store_one).collect()
+}
+
+#[test]
+fn readahead_goes_on_into_later_pieces_with_one_request_for_each() {
+    for count in [10, 1000] {
+        let store = Counting::new();
+        let entries = records(20 * count, 1024);
+        let pieces = stored_in_pieces(&store, &entries, mem(count));
+        let fetcher = Fetcher::new(Arc::new(store.clone()), CACHE_BYTES);
+        let later = |at| pieces.iter().find(|piece| piece.range.contains(at));
+        let read = |number: usize| {
+            let piece = &pieces[number];
+            let all = piece.range.start..piece.range.end;
+            fetcher.entries_and_ahead(piece, all, usize::MAX, &later).unwrap()
+        };
+        let mut found: Vec<StoredEntry> = (0..2).flat_map(read).collect();
+        let bytes = |pieces: &[Piece]| pieces.iter().map(Piece::bytes).sum::<u64>();
+        let asked: u64 = store.reads().iter().map(|range| range.end - range.start).sum();
+        assert_eq!(asked, bytes(&pieces[..2]), "two reads are not yet a reader who goes on");
+        found.extend(read(2));
+        store.await_bytes(bytes(&pieces[2..12]));
+        found.extend((3..20).flat_map(read));
+        assert!(found == entries);
+        let reads = store.reads();
+        let asked: u64 = reads.iter().map(|range| range.end - range.start).sum();
+        assert_eq!(asked, bytes(&pieces[2..]), "nothing is fetched twice");
+        let is_whole = |range: &&Range<u64>| range.end - range.start >= pieces[0].bytes();
+        assert!(reads.iter().filter(is_whole).count() >= 9, "{reads:?}");
+    }
+}
+
 #[test]
 fn damage_is_told_with_its_place_and_may_heal() {
     let store = Counting::new();
     let entries = records(1000, 1000);
     let piece = stored(&store, &entries);
     // Too little memory to read ahead, which would keep what is damaged here at any time.
-    let fetcher = Fetcher::new(Arc::new(store.clone()), 900 << 10);
+    let fetcher = Fetcher::new(Arc::new(store.clone()), 200 << 10);
     let flip = || store.objects.damage(&OBJECT.key(), |bytes| bytes[500_000] ^= 1);
     flip();
     // Up to the damage all is well; from there on it is an error and never silence.
