@@ -13,6 +13,7 @@ mod profiles;
 mod pulsar;
 mod recovery;
 mod report;
+mod steady;
 mod text;
 mod topics;
 
@@ -43,6 +44,8 @@ enum Bench {
     Cluster(cluster::ClusterArgs),
     /// The server in the Pulsar protocol, beside Apache Pulsar.
     Pulsar(pulsar::PulsarArgs),
+    /// Fixed rates with the Java clients, beside Apache Kafka and Apache Pulsar: CPU, memory and latency.
+    Steady(steady::SteadyArgs),
     /// The server in the text protocol, beside a Walrus node.
     Text(text::TextArgs),
     /// What many idle topics cost.
@@ -74,6 +77,7 @@ fn main() -> Result<()> {
         Bench::KafkaOverhead(args) => kafka::overhead::run(&args),
         Bench::Cluster(args) => cluster::run(&args),
         Bench::Pulsar(args) => pulsar::run(&args),
+        Bench::Steady(args) => steady::run(&args),
         Bench::Text(args) => text::run(&args),
         Bench::Topics(args) => topics::run(&args),
         Bench::Object(args) => object::run(&args),

@@ -16,6 +16,7 @@ use anyhow::{Context as _, Result};
 use serde::{Deserialize, Serialize};
 
 use crate::figures::Second;
+pub use cold::forget;
 use cost::Memory;
 use engine::{Engine, Level, Name};
 

@@ -38,7 +38,11 @@ pub(crate) fn run(repository: &Path, arguments: &[&str]) -> Result<bool> {
         tools::etcd(repository)?;
         tools::bookkeeper(repository)?;
     }
-    if is_one_of(&["pulsar"]) && !is_one_of(&["--alone", "--help"]) {
+    if is_one_of(&["steady"]) {
+        tools::kafka(repository)?;
+        tools::pulsar(repository, "client")?;
+    }
+    if is_one_of(&["pulsar", "steady"]) && !is_one_of(&["--alone", "--help"]) {
         tools::pulsar(repository, "broker")?;
     }
     let mut build = cargo_build(repository);

@@ -14,8 +14,11 @@ use crate::{command, compile, tools};
 /// before, so that none is compiled twice.
 const AN_EXAMPLE: [&str; 2] = ["--example", "seed"];
 /// Directories of Java clients, and the jars that each is compiled with.
-const JAVA_CLIENTS: [(&str, &str); 2] =
-    [("tests/clients/java", ".tools/kafka/*"), ("tests/clients/bookkeeper", ".tools/bookkeeper/*")];
+const JAVA_CLIENTS: [(&str, &str); 3] = [
+    ("tests/clients/java", ".tools/kafka/*"),
+    ("tests/clients/bookkeeper", ".tools/bookkeeper/*"),
+    ("bench/steady", ".tools/kafka/*:.tools/pulsar-client/*"),
+];
 /// All of javac's warnings but those about the jars themselves.
 const JAVA_WARNINGS: &str = "-Xlint:all,-path,-classfile";
 
@@ -80,6 +83,7 @@ fn javascript(repository: &Path) -> Result<()> {
 fn java(repository: &Path) -> Result<()> {
     tools::kafka(repository)?;
     tools::bookkeeper(repository)?;
+    tools::pulsar(repository, "client")?;
     let classes = compile::target_directory(repository)?.join("java-lint");
     for (directory, jars) in JAVA_CLIENTS {
         let mut javac = Command::new("javac");

@@ -73,6 +73,15 @@ pub(crate) fn build(
 
 /// Starts a cluster of ours, each of whose nodes serves a part of new topics and has copies of all others.
 pub(crate) fn our_cluster(dir: &Path, nodes: usize, flags: &[&str]) -> Result<Vec<Broker>> {
+    our_cluster_with(dir, nodes, &|_| flags.to_vec())
+}
+
+/// The same with flags for each node.
+pub(crate) fn our_cluster_with<'a>(
+    dir: &Path,
+    nodes: usize,
+    flags: &dyn Fn(usize) -> Vec<&'a str>,
+) -> Result<Vec<Broker>> {
     let founder = format!("127.0.0.1:{}", free_port()?);
     let start = |node: usize| {
         let dir = dir.join(node.to_string());
@@ -82,7 +91,7 @@ pub(crate) fn our_cluster(dir: &Path, nodes: usize, flags: &[&str]) -> Result<Ve
             0 => vec!["--cluster", &founder],
             _ => vec!["--join", &founder, "--cluster", &own],
         };
-        ours(&dir, &[flags, &place].concat())
+        ours(&dir, &[flags(node), place].concat())
     };
     let brokers = (0..nodes).map(start).collect::<Result<Vec<Broker>>>()?;
     await_cluster(&brokers)?;

@@ -46,13 +46,20 @@ pub(super) fn run(
 }
 
 /// Takes the files under `dir` out of the page cache.
-fn forget(dir: &Path) -> Result<()> {
+///
+/// # Errors
+/// Of the file system.
+pub fn forget(dir: &Path) -> Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         if entry.file_type()?.is_dir() {
             forget(&entry.path())?;
         } else {
-            let file = File::open(entry.path())?;
+            let file = match File::open(entry.path()) {
+                // A running server has removed it.
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
+                file => file?,
+            };
             file.sync_all()?;
             rustix::fs::fadvise(&file, 0, None, Advice::DontNeed)?;
         }

@@ -1,0 +1,215 @@
+//! `bench steady`: what a fixed rate costs the servers, and how long records take, with the Java clients of Kafka and of
+//! Pulsar. Owns the loads and what is compared; `steady/servers.rs` starts the servers, and `bench/steady/` has the clients.
+
+mod clients;
+mod servers;
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use clap::{Args, ValueEnum};
+
+use crate::report::{Bar, Better, Line, Subject};
+use clients::{Clients, Program, Response};
+use servers::Servers;
+
+const RECORD_BYTES: f64 = 1024.0;
+/// Records that a consumer reads again, if there are so many: 256 MiB.
+const READ_RECORDS_MAX: u64 = 1 << 18;
+
+/// Arguments of `bench steady`.
+#[derive(Args, Debug)]
+pub(crate) struct SteadyArgs {
+    /// Print one JSON object a line.
+    #[arg(long)]
+    json: bool,
+    /// How often each side carries each load.
+    #[arg(long, default_value_t = 5)]
+    rounds: usize,
+    /// How long a round lasts.
+    #[arg(long, default_value_t = 10)]
+    seconds: u64,
+    /// Seconds for which each side carries each load before it is measured.
+    #[arg(long, default_value_t = 30)]
+    warm_up: u64,
+    /// The sizes of clusters.
+    #[arg(long, num_args = 1.., default_values_t = [1, 3])]
+    nodes: Vec<usize>,
+    /// The protocols.
+    #[arg(long, num_args = 1.., value_enum, default_values_t = [Protocol::Kafka, Protocol::Pulsar])]
+    protocols: Vec<Protocol>,
+    /// Only the loads whose names contain this.
+    #[arg(long, default_value = "")]
+    only: String,
+    /// Start neither Apache Kafka nor Apache Pulsar.
+    #[arg(long)]
+    alone: bool,
+    /// Where to write; beside this program unless given. Its file system is what is measured.
+    #[arg(long)]
+    dir: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+enum Protocol {
+    Kafka,
+    Pulsar,
+}
+
+/// Records of 1 KiB for one topic.
+struct Load {
+    name: &'static str,
+    partitions: u64,
+    records_per_s: u64,
+    /// The most that a producer puts into a batch.
+    batch_bytes: u64,
+    /// Each record has a key of its own, which spreads the records of a moment over all partitions.
+    is_keyed: bool,
+    /// Each has a connection of its own. If there are several, each writes to one partition.
+    producers: u64,
+    /// Each gets all records.
+    consumers: u64,
+    /// Whether a further consumer reads from the start: alone, and then beside the load.
+    is_read_again: bool,
+}
+
+const KEYED: Load = Load {
+    name: "100 partitions",
+    partitions: 100,
+    records_per_s: 5_000,
+    batch_bytes: 16 << 10,
+    is_keyed: true,
+    producers: 1,
+    consumers: 1,
+    is_read_again: false,
+};
+
+/// The heaviest come last: a server may take long to recover from them.
+const LOADS: [Load; 4] = [
+    Load { is_read_again: true, ..KEYED },
+    Load {
+        name: "large batches",
+        partitions: 16,
+        records_per_s: 20_000,
+        batch_bytes: 128 << 10,
+        is_keyed: false,
+        producers: 1,
+        consumers: 3,
+        is_read_again: true,
+    },
+    Load { name: "1000 connections", partitions: 16, is_keyed: false, producers: 1_000, ..KEYED },
+    Load { name: "1000 partitions", partitions: 1_000, ..KEYED },
+];
+
+/// What one command to the clients showed.
+struct Measured {
+    cpu_s_per_gb: f64,
+    memory_mb: f64,
+    /// p50, p99 and p99.9.
+    latencies_ms: [f64; 3],
+}
+
+/// Runs all loads on servers that live as long as their protocol and size are measured.
+pub(crate) fn run(args: &SteadyArgs) -> Result<()> {
+    let base = crate::base_dir(args.dir.as_deref())?;
+    let program = Program::compile(&base)?;
+    for &nodes in &args.nodes {
+        for &protocol in &args.protocols {
+            let mut sides = vec![Servers::ours(&base, protocol, nodes)?];
+            if !args.alone {
+                sides.push(Servers::apache(&base, protocol, nodes)?);
+            }
+            for load in LOADS.iter().filter(|load| load.name.contains(&args.only)) {
+                let work = format!("{protocol:?}, {nodes} nodes, {}", load.name);
+                let clients = sides.iter().map(|side| program.start(side, load));
+                let clients = clients.collect::<Result<_>>()?;
+                Comparison { args, protocol, work, sides: &sides, clients }.run(load)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// One load on Thetis, which is the first side, and on its rival.
+struct Comparison<'a> {
+    args: &'a SteadyArgs,
+    protocol: Protocol,
+    work: String,
+    sides: &'a [Servers],
+    clients: Vec<Clients>,
+}
+
+/// The rounds of each side.
+type Rounds = Vec<Vec<Measured>>;
+
+impl Comparison<'_> {
+    fn run(&mut self, load: &Load) -> Result<()> {
+        let SteadyArgs { rounds, seconds, warm_up, .. } = *self.args;
+        let (write_back, forget) = (Servers::write_back, Servers::forget_files);
+        self.take_turns(1, write_back, &format!("run {warm_up}"))?;
+        let steady = self.take_turns(rounds, write_back, &format!("run {seconds}"))?;
+        let (p99_bar, memory_bar) = match self.protocol {
+            Protocol::Kafka => (Bar::at_most(1.0), Some(Bar::at_most(0.5))),
+            Protocol::Pulsar => (Bar::at_most(0.5), None),
+        };
+        self.print("CPU", "s/GB", Some(Bar::at_most(0.33)), &steady, |it| it.cpu_s_per_gb)?;
+        self.print("memory", "MB", memory_bar, &steady, |it| it.memory_mb)?;
+        self.print("p50", "ms", None, &steady, |it| it.latencies_ms[0])?;
+        self.print("p99", "ms", Some(p99_bar), &steady, |it| it.latencies_ms[1])?;
+        self.print("p99.9", "ms", None, &steady, |it| it.latencies_ms[2])?;
+        if !load.is_read_again {
+            return Ok(());
+        }
+        let written = load.records_per_s * (warm_up + seconds * rounds as u64);
+        let records = written.min(READ_RECORDS_MAX);
+        let (read, bar) = (format!("read {records}"), Some(Bar::at_most(1.0)));
+        let cold = self.take_turns(rounds, forget, &read)?;
+        self.print("CPU to read from the device", "s/GB", bar, &cold, |it| it.cpu_s_per_gb)?;
+        let warm = self.take_turns(rounds, write_back, &read)?;
+        self.print("CPU to read from memory", "s/GB", bar, &warm, |it| it.cpu_s_per_gb)?;
+        let beside = self.take_turns(rounds, forget, &format!("catch-up {seconds} {records}"))?;
+        self.print("p99 beside a catch-up", "ms", None, &beside, |it| it.latencies_ms[1])
+    }
+
+    fn take_turns(
+        &mut self,
+        rounds: usize,
+        prepare: fn(&Servers) -> Result<()>,
+        command: &str,
+    ) -> Result<Rounds> {
+        let mut all: Rounds = self.sides.iter().map(|_| Vec::new()).collect();
+        for _ in 0..rounds {
+            for ((servers, clients), measured) in
+                self.sides.iter().zip(&mut self.clients).zip(&mut all)
+            {
+                prepare(servers)?;
+                let before = servers.cpu_seconds()?;
+                let Response { records, latencies_ms } = clients.ask(command)?;
+                measured.push(Measured {
+                    cpu_s_per_gb: (servers.cpu_seconds()? - before)
+                        / (records * RECORD_BYTES / 1e9),
+                    memory_mb: servers.resident_bytes()? / 1e6,
+                    latencies_ms,
+                });
+            }
+        }
+        Ok(all)
+    }
+
+    fn print(
+        &self,
+        what: &str,
+        unit: &str,
+        bar: Option<Bar>,
+        rounds: &Rounds,
+        figure: fn(&Measured) -> f64,
+    ) -> Result<()> {
+        let work = format!("{}: {what}", self.work);
+        let subject = Subject { work: &work, durability: "disk", unit, better: Better::Less };
+        let of = |side: usize| rounds[side].iter().map(figure).collect::<Vec<f64>>();
+        match self.sides.get(1) {
+            Some(rival) => Line::beside(&subject, &of(0), rival.name, &of(1), bar),
+            None => Line::alone(&subject, &of(0)),
+        }
+        .print(self.args.json)
+    }
+}

@@ -1,0 +1,27 @@
+// What `Load` needs of the clients of one protocol.
+
+import java.util.function.Consumer;
+
+interface Clients {
+    /** One load on one topic, as `bench/src/steady.rs` describes it. */
+    record Settings(
+            String address, String topic, int partitions, int rate, int batchBytes, boolean isKeyed, int producers, int consumers) {}
+
+    /** The records of one consumer, as they arrive. */
+    interface Source extends AutoCloseable {
+        /** Hands over what has arrived. Waits a moment if that is nothing. */
+        void poll(Consumer<byte[]> receiver) throws Exception;
+
+        @Override
+        void close();
+    }
+
+    /** Does not wait for the acknowledgement. A failure ends the program. */
+    void send(long number, byte[] value);
+
+    /** A member of a group, or of a subscription, that has no other. It stores its position, as applications do. */
+    Source subscribe(String name) throws Exception;
+
+    /** Reads from the start, and stores nothing. */
+    Source readFromStart() throws Exception;
+}
