@@ -135,6 +135,13 @@ impl Shared {
     }
 }
 
+/// Whether the frame of `row` is had without a wait or a long copy. The pages of a mapped file may be on the device.
+pub(crate) fn is_at_hand(file: &JournalFile, row: &Row) -> bool {
+    const PAYLOAD_BYTES_MAX: u32 = 256 << 10;
+    let chunk = file.chunk(mem(row.at / CHUNK as u64));
+    row.payload_bytes <= PAYLOAD_BYTES_MAX && chunk.is_some_and(|chunk| !chunk.is_mapped())
+}
+
 fn is_in_memory(file: &JournalFile, row: &Row) -> bool {
     file.chunk(mem(row.at / CHUNK as u64)).is_some()
 }

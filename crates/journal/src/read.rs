@@ -11,7 +11,7 @@ use thetis_types::{
 
 use crate::crc::crc32c;
 use crate::error::ReadError;
-use crate::fetch::{Fetched, Part};
+use crate::fetch::{Fetched, Part, is_at_hand};
 use crate::files::{JournalFile, Trust};
 use crate::format::footer::{ROW, Row, SealedRows};
 use crate::format::frame::{FrameHeader, HEADER, Kind, Salt};
@@ -111,6 +111,17 @@ impl Log {
             }
             other => other,
         }
+    }
+
+    /// Whether a read from `from` on finds a small entry first, and it and all later ones in the write buffer.
+    #[must_use]
+    pub fn is_at_hand(&self, from: Offset) -> bool {
+        let index = self.stream.index.lock();
+        let [Run { file, rows: Rows::Memory(rows), .. }] = &index.runs[index.seek(from)..] else {
+            return false;
+        };
+        let row = rows.get(rows.partition_point(|row| row.end() <= from));
+        row.is_some_and(|row| is_at_hand(file, row))
     }
 
     fn read_once(

@@ -165,6 +165,9 @@ impl Partition {
         &self,
         mut entries: Vec<StoredEntry>,
     ) -> Result<(Vec<StoredEntry>, Option<TransactionId>), Refused> {
+        if !entries.iter().any(thetis_isolation::is_transactional) {
+            return Ok((entries, None));
+        }
         let keep = || self.transactions.committed.keep(&self.stream, &mut entries);
         let undecided = tokio::task::block_in_place(keep)?;
         Ok((entries, undecided.and_then(|it| it.pulsar)))

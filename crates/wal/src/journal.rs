@@ -188,6 +188,10 @@ impl Log for JournalLog {
         self.log.read(from, until, bytes_max).map_err(|error| self.read_error(from, error))
     }
 
+    fn is_at_hand(&self, from: Offset) -> bool {
+        self.log.is_at_hand(from)
+    }
+
     fn locate(&self, from: Offset, until: Offset, bytes_max: usize) -> Option<Reference> {
         let (lists, end) = self.log.locate(from, until, bytes_max).ok()?;
         let log = LogId(self.log.stream().0);

@@ -224,6 +224,12 @@ pub trait Log: Send + Sync {
         bytes_max: usize,
     ) -> Result<Vec<StoredEntry>, ReadError>;
 
+    /// Whether [`Log::read`] from `from` on would wait for nothing. MUST NOT block, and MAY say false of what is in memory.
+    fn is_at_hand(&self, from: Offset) -> bool {
+        let _ = from;
+        false
+    }
+
     /// Where about the entries lie that [`Log::read`] would return, for another node that reads them itself. `None` if that
     /// is not known, or only this node can read them.
     fn locate(

@@ -50,6 +50,9 @@ impl Reader {
         {
             self.held = Some(held);
             read
+        } else if self.stream.is_at_hand(at) {
+            // PERF: handing this thread's tasks to another one costs more than the read.
+            self.stream.read(at, READ_BYTES)?
         } else {
             block_in_place(|| self.stream.read(at, READ_BYTES))?
         };

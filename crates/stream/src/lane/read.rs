@@ -186,6 +186,13 @@ impl Stream {
         Ok(read)
     }
 
+    /// Whether [`Stream::read`] from `from` on would wait for no device and no other machine, so that a task may call it.
+    #[must_use]
+    pub fn is_at_hand(&self, from: Offset) -> bool {
+        let View { end, open, is_blind, .. } = self.view();
+        !is_blind && (from >= end || (open.held.range.contains(from) && open.log.is_at_hand(from)))
+    }
+
     /// Bytes of payload that [`Stream::read`] has returned since the stream was opened here.
     #[must_use]
     pub fn bytes_read(&self) -> u64 {
