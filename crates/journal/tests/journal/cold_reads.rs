@@ -35,6 +35,20 @@ fn append_round(journal: &Journal) -> Position {
     (1..=STREAMS).map(append).max().unwrap()
 }
 
+#[test]
+fn only_small_entries_of_the_write_buffer_are_at_hand() {
+    let dir = tempfile::tempdir().unwrap();
+    let journal =
+        Journal::open(Arc::new(OsDisk::new(dir.path()).unwrap()), Options::default()).unwrap().0;
+    let log = journal.log(StreamId(1));
+    append_next(&log, |_| vec![0; 300 << 10].into()).unwrap();
+    journal.wait(append_round(&journal), Durability::Disk).unwrap();
+    assert_eq!([0, 1, 2].map(|at| log.is_at_hand(Offset(at))), [false, true, false]);
+    journal.close().unwrap();
+    drop((log, journal));
+    assert!(!open(dir.path(), IoChoice::Auto).log(StreamId(1)).is_at_hand(Offset(1)));
+}
+
 /// Takes the files out of the page cache.
 fn forget(dir: &Path) {
     for file in std::fs::read_dir(dir).unwrap() {

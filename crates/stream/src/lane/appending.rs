@@ -166,7 +166,15 @@ impl Appending {
         if self.lane.awaits_objects() { self.lane.wait_published(receipt) } else { Ok(receipt) }
     }
 
-    fn answer(&self, mark: &Mark, result: Result<(), FlushError>) -> Result<Receipt, AppendError> {
+    fn answer(
+        &mut self,
+        mark: &Mark,
+        result: Result<(), FlushError>,
+    ) -> Result<Receipt, AppendError> {
+        // It waited for the stronger level of an earlier append, and may be answered as soon as that one has it.
+        if self.level > self.asked && !mark.log.reached(mark.at, self.level) {
+            self.level = self.asked;
+        }
         match result {
             // The failure may have been a later append's.
             Err(_) if mark.log.reached(mark.at, mark.level) => {
