@@ -60,10 +60,26 @@ impl Broker {
 /// When no file can be written.
 #[must_use]
 pub fn command(home: &Path, address: &str, http: &str) -> Command {
-    let bookie = free_address();
+    command_with_bookies(home, address, http, 1)
+}
+
+/// The same with so many bookies. Each has all messages, and a majority acknowledges them.
+///
+/// # Panics
+/// As [`command`].
+#[must_use]
+pub fn command_with_bookies(home: &Path, address: &str, http: &str, bookies: usize) -> Command {
+    // Several would all be given the same port. With 0, each finds its own.
+    let bookie = if bookies == 1 { free_address() } else { "0".to_owned() };
     let [port, http, bookie] =
         [address, http, &bookie].map(|it| it.trim_start_matches("127.0.0.1:"));
-    let settings = include_str!("../clients/pulsar/broker.conf");
+    let settings = format!(
+        "{}managedLedgerDefaultEnsembleSize={bookies}\nmanagedLedgerDefaultWriteQuorum={bookies}\n\
+         managedLedgerDefaultAckQuorum={}\nallowEphemeralPorts={}\n",
+        include_str!("../clients/pulsar/broker.conf"),
+        bookies / 2 + 1,
+        bookies == 1
+    );
     fs::write(
         home.join("broker.conf"),
         format!("{settings}brokerServicePort={port}\nwebServicePort={http}\n"),
@@ -89,7 +105,7 @@ pub fn command(home: &Path, address: &str, http: &str) -> Command {
         "--bookkeeper-port",
         bookie,
     ]);
-    java.current_dir(home);
+    java.args(["--num-bookies", &bookies.to_string()]).current_dir(home);
     java
 }
 

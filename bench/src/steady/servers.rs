@@ -74,14 +74,7 @@ impl Servers {
     /// One process with one broker and a bookie for each node. That is lighter than a real cluster.
     fn apache_pulsar(dir: TempDir, nodes: usize) -> Result<Servers> {
         let (address, http) = (free_address(), free_address());
-        let mut java = pulsar::command(dir.path(), &address, &http);
-        java.args(["--num-bookies", &nodes.to_string()]);
-        let mut settings = fs::File::options().append(true).open(dir.path().join("broker.conf"))?;
-        for (name, bookies) in
-            [("EnsembleSize", nodes), ("WriteQuorum", nodes), ("AckQuorum", nodes / 2 + 1)]
-        {
-            writeln!(settings, "managedLedgerDefault{name}={bookies}")?;
-        }
+        let mut java = pulsar::command_with_bookies(dir.path(), &address, &http, nodes);
         let (process, ()) = Process::start(&mut java, &dir.path().join("log"), |_log| {
             std::thread::sleep(LOOK);
             pulsar::is_ready(&http).then_some(())
