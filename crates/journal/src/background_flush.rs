@@ -155,13 +155,16 @@ impl Shared {
                 true => self.options.os_flush_interval,
                 false => self.options.os_flush_interval.min(FULL_FILE_WAIT),
             };
+            let end_before = writer.end;
             if !writer.is_due() {
                 let _ = self.tick.wait_for(&mut writer, interval);
             }
             if writer.stop || writer.poisoned.is_some() {
                 continue;
             }
-            let nobody_waits = writer.waiters.is_empty() && !writer.is_flushing();
+            // Not for what was appended just now: its writer may be about to wait for `disk`.
+            let nobody_waits =
+                writer.durable < end_before && writer.waiters.is_empty() && !writer.is_flushing();
             if nobody_waits && self.marks.used().is_none() && self.marks.ask(Durability::Memory) {
                 self.prepare.notify_one();
             }
@@ -190,5 +193,43 @@ impl Shared {
                 writer = self.flush(writer, Durability::Disk, Leader::Serves);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use bytes::Bytes;
+    use thetis_types::StreamId;
+
+    use super::*;
+    use crate::journal::Journal;
+    use crate::options::Options;
+    use crate::sim::{SimDisk, append_next};
+
+    /// Else the next file is mapped, although all appends are at `disk`.
+    #[test]
+    fn a_tick_between_two_appends_asks_for_no_weaker_durability() {
+        let options =
+            Options { os_flush_interval: Duration::from_secs(3_600), ..Options::default() };
+        let journal = Journal::open(Arc::new(SimDisk::new(1)), options).unwrap().0;
+        let shared = &journal.shared;
+        let until = |holds: &dyn Fn(&Writer) -> bool| {
+            while !holds(&shared.writer.lock()) {
+                std::thread::yield_now();
+            }
+        };
+        until(&|writer| writer.ticker_idle);
+        let at = append_next(&journal.log(StreamId(1)), |_| Bytes::from_static(b"entry")).unwrap();
+        until(&|writer| !writer.ticker_idle);
+        journal.wait(at, Durability::Disk).unwrap();
+        until(&|writer| writer.is_preparer_idle && writer.wanted().is_none());
+        shared.marks.forget_use();
+        until(&|writer| {
+            shared.tick.notify_one();
+            writer.ticker_idle
+        });
+        assert_eq!(shared.marks.used(), None);
     }
 }
