@@ -75,6 +75,11 @@ impl Chunk {
         self.mapping.is_some()
     }
 
+    /// Whether touching the memory would map each of its pages again, which takes longer than reading the file.
+    pub(crate) fn is_let_go(&self) -> bool {
+        self.mapping.as_ref().is_some_and(|(mapping, at)| mapping.has_let_go(at + self.bytes))
+    }
+
     /// The bytes of `range` without a copy; they keep the chunk alive.
     pub(crate) fn share(self: &Arc<Self>, range: Range<usize>) -> Bytes {
         struct Slice(Arc<Chunk>, Range<usize>);

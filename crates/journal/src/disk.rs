@@ -4,6 +4,7 @@
 //! Every call may fail and is tried once; what a failure means is the journal's business.
 
 mod cold;
+mod device;
 mod os;
 mod reserve;
 mod ring;

@@ -143,7 +143,7 @@ pub(crate) fn is_at_hand(file: &JournalFile, row: &Row) -> bool {
 }
 
 fn is_in_memory(file: &JournalFile, row: &Row) -> bool {
-    file.chunk(mem(row.at / CHUNK as u64)).is_some()
+    file.chunk_to_read(mem(row.at / CHUNK as u64)).is_some()
 }
 
 /// How many of `rows` lie in one chunk; one, wherever the first lies.

@@ -140,6 +140,11 @@ impl JournalFile {
         self.chunks.read().get(number)?.clone()
     }
 
+    /// Chunk `number`, if readers are to use it instead of the file.
+    pub(crate) fn chunk_to_read(&self, number: usize) -> Option<Arc<Chunk>> {
+        self.chunk(number).filter(|chunk| !chunk.is_let_go())
+    }
+
     /// The bytes of `range` from memory: a slice where they lie in one chunk, a copy where they
     /// cross a border, `None` where some of them were evicted. Also whether the memory may have
     /// come back from a device and is to be checked like what is read from one.
@@ -151,11 +156,12 @@ impl JournalFile {
             mem(range.start.max(base) - base)..mem(range.end.min(base + size) - base)
         };
         if first == last || range.is_empty() {
-            let chunk = self.chunk(mem(first))?;
+            let chunk = self.chunk_to_read(mem(first))?;
             let trust = Trust::of(&chunk);
             return Some((chunk.share(inside(first)), trust));
         }
-        let chunks: Vec<_> = (first..=last).map(|it| self.chunk(mem(it))).collect::<Option<_>>()?;
+        let chunks: Vec<_> =
+            (first..=last).map(|it| self.chunk_to_read(mem(it))).collect::<Option<_>>()?;
         let copy = buffers.fill(mem(range.end - range.start), |mut into| {
             let mut parts = (first..).zip(&chunks).map(|(number, it)| it.bytes(inside(number)));
             parts.try_for_each(|part| into.write_all(part).ok())

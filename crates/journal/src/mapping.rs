@@ -113,6 +113,11 @@ impl Mapping {
         }
     }
 
+    /// Whether the pages of a file before byte `until` were let go of.
+    pub(crate) fn has_let_go(&self, until: usize) -> bool {
+        self.kind == Kind::File && self.gone.load(Ordering::Relaxed) >= until
+    }
+
     /// Memory that plays a file whose contents are `contents`, for simulation.
     pub(crate) fn playing(contents: &[u8]) -> Mapping {
         let layout = layout(contents.len());

@@ -12,26 +12,31 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use thetis_types::turn;
 
 use super::ReadBuffer;
-use super::ring::{Rings, is_cached, open_direct};
+use super::device::Device;
+use super::ring::{READS_MAX, Rings, is_cached, open_direct};
 use crate::format::{BLOCK, block_ceil, block_floor, mem};
 
 /// Times its size that is read of a file past the page cache. That is as fast as reading it once through the page
 /// cache, where later readers find it.
 const PASSES_MAX: u64 = 4;
 
+/// The most bytes and reads that a flush finds before it at the device.
+const BESIDE_FLUSHES_BYTES_MAX: usize = 512 << 10;
+const BESIDE_FLUSHES_READS_MAX: usize = 16;
+
 /// One file, as cold reads see it.
-#[derive(Default)]
 pub(super) struct Cold {
     /// Whether the file system reads and writes past the page cache.
     is_direct: bool,
     rings: Option<Arc<Rings>>,
+    pub(super) device: Arc<Device>,
     /// Bytes read past the page cache.
     bytes: AtomicU64,
 }
 
 impl Cold {
-    pub(super) fn new(is_direct: bool, rings: Option<Arc<Rings>>) -> Cold {
-        Cold { is_direct, rings, bytes: AtomicU64::new(0) }
+    pub(super) fn new(is_direct: bool, rings: Option<Arc<Rings>>, device: Arc<Device>) -> Cold {
+        Cold { is_direct, rings, device, bytes: AtomicU64::new(0) }
     }
 
     /// Reads `ranges` of `file`, as [`super::File::read_cold`] does.
@@ -53,13 +58,24 @@ impl Cold {
             return None;
         }
         let file = open_direct(file).ok()?;
+        let turn = self.device.turn_beside_flushes();
+        let (bytes_max, reads_max) = match turn {
+            Some(_) => (BESIDE_FLUSHES_BYTES_MAX, BESIDE_FLUSHES_READS_MAX),
+            None => (ReadBuffer::BYTES, READS_MAX),
+        };
         match ranges {
             [one] => {
                 let (from, end) = (block_floor(one.start), block_ceil(one.end));
-                file.read_exact_at(into.get_mut(..mem(end - from))?, from).ok()?;
+                let pieces = into.get_mut(..mem(end - from))?.chunks_mut(bytes_max);
+                for (piece, at) in pieces.zip((from..).step_by(bytes_max)) {
+                    file.read_exact_at(piece, at).ok()?;
+                }
                 Some(vec![mem(one.start - from)])
             }
-            many => self.rings.as_ref()?.read(&file, many, into),
+            many => {
+                let at_once = (bytes_max * many.len() / mem(bytes).max(1)).clamp(1, reads_max);
+                self.rings.as_ref()?.read(&file, many, at_once, into)
+            }
         }
     }
 }

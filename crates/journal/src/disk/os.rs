@@ -24,6 +24,7 @@ use thetis_types::sync::Mutex;
 use thetis_types::turn;
 
 use super::cold::{Cold, try_rings};
+use super::device::Device;
 use super::reserve::Reserve;
 use super::ring::{Rings, is_cached};
 use super::{Disk, File, IoChoice, IoPath, Mapping, Promise, ReadBuffer};
@@ -57,6 +58,7 @@ pub struct OsDisk {
     copies_on_write: AtomicBool,
     /// For cold reads, where the kernel allows them.
     rings: Mutex<Option<Arc<Rings>>>,
+    device: Arc<Device>,
     reserve: Reserve,
     opened: Instant,
 }
@@ -78,7 +80,7 @@ impl OsDisk {
     /// Of the file system.
     pub fn new(path: impl AsRef<Path>) -> io::Result<OsDisk> {
         fs::create_dir_all(path.as_ref())?;
-        Ok(OsDisk::over(path.as_ref()))
+        OsDisk::over(path.as_ref())
     }
 
     /// A disk over an existing directory, for reading it offline.
@@ -89,20 +91,21 @@ impl OsDisk {
         if !fs::metadata(path.as_ref())?.is_dir() {
             return Err(io::ErrorKind::NotADirectory.into());
         }
-        Ok(OsDisk::over(path.as_ref()))
+        OsDisk::over(path.as_ref())
     }
 
     #[expect(clippy::disallowed_methods, reason = "this is the port's engine")]
-    fn over(path: &Path) -> OsDisk {
-        OsDisk {
+    fn over(path: &Path) -> io::Result<OsDisk> {
+        Ok(OsDisk {
             path: path.to_owned(),
             direct: AtomicBool::new(false),
             mapped: AtomicBool::new(false),
             copies_on_write: AtomicBool::new(false),
             rings: Mutex::new(None),
+            device: Device::numbered(fs::metadata(path)?.dev()),
             reserve: Reserve::default(),
             opened: Instant::now(),
-        }
+        })
     }
 
     fn open_direct(&self, name: &str) -> io::Result<fs::File> {
@@ -124,7 +127,8 @@ impl OsDisk {
 
     /// How the next file is read when memory has nothing of it.
     fn cold(&self) -> Cold {
-        Cold::new(self.direct.load(Ordering::Relaxed), self.rings.lock().clone())
+        let rings = self.rings.lock().clone();
+        Cold::new(self.direct.load(Ordering::Relaxed), rings, self.device.clone())
     }
 
     /// Writes one block directly to a scratch file, as a flush would.
@@ -335,6 +339,9 @@ impl OsFile {
 impl File for OsFile {
     fn write_at(&self, parts: &[IoSlice<'_>], at: u64, promise: Promise) -> io::Result<()> {
         let none = ReadWriteFlags::empty();
+        if promise == Promise::Durable {
+            self.cold.device.flushes();
+        }
         match (promise, &self.direct) {
             (Promise::Handed, _) | (Promise::Nothing, None) => {
                 write_all(&self.buffered, parts, at, none)

@@ -22,7 +22,7 @@ use crate::format::{block_ceil, block_floor, mem};
 /// Rings, and so threads that read this way at once. Four keep a device busy.
 const RINGS_MAX: usize = 4;
 /// Reads of one ring under way at once.
-const READS_MAX: u32 = 64;
+pub(super) const READS_MAX: usize = 64;
 
 /// The rings of a disk, made when they are needed.
 #[derive(Default)]
@@ -50,18 +50,19 @@ impl Rings {
     pub(super) fn tried_on(file: &File) -> io::Result<Rings> {
         let (reads, _) = plan(std::slice::from_ref(&(0..1)));
         let into = &mut ReadBuffer::default();
-        match read_all(&mut new_ring()?, &open_direct(file)?, &reads, into)? {
+        match read_all(&mut new_ring()?, &open_direct(file)?, &reads, 1, into)? {
             true => Ok(Rings::default()),
             false => Err(io::Error::other("a read through a ring failed")),
         }
     }
 
-    /// Reads `ranges` of `file`, which is open for direct reads, to `into`. Returns where each begins there; `None` if
-    /// they do not fit, if every ring is in use, or if one read fails.
+    /// Reads `ranges` of `file`, which is open for direct reads, to `into`, `at_once` at a time. Returns where each
+    /// begins there; `None` if they do not fit, if every ring is in use, or if one read fails.
     pub(super) fn read(
         &self,
         file: &File,
         ranges: &[Range<u64>],
+        at_once: usize,
         into: &mut ReadBuffer,
     ) -> Option<Vec<usize>> {
         let (reads, places) = plan(ranges);
@@ -70,7 +71,7 @@ impl Rings {
             return None;
         }
         let mut ring = self.take()?;
-        let outcome = read_all(&mut ring, file, &reads, into);
+        let outcome = read_all(&mut ring, file, &reads, at_once, into);
         let mut idle = self.0.lock();
         idle.in_use -= 1;
         let is_whole = outcome.ok()?;
@@ -91,7 +92,9 @@ impl Rings {
 
 fn new_ring() -> io::Result<IoUring> {
     // Nobody need interrupt the thread that waits: it looks when it wakes.
-    IoUring::builder().setup_coop_taskrun().build(READS_MAX)
+    IoUring::builder()
+        .setup_coop_taskrun()
+        .build(u32::try_from(READS_MAX).map_err(io::Error::other)?)
 }
 
 /// The reads that bring `ranges`, one for those whose blocks touch, and where each range begins in the buffer.
@@ -122,9 +125,10 @@ fn read_all(
     ring: &mut IoUring,
     file: &File,
     reads: &[Read],
+    at_once: usize,
     into: &mut ReadBuffer,
 ) -> io::Result<bool> {
-    let outcome = wait_for_all(ring, file, reads, into);
+    let outcome = wait_for_all(ring, file, reads, at_once, into);
     if outcome.is_err() {
         std::mem::forget(std::mem::take(into));
     }
@@ -135,12 +139,13 @@ fn wait_for_all(
     ring: &mut IoUring,
     file: &File,
     reads: &[Read],
+    at_once: usize,
     into: &mut ReadBuffer,
 ) -> io::Result<bool> {
     let memory = into.as_mut_ptr();
-    let (mut next, mut under_way, mut is_whole) = (0, 0, true);
+    let (mut next, mut under_way, mut is_whole) = (0, 0_usize, true);
     while next < reads.len() || under_way > 0 {
-        for read in reads[next..].iter().take(READS_MAX as usize - under_way) {
+        for read in reads[next..].iter().take(at_once - under_way) {
             assert!(read.place + read.bytes <= into.len(), "a read has its place in the buffer");
             let bytes = u32::try_from(read.bytes).map_err(io::Error::other)?;
             // SAFETY: inside the buffer.
@@ -153,7 +158,7 @@ fn wait_for_all(
             (next, under_way) = (next + 1, under_way + 1);
         }
         // Half of them make room for others.
-        let awaited = if next < reads.len() { under_way / 2 } else { under_way };
+        let awaited = if next < reads.len() { under_way.div_ceil(2) } else { under_way };
         match ring.submit_and_wait(awaited) {
             Err(error) if !is_passing(&error) => return Err(error),
             _ => {}
@@ -230,11 +235,15 @@ mod tests {
         let ranges: Vec<_> =
             wanted.iter().map(|range| range.start as u64..range.end as u64).collect();
         let mut buffer = ReadBuffer::default();
-        let Some(places) = rings.read(&open_direct(file).unwrap(), &ranges, &mut buffer) else {
-            return false;
-        };
-        for (range, place) in wanted.iter().zip(places) {
-            assert!(buffer[place..][..range.len()] == contents[range.clone()], "{range:?}");
+        let file = open_direct(file).unwrap();
+        for at_once in [1, READS_MAX] {
+            buffer.fill(0);
+            let Some(places) = rings.read(&file, &ranges, at_once, &mut buffer) else {
+                return false;
+            };
+            for (range, place) in wanted.iter().zip(places) {
+                assert!(buffer[place..][..range.len()] == contents[range.clone()], "{range:?}");
+            }
         }
         true
     }

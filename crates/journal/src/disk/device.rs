@@ -1,0 +1,65 @@
+//! What all journals of the process on one device know of each other. Owns when cold reads make way for flushes.
+//!
+//! A device serves its requests about in order, so a flush waits for all reads before it. One consumer that catches up asks
+//! for 16 partitions at once, up to 2 MiB of each.
+
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use thetis_types::sync::{Mutex, MutexGuard};
+
+/// How long after a flush another one is expected.
+const FLUSHING: Duration = Duration::from_millis(50);
+
+/// By the number that the system gives them.
+static DEVICES: Mutex<Vec<(u64, Weak<Device>)>> = Mutex::new(Vec::new());
+
+/// One device.
+#[derive(Default)]
+pub(super) struct Device {
+    flushed_at: Mutex<Option<Instant>>,
+    reader: Mutex<()>,
+}
+
+#[expect(clippy::disallowed_methods, reason = "this is the port's engine")]
+impl Device {
+    /// The one of this number.
+    pub(super) fn numbered(number: u64) -> Arc<Device> {
+        let mut all = DEVICES.lock();
+        all.retain(|(_, device)| device.strong_count() > 0);
+        let known = all.iter().filter(|it| it.0 == number).find_map(|it| it.1.upgrade());
+        known.unwrap_or_else(|| {
+            let device = Arc::default();
+            all.push((number, Arc::downgrade(&device)));
+            device
+        })
+    }
+
+    /// Notes that a flush begins.
+    pub(super) fn flushes(&self) {
+        *self.flushed_at.lock() = Some(Instant::now());
+    }
+
+    /// While flushes are expected: the right to read, which one thread has at a time. Blocks until it is free.
+    pub(super) fn turn_beside_flushes(&self) -> Option<MutexGuard<'_, ()>> {
+        let flushed_at = *self.flushed_at.lock();
+        flushed_at.filter(|at| at.elapsed() < FLUSHING).map(|_| self.reader.lock())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn readers_take_turns_only_on_a_device_that_flushes() {
+        let [one, same, other] = [u64::MAX, u64::MAX, u64::MAX - 1].map(Device::numbered);
+        // On a busy machine the flush may be long ago by the next line.
+        let turn = (0..1_000).find_map(|_| {
+            one.flushes();
+            same.turn_beside_flushes()
+        });
+        assert!(turn.is_some() && one.reader.try_lock().is_none());
+        assert!(other.turn_beside_flushes().is_none());
+    }
+}
