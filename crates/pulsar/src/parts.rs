@@ -9,12 +9,15 @@
 //! | at records that the server has taken out of a durable subscription | some clients never acknowledge such a batch |
 
 use std::cell::OnceCell;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use thetis_cursor::Cursor;
-use thetis_records::convert::{ConvertError, Parts, is_compacted, may_expand_far, work_bytes};
+use thetis_records::convert::{
+    ConvertError, Parts, is_compacted, may_expand_far, shared, work_bytes,
+};
 use thetis_records::pulsar::{Metadata, metadata_of};
-use thetis_types::{EntryFormat, Offset, OffsetRange, StoredEntry};
+use thetis_types::{EntryFormat, Offset, OffsetRange, StoredEntry, StreamId};
 
 /// Work on an entry, as [`work_bytes`] counts it, above which the runtime's other tasks go to another thread.
 const LIGHT_BYTES_MAX: usize = 1 << 20;
@@ -52,18 +55,23 @@ pub(crate) struct Opened {
     /// Whether all its records are there, in a form that consumers take.
     is_intact: bool,
     /// An intact entry is taken apart only if it has to be cut. An encrypted one cannot be.
-    parts: OnceCell<Option<Parts>>,
+    parts: OnceCell<Option<Arc<Parts>>>,
 }
 
 impl Opened {
-    pub(crate) fn new(entry: StoredEntry, bytes_max: usize) -> Result<Opened, ConvertError> {
+    pub(crate) fn new(
+        stream: StreamId,
+        entry: StoredEntry,
+        bytes_max: usize,
+    ) -> Result<Opened, ConvertError> {
         let (metadata, is_intact, parts) = if entry.format == EntryFormat::PulsarMessage {
             let metadata = metadata_of(&entry.payload)?;
             let is_intact =
                 metadata.num_messages_in_batch.is_none() || !is_compacted(&entry.payload);
             (Some(metadata), is_intact, OnceCell::new())
         } else {
-            (None, false, Some(converting(&entry, || Parts::of(&entry, bytes_max))?).into())
+            let parts = converting(&entry, || shared::for_pulsar(stream, &entry, bytes_max))?;
+            (None, false, Some(parts).into())
         };
         Ok(Opened { entry, bytes_max, metadata, is_intact, parts })
     }
@@ -77,8 +85,8 @@ impl Opened {
         if self.is_intact && part == self.range() {
             return None;
         }
-        let cut = || Parts::of(&self.entry, self.bytes_max).ok();
-        self.parts.get_or_init(|| converting(&self.entry, cut)).as_ref()
+        let cut = || Parts::of(&self.entry, self.bytes_max).ok().map(Arc::new);
+        self.parts.get_or_init(|| converting(&self.entry, cut)).as_deref()
     }
 
     /// [`Opened::source`] for sending. A whole Pulsar batch goes as it is stored, also with removed messages.

@@ -60,7 +60,8 @@ impl Partition {
 
     /// The same in `stream`, which may be the compacted view.
     pub(crate) fn open_in(&self, stream: &Stream, at: Offset) -> Result<Option<Opened>, Refused> {
-        Ok(read_at(stream, at)?.and_then(|entry| Opened::new(entry, self.message_bytes_max).ok()))
+        let open = |entry| Opened::new(self.stream.id(), entry, self.message_bytes_max).ok();
+        Ok(read_at(stream, at)?.and_then(open))
     }
 
     /// The part that covers `at` for readers; where the record is removed, that offset alone.
@@ -133,7 +134,7 @@ impl Partition {
             let at = Offset(end.0 - 1);
             let view = source.and_then(|it| it.view_at(at));
             let Some(entry) = read_at(view.unwrap_or(&self.stream), at)? else { break };
-            let open = |entry| Opened::new(entry, self.message_bytes_max).ok();
+            let open = |entry| Opened::new(self.stream.id(), entry, self.message_bytes_max).ok();
             if passed == PASSED_ENTRIES_MAX {
                 return Ok(open(entry).map(|it| (it, at)));
             }

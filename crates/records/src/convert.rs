@@ -14,6 +14,7 @@
 
 mod headers;
 mod parts;
+pub mod shared;
 #[cfg(test)]
 mod tests;
 mod unpacked;

@@ -23,6 +23,7 @@ pub mod measure;
 mod planted;
 mod profile;
 pub mod quantity;
+pub mod recent;
 mod records;
 #[cfg(feature = "scheduled")]
 pub mod schedule;

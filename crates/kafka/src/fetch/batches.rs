@@ -4,7 +4,7 @@
 use bytes::{Buf as _, BytesMut};
 use thetis_net::Clients;
 use thetis_net::memory::SMALL_BYTES;
-use thetis_records::convert::{to_kafka_from, work_bytes};
+use thetis_records::convert::{shared, work_bytes};
 use thetis_records::limits::USUAL_BYTES_MAX;
 use thetis_types::{EntryFormat, Offset, StoredEntry, StreamId};
 
@@ -142,7 +142,10 @@ impl Batches {
                 tracing::error!(%stream, offset = %entry.base_offset, error = %fault, "a stored batch cannot be read");
                 ErrorCode::KafkaStorageError
             };
-            let mut payload = to_kafka_from(entry, from).map_err(|fault| unreadable(&fault))?;
+            let mut payload = match entry.format {
+                EntryFormat::KafkaBatch => entry.payload.clone(),
+                _ => shared::for_kafka(stream, entry, from).map_err(|fault| unreadable(&fault))?,
+            };
             self.is_full = self.bytes > 0 && self.bytes + payload.len() > bytes_max;
             if self.is_full {
                 break;

@@ -273,7 +273,8 @@ fn message_at(partition: &Partition, at: Offset) -> Answered {
     let entries = partition.committed(entries)?;
     let entry = entries.first().ok_or_else(no_message)?;
     // Tools take a message of any size, and no chunks.
-    let opened = Opened::new(entry.clone(), usize::MAX).map_err(|_| no_message())?;
+    let opened = Opened::new(partition.stream.id(), entry.clone(), usize::MAX);
+    let opened = opened.map_err(|_| no_message())?;
     let part = opened.part_at(at, &Cuts::default()).ok_or_else(no_message)?;
     let part = opened.narrowed(part, partition.part_at(at)?);
     let parsed = opened.messages(part).first().and_then(|message| parse(message).ok());

@@ -242,7 +242,7 @@ impl Subscription {
         records: &mut Vec<Append>,
     ) -> Option<Opened> {
         let (topic, end) = (&partition.name, entry.range().end);
-        let opened = match Opened::new(entry, partition.message_bytes_max) {
+        let opened = match Opened::new(partition.stream.id(), entry, partition.message_bytes_max) {
             Ok(opened) => opened,
             Err(error) => {
                 tracing::warn!(%topic, offset = %at, %error, "a message is passed over");

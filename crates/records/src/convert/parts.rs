@@ -79,6 +79,14 @@ impl Parts {
         Ok(Parts { entry: entry.clone(), origin, inherited, window, ranges, room_bytes, oversized })
     }
 
+    /// About the memory that it takes, if all its records are in memory. It then never takes more.
+    pub(super) fn bytes_if_whole(&self) -> Option<usize> {
+        let window = self.window.lock();
+        // The window's buffers may have grown to twice their length.
+        let bytes = self.entry.payload.len() + 2 * (window.bytes() + size_of_val(&self.ranges[..]));
+        (window.offsets == self.entry.range()).then_some(bytes)
+    }
+
     /// The parts, in order. No record is left between them.
     #[must_use]
     pub fn ranges(&self) -> &[OffsetRange] {

@@ -38,6 +38,10 @@ impl Filling {
 }
 
 impl Window {
+    pub(super) fn bytes(&self) -> usize {
+        self.payload.len() + size_of_val(&self.starts[..])
+    }
+
     pub(super) fn indexes(&self, range: OffsetRange) -> Range<usize> {
         let index = |at| self.starts.partition_point(|(offset, _)| *offset < at);
         index(range.start)..index(range.end)
