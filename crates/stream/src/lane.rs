@@ -120,6 +120,8 @@ pub(crate) struct Lane {
     /// A write of the record had an unknown outcome, and may still happen.
     is_unsure: AtomicBool,
     bytes_read: AtomicU64,
+    /// See [`Stream::rewrites`].
+    rewrites: AtomicU64,
 }
 
 impl Lane {
@@ -145,6 +147,7 @@ impl Lane {
             holds: AtomicU32::new(0),
             is_unsure: AtomicBool::new(false),
             bytes_read: AtomicU64::new(0),
+            rewrites: AtomicU64::new(0),
         };
         lane.begin_copying();
         Stream { lane: Arc::new(lane) }

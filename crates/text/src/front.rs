@@ -24,6 +24,7 @@ use crate::command::Command;
 use crate::cursor::{self, CURSOR, Cursors, QUEUE};
 use crate::error::Error;
 use crate::leases::Leases;
+use crate::map::Batches;
 use crate::moves::check_staying;
 use crate::queue::Queue;
 use crate::segments;
@@ -115,6 +116,7 @@ pub struct Front {
     pub(crate) committed: Arc<Committed>,
     pub(crate) cursors: Cursors,
     pub(crate) leases: Leases,
+    pub(crate) batches: Batches,
     /// The queues of the topics that GET was asked about since the start.
     queues: Mutex<HashMap<StreamId, Arc<Queue>>>,
     /// In a cluster, the streams whose cursors were loaded.
@@ -174,6 +176,7 @@ impl Front {
             committed,
             cursors,
             leases: Leases::default(),
+            batches: Batches::default(),
             queues: Mutex::default(),
             loaded: Mutex::default(),
         });
@@ -213,6 +216,7 @@ impl Front {
         let left: Vec<StreamId> = loaded.extract_if(has_left).map(|(id, _)| id).collect();
         for stream in left {
             self.queues.lock().remove(&stream);
+            self.batches.forget(stream);
             self.cursors.unload(stream);
         }
     }
@@ -384,6 +388,7 @@ impl Front {
     fn forget(&self, stream: StreamId) -> Result<(), MetaError> {
         self.queues.lock().remove(&stream);
         self.loaded.lock().remove(&stream);
+        self.batches.forget(stream);
         self.cursors.forget_all(stream)
     }
 

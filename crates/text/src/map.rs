@@ -1,5 +1,6 @@
 //! From commands to the core and back: what each command does.
 
+mod batches;
 mod reading;
 
 use std::collections::BTreeMap;
@@ -19,6 +20,7 @@ use thetis_types::{Durability, Entry, Offset, Receipt};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+pub(crate) use self::batches::Batches;
 pub(crate) use self::reading::{Reader, get, read};
 use crate::command::{self, Append, Command, From};
 use crate::cursor::{CURSORS_MAX, save_soon};

@@ -199,6 +199,12 @@ impl Stream {
         self.lane.bytes_read.load(Ordering::Relaxed)
     }
 
+    /// How often stored entries were replaced, as compaction does, since the stream was opened here.
+    #[must_use]
+    pub fn rewrites(&self) -> u64 {
+        self.lane.rewrites.load(Ordering::Acquire)
+    }
+
     /// Entries of `[from, until)`, which is committed and not trimmed.
     pub(crate) fn entries_in(
         &self,

@@ -13,6 +13,7 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use thetis_meta::MetaError;
 use thetis_types::{
@@ -207,6 +208,7 @@ impl Rewriting {
         let Segment { home, start, .. } = self.segment;
         sealed.insert(0, Form::new(home, start.max(record.trim), self.until, self.log.clone()));
         forms.sealed = sealed.into();
+        lane.rewrites.fetch_add(1, Ordering::Release);
         drop(open);
         stream.follow_earlier(&record);
         self.log.trim(record.trim);

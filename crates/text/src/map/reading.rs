@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use thetis_catalog::{Catalog, Format};
 use thetis_isolation::Committed;
 use thetis_net::memory::{Held, Pace};
@@ -181,27 +180,9 @@ impl Reader {
     }
 }
 
-/// The first record from an offset on, and its offset; without one, where to go on.
-fn record_from(
-    front: &Front,
-    stream: &Stream,
-    from: Offset,
-) -> Result<(Offset, Option<Bytes>), Error> {
-    match front.committed.read_plain(stream, from, 1)? {
-        thetis_stream::Read::End(next) => Ok((next, None)),
-        thetis_stream::Read::Trimmed(start) => Err(Error::Trimmed { at: from, start }),
-        thetis_stream::Read::Entries(entries) => {
-            let entry = entries.into_iter().next();
-            let entry = entry.expect("a read that is not at the end has an entry");
-            let found = entry.into_records()?.find(|(at, _)| *at >= from);
-            Ok(found.map_or((from, None), |(at, value)| (at, Some(value))))
-        }
-    }
-}
-
 pub(super) fn fetch(front: &Front, topic: &str, offset: Offset) -> Result<Reply, Error> {
     let stream = front.stream(topic)?;
-    Ok(match record_from(front, &stream, offset)? {
+    Ok(match front.batches.record_from(&front.committed, &stream, offset)? {
         (at, Some(value)) => Reply::ok_record(&format!("{} ", at.0 + 1), &value),
         (_, None) => empty(front, &stream)?,
     })
@@ -224,7 +205,7 @@ pub(crate) fn get(front: &Front, topic: &str) -> Result<(Reply, Option<Handed>),
         };
         // Afterwards: a move waits for the records that are on their way once it has paused the stream.
         check_staying(&stream, topic)?;
-        match record_from(front, &stream, handed.offset()) {
+        match front.batches.record_from(&front.committed, &stream, handed.offset()) {
             Ok((at, _)) if at > handed.offset() => handed.skip_to(at),
             Ok((_, Some(value))) => return Ok((Reply::ok_record("", &value), Some(handed))),
             Ok((_, None)) => return Ok((Reply::empty(), None)),

@@ -127,6 +127,24 @@ async fn records_are_bytes_and_a_batch_is_one() {
     node.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_batch_is_read_once_for_all_its_records_and_a_trim_still_counts() {
+    let node = Node::start(Settings::default()).await;
+    let mut client = node.client().await;
+    assert_eq!(client.ask("REGISTER t").await, "OK");
+    assert_eq!(client.ask("APPEND t 1 1 1 1\nabcd").await, "OK 0 4 disk");
+    let stream = node.front.stream("t").unwrap();
+    assert_eq!(client.ask("GET t").await, "OK a");
+    let once = stream.bytes_read();
+    assert_eq!(client.ask("GET t").await, "OK b");
+    assert_eq!(client.ask("FETCH t 1 2").await, "OK 3 c");
+    assert_eq!(stream.bytes_read(), once);
+    stream.trim(Offset(3)).unwrap();
+    assert!(client.ask("FETCH t 1 2").await.starts_with("ERR"));
+    assert_eq!(client.ask("GET t").await, "OK d");
+    node.stop().await;
+}
+
 impl Records {
     fn first_only(mut self) -> Records {
         self.values.truncate(1);
