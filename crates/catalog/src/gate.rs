@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use thetis_stream::{Lifecycle, Stream};
 use thetis_types::sync::RwLock;
-use thetis_types::{ErrorKind, StreamId};
+use thetis_types::{ErrorKind, IdHashes, StreamId};
 
 use crate::Catalog;
 
@@ -60,7 +60,7 @@ pub trait Gate: Send + Sync {
 pub(crate) struct Gates {
     /// Most nodes never have one, and their appends take no lock.
     has_any: AtomicBool,
-    all: RwLock<HashMap<StreamId, Weak<dyn Gate>>>,
+    all: RwLock<HashMap<StreamId, Weak<dyn Gate>, IdHashes>>,
 }
 
 impl Catalog {

@@ -222,6 +222,18 @@ impl Transactions {
         self.writers_of(StreamId(0)).map(drop)
     }
 
+    /// Whether it is known that no transaction is open in a stream. Does not block.
+    #[must_use]
+    pub fn has_none_open(&self, stream: StreamId) -> bool {
+        if self.arrivals.lock().streams.contains_key(&stream) {
+            return false;
+        }
+        let Some(slot) = self.writers.try_lock() else { return false };
+        let its = (stream, 0)..=(stream, TransactionId::MAX);
+        !self.have_streams_moved.load(Ordering::Acquire)
+            && slot.as_ref().is_some_and(|writers| writers.range(its).next().is_none())
+    }
+
     /// The first message of an open transaction, or `end` if there is none below it.
     pub(crate) fn stable_end(
         &self,

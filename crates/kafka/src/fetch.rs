@@ -20,6 +20,7 @@ use thetis_isolation::Committed;
 use thetis_net::memory::{Held, Pace};
 use thetis_net::{Clients, Turns};
 use thetis_stream::Stream;
+use thetis_types::turn;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
@@ -414,20 +415,13 @@ impl Wanted {
     /// soon as a device or an object store must be waited for, partitions are read side by side.
     async fn read_stored(&self, mut budget: Budget, turns: &Turns) -> Vec<Fetched> {
         let mut responses = Vec::with_capacity(self.partitions.len());
-        let read = || {
-            let started = Instant::now();
-            for partition in &self.partitions {
-                responses.push(budget.take(partition.read(
-                    &self.reads,
-                    budget,
-                    self.committed.as_deref(),
-                )));
-                if started.elapsed() > NEAR_MAX && budget.left > 0 {
-                    break;
-                }
-            }
-        };
-        turns.read(read).await;
+        // PERF: handing this thread's tasks to another one costs more than reading from the write buffer.
+        turn::during((), || {
+            self.read_near(&mut responses, &mut budget, WantedPartition::is_at_hand)
+        });
+        if responses.len() < self.partitions.len() {
+            turns.read(|| self.read_near(&mut responses, &mut budget, |_| true)).await;
+        }
         while let Some(rest) =
             self.partitions.get(responses.len()..).filter(|rest| !rest.is_empty())
         {
@@ -452,6 +446,23 @@ impl Wanted {
             }
         }
         responses
+    }
+
+    /// Reads the next partitions one after the other, as long as `may_read` them and that is quick.
+    fn read_near(
+        &self,
+        responses: &mut Vec<Fetched>,
+        budget: &mut Budget,
+        may_read: fn(&WantedPartition) -> bool,
+    ) {
+        let started = Instant::now();
+        for partition in self.partitions[responses.len()..].iter().take_while(|it| may_read(it)) {
+            let fetched = partition.read(&self.reads, *budget, self.committed.as_deref());
+            responses.push(budget.take(fetched));
+            if started.elapsed() > NEAR_MAX && budget.left > 0 {
+                break;
+            }
+        }
     }
 }
 

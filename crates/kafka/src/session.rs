@@ -28,6 +28,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
 use thetis_access::Caller;
 use thetis_net::memory::{PACE_INTERVAL, TooSlow};
 use thetis_net::{Attended, Connection, LOGIN_BYTES_MAX, Newcomer, Protocol};
@@ -56,6 +57,9 @@ const OUTSTANDING_MAX: usize = 64;
 
 /// Requests that came one by one, each after the response to the one before, upon which the next one is expected to.
 const IN_TURN_MIN: usize = 4;
+
+/// A request that comes later than this after the last response is not sent in turn, but at the client's own pace.
+const IN_TURN_PAUSE_MAX: Duration = Duration::from_millis(1);
 
 /// Room made for arriving bytes at a time.
 const READ_BYTES: usize = 64 << 10;
@@ -189,6 +193,7 @@ pub(crate) async fn run(
         load: Arc::default(),
         current: consumer.charge().clone(),
         mute: Mute::default(),
+        responded_at: Mutex::default(),
     };
     let (send, receive) = mpsc::channel(OUTSTANDING_MAX);
     let (gate, throttle) = (Gate::default(), Throttle::default());
@@ -453,7 +458,9 @@ impl Requests<'_> {
                 self.respond_later(Outstanding { asked, reply, blocks: false }).await
             }
             (Request::Produce(produce), None) => {
-                let is_in_turn = is_last && !self.responses.are_awaited();
+                let pause = asked.arrived.saturating_sub(*self.responses.responded_at.lock());
+                let is_in_turn =
+                    is_last && !self.responses.are_awaited() && pause <= IN_TURN_PAUSE_MAX;
                 self.in_turn = if is_in_turn { self.in_turn + 1 } else { 0 };
                 let is_alone = self.responses.connection.attend(self.in_turn > IN_TURN_MIN)?;
                 // Boxed: a connection that sends nothing need not hold the room for this.

@@ -43,7 +43,8 @@ pub(super) type Key = (Arc<TopicKey>, i32);
 pub(super) struct Partitions {
     /// Whether the reader waits for transactions to end.
     is_committed: bool,
-    all: HashMap<Key, Partition>,
+    /// PERF: a fetch looks each partition up about ten times. The hash has a random seed, and no client sees the map's order.
+    all: HashMap<Key, Partition, foldhash::fast::RandomState>,
     /// Those that are looked at for the next response, in this order.
     queue: VecDeque<Key>,
     /// Bytes of names that no topic can have.

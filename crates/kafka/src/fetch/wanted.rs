@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use thetis_isolation::Committed;
 use thetis_stream::{Read, Stream};
-use thetis_types::{Epoch, Offset, StoredEntry, StreamId};
+use thetis_types::{EntryFormat, Epoch, Offset, StoredEntry, StreamId};
 use tokio::task::block_in_place;
 
 use super::batches::{Budget, Fetched};
@@ -100,7 +100,15 @@ impl WantedPartition {
         Some(usize::try_from(bytes).unwrap_or(usize::MAX).min(self.bytes_max()))
     }
 
-    /// `committed` is given only for a reader of what is committed. Blocks.
+    /// Whether its records are in the write buffer, so that a task may read them.
+    pub(super) fn is_at_hand(&self) -> bool {
+        match (&self.route, &self.found, self.start()) {
+            (Route::Direct, Ok(found), Some(from)) => found.stream().is_at_hand(from),
+            _ => false,
+        }
+    }
+
+    /// `committed` is given only for a reader of what is committed. Blocks, unless [`WantedPartition::is_at_hand`].
     pub(super) fn read(
         &self,
         reads: &Reads,
@@ -188,8 +196,9 @@ impl<'a> Reading<'a> {
         let stream = found.stream();
         // If the last stable offset is unknown, only consumers of committed records get nothing.
         let mut stable_end = found.stable_end().map_err(|error| undecidable(stream, &error));
-        if let Some(committed) = committed {
-            stable_end = stable_end.map(|end| committed.stable_end_below(stream, end));
+        if let Some(committed) = committed.filter(|it| !it.pulsar().has_none_open(stream.id())) {
+            stable_end =
+                stable_end.map(|end| block_in_place(|| committed.stable_end_below(stream, end)));
         }
         let until = if committed.is_some() { stable_end? } else { Offset(u64::MAX) };
         Ok(Reading { found, reads, committed, from, until, bytes_max, stable_end })
@@ -218,7 +227,9 @@ impl<'a> Reading<'a> {
     ) -> Result<(), ErrorCode> {
         let Some(committed) = self.committed else { return Ok(()) };
         let stream = self.found.stream();
-        let kept = committed.keep_for_fetch(stream, entries);
+        let has_messages = entries.iter().any(|it| it.format == EntryFormat::PulsarMessage);
+        let mut keep = || committed.keep_for_fetch(stream, entries);
+        let kept = if has_messages { block_in_place(keep) } else { keep() };
         if let Some(undecided) = kept.map_err(|error| undecidable(stream, &error))? {
             self.stable_end = Ok(undecided.at);
         }

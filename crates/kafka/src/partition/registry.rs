@@ -18,7 +18,7 @@ use thetis_meta::{
 };
 use thetis_stream::{Lifecycle, Stream};
 use thetis_types::account::{Account, Purpose};
-use thetis_types::{Offset, OffsetRange, ShardId, StreamId};
+use thetis_types::{IdHashes, Offset, OffsetRange, ShardId, StreamId};
 
 use super::memory::{PRODUCER_BYTES, SHORT_EXPIRATION_MS};
 use super::{PRODUCERS_MAX, Partition, Refused};
@@ -31,7 +31,7 @@ pub(crate) struct Registry {
     /// How long an idle producer is remembered.
     producer_expiration: Duration,
     account: Account,
-    partitions: Mutex<HashMap<StreamId, Arc<Partition>>>,
+    partitions: Mutex<HashMap<StreamId, Arc<Partition>, IdHashes>>,
 }
 
 impl Registry {

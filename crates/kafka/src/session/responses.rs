@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use parking_lot::Mutex;
 use thetis_net::Attended;
 use thetis_net::memory::{Held, PACE_INTERVAL, SMALL_BYTES, STALL_MAX};
 use tokio::io::AsyncWriteExt;
@@ -38,6 +39,8 @@ pub(super) struct Responses {
     pub(super) current: Current,
     /// How long a client that is over its quota has to wait.
     pub(super) mute: Mute,
+    /// When the last response was ready, on the monotonic clock.
+    pub(super) responded_at: Mutex<Duration>,
 }
 
 impl Responses {
@@ -78,6 +81,7 @@ impl Responses {
         let reply = metered.timed_async(reply).await;
         let now = self.broker.catalog.environment().clock.monotonic();
         self.broker.request_times.record(api, now.saturating_sub(arrived));
+        *self.responded_at.lock() = now;
         if blocks {
             self.behind.fetch_sub(1, Ordering::AcqRel);
             self.unblocked.notify_one();
