@@ -3,7 +3,7 @@
 //! `object/volume.rs`.
 //!
 //! Beside it stands a loop over the same client that creates or reads one object after the other: the
-//! floor.
+//! floor. Several such loops show the ceiling.
 
 mod latency;
 mod volume;

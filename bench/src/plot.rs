@@ -1,9 +1,10 @@
-//! `bench plot`: pictures and tables out of the lines that `bench embedded --json` printed. Owns which
-//! charts there are; how one is drawn is in `plot/chart.rs`.
+//! `bench plot`: pictures and tables out of the lines that `bench embedded --json` or `bench steady --json` printed.
+//! Owns which charts there are; how one is drawn is in `plot/chart.rs`.
 
 mod chart;
 mod table;
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -23,7 +24,7 @@ const WRITERS_OF_COSTS: u64 = 8;
 /// Arguments of `bench plot`.
 #[derive(Args, Debug)]
 pub(crate) struct PlotArgs {
-    /// What `bench embedded --json` printed.
+    /// What `bench embedded --json` or `bench steady --json` printed.
     file: PathBuf,
     /// Where pictures and tables go.
     #[arg(long, default_value = "docs/benchmarks")]
@@ -58,6 +59,10 @@ pub(crate) fn draw(lines: &[Value], note: &str, dir: &Path) -> Result<()> {
 
 /// Every file and what is in it.
 fn pages(lines: &[Value], note: &str) -> Result<Vec<(String, String)>> {
+    let steady = steady(lines)?;
+    if !steady.is_empty() {
+        return Ok(steady);
+    }
     let mut pages = vec![("embedded.md".to_owned(), table::markdown(lines, note))];
     for level in LEVELS {
         let rates = rate_by_writers(lines, level).map(|chart| chart.draw()).transpose()?;
@@ -76,6 +81,28 @@ fn pages(lines: &[Value], note: &str) -> Result<Vec<(String, String)>> {
         pages.extend(costs.map(|chart| (file.to_owned(), chart)));
     }
     Ok(pages)
+}
+
+/// The CPU time of the steady loads: a chart for each protocol and size of cluster.
+fn steady(lines: &[Value]) -> Result<Vec<(String, String)>> {
+    let mut charts: BTreeMap<String, Bars> = BTreeMap::new();
+    for line in lines.iter().filter(|line| line["unit"] == "s/GB") {
+        let work = line["work"].as_str().and_then(|work| work.strip_suffix(": CPU"));
+        let Some((protocol, rest)) = work.and_then(|work| work.split_once(", ")) else { continue };
+        let Some((nodes, load)) = rest.split_once(" nodes, ") else { continue };
+        let name = format!("steady-{}-{nodes}.svg", protocol.to_lowercase());
+        let chart = charts.entry(name).or_insert_with(|| Bars {
+            title: format!("CPU time of the servers: {protocol} clients, cluster of {nodes}"),
+            note: "fixed rates, 1 KiB records; less is better".into(),
+            y_label: "CPU s per GB written".into(),
+            groups: Vec::new(),
+        });
+        let rival = line["rival_name"].as_str().unwrap_or_default();
+        let sides = [(OURS, &line["ours"]), (rival, &line["rival"])].into_iter();
+        let bars = sides.filter_map(|(name, figure)| Some((name.to_owned(), figure.as_f64()?)));
+        chart.groups.push((load.to_owned(), bars.collect()));
+    }
+    charts.into_iter().map(|(name, chart)| Ok((name, chart.draw()?))).collect()
 }
 
 /// Lines about one figure of single appends of 1 KiB to a stream of each writer.
@@ -247,6 +274,17 @@ mod tests {
             "cell": {"what": what, "kind": "write", "writers": writers, "streams": writers,
                 "record_bytes": 1024, "batch": 1},
         })
+    }
+
+    #[test]
+    fn steady_loads_get_their_charts_and_leave_the_other_pages_alone() {
+        let work = "Kafka, 3 nodes, large batches: CPU";
+        let line =
+            json!({"work": work, "unit": "s/GB", "ours": 2, "rival": 7, "rival_name": "other"});
+        let pages = pages(&[line], "").unwrap();
+        let [(name, chart)] = &pages[..] else { panic!("{} pages", pages.len()) };
+        assert_eq!(name, "steady-kafka-3.svg");
+        assert!(chart.contains("large batches") && chart.contains("other"));
     }
 
     #[test]

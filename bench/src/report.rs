@@ -167,7 +167,10 @@ impl Line {
             ratio,
             rival_rounds: rival.to_vec(),
             bar: bar.map(|bar| bar.to_string()),
-            met: bar.and_then(|bar| ratio.map(|ratio| bar.is_met_by(ratio))),
+            met: bar.and_then(|bar| {
+                let judged = if bar.is_ratio { ratio? } else { median(ours) };
+                Some(bar.is_met_by(judged))
+            }),
             ..Line::alone(subject, ours)
         }
     }

@@ -5,10 +5,13 @@ mod clients;
 mod servers;
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Args, ValueEnum};
 
+use crate::figures::median;
+use crate::kafka::broker::our_binary;
 use crate::report::{Bar, Better, Line, Subject};
 use clients::{Clients, Program, Response};
 use servers::Servers;
@@ -44,6 +47,9 @@ pub(crate) struct SteadyArgs {
     /// Start neither Apache Kafka nor Apache Pulsar.
     #[arg(long)]
     alone: bool,
+    /// Compare with this other build of the server instead.
+    #[arg(long, value_name = "BINARY", conflicts_with = "alone")]
+    before: Option<PathBuf>,
     /// Where to write; beside this program unless given. Its file system is what is measured.
     #[arg(long)]
     dir: Option<PathBuf>,
@@ -70,6 +76,8 @@ struct Load {
     consumers: u64,
     /// Whether a further consumer reads from the start: alone, and then beside the load.
     is_read_again: bool,
+    /// Whether nothing is sent once all consumers are there. It is measured on one node only.
+    is_idle: bool,
 }
 
 const KEYED: Load = Load {
@@ -81,10 +89,11 @@ const KEYED: Load = Load {
     producers: 1,
     consumers: 1,
     is_read_again: false,
+    is_idle: false,
 };
 
 /// The heaviest come last: a server may take long to recover from them.
-const LOADS: [Load; 4] = [
+const LOADS: [Load; 5] = [
     Load { is_read_again: true, ..KEYED },
     Load {
         name: "large batches",
@@ -95,9 +104,18 @@ const LOADS: [Load; 4] = [
         producers: 1,
         consumers: 3,
         is_read_again: true,
+        is_idle: false,
     },
     Load { name: "1000 connections", partitions: 16, is_keyed: false, producers: 1_000, ..KEYED },
     Load { name: "1000 partitions", partitions: 1_000, ..KEYED },
+    Load {
+        name: "1000 idle consumers",
+        partitions: 1,
+        records_per_s: 1,
+        consumers: 1_000,
+        is_idle: true,
+        ..KEYED
+    },
 ];
 
 /// What one command to the clients showed.
@@ -114,15 +132,20 @@ pub(crate) fn run(args: &SteadyArgs) -> Result<()> {
     let program = Program::compile(&base)?;
     for &nodes in &args.nodes {
         for &protocol in &args.protocols {
-            let mut sides = vec![Servers::ours(&base, protocol, nodes)?];
-            if !args.alone {
+            let mut sides = vec![Servers::ours("thetis", &our_binary()?, &base, protocol, nodes)?];
+            if let Some(before) = &args.before {
+                sides.push(Servers::ours("before", before, &base, protocol, nodes)?);
+            } else if !args.alone {
                 sides.push(Servers::apache(&base, protocol, nodes)?);
             }
-            for load in LOADS.iter().filter(|load| load.name.contains(&args.only)) {
+            let is_wanted =
+                |load: &&Load| load.name.contains(&args.only) && (nodes == 1 || !load.is_idle);
+            for load in LOADS.iter().filter(is_wanted) {
                 let work = format!("{protocol:?}, {nodes} nodes, {}", load.name);
                 let clients = sides.iter().map(|side| program.start(side, load));
                 let clients = clients.collect::<Result<_>>()?;
-                Comparison { args, protocol, work, sides: &sides, clients }.run(load)?;
+                let mut comparison = Comparison { args, protocol, work, sides: &sides, clients };
+                if load.is_idle { comparison.run_idle() } else { comparison.run(load) }?;
             }
         }
     }
@@ -167,7 +190,37 @@ impl Comparison<'_> {
         let warm = self.take_turns(rounds, write_back, &read)?;
         self.print("CPU to read from memory", "s/GB", bar, &warm, |it| it.cpu_s_per_gb)?;
         let beside = self.take_turns(rounds, forget, &format!("catch-up {seconds} {records}"))?;
-        self.print("p99 beside a catch-up", "ms", None, &beside, |it| it.latencies_ms[1])
+        self.print("p99 beside a catch-up", "ms", None, &beside, |it| it.latencies_ms[1])?;
+        let p99s =
+            |rounds: &[Measured]| rounds.iter().map(|it| it.latencies_ms[1]).collect::<Vec<_>>();
+        let rise = |side: usize| vec![median(&p99s(&beside[side])) / median(&p99s(&steady[side]))];
+        self.print_of(
+            "rise of the p99 beside a catch-up",
+            "x",
+            Some(Bar::figure_at_most(1.5)),
+            rise,
+        )
+    }
+
+    /// Measures all sides at once: the consumers of each poll all the time anyway.
+    fn run_idle(&mut self) -> Result<()> {
+        let SteadyArgs { rounds, seconds, warm_up, .. } = *self.args;
+        self.take_turns(1, Servers::write_back, "run 1")?;
+        std::thread::sleep(Duration::from_secs(warm_up));
+        let cpu_seconds =
+            || self.sides.iter().map(Servers::cpu_seconds).collect::<Result<Vec<_>>>();
+        let mut marks = vec![cpu_seconds()?];
+        for _ in 0..rounds {
+            std::thread::sleep(Duration::from_secs(seconds));
+            marks.push(cpu_seconds()?);
+        }
+        let percent = |side: usize| {
+            marks
+                .windows(2)
+                .map(|it| 100.0 * (it[1][side] - it[0][side]) / seconds as f64)
+                .collect()
+        };
+        self.print_of("CPU", "% of a core", Some(Bar::figure_at_most(2.0)), percent)
     }
 
     fn take_turns(
@@ -203,9 +256,19 @@ impl Comparison<'_> {
         rounds: &Rounds,
         figure: fn(&Measured) -> f64,
     ) -> Result<()> {
+        self.print_of(what, unit, bar, |side| rounds[side].iter().map(figure).collect())
+    }
+
+    /// `of` gives the figures of a side.
+    fn print_of(
+        &self,
+        what: &str,
+        unit: &str,
+        bar: Option<Bar>,
+        of: impl Fn(usize) -> Vec<f64>,
+    ) -> Result<()> {
         let work = format!("{}: {what}", self.work);
         let subject = Subject { work: &work, durability: "disk", unit, better: Better::Less };
-        let of = |side: usize| rounds[side].iter().map(figure).collect::<Vec<f64>>();
         match self.sides.get(1) {
             Some(rival) => Line::beside(&subject, &of(0), rival.name, &of(1), bar),
             None => Line::alone(&subject, &of(0)),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::{SocketAddr, TcpListener};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;
 use std::time::Duration;
@@ -48,7 +48,12 @@ pub(crate) fn ours(dir: &Path, flags: &[&str]) -> Result<Broker> {
 
 /// The same with further variables in its environment.
 pub(crate) fn ours_with(dir: &Path, flags: &[&str], variables: &[(&str, &str)]) -> Result<Broker> {
-    build(&std::env::current_exe()?.with_file_name("thetis"), dir, flags, variables)
+    build(&our_binary()?, dir, flags, variables)
+}
+
+/// The server that was built with this program.
+pub(crate) fn our_binary() -> Result<PathBuf> {
+    Ok(std::env::current_exe()?.with_file_name("thetis"))
 }
 
 /// The same for any build of our server.
@@ -73,11 +78,12 @@ pub(crate) fn build(
 
 /// Starts a cluster of ours, each of whose nodes serves a part of new topics and has copies of all others.
 pub(crate) fn our_cluster(dir: &Path, nodes: usize, flags: &[&str]) -> Result<Vec<Broker>> {
-    our_cluster_with(dir, nodes, &|_| flags.to_vec())
+    cluster_of(&our_binary()?, dir, nodes, &|_| flags.to_vec())
 }
 
-/// The same with flags for each node.
-pub(crate) fn our_cluster_with<'a>(
+/// The same for any build, with flags for each node.
+pub(crate) fn cluster_of<'a>(
+    binary: &Path,
     dir: &Path,
     nodes: usize,
     flags: &dyn Fn(usize) -> Vec<&'a str>,
@@ -91,7 +97,7 @@ pub(crate) fn our_cluster_with<'a>(
             0 => vec!["--cluster", &founder],
             _ => vec!["--join", &founder, "--cluster", &own],
         };
-        ours(&dir, &[flags(node), place].concat())
+        build(binary, &dir, &[flags(node), place].concat(), &[])
     };
     let brokers = (0..nodes).map(start).collect::<Result<Vec<Broker>>>()?;
     await_cluster(&brokers)?;

@@ -24,6 +24,9 @@ const WINDOW: usize = 4 * OBJECT_BYTES / RECORD_BYTES;
 /// Rounds of upkeep after which a log that still finds something to do is broken.
 const UPKEEP_ROUNDS_MAX: usize = 100;
 const STREAM: &str = "volume";
+/// Loops side by side, which show what the S3 server can do at all.
+const LOOPS: usize = 16;
+const MANY: &str = "16 bare loops";
 
 /// What it took to do something with the whole volume.
 struct Cost {
@@ -65,10 +68,11 @@ const VIEWS: [View; 3] = [
 ];
 
 pub(super) fn run(args: &ObjectArgs, place: &Place) -> Result<()> {
-    let (mut ours, mut bare) = (Vec::new(), Vec::new());
+    let (mut ours, mut bare, mut many) = (Vec::new(), Vec::new(), Vec::new());
     for round in 0..args.rounds {
         ours.extend(log(place, &format!("volume-{round}"), args.mib)?);
-        bare.extend(objects(place, &format!("bare-{round}"), args.mib)?);
+        bare.extend(objects(place, &format!("bare-{round}"), args.mib, 1)?);
+        many.extend(objects(place, &format!("many-{round}"), args.mib, LOOPS)?);
     }
     let bytes = (args.mib * MIB) as f64;
     for Cost { work, .. } in &ours[..ours.len() / args.rounds.max(1)] {
@@ -79,13 +83,13 @@ pub(super) fn run(args: &ObjectArgs, place: &Place) -> Result<()> {
             };
             let name = format!("{work}, {what}");
             let subject = Subject { work: &name, durability: "disk", unit, better: *better };
-            let (ours, bare) = (rounds(&ours), rounds(&bare));
-            let line = if bare.is_empty() {
-                Line::alone(&subject, &ours)
+            let (ours, bare, many) = (rounds(&ours), rounds(&bare), rounds(&many));
+            if bare.is_empty() {
+                Line::alone(&subject, &ours).print(args.json)?;
             } else {
-                Line::beside(&subject, &ours, BARE, &bare, None)
-            };
-            line.print(args.json)?;
+                Line::beside(&subject, &ours, BARE, &bare, None).print(args.json)?;
+                Line::beside(&subject, &ours, MANY, &many, None).print(args.json)?;
+            }
         }
     }
     idle(args, place)
@@ -114,28 +118,37 @@ fn log(place: &Place, prefix: &str, mib: usize) -> Result<Vec<Cost>> {
     Ok(costs)
 }
 
-/// Creates the volume as objects, one after the other, and reads them likewise.
-fn objects(place: &Place, prefix: &str, mib: usize) -> Result<Vec<Cost>> {
+/// Creates the volume as objects and reads them, in so many loops that each take one object after the other.
+fn objects(place: &Place, prefix: &str, mib: usize, loops: usize) -> Result<Vec<Cost>> {
     place.hold_back(0);
     let store = place.store(prefix)?;
     let keys = (0..mib * MIB / OBJECT_BYTES).map(|number| ObjectKey::new(number.to_string()));
     let keys = keys.collect::<Result<Vec<_>, _>>()?;
-    let mut costs = vec![place.cost("append", || {
+    let in_loops = |act: &(dyn Fn(&[ObjectKey]) -> Result<()> + Sync)| {
+        thread::scope(|scope| {
+            let shares = keys.chunks(keys.len().div_ceil(loops).max(1));
+            let threads: Vec<_> = shares.map(|keys| scope.spawn(move || act(keys))).collect();
+            threads.into_iter().try_for_each(|it| it.join().expect("a loop does not panic"))
+        })
+    };
+    let create = |keys: &[ObjectKey]| {
         let mut source = Source::new(0, OBJECT_BYTES);
-        for key in &keys {
+        for key in keys {
             store.create(key, &[Bytes::copy_from_slice(source.next_record())])?;
         }
         Ok(())
-    })?];
+    };
+    let read = |keys: &[ObjectKey]| {
+        let mut check = Check::new(1, OBJECT_BYTES);
+        for key in keys {
+            check.see(&store.read(key, 0..OBJECT_BYTES as u64)?)?;
+        }
+        check.finish(&[keys.len() as u64])
+    };
+    let mut costs = vec![place.cost("append", || in_loops(&create))?];
     for answers_ms in ANSWERS_MS {
         place.hold_back(answers_ms);
-        costs.push(place.cost(&catch_up(answers_ms), || {
-            let mut check = Check::new(1, OBJECT_BYTES);
-            for key in &keys {
-                check.see(&store.read(key, 0..OBJECT_BYTES as u64)?)?;
-            }
-            check.finish(&[keys.len() as u64])
-        })?);
+        costs.push(place.cost(&catch_up(answers_ms), || in_loops(&read))?);
     }
     Ok(costs)
 }

@@ -32,8 +32,14 @@ pub(super) struct Servers {
 }
 
 impl Servers {
-    /// Thetis with its defaults: it flushes before it responds.
-    pub(super) fn ours(base: &Path, protocol: Protocol, nodes: usize) -> Result<Servers> {
+    /// A build of Thetis with its defaults: it flushes before it responds.
+    pub(super) fn ours(
+        name: &'static str,
+        binary: &Path,
+        base: &Path,
+        protocol: Protocol,
+        nodes: usize,
+    ) -> Result<Servers> {
         let dir = tempfile::tempdir_in(base)?;
         let listeners: Vec<[String; 2]> =
             (0..nodes).map(|_| [free_address(), free_address()]).collect();
@@ -42,10 +48,10 @@ impl Servers {
             vec!["--pulsar", address, "--pulsar-http", http]
         };
         let brokers = match nodes {
-            1 => vec![broker::ours(dir.path(), &flags(0))?],
-            _ => broker::our_cluster_with(dir.path(), nodes, &flags)?,
+            1 => vec![broker::build(binary, dir.path(), &flags(0), &[])?],
+            _ => broker::cluster_of(binary, dir.path(), nodes, &flags)?,
         };
-        let servers = Servers::of_kafka("thetis", brokers, dir);
+        let servers = Servers::of_kafka(name, brokers, dir);
         let [address, http] = listeners[0].clone();
         Ok(match protocol {
             Protocol::Kafka => servers,
