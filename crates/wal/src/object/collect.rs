@@ -126,6 +126,7 @@ impl Shared {
             self.look_for_unfinished(&mut collector.hollow)?;
             collector.has_looked = true;
         }
+        self.look_at_unclaimed(&mut collector.hollow)?;
         let now = self.clock.wall_ms();
         let (due, left): (Vec<_>, Vec<_>) =
             std::mem::take(&mut collector.merged).into_iter().partition(|(at, _)| *at <= now);
@@ -148,6 +149,24 @@ impl Shared {
         let listed = self.list_some(&mut collector.listing, &mut reclaimed);
         self.figures.deleted.fetch_add(reclaimed.files, Ordering::Relaxed);
         finished.and(listed).map(|()| reclaimed)
+    }
+
+    /// Takes up objects that a log was discarded or lost on its way into. No log will ever leave that part of them.
+    fn look_at_unclaimed(&self, hollow: &mut Hollow) -> Result<(), AppendError> {
+        let unclaimed = self.unclaimed.lock().clone();
+        for object in unclaimed {
+            match self.object_record(object)? {
+                // What became of it is not written yet.
+                Some((record, _)) if record.state == ObjectState::Prepared => continue,
+                Some((record, _)) if record.state == ObjectState::Named => {
+                    hollow.see(object, &record)
+                }
+                Some(_) => drop(self.unfinished.lock().insert(object, 0)),
+                None => {}
+            }
+            self.unclaimed.lock().remove(&object);
+        }
+        Ok(())
     }
 
     /// Does the next step for each object whose time has come. One that the store does not let go of is

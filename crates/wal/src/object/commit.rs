@@ -66,6 +66,9 @@ impl Shared {
         match in_doubt {
             true => drop(self.unfinished.lock().insert(made.object, 0)),
             false => {
+                if named.len() < made.record.logs.len() {
+                    self.unclaimed.lock().insert(made.object);
+                }
                 self.settle(made.object, made.version, ObjectRecord { logs: named, ..made.record });
             }
         }

@@ -224,7 +224,7 @@ impl Shared {
         let named = ObjectRecord { state: ObjectState::Named, ..record };
         let record = named.left_to(logs, self.clock.wall_ms());
         if record.state != ObjectState::Named {
-            self.unfinished.lock().insert(object, 0);
+            self.unclaimed.lock().insert(object);
         }
         self.settled.lock().push(self.object_write(object, version, &record));
     }

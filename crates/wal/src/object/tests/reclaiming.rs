@@ -76,6 +76,27 @@ fn a_little_that_lives_does_not_keep_much_that_is_dead() {
 }
 
 #[test]
+fn a_log_that_is_discarded_on_its_way_into_a_shared_object_gives_its_space_back() {
+    let world = World::new(1);
+    let wal = world.open_with(Options { linger: LINGER, ..at_once() }).unwrap();
+    // The first round looks at all objects, later ones do not.
+    wal.reclaim().unwrap();
+    let (mut one, mut two) = (Owner::new(&wal, 1, 0), Owner::new(&wal, 2, 0));
+    (0..40).for_each(|_| one.put(1).map(drop).unwrap());
+    let last = two.put(1).unwrap();
+    one.log.discard();
+    world.clock.advance(LINGER);
+    two.log.wait(last, Durability::Disk).unwrap();
+    let large = world.stored()[0].clone();
+    // An append is answered before its commit has noted what became of the object.
+    drop(wal.shared.publishing.lock());
+    world.collect_all(&wal.shared).unwrap();
+    let left = world.stored();
+    assert!(left.len() == 1 && left[0].size < large.size / 4, "{left:?}");
+    two.check(0);
+}
+
+#[test]
 fn people_are_told_what_holds_an_object() {
     let world = World::new(1);
     let wal = world.open_with(Options { linger: LINGER, ..at_once() }).unwrap();
