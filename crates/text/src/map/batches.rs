@@ -15,6 +15,9 @@ use crate::error::Error;
 /// Bytes kept for all topics together.
 const KEPT_BYTES_MAX: usize = 16 << 20;
 
+/// Bytes of memory for the records of one batch, beyond which none is kept. An empty record takes some, too.
+const BATCH_BYTES_MAX: usize = 4 << 20;
+
 /// The batch that was read last of each stream.
 pub(crate) struct Batches(Mutex<Recent<StreamId, Arc<Batch>>>);
 
@@ -53,9 +56,14 @@ impl Batches {
             Read::Trimmed(start) => return Err(Error::Trimmed { at: from, start }),
             Read::Entries(entries) => entries,
         };
-        let mut records = Vec::new();
+        let (mut records, mut bytes) = (Vec::new(), 0);
         for entry in entries {
-            records.extend(entry.into_records()?.filter(|(at, _)| *at >= from));
+            let wanted = entry.into_records()?.filter(|(at, _)| *at >= from);
+            records.extend(wanted.take_while(|record| {
+                let is_first = bytes == 0;
+                bytes += size_of_val(record) + record.1.len();
+                is_first || bytes <= BATCH_BYTES_MAX
+            }));
         }
         if records.len() > 1 {
             let batch = Batch::of(seen, from, &records);

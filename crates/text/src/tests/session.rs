@@ -145,6 +145,23 @@ async fn a_batch_is_read_once_for_all_its_records_and_a_trim_still_counts() {
     node.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_huge_batch_is_kept_in_pieces() {
+    let node = Node::start(Settings::default()).await;
+    let mut client = node.client().await;
+    assert_eq!(client.ask("REGISTER t").await, "OK");
+    let stream = node.front.stream("t").unwrap();
+    let entry =
+        thetis_types::Entry::of_records(vec![Bytes::from_static(b"x"); 600_000], 0).unwrap();
+    stream.append(&thetis_stream::Append::of(entry)).unwrap().wait().unwrap();
+    assert_eq!(client.ask("GET t").await, "OK x");
+    let once = stream.bytes_read();
+    assert_eq!(client.ask("GET t").await, "OK x");
+    assert_eq!(stream.bytes_read(), once);
+    assert_eq!(client.ask("FETCH t 1 599999").await, "OK 600000 x");
+    node.stop().await;
+}
+
 impl Records {
     fn first_only(mut self) -> Records {
         self.values.truncate(1);
