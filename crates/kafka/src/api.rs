@@ -21,6 +21,7 @@ mod transactions;
 mod users;
 mod zones;
 
+use std::pin::Pin;
 use std::sync::Arc;
 
 use thetis_access::{Caller, Change, ChangeError, Limit, Operation, Resource};
@@ -106,6 +107,10 @@ pub(crate) struct Reply {
     /// Held until the response is sent.
     pub(crate) memory: Option<Held>,
 }
+
+/// A reply in the making; `None` for a request that gets none.
+pub(crate) type PendingReply =
+    Pin<Box<dyn Future<Output = Result<Option<Reply>, SilentFailure>> + Send>>;
 
 impl<R: Into<Response>> From<R> for Reply {
     fn from(response: R) -> Reply {

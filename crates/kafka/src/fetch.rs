@@ -3,6 +3,7 @@
 //! anew, with the base offset and leader epoch the checksum does not cover.
 
 mod batches;
+mod deadline;
 mod partitions;
 mod racks;
 mod read_ahead;
@@ -54,6 +55,9 @@ pub(crate) const READ_COMMITTED: i8 = 1;
 /// What takes longer to read was not in memory.
 const NEAR_MAX: Duration = Duration::from_millis(2);
 
+/// A partition that is read in this time is not worth a thread.
+const QUICK_MAX: Duration = Duration::from_micros(200);
+
 /// How long an empty response is held back for an obstacle whose end wakes no fetch: an open transaction of another protocol,
 /// or records that cannot be read. Clients fetch again at once.
 pub(crate) const OBSTACLE_PAUSE: Duration = Duration::from_millis(50);
@@ -100,6 +104,8 @@ pub(crate) struct Fetcher {
     sessions: Mutex<Sessions<Partitions>>,
     waiting: Semaphore,
     relayed_room: Arc<Semaphore>,
+    /// From when the ends of waits are counted.
+    origin: Instant,
 }
 
 impl Fetcher {
@@ -123,6 +129,7 @@ impl Fetcher {
             sessions: Mutex::default(),
             waiting,
             relayed_room: Arc::new(Semaphore::new(RELAYED_PARTITIONS_MAX)),
+            origin: Instant::now(),
         }
     }
 
@@ -411,58 +418,73 @@ impl Wanted {
         (responses, budget.read)
     }
 
-    /// Reads in the order of the request, within the budget, but one batch whatever its size (KIP-74). As
-    /// soon as a device or an object store must be waited for, partitions are read side by side.
+    /// Reads in the order of the request, within the budget, but one batch whatever its size (KIP-74). While
+    /// a device or an object store must be waited for, partitions are read side by side.
     async fn read_stored(&self, mut budget: Budget, turns: &Turns) -> Vec<Fetched> {
         let mut responses = Vec::with_capacity(self.partitions.len());
         // PERF: handing this thread's tasks to another one costs more than reading from the write buffer.
         turn::during((), || {
             self.read_near(&mut responses, &mut budget, WantedPartition::is_at_hand)
         });
-        if responses.len() < self.partitions.len() {
-            turns.read(|| self.read_near(&mut responses, &mut budget, |_| true)).await;
-        }
-        while let Some(rest) =
-            self.partitions.get(responses.len()..).filter(|rest| !rest.is_empty())
-        {
-            let mut bytes = 0;
-            let fitting = rest.iter().take(SIDE_BY_SIDE_MAX).take_while(|partition| {
-                let fits = bytes <= budget.left;
-                bytes += partition.bytes_max();
-                fits
-            });
-            let reads: Vec<_> = fitting
-                .cloned()
-                .map(|partition| {
-                    let (reads, committed) = (Arc::clone(&self.reads), self.committed.clone());
-                    tokio::task::spawn_blocking(move || {
-                        partition.read(&reads, budget, committed.as_deref())
-                    })
-                })
-                .collect();
-            for read in reads {
-                let read = read.await.unwrap_or_else(|_| Err(ErrorCode::UnknownServerError).into());
-                responses.push(budget.take(read));
-            }
+        let mut is_near = true;
+        while responses.len() < self.partitions.len() {
+            is_near = if is_near {
+                turns.read(|| self.read_near(&mut responses, &mut budget, |_| true)).await
+            } else {
+                self.read_side_by_side(&mut responses, &mut budget).await
+            };
         }
         responses
     }
 
-    /// Reads the next partitions one after the other, as long as `may_read` them and that is quick.
+    /// Reads some of the next partitions, each on a thread. Returns whether that was needless, because the last one that
+    /// had records was quick: the first ones may have brought those of all into memory.
+    async fn read_side_by_side(&self, responses: &mut Vec<Fetched>, budget: &mut Budget) -> bool {
+        let (mut bytes, before) = (0, *budget);
+        let next = self.partitions[responses.len()..].iter().take(SIDE_BY_SIDE_MAX);
+        let fitting = next.take_while(|partition| {
+            let fits = bytes <= before.left;
+            bytes += partition.bytes_max();
+            fits
+        });
+        let start = |partition: WantedPartition| {
+            let (reads, committed) = (Arc::clone(&self.reads), self.committed.clone());
+            tokio::task::spawn_blocking(move || {
+                let started = Instant::now();
+                (partition.read(&reads, before, committed.as_deref()), started.elapsed())
+            })
+        };
+        let reads: Vec<_> = fitting.cloned().map(start).collect();
+        let mut is_near = false;
+        for read in reads {
+            let failed = |_| (Err(ErrorCode::UnknownServerError).into(), Duration::MAX);
+            let ((fetched, took), read_before) = (read.await.unwrap_or_else(failed), budget.read);
+            responses.push(budget.take(fetched));
+            if budget.read > read_before {
+                is_near = took <= QUICK_MAX;
+            }
+        }
+        is_near
+    }
+
+    /// Reads the next partitions one after the other, as long as `may_read` them and that is quick. Returns whether the
+    /// last one was.
     fn read_near(
         &self,
         responses: &mut Vec<Fetched>,
         budget: &mut Budget,
         may_read: fn(&WantedPartition) -> bool,
-    ) {
+    ) -> bool {
         let started = Instant::now();
         for partition in self.partitions[responses.len()..].iter().take_while(|it| may_read(it)) {
+            let before = started.elapsed();
             let fetched = partition.read(&self.reads, *budget, self.committed.as_deref());
             responses.push(budget.take(fetched));
             if started.elapsed() > NEAR_MAX && budget.left > 0 {
-                break;
+                return turn::lasts() && started.elapsed() - before <= QUICK_MAX;
             }
         }
+        true
     }
 }
 

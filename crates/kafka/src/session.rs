@@ -22,7 +22,6 @@ mod throttle;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -41,7 +40,7 @@ use responses::Responses;
 use throttle::{Metered, Mute, Throttle};
 
 use crate::api::authorize::{Amend, Gate, Verdict, completed};
-use crate::api::{self, Client, Consumer, Reply, SilentFailure};
+use crate::api::{self, Client, Consumer, PendingReply, SilentFailure};
 use crate::broker::Broker;
 use crate::charge::Charge;
 use crate::listener::Listener;
@@ -149,10 +148,6 @@ pub(crate) enum SessionError {
     #[error(transparent)]
     SilentProduce(#[from] SilentFailure),
 }
-
-/// A reply in the making; `None` for a request that gets none.
-pub(crate) type PendingReply =
-    Pin<Box<dyn Future<Output = Result<Option<Reply>, SilentFailure>> + Send>>;
 
 /// What the response to a request needs to know of it.
 struct Asked {
@@ -454,7 +449,7 @@ impl Requests<'_> {
                 let placing =
                     api::place_produce_in_zone(broker, produce, version, zone, &self.consumer);
                 let reply = asked.metered.timed_async(Box::pin(placing)).await;
-                let reply = Box::pin(completed(reply, amend));
+                let reply = completed(reply, amend);
                 self.respond_later(Outstanding { asked, reply, blocks: false }).await
             }
             (Request::Produce(produce), None) => {
@@ -472,12 +467,12 @@ impl Requests<'_> {
                     if self.responses.connection.has_more() {
                         self.in_turn = 0;
                     }
-                    let reply = Box::pin(completed(placed.reply(), amend));
+                    let reply = completed(placed.reply(), amend);
                     self.responses.write(Outstanding { asked, reply, blocks: false }).await?;
                     return Ok(true);
                 }
                 placed.start();
-                let reply = Box::pin(completed(placed.reply(), amend));
+                let reply = completed(placed.reply(), amend);
                 self.respond_later(Outstanding { asked, reply, blocks: false }).await
             }
             (request, _) => {
@@ -489,7 +484,7 @@ impl Requests<'_> {
                     caller: Some(caller),
                 };
                 let reply = api::respond_in_zone(broker.clone(), request, version, client);
-                let reply = Box::pin(completed(reply, amend));
+                let reply = completed(reply, amend);
                 self.respond_later(Outstanding { asked, reply, blocks: true }).await
             }
         }

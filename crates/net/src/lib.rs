@@ -13,6 +13,7 @@ pub mod memory;
 mod newcomer;
 pub mod peer;
 mod protocol;
+mod repoll;
 mod socket;
 pub mod tls;
 mod turns;

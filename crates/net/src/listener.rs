@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use crate::clients::{Kind, Place};
 use crate::peer::Incoming;
+use crate::repoll::repolled;
 use crate::tls::{HANDSHAKE_START, NodeFault, READY, Tls, TlsFault};
 use crate::{Clients, Connection, FIRST_BYTES, Newcomer, Protocol};
 
@@ -269,7 +270,7 @@ async fn unless_dismissed(
             return Err(Dismissed::Evicted);
         },
     }
-    served.await;
+    repolled(served).await;
     Ok(())
 }
 

@@ -41,12 +41,19 @@ impl Shared {
                 if level == Durability::Disk {
                     writer.put_disk_first(self.disk.elapsed());
                 }
+                let max = self.options.flushes_in_flight_max;
+                // PERF: a request for many streams would wake a second thread, which finds nothing to do.
+                let is_called = !writer.gather.watched
+                    && writer.waiters.back().is_some_and(|last| {
+                        let is_alike = matches!(last.who, Who::Callback(_)) && last.level == level;
+                        is_alike && writer.may_start(last.at, level, max)
+                    });
                 writer.waiters.push_back(Waiter { at, level, who: Who::Callback(then) });
-                let may_start = writer.may_start(at, level, self.options.flushes_in_flight_max);
+                let may_start = writer.may_start(at, level, max);
                 // Whoever watches looks again in time.
                 let is_held = writer.gather.watched && self.held(&writer, level).is_some();
                 drop(writer);
-                if may_start && !is_held {
+                if may_start && !is_held && !is_called {
                     self.lead.notify_one();
                 }
                 return None;

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use thetis_access::rights::{Protocol, Row};
 use thetis_access::{Caller, Resource};
 
-use super::{Reply, SilentFailure};
+use super::{PendingReply, Reply, SilentFailure};
 use crate::broker::Broker;
 use crate::wire::{
     AclCreationResult, AlterClientQuotasEntry, AlterClientQuotasResponse,
@@ -268,13 +268,19 @@ fn take_out<T>(items: &mut Vec<T>, may: impl FnMut(&T) -> bool) -> Vec<T> {
 }
 
 /// A response, completed if it has to be.
-pub(crate) async fn completed(
-    response: impl Future<Output = Result<Option<Reply>, SilentFailure>>,
+///
+/// PERF: an `async fn` would have room for `response` twice, and copy it. That is several kilobytes.
+pub(crate) fn completed(
+    response: impl Future<Output = Result<Option<Reply>, SilentFailure>> + Send + 'static,
     amend: Option<Amend>,
-) -> Result<Option<Reply>, SilentFailure> {
-    let mut reply = response.await?;
-    if let (Some(reply), Some(amend)) = (&mut reply, amend) {
-        amend(&mut reply.response);
-    }
-    Ok(reply)
+) -> PendingReply {
+    let response = Box::pin(response);
+    let Some(amend) = amend else { return response };
+    Box::pin(async move {
+        let mut reply = response.await?;
+        if let Some(reply) = &mut reply {
+            amend(&mut reply.response);
+        }
+        Ok(reply)
+    })
 }

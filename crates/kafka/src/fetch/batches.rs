@@ -142,10 +142,8 @@ impl Batches {
                 tracing::error!(%stream, offset = %entry.base_offset, error = %fault, "a stored batch cannot be read");
                 ErrorCode::KafkaStorageError
             };
-            let mut payload = match entry.format {
-                EntryFormat::KafkaBatch => entry.payload.clone(),
-                _ => shared::for_kafka(stream, entry, from).map_err(|fault| unreadable(&fault))?,
-            };
+            let mut payload =
+                shared::for_kafka(stream, entry, from).map_err(|it| unreadable(&it))?;
             self.is_full = self.bytes > 0 && self.bytes + payload.len() > bytes_max;
             if self.is_full {
                 break;

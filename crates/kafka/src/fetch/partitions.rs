@@ -15,16 +15,14 @@ use thetis_catalog::{Topic, TopicId};
 use thetis_stream::{Lifecycle, Listener, Stream};
 use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::time::{Instant, sleep_until};
 
 use super::sessions::{Next, Told};
 use super::wanted::{Route, WantedPartition};
-use super::{Fetcher, PartitionResult, READ_COMMITTED};
+use super::{Fetcher, PartitionResult, READ_COMMITTED, deadline};
 use crate::error_codes::stream_of;
 use crate::partition::Partition as Kept;
 use crate::wire::{ErrorCode, FetchRequest, Uuid};
-
-/// Longest wait of one request, whatever it asks for.
-const WAIT_MAX: Duration = Duration::from_secs(300);
 
 /// What a request calls a topic.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -183,7 +181,7 @@ impl Partitions {
         {
             return;
         }
-        let deadline = tokio::time::sleep(wait.min(WAIT_MAX));
+        let deadline = sleep_until(deadline::of(wait, Instant::now(), fetcher.origin));
         let moved = fetcher.cluster.moved.listen();
         tokio::pin!(deadline, moved);
         for place in 0..self.queue.len() {

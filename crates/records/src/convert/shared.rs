@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use thetis_types::recent::Recent;
-use thetis_types::{Offset, StoredEntry, StreamId};
+use thetis_types::{EntryFormat, Offset, StoredEntry, StreamId};
 
 use super::{ConvertError, Parts, to_kafka_from, work_bytes};
 use crate::limits::USUAL_BYTES_MAX;
@@ -43,7 +43,7 @@ impl Key {
     }
 }
 
-/// [`to_kafka_from`] for an entry of `stream` that is not Kafka's.
+/// [`to_kafka_from`] for an entry of `stream`.
 ///
 /// # Errors
 /// The entry cannot be read.
@@ -52,7 +52,8 @@ pub fn for_kafka(
     entry: &StoredEntry,
     from: Offset,
 ) -> Result<Bytes, ConvertError> {
-    let Some(key) = Key::of(stream, entry) else { return to_kafka_from(entry, from) };
+    let key = (entry.format != EntryFormat::KafkaBatch).then(|| Key::of(stream, entry)).flatten();
+    let Some(key) = key else { return to_kafka_from(entry, from) };
     if let Some(batch) = FOR_KAFKA.lock().get(&key) {
         return Ok(batch.clone());
     }
@@ -88,8 +89,6 @@ pub fn for_pulsar(
 
 #[cfg(test)]
 mod tests {
-    use thetis_types::EntryFormat;
-
     use super::*;
     use crate::convert::tests::{records_of, stored};
 
