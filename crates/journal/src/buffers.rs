@@ -1,5 +1,5 @@
 //! Memory that large reads share: used again when nobody holds what was read into it, because fresh memory costs
-//! the kernel as much time as the copy.
+//! the kernel as much time as the copy. Until then, what was read for several readers can be found there.
 
 use std::io;
 use std::ops::Range;
@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use thetis_types::sync::Mutex;
+use thetis_types::turn;
 
 use crate::disk::{File, ReadBuffer};
 use crate::format::{BLOCK, mem};
@@ -16,12 +17,31 @@ use crate::huge_page::HUGE_PAGE;
 pub(crate) const BUFFER_BYTES: u64 = HUGE_PAGE as u64 - BLOCK;
 /// Reads of fewer bytes get memory of their own: they would each keep a buffer from others.
 const LARGE_READ_BYTES_MIN: u64 = 512 << 10;
-/// Buffers kept.
-const BUFFERS_MAX: usize = 16;
+/// Buffers kept: for a response of 16 partitions that is being sent, and for the next one.
+const BUFFERS_MAX: usize = 32;
+/// The same when they are not needed.
+const SPARE_BUFFERS_MAX: usize = 4;
 
 /// The buffers.
 #[derive(Default)]
-pub(crate) struct Buffers(Mutex<Vec<Arc<ReadBuffer>>>);
+pub(crate) struct Buffers {
+    /// The one that was used last is the last.
+    all: Mutex<Vec<Buffer>>,
+    /// Held during a read that will be kept, so that it is made once.
+    keeping: Mutex<()>,
+}
+
+struct Buffer {
+    memory: Arc<ReadBuffer>,
+    /// From which position of the journal it still has bytes, and where.
+    kept: Option<(u64, Range<usize>)>,
+}
+
+impl Buffer {
+    fn begins_in(&self, positions: &Range<u64>) -> bool {
+        self.kept.as_ref().is_some_and(|(position, _)| positions.contains(position))
+    }
+}
 
 /// What was read, which keeps its buffer.
 struct Held(Arc<ReadBuffer>);
@@ -35,22 +55,84 @@ impl AsRef<[u8]> for Held {
 impl Buffers {
     /// `bytes` bytes of `file` from byte `at`.
     pub(crate) fn read(&self, file: &dyn File, at: u64, bytes: usize) -> io::Result<Bytes> {
-        let Some(mut buffer) = self.take_for(bytes) else {
-            return file.read_bytes(at, bytes);
-        };
+        match self.take_for(bytes) {
+            Some(buffer) => self.read_into(buffer, file, at..at + bytes as u64, None),
+            None => file.read_bytes(at, bytes),
+        }
+    }
+
+    /// Whether something is kept that begins at one of these `positions` of the journal.
+    pub(crate) fn has_any(&self, positions: &Range<u64>) -> bool {
+        self.all.lock().iter().any(|buffer| buffer.begins_in(positions))
+    }
+
+    /// What [`Buffers::keep`] has read from `position` on, unless its buffer was needed since.
+    pub(crate) fn find(&self, position: u64) -> Option<Bytes> {
+        let mut all = self.all.lock();
+        let index = all.iter().position(|buffer| buffer.begins_in(&(position..position + 1)))?;
+        all[index..].rotate_left(1);
+        let Buffer { memory, kept } = all.last()?;
+        Some(Bytes::from_owner(Held(Arc::clone(memory))).slice(kept.as_ref()?.1.clone()))
+    }
+
+    /// `range` of a file that never changes there, and begins at the position `base`. Unless somebody has done so
+    /// meanwhile, it is read and kept for others, and `was_read` is called. `None` if no buffer is free, or that fails.
+    pub(crate) fn keep(
+        &self,
+        file: &dyn File,
+        base: u64,
+        range: Range<u64>,
+        was_read: impl FnOnce(),
+    ) -> Option<Bytes> {
+        let _keeping = self.keeping.try_lock().unwrap_or_else(|| {
+            turn::end_if(|| true);
+            self.keeping.lock()
+        });
+        let position = base + range.start;
+        self.find(position).or_else(|| {
+            let read = self.read_into(self.take()?, file, range, Some(position));
+            was_read();
+            read.ok()
+        })
+    }
+
+    /// Forgets what is kept of these `positions`.
+    pub(crate) fn forget(&self, positions: &Range<u64>) {
+        let mut all = self.all.lock();
+        all.iter_mut().filter(|it| it.begins_in(positions)).for_each(|it| it.kept = None);
+    }
+
+    /// Gives back the memory that nobody holds, but for the buffers used last.
+    pub(crate) fn shrink(&self) {
+        let mut all = self.all.lock();
+        let older = ..all.len().saturating_sub(SPARE_BUFFERS_MAX);
+        let free: Vec<_> = all.extract_if(older, |it| Arc::strong_count(&it.memory) == 1).collect();
+        // Unmapping takes a while.
+        drop(all);
+        drop(free);
+    }
+
+    fn read_into(
+        &self,
+        mut buffer: Arc<ReadBuffer>,
+        file: &dyn File,
+        range: Range<u64>,
+        kept_as: Option<u64>,
+    ) -> io::Result<Bytes> {
         let into = Arc::get_mut(&mut buffer).expect("nobody else has it");
-        let range = at..at + bytes as u64;
+        let bytes = mem(range.end - range.start);
         let cold = file.read_cold(std::slice::from_ref(&range), into);
         let (place, outcome) = match cold.as_deref() {
             Some([place, ..]) => (*place, Ok(())),
             // PERF: source and target at the same place within their pages are copied fastest.
             _ => {
-                let place = mem(at % BLOCK);
-                (place, file.read_at(&mut into[place..place + bytes], at))
+                let place = mem(range.start % BLOCK);
+                (place, file.read_at(&mut into[place..place + bytes], range.start))
             }
         };
-        self.give_back(&buffer);
-        outcome.map(|()| Bytes::from_owner(Held(buffer)).slice(place..place + bytes))
+        let filled = place..place + bytes;
+        self.give_back(&buffer, kept_as.filter(|_| outcome.is_ok()).zip(Some(filled.clone())));
+        outcome.map(|()| Bytes::from_owner(Held(buffer)).slice(filled))
     }
 
     /// What only a device has of `file`: `ranges`, which lie apart, and where each begins in the bytes returned.
@@ -66,7 +148,7 @@ impl Buffers {
         let into = Arc::get_mut(&mut buffer).expect("nobody else has it");
         let places = file.read_cold(ranges, into);
         if is_shared {
-            self.give_back(&buffer);
+            self.give_back(&buffer, None);
         }
         let places = places?;
         let bytes: u64 = ranges.iter().map(|range| range.end - range.start).sum();
@@ -93,7 +175,7 @@ impl Buffers {
             return fill(&mut own).map(|()| own.into());
         };
         let filled = fill(&mut Arc::get_mut(&mut buffer).expect("nobody else has it")[..bytes]);
-        self.give_back(&buffer);
+        self.give_back(&buffer, None);
         filled.map(|()| Bytes::from_owner(Held(buffer)).slice(..bytes))
     }
 
@@ -102,23 +184,28 @@ impl Buffers {
         (LARGE_READ_BYTES_MIN..=BUFFER_BYTES).contains(&(bytes as u64)).then(|| self.take())?
     }
 
-    /// A buffer that nobody else has; `None` when all are in use.
+    /// A buffer that nobody else has; `None` when all are in use. What is kept has up to half of them.
     fn take(&self) -> Option<Arc<ReadBuffer>> {
-        let mut buffers = self.0.lock();
-        let free = buffers.iter_mut().position(|buffer| Arc::get_mut(buffer).is_some());
-        match free {
-            Some(free) => Some(buffers.swap_remove(free)),
-            None if buffers.len() >= BUFFERS_MAX => None,
-            None => Some(Arc::new(ReadBuffer::default())),
+        let mut all = self.all.lock();
+        let is_full = all.len() >= BUFFERS_MAX;
+        let keeps_much = all.iter().filter(|it| it.kept.is_some()).count() >= BUFFERS_MAX / 2;
+        let mut free = |may_keep: bool| {
+            all.iter_mut().position(|buffer| {
+                (may_keep || buffer.kept.is_none()) && Arc::get_mut(&mut buffer.memory).is_some()
+            })
+        };
+        match free(false).or_else(|| (is_full || keeps_much).then(|| free(true))?) {
+            Some(free) => Some(all.remove(free).memory),
+            None => (!is_full).then(Arc::default),
         }
     }
 
     /// Lets others take the buffer once nobody holds it.
-    fn give_back(&self, buffer: &Arc<ReadBuffer>) {
-        let mut buffers = self.0.lock();
+    fn give_back(&self, memory: &Arc<ReadBuffer>, kept: Option<(u64, Range<usize>)>) {
+        let mut all = self.all.lock();
         // Several reads may have made a new buffer at the same time.
-        if buffers.len() < BUFFERS_MAX {
-            buffers.push(Arc::clone(buffer));
+        if all.len() < BUFFERS_MAX {
+            all.push(Buffer { memory: Arc::clone(memory), kept });
         }
     }
 }
@@ -148,6 +235,9 @@ mod tests {
         drop(other);
         assert_eq!(read(8_199).as_ptr() as usize, place + 7, "the free one");
         assert_eq!(held, contents[5..600_005]);
-        assert_eq!(buffers.0.lock().len(), 2);
+        assert_eq!(buffers.all.lock().len(), 2);
+        drop([0; 10].map(read));
+        buffers.shrink();
+        assert_eq!(buffers.all.lock().len(), 1 + SPARE_BUFFERS_MAX);
     }
 }

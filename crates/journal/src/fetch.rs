@@ -1,12 +1,13 @@
 //! Fetching the bytes of frames. Recent ones are slices of the write buffer; older ones come from their file, neighbours
 //! in one read. Where many streams are written side by side, those of one lie far apart, and a device is asked for
-//! many at once.
+//! many at once; if many streams are read, whole sections are.
 //!
 //! Checks nothing: that is `read`'s.
 
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
@@ -16,6 +17,7 @@ use crate::files::{JournalFile, Trust};
 use crate::format::footer::Row;
 use crate::format::frame::HEADER;
 use crate::format::{block_ceil, block_floor, mem};
+use crate::sections::{self, Section};
 use crate::shared::Shared;
 
 /// Frames of one file this far apart are still fetched in one read.
@@ -73,12 +75,50 @@ impl Shared {
         rows: &[Row],
         part: Part,
     ) -> io::Result<Fetched> {
-        let start = rows[0].at;
-        let end = |rows: &[Row]| rows.last().map_or(start, |last| part.end(last));
         let near = &rows[..in_one_chunk(rows, part)];
-        if let Some((bytes, trust)) = file.cached(start..end(near), &self.handles.buffers) {
+        let range = rows[0].at..part.end(&near[near.len() - 1]);
+        if let Some((bytes, trust)) = file.cached(range, &self.handles.buffers) {
             return Ok(Fetched::together(bytes, near, trust));
         }
+        let shared = (part == Part::Whole).then(|| self.fetch_from_section(file, rows)).flatten();
+        shared.map_or_else(|| self.fetch_from_file(file, rows, part), Ok)
+    }
+
+    /// The byte of `file` at which a read that begins with `row` ends, if it may share sections with others.
+    pub(crate) fn end_of_shared_read(&self, file: &JournalFile, row: &Row) -> Option<u64> {
+        // Whatever its size: a stream that has read on behind one large entry would never meet the others again.
+        let section = file.sealed.load(Ordering::Acquire).then(|| Section::at(row.at))?;
+        let is_high = file.demand.lock().is_high(section);
+        let near = sections::near(file.header.base + row.at);
+        (is_high || self.handles.buffers.has_any(&near)).then(|| section.end_of_read())
+    }
+
+    /// Those of `rows` that lie in the section of the first, if that is in memory or worth reading.
+    fn fetch_from_section(&self, file: &Arc<JournalFile>, rows: &[Row]) -> Option<Fetched> {
+        let section = section_of(file, rows.first()?)?;
+        let (base, range) = (file.header.base, section.bytes(file.data_end()));
+        let buffers = &self.handles.buffers;
+        let bytes = buffers.find(base + range.start).or_else(|| {
+            // A longer read would push its own sections out before others come to them.
+            let is_short = rows.last()?.at < section.end_of_read();
+            (is_short && file.demand.lock().is_high(section)).then_some(())?;
+            let pay = || file.demand.lock().pay(section);
+            buffers.keep(&*self.io(file).ok()?, base, range.clone(), pay)
+        })?;
+        let is_inside =
+            |row: &&Row| Section::of(row) == Some(section) && Part::Whole.end(row) <= range.end;
+        let places = rows.iter().take_while(is_inside).map(|row| mem(row.at - range.start));
+        let fetched = Fetched { bytes, places: places.collect(), trust: Trust::Disk };
+        (!fetched.places.is_empty()).then_some(fetched)
+    }
+
+    /// The frames of the first of `rows`, and nothing for other streams.
+    fn fetch_from_file(
+        &self,
+        file: &Arc<JournalFile>,
+        rows: &[Row],
+        part: Part,
+    ) -> io::Result<Fetched> {
         let trust = Trust::Disk;
         if let Some((bytes, places)) = self.fetch_scattered(file, rows, part) {
             return Ok(Fetched { bytes, places, trust });
@@ -87,8 +127,8 @@ impl Shared {
             return Ok(Fetched { bytes, places, trust });
         }
         let near = &rows[..together(rows, part)];
-        let bytes = mem(end(near) - start);
-        let bytes = self.handles.buffers.read(&*self.io(file)?, start, bytes)?;
+        let bytes = mem(part.end(&near[near.len() - 1]) - rows[0].at);
+        let bytes = self.handles.buffers.read(&*self.io(file)?, rows[0].at, bytes)?;
         Ok(Fetched::together(bytes, near, trust))
     }
 
@@ -144,6 +184,25 @@ pub(crate) fn is_at_hand(file: &JournalFile, row: &Row) -> bool {
 
 fn is_in_memory(file: &JournalFile, row: &Row) -> bool {
     file.chunk_to_read(mem(row.at / CHUNK as u64)).is_some()
+}
+
+/// Counts `rows` towards their sections if each would be read by itself, judged by the first of them. Before they are
+/// fetched, so that those who read at the same time see it.
+pub(crate) fn note_demand(file: &JournalFile, rows: &[Row]) {
+    const SAMPLE_ROWS: usize = 32;
+    let sample = &rows[..rows.len().min(SAMPLE_ROWS)];
+    let Some(first) = sample.first().filter(|first| section_of(file, first).is_some()) else {
+        return;
+    };
+    let are_apart = scattered(sample, Part::Whole, APART_BYTES_MIN, |_| false).is_some();
+    if are_apart && !is_in_memory(file, first) {
+        file.demand.lock().count(rows);
+    }
+}
+
+/// Only a sealed file has sections: it never changes.
+fn section_of(file: &JournalFile, row: &Row) -> Option<Section> {
+    Section::of(row).filter(|_| file.sealed.load(Ordering::Acquire))
 }
 
 /// How many of `rows` lie in one chunk; one, wherever the first lies.

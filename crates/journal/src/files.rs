@@ -17,6 +17,7 @@ use crate::disk::{Disk, File, Mapping};
 use crate::format::file::{self, FileHeader};
 use crate::format::footer::{Fence, ROW, RunRecord, SealedRows};
 use crate::format::mem;
+use crate::sections::Demand;
 
 /// Sealed files held open at once. Descriptors are the scarcer resource: 1024 are usual.
 const OPEN_FILES_MAX: usize = 256;
@@ -49,6 +50,8 @@ pub(crate) struct JournalFile {
     pub(crate) lacks_room: AtomicBool,
     /// Bytes on disk, footer included; zero until sealed.
     pub(crate) size: AtomicU64,
+    /// What readers have asked of its sections.
+    pub(crate) demand: Mutex<Demand>,
 }
 
 impl JournalFile {
@@ -67,6 +70,7 @@ impl JournalFile {
             is_reclaimed: Mutex::new(false),
             lacks_room: AtomicBool::new(false),
             size: AtomicU64::new(0),
+            demand: Mutex::default(),
         }
     }
 
@@ -105,6 +109,11 @@ impl JournalFile {
 
     pub(crate) fn name(&self) -> String {
         file::name(self.header.sequence)
+    }
+
+    /// Its place in the journal.
+    pub(crate) fn positions(&self) -> Range<u64> {
+        self.header.base..self.header.base + self.header.bytes
     }
 
     pub(crate) fn data_end(&self) -> u64 {

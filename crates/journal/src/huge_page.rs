@@ -5,10 +5,11 @@
 #![expect(unsafe_code, reason = "memory with an alignment that no collection gives")]
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
+use std::ffi::c_void;
 use std::ops::{Deref, DerefMut};
-use std::ptr::NonNull;
+use std::ptr::{NonNull, null_mut};
 
-use rustix::mm::Advice;
+use rustix::mm::{Advice, MapFlags, ProtFlags, madvise, mmap_anonymous, munmap};
 
 /// Bytes of the memory, and its alignment.
 pub(crate) const HUGE_PAGE: usize = 2 << 20;
@@ -33,7 +34,7 @@ impl HugePage {
         if !cfg!(miri) {
             let start = memory.as_ptr().cast();
             // SAFETY: whole pages of our own; the advice changes no bytes. Without huge pages all is slower.
-            let _ = unsafe { rustix::mm::madvise(start, HUGE_PAGE, Advice::LinuxHugepage) };
+            let _ = unsafe { madvise(start, HUGE_PAGE, Advice::LinuxHugepage) };
         }
         HugePage(memory)
     }
@@ -44,21 +45,41 @@ impl HugePage {
     }
 }
 
-/// Memory that a device or a copy writes to: a huge page that was filled once, so that all its bytes can be read.
-pub struct ReadBuffer(HugePage);
+/// Memory that a device or a copy writes to; full of zeros at first.
+///
+/// It comes from the system and goes back there. The allocator would keep it, once for each thread that has read.
+pub struct ReadBuffer {
+    /// Twice as long, so that a huge page lies within.
+    mapping: NonNull<c_void>,
+}
+
+// SAFETY: the memory has no other owner, and is reached only through borrows of this.
+unsafe impl Send for ReadBuffer {}
+// SAFETY: as above.
+unsafe impl Sync for ReadBuffer {}
 
 impl ReadBuffer {
     /// Its length.
     pub const BYTES: usize = HUGE_PAGE;
+
+    fn start(&self) -> *mut u8 {
+        self.mapping.as_ptr().cast::<u8>().map_addr(|start| start.next_multiple_of(HUGE_PAGE))
+    }
 }
 
 impl Default for ReadBuffer {
-    /// Full of zeros.
     fn default() -> ReadBuffer {
-        let page = HugePage::new();
-        // SAFETY: the memory is that long, and nobody else has it.
-        unsafe { page.0.as_ptr().write_bytes(0, HUGE_PAGE) };
-        ReadBuffer(page)
+        let access = ProtFlags::READ | ProtFlags::WRITE;
+        // SAFETY: the system chooses the place.
+        let mapping =
+            unsafe { mmap_anonymous(null_mut(), 2 * HUGE_PAGE, access, MapFlags::PRIVATE) };
+        let Some(mapping) = mapping.ok().and_then(NonNull::new) else {
+            handle_alloc_error(layout())
+        };
+        let buffer = ReadBuffer { mapping };
+        // SAFETY: whole pages of our own; the advice changes no bytes. Without huge pages all is slower.
+        let _ = unsafe { madvise(buffer.start().cast(), HUGE_PAGE, Advice::LinuxHugepage) };
+        buffer
     }
 }
 
@@ -66,15 +87,22 @@ impl Deref for ReadBuffer {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        // SAFETY: filled when it was made, and changed only by whoever borrows it mutably.
-        unsafe { std::slice::from_raw_parts(self.0.0.as_ptr(), HUGE_PAGE) }
+        // SAFETY: within the mapping, which the system has filled, and changed only by whoever borrows it mutably.
+        unsafe { std::slice::from_raw_parts(self.start(), HUGE_PAGE) }
     }
 }
 
 impl DerefMut for ReadBuffer {
     fn deref_mut(&mut self) -> &mut [u8] {
         // SAFETY: as in `deref`; borrowed mutably, it has one user.
-        unsafe { std::slice::from_raw_parts_mut(self.0.0.as_ptr(), HUGE_PAGE) }
+        unsafe { std::slice::from_raw_parts_mut(self.start(), HUGE_PAGE) }
+    }
+}
+
+impl Drop for ReadBuffer {
+    fn drop(&mut self) {
+        // SAFETY: mapped in `default` with this length, and borrowed by nobody. If it fails, the memory stays.
+        let _ = unsafe { munmap(self.mapping.as_ptr(), 2 * HUGE_PAGE) };
     }
 }
 

@@ -27,6 +27,7 @@
 //! | `disk` | the port to the disk, and the real one |
 //! | `sources` | the undamaged bytes among the replicas of a file |
 //! | `buffers` | memory that large reads share |
+//! | `sections` | which parts of a file are read whole, for many streams |
 //! | `files` | a file: its chunks in memory, its descriptor, its rows |
 //! | `index` | where the entries of each stream are, and which are live |
 //! | `spare` | what a sealed file says of its streams, once more |
@@ -105,6 +106,7 @@ mod reclaim_policy;
 mod recover;
 mod scan;
 mod seal;
+mod sections;
 mod shared;
 pub mod sim;
 mod sources;

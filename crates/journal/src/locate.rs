@@ -53,7 +53,7 @@ impl Log {
         until: Offset,
         bytes_max: usize,
     ) -> Result<(Vec<FrameList>, Offset), ReadError> {
-        let budget = Budget { entries: usize::MAX, bytes: bytes_max as u64 };
+        let budget = Budget::of_bytes(bytes_max);
         let stretches = self.plan(from, until, budget)?;
         let last = stretches.last().and_then(|stretch| stretch.rows.last());
         let end = last.map_or(from, |row| row.end());

@@ -11,7 +11,7 @@ use thetis_types::{
 
 use crate::crc::crc32c;
 use crate::error::ReadError;
-use crate::fetch::{Fetched, Part, is_at_hand};
+use crate::fetch::{Fetched, Part, is_at_hand, note_demand};
 use crate::files::{JournalFile, Trust};
 use crate::format::footer::{ROW, Row, SealedRows};
 use crate::format::frame::{FrameHeader, HEADER, Kind, Salt};
@@ -130,10 +130,11 @@ impl Log {
         until: Offset,
         bytes_max: usize,
     ) -> Result<Vec<StoredEntry>, ReadError> {
-        let budget = Budget { entries: usize::MAX, bytes: bytes_max as u64 };
+        let budget = Budget { may_end_early: true, ..Budget::of_bytes(bytes_max) };
         let mut entries = Vec::new();
         for Stretch { file, rows } in self.plan(from, until, budget)? {
             entries.reserve(rows.len());
+            note_demand(&file, &rows);
             let fetched = self.fetch(&file, &rows, Part::Whole, |header, payload| {
                 entries.push(header.entry(payload)?);
                 Some(())
@@ -159,7 +160,7 @@ impl Log {
         max: usize,
     ) -> Result<Vec<EntryHeader>, ReadError> {
         let mut headers = Vec::new();
-        let budget = Budget { entries: max, bytes: u64::MAX };
+        let budget = Budget::of_entries(max);
         for Stretch { file, rows } in self.plan(from, until, budget)? {
             self.fetch(&file, &rows, Part::Header, |header, _| {
                 headers.push(EntryHeader {
@@ -182,7 +183,7 @@ impl Log {
     /// # Errors
     /// [`ReadError`] when there is none, or when its file cannot be read.
     pub fn place(&self, offset: Offset) -> Result<EntryPlace, ReadError> {
-        let budget = Budget { entries: 1, bytes: u64::MAX };
+        let budget = Budget::of_entries(1);
         let planned = self.plan(offset, Offset(u64::MAX), budget)?;
         let none = || ReadError::Missing { stream: self.stream.id, offset, next: None };
         let Stretch { file, rows } = planned.first().ok_or_else(none)?;
@@ -386,7 +387,7 @@ impl Log {
                     Some(run) if run.record.first <= next => {
                         let entries = (budget.entries - entries).min(ROWS_MAX);
                         let bytes = budget.bytes.saturating_sub(bytes);
-                        view_within(run, next, Budget { entries, bytes })
+                        view_within(run, next, Budget { entries, bytes, ..budget })
                     }
                     // Committed by the caller's word, yet not here: said, never passed over.
                     _ if planned.is_empty() => return Err(missing(&self.stream.id, &index, next)),
@@ -394,10 +395,14 @@ impl Log {
                 }
             };
             let file = Arc::clone(&view.file);
-            let mut rows = Vec::new();
+            let (mut rows, mut shared_end) = (Vec::new(), None);
             for row in self.rows(view)?.within(next, until) {
+                if entries == 0 && budget.may_end_early {
+                    shared_end = self.journal.shared.end_of_shared_read(&file, &row);
+                }
                 bytes = bytes.saturating_add(u64::from(row.payload_bytes));
-                let is_over = bytes > budget.bytes && entries > 0;
+                let is_over = bytes > budget.bytes && entries > 0
+                    || shared_end.is_some_and(|end| row.at >= end);
                 is_full = is_over || row.end() > until || entries == budget.entries;
                 if is_full {
                     break;
@@ -410,6 +415,7 @@ impl Log {
                 break;
             }
             planned.push(Stretch { file, rows });
+            is_full |= shared_end.is_some();
         }
         Ok(planned)
     }
@@ -428,6 +434,8 @@ impl Log {
             take(header, payload).inspect(|()| taken += 1)
         });
         let Err(error) = fetched else { return Ok(()) };
+        // The file may be mended, or give better bytes the next time.
+        self.journal.shared.handles.buffers.forget(&file.positions());
         let Some(mut sources) = self.replicas(file) else { return Err(error) };
         for row in &rows[taken..] {
             let check = |frame: &[u8]| self.check(file, row, frame, Trust::Disk).ok();
@@ -540,14 +548,26 @@ fn touch(bytes: &[u8], places: &[usize]) {
 /// What a plan may take.
 #[derive(Clone, Copy)]
 pub(crate) struct Budget {
-    pub(crate) entries: usize,
-    pub(crate) bytes: u64,
+    entries: usize,
+    bytes: u64,
+    /// Whether it may stop where the reads of other streams do, see `sections`.
+    may_end_early: bool,
+}
+
+impl Budget {
+    fn of_entries(entries: usize) -> Budget {
+        Budget { entries, bytes: u64::MAX, may_end_early: false }
+    }
+
+    pub(crate) fn of_bytes(bytes: usize) -> Budget {
+        Budget { bytes: bytes as u64, ..Budget::of_entries(usize::MAX) }
+    }
 }
 
 /// `run` with its rows from the one that contains `from` on, at most `max` of them, when they are in
 /// memory; copied, so that the lock is short. Its record stays that of the whole run.
 pub(crate) fn view(run: &Run, from: Offset, max: usize) -> Run {
-    view_within(run, from, Budget { entries: max, bytes: u64::MAX })
+    view_within(run, from, Budget::of_entries(max))
 }
 
 /// [`view`] of no more rows than `budget` needs.

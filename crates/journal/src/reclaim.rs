@@ -58,12 +58,13 @@ struct Contents {
 impl Journal {
     /// Removes full files in which nothing is live, after copying out what little is live in
     /// mostly dead ones. One call at a time; safe beside appends and reads. Files with fenced-off
-    /// damage are kept as evidence.
+    /// damage are kept as evidence. Also gives back the memory that reads have left.
     ///
     /// # Errors
     /// [`ReclaimError`]; what was removed before stays removed, nothing live is lost. A later call
     /// goes on.
     pub fn reclaim(&self) -> Result<ReclaimReport, ReclaimError> {
+        self.shared.handles.buffers.shrink();
         self.reclaim_files(true)
     }
 

@@ -11,6 +11,7 @@ mod histories;
 mod orderings;
 mod real_disk;
 mod reopen;
+mod sections;
 mod slow_device;
 mod space;
 mod unused_files;

@@ -87,6 +87,11 @@ fn entries_far_apart_are_read_and_checked_one_by_one() {
     let (file, mut byte) = (file.unwrap(), [0]);
     file.read_exact_at(&mut byte, place.bytes.end - 8).unwrap();
     file.write_all_at(&[byte[0] ^ 1], place.bytes.end - 8).unwrap();
+    // It still has good bytes in memory.
+    journal.close().unwrap();
+    drop((log, journal));
+    let (journal, _) = open(dir.path(), small());
+    let log = journal.log(StreamId(1));
     let before = log.read(Offset(bad.0 - 4), Offset(COUNT * 2), 300_000).unwrap();
     assert_eq!(before.last().unwrap().range().end, bad, "what comes before it is served");
     let found = log.read(bad, Offset(COUNT * 2), 300_000);
