@@ -1,5 +1,7 @@
 //! Fetch: from inside a batch, with limits below a batch, from the start after a trim, at the end.
 
+use std::io::Write as _;
+
 use thetis_e2e::driver::Driver;
 use thetis_e2e::reproduce;
 use thetis_e2e::seed::unique;
@@ -8,7 +10,7 @@ use thetis_e2e::wire::batch::{self, Batch, Codec, Producer, Record};
 use thetis_e2e::wire::requests::{
     EARLIEST, FetchLimits, Fetched, LATEST, eventually, fetch_body, produce_body, read_fetched,
 };
-use thetis_e2e::wire::{Connection, api, code};
+use thetis_e2e::wire::{Connection, api, code, frame};
 
 /// A fetch at any offset gives the whole batch that holds it, also in the middle; skipping to the next batch
 /// would make records unreachable. Reported of <https://github.com/nisshi-io/nisshi>.
@@ -194,6 +196,25 @@ fn long_poll_at_the_end() {
     let fetched = read_fetched(&mut answer).remove(0);
     let records = fetched.batches[0].records();
     assert_eq!(records, [(1, Record::new(1, b"after"))]);
+}
+
+#[test]
+fn a_stop_answers_a_fetch_that_waits() {
+    const TEST: &str = "fetch::a_stop_answers_a_fetch_that_waits";
+    reproduce(TEST);
+    let Some(mut server) = Server::start_ours(TEST) else { return };
+    let mut reader = open(&server);
+    let topic = unique("stop");
+    reader.create_topic(&topic, 1, &[]);
+    let patient = FetchLimits { wait_ms: 300_000, bytes_min: 1, ..FetchLimits::NOW };
+    let request = |limits| frame(api::FETCH, 11, 0, &fetch_body(&topic, &[(0, 0)], limits));
+    // In one write: once the first is answered, the server has the second.
+    let both = [request(FetchLimits::NOW), request(patient)].concat();
+    reader.socket().write_all(&both).expect("both are sent");
+    reader.receive().expect("the first does not wait");
+    server.stop(Stop::Term);
+    let (_, mut response) = reader.receive().expect("the stop ends the wait");
+    assert!(read_fetched(&mut response)[0].batches.is_empty());
 }
 
 /// A client with fetch sessions hears of each record, whichever of its many partitions it is in, and goes on

@@ -30,7 +30,7 @@ pub(crate) struct Cluster {
     pub(crate) advertised: (String, u16),
     /// The rack of this node, if it runs alone.
     pub(crate) rack: Option<String>,
-    /// Raised when shards have come or gone, or are about to.
+    /// Raised when shards have come or gone, or are about to, and while the node stops.
     pub(crate) moved: Arc<Signal>,
     /// Raised then, and also when single partitions have moved.
     pub(crate) routed: Arc<Signal>,

@@ -1,6 +1,7 @@
 //! Serves a broker on a socket: accepts connections, and runs a session for each.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use thetis_net::peer::Incoming;
 use thetis_net::{LOGIN_TIME_MAX, Options, Source};
@@ -14,6 +15,9 @@ use crate::session;
 
 /// Connections of other nodes at a time, whatever is set for clients.
 const NODE_CONNECTIONS_MAX: usize = 10_000;
+
+/// How long a fetch may still wait while the node stops.
+const END_WAITS_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Serves other nodes of the cluster, which may do everything. Ends as [`serve`].
 pub async fn serve_nodes(broker: Arc<Broker>, incoming: Incoming, stop: watch::Receiver<bool>) {
@@ -49,7 +53,19 @@ pub async fn serve(
         plain_refusal: b"",
         limits_error_log: false,
     };
-    serve_as(broker, listener, socket.into(), options, stop).await;
+    tokio::select! {
+        () = serve_as(broker.clone(), listener, socket.into(), options, stop.clone()) => {}
+        () = end_waits(&broker, stop) => {}
+    }
+}
+
+/// From the stop on, has fetches answered that wait for records. Again and again: one may be about to wait. Never returns.
+async fn end_waits(broker: &Broker, mut stop: watch::Receiver<bool>) {
+    thetis_net::told_to_stop(&mut stop).await;
+    loop {
+        broker.cluster.moved.raise();
+        tokio::time::sleep(END_WAITS_INTERVAL).await;
+    }
 }
 
 async fn serve_as(

@@ -347,7 +347,12 @@ impl Session {
                 let is_any = listeners.iter_mut().any(|it| Pin::new(it).poll(context).is_ready());
                 if is_any { Poll::Ready(()) } else { Poll::Pending }
             });
-            let _ = tokio::time::timeout_at(deadline.min(Instant::now() + LOOK_EVERY), any).await;
+            let looked = tokio::time::timeout_at(deadline.min(Instant::now() + LOOK_EVERY), any);
+            tokio::select! {
+                _ = looked => {}
+                // The node may be stopping.
+                () = shares.cluster.moved.listen() => return None,
+            }
         }
     }
 }
