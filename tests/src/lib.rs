@@ -17,6 +17,7 @@ pub mod lossy;
 pub mod machine;
 pub mod network;
 pub mod oxia;
+mod ports;
 pub mod proxy;
 pub mod pulsar;
 pub mod s3;

@@ -9,12 +9,10 @@
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
-use std::net::{TcpListener, UdpSocket};
-use std::ops::Range;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -23,6 +21,7 @@ use tempfile::TempDir;
 use crate::companions::Companions;
 use crate::disk::{Disk, Kind};
 use crate::network::Host;
+pub use crate::ports::free_address;
 use crate::s3::{CREDENTIALS, S3Server};
 use crate::say;
 use crate::seed::Dice;
@@ -31,11 +30,6 @@ use crate::seed::Dice;
 const READY_WAIT: Duration = Duration::from_secs(90);
 /// Lines of the server's log that a failing test prints.
 const LOG_LINES_SHOWN: usize = 60;
-/// Where servers listen. The kernel gives out ports from 32768 on: to whoever connects, and to the next
-/// listener that does not mind which.
-const PORTS: Range<u32> = 10_000..32_000;
-/// How far apart the first ports of two processes with neighbouring numbers are.
-const PORTS_APART: u32 = 401;
 
 /// How to end a server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -507,31 +501,6 @@ pub fn run(act: &str) -> Command {
         }
     }
     command
-}
-
-/// A loopback address with a port that is free now, and that no other test is given as long as this process lives. Port 0
-/// would not do: the kernel could give the port away while its server is restarted.
-///
-/// # Panics
-/// When all ports are taken.
-#[must_use]
-pub fn free_address() -> String {
-    static GIVEN: AtomicU32 = AtomicU32::new(0);
-    // Two processes with tests at the same time begin at different ports.
-    let begin = std::process::id().wrapping_mul(PORTS_APART);
-    for _ in PORTS {
-        let number = begin.wrapping_add(GIVEN.fetch_add(1, Ordering::Relaxed));
-        let port = PORTS.start + number % (PORTS.end - PORTS.start);
-        let address = format!("127.0.0.1:{port}");
-        // Every test process first takes the UDP port of the same number, and holds it until it ends.
-        if let Ok(reservation) = UdpSocket::bind(&address)
-            && TcpListener::bind(&address).is_ok()
-        {
-            std::mem::forget(reservation);
-            return address;
-        }
-    }
-    panic!("no port of {PORTS:?} is free");
 }
 
 /// The program under test.
