@@ -146,6 +146,26 @@ async fn a_batch_is_read_once_for_all_its_records_and_a_trim_still_counts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_kept_batch_outlives_neither_a_rewrite_nor_its_topic() {
+    let node = Node::start(Settings::default()).await;
+    let mut client = node.client().await;
+    assert_eq!(client.ask("REGISTER t").await, "OK");
+    assert_eq!(client.ask("APPEND t 1 1 1\nabc").await, "OK 0 3 disk");
+    assert_eq!(client.ask("GET t").await, "OK a");
+    let stream = node.front.stream("t").unwrap();
+    let mut rewriting = stream.rewrite().unwrap().unwrap();
+    let entry = thetis_types::Entry::of_records(["A", "B", "C"], 0).unwrap();
+    rewriting.append(stream.epoch(), Offset(0), &entry).unwrap();
+    assert!(rewriting.finish().unwrap());
+    assert_eq!(client.ask("GET t").await, "OK B");
+    assert_eq!(client.ask("DROP t").await, "OK");
+    assert_eq!(client.ask("REGISTER t").await, "OK");
+    assert_eq!(client.ask("APPEND t 1 1 1\nxyz").await, "OK 0 3 disk");
+    assert_eq!(client.ask("FETCH t 1 2").await, "OK 3 z");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_huge_batch_is_kept_in_pieces() {
     let node = Node::start(Settings::default()).await;
     let mut client = node.client().await;
