@@ -130,12 +130,14 @@ pub(crate) fn run(args: &KafkaArgs) -> Result<()> {
         for round in 0..=args.rounds {
             let Load { connections, batch_records, in_flight, .. } = load;
             let prefix = format!("c{connections}-b{batch_records}-f{in_flight}-r{round}");
+            // What is left to write after producing must not take the processors of whoever is measured next.
+            let carry = |address| load.watched(address, &prefix, &batches, rustix::fs::sync);
             for side in &mut sides {
-                side.rounds.push(load.broker(side.broker.address, &prefix, &batches)?);
+                side.rounds.push(carry(side.broker.address)?);
             }
             plain.push(load.device(plain_dir.path(), &batches)?);
             if let Some(apache) = &apache {
-                their.push(load.broker(apache.address, &prefix, &batches)?);
+                their.push(carry(apache.address)?);
             }
         }
         let rivals = [("device", &plain[1..]), (APACHE, their.get(1..).unwrap_or_default())];

@@ -43,8 +43,8 @@ pub(crate) struct ObjectArgs {
     /// How long appends are timed at each linger and latency.
     #[arg(long, default_value_t = 2.0)]
     seconds: f64,
-    /// MiB written and read back in a round.
-    #[arg(long, default_value_t = 128)]
+    /// MiB written and read back in a round. With less, the first requests, which wait for each other, count for much.
+    #[arg(long, default_value_t = 512)]
     mib: usize,
     /// Seconds in which nothing happens and requests are counted.
     #[arg(long, default_value_t = 5)]

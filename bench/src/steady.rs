@@ -7,7 +7,7 @@ mod servers;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
 
 use crate::figures::median;
@@ -80,6 +80,12 @@ struct Load {
     is_idle: bool,
 }
 
+impl Load {
+    fn topic(&self) -> String {
+        self.name.replace(' ', "-")
+    }
+}
+
 const KEYED: Load = Load {
     name: "100 partitions",
     partitions: 100,
@@ -142,9 +148,13 @@ pub(crate) fn run(args: &SteadyArgs) -> Result<()> {
                 |load: &&Load| load.name.contains(&args.only) && (nodes == 1 || !load.is_idle);
             for load in LOADS.iter().filter(is_wanted) {
                 let work = format!("{protocol:?}, {nodes} nodes, {}", load.name);
-                let clients = sides.iter().map(|side| program.start(side, load));
-                let clients = clients.collect::<Result<_>>()?;
-                let mut comparison = Comparison { args, protocol, work, sides: &sides, clients };
+                let start = |servers| {
+                    let clients = program.start(servers, load)?;
+                    let reader = load.is_read_again.then(|| program.start_reader(servers, load));
+                    Ok(Side { servers, clients, reader: reader.transpose()? })
+                };
+                let sides = sides.iter().map(start).collect::<Result<_>>()?;
+                let mut comparison = Comparison { args, protocol, work, sides };
                 if load.is_idle { comparison.run_idle() } else { comparison.run(load) }?;
             }
         }
@@ -157,8 +167,42 @@ struct Comparison<'a> {
     args: &'a SteadyArgs,
     protocol: Protocol,
     work: String,
-    sides: &'a [Servers],
-    clients: Vec<Clients>,
+    sides: Vec<Side<'a>>,
+}
+
+struct Side<'a> {
+    servers: &'a Servers,
+    clients: Clients,
+    /// Of a load that is read again.
+    reader: Option<Clients>,
+}
+
+/// What the clients of a side do in a round.
+#[derive(Clone, Copy)]
+enum Act {
+    /// Carry the load for so many seconds.
+    Run(u64),
+    /// Read so many records from the start.
+    Read(u64),
+    /// Both at once.
+    CatchUp { seconds: u64, records: u64 },
+}
+
+impl Side<'_> {
+    /// The response is that of the load, if it runs.
+    fn perform(&mut self, act: Act) -> Result<Response> {
+        let reader = self.reader.as_mut().context("this load is not read again");
+        match act {
+            Act::Run(seconds) => self.clients.ask(&format!("run {seconds}")),
+            Act::Read(records) => reader?.ask(&format!("read {records}")),
+            Act::CatchUp { seconds, records } => {
+                let reader = reader?;
+                reader.send(&format!("read {records}"));
+                let response = self.clients.ask(&format!("run {seconds}"));
+                reader.response().and(response)
+            }
+        }
+    }
 }
 
 /// The rounds of each side.
@@ -168,8 +212,8 @@ impl Comparison<'_> {
     fn run(&mut self, load: &Load) -> Result<()> {
         let SteadyArgs { rounds, seconds, warm_up, .. } = *self.args;
         let (write_back, forget) = (Servers::write_back, Servers::forget_files);
-        self.take_turns(1, write_back, &format!("run {warm_up}"))?;
-        let steady = self.take_turns(rounds, write_back, &format!("run {seconds}"))?;
+        self.take_turns(1, write_back, Act::Run(warm_up))?;
+        let steady = self.take_turns(rounds, write_back, Act::Run(seconds))?;
         let (p99_bar, memory_bar) = match self.protocol {
             Protocol::Kafka => (Bar::at_most(1.0), Some(Bar::at_most(0.5))),
             Protocol::Pulsar => (Bar::at_most(0.5), None),
@@ -184,12 +228,12 @@ impl Comparison<'_> {
         }
         let written = load.records_per_s * (warm_up + seconds * rounds as u64);
         let records = written.min(READ_RECORDS_MAX);
-        let (read, bar) = (format!("read {records}"), Some(Bar::at_most(1.0)));
-        let cold = self.take_turns(rounds, forget, &read)?;
+        let (read, bar) = (Act::Read(records), Some(Bar::at_most(1.0)));
+        let cold = self.take_turns(rounds, forget, read)?;
         self.print("CPU to read from the device", "s/GB", bar, &cold, |it| it.cpu_s_per_gb)?;
-        let warm = self.take_turns(rounds, write_back, &read)?;
+        let warm = self.take_turns(rounds, write_back, read)?;
         self.print("CPU to read from memory", "s/GB", bar, &warm, |it| it.cpu_s_per_gb)?;
-        let beside = self.take_turns(rounds, forget, &format!("catch-up {seconds} {records}"))?;
+        let beside = self.take_turns(rounds, forget, Act::CatchUp { seconds, records })?;
         self.print("p99 beside a catch-up", "ms", None, &beside, |it| it.latencies_ms[1])?;
         let p99s =
             |rounds: &[Measured]| rounds.iter().map(|it| it.latencies_ms[1]).collect::<Vec<_>>();
@@ -205,10 +249,10 @@ impl Comparison<'_> {
     /// Measures all sides at once: the consumers of each poll all the time anyway.
     fn run_idle(&mut self) -> Result<()> {
         let SteadyArgs { rounds, seconds, warm_up, .. } = *self.args;
-        self.take_turns(1, Servers::write_back, "run 1")?;
+        self.take_turns(1, Servers::write_back, Act::Run(1))?;
         std::thread::sleep(Duration::from_secs(warm_up));
         let cpu_seconds =
-            || self.sides.iter().map(Servers::cpu_seconds).collect::<Result<Vec<_>>>();
+            || self.sides.iter().map(|it| it.servers.cpu_seconds()).collect::<Result<Vec<_>>>();
         let mut marks = vec![cpu_seconds()?];
         for _ in 0..rounds {
             std::thread::sleep(Duration::from_secs(seconds));
@@ -227,16 +271,15 @@ impl Comparison<'_> {
         &mut self,
         rounds: usize,
         prepare: fn(&Servers) -> Result<()>,
-        command: &str,
+        act: Act,
     ) -> Result<Rounds> {
         let mut all: Rounds = self.sides.iter().map(|_| Vec::new()).collect();
         for _ in 0..rounds {
-            for ((servers, clients), measured) in
-                self.sides.iter().zip(&mut self.clients).zip(&mut all)
-            {
+            for (side, measured) in self.sides.iter_mut().zip(&mut all) {
+                let servers = side.servers;
                 prepare(servers)?;
                 let before = servers.cpu_seconds()?;
-                let Response { records, latencies_ms } = clients.ask(command)?;
+                let Response { records, latencies_ms } = side.perform(act)?;
                 measured.push(Measured {
                     cpu_s_per_gb: (servers.cpu_seconds()? - before)
                         / (records * RECORD_BYTES / 1e9),
@@ -270,7 +313,7 @@ impl Comparison<'_> {
         let work = format!("{}: {what}", self.work);
         let subject = Subject { work: &work, durability: "disk", unit, better: Better::Less };
         match self.sides.get(1) {
-            Some(rival) => Line::beside(&subject, &of(0), rival.name, &of(1), bar),
+            Some(rival) => Line::beside(&subject, &of(0), rival.servers.name, &of(1), bar),
             None => Line::alone(&subject, &of(0)),
         }
         .print(self.args.json)

@@ -24,9 +24,11 @@ final class KafkaClients implements Clients {
 
     KafkaClients(Settings settings) throws Exception {
         this.settings = settings;
-        try (Admin admin = Admin.create(with(Map.of()))) {
-            var topic = new NewTopic(settings.topic(), Optional.of(settings.partitions()), Optional.empty());
-            admin.createTopics(List.of(topic)).all().get();
+        if (settings.producers() > 0) {
+            try (Admin admin = Admin.create(with(Map.of()))) {
+                var topic = new NewTopic(settings.topic(), Optional.of(settings.partitions()), Optional.empty());
+                admin.createTopics(List.of(topic)).all().get();
+            }
         }
         for (int producer = 0; producer < settings.producers(); producer++) {
             var own = with(Map.of("batch.size", settings.batchBytes()));

@@ -2,9 +2,8 @@
 // A server that holds the producer up is thus charged for all records that had to wait.
 //
 // Takes a command from each line of its input, and responds with a line of JSON:
-//   run SECONDS              sends for so long, and waits until all consumers have everything
-//   catch-up SECONDS COUNT   the same, while another consumer reads COUNT records from the start
-//   read COUNT               only that consumer
+//   run SECONDS   sends for so long, and waits until all consumers have everything
+//   read COUNT    reads so many records from the start, with a new consumer
 
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
@@ -70,12 +69,6 @@ final class Load {
         switch (words[0]) {
             case "run":
                 return run(first);
-            case "catch-up":
-                var reader = new Thread(() -> read(Integer.parseInt(words[2])));
-                reader.start();
-                String result = run(first);
-                reader.join();
-                return result;
             case "read":
                 return String.format(Locale.ROOT, "{\"records\": %d}", read(first));
             default:

@@ -26,8 +26,10 @@ final class PulsarClients implements Clients {
     PulsarClients(Settings settings) throws PulsarClientException {
         this.settings = settings;
         client = connect(1);
-        // What no subscription needs is deleted, and could not be read again.
-        consumer("keeps").subscribe().close();
+        if (settings.producers() > 0) {
+            // What no subscription needs is deleted, and could not be read again.
+            consumer("keeps").subscribe().close();
+        }
         boolean areMany = settings.producers() > 1;
         PulsarClient theirs = areMany ? connect(CONNECTIONS_FOR_MANY) : client;
         for (int producer = 0; producer < settings.producers(); producer++) {

@@ -19,8 +19,8 @@ const MIB: usize = 1 << 20;
 const LINGER: Duration = Duration::from_millis(250);
 /// An object of the bare loop: as large as the log makes them under load.
 const OBJECT_BYTES: usize = 4 * MIB;
-/// Appends under way: the records of four objects.
-const WINDOW: usize = 4 * OBJECT_BYTES / RECORD_BYTES;
+/// Appends under way: as many bytes as the loops have.
+const WINDOW: usize = LOOPS * OBJECT_BYTES / RECORD_BYTES;
 /// Rounds of upkeep after which a log that still finds something to do is broken.
 const UPKEEP_ROUNDS_MAX: usize = 100;
 const STREAM: &str = "volume";
@@ -158,11 +158,16 @@ fn idle(args: &ObjectArgs, place: &Place) -> Result<()> {
     place.hold_back(0);
     let thetis = place.open("volume-0", LINGER)?;
     keep_up(place, &thetis)?;
+    let rest = || {
+        (0..args.idle_seconds).try_for_each(|_| {
+            thread::sleep(Duration::from_secs(1));
+            thetis.reclaim().map(drop)
+        })
+    };
+    // An open is a change of the metadata, whose copy goes to the bucket a moment later.
+    rest()?;
     let before = place.requests();
-    for _ in 0..args.idle_seconds {
-        thread::sleep(Duration::from_secs(1));
-        thetis.reclaim()?;
-    }
+    rest()?;
     let requests = place.requests().values().sum::<u64>() - before.values().sum::<u64>();
     thetis.close()?;
     let hourly = requests as f64 * 3600.0 / args.idle_seconds.max(1) as f64;

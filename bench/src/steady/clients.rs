@@ -17,6 +17,11 @@ use super::{Load, Protocol};
 /// The clients share their processors with the servers. The second compiler would take them in the middle of a round.
 const JVM: [&str; 4] = ["-Xms1G", "-Xmx2G", "-XX:+UseParallelGC", "-XX:TieredStopAtLevel=1"];
 
+/// Users have clients on other machines. There a thousand threads do not get nearly all of the scheduler's turns, and a
+/// consumer that catches up takes no processor from the producers. So these run at lower priorities.
+const MANY_PRODUCERS_NICENESS: &str = "10";
+const READER_NICENESS: &str = "19";
+
 /// Its classes.
 pub(super) struct Program(TempDir);
 
@@ -56,12 +61,20 @@ impl Program {
 
     /// Starts the clients of `load` on a new topic of `servers`.
     pub(super) fn start(&self, servers: &Servers, load: &Load) -> Result<Clients> {
-        let topic = load.name.replace(' ', "-");
-        servers.prepare_topic(&topic, load.partitions)?;
-        let mut java = Command::new("java");
-        java.args(JVM).arg("-cp");
+        servers.prepare_topic(&load.topic(), load.partitions)?;
+        self.spawn(servers, load, if load.producers > 1 { MANY_PRODUCERS_NICENESS } else { "0" })
+    }
+
+    /// Starts a program that only reads that topic. In the same one, its garbage would pause the producers.
+    pub(super) fn start_reader(&self, servers: &Servers, load: &Load) -> Result<Clients> {
+        self.spawn(servers, &Load { producers: 0, consumers: 0, ..*load }, READER_NICENESS)
+    }
+
+    fn spawn(&self, servers: &Servers, load: &Load, niceness: &str) -> Result<Clients> {
+        let mut java = Command::new("nice");
+        java.args(["-n", niceness, "java"]).args(JVM).arg("-cp");
         java.arg(std::env::join_paths([self.0.path().to_owned(), jars(servers.protocol)])?);
-        java.args(["Load", &format!("{:?}", servers.protocol), &servers.address, &topic]);
+        java.args(["Load", &format!("{:?}", servers.protocol), &servers.address, &load.topic()]);
         let Load { partitions, records_per_s, batch_bytes, is_keyed, producers, consumers, .. } =
             *load;
         let numbers =
@@ -74,7 +87,17 @@ impl Program {
 impl Clients {
     /// Has a command carried out.
     pub(super) fn ask(&mut self, command: &str) -> Result<Response> {
+        self.send(command);
+        self.response()
+    }
+
+    /// Only gives it.
+    pub(super) fn send(&mut self, command: &str) {
         self.0.send(command);
+    }
+
+    /// Waits until it is carried out.
+    pub(super) fn response(&mut self) -> Result<Response> {
         Ok(serde_json::from_str(&format!("{{{}", self.0.await_word("{")))?)
     }
 }
