@@ -22,6 +22,11 @@ interface Clients {
     /** A member of a group, or of a subscription, that has no other. It stores its position, as applications do. */
     Source subscribe(String name) throws Exception;
 
+    /** Whether such a member gets records again that it had not acknowledged when their partition moved. */
+    default boolean deliversAgain() {
+        return false;
+    }
+
     /** Reads from the start, and stores nothing. */
     Source readFromStart() throws Exception;
 }

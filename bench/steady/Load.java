@@ -106,6 +106,9 @@ final class Load {
         new Thread(() -> {
             while (true) {
                 poll(source, value -> {
+                    if (clients.deliversAgain() && seen.get(Math.toIntExact(ByteBuffer.wrap(value).getLong()))) {
+                        return;
+                    }
                     Round now = round;
                     int index = (int) (check(value, seen) - now.first());
                     now.latencies()[consumer][index] = System.nanoTime() - ByteBuffer.wrap(value).getLong(8);

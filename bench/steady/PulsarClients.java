@@ -68,6 +68,11 @@ final class PulsarClients implements Clients {
     }
 
     @Override
+    public boolean deliversAgain() {
+        return true;
+    }
+
+    @Override
     public Source readFromStart() throws PulsarClientException {
         return new Received(consumer("reader-" + readers++).subscriptionMode(SubscriptionMode.NonDurable).subscribe(), false);
     }
