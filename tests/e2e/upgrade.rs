@@ -121,7 +121,7 @@ impl Cluster {
         Cluster { nodes, clients }
     }
 
-    /// Starts a node again with the program under test, as docs/operations/cluster.md says.
+    /// Starts a node again with the program under test, as docs/operations/upgrade.md says.
     fn restart(&mut self, index: usize) {
         say(&format!("  node {} starts again", index + 1));
         self.nodes[index].stop();

@@ -1,5 +1,5 @@
 //! The one table of operations and the rights that they need, for all protocols. The servers take the rights from it, and
-//! docs/operations/rights.md shows it. Owns the rows; [`crate::Attempt`] checks a client against one.
+//! docs/reference/rights.md shows it. Owns the rows; [`crate::Attempt`] checks a client against one.
 //!
 //! An operation without a row cannot be served: an HTTP request that matches none gets 404, and the other protocols find
 //! their rows in a `match` over all commands or in a test over all APIs.
@@ -174,7 +174,7 @@ mod tests {
 
     use super::*;
 
-    const DOCUMENT: &str = include_str!("../../../docs/operations/rights.md");
+    const DOCUMENT: &str = include_str!("../../../docs/reference/rights.md");
 
     const PROTOCOLS: [Protocol; 5] =
         [Protocol::Kafka, Protocol::Pulsar, Protocol::PulsarHttp, Protocol::Text, Protocol::Admin];
@@ -202,7 +202,7 @@ mod tests {
             format!("| operation | needs | kind | note |\n|---|---|---|---|\n{lines}\n")
         });
         let missing: Vec<_> = tables.into_iter().filter(|it| !DOCUMENT.contains(it)).collect();
-        assert!(missing.is_empty(), "docs/operations/rights.md needs:\n{}", missing.concat());
+        assert!(missing.is_empty(), "docs/reference/rights.md needs:\n{}", missing.concat());
     }
 
     #[test]

@@ -1,5 +1,5 @@
 //! The one retention of a topic. Owns how its settings, the server's defaults and a protocol's policies combine; `retain`
-//! applies the result. The rules are in docs/operations/one-topic.md.
+//! applies the result. The rules are in docs/concepts/topics.md.
 
 use std::collections::BTreeMap;
 

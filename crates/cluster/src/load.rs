@@ -1,4 +1,4 @@
-//! Measures the load of this node's partitions, and asks other nodes for theirs (docs/protocols/cluster.md#load). Load is
+//! Measures the load of this node's partitions, and asks other nodes for theirs (docs/design/peer-port.md#load). Load is
 //! never stored: it changes all the time, and every node reads what metadata has.
 
 use std::cmp::Reverse;

@@ -1,4 +1,4 @@
-//! The messages with which a node asks a leader on behalf of a client in its own rack (docs/protocols/relay.md). They are
+//! The messages with which a node asks a leader on behalf of a client in its own rack (docs/design/relay.md). They are
 //! Kafka's Fetch and Produce with references in place of records. Owns the frames; `fetch` and `api::zones` use them.
 
 use std::io;

@@ -1,4 +1,4 @@
-//! The one port between the nodes of a cluster (docs/protocols/cluster.md). Owns how a node reaches another one, how both
+//! The one port between the nodes of a cluster (docs/design/peer-port.md). Owns how a node reaches another one, how both
 //! prove that they belong to the cluster, and which service gets a connection. Knows no message of any service.
 //!
 //! ```text

@@ -1,4 +1,4 @@
-//! The fixed limits on what a client names and lists, and their checks (docs/operations/limits.md). They apply to what is
+//! The fixed limits on what a client names and lists, and their checks (docs/reference/limits.md). They apply to what is
 //! new: whatever an earlier release has stored stays usable. Limits that administrators set are in `admission` and `limits`.
 
 use thetis_records::pulsar::KeyValue;

@@ -1,4 +1,4 @@
-//! Bytes between nodes: the greeting and the frames of `docs/protocols/cluster.md`. Owns their limits and checksums;
+//! Bytes between nodes: the greeting and the frames of `docs/design/peer-port.md`. Owns their limits and checksums;
 //! does not know what a message says.
 
 pub(crate) mod inquiry;

@@ -17,7 +17,7 @@
 //! | [`Network`] | how nodes reach each other; [`Tcp`] |
 //!
 //! Agreement itself is the work of the library `openraft`. The reasons for the rest are in
-//! `docs/design/cluster-metadata.md`, the messages in `docs/protocols/cluster.md`.
+//! `docs/design/cluster-metadata.md`, the messages in `docs/design/peer-port.md`.
 
 mod addresses;
 mod card;

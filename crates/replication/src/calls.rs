@@ -1,4 +1,4 @@
-//! Calls between nodes for threads that block: one request, one response (docs/protocols/cluster.md#calls). Owns their
+//! Calls between nodes for threads that block: one request, one response (docs/design/peer-port.md#calls). Owns their
 //! connections at both ends, and not what they mean. They share the network of replication, so the simulation has them.
 
 use std::collections::BTreeMap;

@@ -21,7 +21,7 @@
 //! A reader of the journal gets what the local file has lost from another replica. [`Copies::scrub_step`] finds and
 //! mends damage in all replicas of the node.
 //!
-//! The messages are described in `docs/protocols/replication.md`, what a directory knows of itself in
+//! The messages are described in `docs/design/replication.md`, what a directory knows of itself in
 //! `docs/formats/shard-copy.md`.
 
 mod calls;

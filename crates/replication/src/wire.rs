@@ -1,4 +1,4 @@
-//! What a leader and a replica tell each other: `docs/protocols/replication.md` is the text, this module its code.
+//! What a leader and a replica tell each other: `docs/design/replication.md` is the text, this module its code.
 
 use std::io::{self, IoSlice, Read, Write};
 use std::ops::RangeInclusive;

@@ -126,7 +126,7 @@ fn with_bookkeeper_the_object_is_read_back_before_the_acknowledgement() {
     }
 }
 
-/// The table of docs/design/profiles.md: what survives the power, and where, at the moment at which
+/// The table of docs/concepts/profiles.md: what survives the power, and where, at the moment at which
 /// the producer is answered, and not a moment earlier.
 #[test]
 fn each_profile_keeps_its_promise_at_the_acknowledgement() {

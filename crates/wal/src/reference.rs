@@ -1,5 +1,5 @@
 //! Reading by reference: a shard's leader says where entries lie, and another node reads them from its own replica of the
-//! journal or from the object store. Owns the bytes of a reference (docs/protocols/relay.md) and the reading end. Which
+//! journal or from the object store. Owns the bytes of a reference (docs/design/relay.md) and the reading end. Which
 //! entries a reader may see is decided above.
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The rows of Pulsar's admin and WebSocket APIs. The first row that matches a request is its row.
 //!
 //! A name is the methods and a path. `{x}` matches one part of a path, and `{x...}` one or more. `TOPIC`, `SCHEMA` and
-//! `NAMESPACE` stand for the paths of those; docs/operations/rights.md spells them out.
+//! `NAMESPACE` stand for the paths of those; docs/reference/rights.md spells them out.
 
 use super::{Protocol, Right, Row, cluster, topic};
 use crate::Operation::{Alter, Create, Delete, Describe, Read, Write};

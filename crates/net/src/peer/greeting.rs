@@ -1,5 +1,5 @@
 //! The first bytes of a connection between nodes: the service, the cluster, and the proof of a shared secret. The layout
-//! is in docs/protocols/cluster.md.
+//! is in docs/design/peer-port.md.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! Generates docs/operations/settings.md from the table of settings, and tests that the page is current.
+//! Generates docs/reference/settings.md from the table of settings, and tests that the page is current.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -12,7 +12,7 @@ const HEAD: &str = "\
 
 Each setting is a key of the configuration file, a flag of `thetis serve` and an environment variable. The variable is the
 key in capitals behind `THETIS_`, with `_` for the dot: `data.dir` is `THETIS_DATA_DIR`. A flag overrides a variable, and a
-variable [the file](running.md#settings). `thetis config explain` shows the values in effect.
+variable [the file](../operations/running.md#settings). `thetis config explain` shows the values in effect.
 
 [values.md](values.md) says how sizes, durations, lists and paths are written.
 ";
@@ -45,12 +45,12 @@ fn page() -> String {
 
 #[test]
 fn the_page_is_current() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/operations/settings.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/settings.md");
     if std::env::var_os("THETIS_RECORD").is_some() {
         std::fs::write(&path, page()).unwrap();
     }
     assert!(
         std::fs::read_to_string(&path).unwrap() == page(),
-        "docs/operations/settings.md is outdated; run THETIS_RECORD=1 cargo test -p thetis-node reference"
+        "docs/reference/settings.md is outdated; run THETIS_RECORD=1 cargo test -p thetis-node reference"
     );
 }

@@ -1,4 +1,4 @@
-//! One connection of the gateway to a session: in this process, or on another node (docs/protocols/cluster.md). Owns both
+//! One connection of the gateway to a session: in this process, or on another node (docs/design/peer-port.md). Owns both
 //! ends of it, and knows nothing of the commands that it carries.
 
 use std::io;

@@ -1,4 +1,4 @@
-//! The exchange by which a node without a cluster asks a seed about its cluster (docs/protocols/cluster.md). It has the
+//! The exchange by which a node without a cluster asks a seed about its cluster (docs/design/peer-port.md). It has the
 //! form of the metadata service's greeting, so a member of any release responds with its usual welcome.
 
 use std::io;

@@ -9,7 +9,7 @@ async fn heard<T>(bytes: &[u8], read: impl AsyncFnOnce(&mut &[u8]) -> T) -> T {
     read(&mut { bytes }).await
 }
 
-/// The example of `docs/protocols/cluster.md`.
+/// The example of `docs/design/peer-port.md`.
 #[tokio::test]
 async fn greetings_have_the_documented_bytes() {
     let hello = Hello { cluster: Some(CLUSTER), to: Some(MEMBER) };

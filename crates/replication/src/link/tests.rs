@@ -13,7 +13,7 @@ use crate::wire::{Change, Fetch, Level, Placed, Sealed, VERSIONS};
 
 const SHARD: ShardId = ShardId(7);
 
-/// The example of `docs/protocols/replication.md` and one message of each kind. Never changed: the next release speaks them.
+/// The example of `docs/design/replication.md` and one message of each kind. Never changed: the next release speaks them.
 #[test]
 fn version_1_has_these_bytes() {
     let file = |file, name: &str, is_kept| Placed { file, name: name.to_owned(), is_kept };

@@ -1,4 +1,4 @@
-//! The bytes of a read of an earlier part, and of its response (docs/protocols/cluster.md#reading-an-earlier-part).
+//! The bytes of a read of an earlier part, and of its response (docs/design/peer-port.md#reading-an-earlier-part).
 
 use bytes::{Buf, BufMut, Bytes};
 use thetis_types::{AttemptId, EntryFormat, Epoch, HeadVersion, Offset, StoredEntry, StreamId};

@@ -1,4 +1,4 @@
-//! The leader's end of the relay between zones (docs/protocols/relay.md). A connection stands for one connection of a client at
+//! The leader's end of the relay between zones (docs/design/relay.md). A connection stands for one connection of a client at
 //! the other node, which has checked its rights and counts its quotas. It carries either fetches or produce requests.
 
 use std::io;
