@@ -104,7 +104,7 @@ impl Findings {
         into.counter("cluster_metadata_damage_found", help, tally.found);
         into.counter(
             "cluster_metadata_damage_repaired",
-            "Times that it was repaired",
+            "Repairs of this node's files of the cluster's metadata",
             tally.repaired,
         );
     }

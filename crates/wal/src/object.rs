@@ -448,7 +448,7 @@ impl Wal for ObjectWal {
             ("repeated", &figures.repeated),
             ("lost", &figures.lost),
         ] {
-            let help = "Slices of logs, by what became of their commit";
+            let help = "Slices by the outcome of their commit; lost: another leader took over";
             let labels = [("outcome", outcome)];
             into.add("object_slices", help, &labels, Figure::Counter(count(counter)));
         }
@@ -456,7 +456,7 @@ impl Wal for ObjectWal {
         into.gauge("object_uploads", "Objects that are being created or committed", uploads);
         let writes = "Writes to metadata for objects and their indexes";
         into.counter("object_metadata_writes", writes, count(&figures.meta_writes));
-        let bytes = "Bytes of the keys and values of those writes";
+        let bytes = "Bytes written to metadata for objects and their indexes";
         into.counter("object_metadata_bytes", bytes, count(&figures.meta_bytes));
         let checkpoints = "Times that commit records were moved into the indexes";
         into.counter("object_checkpoints", checkpoints, count(&figures.checkpoints));
@@ -466,7 +466,7 @@ impl Wal for ObjectWal {
         let quarantined = "Slices found damaged or missing";
         into.counter("object_quarantined", quarantined, count(&figures.quarantined));
         into.counter("object_merges", "Objects made of several", count(&figures.merges));
-        let merged = "Slices that were merged into them";
+        let merged = "Slices that were merged into larger objects";
         into.counter("object_merged_slices", merged, count(&figures.merged_pieces));
         let pins = self.shared.logs.read().values().map(|log| log.pins() as u64).sum();
         let help = "Readers that hold the index of a log, and with it the objects that it names";

@@ -37,7 +37,7 @@ impl Store {
         }
         let help = "Committed records that are not in objects yet, of all streams that are copied";
         into.gauge("materialize_lag_records", help, records);
-        into.gauge("materialize_lag_bytes", "Their bytes", bytes);
+        into.gauge("materialize_lag_bytes", "Committed bytes that are not in objects yet", bytes);
         let help = "Records that the stream with the most of them is behind";
         into.gauge("materialize_lag_highest_records", help, highest.records);
         let help = "Bytes that the stream with the most of them is behind";

@@ -36,7 +36,8 @@ impl Outcomes {
     pub(crate) fn measure(&self, committed: u64, into: &mut Samples) {
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let mut add = |outcome, count| {
-            let help = "Appends by what became of them; committed ones since the streams were made";
+            let help = "Appends by outcome: committed (since the streams were made), unknown, or the kind of \
+                        refusal, such as throttled, conflict or fenced";
             into.add("appends", help, &[("outcome", outcome)], Figure::Counter(count));
         };
         add("committed", committed + count(&self.deleted));

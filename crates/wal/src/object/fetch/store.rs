@@ -73,7 +73,7 @@ impl Store {
         into.gauge("object_cache_bytes", "Bytes of objects kept in memory", cache.bytes());
         let help = "Requests for parts of objects, readahead included";
         into.counter("object_reads", help, count(&source.requests));
-        into.counter("object_read_bytes", "Bytes these requests gave", count(&source.bytes));
+        into.counter("object_read_bytes", "Bytes read from objects", count(&source.bytes));
         if let Some(disk) = disk {
             disk.measure(into);
         }
