@@ -14,9 +14,9 @@ use crate::tls::{Files, await_log, thetis};
 pub(crate) struct Authority(TempDir);
 
 impl Authority {
-    /// Runs the commands of `docs/operations/cluster.md`.
+    /// Runs the commands of `docs/operations/tls.md`.
     pub(crate) fn new() -> Authority {
-        let page = repository().join("docs/operations/cluster.md");
+        let page = repository().join("docs/operations/tls.md");
         let page = std::fs::read_to_string(page).expect("the page is there");
         let blocks = page.split("```sh\n").filter_map(|block| block.split("```").next());
         let commands = blocks.into_iter().find(|block| block.contains("openssl x509"));

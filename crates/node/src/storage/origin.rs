@@ -1,5 +1,5 @@
 //! The file `origin` in a data directory: how a new node got its cluster, for as long as that has consequences
-//! (docs/operations/cluster.md). A directory without the file belongs to an established member, or to none.
+//! (docs/concepts/clusters.md). A directory without the file belongs to an established member, or to none.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
