@@ -27,6 +27,7 @@ use std::sync::Arc;
 use thetis_access::{Caller, Change, ChangeError, Limit, Operation, Resource};
 use thetis_net::memory::Held;
 
+pub use produce::Unacknowledged;
 pub(crate) use produce::{
     IDS_VERSION_MIN, place as place_produce, refuse as refuse_produce, too_large,
 };

@@ -10,6 +10,7 @@
 //! The limits count work and not time, so a busy node accepts the same patterns as an idle one. Apart from building the
 //! DFA, a name costs one lookup in a table for each byte.
 
+mod finder;
 mod syntax;
 
 use std::collections::HashMap;
@@ -21,6 +22,8 @@ use regex_automata::nfa::thompson::{self, WhichCaptures};
 use regex_automata::util::start;
 use regex_syntax::hir::{Hir, Look};
 use thetis_net::Clients;
+
+pub use finder::Finder;
 
 /// Bytes of a pattern: an alternation of a thousand long names.
 pub const PATTERN_BYTES_MAX: usize = 64 << 10;
@@ -85,10 +88,12 @@ pub async fn with_pattern<T>(
     text: &str,
     work: impl FnOnce(&mut Pattern) -> Result<T, PatternError>,
 ) -> Result<T, PatternError> {
-    if text.len() > PATTERN_BYTES_MAX {
-        return Err(PatternError::Long(text.len()));
-    }
+    check_length(text)?;
     clients.work(WORK_BYTES, || work(&mut Pattern::new(text)?)).await
+}
+
+fn check_length(text: &str) -> Result<(), PatternError> {
+    if text.len() > PATTERN_BYTES_MAX { Err(PatternError::Long(text.len())) } else { Ok(()) }
 }
 
 /// A compiled pattern, and what matching has cost so far.
@@ -104,11 +109,15 @@ pub struct Pattern {
 
 impl Pattern {
     fn new(text: &str) -> Result<Pattern, PatternError> {
-        let whole = Hir::concat(vec![syntax::read(text)?, Hir::look(Look::End)]);
+        let whole = Hir::concat(vec![syntax::read(text, false)?, Hir::look(Look::End)]);
+        Pattern::compile(&whole, Anchored::Yes)
+    }
+
+    fn compile(tree: &Hir, anchored: Anchored) -> Result<Pattern, PatternError> {
         let compiled = thompson::Config::new()
             .which_captures(WhichCaptures::None)
             .nfa_size_limit(Some(COMPILED_BYTES_MAX));
-        let nfa = thompson::Compiler::new().configure(compiled).build_from_hir(&whole);
+        let nfa = thompson::Compiler::new().configure(compiled).build_from_hir(tree);
         let nfa = nfa.map_err(|_| PatternError::Large)?;
         // A full cache is an error, so the ids of states stay valid.
         let lazy = DFA::config().cache_capacity(DFA_BYTES_MAX).minimum_cache_clear_count(Some(0));
@@ -116,7 +125,7 @@ impl Pattern {
         let dfa = dfa.map_err(|_| PatternError::Large)?;
         let mut cache = dfa.create_cache();
         let before = cache.memory_usage();
-        let start = dfa.start_state(&mut cache, &start::Config::new().anchored(Anchored::Yes));
+        let start = dfa.start_state(&mut cache, &start::Config::new().anchored(anchored));
         let start = start.map_err(|_| PatternError::Large)?;
         let mut pattern = Pattern { dfa, cache, start, sizes: HashMap::new(), steps: 0 };
         pattern.size_of(start, before);
@@ -134,9 +143,19 @@ impl Pattern {
             if state.is_tagged() {
                 return Ok(false);
             }
-            let known = self.dfa.next_state_untagged(&self.cache, state, byte);
-            state = if known.is_unknown() { self.build(state, byte)? } else { known };
+            state = self.next(state, byte)?;
         }
+        self.matches_at_end(state)
+    }
+
+    /// The state after one that is not tagged.
+    #[inline]
+    fn next(&mut self, state: LazyStateID, byte: u8) -> Result<LazyStateID, PatternError> {
+        let known = self.dfa.next_state_untagged(&self.cache, state, byte);
+        if known.is_unknown() { self.build(state, byte) } else { Ok(known) }
+    }
+
+    fn matches_at_end(&mut self, state: LazyStateID) -> Result<bool, PatternError> {
         let last = self.dfa.next_eoi_state(&mut self.cache, state);
         Ok(last.map_err(|_| PatternError::Costly)?.is_match())
     }

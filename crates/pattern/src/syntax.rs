@@ -9,7 +9,7 @@ use regex_syntax::ast::{
     RepetitionRange, Span,
 };
 use regex_syntax::hir::Hir;
-use regex_syntax::hir::translate::Translator;
+use regex_syntax::hir::translate::TranslatorBuilder;
 
 use crate::PatternError;
 
@@ -26,7 +26,7 @@ pub(crate) const FOLDED_CLASSES_MAX: usize = 8;
 /// Characters of a range that does not count as wide.
 const NARROW_RANGE_MAX: u32 = 128;
 
-pub(crate) fn read(text: &str) -> Result<Hir, PatternError> {
+pub(crate) fn read(text: &str, ignores_case: bool) -> Result<Hir, PatternError> {
     let invalid = |why: &dyn ToString, span: &Span| PatternError::Syntax {
         why: why.to_string(),
         at: span.start.offset,
@@ -34,7 +34,7 @@ pub(crate) fn read(text: &str) -> Result<Hir, PatternError> {
     // The parser limits the depth, and with it the recursion here.
     let parsed = ast::parse::Parser::new().parse(text);
     let mut tree = parsed.map_err(|error| invalid(error.kind(), error.span()))?;
-    let mut costs = Costs::default();
+    let mut costs = Costs { ignores_case, ..Costs::default() };
     if costs.visit(&mut tree) > ELEMENTS_MAX {
         return Err(PatternError::Large);
     }
@@ -42,7 +42,8 @@ pub(crate) fn read(text: &str) -> Result<Hir, PatternError> {
     if costs.narrow + costs.wide * (CLASS_COST_MAX / wide_max) > CLASS_COST_MAX {
         return Err(PatternError::Classes);
     }
-    Translator::new().translate(text, &tree).map_err(|error| invalid(error.kind(), error.span()))
+    let mut translator = TranslatorBuilder::new().case_insensitive(ignores_case).build();
+    translator.translate(text, &tree).map_err(|error| invalid(error.kind(), error.span()))
 }
 
 #[derive(Default)]

@@ -18,6 +18,7 @@ pub mod shared;
 #[cfg(test)]
 mod tests;
 mod unpacked;
+mod visit;
 
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
@@ -27,6 +28,7 @@ use thetis_types::{Entry, EntryFormat, Offset, StoredEntry};
 use self::headers::headers_of;
 pub use self::parts::{Parts, is_compacted};
 use self::unpacked::{Content, Unpacked};
+pub use self::visit::{Visited, visit_records};
 use crate::kafka::{Attributes, BatchBuilder, BatchError, BatchHeader, Codec};
 use crate::limits::{EXPANDED_BYTES_MAX, Large, USUAL_BYTES_MAX};
 use crate::pulsar::{self, ContentError, MessageError, Metadata, Parsed};

@@ -20,6 +20,7 @@ mod build;
 pub mod compacted;
 mod compression;
 mod control;
+mod partitioner;
 mod read;
 #[cfg(test)]
 mod tests;
@@ -34,6 +35,7 @@ use crate::limits::{EXPANDED_BYTES_MAX, HEADERS_MAX, Large, USUAL_BYTES_MAX};
 
 pub use build::{BatchBuilder, recompress};
 pub use control::{empty, end_marker};
+pub use partitioner::partition_of;
 pub use read::{Header, RawHeaders, RawRecord, Record, RecordReader};
 pub use varint::{read_varint, write_varint};
 

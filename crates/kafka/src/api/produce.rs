@@ -3,6 +3,7 @@
 
 mod batch;
 mod behind;
+mod direct;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use thetis_types::{Entry, OffsetRange, Outcome, StreamId};
 
 use self::batch::{RECORD_ERRORS_MAX, entry_of};
 pub(crate) use self::behind::Behind;
+pub use self::direct::Unacknowledged;
 use super::transactions::abortable;
 use super::{Reply, SilentFailure, blocking};
 use crate::broker::Broker;

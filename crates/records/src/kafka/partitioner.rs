@@ -2,7 +2,8 @@
 //! key meet in one partition whichever client sends them.
 
 /// Partition of `key` among `count`.
-pub(super) fn partition_of(key: &[u8], count: usize) -> usize {
+#[must_use]
+pub fn partition_of(key: &[u8], count: usize) -> usize {
     // The clients mask the sign bit off rather than taking the absolute value.
     let hash = murmur2(key) & 0x7fff_ffff;
     usize::try_from(hash).map_or(0, |hash| hash % count.max(1))

@@ -1,0 +1,58 @@
+//! Records over HTTP. The node that a client asks checks rights and quotas; the leaders of the partitions do the work. No node
+//! keeps anything between two requests: the position is in the cursor.
+//!
+//! | module | owns |
+//! |---|---|
+//! | `append`, `read`, `follow`, `download` | the routes; a search is a read with a filter |
+//! | `leaders` | which node is asked for which partition |
+//! | `bounds`, `scan` | a leader's part of reading |
+//! | `found`, `cursor`, `preview` | pages, positions, and how a record is shown |
+//! | `budget`, `pace` | what requests may take of connections, memory, quotas and time |
+//! | `streamed` | responses that are sent piece by piece |
+
+mod append;
+mod bounds;
+mod budget;
+mod cursor;
+mod download;
+mod follow;
+mod found;
+mod leaders;
+mod pace;
+mod preview;
+mod read;
+mod scan;
+mod streamed;
+mod types;
+
+use super::Routes;
+
+pub use append::{PartitionBatch, Producer};
+pub use preview::PREVIEW_BYTES_MAX;
+pub use types::*;
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add_with_body("POST /api/v1/topics/{topic}/records", "Append records", append::append);
+    routes.add("GET /api/v1/topics/{topic}/records", "Read committed records", read::read);
+    routes.add(
+        "GET /api/v1/topics/{topic}/search",
+        "Search committed records, for about a second per request",
+        read::search,
+    );
+    routes.add_raw(
+        "GET /api/v1/topics/{topic}/follow",
+        "Follow committed records as server-sent events",
+        follow::MEDIA_TYPE,
+        follow::follow,
+    );
+    routes.add_raw(
+        "GET /api/v1/topics/{topic}/partitions/{partition}/records/{offset}/value",
+        "Download the value of a record",
+        download::MEDIA_TYPE,
+        download::download,
+    );
+    routes.serve(&append::APPEND);
+    routes.serve(&bounds::BOUNDS);
+    routes.serve(&scan::SCAN);
+    routes.serve(&download::PIECE);
+}

@@ -1,0 +1,161 @@
+//! The route that sends a value as it is. The leader reads the entry again for each piece, so a slow client holds the memory
+//! of a piece and not of the record.
+
+use std::io;
+use std::ops::ControlFlow;
+
+use axum::body::{Body, Bytes};
+use axum::http::header::{CONTENT_DISPOSITION, CONTENT_LENGTH, CONTENT_TYPE};
+use axum::response::{IntoResponse as _, Response};
+use futures_util::TryStreamExt as _;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use thetis_access::Limit;
+use thetis_net::memory::Held;
+use thetis_records::convert::visit_records;
+use thetis_stream::{Read, Stream};
+
+use super::budget;
+use super::leaders::{self, Binary, TopicRef};
+use super::scan::{REPLY_WAIT_MAX, read_committed};
+use super::streamed::{self, Next, Source};
+use crate::Backend;
+use crate::api::{Call, Code, Error, Request};
+
+pub(super) const MEDIA_TYPE: &str = "application/octet-stream";
+
+pub(super) static PIECE: Call<Position, Piece> =
+    Call::new("records.piece", piece).waiting(REPLY_WAIT_MAX);
+
+/// Bytes of a value in one call.
+const PIECE_BYTES: usize = 4 << 20;
+
+/// The memory for a piece while it arrives: in a message, in base64, and decoded.
+const ARRIVING_BYTES: usize = 4 * PIECE_BYTES;
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct ValueParams {
+    /// The name of the topic.
+    topic: String,
+    /// The record's partition.
+    partition: u32,
+    /// The record's offset.
+    offset: u64,
+}
+
+/// A byte of a value.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Position {
+    topic: TopicRef,
+    partition: u32,
+    offset: u64,
+    byte: usize,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Piece {
+    data: Binary,
+    value_bytes: usize,
+}
+
+pub(super) fn download(request: &Request, params: ValueParams) -> Result<Response, Error> {
+    let ValueParams { topic: name, partition, offset } = params;
+    let topic = request.backend.topic(&name)?;
+    let slot = budget::DOWNLOADS.take()?;
+    budget::await_quota(request, Limit::Consumed)?;
+    let next = Position { topic: TopicRef::of(&topic), partition, offset, byte: 0 };
+    let mut download = Download { next, value_bytes: 0, first: None };
+    let first = leaders::with_retries(request, &topic, |_| download.fetch(&request.backend))?;
+    download.first = Some(first);
+    let file = name.replace(|it: char| !it.is_ascii_alphanumeric() && !"-._".contains(it), "_");
+    // The length also lets a client notice a download that broke off.
+    let headers = [
+        (CONTENT_TYPE, MEDIA_TYPE.to_owned()),
+        (CONTENT_LENGTH, download.value_bytes.to_string()),
+        (CONTENT_DISPOSITION, format!("attachment; filename=\"{file}-{partition}-{offset}.bin\"")),
+    ];
+    let pieces = streamed::pieces(request, name, slot, download);
+    Ok((headers, Body::from_stream(pieces.map_err(|it| io::Error::other(it.error))))
+        .into_response())
+}
+
+struct Download {
+    next: Position,
+    value_bytes: usize,
+    /// It is fetched before the response begins, while an error can still be told.
+    first: Option<Bytes>,
+}
+
+impl Download {
+    fn fetch(&mut self, backend: &Backend) -> Result<Bytes, Error> {
+        let topic = self.next.topic.find(backend)?;
+        let leader = leaders::leader(backend, &topic, self.next.partition)?;
+        let mut held = budget::hold(backend, ARRIVING_BYTES)?;
+        let Piece { data: Binary(data), value_bytes } = PIECE.on(backend, leader, &self.next)?;
+        held.keep(data.len());
+        self.next.byte += PIECE_BYTES;
+        self.value_bytes = value_bytes;
+        Ok(Bytes::from_owner(Charged { data, _held: held }))
+    }
+}
+
+impl Source for Download {
+    fn next(&mut self, backend: &Backend) -> Result<Next, Error> {
+        match self.first.take() {
+            Some(first) => Ok(Next::Send(first)),
+            None if self.next.byte >= self.value_bytes => Ok(Next::End),
+            // The listener closes a connection on which nothing is sent for long.
+            None => match self.fetch(backend) {
+                Err(error) if leaders::is_retryable(&error) => Ok(Next::Wait),
+                fetched => fetched.map(Next::Send),
+            },
+        }
+    }
+}
+
+/// Bytes that count in the memory for clients until they are sent.
+struct Charged {
+    data: Bytes,
+    _held: Held,
+}
+
+impl AsRef<[u8]> for Charged {
+    fn as_ref(&self) -> &[u8] {
+        &self.data
+    }
+}
+
+fn piece(backend: &Backend, at: Position) -> Result<Piece, Error> {
+    let stream = at.topic.stream(backend, at.partition)?;
+    budget::reading(backend, &stream, at.offset, || read_piece(backend, &stream, &at))
+}
+
+fn read_piece(backend: &Backend, stream: &Stream, at: &Position) -> Result<Piece, Error> {
+    let Position { partition, offset, byte, .. } = *at;
+    let none = |why: &str| {
+        Error::not_found(format!("partition {partition} has no value at offset {offset}: {why}"))
+    };
+    let entry = match read_committed(backend, stream, offset, 1)? {
+        Read::Entries(mut entries) => entries.swap_remove(0),
+        Read::End(_) => return Err(none("it is not written or not committed yet")),
+        Read::Trimmed(start) => {
+            return Err(none(&format!("the records before {} were trimmed", start.0)));
+        }
+    };
+    // A copy: a slice would keep the whole entry.
+    let piece_of = |value: Bytes| {
+        let rest = value.get(byte..).unwrap_or_default();
+        let data = Binary(Bytes::copy_from_slice(&rest[..rest.len().min(PIECE_BYTES)]));
+        Piece { data, value_bytes: value.len() }
+    };
+    let found = visit_records(&entry, |record| match record.offset.0 == offset {
+        true => ControlFlow::Break(record.value.map(piece_of)),
+        false => ControlFlow::Continue(()),
+    });
+    match found {
+        Ok(Some(Some(piece))) => Ok(piece),
+        Ok(Some(None)) => Err(none("the record is a tombstone")),
+        Ok(None) => Err(none("the record was compacted or aborted, or a transaction ends there")),
+        Err(error) => Err(Error::new(Code::Corrupt, format!("the record is malformed: {error}"))),
+    }
+}

@@ -1,0 +1,77 @@
+//! How a record is shown: copied, cut to a bounded size, as text or in base64.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use thetis_records::convert::Visited;
+use thetis_records::kafka::Header;
+
+use super::{Encoding, Preview, Record, RecordHeader};
+
+/// Bytes that are shown of a key or a value, at most.
+pub const PREVIEW_BYTES_MAX: usize = 64 << 10;
+pub(super) const PREVIEW_BYTES_DEFAULT: usize = 1 << 10;
+
+/// Headers that are shown of a record, and bytes of the name and of the value of each.
+const HEADERS_MAX: usize = 100;
+const HEADER_BYTES_MAX: usize = 1 << 10;
+
+/// About the bytes of JSON around a record, a header or a preview.
+const FRAMING_BYTES: usize = 64;
+
+impl Record {
+    pub(super) fn of(partition: u32, record: &Visited, bytes_max: usize) -> Record {
+        let header = |Header { key, value }: &Header| RecordHeader {
+            name: match key.len() > HEADER_BYTES_MAX {
+                true => format!("{}…", String::from_utf8_lossy(&key[..HEADER_BYTES_MAX])),
+                false => String::from_utf8_lossy(key).into_owned(),
+            },
+            value: value.as_ref().map(|it| preview(it, bytes_max.min(HEADER_BYTES_MAX))),
+        };
+        Record {
+            partition,
+            offset: record.offset.0,
+            timestamp_ms: record.timestamp,
+            key: record.key.as_ref().map(|it| preview(it, bytes_max)),
+            value: record.value.as_ref().map(|it| preview(it, bytes_max)),
+            headers: record.headers.iter().take(HEADERS_MAX).map(header).collect(),
+            headers_omitted: record.headers.len().saturating_sub(HEADERS_MAX),
+        }
+    }
+
+    /// About what it takes of a response.
+    pub(super) fn shown_bytes(&self) -> usize {
+        let bytes =
+            |it: &Option<Preview>| FRAMING_BYTES + it.as_ref().map_or(0, |it| it.data.len());
+        let headers = self.headers.iter().map(|it| it.name.len() + bytes(&it.value));
+        FRAMING_BYTES + bytes(&self.key) + bytes(&self.value) + headers.sum::<usize>()
+    }
+}
+
+impl Encoding {
+    /// The bytes that `text` stands for.
+    ///
+    /// # Errors
+    /// It is not base64.
+    pub fn decode(self, text: &str) -> Result<Vec<u8>, base64::DecodeError> {
+        match self {
+            Encoding::Text => Ok(text.into()),
+            Encoding::Base64 => STANDARD.decode(text),
+        }
+    }
+}
+
+fn preview(whole: &[u8], bytes_max: usize) -> Preview {
+    let is_cut = whole.len() > bytes_max;
+    let shown = &whole[..whole.len().min(bytes_max)];
+    let text = match str::from_utf8(shown) {
+        // The cut is inside a character.
+        Err(it) if is_cut && it.error_len().is_none() => str::from_utf8(&shown[..it.valid_up_to()]),
+        text => text,
+    };
+    let is_binary = |byte: u8| byte.is_ascii_control() && !byte.is_ascii_whitespace();
+    let (data, encoding) = match text {
+        Ok(text) if !text.bytes().any(is_binary) => (text.to_owned(), Encoding::Text),
+        _ => (STANDARD.encode(shown), Encoding::Base64),
+    };
+    Preview { data, encoding, bytes: whole.len(), is_cut }
+}

@@ -1,0 +1,294 @@
+//! A leader's part of a read or a search: goes through offsets in small steps, until the page is full or the time is used up.
+
+use std::ops::{ControlFlow, Range};
+use std::time::Duration;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use thetis_catalog::Topic;
+use thetis_pattern::{Finder, PatternError};
+use thetis_records::convert::{Visited, visit_records};
+use thetis_stream::{Read, Stream};
+use thetis_types::{Offset, StoredEntry};
+
+use super::budget::{self, STEP_BYTES, now, stored_bytes};
+use super::found::{Found, PAGE_BYTES_MAX, Shape};
+use super::leaders::{self, ByPartition, Reply, TopicRef};
+use super::pace::Pace;
+use super::{Record, SearchField, SkippedOffsets};
+use crate::Backend;
+use crate::api::{Call, Error};
+
+pub(super) static SCAN: Call<Scan, Found> = Call::new("records.scan", scan).waiting(REPLY_WAIT_MAX);
+
+/// How long one request searches, and how long one reads. A read needs that long only to pass aborted records.
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(1);
+const READ_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// How long a leader may take, with its waits for a turn, for memory and for the last step.
+pub(super) const REPLY_WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// Pages that are in memory at a time: of a step, of its partition, and of all partitions.
+const PAGES_HELD: usize = 3;
+
+/// Characters of what is searched for.
+const QUERY_CHARS_MAX: usize = 4_096;
+
+/// What a search looks for.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+pub(super) struct Filter {
+    /// The text to find, anywhere in a field.
+    #[schemars(length(min = 1, max = QUERY_CHARS_MAX))]
+    query: String,
+    /// Take `query` as a regular expression, without look-around or backreferences.
+    #[serde(default)]
+    regex: bool,
+    /// Take upper and lower case as the same.
+    #[serde(default)]
+    ignore_case: bool,
+    /// Where to look.
+    #[serde(default)]
+    field: SearchField,
+}
+
+impl Filter {
+    pub(super) fn compile(&self) -> Result<Matcher, Error> {
+        let finder = Finder::new(&self.query, self.regex, self.ignore_case);
+        Ok(Matcher { finder: finder.map_err(Error::invalid)?, field: self.field })
+    }
+}
+
+pub(super) struct Matcher {
+    finder: Finder,
+    field: SearchField,
+}
+
+impl Matcher {
+    fn matches(&mut self, record: &Visited) -> Result<bool, PatternError> {
+        let mut is_in = |field, bytes: Option<&[u8]>| match bytes {
+            Some(bytes) if [SearchField::All, field].contains(&self.field) => {
+                self.finder.is_in(bytes)
+            }
+            _ => Ok(false),
+        };
+        for header in &record.headers {
+            if is_in(SearchField::Headers, Some(&header.key))?
+                || is_in(SearchField::Headers, header.value.as_deref())?
+            {
+                return Ok(true);
+            }
+        }
+        Ok(is_in(SearchField::Key, record.key.as_deref())?
+            || is_in(SearchField::Value, record.value.as_deref())?)
+    }
+}
+
+/// What is wanted of every partition.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Wanted {
+    pub(super) shape: Shape,
+    pub(super) preview_bytes: usize,
+    pub(super) filter: Option<Filter>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Scan {
+    topic: TopicRef,
+    offsets: ByPartition<Range<u64>>,
+    wanted: Wanted,
+}
+
+pub(super) fn ask(
+    backend: &Backend,
+    topic: &Topic,
+    mut offsets: ByPartition<Range<u64>>,
+    wanted: &Wanted,
+) -> Vec<Reply<Found>> {
+    offsets.retain(|_, it| !it.is_empty());
+    leaders::ask_each(backend, topic, offsets, |node, offsets| {
+        SCAN.on(
+            backend,
+            node,
+            &Scan { topic: TopicRef::of(topic), offsets, wanted: wanted.clone() },
+        )
+    })
+}
+
+fn scan(backend: &Backend, Scan { topic, offsets, wanted }: Scan) -> Result<Found, Error> {
+    let Wanted { shape, preview_bytes, filter } = wanted;
+    let mut all = Found::new(offsets.clone());
+    let (mut pace, time_max, finder_bytes) = match filter.as_ref().map(|_| Pace::turn()) {
+        Some(None) => return Ok(all),
+        Some(pace) => (pace, SEARCH_TIME_MAX, Finder::BYTES_MAX),
+        None => (None, READ_TIME_MAX, 0),
+    };
+    let _held = budget::hold(backend, PAGES_HELD * PAGE_BYTES_MAX + finder_bytes)?;
+    let search = filter.as_ref().zip(pace.as_mut());
+    let mut matcher = search.map(|(it, pace)| pace.step(backend, || it.compile())).transpose()?;
+    let deadline = now(backend) + time_max;
+    for (partition, left) in offsets {
+        let stream = &topic.stream(backend, partition)?;
+        let width = shape.limit as u64;
+        let matcher = matcher.as_mut();
+        let mut reader =
+            Reader { backend, stream, partition, shape, preview_bytes, matcher, width };
+        let mut found = Found::new([(partition, left)].into());
+        while !found.left[&partition].is_empty() && !found.is_full(shape) && now(backend) < deadline
+        {
+            let left = found.left[&partition].clone();
+            let step = match &mut pace {
+                Some(pace) => pace.step(backend, || reader.step(left)),
+                None => reader.step(left),
+            };
+            found.merge(step?, shape);
+        }
+        all.merge(found, shape);
+        // A read goes on, because the next partition may have records that come first.
+        if filter.is_some() && all.is_full(shape) {
+            break;
+        }
+    }
+    Ok(all)
+}
+
+/// [`Stream::scan`] up to the first open transaction, with aborted entries emptied.
+pub(super) fn read_committed(
+    backend: &Backend,
+    stream: &Stream,
+    from: u64,
+    bytes_max: usize,
+) -> Result<Read, Error> {
+    let mut read = stream.scan(Offset(from), bytes_max).map_err(|it| Error::new(it.kind(), it))?;
+    if let Read::Entries(entries) = &mut read {
+        backend.committed.keep(stream, entries).map_err(|it| Error::new(it.kind(), it))?;
+        if entries.is_empty() {
+            read = Read::End(Offset(from));
+        }
+    }
+    // A later leader may have more.
+    if let Read::End(_) = read {
+        thetis_types::turn::end_if(|| true);
+        backend.catalog.confirm_served(stream).map_err(Error::unavailable)?;
+    }
+    Ok(read)
+}
+
+/// Reads one partition.
+struct Reader<'a> {
+    backend: &'a Backend,
+    stream: &'a Stream,
+    partition: u32,
+    shape: Shape,
+    preview_bytes: usize,
+    matcher: Option<&'a mut Matcher>,
+    /// Offsets of the next step backward.
+    width: u64,
+}
+
+impl Reader<'_> {
+    /// Reads some offsets at one end of those that are `left`.
+    fn step(&mut self, left: Range<u64>) -> Result<Found, Error> {
+        if self.shape.is_backward { self.step_backward(left) } else { self.step_forward(left) }
+    }
+
+    fn step_forward(&mut self, left: Range<u64>) -> Result<Found, Error> {
+        let mut found = Found::default();
+        let next = self.read(left.clone(), &mut found)?;
+        let rest = next.map_or(left.start..left.start, |next| next..left.end);
+        // A record that did not fit has set the start already.
+        found.left.entry(self.partition).or_insert(rest.clone()).end = rest.end;
+        Ok(found)
+    }
+
+    /// Streams are read only forward, so this reads a window of offsets whole, and keeps its last records. Windows grow
+    /// to pass gaps, and shrink to about the bytes of a step.
+    fn step_backward(&mut self, left: Range<u64>) -> Result<Found, Error> {
+        let start_of = |width| left.end.saturating_sub(width).max(left.start);
+        let bytes_of = |width| stored_bytes(self.stream, start_of(width), left.end);
+        let bytes_max = 2 * bytes_of(1).max(STEP_BYTES);
+        while self.width > 1 && bytes_of(self.width) > bytes_max {
+            self.width /= 2;
+        }
+        let mut at = start_of(self.width);
+        if at < self.stream.trim_offset().0 {
+            at = left.start;
+        }
+        self.width = self.width.saturating_mul(2);
+        let mut found = Found::new([(self.partition, left.start..at)].into());
+        while at < left.end {
+            at = self.read(at..left.end, &mut found)?.unwrap_or(left.end);
+        }
+        Ok(found)
+    }
+
+    /// Reads the first entries of `offsets`. Returns where to go on; `None` if nothing is committed there.
+    fn read(&mut self, offsets: Range<u64>, found: &mut Found) -> Result<Option<u64>, Error> {
+        let Range { start: mut at, end } = offsets;
+        budget::reading(self.backend, self.stream, at, || {
+            let entries = match read_committed(self.backend, self.stream, at, STEP_BYTES)? {
+                Read::Entries(entries) => entries,
+                Read::End(_) => return Ok(None),
+                Read::Trimmed(start) => {
+                    let next = start.0.min(end);
+                    found.skipped.push(self.skipped(at..next, "they were trimmed".to_owned()));
+                    return Ok(Some(next));
+                }
+            };
+            // A few stored bytes may expand to very many.
+            let deadline = now(self.backend) + SEARCH_TIME_MAX;
+            for entry in &entries {
+                at = self.take(entry, at..entry.range().end.0.min(end), found)?;
+                if at == end || self.has_enough(found) || now(self.backend) > deadline {
+                    break;
+                }
+            }
+            Ok(Some(at))
+        })
+    }
+
+    /// Takes the wanted records among `offsets` of an entry. Returns where to go on.
+    fn take(
+        &mut self,
+        entry: &StoredEntry,
+        offsets: Range<u64>,
+        found: &mut Found,
+    ) -> Result<u64, Error> {
+        found.scanned_bytes += entry.payload.len() as u64;
+        let mut next = offsets.start;
+        let stopped = visit_records(entry, |record| {
+            if !offsets.contains(&record.offset.0) {
+                return ControlFlow::Continue(());
+            }
+            next = record.offset.0 + 1;
+            match self.matcher.as_mut().map_or(Ok(true), |it| it.matches(&record)) {
+                Ok(true) => {
+                    found.push(Record::of(self.partition, &record, self.preview_bytes), self.shape)
+                }
+                Ok(false) => return ControlFlow::Continue(()),
+                Err(error) => return ControlFlow::Break(Err(Error::invalid(error))),
+            }
+            if self.has_enough(found) {
+                ControlFlow::Break(Ok(next))
+            } else {
+                ControlFlow::Continue(())
+            }
+        });
+        match stopped {
+            Ok(Some(result)) => return result,
+            Err(error) if next < offsets.end => {
+                let why = format!("they are malformed: {error}");
+                found.skipped.push(self.skipped(next..offsets.end, why));
+            }
+            Ok(None) | Err(_) => {}
+        }
+        Ok(offsets.end)
+    }
+
+    fn has_enough(&self, found: &Found) -> bool {
+        !self.shape.is_backward && found.is_full(self.shape)
+    }
+
+    fn skipped(&self, Range { start, end }: Range<u64>, why: String) -> SkippedOffsets {
+        SkippedOffsets { partition: self.partition, start, end, why }
+    }
+}

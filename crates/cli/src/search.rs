@@ -1,0 +1,160 @@
+//! `thetis search`: the records of a topic that contain a text. The leaders search; this asks for page after page, and owns
+//! the printing and the progress bar.
+
+use std::io;
+use std::path::Path;
+
+use clap::Args;
+use indicatif::{ProgressBar, ProgressStyle};
+use thetis_admin::api::PAGE_ITEMS_MAX;
+use thetis_admin::api::records::{PREVIEW_BYTES_MAX, Preview, Record, RecordPage, SkippedOffsets};
+
+use crate::admin::{AdminArgs, segment};
+use crate::client::Start;
+use crate::exit::{Exit, Failure};
+use crate::place::Place;
+use crate::{output, values};
+
+/// Arguments of `thetis search`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Prints partition, offset, time, key, value and headers of each committed record that matches, separated by tabs. \
+Keys and values are searched whole, and shown up to 64 KiB. A node that is busy searches slowly, so that its other \
+clients are not held up. Ctrl-C ends the search.
+
+Examples:
+  thetis search orders 4711
+  thetis search orders --regex 'status.:.(failed|lost)' --in value --from @-2h
+  thetis search logs timeout --ignore-case --from end --count 10")]
+pub(crate) struct SearchArgs {
+    /// Name of the topic.
+    topic: String,
+    /// The text to find.
+    text: String,
+    /// Take the text as a regular expression.
+    #[arg(long, short = 'E')]
+    regex: bool,
+    /// Take upper and lower case as the same.
+    #[arg(long, short)]
+    ignore_case: bool,
+    /// Where to look.
+    #[arg(long = "in", value_name = "FIELD", default_value = "all")]
+    #[arg(value_parser = ["all", "key", "value", "headers"])]
+    field: String,
+    /// Where to start: beginning, an offset, @TIME (RFC 3339, milliseconds since 1970, or -2h for two hours ago), or
+    /// end to search backward.
+    #[arg(long, value_name = "PLACE", default_value = "beginning")]
+    from: Place,
+    /// Search this partition alone.
+    #[arg(long, short, value_name = "NUMBER")]
+    partition: Option<u32>,
+    /// Stop after this many matches.
+    #[arg(long, short, value_name = "COUNT", value_parser = values::positive::<usize>)]
+    count: Option<usize>,
+    /// Print each record as one line of JSON.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+/// Searches up to the end that the topic had at the start, or until there are enough matches.
+pub(crate) fn run(config: Option<&Path>, args: &SearchArgs) -> Result<Exit, Failure> {
+    let query = query_of(args)?;
+    let node = args.admin.node(config)?;
+    let path = format!("/topics/{}/search", segment(&args.topic));
+    let style = ProgressStyle::with_template("searching {bar:32} {percent}%  {eta} left  {msg}");
+    // It is hidden unless stderr is a terminal.
+    let bar = ProgressBar::new(1).with_style(style.expect("the template is valid"));
+    let wanted = args.count.unwrap_or(usize::MAX);
+    let (mut found, mut scanned_bytes, mut cursor) = (0, 0, None);
+    loop {
+        let mut query = query.clone();
+        query.push(("limit", (wanted - found).min(PAGE_ITEMS_MAX).to_string()));
+        query.extend(cursor.map(|cursor| ("cursor", cursor)));
+        let page: RecordPage = node.api_get(&path, &query)?;
+        bar.suspend(|| print(&page, args.json))?;
+        found += page.items.len();
+        scanned_bytes += page.scanned_bytes;
+        let summary = format!(
+            "found {} in {}",
+            output::counted(found, "record"),
+            output::bytes(scanned_bytes)
+        );
+        cursor = page.next_cursor;
+        if cursor.is_none() || found >= wanted {
+            bar.finish_and_clear();
+            output::note(&summary);
+            return Ok(Exit::Done);
+        }
+        bar.set_length(page.progress.total);
+        bar.set_position(page.progress.done);
+        bar.set_message(summary);
+    }
+}
+
+fn query_of(args: &SearchArgs) -> Result<Vec<(&'static str, String)>, Failure> {
+    let start = match args.from.0 {
+        Start::Beginning => ("from", "earliest".to_owned()),
+        Start::End => ("from", "latest".to_owned()),
+        Start::Offset(offset) => ("offset", offset.to_string()),
+        Start::Time(ms) => {
+            output::note(&format!("the time is {}", output::time(ms)));
+            ("time_ms", ms.to_string())
+        }
+        Start::BeforeEnd(count) => {
+            let failure =
+                Failure::new(Exit::Usage, format!("a search cannot start at end-{count}"));
+            return Err(failure.hint("--from end searches the newest records first"));
+        }
+    };
+    let mut query = vec![
+        start,
+        ("query", args.text.clone()),
+        ("regex", args.regex.to_string()),
+        ("ignore_case", args.ignore_case.to_string()),
+        ("field", args.field.clone()),
+        ("preview_bytes", PREVIEW_BYTES_MAX.to_string()),
+    ];
+    query.extend(args.partition.map(|partition| ("partition", partition.to_string())));
+    Ok(query)
+}
+
+fn print(page: &RecordPage, is_json: bool) -> io::Result<()> {
+    for SkippedOffsets { partition, start, end, why } in &page.skipped {
+        let last = end - 1;
+        output::note(&format!("skipped offsets {start} to {last} of partition {partition}: {why}"));
+    }
+    match is_json {
+        true => output::json(&page.items),
+        false => output::text(&page.items.iter().map(line).collect::<String>()),
+    }
+}
+
+fn line(record: &Record) -> String {
+    let mut fields = vec![
+        record.partition.to_string(),
+        record.offset.to_string(),
+        output::time(record.timestamp_ms),
+        shown(record.key.as_ref()),
+        shown(record.value.as_ref()),
+    ];
+    for header in &record.headers {
+        fields.push(format!(
+            "{}={}",
+            escaped(header.name.as_bytes()),
+            shown(header.value.as_ref())
+        ));
+    }
+    fields.join("\t") + "\n"
+}
+
+fn shown(preview: Option<&Preview>) -> String {
+    let Some(Preview { data, encoding, bytes, is_cut }) = preview else { return String::new() };
+    let text = escaped(&encoding.decode(data).unwrap_or_else(|_| data.clone().into()));
+    if *is_cut { format!("{text}... ({})", output::bytes(*bytes as u64)) } else { text }
+}
+
+fn escaped(bytes: &[u8]) -> String {
+    output::record(bytes).replace('\t', "\\t")
+}
