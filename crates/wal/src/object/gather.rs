@@ -61,6 +61,8 @@ pub(crate) struct Gather {
     bytes: u64,
     appends: usize,
     since: Duration,
+    /// Its first append did not wait for the object before it.
+    began_during_upload: bool,
 }
 
 impl Gather {
@@ -138,6 +140,7 @@ impl Waiting {
         let open = &mut self.open;
         if open.slices.is_empty() {
             open.since = now;
+            open.began_during_upload = due.is_uploading;
         }
         match open.slices.get_mut(&log) {
             Some(gathered) => gathered.entries.extend(slice.entries),
@@ -183,7 +186,7 @@ impl Waiting {
     }
 
     /// Whether waiting would bring nobody else into the open object: nothing came for a whole linger before it, or one log
-    /// writes by itself, slowly or one append after the other.
+    /// writes by itself and slowly, or appends come one after the other. A producer with keys sends those to different logs.
     fn is_lone(&self, due: Due, now: Duration) -> bool {
         if due.is_uploading || due.linger > ADAPTED_LINGER_MAX {
             return false;
@@ -191,10 +194,11 @@ impl Waiting {
         let (open, Some(last)) = (&self.open, &self.last) else { return true };
         let was_quiet = open.since.saturating_sub(last.made) >= due.linger;
         let is_alone = last.only_log.is_some() && last.only_log == open.only_log();
-        let takes_turns = last.appends == 1 && open.appends == 1;
+        let takes_turns =
+            last.appends == 1 && open.appends == 1 && (is_alone || !open.began_during_upload);
         let bytes_max = LONE_BYTES_PER_MILLISECOND_MAX * now.saturating_sub(last.since).as_millis();
         let is_slow = u128::from(last.bytes + open.bytes) <= bytes_max;
-        was_quiet || (is_alone && (takes_turns || is_slow))
+        was_quiet || takes_turns || (is_alone && is_slow)
     }
 
     fn make(&mut self, gather: Gather, now: Duration) -> Next {

@@ -117,6 +117,19 @@ fn a_lone_writer_waits_for_two_uploads_at_most() {
 }
 
 #[test]
+fn a_lone_writer_of_many_logs_does_not_linger() {
+    let idle = Due { is_uploading: false, ..DUE };
+    let mut waiting = Waiting::default();
+    for log in 0..5 {
+        waiting.add(LogId(log), slice(100), true, idle, ms(30 * log));
+        assert!(matches!(waiting.next(idle, ms(30 * log + 1), false), Next::Make(_)), "{log}");
+    }
+    // This append has not waited for the last one, so it is another writer's.
+    waiting.add(LogId(9), slice(100), true, DUE, ms(130));
+    assert!(matches!(waiting.next(idle, ms(150), false), Next::In(_)));
+}
+
+#[test]
 fn under_load_there_is_an_object_for_each_linger() {
     for (writers, load) in [
         (1, (10_000, 2, usize::MAX)),
