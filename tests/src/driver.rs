@@ -75,6 +75,12 @@ impl Driver {
         Driver { command: shown, child, lines, seen: Vec::new(), stderr }
     }
 
+    /// The id of its process.
+    #[must_use]
+    pub fn process(&self) -> u32 {
+        self.child.id()
+    }
+
     /// Writes one line to the program.
     pub fn send(&mut self, line: &str) {
         let stdin = self.child.stdin.as_mut().expect("standard input is piped");

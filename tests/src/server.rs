@@ -494,6 +494,8 @@ pub fn serve(data: &Path, address: &str) -> Command {
 pub fn run(act: &str) -> Command {
     let mut command = Command::new(program());
     command.arg(act).stdin(Stdio::null());
+    // A place without saved profiles.
+    command.env("XDG_CONFIG_HOME", "/dev/null");
     // Neither our own variables nor settings of the developer's shell are meant for it.
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("THETIS_") {

@@ -1,26 +1,29 @@
 //! Sends requests to the admin listener of a running node (docs/protocols/admin.md). Owns finding its address, TLS,
-//! redirects and the errors of all that; each command has its own requests.
+//! redirects, the turn to the next address, and the errors of all that; each command has its own requests.
+
+mod api;
 
 use std::error::Error as _;
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use clap::Args;
-use reqwest::header::LOCATION;
-use reqwest::{Method, StatusCode, redirect};
+pub(crate) use reqwest::Method;
+use reqwest::header::{CONTENT_TYPE, LOCATION};
+use reqwest::{StatusCode, redirect};
 use serde::de::DeserializeOwned;
 use thetis_net::tls::{ClientConfig, TlsFault};
 use thetis_net::{Protocol, Socket};
-use thetis_node::config::Config;
 use thetis_node::config::value::{Address, Listen, Value, ValueError, wait};
+use thetis_node::config::{ADMIN_VARIABLE, Config, Origin};
 use thetis_node::login::Login;
 
+use crate::connect::{ConnectArgs, Resolved, Sources};
 use crate::exit::{Exit, Failure};
-use crate::login::LoginArgs;
-use crate::probe;
-use crate::tls::{self, TlsArgs};
+use crate::{output, probe, tls};
 
 /// Bytes of a response; more is certainly something else.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
@@ -32,18 +35,29 @@ const CONNECT_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The flags of commands that use the admin listener.
 #[derive(Args, Debug)]
 pub(crate) struct AdminArgs {
-    /// Admin address of the node, with https:// before it for TLS [default: admin.listen].
-    #[arg(long, value_name = "HOST:PORT", value_parser = Named::parse)]
-    admin: Option<Named>,
+    /// Admin address of a node, with https:// before it for TLS; of several, separated by commas, the next is tried when
+    /// one is down [env: THETIS_ADMIN] [default: admin.listen, or 127.0.0.1:9600].
+    #[arg(long, alias = "admin-url", value_name = "HOST:PORT", value_parser = Addresses::parse)]
+    admin: Option<Addresses>,
     // A record may have to come from an object store, and a round of reclaiming space may merge
     // objects before.
     /// Longest wait for the node's response.
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = wait)]
     timeout: Duration,
     #[command(flatten)]
-    tls: TlsArgs,
-    #[command(flatten)]
-    login: LoginArgs,
+    connect: ConnectArgs,
+}
+
+/// One admin address or more.
+#[derive(Clone, Debug)]
+pub(crate) struct Addresses(Vec<Named>);
+
+impl Addresses {
+    /// Reads addresses that are separated by commas.
+    pub(crate) fn parse(text: &str) -> Result<Addresses, ValueError> {
+        let words = thetis_types::quantity::bare(text).trim_end_matches(',').split(',');
+        words.map(|word| Named::parse(word.trim())).collect::<Result<_, _>>().map(Addresses)
+    }
 }
 
 /// An address as a user or a redirect writes it.
@@ -71,15 +85,37 @@ impl Named {
     }
 }
 
-/// The admin listener of a node.
+/// The node that a command asks: the first of its addresses that responds.
 #[derive(Clone)]
 pub(crate) struct Node {
+    /// At least one.
+    listeners: Vec<Listener>,
+    /// The one that is asked first.
+    current: Arc<AtomicUsize>,
+}
+
+/// The admin listener of one node.
+#[derive(Clone)]
+struct Listener {
     address: Address,
     is_https: bool,
     /// Whom to trust, here or after a redirect.
     trust: Option<Arc<ClientConfig>>,
     login: Option<Login>,
     response_wait: Duration,
+}
+
+struct Request<'a> {
+    method: Method,
+    /// With its query.
+    path: &'a str,
+    body: Option<serde_json::Value>,
+}
+
+impl Request<'_> {
+    fn is_change(&self) -> bool {
+        self.method != Method::GET
+    }
 }
 
 struct Response {
@@ -90,109 +126,203 @@ struct Response {
 }
 
 impl AdminArgs {
-    /// Whether `--admin` was given.
+    /// Whether `--admin` or `--profile` was given.
     pub(crate) fn is_named(&self) -> bool {
-        self.admin.is_some()
+        self.admin.is_some() || self.connect.has_profile()
     }
 
-    /// The node that is named, or configured.
+    /// The node that is named or configured, or else one on this machine that was started with defaults.
     pub(crate) fn node(&self, config: Option<&Path>) -> Result<Node, Failure> {
-        self.known(config)?.ok_or_else(|| {
-            Failure::new(Exit::Usage, "the admin address of the node is not known")
-                .hint("name it with --admin HOST:PORT, as in `thetis serve --admin HOST:PORT`")
-        })
+        Ok(self.find(config)?.0)
     }
 
-    /// The same, where there is one.
+    /// The node that is named or configured, if there is one.
     pub(crate) fn known(&self, config: Option<&Path>) -> Result<Option<Node>, Failure> {
-        let mut trust = self.tls.load()?;
-        let login = self.login.load()?;
-        let Named { is_https, address } = match &self.admin {
-            Some(named) => named.clone(),
-            None => {
-                let settings = Config::load(config, &[])?.settings;
-                let Listen::At(mut address) = settings.admin_listen else { return Ok(None) };
-                if address.is_unspecified() {
-                    "localhost".clone_into(&mut address.host);
-                }
-                if let (None, Some(own)) = (&trust, &settings.admin_tls_certificate_file.0) {
-                    trust = Some(thetis_net::tls::client(own).map_err(|error| {
-                        Failure::new(Exit::Usage, format!("admin.tls_certificate_file: {error}"))
-                    })?);
-                }
-                Named { is_https: None, address }
-            }
+        let (node, is_known) = self.find(config)?;
+        Ok(is_known.then_some(node))
+    }
+
+    /// The node, and whether its address is more than the default.
+    fn find(&self, config: Option<&Path>) -> Result<(Node, bool), Failure> {
+        let sources = Sources {
+            flag: "--admin",
+            given: self.admin.clone(),
+            variable: ADMIN_VARIABLE,
+            saved: |profile| profile.admin,
+            parse: Addresses::parse,
         };
-        let is_https = is_https.unwrap_or(trust.is_some());
-        Ok(Some(Node { address, is_https, trust, login, response_wait: self.timeout }))
+        let Resolved { addresses, mut trust, login } = self.connect.resolve(config, sources)?;
+        let addresses = match addresses {
+            Some(Addresses(named)) => Some(named),
+            None => configured(config, &mut trust)?.map(|named| vec![named]),
+        };
+        let is_known = addresses.is_some();
+        let address = default_address();
+        let addresses = addresses.unwrap_or_else(|| vec![Named { is_https: None, address }]);
+        // In `https://a:1,b:1`, the password must not reach b without TLS.
+        let has_tls = trust.is_some() || addresses.iter().any(|it| it.is_https == Some(true));
+        let listeners = addresses.into_iter().map(|Named { is_https, address }| Listener {
+            address,
+            is_https: is_https.unwrap_or(has_tls),
+            trust: trust.clone(),
+            login: login.clone(),
+            response_wait: self.timeout,
+        });
+        Ok((Node::of(listeners.collect()), is_known))
     }
 }
 
+/// The admin address of a node that was started with defaults.
+pub(crate) fn default_address() -> Address {
+    Address::parse(thetis_admin::DEFAULT_ADDRESS).expect("it is a constant")
+}
+
+/// The address that `admin.listen` is set to. Without other `trust`, the configured certificate is trusted.
+fn configured(
+    config: Option<&Path>,
+    trust: &mut Option<Arc<ClientConfig>>,
+) -> Result<Option<Named>, Failure> {
+    let Config { settings, chosen, .. } = Config::load(config, &[])?;
+    if let (None, Some(own)) = (&*trust, &settings.admin_tls_certificate_file.0) {
+        *trust = Some(thetis_net::tls::client(own).map_err(|error| {
+            Failure::new(Exit::Usage, format!("admin.tls_certificate_file: {error}"))
+        })?);
+    }
+    let mut set = chosen.iter().filter(|it| it.origin != Origin::Default);
+    let listen = set.find(|it| it.setting.name.key == "admin.listen");
+    let Some(Ok(Listen::At(mut address))) = listen.map(|it| Listen::parse(&it.text)) else {
+        return Ok(None);
+    };
+    if address.is_unspecified() {
+        "localhost".clone_into(&mut address.host);
+    }
+    Ok(Some(Named { is_https: None, address }))
+}
+
 impl fmt::Display for Node {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.listener().fmt(f)
+    }
+}
+
+impl fmt::Display for Listener {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}://{}", if self.is_https { "https" } else { "http" }, self.address)
     }
 }
 
 impl Node {
+    fn of(listeners: Vec<Listener>) -> Node {
+        Node { listeners, current: Arc::default() }
+    }
+
+    fn listener(&self) -> &Listener {
+        &self.listeners[self.current.load(Ordering::Relaxed) % self.listeners.len()]
+    }
+
     /// Reads a page.
     pub(crate) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
-        self.request(&Method::GET, path, REDIRECTS_MAX)
+        self.request(&Request { method: Method::GET, path, body: None }, REDIRECTS_MAX)
     }
 
     /// Another node of the same cluster, at the scheme and address that this one has named.
     pub(crate) fn other(&self, origin: &str) -> Result<Node, Failure> {
-        self.redirected(Named::parse(origin).map_err(|error| self.strange(error))?)
+        let listener = self.listener();
+        listener.redirected(Named::parse(origin).map_err(|error| listener.strange(error))?)
     }
 
     /// Has the node do something.
     pub(crate) fn post<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
-        self.request(&Method::POST, path, 0)
+        self.request(&Request { method: Method::POST, path, body: None }, 0)
     }
 
+    /// Tries each address once. A change goes on to the next only if there was no connection, so it is never sent twice.
     fn request<T: DeserializeOwned>(
         &self,
-        method: &Method,
-        path: &str,
+        request: &Request<'_>,
         redirects: u32,
     ) -> Result<T, Failure> {
-        let client = self.client()?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| {
             Failure::new(Exit::Failed, format!("could not start the HTTP client: {error}"))
         })?;
-        let response = runtime.block_on(self.exchange(&client, method, path));
-        let Response { status, location, body } = response.map_err(|it| self.unreachable(&it))?;
+        let mut untried = self.listeners.len();
+        loop {
+            let listener = self.listener();
+            untried -= 1;
+            let response = runtime.block_on(listener.exchange(&listener.client()?, request));
+            let may_go_on = match &response {
+                Ok(it) => it.status == StatusCode::SERVICE_UNAVAILABLE && !request.is_change(),
+                Err(error) => error.is_connect() || !request.is_change(),
+            };
+            let outcome = response
+                .map_err(|error| listener.unreachable(request, &error))
+                .and_then(|response| listener.read(request, response, redirects));
+            match outcome {
+                Err(failure) if may_go_on && untried > 0 => {
+                    self.current.fetch_add(1, Ordering::Relaxed);
+                    output::note(&format!("thetis: {}; trying {self}", failure.into_message()));
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+}
+
+impl Listener {
+    fn read<T: DeserializeOwned>(
+        &self,
+        request: &Request<'_>,
+        Response { status, location, body }: Response,
+        redirects: u32,
+    ) -> Result<T, Failure> {
         if let Some(location) = location
             && status == StatusCode::TEMPORARY_REDIRECT
             && redirects > 0
         {
-            return self.redirected(location)?.request(method, path, redirects - 1);
-        }
-        // What a node's other listeners, and one with TLS, respond to HTTP.
-        if status == StatusCode::BAD_REQUEST
-            && let Some(failure) = self.wrong_listener()
-        {
-            return Err(failure);
+            return self.redirected(location)?.request(request, redirects - 1);
         }
         if body.len() > RESPONSE_BYTES_MAX {
             return Err(self.strange(format!("more than {RESPONSE_BYTES_MAX} bytes")));
         }
         if status != StatusCode::OK {
-            let error = serde_json::from_slice::<serde_json::Value>(&body).ok();
-            return Err(match error.as_ref().and_then(|error| error["error"].as_str()) {
-                Some(why) if status == StatusCode::UNAUTHORIZED => Failure::new(Exit::Failed, why)
-                    .hint("name a file with user and password: --login FILE"),
-                Some(why) if why.starts_with("there is no such page") => Failure::new(
-                    Exit::Failed,
-                    format!("{self} does not know {path}; nothing was done"),
-                )
-                .hint("the node may run an older release than this command"),
-                Some(why) => Failure::new(Exit::Failed, why),
-                None => self.strange(status.as_u16()),
-            });
+            return Err(self.refusal(request, status, &body));
         }
         serde_json::from_slice(&body).map_err(|error| self.strange(error))
+    }
+
+    /// What a response other than 200 means. For a change, it says whether that happened.
+    fn refusal(&self, request: &Request<'_>, status: StatusCode, body: &[u8]) -> Failure {
+        let error: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
+        // What a node's other listeners, and one with TLS, respond to HTTP.
+        if status == StatusCode::BAD_REQUEST
+            && error["code"].is_null()
+            && let Some(failure) = self.wrong_listener()
+        {
+            return failure;
+        }
+        let Some(why) = error["error"].as_str() else {
+            let failure = self.strange(status.as_u16());
+            // A proxy may have passed the request on before it gave up.
+            let is_open = request.is_change() && status.is_server_error();
+            return if is_open { uncertain(&failure.into_message()) } else { failure };
+        };
+        if status == StatusCode::UNAUTHORIZED {
+            return Failure::new(Exit::Failed, why)
+                .hint("name a file with user and password: --login FILE");
+        }
+        if why.starts_with("there is no such page") {
+            let why = format!("{self} does not know {}; nothing was done", request.path);
+            return Failure::new(Exit::Failed, why)
+                .hint("the node may run an older release than this command");
+        }
+        match error["outcome"].as_str().filter(|_| request.is_change()) {
+            Some("not_done") => Failure::new(Exit::Failed, format!("{why}; nothing was changed")),
+            // Not `Failed`, which promises that nothing happened.
+            Some("done") => Failure::new(Exit::Uncertain, format!("{why}; the change was made")),
+            Some(_) => uncertain(why),
+            None => Failure::new(Exit::Failed, why),
+        }
     }
 
     fn client(&self) -> Result<reqwest::Client, Failure> {
@@ -220,12 +350,14 @@ impl Node {
     async fn exchange(
         &self,
         client: &reqwest::Client,
-        method: &Method,
-        path: &str,
+        Request { method, path, body }: &Request<'_>,
     ) -> reqwest::Result<Response> {
         let mut request = client.request(method.clone(), format!("{self}{path}"));
         if let Some(Login { user, password }) = &self.login {
             request = request.basic_auth(user, Some(password));
+        }
+        if let Some(body) = body {
+            request = request.header(CONTENT_TYPE, "application/json").body(body.to_string());
         }
         let mut response = request.send().await?;
         let location = response.headers().get(LOCATION).and_then(|value| value.to_str().ok());
@@ -242,19 +374,19 @@ impl Node {
     /// The node that this one redirects to. A password that went under TLS does not go on without it.
     fn redirected(&self, to: Named) -> Result<Node, Failure> {
         let other =
-            Node { address: to.address, is_https: to.is_https == Some(true), ..self.clone() };
+            Listener { address: to.address, is_https: to.is_https == Some(true), ..self.clone() };
         if self.is_https && !other.is_https && self.login.is_some() {
             let why =
                 format!("{self} redirects to {other}, which would get the password without TLS");
             let hint = format!("give that node a certificate, or ask it with --admin {other}");
             return Err(Failure::new(Exit::Failed, why).hint(hint));
         }
-        Ok(other)
+        Ok(Node::of(vec![other]))
     }
 
     /// Why there was no response.
-    fn unreachable(&self, error: &reqwest::Error) -> Failure {
-        let Node { address, .. } = self;
+    fn unreachable(&self, request: &Request<'_>, error: &reqwest::Error) -> Failure {
+        let Listener { address, .. } = self;
         if self.is_https && error.is_connect() && !error.is_timeout() {
             // A handshake of our own fails the same way, and names the cause as the other commands do.
             let again = Socket::connect(&address.host, address.port, self.trust.as_ref());
@@ -275,7 +407,11 @@ impl Node {
             Some(cause) => cause.to_string(),
             None => error.to_string(),
         };
-        Failure::new(Exit::Unreachable, format!("no response from {address}: {why}"))
+        let why = format!("no response from {address}: {why}");
+        if request.is_change() && !error.is_connect() {
+            return uncertain(&why);
+        }
+        Failure::new(Exit::Unreachable, why)
             .hint("start the node with --admin HOST:PORT, and name that address with --admin")
     }
 
@@ -294,6 +430,11 @@ impl Node {
     }
 }
 
+fn uncertain(why: &str) -> Failure {
+    Failure::new(Exit::Uncertain, format!("{why}; the change may or may not have been made"))
+        .hint("look at the current state before you repeat the command")
+}
+
 /// For plain HTTP. Without a configuration, reqwest loads the system's certificates and fails where there are none.
 fn trusting_nobody() -> ClientConfig {
     ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
@@ -301,6 +442,11 @@ fn trusting_nobody() -> ClientConfig {
         .expect("ring has the default versions of TLS")
         .with_root_certificates(rustls::RootCertStore::empty())
         .with_no_client_auth()
+}
+
+/// A name as one segment of a path.
+pub(crate) fn segment(name: &str) -> String {
+    escaped(name)
 }
 
 /// A text as a value in an address.
@@ -333,7 +479,7 @@ mod tests {
 
     #[test]
     fn a_password_does_not_follow_a_redirect_out_of_tls() {
-        let node = Node {
+        let node = Listener {
             address: Address::parse("a:1").unwrap(),
             is_https: true,
             trust: None,
@@ -343,6 +489,6 @@ mod tests {
         let to = |text| Named::parse(text).unwrap();
         assert!(node.redirected(to("https://b:1")).is_ok());
         assert!(node.redirected(to("http://b:1")).is_err());
-        assert!(Node { login: None, ..node }.redirected(to("http://b:1")).is_ok());
+        assert!(Listener { login: None, ..node }.redirected(to("http://b:1")).is_ok());
     }
 }

@@ -1,6 +1,8 @@
 //! The command tree. Owns the names of commands and what is global; each command's arguments stand
 //! with the command.
 
+mod aliases;
+
 use std::path::PathBuf;
 
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
@@ -9,8 +11,9 @@ use thetis_node::config::{self, Config};
 use crate::exit::{self, Exit, Failure};
 use crate::flags::SettingFlags;
 use crate::{
-    cluster, consume, cost, explain, gc, group, inspect, manual, output, produce, recover, repl,
-    serve, topic, user, values, verify, version,
+    acl, check, cluster, consume, cost, demo, events, explain, gc, group, health, inspect, load,
+    manual, output, produce, profile, quota, reader, recover, repl, search, serve, settings, top,
+    topic, transaction, user, values, verify, version,
 };
 
 /// One durable stream store under several protocols.
@@ -27,6 +30,8 @@ pub(crate) struct Cli {
 
 #[derive(Subcommand, Debug)]
 enum Command {
+    /// Try Thetis: run a node with all protocols, the console and sample traffic.
+    Demo(demo::DemoArgs),
     /// Run a node until SIGTERM or SIGINT; `ready` on stdout when it accepts clients.
     Serve(serve::ServeArgs),
     /// Create, list, describe, alter, trim and delete topics.
@@ -35,15 +40,43 @@ enum Command {
     /// List consumer groups, show how far they are behind, reset and delete their offsets.
     #[command(subcommand)]
     Group(group::GroupCommand),
+    /// List Pulsar's subscriptions, show their backlog, reset and delete them.
+    #[command(subcommand)]
+    Subscription(reader::ReaderCommand<reader::Subscriptions>),
+    /// Show groups, subscriptions and cursors together, and why one is stuck.
+    #[command(subcommand)]
+    Reader(reader::ReaderCommand<reader::AnyKind>),
+    /// List the producers of Kafka and Pulsar.
+    #[command(subcommand)]
+    Producer(transaction::ProducerCommand),
+    /// Find the transaction that hangs, and abort it.
+    #[command(subcommand)]
+    Transaction(transaction::TransactionCommand),
     /// Add, list and remove users with passwords.
     #[command(subcommand)]
     User(user::UserCommand),
+    /// Add, list and delete ACLs.
+    #[command(subcommand)]
+    Acl(acl::AclCommand),
+    /// Set, list and delete the quotas of users and client ids.
+    #[command(subcommand)]
+    Quota(quota::QuotaCommand),
+    /// Say whether all nodes are well and evenly loaded, and what is not.
+    Health(health::HealthArgs),
+    /// Show the recent events of all nodes.
+    Events(events::EventsArgs),
     /// Write records from stdin or a file to a topic.
     Produce(produce::ProduceArgs),
-    /// Print the records of a topic.
+    /// Print the records of topics, alone or in a consumer group.
     Consume(consume::ConsumeArgs),
+    /// Find the records of a topic that contain a text or match a regular expression.
+    Search(search::SearchArgs),
+    /// Run a load test, and report rates and latencies.
+    Load(load::LoadArgs),
     /// Speak the text protocol with a node, typed or piped.
     Repl(repl::ReplArgs),
+    /// Show the busiest clients, topics, connections and nodes.
+    Top(top::TopArgs),
     /// Tell where a record lives: segment, entry, files and objects.
     Explain(explain::ExplainArgs),
     /// Give back space now, or tell what keeps it.
@@ -61,6 +94,8 @@ enum Command {
     /// Say how the node is, or would be, configured.
     #[command(subcommand)]
     Config(ConfigCommand),
+    /// Save the addresses and the login of a cluster under a name.
+    Profile(profile::ProfileArgs),
     /// Say what this binary is.
     Version(version::VersionArgs),
     /// Print a completion script for a shell.
@@ -76,6 +111,11 @@ enum ConfigCommand {
     ///
     /// The output is itself a configuration file: `thetis config explain > thetis.toml`.
     Explain(ConfigArgs),
+    /// Check the settings and the files that they name, without starting a node.
+    #[command(alias = "validate")]
+    Check(check::CheckArgs),
+    /// Show the settings of a running node, and where each came from.
+    Show(settings::ShowArgs),
 }
 
 #[derive(Args, Debug)]
@@ -90,7 +130,7 @@ struct ConfigArgs {
 impl Cli {
     /// Reads the command line; ends the process if it is wrong, or asks for help.
     pub(crate) fn read() -> Cli {
-        let matches = values::with_paths(Cli::command()).get_matches();
+        let matches = values::with_paths(aliases::added(Cli::command())).get_matches();
         Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
     }
 
@@ -107,13 +147,26 @@ impl Cli {
             }
         }
         match &self.command {
+            Command::Demo(args) => demo::run(file, args),
             Command::Serve(args) => serve::run(file, args),
             Command::Topic(command) => topic::run(file, command),
             Command::Group(command) => group::run(file, command),
+            Command::Subscription(command) => reader::run(file, command),
+            Command::Reader(command) => reader::run(file, command),
+            Command::Producer(command) => transaction::producers(file, command),
+            Command::Transaction(command) => transaction::run(file, command),
             Command::User(command) => user::run(file, command),
+            Command::Acl(command) => acl::run(file, command),
+            Command::Quota(command) => quota::run(file, command),
+            Command::Health(args) => health::run(file, args),
+            Command::Events(args) => events::run(file, args),
+            Command::Config(ConfigCommand::Show(args)) => settings::show(file, args),
             Command::Produce(args) => produce::run(file, args),
             Command::Consume(args) => consume::run(file, args),
+            Command::Search(args) => search::run(file, args),
+            Command::Load(args) => load::run(file, args),
             Command::Repl(args) => repl::run(file, args),
+            Command::Top(args) => top::run(file, args),
             Command::Explain(args) => explain::run(file, args),
             Command::Gc(args) => gc::run(file, args),
             Command::Cluster(args) => cluster::run(file, args),
@@ -130,6 +183,8 @@ impl Cli {
                 }
                 Ok(Exit::Done)
             }
+            Command::Config(ConfigCommand::Check(args)) => check::run(file, args),
+            Command::Profile(args) => profile::run(args),
             Command::Version(args) => version::run(args),
             Command::Completions(args) => manual::completions(Cli::command(), args),
             Command::Manual(args) => manual::pages(Cli::command(), args),
@@ -146,9 +201,15 @@ mod tests {
     /// A new command needs `--dry-run`, or a place in this list.
     #[test]
     fn every_command_that_deletes_or_discards_has_a_dry_run() {
-        let only_reads = "topic list, topic describe, group list, group describe, user list, consume, explain, cost, \
+        let only_reads = "reader list, reader describe, subscription list, subscription describe, \
+                          producer list, transaction list, transaction describe, \
+                          config check, profile list, topic consume, \
+                          acl list, quota list, health, top, events, config show, \
+                          topic list, topic describe, group list, group describe, user list, consume, search, explain, cost, \
                           inspect, cluster status, config explain, version, completions";
-        let loses_nothing = "serve, topic create, user add, produce, verify, manual, cluster add, cluster move, \
+        let loses_nothing = "demo, load, profile set, profile use, topic produce, \
+                             acl add, quota set, \
+                             serve, topic create, user add, produce, verify, manual, cluster add, cluster move, \
                              cluster drain, cluster resume";
         let mut without = Vec::new();
         let mut commands = vec![(String::new(), Cli::command())];

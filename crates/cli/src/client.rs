@@ -9,7 +9,7 @@ mod connection;
 mod consumer;
 mod error;
 mod groups;
-mod partitioner;
+mod member;
 mod producer;
 mod topics;
 mod users;
@@ -25,12 +25,14 @@ use thetis_net::tls::ClientConfig;
 use thetis_node::config::value::Address;
 use thetis_node::login::Login;
 
+use crate::output;
 use connection::Connection;
 
 pub(crate) use batches::NewRecord;
 pub(crate) use consumer::{Consumer, ConsumerOptions, Fetched, Position, Start};
 pub(crate) use error::ClientError;
 pub(crate) use groups::{Group, Member, Offsets};
+pub(crate) use member::Membership;
 pub(crate) use producer::{Producer, ProducerOptions, Written};
 pub(crate) use topics::{NewTopic, SettingChange, Topic};
 
@@ -42,53 +44,89 @@ const PAUSE_FIRST: Duration = Duration::from_millis(100);
 /// Longest pause between attempts.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
+/// Where a client connects, and how.
+#[derive(Clone)]
+pub(crate) struct Target {
+    /// At least one.
+    pub(crate) addresses: Vec<Address>,
+    /// Set when the nodes are spoken to in TLS.
+    pub(crate) tls: Option<Arc<ClientConfig>>,
+    /// As whom, where the nodes ask.
+    pub(crate) login: Option<Login>,
+    /// What the client calls itself.
+    pub(crate) client_id: String,
+    /// How long a server may take to answer, beyond the time a request itself allows it to wait.
+    pub(crate) answer_wait: Duration,
+}
+
+impl Target {
+    /// Without TLS and login.
+    pub(crate) fn new(addresses: Vec<Address>, answer_wait: Duration) -> Target {
+        Target {
+            addresses,
+            tls: None,
+            login: None,
+            client_id: "thetis-cli".to_owned(),
+            answer_wait,
+        }
+    }
+}
+
 /// Connections to the nodes of one cluster.
 pub(crate) struct Client {
+    target: Target,
+    /// The node that is asked when any will do.
     bootstrap: Address,
     /// Where the nodes listen, by node id, as the cluster says.
     nodes: BTreeMap<i32, Address>,
     connections: BTreeMap<Address, Connection>,
-    /// Whether any node has ever answered. Before that an unreachable server is the user's to fix;
-    /// after it, it is probably restarting.
-    met: bool,
-    /// Set when the nodes are spoken to in TLS.
-    tls: Option<Arc<ClientConfig>>,
-    /// As whom, where the nodes ask.
-    login: Option<Login>,
-    /// How long a server may take to answer, beyond the time a request itself allows it to wait.
-    answer_wait: Duration,
+    /// Times a request that is safe to repeat is tried.
+    attempts_max: u32,
 }
 
 impl Client {
-    /// Connects to the server at `bootstrap` and learns what it speaks. Each answer is waited for as
-    /// long as `answer_wait`, and the time its request allows.
+    /// Connects to the first address of `target` that responds, and learns what it speaks.
     ///
     /// # Errors
-    /// [`ClientError::Unreachable`] when nothing listens there, [`ClientError::NotKafka`] when
+    /// That of the last address: [`ClientError::Unreachable`] when nothing listens there, [`ClientError::NotKafka`] when
     /// something else does.
-    pub(crate) fn connect(
-        bootstrap: Address,
-        tls: Option<Arc<ClientConfig>>,
-        login: Option<Login>,
-        answer_wait: Duration,
-    ) -> Result<Client, ClientError> {
-        let mut client = Client {
-            bootstrap: bootstrap.clone(),
-            nodes: BTreeMap::new(),
-            connections: BTreeMap::new(),
-            met: false,
-            tls,
-            login,
-            answer_wait,
-        };
-        client.connection(&bootstrap)?;
-        client.met = true;
+    pub(crate) fn connect(target: Target) -> Result<Client, ClientError> {
+        let mut client = Client::unconnected(target.addresses[0].clone(), target);
+        client.reach_any(|error, next| output::note(&format!("thetis: {error}; trying {next}")))?;
         Ok(client)
     }
 
-    /// Asks the bootstrap server, once.
+    /// A client of the same cluster, which opens its own connections when it needs them.
+    pub(crate) fn another(&self) -> Client {
+        Client::unconnected(self.bootstrap.clone(), self.target.clone())
+    }
+
+    fn unconnected(bootstrap: Address, target: Target) -> Client {
+        let (nodes, connections) = Default::default();
+        Client { target, bootstrap, nodes, connections, attempts_max: ATTEMPTS_MAX }
+    }
+
+    /// Connects to the bootstrap node. If that is down, another of the target or of the cluster takes its place.
+    fn reach_any(
+        &mut self,
+        on_skip: impl Fn(&ClientError, &Address),
+    ) -> Result<Address, ClientError> {
+        let mut tried = Vec::new();
+        loop {
+            let address = self.bootstrap.clone();
+            let Err(error) = self.connection(&address) else { return Ok(address) };
+            tried.push(address);
+            let mut known = self.target.addresses.iter().chain(self.nodes.values());
+            let next = known.find(|address| !tried.contains(*address));
+            let Some(next) = next.filter(|_| error.is_unconnected()) else { return Err(error) };
+            on_skip(&error, next);
+            self.bootstrap = next.clone();
+        }
+    }
+
+    /// Asks any one node, once.
     fn ask<R: Call>(&mut self, request: &R) -> Result<R::Response, ClientError> {
-        let address = self.bootstrap.clone();
+        let address = self.reach_any(|_, _| ())?;
         self.ask_at(&address, request, i16::MAX, Duration::ZERO)
     }
 
@@ -135,8 +173,8 @@ impl Client {
 
     /// Connects, as the user if there is one. Not every user has a credential for each mechanism.
     fn open(&self, address: &Address) -> Result<Connection, ClientError> {
-        let open = || Connection::open(address, self.tls.as_ref(), self.answer_wait);
-        let Some(login) = &self.login else { return open() };
+        let open = || Connection::open(address, &self.target);
+        let Some(login) = &self.target.login else { return open() };
         let log_in = |mechanism| {
             let mut connection = open()?;
             connection.log_in(login, mechanism)?;
@@ -148,16 +186,16 @@ impl Client {
         }
     }
 
-    /// Tries until it works, fails for good, or [`ATTEMPTS_MAX`] is reached. `act` must be safe to
+    /// Tries until it works, fails for good, or the attempts are used up. `act` must be safe to
     /// repeat: a lost answer is tried again.
     fn retrying<T>(
         &mut self,
         mut act: impl FnMut(&mut Client) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
         let mut pause = PAUSE_FIRST;
-        for _ in 1..ATTEMPTS_MAX {
+        for _ in 1..self.attempts_max {
             match act(self) {
-                Err(error) if self.may_retry(&error) => {
+                Err(error) if error.retriable() => {
                     thread::sleep(pause);
                     pause = (pause * 2).min(PAUSE_MAX);
                 }
@@ -165,13 +203,6 @@ impl Client {
             }
         }
         act(self)
-    }
-
-    fn may_retry(&self, error: &ClientError) -> bool {
-        match error {
-            ClientError::Unreachable { .. } => self.met,
-            other => other.retriable(),
-        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! `thetis consume`: records of a topic to stdout. Owns when to stop and how records
+//! `thetis consume`: records of topics to stdout. Owns when to stop and how records
 //! are written (`consume/format.rs`).
 
 mod format;
@@ -6,59 +6,88 @@ mod format;
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
+use bytes::Bytes;
 use clap::Args;
 use thetis_types::quantity;
 
-use crate::client::{Consumer, ConsumerOptions};
+use crate::client::{Consumer, ConsumerOptions, Membership};
 use crate::exit::{Exit, Failure};
-use crate::output;
 use crate::place::Place;
 use crate::server::ServerArgs;
+use crate::stop::Stop;
+use crate::{output, produce};
 use format::Format;
 
 /// Arguments of `thetis consume`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Without --follow, reading ends at the end that each partition had when it began.
+With --group it joins that consumer group, shares the partitions with its other members, and commits what it has printed: \
+every second and at its end, also after Ctrl-C. --from then applies to partitions without a committed offset.
 On a terminal, control characters in keys and values are shown as escapes; a pipe gets every byte.
 
 Formats:
-  %v value   %k key   %o offset   %p partition   %t topic   %T timestamp   %% percent
+  %v value   %k key   %h headers   %o offset   %p partition   %t topic
+  %T timestamp in milliseconds   %d timestamp in RFC 3339   %% percent
   \\n newline   \\t tab   \\0 zero byte   \\\\ backslash
 
 Examples:
   thetis consume greetings
   thetis consume greetings --from end --follow
   thetis consume greetings --from @2026-01-31T12:00:00Z --json | jq .value
+  thetis consume orders payments --from @-2h --until @-1h
+  thetis consume orders --group billing --follow
   thetis consume greetings --format '%p/%o %k=%v\\n'")]
 pub(crate) struct ConsumeArgs {
-    /// Name of the topic.
-    topic: String,
+    /// Names of the topics.
+    #[arg(value_name = "TOPIC", required_unless_present = "topic")]
+    topics: Vec<String>,
+    /// The same as TOPIC.
+    #[arg(long, short, hide = true)]
+    topic: Vec<String>,
     /// Where to start: beginning, end, end-COUNT, an offset, or @TIME (RFC 3339, milliseconds since
     /// 1970, or -2h for two hours ago).
-    #[arg(long, value_name = "PLACE", default_value = "beginning")]
+    #[arg(long, short = 'o', alias = "offset", value_name = "PLACE", default_value = "beginning")]
     from: Place,
+    /// The default, as Apache Kafka's consumer asks for it.
+    #[arg(long, hide = true, conflicts_with = "from")]
+    from_beginning: bool,
+    /// The default, as kcat asks for it.
+    #[arg(long, short, hide = true, conflicts_with = "follow")]
+    exit: bool,
+    /// Stop before this place in each partition; written as for --from.
+    #[arg(long, value_name = "PLACE", conflicts_with = "follow")]
+    until: Option<Place>,
+    /// Read as a member of this consumer group, and commit offsets.
+    #[arg(long, short, short_alias = 'G', value_name = "GROUP", conflicts_with = "partition")]
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    group: Option<String>,
     /// Read this partition alone.
     #[arg(long, short, value_name = "NUMBER", value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
     /// Stop after this many records.
     #[arg(long, short, value_name = "COUNT", value_parser = quantity::count::<u64>)]
+    #[arg(short_alias = 'n', aliases = ["num", "max-messages"])]
     count: Option<u64>,
     /// Go on at the end, waiting for new records.
     #[arg(long, short)]
     follow: bool,
     /// Leave out aborted transactions, and read no further than to the first open one.
-    #[arg(long)]
+    #[arg(long, alias = "read-committed")]
     committed: bool,
     /// Write records in this form instead of the value and a newline.
     #[arg(long, value_name = "FORMAT", conflicts_with_all = ["length_prefixed", "json"])]
     format: Option<Format>,
+    /// Write the key and this separator before each value; \t is a tab.
+    #[arg(long, short = 'K', value_name = "SEPARATOR", value_parser = produce::separator)]
+    #[arg(conflicts_with_all = ["format", "length_prefixed", "json"])]
+    key_separator: Option<Bytes>,
     /// Write each value as its length (four bytes, big-endian) and its bytes.
     #[arg(long, conflicts_with = "json")]
     length_prefixed: bool,
     /// Write each record as one line of JSON; bytes that are not UTF-8 go to `key_base64` and
     /// `value_base64`. `thetis produce --from-json` reads these lines.
-    #[arg(long)]
+    #[arg(long, short = 'J')]
     json: bool,
     #[command(flatten)]
     server: ServerArgs,
@@ -66,36 +95,63 @@ pub(crate) struct ConsumeArgs {
 
 /// Prints records until the end, the count or the reader's patience is reached.
 pub(crate) fn run(config: Option<&Path>, args: &ConsumeArgs) -> Result<Exit, Failure> {
-    let client = args.server.connect(config)?;
+    let topics = [&args.topics[..], &args.topic[..]].concat();
+    // In kcat and rpk, -f takes a format.
+    if let Some(word) = topics.iter().find(|word| args.follow && word.starts_with('%')) {
+        return Err(Failure::new(Exit::Usage, format!("{word:?} is no topic"))
+            .hint("-f is --follow; write a format after --format"));
+    }
+    args.until.map(|until| args.from.precedes(until)).transpose()?;
     let options = ConsumerOptions {
         partition: args.partition,
         start: args.from.0,
+        until: args.until.map(|place| place.0),
         follow: args.follow,
         committed: args.committed,
     };
-    let mut consumer = Consumer::new(client, &args.topic, &options)?;
-    args.from.confirm([consumer.positions()])?;
-    let format = match (&args.format, args.length_prefixed, args.json) {
-        (Some(format), ..) => format.clone(),
-        (None, true, _) => Format::LengthPrefixed,
-        (None, false, true) => Format::Json,
-        (None, false, false) => Format::values(),
+    let mut consumer = Consumer::new(args.server.connect(config)?, &topics, options)?;
+    args.from.confirm(consumer.positions())?;
+    let mut member = args.group.as_deref().map(Membership::new);
+    let printed = print(args, &mut consumer, member.as_mut());
+    let left = member.map(|member| member.leave(&mut consumer)).transpose();
+    printed?;
+    left?;
+    Ok(Exit::Done)
+}
+
+fn print(
+    args: &ConsumeArgs,
+    consumer: &mut Consumer,
+    mut member: Option<&mut Membership>,
+) -> Result<(), Failure> {
+    // Without a group there is nothing to finish, so a signal ends the process at once.
+    let stop = if member.is_some() { Stop::at_signal()? } else { Stop::default() };
+    let format = match (&args.format, &args.key_separator) {
+        (Some(format), _) => format.clone(),
+        (_, Some(separator)) => Format::pairs(separator),
+        _ if args.length_prefixed => Format::LengthPrefixed,
+        _ if args.json => Format::Json,
+        _ => Format::values(),
     };
-    let mut left = args.count.unwrap_or(u64::MAX);
+    let mut left = args.count.and_then(|count| count.try_into().ok()).unwrap_or(usize::MAX);
     let mut out = BufWriter::with_capacity(64 << 10, io::stdout().lock());
-    while left > 0 {
-        let Some(records) = consumer.next()? else { break };
+    while left > 0 && !stop.is_set() {
+        let records = match &mut member {
+            Some(member) => member.next(consumer, left)?,
+            None => consumer.next(left)?,
+        };
+        let Some(records) = records else { break };
+        left -= records.len();
         for mut fetched in records {
-            if left == 0 {
-                break;
-            }
             if output::is_terminal() {
                 format.escape(&mut fetched);
             }
-            format.write(&mut out, &args.topic, &fetched)?;
-            left -= 1;
+            format.write(&mut out, &fetched)?;
         }
         out.flush()?;
+        if let Some(member) = &mut member {
+            member.finish(consumer);
+        }
     }
-    Ok(Exit::Done)
+    Ok(())
 }

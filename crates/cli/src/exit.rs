@@ -23,7 +23,7 @@ pub(crate) enum Exit {
     Damaged = 3,
     /// No server answers at the address.
     Unreachable = 4,
-    /// Some records may or may not have been written (invariant CERTAIN).
+    /// Some records may or may not have been written, or a change made (invariant CERTAIN).
     Uncertain = 5,
 }
 
@@ -35,7 +35,7 @@ Exit codes:
   2  wrong command line or configuration
   3  damage found in a data directory
   4  no server answers at the address
-  5  uncertain: records may or may not have been written";
+  5  uncertain: records may or may not have been written, or a change made";
 
 impl From<Exit> for ExitCode {
     fn from(exit: Exit) -> ExitCode {

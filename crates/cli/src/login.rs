@@ -1,6 +1,6 @@
 //! The user as whom a command talks to a node.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use thetis_input::escape;
@@ -21,9 +21,19 @@ pub(crate) struct LoginArgs {
 impl LoginArgs {
     /// Whom to log in as; `None` if nobody says.
     pub(crate) fn load(&self) -> Result<Option<Login>, Failure> {
-        let named = || thetis_node::config::path_variable(LOGIN_VARIABLE);
-        Ok(self.login.clone().or_else(named).map(|path| secret::login(&path, warn)).transpose()?)
+        self.load_or(None)
     }
+
+    /// The same, with the file of a profile in place of the flag.
+    pub(crate) fn load_or(&self, saved: Option<&Path>) -> Result<Option<Login>, Failure> {
+        let named = thetis_node::config::path_variable(LOGIN_VARIABLE);
+        read(self.login.as_deref().or(saved).or(named.as_deref()))
+    }
+}
+
+/// Reads a login, if a file is named.
+pub(crate) fn read(file: Option<&Path>) -> Result<Option<Login>, Failure> {
+    Ok(file.map(|path| secret::login(path, warn)).transpose()?)
 }
 
 /// Tells of what looks like an accident in a file with a secret.

@@ -5,19 +5,26 @@
 //! else to stderr. Commands are one module each; what they share is `output`, `exit` and
 //! `client`. The node itself and its settings are in `thetis_node`.
 
+mod acl;
 mod admin;
+mod check;
 mod cli;
 mod client;
 mod cluster;
+mod connect;
 mod consume;
 mod cost;
 mod data;
+mod demo;
+mod events;
 mod exit;
 mod explain;
 mod flags;
 mod gc;
 mod group;
+mod health;
 mod inspect;
+mod load;
 mod login;
 mod manual;
 #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
@@ -26,12 +33,20 @@ mod output;
 mod place;
 mod probe;
 mod produce;
+mod profile;
+mod quota;
+mod reader;
 mod recover;
 mod repl;
+mod search;
 mod serve;
 mod server;
+mod settings;
+mod stop;
 mod tls;
+mod top;
 mod topic;
+mod transaction;
 mod user;
 mod values;
 mod verify;

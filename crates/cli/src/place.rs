@@ -48,6 +48,22 @@ impl FromStr for Place {
 }
 
 impl Place {
+    /// Refuses a range that ends before it begins.
+    pub(crate) fn precedes(self, until: Place) -> Result<(), Failure> {
+        let is_reversed = match (self.0, until.0) {
+            (Start::Time(from), Start::Time(until))
+            | (Start::Offset(from), Start::Offset(until)) => from > until,
+            (Start::BeforeEnd(from), Start::BeforeEnd(until)) => from < until,
+            _ => false,
+        };
+        match is_reversed {
+            true => {
+                Err(Failure::new(Exit::Usage, "--until is before --from").hint("exchange the two"))
+            }
+            false => Ok(()),
+        }
+    }
+
     /// For a time, says which one it is. Refuses one in the future that no record at `positions` has: it would mean the
     /// end, and so delete or skip everything.
     pub(crate) fn confirm<'a>(
@@ -67,6 +83,16 @@ impl Place {
         output::note(&format!("the time is {time}"));
         Ok(())
     }
+}
+
+/// Milliseconds since 1970 of a time, with or without `@`.
+pub(crate) fn timestamp(text: &str) -> Result<i64, String> {
+    let time = time_ms(bare(text).trim_start_matches('@'), SystemClock::default().wall_ms());
+    time.map_err(|why| {
+        let why =
+            why.replace(FORMS, "write now, -2h, 2026-01-31T12:00:00Z, or milliseconds since 1970");
+        why.replace(", or write beginning", "").replace(", or write end", "")
+    })
 }
 
 /// Milliseconds since 1970 of what follows `@`.

@@ -1,9 +1,10 @@
-//! `thetis produce`: records from stdin or a file into a topic. Owns how bytes become records
+//! `thetis produce`: records from stdin or a file into topics. Owns how bytes become records
 //! (`produce/input.rs`, `produce/json.rs`) and the summary; batching and certainty are the client's.
 
 mod input;
 mod json;
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal};
 use std::path::{Path, PathBuf};
@@ -12,16 +13,18 @@ use std::str::FromStr;
 use bytes::Bytes;
 use clap::Args;
 use serde::Serialize;
-use thetis_kafka::records::Codec;
+use thetis_kafka::records::{Codec, Header};
 use thetis_node::config::value::{ByteSize, Value};
 use thetis_node::encoding::Decoded;
 use thetis_types::clock::Clock;
 use thetis_types::quantity::bare;
 
-use crate::client::{ClientError, NewRecord, Producer, ProducerOptions, Written};
+use crate::client::{Client, ClientError, NewRecord, Producer, ProducerOptions, Written};
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Table};
+use crate::place;
 use crate::server::ServerArgs;
+pub(crate) use input::separator;
 use input::{Input, LineEnd, Split};
 use thetis::SystemClock;
 
@@ -40,10 +43,17 @@ Examples:
   echo hello | thetis produce greetings
   thetis produce access --file access.log --compression zstd
   printf 'k1\\tv1\\nk2\\tv2\\n' | thetis produce pairs --key-separator '\\t'
-  thetis consume a --committed --json | thetis produce b --from-json")]
+  thetis consume a --committed --json | thetis produce b --from-json
+  echo paid | thetis produce orders --key 42 --header source=shell --timestamp -1h
+  thetis consume a b --json | thetis produce --from-json --keep-topics --server other:9092")]
+#[command(group = clap::ArgGroup::new("destination").required(true))]
 pub(crate) struct ProduceArgs {
     /// Name of the topic.
-    topic: String,
+    #[arg(group = "destination")]
+    topic: Option<String>,
+    /// The same as TOPIC.
+    #[arg(long = "topic", short = 't', value_name = "TOPIC", hide = true, group = "destination")]
+    named_topic: Option<String>,
     /// Read this file instead of stdin.
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
@@ -54,6 +64,15 @@ pub(crate) struct ProduceArgs {
     /// Give every record this key.
     #[arg(long, short, value_name = "KEY")]
     key: Option<String>,
+    /// Give every record this header; repeatable.
+    #[arg(long, short = 'H', value_name = "NAME=VALUE", value_parser = header)]
+    header: Vec<Header>,
+    /// Give every record this time: RFC 3339, milliseconds since 1970, or -2h for two hours ago [default: now].
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = place::timestamp)]
+    timestamp: Option<i64>,
+    /// Write an empty value as null, which deletes its key in a compacted topic.
+    #[arg(long, short = 'Z')]
+    tombstone: bool,
     /// Read records as a length (four bytes, big-endian) and that many bytes, instead of lines.
     #[arg(long)]
     length_prefixed: bool,
@@ -66,6 +85,9 @@ pub(crate) struct ProduceArgs {
     /// With --from-json: choose partitions by key, instead of taking those of the lines.
     #[arg(long, requires = "from_json", conflicts_with = "partition")]
     repartition: bool,
+    /// With --from-json: write each record to the topic that its line names.
+    #[arg(long, requires = "from_json", group = "destination")]
+    keep_topics: bool,
     /// Keep the bytes of each line, also those of a byte-order mark, of UTF-16, and a CR at its end.
     #[arg(long)]
     raw: bool,
@@ -97,22 +119,64 @@ struct SummaryLine<'a> {
     last_offset: Option<i64>,
 }
 
+impl ProduceArgs {
+    /// `None` with `--keep-topics`.
+    fn topic(&self) -> Option<&str> {
+        self.topic.as_deref().or(self.named_topic.as_deref())
+    }
+}
+
+/// A producer for each topic that is written to.
+struct Producers<'a> {
+    args: &'a ProduceArgs,
+    client: Client,
+    by_topic: BTreeMap<String, Producer>,
+}
+
+impl Producers<'_> {
+    fn of(&mut self, topic: &str) -> Result<&mut Producer, ClientError> {
+        if !self.by_topic.contains_key(topic) {
+            let options = ProducerOptions {
+                partition: self.args.partition,
+                batch_bytes: usize::try_from(self.args.batch_bytes.0).unwrap_or(usize::MAX),
+                compression: self.args.compression,
+            };
+            // The first producer takes the connection that is open already.
+            let next = self.client.another();
+            let client = std::mem::replace(&mut self.client, next);
+            self.by_topic.insert(topic.to_owned(), Producer::new(client, topic, options)?);
+        }
+        Ok(self.by_topic.get_mut(topic).expect("inserted above when it was missing"))
+    }
+
+    /// Takes a record, with what the flags give every record.
+    fn add(&mut self, topic: &str, mut record: NewRecord) -> Result<(), ClientError> {
+        record.headers.extend_from_slice(&self.args.header);
+        record.timestamp = self.args.timestamp.unwrap_or(record.timestamp);
+        record.value.take_if(|value| self.args.tombstone && value.is_empty());
+        self.of(topic)?.add(record)
+    }
+
+    fn flush(&mut self) -> Result<(), ClientError> {
+        self.by_topic.values_mut().try_for_each(Producer::flush)
+    }
+
+    fn written(&self) -> Vec<(&str, Written)> {
+        let all = self.by_topic.iter();
+        all.flat_map(|(topic, it)| std::iter::repeat(topic.as_str()).zip(it.written())).collect()
+    }
+}
+
 /// Writes every record of the input, then prints what went where.
 pub(crate) fn run(config: Option<&Path>, args: &ProduceArgs) -> Result<Exit, Failure> {
     let source = open(args)?;
     let client = args.server.connect(config)?;
-    let mut producer = Producer::new(
-        client,
-        &args.topic,
-        ProducerOptions {
-            partition: args.partition,
-            batch_bytes: usize::try_from(args.batch_bytes.0).unwrap_or(usize::MAX),
-            compression: args.compression,
-        },
-    )?;
-    let sent = send(source, args, &mut producer);
+    let mut producers = Producers { args, client, by_topic: BTreeMap::new() };
+    // Before the input is waited for, so that a wrong topic or partition is told at once.
+    args.topic().map(|topic| producers.of(topic).map(drop)).transpose()?;
+    let sent = send(source, args, &mut producers);
     // What was acknowledged is told also when something failed after it.
-    let told = summary(args, &producer.written());
+    let told = summary(args, &producers.written());
     sent?;
     told?;
     Ok(Exit::Done)
@@ -138,7 +202,7 @@ fn open(args: &ProduceArgs) -> Result<Box<dyn BufRead>, Failure> {
 fn send(
     source: Box<dyn BufRead>,
     args: &ProduceArgs,
-    producer: &mut Producer,
+    producers: &mut Producers<'_>,
 ) -> Result<(), Failure> {
     let split = match (&args.key_separator, args.length_prefixed, args.whole) {
         (Some(separator), ..) => Split::KeyedLines(separator.clone()),
@@ -155,7 +219,7 @@ fn send(
     while let Some(item) = input.next()? {
         let line = input.count();
         if args.from_json {
-            let added = add_json(args, &item.value, clock.wall_ms(), producer);
+            let added = add_json(args, &item.value, clock.wall_ms(), producers);
             added.map_err(|failure| failure.within(&format!("line {line}")))?;
         } else {
             if line == 1 && json::is_consumed(&item.value) {
@@ -163,19 +227,20 @@ fn send(
                     "each line becomes one value; --from-json makes a copy of the records",
                 );
             }
-            producer.add(NewRecord {
+            let record = NewRecord {
                 key: item.key.or_else(|| fixed_key.clone()),
                 value: Some(item.value),
                 timestamp: clock.wall_ms(),
                 ..NewRecord::default()
-            })?;
+            };
+            producers.add(args.topic().unwrap_or_default(), record)?;
         }
         // The next read may wait for someone to type: what is here goes first.
         if input.would_wait() {
-            producer.flush()?;
+            producers.flush()?;
         }
     }
-    producer.flush()?;
+    producers.flush()?;
     Ok(())
 }
 
@@ -183,7 +248,7 @@ fn add_json(
     args: &ProduceArgs,
     line: &[u8],
     now_ms: i64,
-    producer: &mut Producer,
+    producers: &mut Producers<'_>,
 ) -> Result<(), Failure> {
     if line.trim_ascii().is_empty() {
         return Ok(());
@@ -195,18 +260,21 @@ fn add_json(
     if args.repartition {
         record.partition = None;
     }
-    producer.add(record).map_err(|error| match error {
+    let topic = args.topic().map(str::to_owned).or_else(|| json::topic(line)).ok_or_else(|| {
+        Failure::new(Exit::Failed, "topic is missing").hint("name one in place of --keep-topics")
+    })?;
+    producers.add(&topic, record).map_err(|error| match error {
         ClientError::UnknownPartition { .. } => Failure::from(error)
             .hint("give the topic as many partitions as the original, or add --repartition"),
         _ => error.into(),
     })
 }
 
-fn summary(args: &ProduceArgs, written: &[Written]) -> Result<(), Failure> {
+fn summary(args: &ProduceArgs, written: &[(&str, Written)]) -> Result<(), Failure> {
     let known = |offset: i64| Some(offset).filter(|offset| *offset >= 0);
     if args.json {
-        return Ok(output::json(written.iter().map(|written| SummaryLine {
-            topic: &args.topic,
+        return Ok(output::json(written.iter().map(|(topic, written)| SummaryLine {
+            topic,
             partition: written.partition,
             records: written.records,
             bytes: written.bytes,
@@ -215,14 +283,14 @@ fn summary(args: &ProduceArgs, written: &[Written]) -> Result<(), Failure> {
         }))?);
     }
     if written.is_empty() {
-        output::note(&format!("nothing was written to {}", args.topic));
+        output::note(&format!("nothing was written to {}", args.topic().unwrap_or("any topic")));
         return Ok(());
     }
     let text = |offset: i64| known(offset).map_or("-".to_owned(), |offset| offset.to_string());
     let mut table = Table::new(&["TOPIC", "PARTITION", "RECORDS", "BYTES", "FIRST", "LAST"]);
-    for written in written {
+    for (topic, written) in written {
         table.row([
-            args.topic.clone(),
+            topic.to_string(),
             written.partition.to_string(),
             written.records.to_string(),
             output::bytes(written.bytes),
@@ -233,6 +301,14 @@ fn summary(args: &ProduceArgs, written: &[Written]) -> Result<(), Failure> {
     Ok(output::text(&table.text())?)
 }
 
-fn codec(text: &str) -> Result<Codec, <Codec as FromStr>::Err> {
+/// `NAME=VALUE` as in kcat, or `NAME:VALUE` as in rpk. The first of the two signs ends the name.
+fn header(text: &str) -> Result<Header, &'static str> {
+    let pair = text.split_once(['=', ':']).filter(|(name, _)| !name.is_empty());
+    let (name, value) = pair.ok_or("write NAME=VALUE, such as source=shell")?;
+    Ok(Header { key: name.to_owned().into(), value: Some(value.to_owned().into()) })
+}
+
+/// Reads the name of a compression.
+pub(crate) fn codec(text: &str) -> Result<Codec, <Codec as FromStr>::Err> {
     bare(text).to_ascii_lowercase().parse()
 }

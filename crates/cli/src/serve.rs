@@ -12,8 +12,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use clap::Args;
+use rustix::process::{Signal, set_parent_process_death_signal};
 use serde::Serialize;
+use thetis_admin::api::events::Events;
 use thetis_node::Node;
+use thetis_node::Process;
 use thetis_node::config::settings::Settings;
 use thetis_node::config::value::LogFormat;
 use thetis_node::config::{Config, unknown_variables};
@@ -37,6 +40,9 @@ pub(crate) struct ServeArgs {
     /// Print the ready line as JSON, with the addresses that were bound.
     #[arg(long)]
     json: bool,
+    /// Stop when the parent process ends, as the nodes of `thetis demo` do.
+    #[arg(long, hide = true)]
+    end_with_parent: bool,
     #[command(flatten)]
     settings: SettingFlags,
 }
@@ -62,6 +68,9 @@ struct Ready<'a> {
 
 /// Runs a node until it is told to stop.
 pub(crate) fn run(file: Option<&Path>, args: &ServeArgs) -> Result<Exit, Failure> {
+    if args.end_with_parent {
+        set_parent_process_death_signal(Some(Signal::TERM)).expect("SIGTERM is a valid signal");
+    }
     let (file, flags) = (file.map(Path::to_owned), args.settings.given.clone());
     run_with(Box::new(move || Config::load(file.as_deref(), &flags)), args.json, &[])
 }
@@ -69,7 +78,9 @@ pub(crate) fn run(file: Option<&Path>, args: &ServeArgs) -> Result<Exit, Failure
 /// The same with the configuration that `load` gives, and warnings about it for the log.
 fn run_with(load: Load, json: bool, warnings: &[String]) -> Result<Exit, Failure> {
     let config = &load()?;
-    let reload = Reload::new(config, load, logging::start(&config.settings)?);
+    let events = Events::default();
+    let log = logging::start(&config.settings, events.clone())?;
+    let reload = Reload::new(config, load, log, Process::of(config, events));
     for warning in warnings {
         tracing::warn!("{warning}");
     }
@@ -110,7 +121,8 @@ async fn serve(config: &Config, json: bool, reload: Reload) -> Result<Ended, Fai
     // A task of its own, because some steps of a start block.
     let starting = tokio::spawn({
         let settings = settings.clone();
-        async move { Node::start(&settings).await }
+        let process = reload.process.clone();
+        async move { Node::start_in(&settings, process).await }
     });
     let mut node = tokio::select! {
         biased;

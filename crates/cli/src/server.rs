@@ -1,33 +1,40 @@
-//! Which server a client command talks to: `--server`, else `THETIS_SERVER`, else the address the
-//! configuration of this directory listens on.
+//! Which server a client command talks to: `--server`, else `THETIS_SERVER`, else that of a saved profile, else the
+//! address the configuration of this directory listens on.
 
 use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
 use thetis_net::Protocol;
+use thetis_node::config::seeds::Seeds;
 use thetis_node::config::value::{Address, Value, ValueError, wait};
 use thetis_node::config::{Config, SERVER_VARIABLE};
 
-use crate::client::{Client, ClientError};
+use crate::client::{Client, ClientError, Target};
+use crate::connect::{ConnectArgs, Resolved, Sources};
 use crate::exit::{Exit, Failure};
-use crate::login::LoginArgs;
 use crate::probe;
-use crate::tls::TlsArgs;
+
+/// What other tools call `--server`.
+pub(crate) const ALIASES: [&str; 4] =
+    ["brokers", "bootstrap-server", "bootstrap-servers", "broker-list"];
 
 /// The flag every client command has.
 #[derive(Args, Debug)]
 pub(crate) struct ServerArgs {
-    /// Kafka listener of a node [env: THETIS_SERVER] [default: kafka.listen].
-    #[arg(long, short, value_name = "HOST:PORT", value_parser = address)]
-    server: Option<Address>,
+    /// Kafka listener of a node; of several, separated by commas, the next is tried when one is down. Also -b, --brokers and
+    /// --bootstrap-server [env: THETIS_SERVER] [default: kafka.listen].
+    #[arg(long, short, short_alias = 'b', aliases = ALIASES)]
+    #[arg(value_name = "HOST:PORT", value_parser = addresses)]
+    server: Option<Seeds>,
+    /// The name of this client in quotas and in the list of clients [default: thetis-cli].
+    #[arg(long, value_name = "NAME")]
+    client_id: Option<String>,
     /// Longest wait for an answer, beyond what a request asks the server to wait itself.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = wait)]
     timeout: Duration,
     #[command(flatten)]
-    tls: TlsArgs,
-    #[command(flatten)]
-    login: LoginArgs,
+    connect: ConnectArgs,
 }
 
 impl ServerArgs {
@@ -42,13 +49,12 @@ impl ServerArgs {
             );
             return Err(Failure::new(Exit::Usage, problem));
         }
-        let address = self.address(config)?;
-        let tls = self.tls.load()?;
-        let has_tls = tls.is_some();
-        Client::connect(address.clone(), tls, self.login.load()?, self.timeout).map_err(|error| {
-            let wrong_listener = match error {
-                ClientError::NotKafka { .. } if !has_tls => {
-                    probe::wrong_listener(&address, Protocol::Kafka, "--server", self.timeout)
+        let target = self.target(config)?;
+        let has_tls = target.tls.is_some();
+        Client::connect(target).map_err(|error| {
+            let wrong_listener = match &error {
+                ClientError::NotKafka { address, .. } if !has_tls => {
+                    probe::wrong_listener(address, Protocol::Kafka, "--server", self.timeout)
                 }
                 _ => None,
             };
@@ -56,23 +62,37 @@ impl ServerArgs {
         })
     }
 
-    fn address(&self, config: Option<&Path>) -> Result<Address, Failure> {
-        if let Some(address) = &self.server {
-            return Ok(address.clone());
-        }
-        if let Some(text) = std::env::var_os(SERVER_VARIABLE) {
-            return address(&text.to_string_lossy()).map_err(|error| {
-                Failure::new(Exit::Usage, format!("env {SERVER_VARIABLE}: {error}"))
-            });
-        }
-        let listen = Config::load(config, &[])?.settings.kafka_listen;
-        if listen.is_unspecified() {
-            return Ok(Address { host: "localhost".to_owned(), port: listen.port });
-        }
-        Ok(listen)
+    fn target(&self, config: Option<&Path>) -> Result<Target, Failure> {
+        let sources = Sources {
+            flag: "--server",
+            given: self.server.clone(),
+            variable: SERVER_VARIABLE,
+            saved: |profile| profile.server,
+            parse: addresses,
+        };
+        let Resolved { addresses, trust, login } = self.connect.resolve(config, sources)?;
+        let addresses = match addresses {
+            Some(Seeds(addresses)) => addresses,
+            None => vec![configured(config)?],
+        };
+        let target = Target::new(addresses, self.timeout);
+        let client_id = self.client_id.clone().unwrap_or(target.client_id);
+        Ok(Target { tls: trust, login, client_id, ..target })
     }
 }
 
-fn address(text: &str) -> Result<Address, ValueError> {
-    Address::parse(text)
+fn configured(config: Option<&Path>) -> Result<Address, Failure> {
+    let listen = Config::load(config, &[])?.settings.kafka_listen;
+    if listen.is_unspecified() {
+        return Ok(Address { host: "localhost".to_owned(), port: listen.port });
+    }
+    Ok(listen)
+}
+
+/// Reads one address or more.
+pub(crate) fn addresses(text: &str) -> Result<Seeds, ValueError> {
+    match Seeds::parse(text)? {
+        Seeds(none) if none.is_empty() => Address::parse("").map(|address| Seeds(vec![address])),
+        seeds => Ok(seeds),
+    }
 }

@@ -1,7 +1,7 @@
 //! The flag of every command that talks to a listener, and what is said when TLS fails. Owns no
 //! certificate.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
@@ -21,9 +21,22 @@ pub(crate) struct TlsArgs {
 impl TlsArgs {
     /// What a client of such a listener needs; `None` without the flag.
     pub(crate) fn load(&self) -> Result<Option<Arc<ClientConfig>>, Failure> {
-        let config = self.tls_ca.as_deref().map(tls::client).transpose();
-        config.map_err(|error| Failure::new(Exit::Usage, format!("--tls-ca: {error}")))
+        self.load_or(None)
     }
+
+    /// The same, with the file of a profile in place of the flag.
+    pub(crate) fn load_or(
+        &self,
+        saved: Option<&Path>,
+    ) -> Result<Option<Arc<ClientConfig>>, Failure> {
+        read(self.tls_ca.as_deref().or(saved))
+    }
+}
+
+/// Reads the certificates to trust, if a file is named.
+pub(crate) fn read(file: Option<&Path>) -> Result<Option<Arc<ClientConfig>>, Failure> {
+    let config = file.map(tls::client).transpose();
+    config.map_err(|error| Failure::new(Exit::Usage, format!("--tls-ca: {error}")))
 }
 
 /// The failure of a command whose server does not agree on TLS, or is not believed. `named_by` is the

@@ -20,6 +20,8 @@ use crate::exit::{Exit, Failure};
 use crate::output::{self, Table};
 use crate::server::ServerArgs;
 use crate::values::positive;
+use crate::{consume, produce};
+pub(crate) use alter::in_kafkas_form;
 
 /// Subcommands of `thetis topic`.
 #[derive(Subcommand, Debug)]
@@ -36,6 +38,12 @@ pub(crate) enum TopicCommand {
     Trim(delete::TrimArgs),
     /// Delete a topic and every record in it.
     Delete(delete::DeleteArgs),
+    /// The same as `thetis produce`.
+    #[command(hide = true)]
+    Produce(produce::ProduceArgs),
+    /// The same as `thetis consume`.
+    #[command(hide = true)]
+    Consume(consume::ConsumeArgs),
 }
 
 /// Arguments of `thetis topic create`.
@@ -48,10 +56,10 @@ pub(crate) struct CreateArgs {
     #[arg(long, short, value_name = "COUNT", value_parser = positive::<i32>)]
     partitions: Option<i32>,
     /// Copies of each partition [default: as many as the cluster keeps].
-    #[arg(long, value_name = "COUNT", value_parser = positive::<i16>)]
+    #[arg(long, short, alias = "replicas", value_name = "COUNT", value_parser = positive::<i16>)]
     replication_factor: Option<i16>,
     /// A setting of the topic by its Kafka name, such as retention.ms=7d; repeatable.
-    #[arg(long, value_name = "NAME=VALUE", value_parser = name_and_value)]
+    #[arg(long, short = 'c', alias = "topic-config", value_name = "NAME=VALUE", value_parser = name_and_value)]
     set: Vec<(String, String)>,
     /// Succeed without a change if there is a topic of this name.
     #[arg(long)]
@@ -148,6 +156,8 @@ pub(crate) fn run(config: Option<&Path>, command: &TopicCommand) -> Result<Exit,
         TopicCommand::Alter(args) => alter::run(config, args),
         TopicCommand::Trim(args) => delete::trim(config, args),
         TopicCommand::Delete(args) => delete::delete(config, args),
+        TopicCommand::Produce(args) => produce::run(config, args),
+        TopicCommand::Consume(args) => consume::run(config, args),
     }
 }
 
@@ -302,7 +312,7 @@ fn topic_name(name: &str) -> Result<String, String> {
     Ok(name.to_owned())
 }
 
-fn name_and_value(text: &str) -> Result<(String, String), String> {
+pub(crate) fn name_and_value(text: &str) -> Result<(String, String), String> {
     match bare(text).split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((bare(name).to_owned(), value.to_owned())),
         _ => Err("write NAME=VALUE, such as retention.ms=7d".to_owned()),

@@ -21,6 +21,7 @@ fn thetis(directory: &Path, args: &[&str]) -> Command {
     for name in ours.filter(|name| name.to_string_lossy().starts_with("THETIS_")) {
         command.env_remove(name);
     }
+    command.env("XDG_CONFIG_HOME", directory);
     command.current_dir(directory).args(args).stdin(Stdio::null());
     command
 }
@@ -83,7 +84,7 @@ fn a_misspelt_flag_or_command_names_the_right_one() {
     let ran = run(&["serve", "--kafak", "127.0.0.1:1"]);
     assert_eq!((ran.code, ran.stdout.as_str()), (USAGE, ""));
     assert!(ran.stderr.contains("'--kafka'"), "{}", ran.stderr);
-    let ran = run(&["topics", "list"]);
+    let ran = run(&["topci", "list"]);
     assert_eq!(ran.code, USAGE);
     assert!(ran.stderr.contains("'topic'"), "{}", ran.stderr);
 }

@@ -47,6 +47,7 @@ fn thetis_in(directory: &Path, args: &[&str]) -> (Option<i32>, String, String) {
     let output: Output = Command::new(env!("CARGO_BIN_EXE_thetis"))
         .args(args)
         .current_dir(directory)
+        .env("XDG_CONFIG_HOME", directory)
         .output()
         .expect("the binary runs");
     let text = |bytes| String::from_utf8(bytes).expect("text");

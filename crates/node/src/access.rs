@@ -56,6 +56,11 @@ pub(crate) fn open(
     Ok(access)
 }
 
+/// Reads the files that [`open`] would. Blocks.
+pub(crate) fn check(settings: &Settings, reloads: &Reloads) -> [Result<(), Error>; 2] {
+    [admin(settings, reloads, Arc::default()).map(drop), provider::check(settings, reloads)]
+}
+
 /// The user of `access.admin_file`. Later versions of the file go to `access`, which is weak because it keeps the
 /// metadata store open.
 fn admin(

@@ -30,6 +30,10 @@ use value::{Advertised, OptionalFile, Value, ValueError};
 pub const CONFIG_VARIABLE: &str = "THETIS_CONFIG";
 /// Names the server that the client commands talk to when no `--server` does.
 pub const SERVER_VARIABLE: &str = "THETIS_SERVER";
+/// Names the admin listener that commands talk to when no `--admin` does.
+pub const ADMIN_VARIABLE: &str = "THETIS_ADMIN";
+/// Names the saved profile of commands when no `--profile` does.
+pub const PROFILE_VARIABLE: &str = "THETIS_PROFILE";
 /// Names the file with a user and a password when no `--login` does.
 pub const LOGIN_VARIABLE: &str = "THETIS_LOGIN";
 /// Read from the working directory when it is there and nothing else is named.

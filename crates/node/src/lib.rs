@@ -9,12 +9,14 @@
 //! Arguments, signals, the log's destination and all output belong to the program that runs the node.
 
 mod access;
+mod check;
 pub mod config;
 mod error;
 pub mod login;
 mod memory;
 mod node;
 mod port;
+mod process;
 pub mod reload;
 mod service;
 mod services;
@@ -23,7 +25,9 @@ mod startup;
 pub mod storage;
 mod supervisor;
 
+pub use check::check;
 pub use error::{Error, ErrorKind};
 pub use node::Node;
+pub use process::Process;
 pub use service::{Listening, Protocol};
 pub use thetis_input::encoding;

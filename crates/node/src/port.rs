@@ -96,6 +96,12 @@ impl NodePort {
     }
 }
 
+/// Refuses what [`NodePort::open`] would, without listening. Blocks.
+pub(crate) fn check(settings: &Settings, reloads: &Reloads) -> Result<(), Error> {
+    credentials(settings, reloads)?;
+    if is_clustered(settings) { advertised(settings).map(drop) } else { check_alone(settings) }
+}
+
 /// Refuses settings that would have no effect on a node that runs alone.
 fn check_alone(settings: &Settings) -> Result<(), Error> {
     let key = match (&settings.cluster_advertised, settings.cluster_node_id) {
@@ -184,7 +190,9 @@ fn credentials(settings: &Settings, reloads: &Reloads) -> Result<Credentials, Er
                 Ok(())
             };
             let name = "the TLS files of the port between nodes";
-            Some(reloads.watch(name, &[certificate, key, authorities], read, replace)?)
+            let tls = reloads.watch(name, &[certificate, key, authorities], read, replace)?;
+            reloads.note_certificate(certificate, tls.listener());
+            Some(tls)
         }
         _ => None,
     };

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::ops::RangeInclusive;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,20 +15,18 @@ use thetis_kafka::wire::{
     SaslAuthenticateRequest, SaslHandshakeRequest, decode_response, encode_request,
 };
 use thetis_net::Socket;
-use thetis_net::tls::ClientConfig;
 use thetis_node::config::value::Address;
 use thetis_node::login::Login;
 use thetis_types::clock::Entropy as _;
 
+use super::Target;
 use super::error::ClientError;
-
-/// What this client calls itself.
-const CLIENT_ID: &str = "thetis-cli";
 
 /// A connection on which nothing is under way.
 pub(super) struct Connection {
     address: Address,
     stream: Socket,
+    client_id: String,
     /// How long an answer may take beyond what its request allows.
     answer_wait: Duration,
     correlation_id: i32,
@@ -39,28 +36,30 @@ pub(super) struct Connection {
 
 impl Connection {
     /// Connects and asks what the server speaks.
-    pub(super) fn open(
-        address: &Address,
-        tls: Option<&Arc<ClientConfig>>,
-        answer_wait: Duration,
-    ) -> Result<Connection, ClientError> {
+    pub(super) fn open(address: &Address, target: &Target) -> Result<Connection, ClientError> {
         let unreachable =
             |error| ClientError::Unreachable { address: address.clone(), error, named_by: None };
-        let stream = Socket::connect(&address.host, address.port, tls).map_err(unreachable)?;
+        let stream = Socket::connect(&address.host, address.port, target.tls.as_ref())
+            .map_err(unreachable)?;
         let mut connection = Connection {
             address: address.clone(),
             stream,
-            answer_wait,
+            client_id: target.client_id.clone(),
+            answer_wait: target.answer_wait,
             correlation_id: 0,
             versions: BTreeMap::new(),
         };
         // Version 0 is the one that every server answers.
-        let not_kafka = |reason: String| ClientError::NotKafka { address: address.clone(), reason };
+        let not_kafka = |reason, is_silent| ClientError::NotKafka {
+            address: address.clone(),
+            reason,
+            is_silent,
+        };
         let answer = connection
             .exchange(&ApiVersionsRequest::default(), 0, Duration::ZERO)
-            .map_err(|error| not_kafka(error.to_string()))?;
+            .map_err(|error| not_kafka(error.to_string(), error.retriable()))?;
         if answer.error_code != ErrorCode::None {
-            return Err(not_kafka(answer.error_code.to_string()));
+            return Err(not_kafka(answer.error_code.to_string(), false));
         }
         let spoken = answer.api_keys.iter();
         connection.versions =
@@ -135,7 +134,7 @@ impl Connection {
         wait: Duration,
     ) -> Result<R::Response, ClientError> {
         self.correlation_id = self.correlation_id.wrapping_add(1);
-        let segments = encode_request(version, self.correlation_id, Some(CLIENT_ID), request)
+        let segments = encode_request(version, self.correlation_id, Some(&self.client_id), request)
             .map_err(|error| ClientError::Encode { api: R::API, error })?;
         let deadline =
             self.stream.set_timeouts(Some(self.answer_wait + wait), Some(self.answer_wait));

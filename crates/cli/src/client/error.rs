@@ -32,6 +32,8 @@ pub(crate) enum ClientError {
         address: Address,
         /// What came instead.
         reason: String,
+        /// Nothing came, as from a node that is just starting or ending.
+        is_silent: bool,
     },
     /// The connection ended before the answer; the request may have been carried out.
     #[error("{address} went away before it answered {api}: {error}")]
@@ -243,10 +245,17 @@ impl ClientError {
         )
     }
 
+    /// Whether no server was reached, so that no request was sent.
+    pub(super) fn is_unconnected(&self) -> bool {
+        matches!(self, ClientError::Unreachable { .. } | ClientError::NotKafka { .. })
+    }
+
     /// Whether the same request may succeed later. Repeating it must be safe.
     pub(super) fn retriable(&self) -> bool {
         match self {
-            ClientError::Lost { .. } => true,
+            // A node has answered before, so this one is probably restarting.
+            ClientError::Lost { .. } | ClientError::Unreachable { .. } => true,
+            ClientError::NotKafka { is_silent, .. } => *is_silent,
             // The one code that clients may retry and this one had better not: bytes that were
             // damaged on the way once are damaged on every way.
             ClientError::Refused { code, .. } => {
@@ -332,6 +341,9 @@ impl ClientError {
             ),
             ClientError::Refused { code: ErrorCode::GroupSubscribedToTopic, .. } => Some(
                 "a member of the group reads the topic: stop it, or have it unsubscribe".to_owned(),
+            ),
+            ClientError::Refused { code: ErrorCode::InconsistentGroupProtocol, .. } => Some(
+                "the members of this group do not offer the assignor range; name another group".to_owned(),
             ),
             // Some responses have no field for the reason.
             ClientError::Refused { code: ErrorCode::PolicyViolation, message: None, .. } => Some(

@@ -23,7 +23,7 @@ const FIND_VERSION_MAX: i16 = 3;
 /// Highest version of OffsetFetch that names one group outside a list.
 const OFFSET_FETCH_VERSION_MAX: i16 = 7;
 /// Highest version of OffsetCommit that names topics.
-const OFFSET_COMMIT_VERSION_MAX: i16 = 9;
+pub(super) const OFFSET_COMMIT_VERSION_MAX: i16 = 9;
 
 /// Offsets by topic and partition.
 pub(crate) type Offsets = BTreeMap<String, BTreeMap<i32, i64>>;
@@ -110,6 +110,28 @@ fn with_others(mut described: Vec<Group>, node: i32, listed: &[ListedGroup]) -> 
         }
     }
     described
+}
+
+/// A commit from outside the group.
+pub(super) fn commit_request(group: &str, offsets: &Offsets) -> OffsetCommitRequest {
+    let topics = offsets.iter().map(|(name, partitions)| {
+        let partitions = partitions.iter().map(|(index, offset)| OffsetCommitPartition {
+            partition_index: *index,
+            committed_offset: *offset,
+            committed_metadata: Some(String::new()),
+            ..OffsetCommitPartition::default()
+        });
+        OffsetCommitTopic {
+            name: name.clone(),
+            partitions: partitions.collect(),
+            ..OffsetCommitTopic::default()
+        }
+    });
+    OffsetCommitRequest {
+        group_id: group.to_owned(),
+        topics: topics.collect(),
+        ..OffsetCommitRequest::default()
+    }
 }
 
 impl Client {
@@ -212,48 +234,56 @@ impl Client {
 
     /// The node that coordinates a group that does not exist yet.
     pub(crate) fn coordinator_of(&mut self, group: &str) -> Result<i32, ClientError> {
+        self.retrying(|client| client.find_coordinator(group))
+    }
+
+    /// Asks once which node coordinates a group.
+    pub(super) fn find_coordinator(&mut self, group: &str) -> Result<i32, ClientError> {
         let request = FindCoordinatorRequest {
             key: group.to_owned(),
             key_type: COORDINATOR_GROUP,
             ..FindCoordinatorRequest::default()
         };
-        self.retrying(|client| {
-            let address = client.bootstrap.clone();
-            let found = client.ask_at(&address, &request, FIND_VERSION_MAX, Duration::ZERO)?;
-            let message = found.error_message.as_deref();
-            ClientError::check(found.error_code, message, || {
-                format!("find the coordinator of group {group}")
-            })?;
-            if let Ok(port) = u16::try_from(found.port) {
-                client.nodes.insert(found.node_id, Address { host: found.host, port });
-            }
-            Ok(found.node_id)
-        })
+        let address = self.reach_any(|_, _| ())?;
+        let found = self.ask_at(&address, &request, FIND_VERSION_MAX, Duration::ZERO)?;
+        ClientError::check(found.error_code, found.error_message.as_deref(), || {
+            format!("find the coordinator of group {group}")
+        })?;
+        if let Ok(port) = u16::try_from(found.port) {
+            self.nodes.insert(found.node_id, Address { host: found.host, port });
+        }
+        Ok(found.node_id)
     }
 
     /// The offsets that a group has committed.
     pub(crate) fn committed(&mut self, group: &Group) -> Result<Offsets, ClientError> {
+        self.retrying(|client| client.committed_at(&group.name, group.coordinator))
+    }
+
+    /// Asks the coordinator for them, once.
+    pub(super) fn committed_at(
+        &mut self,
+        group: &str,
+        coordinator: i32,
+    ) -> Result<Offsets, ClientError> {
         let request = OffsetFetchRequest {
-            group_id: group.name.clone(),
+            group_id: group.to_owned(),
             topics: None,
             ..OffsetFetchRequest::default()
         };
-        self.retrying(|client| {
-            let version_max = OFFSET_FETCH_VERSION_MAX;
-            let answer =
-                client.ask_node(group.coordinator, &request, version_max, Duration::ZERO)?;
-            let what = || format!("read the offsets of group {}", group.name);
-            ClientError::check(answer.error_code, None, what)?;
-            let mut offsets = Offsets::new();
-            for topic in answer.topics {
-                for partition in topic.partitions {
-                    ClientError::check(partition.error_code, None, what)?;
-                    let of_topic = offsets.entry(topic.name.clone()).or_default();
-                    of_topic.insert(partition.partition_index, partition.committed_offset);
-                }
+        let answer =
+            self.ask_node(coordinator, &request, OFFSET_FETCH_VERSION_MAX, Duration::ZERO)?;
+        let what = || format!("read the offsets of group {group}");
+        ClientError::check(answer.error_code, None, what)?;
+        let mut offsets = Offsets::new();
+        for topic in answer.topics {
+            for partition in topic.partitions {
+                ClientError::check(partition.error_code, None, what)?;
+                let of_topic = offsets.entry(topic.name.clone()).or_default();
+                of_topic.insert(partition.partition_index, partition.committed_offset);
             }
-            Ok(offsets)
-        })
+        }
+        Ok(offsets)
     }
 
     /// Commits offsets for a group without members, which is made if it does not exist.
@@ -266,24 +296,7 @@ impl Client {
         coordinator: i32,
         offsets: &Offsets,
     ) -> Result<(), ClientError> {
-        let topics = offsets.iter().map(|(name, partitions)| {
-            let partitions = partitions.iter().map(|(index, offset)| OffsetCommitPartition {
-                partition_index: *index,
-                committed_offset: *offset,
-                committed_metadata: Some(String::new()),
-                ..OffsetCommitPartition::default()
-            });
-            OffsetCommitTopic {
-                name: name.clone(),
-                partitions: partitions.collect(),
-                ..OffsetCommitTopic::default()
-            }
-        });
-        let request = OffsetCommitRequest {
-            group_id: group.to_owned(),
-            topics: topics.collect(),
-            ..OffsetCommitRequest::default()
-        };
+        let request = commit_request(group, offsets);
         self.retrying(|client| {
             let answer = client.ask_node(
                 coordinator,

@@ -10,7 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
-use thetis_kafka::records::Codec;
+use thetis_kafka::records::{Codec, partition_of};
 use thetis_kafka::wire::{
     ErrorCode, InitProducerIdRequest, ProducePartition, ProducePartitionResponse, ProduceRequest,
     ProduceTopic,
@@ -18,7 +18,6 @@ use thetis_kafka::wire::{
 use thetis_types::Outcome;
 
 use super::batches::{self, NewRecord, Stamp};
-use super::partitioner::partition_of;
 use super::topics::{Topic, wait_ms};
 use super::{ATTEMPTS_MAX, Client, ClientError, PAUSE_FIRST, PAUSE_MAX};
 
@@ -149,7 +148,7 @@ impl Producer {
         loop {
             let Some(error) = self.send_sealed()? else { return Ok(()) };
             let idempotent = self.stamp.is_some() || error.outcome() == Outcome::NotCommitted;
-            if attempt == ATTEMPTS_MAX || !idempotent || !self.client.may_retry(&error) {
+            if attempt == ATTEMPTS_MAX || !idempotent || !error.retriable() {
                 return Err(self.give_up(error));
             }
             attempt += 1;

@@ -63,7 +63,7 @@ impl Server {
     }
 
     fn client(&self) -> Client {
-        Client::connect(self.address.clone(), None, None, Duration::from_secs(30))
+        Client::connect(super::Target::new(vec![self.address.clone()], Duration::from_secs(30)))
             .expect("the server answers")
     }
 
@@ -278,15 +278,16 @@ fn a_reader_gets_exactly_the_offsets_between_its_start_and_the_end() {
     let options = ConsumerOptions {
         partition: None,
         start: Start::Offset(41),
+        until: None,
         follow: false,
         committed: false,
     };
-    let mut consumer = Consumer::new(server.client(), TOPIC, &options).unwrap();
-    let records = consumer.next().unwrap().unwrap();
+    let mut consumer = Consumer::new(server.client(), &[TOPIC.to_owned()], options).unwrap();
+    let records = consumer.next(usize::MAX).unwrap().unwrap();
     let offsets: Vec<i64> = records.iter().map(|fetched| fetched.record.offset).collect();
     assert_eq!(offsets, [41, 42]);
     assert_eq!(records[0].record.value.as_deref(), Some(&[1_u8][..]));
-    assert_eq!(consumer.next().unwrap(), None);
+    assert_eq!(consumer.next(usize::MAX).unwrap(), None);
     server.end(consumer);
 }
 
@@ -296,10 +297,11 @@ fn an_offset_that_is_not_there_is_refused_with_those_that_are() {
     let options = ConsumerOptions {
         partition: None,
         start: Start::Offset(99),
+        until: None,
         follow: false,
         committed: false,
     };
-    let error = Consumer::new(server.client(), TOPIC, &options).map(drop).unwrap_err();
+    let error = Consumer::new(server.client(), &[TOPIC.to_owned()], options).map(drop).unwrap_err();
     assert_eq!(error.to_string(), "partition 0 of t has offsets from 40 up to 43, not 99");
     server.end(());
 }

@@ -390,6 +390,30 @@ impl Client {
         wanted: &[i32],
         timestamp: i64,
     ) -> Result<BTreeMap<i32, i64>, ClientError> {
+        let mut is_first = true;
+        self.retrying(|client| {
+            if std::mem::take(&mut is_first) {
+                return client.list_offsets(topic, wanted, timestamp);
+            }
+            let current = client.with_current_leaders(topic)?;
+            client.list_offsets(&current, wanted, timestamp)
+        })
+    }
+
+    /// Asks once where the partitions of `topic` are led now.
+    pub(super) fn with_current_leaders(&mut self, topic: &Topic) -> Result<Topic, ClientError> {
+        let found = self.metadata(Some((&topic.name, false)))?.topics.pop().map(topic_of);
+        Ok(found
+            .filter(|it| it.partitions.len() >= topic.partitions.len())
+            .unwrap_or_else(|| topic.clone()))
+    }
+
+    fn list_offsets(
+        &mut self,
+        topic: &Topic,
+        wanted: &[i32],
+        timestamp: i64,
+    ) -> Result<BTreeMap<i32, i64>, ClientError> {
         let mut offsets = BTreeMap::new();
         for (leader, partitions) in by_leader(topic, wanted)? {
             let request = ListOffsetsRequest {
@@ -406,19 +430,13 @@ impl Client {
                 }],
                 ..ListOffsetsRequest::default()
             };
-            let found = self.retrying(|client| {
-                let answer = client.ask_node(leader, &request, i16::MAX, Duration::ZERO)?;
-                let results = answer.topics.into_iter().flat_map(|topic| topic.partitions);
-                results
-                    .map(|result| {
-                        ClientError::check(result.error_code, None, || {
-                            format!("find offsets of {}/{}", topic.name, result.partition_index)
-                        })?;
-                        Ok((result.partition_index, result.offset))
-                    })
-                    .collect::<Result<Vec<_>, ClientError>>()
-            })?;
-            offsets.extend(found);
+            let answer = self.ask_node(leader, &request, i16::MAX, Duration::ZERO)?;
+            for result in answer.topics.into_iter().flat_map(|topic| topic.partitions) {
+                ClientError::check(result.error_code, None, || {
+                    format!("find offsets of {}/{}", topic.name, result.partition_index)
+                })?;
+                offsets.insert(result.partition_index, result.offset);
+            }
         }
         Ok(offsets)
     }

@@ -7,6 +7,7 @@ use std::str::FromStr;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::Serialize;
+use thetis_kafka::records::{Header, Record};
 
 use crate::client::Fetched;
 use crate::output;
@@ -31,6 +32,10 @@ pub(super) enum Piece {
     Value,
     /// The key.
     Key,
+    /// The headers, as `name=value` with commas between them.
+    Headers,
+    /// The timestamp in RFC 3339.
+    Time,
     /// The offset.
     Offset,
     /// The partition.
@@ -95,24 +100,27 @@ impl Format {
         Format::Template(vec![Piece::Value, Piece::Text(b"\n".to_vec())])
     }
 
+    /// The key, a separator, the value and a newline.
+    pub(super) fn pairs(separator: &[u8]) -> Format {
+        let [between, end] = [separator, b"\n"].map(|text| Piece::Text(text.to_vec()));
+        Format::Template(vec![Piece::Key, between, Piece::Value, end])
+    }
+
     /// Makes a record fit for a terminal. JSON has its own escapes.
     pub(super) fn escape(&self, fetched: &mut Fetched) {
         if *self != Format::Json {
-            for bytes in [&mut fetched.record.key, &mut fetched.record.value].into_iter().flatten()
-            {
+            let Record { key, value, headers, .. } = &mut fetched.record;
+            let headers =
+                headers.iter_mut().flat_map(|it| it.value.iter_mut().chain([&mut it.key]));
+            for bytes in [key, value].into_iter().flatten().chain(headers) {
                 *bytes = output::record(bytes).into();
             }
         }
     }
 
     /// Writes one record.
-    pub(super) fn write(
-        &self,
-        out: &mut impl Write,
-        topic: &str,
-        fetched: &Fetched,
-    ) -> io::Result<()> {
-        let record = &fetched.record;
+    pub(super) fn write(&self, out: &mut impl Write, fetched: &Fetched) -> io::Result<()> {
+        let Fetched { topic, record, .. } = fetched;
         let value = record.value.as_deref();
         match self {
             Format::Json => output::json_line(out, &json(topic, fetched)),
@@ -127,6 +135,8 @@ impl Format {
                 Piece::Text(text) => out.write_all(text),
                 Piece::Value => out.write_all(value.unwrap_or_default()),
                 Piece::Key => out.write_all(record.key.as_deref().unwrap_or_default()),
+                Piece::Headers => write_headers(out, &record.headers),
+                Piece::Time => out.write_all(output::time(record.timestamp).as_bytes()),
                 Piece::Offset => write!(out, "{}", record.offset),
                 Piece::Partition => write!(out, "{}", fetched.partition),
                 Piece::Topic => out.write_all(topic.as_bytes()),
@@ -134,6 +144,21 @@ impl Format {
             }),
         }
     }
+}
+
+/// A header without a value is its name alone.
+fn write_headers(out: &mut impl Write, headers: &[Header]) -> io::Result<()> {
+    for (index, header) in headers.iter().enumerate() {
+        if index > 0 {
+            out.write_all(b",")?;
+        }
+        out.write_all(&header.key)?;
+        if let Some(value) = &header.value {
+            out.write_all(b"=")?;
+            out.write_all(value)?;
+        }
+    }
+    Ok(())
 }
 
 impl FromStr for Format {
@@ -175,12 +200,14 @@ fn field(letter: Option<char>) -> Result<Option<Piece>, String> {
     match letter {
         Some('v' | 's') => Ok(Some(Piece::Value)),
         Some('k') => Ok(Some(Piece::Key)),
+        Some('h') => Ok(Some(Piece::Headers)),
+        Some('d') => Ok(Some(Piece::Time)),
         Some('o') => Ok(Some(Piece::Offset)),
         Some('p') => Ok(Some(Piece::Partition)),
         Some('t') => Ok(Some(Piece::Topic)),
         Some('T') => Ok(Some(Piece::Timestamp)),
         Some('%') => Ok(None),
-        _ => Err("after % write v, k, o, p, t, T or %".to_owned()),
+        _ => Err("after % write v, k, h, o, p, t, T, d or %".to_owned()),
     }
 }
 
@@ -212,7 +239,6 @@ fn json<'a>(topic: &'a str, fetched: &'a Fetched) -> JsonRecord<'a> {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use thetis_kafka::records::{Header, Record};
 
     use super::*;
 
@@ -226,7 +252,7 @@ mod tests {
             headers: vec![Header { key: Bytes::from("h"), value: None }],
         };
         let mut out = Vec::new();
-        format.write(&mut out, "t", &Fetched { partition: 3, record }).unwrap();
+        format.write(&mut out, &Fetched { topic: "t".into(), partition: 3, record }).unwrap();
         out
     }
 
@@ -258,11 +284,11 @@ mod tests {
     fn a_record_cannot_steer_a_terminal_or_forge_a_line() {
         let (key, value) = (Bytes::from("\u{9b}"), Bytes::from_static(b"a\tb\n\x1b[2J\xff"));
         let record = Record { key: Some(key), value: Some(value), ..Record::default() };
-        let mut fetched = Fetched { partition: 0, record };
+        let mut fetched = Fetched { topic: "t".into(), partition: 0, record };
         let format: Format = "%k %v\\n".parse().unwrap();
         format.escape(&mut fetched);
         let mut out = Vec::new();
-        format.write(&mut out, "t", &fetched).unwrap();
+        format.write(&mut out, &fetched).unwrap();
         assert_eq!(out, b"\\u{9b} a\tb\\n\\u{1b}[2J\\xff\n");
     }
 }

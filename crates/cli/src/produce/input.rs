@@ -211,7 +211,7 @@ impl<R: BufRead> BufRead for Watched<R> {
 }
 
 /// Reads a separator from the command line; `\t` is a tab.
-pub(super) fn separator(text: &str) -> Result<Bytes, String> {
+pub(crate) fn separator(text: &str) -> Result<Bytes, String> {
     if text.is_empty() {
         return Err("the separator is empty; name at least one character, such as \\t".to_owned());
     }

@@ -29,6 +29,15 @@ pub(super) fn is_consumed(line: &[u8]) -> bool {
     line.starts_with(b"{\"topic\":") && record(line, 0).is_ok()
 }
 
+/// The topic that a line names.
+pub(super) fn topic(line: &[u8]) -> Option<String> {
+    #[derive(serde::Deserialize)]
+    struct Line {
+        topic: String,
+    }
+    serde_json::from_slice(line).ok().map(|line: Line| line.topic)
+}
+
 /// The record of a line. One without a timestamp gets `now_ms`.
 pub(super) fn record(line: &[u8], now_ms: i64) -> Result<NewRecord, String> {
     let value = serde_json::from_slice(line)

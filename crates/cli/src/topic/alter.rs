@@ -99,7 +99,7 @@ pub(super) fn run(config: Option<&Path>, args: &AlterArgs) -> Result<Exit, Failu
 }
 
 /// The values of `--set` as the server takes them. A name that is unknown here is left to the server.
-pub(super) fn in_kafkas_form(typed: &[(String, String)]) -> Result<Settings, Failure> {
+pub(crate) fn in_kafkas_form(typed: &[(String, String)]) -> Result<Settings, Failure> {
     let mut settings = Settings::new();
     for (name, typed) in typed {
         let value =

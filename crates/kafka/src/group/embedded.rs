@@ -49,7 +49,7 @@ impl Assignment {
     }
 
     /// In version 0, which all clients read, with empty user data.
-    pub(super) fn write(named: &Named) -> Bytes {
+    pub(super) fn write(named: &[(String, Vec<i32>)]) -> Bytes {
         let mut out = BytesMut::new();
         out.put_i16(0);
         put_count(&mut out, named.len());

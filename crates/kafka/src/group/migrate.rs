@@ -276,5 +276,5 @@ fn assignment_of(member: &Consumer, topics: &dyn Topics) -> Bytes {
             member.assigned.range((id, 0)..=(id, i32::MAX)).map(|it| it.1).collect();
         (!partitions.is_empty()).then(|| (name.clone(), partitions))
     });
-    Assignment::write(&named.collect())
+    Assignment::write(&Vec::from_iter(named))
 }

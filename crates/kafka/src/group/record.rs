@@ -407,7 +407,8 @@ pub fn decode_group_value(bytes: &Bytes) -> Result<GroupValue, RecordError> {
 
 /// Topics of a consumer's subscription (the metadata of protocol type `consumer`): a version, then
 /// an array of names; what follows is not looked at. `None` when the bytes are not that.
-pub(super) fn subscribed_topics(metadata: &Bytes) -> Option<Vec<String>> {
+#[must_use]
+pub fn subscribed_topics(metadata: &Bytes) -> Option<Vec<String>> {
     Subscription::read(metadata).map(|subscription| subscription.topics)
 }
 
@@ -416,6 +417,23 @@ pub(super) fn subscribed_topics(metadata: &Bytes) -> Option<Vec<String>> {
 #[must_use]
 pub fn assigned_partitions(assignment: &Bytes) -> Option<Vec<(String, Vec<i32>)>> {
     Assignment::read(assignment).filter(|_| !assignment.is_empty()).map(|it| it.partitions)
+}
+
+/// What a consumer of these topics joins with, in version 0.
+#[must_use]
+pub fn subscription(topics: &[String]) -> Bytes {
+    let mut out = BytesMut::new();
+    out.put_i16(0);
+    put_count(&mut out, topics.len());
+    topics.iter().for_each(|topic| put_string(&mut out, topic));
+    put_bytes(&mut out, &Bytes::new());
+    out.freeze()
+}
+
+/// What the leader of a group sends to give a consumer these partitions.
+#[must_use]
+pub fn assignment(partitions: &[(String, Vec<i32>)]) -> Bytes {
+    Assignment::write(partitions)
 }
 
 pub(super) fn put_string(out: &mut BytesMut, text: &str) {

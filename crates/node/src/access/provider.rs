@@ -37,11 +37,7 @@ pub(super) fn issuer(
         (None, None) => return Ok(None),
         (Some(path), None) => in_file(path, reloads)?,
         (None, Some(endpoint)) => at_url(endpoint, reloads, tasks)?,
-        (Some(_), Some(_)) => {
-            let both =
-                Error::settings("access.token_keys_file and access.token_keys_url are both set");
-            return Err(both.hint("leave one of them out"));
-        }
+        (Some(_), Some(_)) => return Err(both_are_set()),
     };
     Ok(Some(Issuer {
         keys,
@@ -50,6 +46,20 @@ pub(super) fn issuer(
         user_claim: settings.access_token_user_claim.clone(),
         clock,
     }))
+}
+
+/// Refuses what [`issuer`] would, and fetches nothing.
+pub(super) fn check(settings: &Settings, reloads: &Reloads) -> Result<(), Error> {
+    match (&settings.access_token_keys_file.0, Endpoint::of(settings)?) {
+        (None, _) => Ok(()),
+        (Some(path), None) => in_file(path, reloads).map(drop),
+        (Some(_), Some(_)) => Err(both_are_set()),
+    }
+}
+
+fn both_are_set() -> Error {
+    Error::settings("access.token_keys_file and access.token_keys_url are both set")
+        .hint("leave one of them out")
 }
 
 fn in_file(path: &Path, reloads: &Reloads) -> Result<Arc<KeySet>, Error> {

@@ -9,8 +9,8 @@ use toml::de::{DeTable, DeValue};
 
 use super::settings::{Name, Setting, Settings, TABLE};
 use super::{
-    CONFIG_VARIABLE, Config, ConfigError, LOGIN_VARIABLE, Origin, Preset, Problem, SERVER_VARIABLE,
-    UnknownVariable, check_relations, origin_of, syntax,
+    ADMIN_VARIABLE, CONFIG_VARIABLE, Config, ConfigError, LOGIN_VARIABLE, Origin, PROFILE_VARIABLE,
+    Preset, Problem, SERVER_VARIABLE, UnknownVariable, check_relations, origin_of, syntax,
 };
 use thetis_types::spelling::nearest;
 
@@ -234,7 +234,9 @@ fn ours(variables: impl Iterator<Item = (OsString, OsString)>) -> Vec<(String, O
 pub(super) fn unknown_variables(
     variables: impl Iterator<Item = (OsString, OsString)>,
 ) -> Vec<UnknownVariable> {
-    let others = [CONFIG_VARIABLE, SERVER_VARIABLE, LOGIN_VARIABLE].map(str::to_owned);
+    let others =
+        [CONFIG_VARIABLE, SERVER_VARIABLE, LOGIN_VARIABLE, ADMIN_VARIABLE, PROFILE_VARIABLE]
+            .map(str::to_owned);
     let known: Vec<String> =
         Setting::all_names().map(|(_, name)| name.env()).chain(others).collect();
     let names = ours(variables).into_iter().map(|(name, _)| name);

@@ -167,7 +167,7 @@ impl Service for Kafka {
 }
 
 /// What the settings ask of Kafka clients.
-fn kafka_listener(settings: &Settings, reloads: &Reloads) -> Result<Listener, Error> {
+pub(crate) fn kafka_listener(settings: &Settings, reloads: &Reloads) -> Result<Listener, Error> {
     let lifetime = settings.kafka_session_lifetime;
     let files = (&settings.kafka_tls_certificate_file, &settings.kafka_tls_key_file);
     let authorities = settings.kafka_tls_client_ca_file.0.clone();
@@ -182,7 +182,7 @@ fn kafka_listener(settings: &Settings, reloads: &Reloads) -> Result<Listener, Er
 }
 
 /// The same for a further listener, whose clients are told to connect to `advertised`.
-fn further_listener(
+pub(crate) fn further_listener(
     settings: &Settings,
     listener: &KafkaListener,
     advertised: &Address,

@@ -9,6 +9,7 @@ use thetis_access::TokenSecret;
 use thetis_net::http::Sites;
 use thetis_net::tls::Tls;
 use thetis_pulsar::Front;
+use thetis_types::clock::Clock;
 use thetis_types::measure::Samples;
 use tokio::net::TcpListener;
 
@@ -74,15 +75,7 @@ impl Sockets {
                 all.push((scheme, socket, bound));
             }
         }
-        let files = (&settings.pulsar_tls_certificate_file, &settings.pulsar_tls_key_file);
-        let authorities = settings.pulsar_tls_client_ca_file.0.clone();
-        let clients = authorities.map_or(ClientCertificates::None, ClientCertificates::Optional);
-        let tls = tls(reloads, "Pulsar's listeners", files, clients)?;
-        if tls.is_none() && all.iter().any(|(scheme, ..)| scheme.is_encrypted()) {
-            let message = "pulsar.tls_listen and pulsar.https_listen need a certificate";
-            let error = Error::settings(message);
-            return Err(error.hint("set pulsar.tls_certificate_file and pulsar.tls_key_file"));
-        }
+        let tls = certificate(settings, reloads)?;
         Ok(Sockets { all, tls, sites: sites(settings) })
     }
 
@@ -110,6 +103,7 @@ impl Sockets {
 
     pub(crate) fn open(self, context: &Context<'_>) -> Result<Pulsar, Error> {
         let settings = context.settings;
+        let clock = context.storage.catalog().environment().clock.clone();
         let server = Front::new(
             context.storage.catalog().clone(),
             thetis_pulsar::Settings {
@@ -118,7 +112,7 @@ impl Sockets {
                 peers: context.peers.clone(),
                 access: context.access.clone(),
                 authenticates: settings.pulsar_authenticate,
-                token_secret: token_keys(context)?,
+                token_secret: token_keys(settings, &context.reloads, clock)?,
                 message_bytes_max: settings.pulsar_message_size_max.0,
                 auto_create_topics: settings.topic_auto_create,
                 connections_max: CONNECTIONS_MAX,
@@ -135,16 +129,33 @@ impl Sockets {
     }
 }
 
+/// The certificate of the listeners with TLS.
+pub(crate) fn certificate(settings: &Settings, reloads: &Reloads) -> Result<Option<Tls>, Error> {
+    let files = (&settings.pulsar_tls_certificate_file, &settings.pulsar_tls_key_file);
+    let authorities = settings.pulsar_tls_client_ca_file.0.clone();
+    let clients = authorities.map_or(ClientCertificates::None, ClientCertificates::Optional);
+    let tls = tls(reloads, "Pulsar's listeners", files, clients)?;
+    let encrypted = [&settings.pulsar_tls_listen, &settings.pulsar_https_listen];
+    if tls.is_none() && encrypted.into_iter().any(|listen| *listen != Listen::Off) {
+        let error = Error::settings("pulsar.tls_listen and pulsar.https_listen need a certificate");
+        return Err(error.hint("set pulsar.tls_certificate_file and pulsar.tls_key_file"));
+    }
+    Ok(tls)
+}
+
 /// The secret and the public key of the operator's tokens. They follow their files while the node runs.
-fn token_keys(context: &Context<'_>) -> Result<Option<TokenSecret>, Error> {
-    let secret = context.settings.pulsar_token_secret_file.0.as_deref();
-    let public = context.settings.pulsar_token_public_key_file.0.as_deref();
+pub(crate) fn token_keys(
+    settings: &Settings,
+    reloads: &Reloads,
+    clock: Arc<dyn Clock>,
+) -> Result<Option<TokenSecret>, Error> {
+    let secret = settings.pulsar_token_secret_file.0.as_deref();
+    let public = settings.pulsar_token_public_key_file.0.as_deref();
     let files = Vec::from_iter(secret.into_iter().chain(public));
     if files.is_empty() {
         return Ok(None);
     }
     let (secret, public) = (secret.map(Path::to_owned), public.map(Path::to_owned));
-    let clock = context.storage.catalog().environment().clock.clone();
     let read = move || {
         let keys = TokenSecret::read(secret.as_deref(), public.as_deref(), clock.clone());
         keys.map_err(|error| Error::failed(error.to_string()))
@@ -153,7 +164,7 @@ fn token_keys(context: &Context<'_>) -> Result<Option<TokenSecret>, Error> {
         in_use.replace(&found);
         Ok(())
     };
-    context.reloads.watch("the keys of Pulsar's tokens", &files, read, replace).map(Some)
+    reloads.watch("the keys of Pulsar's tokens", &files, read, replace).map(Some)
 }
 
 pub(crate) struct Pulsar {
@@ -192,9 +203,11 @@ impl Service for Pulsar {
 
     fn maintain(&self, _stop: &Stop) {
         self.server.keep_up();
+        self.server.load_cursors();
     }
 
     fn metrics(&self, into: &mut Samples) {
         self.server.measure_cursors(into);
+        self.server.measure_transactions(into);
     }
 }

@@ -85,7 +85,7 @@ impl Service for Text {
 }
 
 /// What text clients must say.
-fn token(settings: &Settings, reloads: &Reloads) -> Result<Option<String>, Error> {
+pub(crate) fn token(settings: &Settings, reloads: &Reloads) -> Result<Option<String>, Error> {
     let OptionalFile(Some(path)) = &settings.text_token_file else { return Ok(None) };
     let file = path.clone();
     let read = move || {

@@ -10,7 +10,7 @@ use crate::group::message::*;
 use crate::group::{LEAVING, LEAVING_FOR_NOW};
 
 fn assignment(partitions: &[i32]) -> Bytes {
-    Assignment::write(&vec![("t".to_owned(), partitions.to_vec())])
+    Assignment::write(&[("t".to_owned(), partitions.to_vec())])
 }
 
 /// The join of a cooperative member that goes on reading these partitions.

@@ -1,0 +1,208 @@
+//! `thetis profile`: addresses, certificate and login of a cluster, saved under a name. Owns the commands; which profile
+//! applies to another command is decided in `connect.rs`. The storage profiles of topics are something else.
+
+mod file;
+
+use std::path::{Path, PathBuf};
+
+use clap::{ArgGroup, Args, Subcommand, ValueEnum};
+use serde::Serialize;
+
+use crate::exit::{Exit, Failure};
+use crate::output::{self, Table};
+use crate::{admin, login, server, tls};
+pub(crate) use file::Profile;
+use file::Saved;
+
+/// Arguments of `thetis profile`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+A command uses the profile that --profile names, and its other flags replace single values. Without --profile it uses that of \
+THETIS_PROFILE, or else the current one, but none if it is given an address or a configuration file by a flag or a variable.
+Profiles are kept in $XDG_CONFIG_HOME/thetis/profiles.toml, by default under ~/.config, which only you can read. They hold the \
+path of the login file, never the password.
+
+Examples:
+  thetis profile set prod --server a:9092,b:9092 --admin a:9600,b:9600 --login alice.login
+  thetis topic list --profile prod
+  thetis profile use prod")]
+pub(crate) struct ProfileArgs {
+    /// Print one line of JSON for each profile concerned.
+    #[arg(long, global = true)]
+    json: bool,
+    #[command(subcommand)]
+    command: ProfileCommand,
+}
+
+#[derive(Subcommand, Debug)]
+enum ProfileCommand {
+    /// Save a profile, or change some values of one.
+    #[command(aliases = ["create", "add"])]
+    Set(SetArgs),
+    /// List the profiles with their values; a star marks the current one.
+    List,
+    /// Make a profile the current one.
+    Use {
+        /// Name of the profile.
+        #[arg(required_unless_present = "none")]
+        name: Option<String>,
+        /// Have no current profile, so that commands talk to the node on this machine.
+        #[arg(long, conflicts_with = "name")]
+        none: bool,
+    },
+    /// Delete a profile. The files that it names stay.
+    Delete {
+        /// Name of the profile.
+        name: String,
+        /// Only tell what would be deleted.
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+#[derive(Args, Debug)]
+#[command(group = ArgGroup::new("values").required(true).multiple(true))]
+struct SetArgs {
+    /// Name of the profile: letters, digits, dot, underscore and dash.
+    #[arg(value_parser = name)]
+    name: String,
+    /// Kafka addresses, separated by commas.
+    #[arg(long, short, short_alias = 'b', aliases = server::ALIASES, group = "values")]
+    #[arg(value_name = "HOST:PORT", value_parser = |it: &str| server::addresses(it).map(|_| it.to_owned()))]
+    server: Option<String>,
+    /// Admin addresses, separated by commas, with https:// before them for TLS.
+    #[arg(long, value_name = "HOST:PORT", group = "values")]
+    #[arg(value_parser = |it: &str| admin::Addresses::parse(it).map(|_| it.to_owned()))]
+    admin: Option<String>,
+    /// Speak TLS, and trust the certificates in this PEM file.
+    #[arg(long, value_name = "FILE", group = "values")]
+    tls_ca: Option<PathBuf>,
+    /// File with the line NAME:PASSWORD.
+    #[arg(long, value_name = "FILE", group = "values")]
+    login: Option<PathBuf>,
+    /// Take this value out of the profile; repeatable.
+    #[arg(long, value_name = "FLAG", group = "values")]
+    unset: Vec<Field>,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Field {
+    Server,
+    Admin,
+    TlsCa,
+    Login,
+}
+
+/// A line of `--json`. Fields are only added.
+#[derive(Serialize)]
+struct Line<'a> {
+    profile: &'a str,
+    current: bool,
+    #[serde(flatten)]
+    values: &'a Profile,
+}
+
+/// The profile `name`, or else the current one, with its name.
+pub(crate) fn find(name: Option<String>) -> Result<Option<(String, Profile)>, Failure> {
+    let saved = Saved::read()?;
+    let Some(name) = name.or_else(|| saved.current.clone()) else { return Ok(None) };
+    let profile = saved.get(&name)?.clone();
+    Ok(Some((name, profile)))
+}
+
+/// Runs one of the subcommands.
+pub(crate) fn run(args: &ProfileArgs) -> Result<Exit, Failure> {
+    let mut saved = Saved::read()?;
+    let report = |name: Option<&String>, change: &str, dry_run: bool, words: String| match args.json
+    {
+        true => output::json([
+            serde_json::json!({"profile": name, "change": change, "dry_run": dry_run}),
+        ]),
+        false => output::line(&words),
+    };
+    match &args.command {
+        ProfileCommand::List => list(&saved, args.json)?,
+        ProfileCommand::Set(values @ SetArgs { name, .. }) => {
+            set(saved.profiles.entry(name.clone()).or_default(), values)?;
+            saved.write()?;
+            report(Some(name), "saved", false, format!("saved profile {name}"))?;
+            if saved.current.as_ref() != Some(name) {
+                output::note(&format!(
+                    "add --profile {name} to a command, or run `thetis profile use {name}`"
+                ));
+            }
+        }
+        ProfileCommand::Use { name, .. } => {
+            name.as_ref().map(|name| saved.get(name)).transpose()?;
+            saved.current.clone_from(name);
+            saved.write()?;
+            let used = name.as_ref().map_or("no profile".to_owned(), |it| format!("profile {it}"));
+            report(name.as_ref(), "current", false, format!("commands now use {used}"))?;
+        }
+        ProfileCommand::Delete { name, dry_run } => {
+            saved.get(name)?;
+            if !dry_run {
+                saved.profiles.remove(name);
+                saved.current.take_if(|current| current == name);
+                saved.write()?;
+            }
+            let verb = if *dry_run { "would delete" } else { "deleted" };
+            report(Some(name), "deleted", *dry_run, format!("{verb} profile {name}"))?;
+            output::end_dry_run(*dry_run);
+        }
+    }
+    Ok(Exit::Done)
+}
+
+fn set(profile: &mut Profile, args: &SetArgs) -> Result<(), Failure> {
+    for field in &args.unset {
+        match field {
+            Field::Server => profile.server = None,
+            Field::Admin => profile.admin = None,
+            Field::TlsCa => profile.tls_ca = None,
+            Field::Login => profile.login = None,
+        }
+    }
+    // Read now, so that a wrong file is not saved.
+    tls::read(args.tls_ca.as_deref())?;
+    login::read(args.login.as_deref())?;
+    let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    profile.server = args.server.clone().or(profile.server.take());
+    profile.admin = args.admin.clone().or(profile.admin.take());
+    profile.tls_ca = args.tls_ca.as_deref().map(absolute).or(profile.tls_ca.take());
+    profile.login = args.login.as_deref().map(absolute).or(profile.login.take());
+    Ok(())
+}
+
+fn list(saved: &Saved, json: bool) -> Result<(), Failure> {
+    let lines = saved.profiles.iter().map(|(name, values)| Line {
+        profile: name,
+        current: saved.current.as_ref() == Some(name),
+        values,
+    });
+    if json {
+        return Ok(output::json(lines)?);
+    }
+    if saved.profiles.is_empty() {
+        output::note(
+            "there are no profiles; save one with `thetis profile set NAME --server HOST:PORT`",
+        );
+        return Ok(());
+    }
+    let mut table = Table::new(&["PROFILE", "SERVER", "ADMIN", "TLS CA", "LOGIN"]);
+    for Line { profile, current, values } in lines {
+        let Profile { server, admin, tls_ca, login } = values.clone();
+        let [tls_ca, login] = [tls_ca, login].map(|it| it.map(|path| path.display().to_string()));
+        let name = format!("{profile}{}", if current { " *" } else { "" });
+        table.row([Some(name), server, admin, tls_ca, login].map(Option::unwrap_or_default));
+    }
+    Ok(output::text(&table.text())?)
+}
+
+fn name(text: &str) -> Result<String, &'static str> {
+    let is_plain = |c: char| c.is_alphanumeric() || "._-".contains(c);
+    match !text.is_empty() && text.chars().all(is_plain) {
+        true => Ok(text.to_owned()),
+        false => Err("write letters, digits, dots, underscores and dashes, such as prod-eu"),
+    }
+}

@@ -1,0 +1,91 @@
+//! Finds what a start would refuse, without listening, connecting or writing. Files are read by the functions that read them
+//! at a start; this owns only the list of those, and the checks that stand in for binding and creating.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use rustix::fs::{Access, access};
+use thetis::SystemClock;
+
+use crate::config::Config;
+use crate::config::value::{Address, Value as _};
+use crate::reload::Reloads;
+use crate::services::{kafka, pulsar, text};
+use crate::socket::{ClientCertificates, tls};
+use crate::{Error, port};
+
+/// All problems of settings that are well-formed. Warnings go to the log. Blocks.
+#[must_use]
+pub fn check(config: &Config) -> Vec<Error> {
+    let (settings, reloads) = (&config.settings, &Reloads::default());
+    let text_files = (&settings.text_tls_certificate_file, &settings.text_tls_key_file);
+    let admin_files = (&settings.admin_tls_certificate_file, &settings.admin_tls_key_file);
+    let mut outcomes = vec![
+        data_directory(&settings.data_dir),
+        settings.log_file.0.as_deref().map_or(Ok(()), log_file),
+        distinct_ports(config),
+        kafka::kafka_listener(settings, reloads).map(drop),
+        tls(reloads, "the text listener", text_files, ClientCertificates::None).map(drop),
+        tls(reloads, "the admin listener", admin_files, ClientCertificates::None).map(drop),
+        text::token(settings, reloads).map(drop),
+        pulsar::certificate(settings, reloads).map(drop),
+        pulsar::token_keys(settings, reloads, Arc::new(SystemClock::default())).map(drop),
+        port::check(settings, reloads),
+    ];
+    outcomes.extend(crate::access::check(settings, reloads));
+    for listener in &settings.kafka_listeners.0 {
+        outcomes
+            .push(kafka::further_listener(settings, listener, &listener.listen, reloads).map(drop));
+    }
+    outcomes.into_iter().filter_map(Result::err).collect()
+}
+
+/// A node creates the directory, and those above it.
+fn data_directory(path: &Path) -> Result<(), Error> {
+    let existing = path.ancestors().find(|it| it.exists()).unwrap_or(Path::new("."));
+    writable_directory(existing).map_err(|error| unwritable("data.dir", path, &error))
+}
+
+/// A node creates the file, but not its directory.
+fn log_file(path: &Path) -> Result<(), Error> {
+    let outcome = match path.metadata() {
+        Ok(found) if found.is_dir() => Err(io::ErrorKind::IsADirectory.into()),
+        Ok(_) => access(path, Access::WRITE_OK).map_err(io::Error::from),
+        Err(_) => writable_directory(path.parent().unwrap_or(path)),
+    };
+    outcome.map_err(|error| unwritable("log.file", path, &error))
+}
+
+fn writable_directory(path: &Path) -> io::Result<()> {
+    // With the dot, a file fails, and an empty path is the working directory.
+    Ok(access(path.join("."), Access::WRITE_OK)?)
+}
+
+fn unwritable(key: &str, path: &Path, error: &io::Error) -> Error {
+    Error::settings(format!("{key} {}: {error}", path.display()))
+        .hint("name a place where this user can write")
+}
+
+fn distinct_ports(config: &Config) -> Result<(), Error> {
+    let listeners = config.chosen.iter().filter(|it| it.setting.name.key.ends_with("listen"));
+    let own =
+        listeners.filter_map(|it| Some((it.setting.name.key, Address::parse(&it.text).ok()?)));
+    let further = config.settings.kafka_listeners.0.iter();
+    let all = own.chain(further.map(|it| ("kafka.listeners", it.listen.clone())));
+    let mut seen: Vec<(&str, Address)> = Vec::new();
+    for (key, address) in all.filter(|(_, address)| address.port != 0) {
+        let overlaps = |other: &Address| {
+            let is_one_family = address.host.contains(':') == other.host.contains(':');
+            let is_everywhere =
+                is_one_family && (address.is_unspecified() || other.is_unspecified());
+            other.port == address.port && (other.host == address.host || is_everywhere)
+        };
+        if let Some((other, _)) = seen.iter().find(|(_, other)| overlaps(other)) {
+            let why = format!("{other} and {key} both have the port {}", address.port);
+            return Err(Error::settings(why).hint("give each listener its own"));
+        }
+        seen.push((key, address));
+    }
+    Ok(())
+}
