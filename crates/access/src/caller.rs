@@ -112,6 +112,12 @@ impl Caller {
         Caller { proxy: Some(proxy), known: Mutex::default(), ..self }
     }
 
+    /// Its user, such as `alice`.
+    #[must_use]
+    pub fn user(&self) -> &str {
+        &self.own.user
+    }
+
     /// Who it is, such as `User:alice`.
     #[must_use]
     pub fn principal(&self) -> &str {

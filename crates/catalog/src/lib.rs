@@ -78,7 +78,7 @@ pub use moves::{
     DRAIN_BYTES_PER_SECOND, Drains, MoveRequest, Place, Places, StoredPlace, move_requests_key,
     places_key,
 };
-pub use names::{Named, indexes_with_keys, partition_name, split_partition_name};
+pub use names::{Named, indexes_with_keys, is_kafka_name, partition_name, split_partition_name};
 pub use record::{Format, TopicRecord};
 use record::{record_at, topic_key};
 pub use replicas::{REPLICAS_MAX, ReplicaError, Replicas};

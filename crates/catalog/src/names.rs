@@ -19,6 +19,15 @@ use crate::{Catalog, CatalogError, Topic, TopicSpec, segments};
 /// What stands between the name of a topic and the index of a partition.
 const SEPARATOR: &str = "-partition-";
 
+/// Whether Kafka's clients accept this name of a topic.
+#[must_use]
+pub fn is_kafka_name(name: &str) -> bool {
+    let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
+    !matches!(name, "" | "." | "..")
+        && name.len() <= TOPIC_NAME_BYTES_MAX
+        && name.chars().all(allowed)
+}
+
 /// The name of a partition of `topic`.
 #[must_use]
 pub fn partition_name(topic: &str, index: u32) -> String {

@@ -46,7 +46,7 @@ impl Walk<'_> {
         let mut at = range.start;
         let mut step_bytes = 0;
         while at < range.end {
-            let mut entries = match self.stream.read(at, read_bytes)? {
+            let mut entries = match self.stream.scan(at, read_bytes)? {
                 Read::Entries(entries) => entries,
                 Read::End(_) => break,
                 // Retention was faster.

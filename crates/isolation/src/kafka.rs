@@ -145,7 +145,7 @@ pub fn walk(
     mut show: impl FnMut(&Batch, &StoredEntry),
 ) -> Result<(), ReadError> {
     loop {
-        match stream.read(at, SCAN_BYTES) {
+        match stream.scan(at, SCAN_BYTES) {
             Err(error) => {
                 at = error.behind().ok_or_else(|| error.clone())?;
                 tracing::warn!(stream = %stream.id(), %error, "producers are known without a lost batch");

@@ -295,7 +295,7 @@ fn first_message(
     end: Offset,
 ) -> Result<Offset, CommittedError> {
     while at < end {
-        at = match stream.read(at, SEARCH_BYTES) {
+        at = match stream.scan(at, SEARCH_BYTES) {
             Ok(Read::Entries(entries)) => {
                 match entries.iter().find(|it| transaction_of(it) == Some(id)) {
                     Some(first) => return Ok(first.base_offset.min(end)),

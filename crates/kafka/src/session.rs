@@ -379,6 +379,8 @@ impl Requests<'_> {
         }
         let bytes = frame.len();
         let (header, body) = RequestHeader::decode(frame)?;
+        self.newcomer.count_request();
+        self.newcomer.name_client(header.client_id.as_deref().unwrap_or_default());
         let (version, correlation_id) = (header.api_version, header.correlation_id);
         let api = header.api().ok_or(SessionError::UnknownApi { key: header.api_key })?;
         let arrived = self.responses.broker.catalog.environment().clock.monotonic();
@@ -400,6 +402,7 @@ impl Requests<'_> {
             }
             (Some(caller), _) => {
                 self.newcomer.admit();
+                self.newcomer.name_user(caller.user());
                 caller.clone()
             }
             // The one thing that clients ask before.
@@ -518,8 +521,9 @@ impl Requests<'_> {
     ) -> Result<bool, SessionError> {
         let now = self.responses.broker.catalog.environment().clock.monotonic();
         let (response, is_open) = self.login.take(token, now).await;
-        if self.login.caller(now).is_some() {
+        if let Some(caller) = self.login.caller(now) {
             self.newcomer.admit();
+            self.newcomer.name_user(caller.user());
         }
         let why = response.error_message.clone().unwrap_or_default();
         let delay = if is_open { Duration::ZERO } else { DENIAL_DELAY };

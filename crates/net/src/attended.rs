@@ -8,6 +8,7 @@ use std::io::{self, IoSlice, Read, Write};
 use std::net;
 use std::os::fd::AsFd;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use tokio::net::TcpStream;
 use tokio::task::{block_in_place, consume_budget};
 
 use crate::clients::{Clients, Waits};
-use crate::connection::Connection;
+use crate::connection::{ByteCounts, Connection};
 
 /// How long a thread waits for the next request: longer than a client that asks again at once needs, and
 /// short beside how long a stop may take. The system rounds it up to a tick of its clock.
@@ -33,6 +34,8 @@ const READ_BYTES: usize = 32 << 10;
 pub struct Attended {
     state: Mutex<State>,
     waits: Waits,
+    /// Kept beside the connection, because a thread takes only its socket.
+    counts: Arc<ByteCounts>,
 }
 
 #[derive(Debug)]
@@ -80,7 +83,11 @@ impl Attended {
     /// The connection of one of `clients`, left to the runtime so far.
     #[must_use]
     pub fn new(connection: Connection, clients: &Clients) -> Attended {
-        Attended { state: Mutex::new(State::Watched(connection)), waits: clients.waits() }
+        let (connection, counts) = match connection {
+            Connection::Counted(inner, counts) => (*inner, counts),
+            other => (other, Arc::default()),
+        };
+        Attended { state: Mutex::new(State::Watched(connection)), waits: clients.waits(), counts }
     }
 
     /// The client waits for an append. If it waits for each (`is_in_turn`), and no other client waited for one since
@@ -150,11 +157,14 @@ impl AsyncRead for &Attended {
             let room = buffer.remaining().min(READ_BYTES);
             let room = buffer.initialize_unfilled_to(room);
             if let Some(read) = unless_late(block_in_place(|| socket.read(room)))? {
-                buffer.advance(read);
+                buffer.advance(self.counts.add_received(read));
                 return Poll::Ready(Ok(()));
             }
         }
-        state.give_back()?.poll_read(context, buffer)
+        let before = buffer.filled().len();
+        ready!(state.give_back()?.poll_read(context, buffer))?;
+        self.counts.add_received(buffer.filled().len() - before);
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -177,9 +187,12 @@ impl AsyncWrite for &Attended {
         if let State::Taken(socket) = &mut *state
             && let Some(written) = unless_late(block_in_place(|| socket.write_vectored(slices)))?
         {
-            return Poll::Ready(Ok(written));
+            return Poll::Ready(Ok(self.counts.add_sent(written)));
         }
-        state.give_back()?.poll_write_vectored(context, slices)
+        state
+            .give_back()?
+            .poll_write_vectored(context, slices)
+            .map_ok(|it| self.counts.add_sent(it))
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 use crate::memory::{Memory, SMALL_BYTES, USUAL_REQUEST_BYTES_MAX};
 use crate::newcomer::LOGINS_MAX;
 use crate::turns::Turns;
+use crate::usage::Usage;
 
 /// File descriptors that clients never get, where there are enough: for files of the journal, the object store and
 /// operators.
@@ -31,6 +32,8 @@ pub struct Clients {
     pub account: Account,
     /// For reading what answers contain, and for long work.
     pub turns: Turns,
+    /// What each of them sends and receives.
+    pub usage: Arc<Usage>,
 }
 
 #[derive(Debug)]
@@ -102,6 +105,7 @@ impl Clients {
             memory: Memory::default(),
             account: Account::default(),
             turns: Turns::default(),
+            usage: Arc::default(),
         }
     }
 

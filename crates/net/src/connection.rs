@@ -56,8 +56,11 @@ impl Connection {
     /// Whom the certificate is about that the other side has shown, such as `CN=alice,O=Example`.
     #[must_use]
     pub fn subject(&self) -> Option<String> {
-        let Connection::Tls(stream) = self else { return None };
-        subject(stream.get_ref().1.peer_certificates()?.first()?)
+        match self {
+            Connection::Plain(_) => None,
+            Connection::Tls(stream) => subject(stream.get_ref().1.peer_certificates()?.first()?),
+            Connection::Counted(inner, _) => inner.subject(),
+        }
     }
 
     /// Whether the other side has neither ended the connection nor said something unasked.

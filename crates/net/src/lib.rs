@@ -17,6 +17,7 @@ mod repoll;
 mod socket;
 pub mod tls;
 mod turns;
+pub mod usage;
 
 pub use attended::Attended;
 pub use clients::{Clients, Connected};

@@ -82,6 +82,11 @@ impl Options {
             limits_error_log: false,
         }
     }
+
+    /// Whether clients and operators connect here, and not other nodes.
+    fn is_for_clients(&self) -> bool {
+        !self.is_reserved || Protocol::Http.is_of(self.protocol)
+    }
 }
 
 /// Where the connections of a listener come from.
@@ -213,6 +218,8 @@ pub async fn serve_clients<S, F, E>(
             Some(_) = sessions.join_next() => {}
             accepted = source.accept() => match accepted {
                 Ok((accepted, peer)) => {
+                    // Before the gate, so that a client shows even if it is always refused.
+                    let listed = options.is_for_clients().then(|| options.clients.usage.open(options.protocol, peer));
                     let entered = match gate.enter() {
                         Ok(entered) => entered,
                         Err(why) => {
@@ -220,13 +227,14 @@ pub async fn serve_clients<S, F, E>(
                             continue;
                         }
                     };
-                    let newcomer = Newcomer(Some(entered.0.clone()));
+                    let meter = listed.as_ref().map(|it| it.meter.clone());
+                    let newcomer = Newcomer { place: Some(entered.0.clone()), meter };
                     // A greeted node never makes room, not even before its task has run.
                     if matches!(accepted, Accepted::Greeted(_)) {
                         newcomer.admit();
                     }
                     let (options, said, session) = (options.clone(), said.clone(), session.clone());
-                    let session = move |connection, peer, stop| session(connection, peer, stop, newcomer);
+                    let session = move |connection, peer, stop| session(newcomer.counted(connection), peer, stop, newcomer);
                     let stop = session_stop.clone();
                     sessions.spawn(async move {
                         let served = std::pin::pin!(one(&options, &said, accepted, peer, stop, session));
@@ -235,7 +243,7 @@ pub async fn serve_clients<S, F, E>(
                         {
                             tracing::info!(protocol = options.protocol, %peer, %error, "connection closed");
                         }
-                        drop(entered);
+                        drop((entered, listed));
                     });
                 }
                 Err(error) => {

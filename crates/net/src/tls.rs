@@ -159,6 +159,12 @@ impl Tls {
         files::lapse(self.served.read().chain.first()?, now_ms)
     }
 
+    /// When the listener's own certificate expires, in seconds since 1970.
+    #[must_use]
+    pub fn expiry_seconds(&self) -> Option<i64> {
+        files::expiry_seconds(self.served.read().chain.first()?)
+    }
+
     /// The same for a listener whose clients have to show a certificate that one of `authorities` signed. Blocks.
     ///
     /// # Errors

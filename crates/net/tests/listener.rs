@@ -103,7 +103,9 @@ async fn echo(
     _: SocketAddr,
     mut stop: watch::Receiver<bool>,
 ) -> std::io::Result<()> {
-    if let Connection::Plain(socket) = &connection {
+    if let Connection::Counted(inner, _) = &connection
+        && let Connection::Plain(socket) = &**inner
+    {
         assert!(socket.nodelay().unwrap());
         #[cfg(target_os = "linux")]
         assert_eq!(socket2::SockRef::from(socket).tcp_notsent_lowat().unwrap(), 64 << 10);

@@ -1,12 +1,14 @@
 //! Reads certificates, keys and the admin file again while the node runs: on request, and when they change on disk. Owns
 //! when that happens and what the log says of it. What cannot be used never replaces what is in use.
 
+use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use thetis_net::tls::Tls;
 
 use crate::Error;
 use crate::supervisor::{Tasks, blocking};
@@ -20,7 +22,11 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// All that a node can read again. Clones share it.
 #[derive(Clone, Default)]
-pub struct Reloads(Arc<Mutex<Vec<Arc<Mutex<Item>>>>>);
+pub struct Reloads {
+    items: Arc<Mutex<Vec<Arc<Mutex<Item>>>>>,
+    /// The certificates of the listeners, by file.
+    certificates: Arc<Mutex<BTreeMap<String, Vec<Tls>>>>,
+}
 
 /// Files that are read together.
 struct Item {
@@ -95,7 +101,7 @@ impl Reloads {
                 seen,
                 refusal: None,
             };
-            self.0.lock().push(Arc::new(Mutex::new(item)));
+            self.items.lock().push(Arc::new(Mutex::new(item)));
         }
         Ok(value)
     }
@@ -112,6 +118,20 @@ impl Reloads {
             false => Err(Error::failed("the file has changed, and that needs a restart")),
         };
         self.add(setting, format!("{setting} is unchanged"), &[file], read, compare)
+    }
+
+    /// Has [`Reloads::expiries`] follow a listener's certificate.
+    pub(crate) fn note_certificate(&self, file: &Path, tls: Tls) {
+        self.certificates.lock().entry(file.display().to_string()).or_default().push(tls);
+    }
+
+    /// For each file, when the first certificate expires that is in use from it, in seconds since 1970.
+    pub(crate) fn expiries(&self) -> Vec<(String, u64)> {
+        let first = |(file, in_use): (&String, &Vec<Tls>)| {
+            let seconds = in_use.iter().filter_map(Tls::expiry_seconds).min()?;
+            Some((file.clone(), u64::try_from(seconds).unwrap_or(0)))
+        };
+        self.certificates.lock().iter().filter_map(first).collect()
     }
 
     /// Reads everything again, and logs the outcome for each part. Blocks.
@@ -150,7 +170,7 @@ impl Reloads {
     }
 
     fn items(&self) -> Vec<Arc<Mutex<Item>>> {
-        self.0.lock().clone()
+        self.items.lock().clone()
     }
 }
 

@@ -6,5 +6,7 @@ pub(crate) mod compaction;
 pub(crate) mod kafka;
 pub(crate) mod maintenance;
 pub(crate) mod peers;
+mod producer;
 pub(crate) mod pulsar;
+pub(crate) mod sampling;
 pub(crate) mod text;

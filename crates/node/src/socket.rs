@@ -84,6 +84,7 @@ pub(crate) fn tls(
         };
     let name = format!("the TLS files of {listener}");
     let tls = tokio::task::block_in_place(|| reloads.watch(&name, &files, read, replace))?;
+    reloads.note_certificate(certificate, tls.clone());
     // The other listeners are of use, and a renewed certificate needs no restart.
     if let Some(why) = lapse(&tls, certificate) {
         tracing::warn!("clients of {listener} will refuse this node: {why}");

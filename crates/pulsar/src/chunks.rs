@@ -56,7 +56,7 @@ fn search(
 
 /// The entry that covers an offset. One of another protocol has empty metadata.
 fn entry(stream: &Stream, at: Offset) -> Option<(OffsetRange, Metadata)> {
-    let Ok(Read::Entries(entries)) = stream.read(at, 1) else { return None };
+    let Ok(Read::Entries(entries)) = stream.scan(at, 1) else { return None };
     let stored = entries.first().filter(|it| it.range().contains(at))?;
     let metadata = match stored.format {
         EntryFormat::PulsarMessage => metadata_of(&stored.payload).ok()?,

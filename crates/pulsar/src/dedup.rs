@@ -106,7 +106,7 @@ impl Sequences {
 
     fn replay(&mut self, stream: &Stream, mut at: Offset, end: Offset) -> Result<(), Refused> {
         while at < end {
-            let entries = match stream.read(at, READ_BYTES) {
+            let entries = match stream.scan(at, READ_BYTES) {
                 Ok(Read::Entries(entries)) => entries,
                 Ok(Read::End(_)) => break,
                 Ok(Read::Trimmed(start)) => {

@@ -21,7 +21,7 @@ fn is_earliest(id: &MessageId) -> bool {
 const PASSED_ENTRIES_MAX: usize = 10_000;
 
 fn read_at(stream: &Stream, at: Offset) -> Result<Option<StoredEntry>, Refused> {
-    let read = block_in_place(|| stream.read(at, 1))?;
+    let read = block_in_place(|| stream.scan(at, 1))?;
     Ok(if let Read::Entries(entries) = read { entries.into_iter().next() } else { None })
 }
 

@@ -264,6 +264,7 @@ struct Session {
 impl Session {
     async fn take(&mut self, frame: Frame) -> Result<(), SessionError> {
         let Frame { r#type, command, message } = frame;
+        self.newcomer.count_request();
         // A frame may have waited long since it arrived.
         self.check_rights();
         self.check_subscriptions();
@@ -289,6 +290,7 @@ impl Session {
     }
 
     async fn connect(&mut self, connect: Connect) -> Result<(), SessionError> {
+        self.newcomer.name_client(&connect.client_version);
         let method = connect.auth_method_name.as_deref().unwrap_or_default();
         let data = connect.auth_data.as_deref().unwrap_or_default();
         let original = connect.original_principal.as_deref();
@@ -296,7 +298,8 @@ impl Session {
             Ok(identified) => identified,
             Err(refused) => return self.turn_away(refused).await,
         };
-        self.caller = Some(Arc::new(identity.caller(&self.front.settings.access)));
+        let caller = self.caller.insert(Arc::new(identity.caller(&self.front.settings.access)));
+        self.newcomer.name_user(caller.user());
         let is_renewable = connect.feature_flags.is_some_and(|it| it.supports_auth_refresh());
         self.proof = Proof { user, method: method.to_owned(), expires, is_renewable };
         self.newcomer.admit();

@@ -32,6 +32,7 @@ mod read;
 mod rewrite;
 mod roll;
 mod trims;
+mod usage;
 
 pub use appending::Appending;
 pub use backoff::Patience;
@@ -42,6 +43,7 @@ pub(crate) use forms::{Form, Forms};
 pub use leaving::{Departure, Hold, MOVE_WAIT_MAX};
 pub use read::{Fate, Read};
 pub use rewrite::Rewriting;
+pub use usage::{Extent, Traffic};
 
 /// How long an append waits for an act on its stream, such as a change of profile, before it is
 /// asked to come back: some writes of metadata.
@@ -120,6 +122,7 @@ pub(crate) struct Lane {
     /// A write of the record had an unknown outcome, and may still happen.
     is_unsure: AtomicBool,
     bytes_read: AtomicU64,
+    traffic: usage::Counters,
     /// See [`Stream::rewrites`].
     rewrites: AtomicU64,
 }
@@ -147,6 +150,7 @@ impl Lane {
             holds: AtomicU32::new(0),
             is_unsure: AtomicBool::new(false),
             bytes_read: AtomicU64::new(0),
+            traffic: usage::Counters::default(),
             rewrites: AtomicU64::new(0),
         };
         lane.begin_copying();
@@ -168,6 +172,7 @@ impl Lane {
         if advances {
             self.committed.store(state.head.end.0, Ordering::Release);
             self.shared.landed(state.head.bytes - before.bytes);
+            self.traffic.committed(before, state.head);
             if let Some(forms) = forms {
                 self.copy_later(forms, before, state.head);
             }

@@ -198,7 +198,12 @@ impl Session {
                 let is_large =
                     matches!(&frame, Frame::Request(body) if body.len() > KEPT_BYTES_MAX);
                 self.admit();
+                self.newcomer.count_request();
                 self.take(frame).await?;
+                // After the request, which may be a login.
+                if let Some(caller) = &self.caller {
+                    self.newcomer.name_user(caller.user());
+                }
                 held = None;
                 if is_large {
                     buffer = BytesMut::from(&buffer[..]);

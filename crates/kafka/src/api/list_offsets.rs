@@ -95,6 +95,22 @@ pub(super) async fn list(
     ListOffsetsResponse { topics, ..ListOffsetsResponse::default() }
 }
 
+/// The first record whose timestamp is at least `time_ms`.
+pub(crate) async fn offset_at(
+    broker: &Broker,
+    stream: &Stream,
+    time_ms: i64,
+) -> Result<Option<Offset>, ErrorCode> {
+    let found = match blocking(|| first_at(stream, time_ms, USUAL_BYTES_MAX)) {
+        Err(EXPANDS_FAR) => {
+            let search = || first_at(stream, time_ms, EXPANDED_BYTES_MAX);
+            broker.settings.clients.work(EXPANDED_BYTES_MAX, search).await
+        }
+        found => found,
+    };
+    Ok(u64::try_from(found?.offset).ok().map(Offset))
+}
+
 /// What the partitions of one request share.
 struct Lookup<'a> {
     broker: &'a Broker,
@@ -197,7 +213,7 @@ fn max_timestamp(stream: &Stream, bytes_max: usize) -> Result<Option<i64>, Error
         return Ok(Some(timestamp));
     }
     // The entry covers the trim offset, and the record with its largest timestamp may be gone.
-    let entry = match stream.read(trim, 1).map_err(|failed| damaged(stream, &failed))? {
+    let entry = match stream.scan(trim, 1).map_err(|failed| damaged(stream, &failed))? {
         Read::Entries(entries) => entries.into_iter().next(),
         Read::End(_) => None,
         Read::Trimmed(_) => return max_timestamp(stream, bytes_max),
@@ -218,7 +234,7 @@ fn first_at(stream: &Stream, timestamp: i64, bytes_max: usize) -> Result<Found, 
     // entries are asked.
     loop {
         let at_or_after = at.max(trim);
-        let read = stream.read(at_or_after, 1).map_err(|failed| damaged(stream, &failed))?;
+        let read = stream.scan(at_or_after, 1).map_err(|failed| damaged(stream, &failed))?;
         let entries = match read {
             Read::Entries(entries) => entries,
             Read::End(_) => return Ok(Found::NONE),

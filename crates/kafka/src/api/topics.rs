@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+pub(super) use thetis_catalog::is_kafka_name as is_legal_name;
 use thetis_catalog::{CatalogError, Format, Partition, Topic, TopicSpec, config, is_internal};
 use thetis_types::Offset;
 use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
@@ -46,14 +47,6 @@ pub(super) mod source {
 /// Whether Apache Kafka lacks a topic setting. It is shown as read-only, so that MirrorMaker does not copy it.
 pub(super) fn is_own_setting(name: &str) -> bool {
     name.starts_with("thetis.")
-}
-
-/// Kafka's rule for topic names.
-pub(super) fn is_legal_name(name: &str) -> bool {
-    let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
-    !matches!(name, "" | "." | "..")
-        && name.len() <= TOPIC_NAME_BYTES_MAX
-        && name.chars().all(allowed)
 }
 
 /// An error code and what a person is to be told.

@@ -312,7 +312,7 @@ async fn keep_time<M: Machine>(running: Weak<Running<M>>, moved: Arc<Notify>) {
 fn replay<M: Machine>(stream: &Stream, loading: &mut M::Loading) -> Result<(), CatalogError> {
     let mut at = stream.trim_offset();
     loop {
-        let entries = match stream.read(at, LOAD_READ_BYTES) {
+        let entries = match stream.scan(at, LOAD_READ_BYTES) {
             Ok(Read::Entries(entries)) => entries,
             Ok(Read::End(_)) => return Ok(()),
             Ok(Read::Trimmed(to)) => {

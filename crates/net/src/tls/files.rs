@@ -104,6 +104,11 @@ pub(super) fn lapse(certificate: &CertificateDer<'_>, now_ms: i64) -> Option<Str
         .then(|| format!("is not valid before {from}; compare the clocks"))
 }
 
+/// When a certificate expires, in seconds since 1970.
+pub(super) fn expiry_seconds(certificate: &CertificateDer<'_>) -> Option<i64> {
+    Some(parse(certificate)?.validity().not_after.timestamp())
+}
+
 fn parse<'a>(der: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
     X509Certificate::from_der(der).ok().map(|(_, certificate)| certificate)
 }

@@ -178,6 +178,18 @@ impl Stream {
     /// # Errors
     /// Stored bytes that are damaged or missing in every form.
     pub fn read(&self, from: Offset, bytes_max: usize) -> Result<Read, ReadError> {
+        let read = self.scan(from, bytes_max)?;
+        if let Read::Entries(entries) = &read {
+            self.lane.traffic.read(from, entries);
+        }
+        Ok(read)
+    }
+
+    /// [`Stream::read`] for the server's own work, such as compaction. It does not count as [traffic](Stream::take_traffic).
+    ///
+    /// # Errors
+    /// As [`Stream::read`].
+    pub fn scan(&self, from: Offset, bytes_max: usize) -> Result<Read, ReadError> {
         let read = self.unless_moved(from, self.read_uncounted(from, bytes_max))?;
         if let Read::Entries(entries) = &read {
             let bytes: usize = entries.iter().map(|entry| entry.payload.len()).sum();

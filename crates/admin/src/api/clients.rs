@@ -1,0 +1,272 @@
+//! The connections and clients of all protocols, on all nodes. [`thetis_net::usage`] counts them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::AddAssign;
+use std::time::Duration;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use thetis_net::usage::{Activity, Identity, Snapshot};
+
+use super::{Call, Error, Page, Paging, Request, Routes};
+use crate::Backend;
+use crate::traffic::{milliseconds, per_second};
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add("GET /api/v1/clients", "List the clients, the busiest first", clients);
+    routes.add(
+        "GET /api/v1/connections",
+        "List the open connections, the busiest first",
+        connections,
+    );
+    routes.serve(&CLIENTS);
+    routes.serve(&CONNECTIONS);
+}
+
+/// Who a client is. Beyond 5 000 clients of a node, names read `(other)`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+pub struct ClientName {
+    /// `kafka`, `pulsar`, `pulsar-http`, `text` or `admin`.
+    pub protocol: String,
+    /// Its user; null until it has logged in. `ANONYMOUS` where no login is needed.
+    pub user: Option<String>,
+    /// Kafka's client id, the version and description of a Pulsar client, or the user agent of HTTP.
+    pub client_id: Option<String>,
+    /// Its IP address.
+    pub host: Option<String>,
+}
+
+/// Activity per second, in the last 5 to 10 seconds.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct ClientRates {
+    /// Connections opened, including refused ones.
+    pub connects: f64,
+    /// Requests.
+    pub requests: f64,
+    /// Bytes sent to the nodes.
+    pub bytes_in: f64,
+    /// Bytes received from them.
+    pub bytes_out: f64,
+}
+
+/// All activity of a connection, or of a client since it was last silent for 15 minutes.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct ClientTotals {
+    /// Connections opened, including refused ones.
+    pub connects: u64,
+    /// Requests.
+    pub requests: u64,
+    /// Bytes sent to the nodes.
+    pub bytes_in: u64,
+    /// Bytes received from them.
+    pub bytes_out: u64,
+}
+
+/// The open and the closed connections that have the same protocol, user, client id and host.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ClientSummary {
+    /// Who it is.
+    #[serde(flatten)]
+    pub name: ClientName,
+    /// The nodes that it has connected to.
+    pub nodes: BTreeSet<u32>,
+    /// Its open connections.
+    pub connections: u64,
+    /// What it does now.
+    pub rates: ClientRates,
+    /// What it has done.
+    pub totals: ClientTotals,
+}
+
+/// An open connection of a client.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ConnectionSummary {
+    /// Its client.
+    #[serde(flatten)]
+    pub name: ClientName,
+    /// The client's port.
+    pub port: u16,
+    /// The node at its other end.
+    pub node: u32,
+    /// How long it has been open.
+    pub age_ms: u64,
+    /// What it does now.
+    pub rates: ClientRates,
+    /// What it has done.
+    pub totals: ClientTotals,
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct ListClients {
+    /// Only clients whose protocol, user, client id or host contains this, in any case.
+    #[serde(default)]
+    search: String,
+    /// The order, largest first; `requests` if not given. That counts opening a connection as a request.
+    sort: Option<Order>,
+    /// Adds up the clients of each user or host, such as those with random client ids. The other names are null then.
+    by: Option<Grouping>,
+    #[serde(flatten)]
+    paging: Paging,
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct ListConnections {
+    /// Only connections whose protocol, user, client id or host contains this, in any case.
+    #[serde(default)]
+    search: String,
+    /// The order, largest first; `requests` if not given. `connections` goes by how many the client has open.
+    sort: Option<Order>,
+    #[serde(flatten)]
+    paging: Paging,
+}
+
+#[derive(Clone, Copy, Default, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+enum Order {
+    #[default]
+    Requests,
+    RateIn,
+    RateOut,
+    Connections,
+}
+
+#[derive(Clone, Copy, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+enum Grouping {
+    Client,
+    User,
+    Host,
+}
+
+impl Order {
+    /// Sorts by the rates, totals and open connections that `of` gives. Equal rates go by their totals.
+    fn sort<T>(self, items: &mut [T], of: impl Fn(&T) -> (ClientRates, ClientTotals, u64)) {
+        // Floats that are not negative have the order of their bits.
+        items.sort_by_cached_key(|item| {
+            let (rates, totals, connections) = of(item);
+            std::cmp::Reverse(match self {
+                Order::Requests => ((rates.requests + rates.connects).to_bits(), totals.requests),
+                Order::RateIn => (rates.bytes_in.to_bits(), totals.bytes_in),
+                Order::RateOut => (rates.bytes_out.to_bits(), totals.bytes_out),
+                Order::Connections => (connections, totals.connects),
+            })
+        });
+    }
+}
+
+impl ClientName {
+    pub(crate) fn of(identity: &Identity) -> ClientName {
+        ClientName {
+            protocol: identity.protocol.to_owned(),
+            user: identity.user.as_deref().map(str::to_owned),
+            client_id: identity.client_id.as_deref().map(str::to_owned),
+            host: identity.host.map(|host| host.to_string()),
+        }
+    }
+
+    /// `search` is in lower case.
+    fn contains(&self, search: &str) -> bool {
+        let mut names = [&self.user, &self.client_id, &self.host].into_iter().flatten();
+        self.protocol.contains(search) || names.any(|name| name.to_lowercase().contains(search))
+    }
+
+    fn grouped(self, by: Option<Grouping>) -> ClientName {
+        match by {
+            None | Some(Grouping::Client) => self,
+            Some(Grouping::User) => ClientName { client_id: None, host: None, ..self },
+            Some(Grouping::Host) => ClientName { client_id: None, user: None, ..self },
+        }
+    }
+}
+
+impl ClientRates {
+    pub(super) fn of(recent: Activity, window: Duration) -> ClientRates {
+        ClientRates {
+            connects: per_second(recent.connects, window),
+            requests: per_second(recent.requests, window),
+            bytes_in: per_second(recent.bytes_in, window),
+            bytes_out: per_second(recent.bytes_out, window),
+        }
+    }
+}
+
+impl AddAssign for ClientRates {
+    fn add_assign(&mut self, other: ClientRates) {
+        self.connects += other.connects;
+        self.requests += other.requests;
+        self.bytes_in += other.bytes_in;
+        self.bytes_out += other.bytes_out;
+    }
+}
+
+impl ClientTotals {
+    fn of(Activity { connects, requests, bytes_in, bytes_out }: Activity) -> ClientTotals {
+        ClientTotals { connects, requests, bytes_in, bytes_out }
+    }
+}
+
+impl ClientSummary {
+    fn merge(&mut self, other: &ClientSummary) {
+        self.nodes.extend(&other.nodes);
+        self.connections += other.connections;
+        self.rates += other.rates;
+        self.totals.connects += other.totals.connects;
+        self.totals.requests += other.totals.requests;
+        self.totals.bytes_in += other.totals.bytes_in;
+        self.totals.bytes_out += other.totals.bytes_out;
+    }
+}
+
+/// Both take what is searched for, in lower case.
+const CLIENTS: Call<String, Vec<ClientSummary>> = Call::new("clients", clients_here);
+const CONNECTIONS: Call<String, Vec<ConnectionSummary>> =
+    Call::new("connections", connections_here);
+
+fn clients_here(backend: &Backend, search: String) -> Result<Vec<ClientSummary>, Error> {
+    let Snapshot { items, window } = backend.traffic.clients.clients();
+    let all = items.into_iter().map(|client| ClientSummary {
+        name: ClientName::of(&client.identity),
+        nodes: [backend.node_id()].into(),
+        connections: client.connections,
+        rates: ClientRates::of(client.tally.recent(), window),
+        totals: ClientTotals::of(client.tally.total),
+    });
+    Ok(all.filter(|it| it.name.contains(&search)).collect())
+}
+
+fn connections_here(backend: &Backend, search: String) -> Result<Vec<ConnectionSummary>, Error> {
+    let Snapshot { items, window } = backend.traffic.clients.connections();
+    let all = items.into_iter().map(|connection| ConnectionSummary {
+        name: ClientName::of(&connection.identity),
+        port: connection.port,
+        node: backend.node_id(),
+        age_ms: milliseconds(connection.age),
+        rates: ClientRates::of(connection.tally.recent(), window),
+        totals: ClientTotals::of(connection.tally.total),
+    });
+    Ok(all.filter(|it| it.name.contains(&search)).collect())
+}
+
+fn clients(request: &Request, list: ListClients) -> Result<Page<ClientSummary>, Error> {
+    let replies = CLIENTS.on_all(&request.backend, &list.search.to_lowercase());
+    let mut sums = BTreeMap::<ClientName, ClientSummary>::new();
+    for mut client in replies.answered.into_iter().flat_map(|(_, it)| it) {
+        client.name = client.name.grouped(list.by);
+        sums.entry(client.name.clone()).and_modify(|sum| sum.merge(&client)).or_insert(client);
+    }
+    let mut all = Vec::from_iter(sums.into_values());
+    list.sort.unwrap_or_default().sort(&mut all, |it| (it.rates, it.totals, it.connections));
+    list.paging.page(all, replies.unanswered)
+}
+
+fn connections(request: &Request, list: ListConnections) -> Result<Page<ConnectionSummary>, Error> {
+    let replies = CONNECTIONS.on_all(&request.backend, &list.search.to_lowercase());
+    let mut by_name = Vec::from_iter(replies.answered.iter().flat_map(|(_, it)| it));
+    by_name.sort_by_key(|it| (&it.name, it.node, it.port));
+    let mut all = Vec::new();
+    for of_client in by_name.chunk_by(|one, other| one.name == other.name) {
+        all.extend(of_client.iter().map(|it| (*it, of_client.len() as u64)));
+    }
+    list.sort.unwrap_or_default().sort(&mut all, |(it, open)| (it.rates, it.totals, *open));
+    Ok(list.paging.page(all, replies.unanswered)?.map(|(it, _)| it.clone()))
+}

@@ -1,0 +1,155 @@
+//! Creating, configuring, growing and deleting topics. The catalog does each of these, on any node.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::Deserialize;
+use thetis_access::Resource;
+use thetis_catalog::{
+    Catalog, CatalogError, Format, PARTITIONS_MAX, TopicSpec, is_internal, is_kafka_name,
+};
+use thetis_types::ErrorKind;
+use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
+
+use super::settings::Changes;
+use super::{Changed, ClusterUsage, TopicChanged, TopicDeleted, current};
+use crate::api::{Error, Outcome, Request, Routes};
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add_with_body("POST /api/v1/topics", "Create a topic", create);
+    routes.add_with_body("PATCH /api/v1/topics/{topic}", "Change settings of a topic", configure);
+    routes.add("DELETE /api/v1/topics/{topic}", "Delete a topic with its records", delete);
+    routes.add_with_body("POST /api/v1/topics/{topic}/partitions", "Add partitions", grow);
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct DryRun {
+    /// Only check the request.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct NewTopic {
+    /// Its name: letters, digits, `.`, `_` and `-`.
+    #[schemars(length(min = 1, max = TOPIC_NAME_BYTES_MAX))]
+    name: String,
+    /// How many partitions it gets; the node's `topic.partitions` if not given.
+    #[schemars(range(min = 1, max = PARTITIONS_MAX))]
+    partitions: Option<u32>,
+    /// Settings that differ from the defaults. Values may have units, such as `7d` or `10GiB`.
+    #[serde(default)]
+    settings: BTreeMap<String, String>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct NewSettings {
+    /// The settings to change; null restores the default. Values may have units, such as `7d` or `10GiB`.
+    settings: BTreeMap<String, Option<String>>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct Growth {
+    /// How many partitions the topic has afterwards. Keys then map to other partitions.
+    #[schemars(range(min = 1, max = PARTITIONS_MAX))]
+    partitions: u32,
+}
+
+impl From<CatalogError> for Error {
+    fn from(error: CatalogError) -> Error {
+        let outcome = match &error {
+            CatalogError::Unconfirmed { .. } => Outcome::Done,
+            CatalogError::Meta(error) => error.outcome().into(),
+            // A change writes to several streams, and does not tell how far it got.
+            CatalogError::Stream(error) if error.kind() != ErrorKind::Invalid => Outcome::Unknown,
+            _ => Outcome::NotDone,
+        };
+        Error::new(error.kind(), error).with_outcome(outcome)
+    }
+}
+
+fn create(
+    request: &Request,
+    DryRun { dry_run }: DryRun,
+    new: NewTopic,
+) -> Result<TopicChanged, Error> {
+    let NewTopic { name, partitions, settings } = new;
+    let catalog = &request.backend.catalog;
+    request.check(Resource::Topic, &name)?;
+    let partitions = partitions.unwrap_or(request.backend.default_partitions);
+    let settings = Changes::parse(settings.into_iter().map(|(key, value)| (key, Some(value))))?;
+    let detail = format!("partitions={partitions} {}", settings.text());
+    request.audit(Resource::Topic, &name, detail.trim_end());
+    check_name(catalog, &name)?;
+    let configs = settings.apply(BTreeMap::new());
+    let spec = TopicSpec { name: name.clone(), partitions, format: Format::Kafka, configs };
+    // Another node may have deleted it a moment ago.
+    catalog.look(&name)?;
+    catalog.check(&spec)?;
+    if !dry_run {
+        catalog.create(spec)?;
+    }
+    Ok(TopicChanged { name, partitions, dry_run })
+}
+
+/// Kafka has the strictest rules for names, so the clients of all protocols can use the topic.
+fn check_name(catalog: &Catalog, name: &str) -> Result<(), Error> {
+    let why = if !is_kafka_name(name) {
+        "is not a topic name; use a-z, A-Z, 0-9, '.', '_' and '-'".to_owned()
+    } else if is_internal(name) {
+        "is the server's own topic; choose another name".to_owned()
+    } else if let Some(other) = catalog.find_colliding(name) {
+        format!("differs from the topic {other:?} only in '.' and '_'; choose another name")
+    } else {
+        return Ok(());
+    };
+    Err(Error::invalid(format!("{name:?} {why}")))
+}
+
+fn configure(
+    request: &Request,
+    Changed { topic: name, dry_run }: Changed,
+    NewSettings { settings }: NewSettings,
+) -> Result<TopicChanged, Error> {
+    let catalog = &request.backend.catalog;
+    let topic = current(&request.backend, &name)?;
+    let changes = Changes::parse(settings)?;
+    request.audit(Resource::Topic, &name, changes.text());
+    if dry_run {
+        catalog.check_configs(&topic, &changes.apply(topic.configs().set().clone()))?;
+    } else {
+        catalog.update_configs::<Error>(topic.id, |set| Ok(changes.apply(set)))??;
+    }
+    Ok(TopicChanged { name, partitions: topic.partition_count(), dry_run })
+}
+
+fn grow(
+    request: &Request,
+    Changed { topic: name, dry_run }: Changed,
+    Growth { partitions }: Growth,
+) -> Result<TopicChanged, Error> {
+    let catalog = &request.backend.catalog;
+    request.audit(Resource::Topic, &name, format!("partitions={partitions}"));
+    current(&request.backend, &name)?;
+    match dry_run {
+        true => catalog.check_partitions(&name, partitions)?,
+        false => catalog.add_partitions(&name, partitions)?,
+    };
+    Ok(TopicChanged { name, partitions, dry_run })
+}
+
+fn delete(
+    request: &Request,
+    Changed { topic: name, dry_run }: Changed,
+) -> Result<TopicDeleted, Error> {
+    let backend = &request.backend;
+    let topic = current(backend, &name)?;
+    if topic.is_internal() {
+        return Err(CatalogError::Internal { name, act: "deleted" }.into());
+    }
+    let summary = ClusterUsage::gather(backend, Some(&topic)).summary(&topic);
+    if !dry_run {
+        backend.catalog.delete(&name)?;
+    }
+    Ok(TopicDeleted { summary, dry_run })
+}

@@ -1,0 +1,103 @@
+//! What a stream stores where, and what passes through it. For operators: nothing is decided by it.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use thetis_types::{Head, Home, Offset, OffsetRange, StoredEntry};
+use thetis_wal::Log;
+
+use super::Stream;
+use crate::error::ReadError;
+
+/// What was appended to a stream and read from it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Traffic {
+    /// Offsets committed.
+    pub records_in: u64,
+    /// Their payload bytes.
+    pub bytes_in: u64,
+    /// Offsets that [`Stream::read`] has returned.
+    pub records_out: u64,
+    /// The payload bytes of their entries.
+    pub bytes_out: u64,
+}
+
+/// The [`Traffic`] that has not been taken yet.
+#[derive(Default)]
+pub(super) struct Counters {
+    records_in: AtomicU64,
+    bytes_in: AtomicU64,
+    records_out: AtomicU64,
+    bytes_out: AtomicU64,
+}
+
+impl Counters {
+    /// PERF: the caller holds the lane's lock, so this needs no atomic addition.
+    #[inline]
+    pub(super) fn committed(&self, before: Head, after: Head) {
+        let add = |sum: &AtomicU64, more| sum.store(sum.load(Relaxed).wrapping_add(more), Relaxed);
+        add(&self.records_in, after.end.0 - before.end.0);
+        add(&self.bytes_in, after.bytes - before.bytes);
+    }
+
+    pub(super) fn read(&self, from: Offset, entries: &[StoredEntry]) {
+        let end = entries.last().map_or(from, |last| last.range().end);
+        self.records_out.fetch_add(end.0.saturating_sub(from.0), Relaxed);
+        self.bytes_out.fetch_add(entries.iter().map(|it| it.payload.len() as u64).sum(), Relaxed);
+    }
+}
+
+/// Readable offsets that one log has.
+pub struct Extent {
+    /// The engine; `None` in a shard that the stream has left.
+    pub home: Option<Home>,
+    /// Never empty.
+    pub range: OffsetRange,
+    log: Arc<dyn Log>,
+}
+
+impl Extent {
+    /// The payload bytes of its entries. Blocks, and may ask another machine unless it is in [`Home::Journal`].
+    ///
+    /// # Errors
+    /// As [`Stream::read`], or it has been trimmed meanwhile.
+    pub fn bytes(&self) -> Result<u64, ReadError> {
+        self.log.bytes_between(self.range.start, self.range.end)
+    }
+}
+
+impl Stream {
+    /// The traffic since the last call, if there was any. For one caller. Takes no lock of an idle stream.
+    #[must_use]
+    pub fn take_traffic(&self) -> Option<Traffic> {
+        let Counters { records_in, bytes_in, records_out, bytes_out } = &self.lane.traffic;
+        if [records_in, records_out, bytes_out].iter().all(|it| it.load(Relaxed) == 0) {
+            return None;
+        }
+        let _appends = self.lane.open.lock();
+        Some(Traffic {
+            records_in: records_in.swap(0, Relaxed),
+            bytes_in: bytes_in.swap(0, Relaxed),
+            records_out: records_out.swap(0, Relaxed),
+            bytes_out: bytes_out.swap(0, Relaxed),
+        })
+    }
+
+    /// Where the readable offsets are stored, by first offset. Extents overlap where records are stored twice.
+    #[must_use]
+    pub fn extents(&self) -> Vec<Extent> {
+        let view = self.view();
+        let mut extents = Vec::from_iter(view.forms().filter_map(|form| {
+            let held = form.held.range;
+            let (start, end) = (held.start.max(view.trim), held.end.min(view.end));
+            (start < end).then(|| Extent {
+                home: form.part.is_none().then_some(form.held.home),
+                range: OffsetRange::new(start, end),
+                log: form.log.clone(),
+            })
+        }));
+        extents.sort_by_key(|it| it.range.start);
+        extents
+    }
+}
