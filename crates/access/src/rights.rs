@@ -5,6 +5,7 @@
 //! their rows in a `match` over all commands or in a test over all APIs.
 
 mod admin;
+mod api;
 mod kafka;
 pub mod pulsar;
 mod pulsar_http;
@@ -27,6 +28,8 @@ pub enum Protocol {
     Text,
     /// The admin listener.
     Admin,
+    /// The HTTP API on the admin listener.
+    Api,
 }
 
 impl Protocol {
@@ -39,6 +42,7 @@ impl Protocol {
             Protocol::PulsarHttp => "pulsar-http",
             Protocol::Text => "text",
             Protocol::Admin => "admin",
+            Protocol::Api => "api",
         }
     }
 
@@ -51,6 +55,7 @@ impl Protocol {
             Protocol::PulsarHttp => pulsar_http::ROWS,
             Protocol::Text => text::ROWS,
             Protocol::Admin => admin::ROWS,
+            Protocol::Api => api::ROWS,
         }
     }
 
@@ -133,6 +138,19 @@ impl Row {
         Row { note, ..self }
     }
 
+    /// Its rights, in words.
+    #[must_use]
+    pub fn needs_text(&self) -> String {
+        let rights: Vec<String> = self.needs.iter().map(Right::to_string).collect();
+        let mut needs = if rights.is_empty() { "nothing".to_owned() } else { rights.join(", ") };
+        match self.instead {
+            Some(Instead::Cluster(operation)) => needs += &format!(", or {}", cluster(operation)),
+            Some(Instead::TenantAdministrator) => needs += ", or the tenant's administrator",
+            None => {}
+        }
+        needs
+    }
+
     /// What it needs on a resource of this kind. For a kind that it does not list, nothing less than all rights will do.
     #[must_use]
     pub fn operation(&self, resource: Resource) -> Operation {
@@ -176,17 +194,17 @@ mod tests {
 
     const DOCUMENT: &str = include_str!("../../../docs/reference/rights.md");
 
-    const PROTOCOLS: [Protocol; 5] =
-        [Protocol::Kafka, Protocol::Pulsar, Protocol::PulsarHttp, Protocol::Text, Protocol::Admin];
+    const PROTOCOLS: [Protocol; 6] = [
+        Protocol::Kafka,
+        Protocol::Pulsar,
+        Protocol::PulsarHttp,
+        Protocol::Text,
+        Protocol::Admin,
+        Protocol::Api,
+    ];
 
     fn line(row: &Row) -> String {
-        let rights: Vec<String> = row.needs.iter().map(Right::to_string).collect();
-        let mut needs = if rights.is_empty() { "nothing".to_owned() } else { rights.join(", ") };
-        match row.instead {
-            Some(Instead::Cluster(operation)) => needs += &format!(", or {}", cluster(operation)),
-            Some(Instead::TenantAdministrator) => needs += ", or the tenant's administrator",
-            None => {}
-        }
+        let needs = row.needs_text();
         let effect = match row.effect {
             Effect::Uses => "",
             Effect::Lists => "list",

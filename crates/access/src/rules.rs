@@ -6,6 +6,7 @@ mod index;
 use std::fmt;
 use std::net::IpAddr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use index::Rules;
@@ -17,7 +18,9 @@ pub const ANY_NAME: &str = "*";
 pub const ANY_USER: &str = "User:*";
 
 /// A kind of thing that there are rules about.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "kebab-case")]
 pub enum Resource {
     /// A topic of any protocol.
@@ -53,7 +56,9 @@ impl Resource {
 pub const CLUSTER: &str = "kafka-cluster";
 
 /// What can be done. Numbered as in the Kafka protocol, whose clients are told sets of them.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "kebab-case")]
 #[expect(missing_docs, reason = "the names say it")]
 #[repr(u8)]
@@ -134,7 +139,9 @@ impl Operations {
 }
 
 /// Which resources a rule is about.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "kebab-case")]
 pub enum Pattern {
     /// The one with its name, or all where that is `*`.
@@ -144,7 +151,9 @@ pub enum Pattern {
 }
 
 /// What a rule does. A rule that denies goes before all that allow.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "kebab-case")]
 #[expect(missing_docs, reason = "the names say it")]
 pub enum Permission {
@@ -152,23 +161,45 @@ pub enum Permission {
     Deny,
 }
 
-/// One rule. No two are equal.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+/// One ACL. No two are equal.
+#[derive(
+    Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize, JsonSchema,
+)]
+#[schemars(rename = "Acl")]
 pub struct Rule {
-    /// What it is about.
+    /// The kind of resource.
     pub resource: Resource,
     /// How `name` is meant.
     pub pattern: Pattern,
     /// Name of the resource, or how it begins.
     pub name: String,
-    /// Whom it is about, such as `User:alice`; [`ANY_USER`] for everybody.
+    /// Whom it is about, such as `User:alice`; `User:*` for everybody.
     pub principal: String,
-    /// Address of their host; [`ANY_NAME`] for all.
+    /// Address of their host; `*` for all.
     pub host: String,
-    /// What it is about.
+    /// The operation.
     pub operation: Operation,
     /// Whether they may.
     pub permission: Permission,
+}
+
+impl Rule {
+    /// Refuses a new rule that could never apply.
+    ///
+    /// # Errors
+    /// The reason, in words for the client.
+    pub fn check(&self) -> Result<(), String> {
+        if self.name.is_empty() || self.host.is_empty() {
+            return Err("an ACL names a resource and a host; * stands for all".to_owned());
+        }
+        if self.resource == Resource::Cluster && self.name != CLUSTER {
+            return Err(format!("the cluster's name is {CLUSTER}, not {}", self.name));
+        }
+        if self.principal.split_once(':').is_none_or(|(kind, _)| kind.is_empty()) {
+            return Err(format!("{:?} is no principal; write it like User:alice", self.principal));
+        }
+        Ok(())
+    }
 }
 
 impl fmt::Display for Rule {

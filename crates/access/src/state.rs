@@ -98,7 +98,7 @@ fn check_name(name: &str) -> Result<(), String> {
 }
 
 impl Change {
-    /// Refuses a change that adds something too long.
+    /// Refuses a change that adds something too long, or a quota that allows nothing.
     ///
     /// # Errors
     /// The limit, in words for the client.
@@ -112,6 +112,9 @@ impl Change {
                 if it.name.len() + it.principal.len() + it.host.len() > RULE_BYTES_MAX =>
             {
                 Err(format!("the names of an ACL have at most {RULE_BYTES_MAX} bytes"))
+            }
+            Change::SetQuota(_, limit, rate) if !(rate.is_finite() && *rate > 0.0) => {
+                Err(format!("{} must be above 0, not {rate}", limit.name()))
             }
             Change::SetQuota(Entity { user, client_id }, ..) => {
                 [user, client_id].into_iter().try_for_each(|who| match who {

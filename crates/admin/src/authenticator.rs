@@ -1,5 +1,7 @@
 //! Who sent an admin request, and whether they may. `/health` and `/ready` are for everybody: supervisors and load
-//! balancers have no users.
+//! balancers have no users. So are the console's files and the OpenAPI file, which are the same on every node.
+
+use std::sync::Arc;
 
 use axum::Router;
 use axum::http::header::{ALLOW, WWW_AUTHENTICATE};
@@ -10,9 +12,12 @@ use thetis_access::rights::{Effect, Protocol, Row};
 use thetis_access::{ANONYMOUS, Access, CLUSTER, Caller, Login, Resource};
 use thetis_net::http::{Authenticator, Authorization, Credentials};
 
-use crate::Phase;
+use crate::api::framework::dispatch::Sender;
+use crate::api::framework::openapi;
+use crate::api::{Code, Error, PREFIX, ROUTES, session};
 use crate::phase::{Current, Unready};
 use crate::routes::{error_response, no_such_page};
+use crate::{Backend, Phase, console};
 
 /// Checks passwords against the node's users.
 pub(crate) struct Passwords {
@@ -22,22 +27,33 @@ pub(crate) struct Passwords {
 }
 
 /// A request that gets a response, with the phase in which that was decided.
-#[expect(clippy::large_enum_variant, reason = "nearly all are the large one")]
 pub(crate) enum Admitted {
     /// The node knows no users, and has no operations.
     Unready(Unready),
     Running(Caller, Router),
+    /// A request to the API.
+    Api(Sender),
+    /// A file for everybody.
+    File(Response),
 }
 
 impl Authenticator for Passwords {
     type Caller = Admitted;
 
     fn authenticate(&self, path: &str, credentials: &Credentials) -> Option<Admitted> {
-        let (access, router) = match self.phase.current() {
-            Current::Running(access, router) => (access, router),
+        let openapi = || (path == openapi::PATH).then(|| openapi::response(&ROUTES));
+        if let Some(file) = console::file(path).or_else(openapi) {
+            return Some(Admitted::File(file));
+        }
+        let (backend, router) = match self.phase.current() {
+            Current::Running(backend, router) => (backend, router),
             Current::Unready(unready) => return Some(Admitted::Unready(unready)),
         };
-        if matches!(path, "/health" | "/ready") {
+        if path.starts_with(PREFIX) {
+            return self.sender(backend, credentials).map(Admitted::Api);
+        }
+        let access = backend.access.clone();
+        if matches!(path, "/health" | "/ready" | "/caught-up") {
             return Some(Admitted::Running(Caller::free(&access), router));
         }
         let user = match &credentials.authorization {
@@ -50,11 +66,58 @@ impl Authenticator for Passwords {
         Some(Admitted::Running(Caller::new(&access, user, credentials.host.clone()), router))
     }
 
-    fn unauthorized(&self) -> Response {
+    fn user(admitted: &Admitted) -> Option<&str> {
+        match admitted {
+            Admitted::Running(caller, _) | Admitted::Api(Sender { caller, .. }) => {
+                Some(caller.user())
+            }
+            Admitted::Unready(_) | Admitted::File(_) => None,
+        }
+    }
+
+    fn unauthorized(&self, path: &str) -> Response {
+        if path.starts_with(PREFIX) {
+            let why =
+                "log in with a user and the right password, or with a token that is still valid";
+            // `Basic` would make a browser put its own dialog over the console.
+            let how = [(WWW_AUTHENTICATE, "Bearer realm=\"thetis\"")];
+            return (how, Error::new(Code::Unauthenticated, why)).into_response();
+        }
         let why = "say a user and the right password, by basic authentication";
         let how = [(WWW_AUTHENTICATE, "Basic realm=\"thetis\", charset=\"UTF-8\"")];
         (how, error_response(StatusCode::UNAUTHORIZED, why)).into_response()
     }
+}
+
+impl Passwords {
+    /// Who sent a request to the API. Credentials count also where none are required, because ACLs may ask for a user.
+    fn sender(&self, backend: Arc<Backend>, credentials: &Credentials) -> Option<Sender> {
+        let host = &credentials.host;
+        let user = match &credentials.authorization {
+            None if backend.requires_login => return None,
+            None => None,
+            Some(Authorization::Basic { user, password }) => {
+                Some(log_in(&backend.access, host, user, password).then(|| user.clone())?)
+            }
+            Some(Authorization::Bearer(token)) => Some(user_of_token(&backend, host, token)?),
+        };
+        let caller =
+            Caller::new(&backend.access, user.as_deref().unwrap_or(ANONYMOUS), host.clone());
+        Some(Sender { backend, phase: self.phase.clone(), caller, user })
+    }
+}
+
+/// The user of a session, or of a token of the identity provider.
+fn user_of_token(backend: &Backend, host: &str, token: &str) -> Option<String> {
+    let access = &*backend.access;
+    let login = Login { access, protocol: Protocol::Admin, host, method: "token" };
+    let user = match access.issuer().filter(|_| session::node_of(token).is_none()) {
+        Some(issuer) => issuer.check(token).map(|(user, _)| user).map_err(|why| why.to_string()),
+        None => {
+            session::user_of(backend, token).ok_or_else(|| "there is no such session".to_owned())
+        }
+    };
+    user.inspect(|user| login.succeeded(user)).inspect_err(|why| login.failed("", why)).ok()
 }
 
 fn log_in(access: &Access, host: &str, user: &str, password: &str) -> bool {
@@ -101,8 +164,6 @@ pub(crate) fn authorize(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use thetis_access::{ANY_NAME, Change, Pattern, Permission, Rule, Settings};
     use thetis_meta::MemoryStore;
     use thetis_types::clock::{ManualClock, SeededEntropy};

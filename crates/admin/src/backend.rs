@@ -4,12 +4,22 @@ use std::sync::Arc;
 
 use thetis_access::Access;
 use thetis_catalog::{Catalog, Topic};
+use thetis_isolation::Committed;
 use thetis_meta::MetaError;
+use thetis_net::Clients;
+use thetis_net::peer::Peers;
 use thetis_types::Fault;
 use thetis_types::measure::Samples;
 
+use crate::api::events::Events;
+use crate::api::records::Producer;
+use crate::api::session::Sessions;
+use crate::api::settings::NodeSetting;
 use crate::routes::Error;
-use crate::{Lags, Prices, Reclaimed, Verified};
+use crate::{Lags, Prices, Reclaimed, Traffic, Verified};
+
+/// The number of a node that runs alone. It keeps that when it founds a cluster.
+const LONE_NODE: u32 = 1;
 
 /// The parts of a node that operators can look at and change.
 pub struct Backend {
@@ -21,6 +31,26 @@ pub struct Backend {
     pub access: Arc<Access>,
     /// What the object store charges.
     pub prices: Prices,
+    /// The other nodes.
+    pub peers: Peers,
+    /// Whether the API serves only users who log in.
+    pub requires_login: bool,
+    /// The sessions of the API that began here.
+    pub sessions: Sessions,
+    /// The recent lines of the log.
+    pub events: Events,
+    /// The connections, and the memory for clients.
+    pub clients: Clients,
+    /// The filter of transactions.
+    pub committed: Arc<Committed>,
+    /// Appends records.
+    pub producer: Box<dyn Producer>,
+    /// What the protocols know of readers, producers and transactions.
+    pub sources: crate::api::readers::Sources,
+    /// Its rates, sizes and clients.
+    pub traffic: Arc<Traffic>,
+    /// The partitions of a new topic whose creator names no number.
+    pub default_partitions: u32,
     /// The node as a whole.
     pub node: Box<dyn Node>,
 }
@@ -32,6 +62,12 @@ pub trait Node: Send + Sync {
 
     /// The metrics of all its parts.
     fn metrics(&self) -> Samples;
+
+    /// Its settings.
+    fn settings(&self) -> Vec<NodeSetting>;
+
+    /// The files of its listeners' certificates, and when those in use expire, in seconds since 1970.
+    fn certificates(&self) -> Vec<(String, u64)>;
 
     /// How far consumer groups are behind.
     fn lags(&self) -> Lags;
@@ -78,6 +114,34 @@ pub trait ClusterMember: Send + Sync {
 }
 
 impl Backend {
+    /// The number of this node.
+    pub(crate) fn node_id(&self) -> u32 {
+        self.member.as_ref().map_or(LONE_NODE, |member| member.cluster().node())
+    }
+
+    /// The numbers of all nodes, also of those that are away.
+    pub(crate) fn node_ids(&self) -> Vec<u32> {
+        match &self.member {
+            Some(member) => member.cluster().nodes().iter().map(|it| it.node.id).collect(),
+            None => vec![LONE_NODE],
+        }
+    }
+
+    /// The node that a request names, or else this one.
+    pub(crate) fn node_or_this(&self, named: Option<u32>) -> Result<u32, Error> {
+        match named {
+            Some(node) if !self.node_ids().contains(&node) => Err(Error::NotFound(format!(
+                "there is no node {node}; `thetis cluster status` shows all"
+            ))),
+            _ => Ok(named.unwrap_or_else(|| self.node_id())),
+        }
+    }
+
+    /// Milliseconds since 1970.
+    pub(crate) fn now_ms(&self) -> i64 {
+        self.catalog.environment().clock.wall_ms()
+    }
+
     pub(crate) fn topic(&self, name: &str) -> Result<Arc<Topic>, Error> {
         self.catalog.find(name).map_err(Error::unavailable)?.ok_or_else(|| {
             let remedy = match name.contains("://") {

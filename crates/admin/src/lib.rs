@@ -1,22 +1,29 @@
 //! The HTTP interface for operators and monitoring, described in docs/protocols/admin.md.
 //!
 //! ```text
-//! net::http -> authenticator -> routes -> operations/* -> Backend: catalog, cluster, access
+//!                             +-> api/*: /api/v1 ------------+
+//! net::http -> authenticator -+-> routes -> operations/* ----+-> Backend: catalog, cluster, access, other nodes
+//!                             +-> console: its files
 //! ```
 //!
-//! A new operation is a function in a file of `operations/`, a line in that file's `routes`, and a row in
-//! `thetis_access::rights`. The public types are the responses, which `thetis` commands read.
+//! `operations` has the probes, the metrics, and the routes outside `/api/v1`, which answer for one node. A new route is a
+//! function in a file of `api/`, a line in that file's `routes`, and a row in `thetis_access::rights`. The public types are
+//! the responses, which `thetis` commands read.
 
+pub mod api;
 mod authenticator;
 mod backend;
+mod console;
 mod operations;
 mod parameters;
 mod phase;
 mod routes;
+mod traffic;
 
 use axum::body::{Body, Bytes};
 use axum::http::Request;
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
+use thetis_net::peer::Incoming;
 use thetis_net::tls::Tls;
 use thetis_net::{Clients, http};
 use tokio::net::TcpListener;
@@ -31,15 +38,23 @@ pub use operations::cluster::{
 };
 pub use operations::cost::{Cost, Prices, Requests};
 pub use operations::explain::{Entry, RecordLocation, RecordName, Segment, StoredCopy};
+pub use operations::metrics::backlog::Backlogs;
 pub use operations::metrics::lag::{LAG_SERIES_MAX, Lag, Lags};
 pub use operations::moves::{ClusterPlan, Moved, NodeLoad, PartitionMove, ReplicaMove};
 pub use operations::space::{Candidate, Hold, Reclaimed, Space, space};
 pub use operations::verify::{DamagedFile, OtherNode, Verified};
 pub use phase::Phase;
 pub use thetis_cluster::Purpose;
+pub use traffic::Traffic;
+
+/// Where a node listens that has no addresses in its settings, and where commands look for it.
+pub const DEFAULT_ADDRESS: &str = "127.0.0.1:9600";
 
 /// Connections at a time; monitoring needs two.
 pub const CONNECTIONS_MAX: usize = 64;
+
+/// Connections from other nodes, for the calls of the API.
+const NODE_CONNECTIONS_MAX: usize = 1024;
 
 /// The name under which a node publishes the address of its admin listener to its cluster.
 pub const PUBLISHED_AS: &str = "admin://";
@@ -83,10 +98,24 @@ pub async fn serve(
         sites,
         requires_login: authenticates,
         timeouts: http::Timeouts::default(),
-        error: routes::error_response,
+        error: api::framework::error::refusal,
     };
     let handler = move |admitted, request| respond(phase.clone(), admitted, request);
     http::serve(listener, options, authenticator, handler, stop).await;
+}
+
+/// Replies to the API's calls from other nodes until told to stop.
+pub async fn serve_nodes(
+    phase: Phase,
+    clients: Clients,
+    incoming: Incoming,
+    stop: watch::Receiver<bool>,
+) {
+    let options = thetis_net::Options::for_nodes("api-nodes", NODE_CONNECTIONS_MAX, clients);
+    let session = move |connection, _, stop| {
+        api::framework::calls::serve(&api::ROUTES, phase.clone(), connection, stop)
+    };
+    thetis_net::serve(incoming, options, stop, session).await;
 }
 
 async fn respond(phase: Phase, admitted: Admitted, request: Request<Bytes>) -> Response {
@@ -96,6 +125,11 @@ async fn respond(phase: Phase, admitted: Admitted, request: Request<Bytes>) -> R
                 Ok(entry) => (router, entry),
                 Err(refusal) => return *refusal,
             }
+        }
+        Admitted::File(file) => return file,
+        Admitted::Api(sender) => return api::ROUTES.respond(sender, request).await,
+        Admitted::Unready(unready) if request.uri().path().starts_with(api::PREFIX) => {
+            return api::Error::unavailable(unready).into_response();
         }
         Admitted::Unready(unready) => {
             let path = request.uri().path();

@@ -1,11 +1,11 @@
 //! Whether the node starts, runs or stops. The listener responds to probes in all three phases, and has operations only
 //! in the second.
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use thetis_access::Access;
 use tokio::sync::watch;
 
 use crate::{Backend, operations};
@@ -21,7 +21,7 @@ pub struct Phase(watch::Sender<Current>);
 #[derive(Clone)]
 pub(crate) enum Current {
     Unready(Unready),
-    Running(Arc<Access>, Router),
+    Running(Arc<Backend>, Router),
 }
 
 /// A node that accepts no clients.
@@ -29,6 +29,17 @@ pub(crate) enum Current {
 pub(crate) enum Unready {
     Starting { waits_for: String },
     Stopping,
+}
+
+impl fmt::Display for Unready {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Unready::Starting { waits_for } => {
+                write!(f, "the node is starting; it waits for {waits_for}")
+            }
+            Unready::Stopping => f.write_str("the node is stopping"),
+        }
+    }
 }
 
 impl Default for Phase {
@@ -47,8 +58,7 @@ impl Phase {
 
     /// The node accepts clients.
     pub fn run(&self, backend: Arc<Backend>) {
-        let access = backend.access.clone();
-        self.0.send_replace(Current::Running(access, operations::all().over(backend)));
+        self.0.send_replace(Current::Running(backend.clone(), operations::all().over(backend)));
     }
 
     /// The node stops. Drops the backend.
@@ -65,6 +75,24 @@ impl Phase {
             Current::Running(_, router) => Some(router.clone()),
             Current::Unready(_) => None,
         }
+    }
+
+    /// `None` unless the node runs.
+    pub(crate) fn backend(&self) -> Option<Arc<Backend>> {
+        match &*self.0.borrow() {
+            Current::Running(backend, _) => Some(backend.clone()),
+            Current::Unready(_) => None,
+        }
+    }
+
+    /// Waits until the node begins to stop. Cancel safe.
+    pub(crate) async fn stopped(&self) {
+        // It cannot fail: this is the sender.
+        let _ = self
+            .0
+            .subscribe()
+            .wait_for(|it| matches!(it, Current::Unready(Unready::Stopping)))
+            .await;
     }
 
     pub(crate) fn current(&self) -> Current {

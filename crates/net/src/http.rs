@@ -17,7 +17,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::body::Bytes;
-use axum::http::header::{CONNECTION, CONTENT_SECURITY_POLICY, X_CONTENT_TYPE_OPTIONS};
+use axum::http::header::{CONNECTION, CONTENT_SECURITY_POLICY, USER_AGENT, X_CONTENT_TYPE_OPTIONS};
 use axum::http::request::Parts;
 use axum::http::{Extensions, HeaderValue, Request, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
@@ -100,14 +100,19 @@ pub trait Authenticator: Send + Sync + 'static {
     /// that may block.
     fn authenticate(&self, path: &str, credentials: &Credentials) -> Option<Self::Caller>;
 
+    /// Its name in the list of clients.
+    fn user(_caller: &Self::Caller) -> Option<&str> {
+        None
+    }
+
     /// The token in the address of a request, where clients that cannot set headers may put it. It counts as a bearer
     /// token if the request has no other.
     fn token_in(&self, _uri: &Uri) -> Option<String> {
         None
     }
 
-    /// The response to a refused request.
-    fn unauthorized(&self) -> Response;
+    /// The response to a refused request for `path`.
+    fn unauthorized(&self, path: &str) -> Response;
 }
 
 /// Serves the requests that `authenticator` accepts with `handler`, until told to stop. A response that is under way
@@ -259,10 +264,17 @@ where
         place: &Place,
     ) -> Response {
         let (head, body) = request.into_parts();
+        place.newcomer.count_request();
+        if let Some(program) = head.headers.get(USER_AGENT).and_then(|it| it.to_str().ok()) {
+            place.newcomer.name_client(program);
+        }
         let caller = match self.authenticate(&head, credentials).await {
             Ok(caller) => caller,
             Err(refusal) => return refusal,
         };
+        if let Some(user) = A::user(&caller) {
+            place.newcomer.name_user(user);
+        }
         match tokio::time::timeout(self.timeouts.body, body::read(body, &self.memory)).await {
             Ok(Ok((body, _held))) => {
                 place.newcomer.admit();
@@ -307,7 +319,7 @@ where
                 if has_tried {
                     tokio::time::sleep(DENIAL_DELAY).await;
                 }
-                Err(self.authenticator.unauthorized())
+                Err(self.authenticator.unauthorized(head.uri.path()))
             }
             Err(error) => {
                 tracing::error!(%error, "the authentication of a request ended badly");
@@ -323,7 +335,8 @@ fn keep_inert(response: &mut Response) {
     let headers = response.headers_mut();
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     let nothing = HeaderValue::from_static("default-src 'none'; frame-ancestors 'none'");
-    headers.insert(CONTENT_SECURITY_POLICY, nothing);
+    // A page of our own brings its policy.
+    headers.entry(CONTENT_SECURITY_POLICY).or_insert(nothing);
 }
 
 /// The extensions of a response that writes the header `name` in exactly this case, for clients that overlook any other.

@@ -46,10 +46,12 @@ pub enum Service {
     PulsarGateway = 6,
     /// Kafka's Fetch and Produce without their records, on behalf of clients in the caller's rack.
     Relay = 9,
+    /// Calls by which any node answers the HTTP API for the whole cluster.
+    Api = 10,
 }
 
 impl Service {
-    const ALL: [Service; 7] = [
+    const ALL: [Service; 8] = [
         Service::Metadata,
         Service::Replication,
         Service::Kafka,
@@ -57,6 +59,7 @@ impl Service {
         Service::PulsarAdmin,
         Service::PulsarGateway,
         Service::Relay,
+        Service::Api,
     ];
 
     /// Its name in metrics.
@@ -69,6 +72,7 @@ impl Service {
             Service::PulsarAdmin => "pulsar_admin",
             Service::PulsarGateway => "pulsar_gateway",
             Service::Relay => "relay",
+            Service::Api => "api",
         }
     }
 }
@@ -83,6 +87,7 @@ impl fmt::Display for Service {
             Service::PulsarAdmin => "Pulsar admin",
             Service::PulsarGateway => "Pulsar gateway",
             Service::Relay => "relay",
+            Service::Api => "api",
         })
     }
 }

@@ -19,16 +19,16 @@ use crate::config::value::{Address, Listen};
 use crate::port::NodePort;
 use crate::reload::Reloads;
 use crate::service::{Context, Listening, Protocol, Service};
-use crate::services::admin::Admin;
+use crate::services::admin::{Admin, Servers};
 use crate::services::compaction::Compaction;
 use crate::services::maintenance::Maintenance;
 use crate::services::peers::ForNodes;
-use crate::services::{kafka, pulsar, text};
+use crate::services::{kafka, pulsar, sampling, text};
 use crate::startup::Startup;
 use crate::storage::clustered::{Clustered, Endpoints, is_clustered};
 use crate::storage::{Storage, local};
 use crate::supervisor::{Tasks, blocking};
-use crate::{Error, access, memory};
+use crate::{Error, Process, access, memory};
 
 /// Marks a data directory that `thetis recover` made from a cluster's bucket.
 const RECOVERED_CLUSTER_FILE: &str = "recovered-cluster";
@@ -66,6 +66,14 @@ impl Node {
     /// # Errors
     /// A port, a file, the data directory or the cluster cannot be used. Nothing runs then.
     pub async fn start(settings: &Settings) -> Result<Node, Error> {
+        Node::start_in(settings, Process::default()).await
+    }
+
+    /// The same in a program that tells the API of its configuration and its log.
+    ///
+    /// # Errors
+    /// As [`Node::start`].
+    pub async fn start_in(settings: &Settings, process: Process) -> Result<Node, Error> {
         let (startup, _canceller) = Startup::begin();
         let is_clustered_by_settings = is_clustered(settings);
         let settings = &with_recovered_cluster(settings);
@@ -77,8 +85,15 @@ impl Node {
         memory::warn_of_refusals(clients.account.clone(), &mut probes);
         resolve(settings, &startup, std::slice::from_ref(&settings.admin_listen)).await;
         let phase = startup.phase.clone();
-        let admin =
-            Admin::listen(settings, clients.clone(), phase.clone(), &reloads, &mut probes).await?;
+        let admin = Admin::listen(
+            settings,
+            &process,
+            clients.clone(),
+            phase.clone(),
+            &reloads,
+            &mut probes,
+        )
+        .await?;
         // Ports first: the cluster learns them when the node joins, and one that is taken is found before any data is touched.
         resolve(settings, &startup, &other_listeners(settings)).await;
         let kafka = kafka::Sockets::bind(settings, &reloads).await?;
@@ -112,7 +127,7 @@ impl Node {
             maintenance_interval: settings.maintenance_interval,
         };
 
-        node.serve(settings, Sockets { kafka, text, pulsar, port }, clients)?;
+        node.serve(settings, Sockets { kafka, text, pulsar, port }, clients, process)?;
         Ok(node)
     }
 
@@ -122,6 +137,7 @@ impl Node {
         settings: &Settings,
         sockets: Sockets,
         clients: Clients,
+        process: Process,
     ) -> Result<(), Error> {
         let Sockets { kafka, text, pulsar, port } = sockets;
         let storage = &self.storage.clone();
@@ -138,8 +154,14 @@ impl Node {
         let kafka = kafka.open(&context)?;
         let text = text.map(|text| text.open(&context)).transpose()?;
         let pulsar = pulsar.open(&context)?;
-        let for_nodes = port.map(|it| ForNodes::open(it.port, &kafka, text.as_ref(), &pulsar));
-        let broker = kafka.broker.clone();
+        let for_nodes = port.map(|it| {
+            ForNodes::open(it.port, &kafka, text.as_ref(), &pulsar, &self.phase, &context)
+        });
+        let servers = Servers {
+            broker: kafka.broker.clone(),
+            pulsar: pulsar.server.clone(),
+            text: text.as_ref().map(|it| it.server.clone()),
+        };
 
         self.run(Maintenance::open(&context));
         self.run(Compaction::open(&context, pulsar.server.clone()));
@@ -148,7 +170,9 @@ impl Node {
         self.run(pulsar);
         for_nodes.into_iter().for_each(|service| self.run(service));
         // Last: it reports the metrics of the others.
-        self.phase.run(Arc::new(Admin::backend(&context, broker, self.services.clone())));
+        let backend = Admin::backend(&context, process, servers, self.services.clone());
+        sampling::run(&backend.traffic, &mut self.tasks);
+        self.phase.run(Arc::new(backend));
         Ok(())
     }
 

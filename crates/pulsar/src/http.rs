@@ -204,11 +204,15 @@ impl Authenticator for Logins {
         Some(Client { front: self.0.clone(), identity, expires })
     }
 
+    fn user(client: &Client) -> Option<&str> {
+        Some(&client.identity.user)
+    }
+
     fn token_in(&self, uri: &Uri) -> Option<String> {
         websocket::token_in(uri)
     }
 
-    fn unauthorized(&self) -> Response {
+    fn unauthorized(&self, _: &str) -> Response {
         let reason = "say who you are, by basic authentication or a token";
         error_response(StatusCode::UNAUTHORIZED, reason)
     }

@@ -10,6 +10,7 @@ const fn row(name: &'static str, needs: &'static [Right]) -> Row {
 pub(super) const ROWS: &[Row] = &[
     row("GET /health", &[]).note("no login either"),
     row("GET /ready", &[]).note("no login either"),
+    row("GET /caught-up", &[]).note("no login either"),
     row("GET /metrics", &[cluster(Describe)]),
     row("GET /explain", &[cluster(Describe)]),
     row("GET /space", &[cluster(Describe)]),

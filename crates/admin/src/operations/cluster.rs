@@ -1,6 +1,7 @@
 //! `/cluster`: the nodes and shards as this node sees them, and what an operator can do about a node. Every operation
 //! but an election responds with the cluster.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thetis_catalog::Level;
 use thetis_cluster::{Loss, NodeOverview, Purpose, ShardOverview};
@@ -26,7 +27,7 @@ pub(super) fn routes(routes: Routes) -> Routes {
 }
 
 /// The nodes and what they serve.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Cluster {
     /// The node that was asked; none where it runs alone.
     pub node: Option<u32>,
@@ -55,7 +56,7 @@ pub struct Cluster {
 }
 
 /// A node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterNode {
     /// Its number.
     pub node: u32,
@@ -82,7 +83,7 @@ pub struct ClusterNode {
 }
 
 /// A shard.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterShard {
     /// Its number.
     pub shard: u32,
@@ -101,8 +102,9 @@ pub struct ClusterShard {
     /// The node that should lead it, unless that was removed.
     #[serde(default)]
     pub home: Option<u32>,
-    /// Which partitions it is for.
+    /// Which partitions it is for: `open`, `assigned`, `full` or `closed`.
     #[serde(default)]
+    #[schemars(with = "String")]
     pub purpose: Purpose,
     /// The nodes that are to get a replica.
     #[serde(default)]
@@ -113,7 +115,7 @@ pub struct ClusterShard {
 }
 
 /// A replica of a shard.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterReplica {
     /// The node that has it.
     pub node: u32,
@@ -122,7 +124,7 @@ pub struct ClusterReplica {
 }
 
 /// How a shard goes on without its quorum.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterElection {
     /// The shard.
     pub shard: u32,
@@ -162,10 +164,10 @@ impl Parameters for Elect {
 }
 
 #[derive(Clone, Copy, Deserialize)]
-struct Remove {
-    node: u32,
+pub(crate) struct Remove {
+    pub(crate) node: u32,
     #[serde(default)]
-    force: bool,
+    pub(crate) force: bool,
 }
 
 impl Parameters for Remove {
@@ -173,16 +175,17 @@ impl Parameters for Remove {
 }
 
 /// Names a node.
-#[derive(Clone, Copy, Deserialize)]
-struct NodeNumber {
-    node: u32,
+#[derive(Clone, Copy, Deserialize, JsonSchema)]
+pub(crate) struct NodeNumber {
+    /// The node's number.
+    pub(crate) node: u32,
 }
 
 impl Parameters for NodeNumber {
     const USAGE: &'static str = "name a node: add ?node=NUMBER to the path";
 }
 
-fn status(backend: &Backend, _: NoParameters) -> Result<Cluster, Error> {
+pub(crate) fn status(backend: &Backend, _: NoParameters) -> Result<Cluster, Error> {
     Ok(backend.member.as_deref().map(describe).unwrap_or_default())
 }
 
@@ -204,7 +207,11 @@ fn add(backend: &Backend, number: NodeNumber) -> Result<Cluster, Error> {
 }
 
 /// Has a node hand over its shards and take no new ones until it is started again, or ends that and a decommissioning.
-fn drain(backend: &Backend, number: NodeNumber, is_draining: bool) -> Result<Cluster, Error> {
+pub(crate) fn drain(
+    backend: &Backend,
+    number: NodeNumber,
+    is_draining: bool,
+) -> Result<Cluster, Error> {
     let member = backend.member()?;
     match member.cluster().drain(number.node, is_draining).map_err(Error::unavailable)? {
         true => Ok(describe(member)),
@@ -213,14 +220,17 @@ fn drain(backend: &Backend, number: NodeNumber, is_draining: bool) -> Result<Clu
 }
 
 /// Has the other nodes take all that a node has.
-fn decommission(backend: &Backend, NodeNumber { node }: NodeNumber) -> Result<Cluster, Error> {
+pub(crate) fn decommission(
+    backend: &Backend,
+    NodeNumber { node }: NodeNumber,
+) -> Result<Cluster, Error> {
     let member = backend.member()?;
     member.cluster().decommission(node, false).map_err(|it| refusal(&it))?;
     Ok(describe(member))
 }
 
 /// Fails as `decommission` would, and changes nothing.
-fn check_decommission(
+pub(crate) fn check_decommission(
     backend: &Backend,
     NodeNumber { node }: NodeNumber,
 ) -> Result<Cluster, Error> {
@@ -237,7 +247,7 @@ fn check_removal(backend: &Backend, Remove { node, force }: Remove) -> Result<Cl
 }
 
 /// Removes a node that is gone for good: its membership first, so that another try finds its name again.
-fn remove(backend: &Backend, Remove { node, force }: Remove) -> Result<Cluster, Error> {
+pub(crate) fn remove(backend: &Backend, Remove { node, force }: Remove) -> Result<Cluster, Error> {
     let member = backend.member()?;
     let name = member.cluster().removable(node, force).map_err(|it| refusal(&it))?;
     let name = name.ok_or_else(|| unknown(member, NodeNumber { node }))?;
@@ -267,7 +277,7 @@ fn elect(backend: &Backend, Elect { shard, force }: Elect) -> Result<Vec<Cluster
 }
 
 /// Raises the level, if all nodes run this release.
-fn upgrade(backend: &Backend, _: NoParameters) -> Result<Cluster, Error> {
+pub(crate) fn upgrade(backend: &Backend, _: NoParameters) -> Result<Cluster, Error> {
     let member = backend.member()?;
     member.cluster().upgrade().map_err(Error::unavailable)?;
     // The node's view follows a moment later.

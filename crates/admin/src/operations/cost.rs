@@ -1,5 +1,6 @@
 //! `/cost`: what a topic costs in the object store, at the operator's prices.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thetis_wal::{Bill, Request, Spending};
 
@@ -7,7 +8,7 @@ use crate::Backend;
 use crate::routes::{Error, Parameters, Routes};
 
 pub(super) fn routes(routes: Routes) -> Routes {
-    routes.get("/cost", cost)
+    routes.get("/cost", |backend, TopicName { topic }| here(backend, &topic))
 }
 
 /// What an object store charges, in any currency.
@@ -38,7 +39,7 @@ impl Parameters for TopicName {
 }
 
 /// What a topic costs in the object store, at the prices that the node is configured with.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Cost {
     /// The topic.
     pub topic: String,
@@ -53,7 +54,7 @@ pub struct Cost {
 }
 
 /// Requests of one kind and purpose.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Requests {
     /// What for: `wal`, `materialise`, `merge`, `read` or `collect`.
     pub purpose: String,
@@ -67,8 +68,31 @@ pub struct Requests {
     pub money: f64,
 }
 
-fn cost(backend: &Backend, name: TopicName) -> Result<Cost, Error> {
-    let topic = backend.topic(&name.topic)?;
+impl Cost {
+    /// The sum of the costs on two nodes, since the earlier start.
+    pub(crate) fn plus(mut self, other: Cost) -> Cost {
+        self.since_ms = self.since_ms.into_iter().chain(other.since_ms).min();
+        self.stored_bytes += other.stored_bytes;
+        self.money_a_month += other.money_a_month;
+        for more in other.requests {
+            let is_same =
+                |it: &&mut Requests| it.purpose == more.purpose && it.request == more.request;
+            match self.requests.iter_mut().find(is_same) {
+                Some(same) => {
+                    same.count += more.count;
+                    same.bytes += more.bytes;
+                    same.money += more.money;
+                }
+                None => self.requests.push(more),
+            }
+        }
+        self
+    }
+}
+
+/// The cost of the partitions that this node leads.
+pub(crate) fn here(backend: &Backend, topic: &str) -> Result<Cost, Error> {
+    let topic = backend.topic(topic)?;
     let mut total = Bill::default();
     for stream in topic.here() {
         total.add(stream.bill().map_err(Error::unavailable)?);

@@ -1,8 +1,9 @@
 //! `/explain`: where a record is stored.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thetis_catalog::Topic;
-use thetis_stream::{ExplainError, Explained, Stream};
+use thetis_stream::{ExplainError, Explained};
 use thetis_types::{Home, Offset, ShardId, StreamId};
 use thetis_wal::FormState;
 
@@ -14,7 +15,7 @@ pub(super) fn routes(routes: Routes) -> Routes {
 }
 
 /// Which record is asked about.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RecordName {
     /// Its topic.
     pub topic: String,
@@ -29,7 +30,7 @@ impl Parameters for RecordName {
 }
 
 /// Where a record lives at one moment.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RecordLocation {
     /// The topic.
     pub topic: String,
@@ -54,7 +55,7 @@ pub struct RecordLocation {
 }
 
 /// A part of a stream with a log of its own.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Segment {
     /// The number of its log.
     pub log: u64,
@@ -67,7 +68,7 @@ pub struct Segment {
 }
 
 /// What was committed as one.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Entry {
     /// Its first offset.
     pub start: u64,
@@ -84,7 +85,7 @@ pub struct Entry {
 }
 
 /// What one engine has of it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StoredCopy {
     /// The engine.
     pub engine: String,
@@ -108,11 +109,12 @@ pub struct StoredCopy {
     pub readers: usize,
 }
 
-fn explain(backend: &Backend, record: RecordName) -> Result<RecordLocation, Error> {
-    let RecordName { topic: name, partition, offset } = record;
-    let topic = backend.topic(&name)?;
-    let partition = partition_of(&topic, partition).map_err(Error::NotFound)?;
-    let stream = part_with(backend, topic.partitions[partition as usize].id(), Offset(offset))?;
+pub(crate) fn explain(backend: &Backend, record: RecordName) -> Result<RecordLocation, Error> {
+    let (partition, part) = part_with(backend, &record)?;
+    let RecordName { topic: name, offset, .. } = record;
+    let store = backend.catalog.stores().into_iter().find(|it| it.limits().shard == part.shard());
+    let stream =
+        store.and_then(|it| it.get(part)).ok_or_else(|| elsewhere(backend, part.shard()))?;
     let explained = stream.explain(Offset(offset)).map_err(|error| {
         let why = format!("{name}/{partition}@{offset}: {error}");
         match error {
@@ -123,14 +125,15 @@ fn explain(backend: &Backend, record: RecordName) -> Result<RecordLocation, Erro
     Ok(location(&name, partition, offset, explained))
 }
 
-/// The part of a partition that has the record: its current one, or one that it has left in another shard.
-fn part_with(backend: &Backend, partition: StreamId, offset: Offset) -> Result<Stream, Error> {
+/// The record's partition, and the part of it that has the record: its current one, or one that it has left in another shard.
+pub(crate) fn part_with(backend: &Backend, record: &RecordName) -> Result<(u32, StreamId), Error> {
     let catalog = &backend.catalog;
+    let topic = backend.topic(&record.topic)?;
+    let index = partition_of(&topic, record.partition).map_err(Error::NotFound)?;
+    let partition = topic.partitions[index as usize].id();
     let earlier = catalog.earlier_parts(partition).map_err(Error::unavailable)?;
-    let earlier = earlier.into_iter().flatten().find(|it| it.range.contains(offset));
-    let part = earlier.map_or_else(|| catalog.view().place(partition).part, |it| it.part);
-    let store = catalog.stores().into_iter().find(|it| it.limits().shard == part.shard());
-    store.and_then(|store| store.get(part)).ok_or_else(|| elsewhere(backend, part.shard()))
+    let earlier = earlier.into_iter().flatten().find(|it| it.range.contains(Offset(record.offset)));
+    Ok((index, earlier.map_or_else(|| catalog.view().place(partition).part, |it| it.part)))
 }
 
 /// Where to ask about a shard that this node does not serve.

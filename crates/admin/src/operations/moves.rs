@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thetis_catalog::{Catalog, Partition};
 use thetis_types::StreamId;
@@ -26,7 +27,7 @@ pub(super) fn routes(routes: Routes) -> Routes {
 }
 
 /// A partition that moves.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PartitionMove {
     /// Its topic.
     pub topic: String,
@@ -46,7 +47,7 @@ pub struct PartitionMove {
 }
 
 /// How far a request to move has got.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Moved {
     /// The topic.
     pub topic: String,
@@ -59,7 +60,7 @@ pub struct Moved {
 }
 
 /// What balancing does, and why.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterPlan {
     /// The nodes before the moves.
     pub nodes: Vec<NodeLoad>,
@@ -72,7 +73,7 @@ pub struct ClusterPlan {
 }
 
 /// What a node carries.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeLoad {
     /// Its number.
     pub node: u32,
@@ -85,7 +86,7 @@ pub struct NodeLoad {
 }
 
 /// A replica that moves.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReplicaMove {
     /// Its shard.
     pub shard: u32,
@@ -97,11 +98,15 @@ pub struct ReplicaMove {
     pub reason: String,
 }
 
-#[derive(Deserialize)]
-struct Move {
-    topic: String,
-    partition: Option<u32>,
-    node: u32,
+#[derive(Deserialize, JsonSchema)]
+pub(crate) struct Move {
+    /// The topic.
+    pub(crate) topic: String,
+    /// The partition; all by default.
+    pub(crate) partition: Option<u32>,
+    /// The node that is to lead it.
+    pub(crate) node: u32,
+    /// Whether its old records are copied there, too.
     #[serde(default)]
     drain: bool,
 }
@@ -111,7 +116,7 @@ impl Parameters for Move {
         "this page takes ?topic=NAME&node=NUMBER, and optionally &partition=NUMBER and &drain=true";
 }
 
-fn move_partitions(backend: &Backend, asked: Move) -> Result<Moved, Error> {
+pub(crate) fn move_partitions(backend: &Backend, asked: Move) -> Result<Moved, Error> {
     let Move { topic: name, partition, node, drain } = asked;
     let cluster = backend.member()?.cluster();
     // Another node may have added partitions a moment ago.
@@ -130,7 +135,7 @@ fn move_partitions(backend: &Backend, asked: Move) -> Result<Moved, Error> {
     Ok(Moved { topic: name, node, partitions: streams.len(), pending })
 }
 
-fn rebalance(backend: &Backend, is_dry_run: bool) -> Result<ClusterPlan, Error> {
+pub(crate) fn rebalance(backend: &Backend, is_dry_run: bool) -> Result<ClusterPlan, Error> {
     let plan = backend.member()?.cluster().rebalance(is_dry_run).map_err(|it| refusal(&it))?;
     let listed = || plan.moves.iter().take(PLANNED_LISTED_MAX);
     let mut names = names(&backend.catalog, &listed().map(|it| it.stream).collect());

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thetis_catalog::Catalog;
 use thetis_types::StreamId;
@@ -29,7 +30,7 @@ const LOGS_MAX: usize = 8;
 type Place = (String, u32);
 
 /// What could be reclaimed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Space {
     /// Files of the journal, and objects that somebody has left or is about to leave.
     pub candidates: Vec<Candidate>,
@@ -38,7 +39,7 @@ pub struct Space {
 }
 
 /// A file or an object, and what keeps it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Candidate {
     /// The engine that has it.
     pub engine: String,
@@ -55,7 +56,7 @@ pub struct Candidate {
 }
 
 /// What keeps a file or an object.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "lowercase")]
 pub enum Hold {
     /// Records that live.
@@ -86,7 +87,7 @@ pub enum Hold {
 }
 
 /// What one round reclaimed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Reclaimed {
     /// Partitions that retention trimmed.
     pub trimmed: usize,

@@ -2,12 +2,14 @@
 //! in `format`.
 
 mod format;
+mod recent;
 
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use thetis_admin::api::events::Events;
 use thetis_node::config::settings::Settings;
 use thetis_node::config::value::{LogFormat, LogLevel};
 use tracing_subscriber::filter::{LevelFilter, Targets};
@@ -34,7 +36,7 @@ struct LogFile {
 }
 
 /// Starts logging for the rest of the process.
-pub(super) fn start(settings: &Settings) -> Result<Log, Failure> {
+pub(super) fn start(settings: &Settings, events: Events) -> Result<Log, Failure> {
     let file = match &settings.log_file.0 {
         Some(path) => Some(Arc::new(LogFile { path: path.clone(), open: Mutex::new(open(path)?) })),
         None => None,
@@ -50,7 +52,7 @@ pub(super) fn start(settings: &Settings) -> Result<Log, Failure> {
     // A failed write is reported on stderr, which panics if that is what failed, as after a terminal was closed.
     let lines = fmt::layer().with_writer(writer).log_internal_errors(file.is_some());
     let (heard, filter) = reload::Layer::new(targets(settings.log_level));
-    let registry = tracing_subscriber::registry().with(heard);
+    let registry = tracing_subscriber::registry().with(heard).with(recent::Recent(events));
     match settings.log_format {
         LogFormat::Text => {
             registry.with(lines.with_ansi(has_colours).fmt_fields(TextFields)).init()

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use thetis_node::Process;
 use thetis_node::config::{Config, ConfigError};
 use thetis_node::reload::{Reloads, TARGET};
 use tokio::signal::unix::Signal;
@@ -17,6 +18,7 @@ pub(super) type Load = Box<dyn Fn() -> Result<Config, ConfigError> + Send + Sync
 
 /// The part of a reload that is the program's and not the node's.
 pub(super) struct Reload {
+    pub(super) process: Process,
     log: Log,
     load: Load,
     /// Key and text of each setting at the start.
@@ -24,8 +26,8 @@ pub(super) struct Reload {
 }
 
 impl Reload {
-    pub(super) fn new(config: &Config, load: Load, log: Log) -> Reload {
-        Reload { log, load, started_with: texts(config) }
+    pub(super) fn new(config: &Config, load: Load, log: Log, process: Process) -> Reload {
+        Reload { process, log, load, started_with: texts(config) }
     }
 
     /// Reloads at each signal, one reload at a time. Never ends.
@@ -60,6 +62,7 @@ impl Reload {
         for chosen in &config.chosen {
             let (key, origin) = (chosen.setting.name.key, &chosen.origin);
             if key == LOG_LEVEL {
+                self.process.update(chosen);
                 tracing::info!(target: TARGET, "{key} is {} ({origin})", chosen.text);
             } else if !self.started_with.contains(&(key, chosen.text.clone())) {
                 tracing::warn!(target: TARGET, "{key} has changed ({origin}), and that needs a restart");

@@ -1,7 +1,7 @@
 //! ACLs as Kafka's tools see and change them: the numbers of the protocol, filters, and what is refused.
 
 use thetis_access::{
-    ANY_NAME, CLUSTER, Change, Operation, Pattern, Permission, Resource, Rule, canonical_host,
+    ANY_NAME, Change, Operation, Pattern, Permission, Resource, Rule, canonical_host,
 };
 
 use super::{Client, blocking};
@@ -123,16 +123,7 @@ fn acl(wish: AclCreation) -> Result<Rule, Refusal> {
         operation: operation(wish.operation)?,
         permission: meaning(&PERMISSIONS, wish.permission_type, "permission type")?,
     };
-    if acl.name.is_empty() || acl.host.is_empty() {
-        return Err(invalid("an ACL names a resource and a host; * stands for all".to_owned()));
-    }
-    if acl.resource == Resource::Cluster && acl.name != CLUSTER {
-        return Err(invalid(format!("the cluster's name is {CLUSTER}, not {}", acl.name)));
-    }
-    if acl.principal.split_once(':').is_none_or(|(kind, _)| kind.is_empty()) {
-        let why = format!("{:?} is no principal; write it like User:alice", acl.principal);
-        return Err(invalid(why));
-    }
+    acl.check().map_err(invalid)?;
     Change::AddRule(acl.clone()).check().map_err(invalid)?;
     Ok(acl)
 }

@@ -144,14 +144,11 @@ fn changes(entry: &AlterClientQuotasEntry) -> Result<Vec<Change>, Refusal> {
                 op.key
             ))
         })?;
-        let rate = op.value.get();
-        match op.remove {
-            true => Ok(Change::RemoveQuota(entity.clone(), limit)),
-            false if rate.is_finite() && rate > 0.0 => {
-                Ok(Change::SetQuota(entity.clone(), limit, rate))
-            }
-            false => Err(invalid(format!("{} must be above 0, not {rate}", op.key))),
-        }
+        let change = match op.remove {
+            true => Change::RemoveQuota(entity.clone(), limit),
+            false => Change::SetQuota(entity.clone(), limit, op.value.get()),
+        };
+        change.check().map(|()| change).map_err(invalid)
     });
     changes.collect()
 }

@@ -36,7 +36,7 @@ impl Authenticator for Users {
         }
     }
 
-    fn unauthorized(&self) -> Response {
+    fn unauthorized(&self, _: &str) -> Response {
         StatusCode::UNAUTHORIZED.into_response()
     }
 }

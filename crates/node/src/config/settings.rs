@@ -303,8 +303,8 @@ settings! {
         key: "pulsar.tls_key_file", flag: "pulsar-tls-key-file", default: "",
     }
 
-    /// Address that health and metrics are served on over HTTP; empty for none. Port 0 lets the kernel
-    /// choose.
+    /// Address of the console, the HTTP API, health and metrics; empty for none. Port 0 lets the kernel choose. If neither
+    /// this nor kafka.listen is set, a lone node without authentication takes 127.0.0.1:9600 if that is free.
     admin_listen: Listen { key: "admin.listen", flag: "admin", default: "" }
 
     /// Whether clients of that address have to say by basic authentication that they are a user, but for

@@ -3,16 +3,19 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use thetis_admin::api::session::Sessions;
+use thetis_admin::api::settings::NodeSetting;
 use thetis_admin::{
-    Backend, ClusterMember, LAG_SERIES_MAX, Lag, Lags, Options, PUBLISHED_AS,
-    PUBLISHED_WITH_TLS_AS, Phase, Prices, Reclaimed,
+    Backend, ClusterMember, DEFAULT_ADDRESS, LAG_SERIES_MAX, Lag, Lags, Options, PUBLISHED_AS,
+    PUBLISHED_WITH_TLS_AS, Phase, Prices, Reclaimed, Traffic,
 };
 use thetis_kafka::{Broker, GroupLag};
 use thetis_net::Clients;
 use thetis_types::Fault;
 use thetis_types::measure::{Figure, Samples};
+use tokio::net::TcpListener;
 
-use crate::Error;
+use super::producer::BrokerProducer;
 use crate::config::settings::Settings;
 use crate::config::sites::sites;
 use crate::config::value::{Address, Listen};
@@ -20,8 +23,9 @@ use crate::reload::Reloads;
 use crate::service::{Context, Listening, Protocol, Service};
 use crate::socket::{ClientCertificates, bind, tls};
 use crate::storage::Storage;
-use crate::storage::clustered::Endpoints;
+use crate::storage::clustered::{Endpoints, is_clustered};
 use crate::supervisor::Tasks;
+use crate::{Error, Process};
 
 /// The listener. It responds to probes from the start of the node to its end.
 pub(crate) struct Admin {
@@ -31,17 +35,33 @@ pub(crate) struct Admin {
     has_tls: bool,
 }
 
+/// The protocol servers, on which the admin routes report.
+pub(crate) struct Servers {
+    pub(crate) broker: Arc<Broker>,
+    pub(crate) pulsar: Arc<thetis_pulsar::Front>,
+    pub(crate) text: Option<Arc<thetis_text::Front>>,
+}
+
 impl Admin {
-    /// `None` if `admin.listen` is empty.
+    /// `None` if the node has none.
     pub(crate) async fn listen(
         settings: &Settings,
+        process: &Process,
         clients: Clients,
         phase: Phase,
         reloads: &Reloads,
         tasks: &mut Tasks,
     ) -> Result<Option<Admin>, Error> {
-        let Listen::At(listen) = &settings.admin_listen else { return Ok(None) };
-        let (socket, bound) = bind(listen, "admin").await?;
+        let (socket, bound, host) = match &settings.admin_listen {
+            Listen::At(listen) => {
+                let (socket, bound) = bind(listen, "admin").await?;
+                (socket, bound, listen.host.clone())
+            }
+            Listen::Off => match bind_default(settings, process).await {
+                Some((socket, bound)) => (socket, bound, bound.ip().to_string()),
+                None => return Ok(None),
+            },
+        };
         let files = (&settings.admin_tls_certificate_file, &settings.admin_tls_key_file);
         let tls = tls(reloads, "the admin listener", files, ClientCertificates::None)?;
         if exposes_passwords(settings, bound) {
@@ -55,7 +75,7 @@ impl Admin {
         let options = Options { authenticates, tls, sites: sites(settings), clients };
         let served = thetis_admin::serve(phase, options, socket, tasks.stop());
         tasks.spawn("the admin listener", served);
-        Ok(Some(Admin { bound, host: listen.host.clone(), has_tls }))
+        Ok(Some(Admin { bound, host, has_tls }))
     }
 
     pub(crate) fn publish(&self, endpoints: &mut Endpoints) {
@@ -77,12 +97,16 @@ impl Admin {
     /// What the operations work on. `/metrics` reports on `services`.
     pub(crate) fn backend(
         context: &Context<'_>,
-        broker: Arc<Broker>,
+        process: Process,
+        Servers { broker, pulsar, text }: Servers,
         services: Vec<Arc<dyn Service>>,
     ) -> Backend {
         let settings = context.settings;
         let storage = context.storage.clone();
         let clients = context.clients.clone();
+        let reloads = context.reloads.clone();
+        let data_dir = settings.data_dir.clone();
+        let traffic = Traffic::new(storage.catalog().clone(), clients.usage.clone(), data_dir);
         Backend {
             catalog: storage.catalog().clone(),
             member: storage.clustered().map(|it| it.clone() as Arc<dyn ClusterMember>),
@@ -95,22 +119,81 @@ impl Admin {
                 stored: settings.price_stored.amount(),
                 transferred: settings.price_transferred.amount(),
             },
-            node: Box::new(WholeNode { services, broker, clients, storage }),
+            peers: context.peers.clone(),
+            requires_login: authenticates_anywhere(settings),
+            sessions: Sessions::default(),
+            events: process.events.clone(),
+            clients: clients.clone(),
+            committed: context.committed.clone(),
+            producer: Box::new(BrokerProducer(broker.clone())),
+            sources: thetis_admin::api::readers::Sources {
+                kafka: broker.clone(),
+                pulsar: pulsar.clone(),
+                text: Arc::new(thetis_text::Readers {
+                    catalog: storage.catalog().clone(),
+                    front: text,
+                }),
+            },
+            traffic: Arc::new(traffic),
+            default_partitions: settings.topic_partitions,
+            node: Box::new(WholeNode {
+                reloads,
+                pulsar,
+                process,
+                services,
+                broker,
+                clients,
+                storage,
+            }),
         }
     }
 }
 
+/// The listener of a node that was started with defaults. A node that asks any client who it is opens no port unasked.
+async fn bind_default(settings: &Settings, process: &Process) -> Option<(TcpListener, SocketAddr)> {
+    if !process.has_default_addresses || authenticates_anywhere(settings) || is_clustered(settings)
+    {
+        return None;
+    }
+    let socket = TcpListener::bind(DEFAULT_ADDRESS).await.inspect_err(|error| {
+        tracing::warn!(
+            "no admin listener at {DEFAULT_ADDRESS}: {error}; choose one with --admin HOST:PORT"
+        );
+    });
+    socket.and_then(|socket| socket.local_addr().map(|bound| (socket, bound))).ok()
+}
+
+/// The API reads records and changes users, so it must be no way around the login of another listener.
+fn authenticates_anywhere(settings: &Settings) -> bool {
+    let proofs = [
+        &settings.kafka_tls_client_ca_file,
+        &settings.text_token_file,
+        &settings.pulsar_tls_client_ca_file,
+        &settings.pulsar_token_secret_file,
+        &settings.pulsar_token_public_key_file,
+    ];
+    settings.admin_authenticate
+        || settings.kafka_authenticate
+        || settings.text_authenticate
+        || settings.pulsar_authenticate
+        || proofs.iter().any(|file| file.0.is_some())
+        || settings.kafka_listeners.0.iter().any(|it| it.authenticates || it.client_ca.is_some())
+}
+
 /// Whether passwords may cross a network unencrypted.
 fn exposes_passwords(settings: &Settings, bound: SocketAddr) -> bool {
-    settings.admin_authenticate
+    authenticates_anywhere(settings)
         && settings.admin_tls_certificate_file.0.is_none()
         && !bound.ip().to_canonical().is_loopback()
 }
 
 /// Collects from all parts of the node.
 struct WholeNode {
+    reloads: Reloads,
+    process: Process,
     services: Vec<Arc<dyn Service>>,
     broker: Arc<Broker>,
+    pulsar: Arc<thetis_pulsar::Front>,
     clients: Clients,
     storage: Storage,
 }
@@ -129,6 +212,14 @@ impl thetis_admin::Node for WholeNode {
         samples
     }
 
+    fn settings(&self) -> Vec<NodeSetting> {
+        self.process.settings()
+    }
+
+    fn certificates(&self) -> Vec<(String, u64)> {
+        self.reloads.expiries()
+    }
+
     fn lags(&self) -> Lags {
         let (lags, omitted) = self.broker.group_lags(LAG_SERIES_MAX);
         let lag = |GroupLag { group, topic, partition, records }| Lag {
@@ -137,7 +228,8 @@ impl thetis_admin::Node for WholeNode {
             partition,
             records,
         };
-        Lags { shown: lags.into_iter().map(lag).collect(), omitted }
+        let backlogs = thetis_admin::Backlogs(self.pulsar.backlogs());
+        Lags { shown: lags.into_iter().map(lag).collect(), omitted, backlogs }
     }
 
     fn reclaim(&self) -> Result<Reclaimed, String> {

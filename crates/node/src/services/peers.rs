@@ -1,15 +1,18 @@
 //! The protocols' services for the other nodes of the cluster: Kafka's requests between nodes, forwarded text requests,
-//! and Pulsar's forwarded admin requests and WebSocket clients. Metadata and replication begin earlier, with the storage.
+//! Pulsar's forwarded admin requests and WebSocket clients, and the calls of the HTTP API.
+//! Metadata and replication begin earlier, with the storage.
 
 use std::sync::Arc;
 
+use thetis_admin::Phase;
 use thetis_kafka::Broker;
+use thetis_net::Clients;
 use thetis_net::peer::{self, Port};
 
 use super::kafka::Kafka;
 use super::pulsar::Pulsar;
 use super::text::Text;
-use crate::service::Service;
+use crate::service::{Context, Service};
 use crate::supervisor::Tasks;
 
 pub(crate) struct ForNodes {
@@ -17,6 +20,8 @@ pub(crate) struct ForNodes {
     kafka: Arc<Broker>,
     text: Option<Arc<thetis_text::Front>>,
     pulsar: Arc<thetis_pulsar::Front>,
+    phase: Phase,
+    clients: Clients,
 }
 
 impl ForNodes {
@@ -25,12 +30,16 @@ impl ForNodes {
         kafka: &Kafka,
         text: Option<&Text>,
         pulsar: &Pulsar,
+        phase: &Phase,
+        context: &Context<'_>,
     ) -> ForNodes {
         ForNodes {
             port: Some(port),
             kafka: kafka.broker.clone(),
             text: text.map(|text| text.server.clone()),
             pulsar: pulsar.server.clone(),
+            phase: phase.clone(),
+            clients: context.clients.clone(),
         }
     }
 }
@@ -61,5 +70,14 @@ impl Service for ForNodes {
         let incoming = port.incoming(peer::Service::PulsarGateway);
         let served = thetis_pulsar::serve_gateways(self.pulsar.clone(), incoming, tasks.stop());
         tasks.spawn("the Pulsar service for gateways", served);
+
+        let incoming = port.incoming(peer::Service::Api);
+        let served = thetis_admin::serve_nodes(
+            self.phase.clone(),
+            self.clients.clone(),
+            incoming,
+            tasks.stop(),
+        );
+        tasks.spawn("the API service for nodes", served);
     }
 }

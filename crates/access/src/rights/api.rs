@@ -1,0 +1,80 @@
+//! The rows of the HTTP API. Each asks for what the protocols ask for the same thing.
+
+use super::{Protocol, Right, Row, cluster, group, topic, transaction};
+use crate::Operation::{
+    Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write,
+};
+
+const fn row(name: &'static str, needs: &'static [Right]) -> Row {
+    Row::new(Protocol::Api, name, needs)
+}
+
+pub(super) const ROWS: &[Row] = &[
+    row("GET /api/v1/session", &[]),
+    row("POST /api/v1/session", &[]),
+    row("DELETE /api/v1/session", &[]),
+    row("GET /api/v1/topics", &[topic(Describe)]).lists(),
+    row("POST /api/v1/topics", &[topic(Create)]).or_cluster(Create).changes(),
+    row("GET /api/v1/topics/{topic}", &[topic(Describe)]).note("its settings need DescribeConfigs"),
+    row("PATCH /api/v1/topics/{topic}", &[topic(AlterConfigs)]).changes(),
+    row("DELETE /api/v1/topics/{topic}", &[topic(Delete)]).changes(),
+    row("GET /api/v1/topics/{topic}/partitions", &[topic(Describe)]),
+    row("POST /api/v1/topics/{topic}/partitions", &[topic(Alter)]).changes(),
+    row("POST /api/v1/topics/{topic}/trim", &[topic(Delete)]).changes(),
+    row("GET /api/v1/topics/{topic}/history", &[topic(Describe)]),
+    row("GET /api/v1/topics/{topic}/cost", &[cluster(Describe)]),
+    row("POST /api/v1/topics/{topic}/records", &[topic(Write)]),
+    row("GET /api/v1/topics/{topic}/records", &[topic(Read)]),
+    row("GET /api/v1/topics/{topic}/search", &[topic(Read)]),
+    row("GET /api/v1/topics/{topic}/follow", &[topic(Read)]),
+    row("GET /api/v1/topics/{topic}/partitions/{partition}/records/{offset}/value", &[topic(Read)]),
+    row(
+        "GET /api/v1/topics/{topic}/partitions/{partition}/records/{offset}/location",
+        &[cluster(Describe)],
+    ),
+    row("GET /api/v1/readers", &[group(Describe), topic(Describe)])
+        .lists()
+        .note("a text cursor needs Read on its topic"),
+    row("GET /api/v1/readers/{kind}/{name}", &[group(Describe), topic(Describe)])
+        .note("a text cursor needs Read on its topic"),
+    row("DELETE /api/v1/readers/{kind}/{name}", &[group(Delete), topic(Read)]).changes(),
+    row("POST /api/v1/readers/{kind}/{name}/reset", &[group(Read), topic(Read)]).changes(),
+    row("GET /api/v1/producers", &[topic(Read)])
+        .lists()
+        .note("Describe is enough for those of Pulsar"),
+    row("GET /api/v1/transactions", &[transaction(Describe), topic(Describe)])
+        .lists()
+        .note("Pulsar's: on all its topics, or Describe on cluster, or having begun it"),
+    row("POST /api/v1/transactions/{protocol}/{id}/abort", &[transaction(Write)])
+        .or_cluster(Alter)
+        .changes()
+        .note("Pulsar's: having begun it, in place of Write"),
+    row("GET /api/v1/connections", &[cluster(Describe)]),
+    row("GET /api/v1/clients", &[cluster(Describe)]),
+    row("GET /api/v1/history", &[cluster(Describe)]),
+    row("GET /api/v1/health", &[cluster(Describe)]),
+    row("GET /api/v1/events", &[cluster(Describe)]).note("those of the audit trail need Alter"),
+    row("GET /api/v1/settings", &[cluster(DescribeConfigs)]),
+    row("GET /api/v1/space", &[cluster(Describe)]),
+    row("POST /api/v1/space/reclaim", &[cluster(Alter)]).changes(),
+    row("GET /api/v1/cluster", &[cluster(Describe)]),
+    row("GET /api/v1/cluster/balance", &[cluster(Describe)]),
+    row("GET /api/v1/cluster/plan", &[cluster(Describe)]),
+    row("POST /api/v1/cluster/rebalance", &[cluster(Alter)]).changes(),
+    row("POST /api/v1/cluster/moves", &[cluster(Alter)]).changes(),
+    row("POST /api/v1/cluster/upgrade", &[cluster(Alter)]).changes(),
+    row("GET /api/v1/nodes", &[cluster(Describe)]),
+    row("POST /api/v1/nodes/{node}/drain", &[cluster(Alter)]).changes(),
+    row("POST /api/v1/nodes/{node}/resume", &[cluster(Alter)]).changes(),
+    row("POST /api/v1/nodes/{node}/decommission", &[cluster(Alter)]).changes(),
+    row("DELETE /api/v1/nodes/{node}", &[cluster(Alter)]).changes(),
+    row("GET /api/v1/users", &[cluster(Describe)]),
+    row("PUT /api/v1/users/{user}", &[cluster(Alter)]).changes(),
+    row("DELETE /api/v1/users/{user}", &[cluster(Alter)]).changes(),
+    row("GET /api/v1/acls", &[cluster(Describe)]),
+    row("POST /api/v1/acls", &[cluster(Alter)]).changes(),
+    row("DELETE /api/v1/acls", &[cluster(Alter)]).changes(),
+    row("GET /api/v1/quotas", &[cluster(DescribeConfigs)]),
+    row("PUT /api/v1/quotas", &[cluster(AlterConfigs)]).changes(),
+    row("DELETE /api/v1/quotas", &[cluster(AlterConfigs)]).changes(),
+];

@@ -1,0 +1,234 @@
+//! Calls to other nodes, by which any node answers for the whole cluster (docs/design/peer-port.md, "The API service").
+//! Owns both ends. The node that a client asks checks the rights; nodes trust each other.
+
+use std::io;
+use std::time::Duration;
+
+use axum::body::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use thetis_net::Connection;
+use thetis_net::peer::{self, Peers, Service};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+use super::error::{Code, Error, Outcome};
+use super::page::Unanswered;
+use super::routes::Routes;
+use crate::{Backend, Phase};
+
+/// Bytes of a call or of its reply.
+const FRAME_BYTES_MAX: u32 = 256 << 20;
+/// How long a node may take for a call that only reads. A node that hangs holds up each list this long.
+const READ_WAIT_MAX: Duration = Duration::from_secs(10);
+/// The same for a change.
+const CHANGE_WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// A function that runs on any node. Its name and the JSON of `A` and `R` are on the wire, so fields are only added, with
+/// defaults. Calling it blocks, and needs a blocking thread of the runtime, as handlers have.
+pub(crate) struct Call<A, R> {
+    name: &'static str,
+    run: fn(&Backend, A) -> Result<R, Error>,
+    wait_max: Duration,
+    changes: bool,
+}
+
+/// The replies of all nodes, by their numbers.
+pub(crate) struct Replies<R> {
+    pub(crate) answered: Vec<(u32, R)>,
+    pub(crate) unanswered: Vec<Unanswered>,
+}
+
+impl<A, R> Call<A, R> {
+    /// A call that only reads.
+    pub(crate) const fn new(name: &'static str, run: fn(&Backend, A) -> Result<R, Error>) -> Self {
+        Call { name, run, wait_max: READ_WAIT_MAX, changes: false }
+    }
+
+    /// It changes something: it is never sent twice, and without a reply its outcome is unknown.
+    pub(crate) const fn changes(self) -> Self {
+        Call { changes: true, wait_max: CHANGE_WAIT_MAX, ..self }
+    }
+
+    /// It may take this long.
+    pub(crate) const fn waiting(self, wait_max: Duration) -> Self {
+        Call { wait_max, ..self }
+    }
+}
+
+impl<A: Serialize + DeserializeOwned, R: Serialize + DeserializeOwned> Call<A, R> {
+    /// Runs it on one node, which may be this one.
+    pub(crate) fn on(&self, backend: &Backend, node: u32, argument: &A) -> Result<R, Error> {
+        let argument = encode(argument);
+        if node == backend.node_id() {
+            return self.run_here(backend, &argument);
+        }
+        decode(&wait(self.start(backend, node, argument))?)?
+    }
+
+    /// Runs it on all nodes at once.
+    pub(crate) fn on_all(&self, backend: &Backend, argument: &A) -> Replies<R> {
+        let argument = encode(argument);
+        let own = backend.node_id();
+        let others = backend.node_ids().into_iter().filter(|node| *node != own);
+        let started =
+            Vec::from_iter(others.map(|node| (node, self.start(backend, node, argument.clone()))));
+        let mut all = vec![(own, self.run_here(backend, &argument))];
+        all.extend(
+            started.into_iter().map(|(node, it)| (node, wait(it).and_then(|it| decode(&it)?))),
+        );
+        all.sort_by_key(|(node, _)| *node);
+        let mut replies = Replies { answered: Vec::new(), unanswered: Vec::new() };
+        for (node, reply) in all {
+            match reply {
+                Ok(reply) => replies.answered.push((node, reply)),
+                Err(error) => replies.unanswered.push(Unanswered { node, why: error.error }),
+            }
+        }
+        replies
+    }
+
+    fn run_here(&self, backend: &Backend, argument: &[u8]) -> Result<R, Error> {
+        (self.run)(backend, decode(argument)?)
+    }
+
+    fn start(&self, backend: &Backend, node: u32, argument: Bytes) -> Started {
+        let Call { name, wait_max, changes, .. } = *self;
+        Outgoing { peers: backend.peers.clone(), node, name, argument, wait_max, changes }.start()
+    }
+}
+
+/// A call as the node that runs it sees it.
+pub(crate) trait Served: Sync {
+    fn name(&self) -> &'static str;
+    fn reply(&self, backend: &Backend, argument: &[u8]) -> Bytes;
+}
+
+impl<A: Serialize + DeserializeOwned, R: Serialize + DeserializeOwned> Served for Call<A, R> {
+    fn name(&self) -> &'static str {
+        self.name
+    }
+
+    fn reply(&self, backend: &Backend, argument: &[u8]) -> Bytes {
+        encode(&self.run_here(backend, argument))
+    }
+}
+
+fn encode(value: &impl Serialize) -> Bytes {
+    serde_json::to_vec(value).expect("the keys of the calls' maps are strings or numbers").into()
+}
+
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
+    serde_json::from_slice(bytes).map_err(|error| {
+        let why = format!("a message of another node is not understood: {error}");
+        Error::new(Code::Internal, why).with_outcome(Outcome::Unknown)
+    })
+}
+
+type Started = JoinHandle<Result<Vec<u8>, Error>>;
+
+fn wait(started: Started) -> Result<Vec<u8>, Error> {
+    Handle::current().block_on(started).map_err(Error::ended_badly)?
+}
+
+struct Outgoing {
+    peers: Peers,
+    node: u32,
+    name: &'static str,
+    argument: Bytes,
+    wait_max: Duration,
+    changes: bool,
+}
+
+impl Outgoing {
+    fn start(self) -> Started {
+        tokio::spawn(async move {
+            let mut was_sent = false;
+            let reply = timeout(self.wait_max, self.exchange(&mut was_sent)).await;
+            let why = match reply {
+                Ok(Ok(reply)) => return Ok(reply),
+                Ok(Err(error)) if error.kind() == io::ErrorKind::AddrNotAvailable => {
+                    "is away, or runs a release without this API".to_owned()
+                }
+                Ok(Err(error)) => format!("cannot be reached: {error}"),
+                Err(_) => format!("did not respond within {:?}", self.wait_max),
+            };
+            let outcome =
+                if was_sent && self.changes { Outcome::Unknown } else { Outcome::NotDone };
+            Err(Error::unavailable(format!("node {} {why}", self.node)).with_outcome(outcome))
+        })
+    }
+
+    async fn exchange(&self, was_sent: &mut bool) -> io::Result<Vec<u8>> {
+        let call = [self.name.as_bytes(), b"\n", &self.argument].concat();
+        loop {
+            let mut link = self.peers.connect(self.node, Service::Api).await?;
+            *was_sent = true;
+            let reply = match write(&mut link.connection, &call).await {
+                Ok(()) => read(&mut link.connection).await,
+                Err(error) => Err(error),
+            };
+            match reply {
+                Ok(_) => self.peers.keep(link),
+                // An idle connection may lead to a process that is gone.
+                Err(_) if !link.is_new && !self.changes => continue,
+                Err(_) => {}
+            }
+            return reply;
+        }
+    }
+}
+
+/// Replies to the calls on one connection.
+pub(crate) async fn serve(
+    routes: &'static Routes,
+    phase: Phase,
+    mut connection: Connection,
+    mut stop: watch::Receiver<bool>,
+) -> io::Result<()> {
+    loop {
+        let call = tokio::select! {
+            call = read(&mut connection) => match call {
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
+                call => call?,
+            },
+            () = thetis_net::told_to_stop(&mut stop) => return Ok(()),
+        };
+        let phase = phase.clone();
+        let reply = tokio::task::spawn_blocking(move || reply(routes, &phase, &call)).await?;
+        let reply = reply.unwrap_or_else(|error| encode(&Err::<(), _>(error)));
+        timeout(CHANGE_WAIT_MAX, write(&mut connection, &reply)).await??;
+    }
+}
+
+fn reply(routes: &Routes, phase: &Phase, call: &[u8]) -> Result<Bytes, Error> {
+    let backend = phase.backend().ok_or_else(|| Error::unavailable("the node starts or stops"))?;
+    let (name, argument) = call.split_at(call.iter().position(|it| *it == b'\n').unwrap_or(0));
+    let served = str::from_utf8(name).ok().and_then(|name| routes.calls.get(name));
+    let older = || Error::unavailable(format!("node {} runs an older release", backend.node_id()));
+    Ok(served.ok_or_else(older)?.reply(&backend, argument))
+}
+
+async fn write(connection: &mut Connection, frame: &[u8]) -> io::Result<()> {
+    peer::count_message();
+    connection.write_u32_le(u32::try_from(frame.len()).map_err(io::Error::other)?).await?;
+    connection.write_all(frame).await?;
+    connection.flush().await
+}
+
+async fn read(connection: &mut Connection) -> io::Result<Vec<u8>> {
+    let bytes = connection.read_u32_le().await?;
+    if bytes > FRAME_BYTES_MAX {
+        return Err(io::Error::other(format!(
+            "a message has {bytes} bytes, over {FRAME_BYTES_MAX}"
+        )));
+    }
+    let mut frame = Vec::new();
+    match connection.take(bytes.into()).read_to_end(&mut frame).await? == bytes as usize {
+        true => Ok(frame),
+        false => Err(io::ErrorKind::UnexpectedEof.into()),
+    }
+}

@@ -1,0 +1,110 @@
+//! The health of all nodes together.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{Call, Error, NoParams, Request, Routes, Unanswered};
+use crate::Backend;
+
+const PROBLEMS: Call<(), Vec<Problem>> = Call::new("health", problems);
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add("GET /api/v1/health", "Say whether all nodes are well, and what is not", health);
+    routes.serve(&PROBLEMS);
+}
+
+/// The health of the cluster.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Health {
+    /// That of the worst node, where an unreachable one counts as degraded.
+    pub status: Status,
+    /// What is wrong, the worst first. What several nodes report is listed once.
+    pub problems: Vec<Problem>,
+    /// All nodes.
+    pub nodes: Vec<NodeHealth>,
+}
+
+/// How well a node or the cluster works.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Status {
+    /// It has no faults.
+    Ok,
+    /// Something that it depends on is unavailable.
+    Degraded,
+    /// It needs a restart or a repair.
+    Failing,
+    /// The node does not respond.
+    Unreachable,
+}
+
+/// How bad a problem is.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
+    /// A node needs a restart or a repair.
+    Failing,
+    /// Something is unavailable, and the rest goes on.
+    Degraded,
+    /// It works, but is unsafe.
+    Warning,
+}
+
+/// Something that is wrong.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Problem {
+    /// The first node that reports it, or the node that does not respond.
+    pub node: u32,
+    /// How bad it is.
+    pub severity: Severity,
+    /// What it is, with the remedy where there is one.
+    pub message: String,
+}
+
+/// The health of one node.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct NodeHealth {
+    /// Its number.
+    pub node: u32,
+    /// How well it works.
+    pub status: Status,
+}
+
+fn problems(backend: &Backend, (): ()) -> Result<Vec<Problem>, Error> {
+    let node = backend.node_id();
+    let faults = backend.node.faults().into_iter().map(|fault| {
+        let severity = if fault.passes { Severity::Degraded } else { Severity::Failing };
+        Problem { node, severity, message: fault.what }
+    });
+    let warnings = backend.member.iter().flat_map(|member| member.warnings());
+    let warnings = warnings.map(|message| Problem { node, severity: Severity::Warning, message });
+    Ok(faults.chain(warnings).collect())
+}
+
+fn status(problems: &[Problem]) -> Status {
+    match problems.iter().map(|it| it.severity).min() {
+        Some(Severity::Failing) => Status::Failing,
+        Some(Severity::Degraded) => Status::Degraded,
+        Some(Severity::Warning) | None => Status::Ok,
+    }
+}
+
+fn health(request: &Request, _: NoParams) -> Result<Health, Error> {
+    let replies = PROBLEMS.on_all(&request.backend, &());
+    let mut nodes = Vec::new();
+    let mut problems = Vec::new();
+    for Unanswered { node, why } in replies.unanswered {
+        nodes.push(NodeHealth { node, status: Status::Unreachable });
+        problems.push(Problem { node, severity: Severity::Degraded, message: why });
+    }
+    for (node, mut own) in replies.answered {
+        nodes.push(NodeHealth { node, status: status(&own) });
+        own.retain(|new| problems.iter().all(|known| known.message != new.message));
+        problems.extend(own);
+    }
+    nodes.sort_by_key(|it| it.node);
+    problems.sort_by_key(|it| it.severity);
+    Ok(Health { status: status(&problems), problems, nodes })
+}

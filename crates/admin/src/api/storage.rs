@@ -1,0 +1,95 @@
+//! Where a record is stored, what holds space, and what a topic costs: the reports of `operations`, from the nodes that have
+//! them.
+
+use std::time::Duration;
+
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::{Call, Error, Outcome, Request, Routes};
+use crate::operations::{cost, explain};
+use crate::{Cost, Reclaimed, RecordLocation, RecordName, Space};
+
+/// These reports may wait for an object store, or for a round of maintenance.
+const WAIT_MAX: Duration = Duration::from_secs(120);
+
+const LOCATE: Call<RecordName, RecordLocation> =
+    Call::new("explain", |backend, record| Ok(explain::explain(backend, record)?))
+        .waiting(WAIT_MAX);
+const SPACE: Call<(), Space> =
+    Call::new("space", |backend, ()| crate::space(&backend.catalog).map_err(Error::unavailable))
+        .waiting(WAIT_MAX);
+const RECLAIM: Call<(), Reclaimed> = Call::new("reclaim", |backend, ()| {
+    backend.node.reclaim().map_err(|why| Error::unavailable(why).with_outcome(Outcome::Unknown))
+})
+.changes()
+.waiting(WAIT_MAX);
+const COST: Call<String, Cost> =
+    Call::new("cost", |backend, topic| Ok(cost::here(backend, &topic)?));
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(
+        "GET /api/v1/topics/{topic}/partitions/{partition}/records/{offset}/location",
+        "Say in which files and objects a record is stored",
+        locate,
+    );
+    routes.add(
+        "GET /api/v1/topics/{topic}/cost",
+        "Say what a topic costs in the object store",
+        cost,
+    );
+    routes.add("GET /api/v1/space", "List a node's files and objects, and what keeps each", space);
+    routes.add(
+        "POST /api/v1/space/reclaim",
+        "Apply retention and reclaim a node's space now",
+        reclaim,
+    );
+    routes.serve(&LOCATE);
+    routes.serve(&SPACE);
+    routes.serve(&RECLAIM);
+    routes.serve(&COST);
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct OnNode {
+    /// The node; by default the one that is asked.
+    node: Option<u32>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct TopicName {
+    /// The topic.
+    topic: String,
+}
+
+fn locate(request: &Request, record: RecordName) -> Result<RecordLocation, Error> {
+    let backend = &request.backend;
+    let (_, part) = explain::part_with(backend, &record)?;
+    let leader =
+        backend.member.as_ref().and_then(|_| Some(backend.catalog.view().owner(part.shard())?.id));
+    LOCATE.on(backend, leader.unwrap_or_else(|| backend.node_id()), &record)
+}
+
+fn space(request: &Request, OnNode { node }: OnNode) -> Result<Space, Error> {
+    SPACE.on(&request.backend, request.backend.node_or_this(node)?, &())
+}
+
+fn reclaim(request: &Request, OnNode { node }: OnNode) -> Result<Reclaimed, Error> {
+    RECLAIM.on(&request.backend, request.backend.node_or_this(node)?, &())
+}
+
+fn cost(request: &Request, TopicName { topic }: TopicName) -> Result<Cost, Error> {
+    let backend = &request.backend;
+    let found = backend.topic(&topic)?;
+    let replies = COST.on_all(backend, &topic);
+    let view = backend.catalog.view();
+    // The partitions of a node that is away have other leaders.
+    let may_lead = |node| {
+        found.partitions.iter().any(|it| view.server_of(it.id()).is_none_or(|it| it.id == node))
+    };
+    if let Some(missing) = replies.unanswered.iter().find(|it| may_lead(it.node)) {
+        return Err(Error::unavailable(&missing.why));
+    }
+    let sum = replies.answered.into_iter().map(|(_, cost)| cost).reduce(Cost::plus);
+    sum.ok_or_else(|| Error::unavailable("no node serves the topic now; ask again"))
+}

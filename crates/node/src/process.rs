@@ -1,0 +1,81 @@
+//! What the program around a node knows, and the API shows: where each setting came from, and the recent lines of the log.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use thetis_admin::api::events::Events;
+use thetis_admin::api::settings::NodeSetting;
+
+use crate::config::{Chosen, Config, Origin};
+
+/// The program that a node runs in. Clones share it. The default has neither settings nor events to show.
+#[derive(Clone, Default)]
+pub struct Process {
+    settings: Arc<Mutex<Vec<NodeSetting>>>,
+    pub(crate) events: Events,
+    /// Whether nobody has chosen an address for Kafka's listener or the admin listener.
+    pub(crate) has_default_addresses: bool,
+}
+
+impl Process {
+    /// A program with this configuration, whose log adds to `events`.
+    #[must_use]
+    pub fn of(config: &Config, events: Events) -> Process {
+        let is_address =
+            |it: &&Chosen| matches!(it.setting.name.key, "kafka.listen" | "admin.listen");
+        Process {
+            settings: Arc::new(Mutex::new(config.chosen.iter().map(shown).collect())),
+            events,
+            has_default_addresses: config
+                .chosen
+                .iter()
+                .filter(is_address)
+                .all(|it| it.origin == Origin::Default),
+        }
+    }
+
+    /// A setting has changed while the node runs.
+    pub fn update(&self, chosen: &Chosen) {
+        let mut settings = self.settings.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(setting) = settings.iter_mut().find(|it| it.key == chosen.setting.name.key) {
+            *setting = shown(chosen);
+        }
+    }
+
+    pub(crate) fn settings(&self) -> Vec<NodeSetting> {
+        self.settings.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+fn shown(Chosen { setting, text, origin }: &Chosen) -> NodeSetting {
+    let is_url = setting.name.key.ends_with("url");
+    NodeSetting {
+        key: setting.name.key.to_owned(),
+        value: if is_url { without_secrets(text) } else { text.clone() },
+        origin: origin.to_string(),
+        default: setting.default.to_owned(),
+        meaning: setting.meaning.trim().to_owned(),
+    }
+}
+
+/// A URL may have a password before its host, and a signature in its query.
+fn without_secrets(url: &str) -> String {
+    let (address, query) = url.split_once('?').map_or((url, ""), |(it, _)| (it, "?(hidden)"));
+    match address.split_once("://").zip(address.rsplit_once('@')) {
+        Some(((scheme, _), (_, rest))) => format!("{scheme}://(hidden)@{rest}{query}"),
+        None => format!("{address}{query}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_is_shown_without_what_may_be_secret() {
+        assert_eq!(without_secrets("s3://bucket/prefix"), "s3://bucket/prefix");
+        assert_eq!(
+            without_secrets("https://a:b@host/keys?sig=c"),
+            "https://(hidden)@host/keys?(hidden)"
+        );
+    }
+}

@@ -1,0 +1,88 @@
+//! A client of the HTTP API, in raw bytes.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::Value;
+
+const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(120);
+
+/// The API of one node. Paths are without `/api/v1`. All methods panic if the node does not respond.
+#[derive(Clone)]
+pub struct Api {
+    address: String,
+    authorization: String,
+}
+
+impl Api {
+    /// Without a login, at the address of an admin listener.
+    #[must_use]
+    pub fn new(address: &str) -> Api {
+        Api { address: address.to_owned(), authorization: String::new() }
+    }
+
+    /// The same with a password.
+    #[must_use]
+    pub fn login(&self, user: &str, password: &str) -> Api {
+        let basic = STANDARD.encode(format!("{user}:{password}"));
+        Api { authorization: format!("authorization: Basic {basic}\r\n"), ..self.clone() }
+    }
+
+    /// The same with a token.
+    #[must_use]
+    pub fn bearer(&self, token: &str) -> Api {
+        Api { authorization: format!("authorization: Bearer {token}\r\n"), ..self.clone() }
+    }
+
+    /// Sends a request. It is HTTP/1.0, so the response is not in chunks, and ends with the connection.
+    #[must_use]
+    pub fn open(&self, method: &str, path: &str, body: Option<&Value>) -> TcpStream {
+        let Api { address, authorization } = self;
+        let body = body.map(Value::to_string).unwrap_or_default();
+        let request = format!(
+            "{method} /api/v1{path} HTTP/1.0\r\nhost: {address}\r\n{authorization}\
+             content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        let mut socket = TcpStream::connect(address).expect("the listener accepts");
+        socket.set_read_timeout(Some(RESPONSE_WAIT_MAX)).expect("it is not zero");
+        socket.write_all(request.as_bytes()).expect("a request can be sent");
+        socket
+    }
+
+    /// The status and the bytes of the response.
+    #[must_use]
+    pub fn raw(&self, method: &str, path: &str, body: Option<&Value>) -> (u16, Vec<u8>) {
+        let mut bytes = Vec::new();
+        self.open(method, path, body).read_to_end(&mut bytes).expect("the response ends");
+        let end = bytes.windows(4).position(|it| it == b"\r\n\r\n").expect("the head ends");
+        let body = bytes.split_off(end + 4);
+        let status =
+            String::from_utf8_lossy(&bytes).split(' ').nth(1).and_then(|it| it.parse().ok());
+        (status.expect("a status is a number"), body)
+    }
+
+    /// The status and the JSON of the response.
+    #[must_use]
+    pub fn send(&self, method: &str, path: &str, body: Option<&Value>) -> (u16, Value) {
+        let (status, body) = self.raw(method, path, body);
+        (status, serde_json::from_slice(&body).expect("the response is JSON"))
+    }
+
+    /// The JSON of a request that must succeed.
+    #[track_caller]
+    pub fn ok(&self, method: &str, path: &str, body: Option<&Value>) -> Value {
+        let (status, body) = self.send(method, path, body);
+        assert_eq!(status, 200, "{method} {path}: {body}");
+        body
+    }
+
+    /// The same for `GET`.
+    #[track_caller]
+    pub fn get(&self, path: &str) -> Value {
+        self.ok("GET", path, None)
+    }
+}
