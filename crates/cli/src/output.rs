@@ -150,6 +150,11 @@ pub(crate) fn bytes(count: u64) -> String {
     }
 }
 
+/// A variant of an enumeration, as the API spells it.
+pub(crate) fn word(variant: impl Serialize) -> String {
+    serde_json::json!(variant).as_str().unwrap_or_default().to_owned()
+}
+
 /// `3 records`, `1 record`.
 pub(crate) fn counted<T: std::fmt::Display>(count: T, noun: &str) -> String {
     let count = count.to_string();

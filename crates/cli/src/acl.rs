@@ -1,0 +1,220 @@
+//! `thetis acl`: add, list and delete ACLs.
+
+use std::path::Path;
+
+use clap::{ArgGroup, Args, Subcommand};
+use serde_json::json;
+use thetis_access::{
+    ANY_NAME, CLUSTER, Operation, Pattern, Permission, Resource, Rule, principal_of,
+};
+use thetis_admin::api::acls::Acls;
+
+use crate::admin::{AdminArgs, Method};
+use crate::exit::{Exit, Failure};
+use crate::output::{self, Table, word};
+
+/// Subcommands of `thetis acl`.
+#[derive(Subcommand, Debug)]
+pub(crate) enum AclCommand {
+    /// Allow or deny operations on resources: one ACL for each combination.
+    #[command(after_help = "\
+Examples:
+  thetis acl add --user alice --topic orders --operation write
+  thetis acl add --user bob --topic orders --group billing --operation read
+  thetis acl add --user '*' --topic secret- --prefixed --operation all --deny")]
+    #[command(group(ArgGroup::new("resources").required(true).multiple(true)
+        .args(["topic", "group", "transactional_id", "cluster"])))]
+    #[command(mut_arg("user", |it| it.required(true)), mut_arg("operation", |it| it.required(true)))]
+    Add(AclArgs),
+    /// List the ACLs that fit all given flags.
+    List(AclArgs),
+    /// Delete the ACLs that fit all given flags.
+    Delete {
+        #[command(flatten)]
+        acls: AclArgs,
+        /// Show what would be deleted, and change nothing.
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+/// Names ACLs.
+#[derive(Args, Debug)]
+pub(crate) struct AclArgs {
+    /// The user, as alice or User:alice; '*' is everybody.
+    #[arg(long, visible_alias = "principal", value_name = "NAME")]
+    user: Option<String>,
+    /// A topic; '*' is all of them. May be repeated.
+    #[arg(long, value_name = "NAME")]
+    topic: Vec<String>,
+    /// A consumer group or a subscription; '*' is all of them. May be repeated.
+    #[arg(long, value_name = "NAME")]
+    group: Vec<String>,
+    /// A transactional id; '*' is all of them. May be repeated.
+    #[arg(long, value_name = "ID")]
+    transactional_id: Vec<String>,
+    /// The cluster as a whole.
+    #[arg(long)]
+    cluster: bool,
+    /// The names are prefixes.
+    #[arg(long)]
+    prefixed: bool,
+    /// Operations with commas between them, such as read, write, create, delete, alter, describe, describe-configs, alter-configs or all.
+    #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = operation)]
+    operation: Vec<Operation>,
+    /// The IP address of the client [default: any].
+    #[arg(long, value_name = "ADDRESS")]
+    host: Option<String>,
+    /// ACLs that allow. This is the default for new ones.
+    #[arg(long, conflicts_with = "deny")]
+    allow: bool,
+    /// ACLs that deny. They win over those that allow.
+    #[arg(long)]
+    deny: bool,
+    /// Print one line of JSON for each ACL.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+/// Takes the spellings of Kafka's tools and of rpk, too.
+fn operation(text: &str) -> Result<Operation, String> {
+    let letters = text.trim().replace(['-', '_'], "");
+    let found =
+        Operation::ALL.into_iter().find(|it| format!("{it:?}").eq_ignore_ascii_case(&letters));
+    found.ok_or_else(|| format!("use one of {}", Operation::ALL.map(word).join(", ")))
+}
+
+impl AclArgs {
+    fn principal(&self) -> Option<String> {
+        let user = self.user.as_deref()?;
+        Some(principal_of(user.strip_prefix("User:").unwrap_or(user)))
+    }
+
+    fn resources(&self) -> Vec<(Resource, &str)> {
+        let named = [
+            (Resource::Topic, &self.topic),
+            (Resource::Group, &self.group),
+            (Resource::TransactionalId, &self.transactional_id),
+        ];
+        let named = named
+            .into_iter()
+            .flat_map(|(kind, names)| names.iter().map(move |it| (kind, it.as_str())));
+        named.chain(self.cluster.then_some((Resource::Cluster, CLUSTER))).collect()
+    }
+
+    fn new_acls(&self) -> Vec<Rule> {
+        let acl = |(resource, name): (Resource, &str), operation: &Operation| Rule {
+            resource,
+            pattern: if self.prefixed { Pattern::Prefixed } else { Pattern::Literal },
+            name: name.to_owned(),
+            principal: self.principal().unwrap_or_default(),
+            host: self.host.clone().unwrap_or_else(|| ANY_NAME.to_owned()),
+            operation: *operation,
+            permission: if self.deny { Permission::Deny } else { Permission::Allow },
+        };
+        self.resources()
+            .into_iter()
+            .flat_map(|on| self.operation.iter().map(move |it| acl(on, it)))
+            .collect()
+    }
+
+    /// A query for each combination of a resource and an operation.
+    fn filters(&self) -> Vec<Vec<(&'static str, String)>> {
+        let mut filters = Vec::new();
+        for resource in each_or_any(self.resources()) {
+            for operation in each_or_any(self.operation.clone()) {
+                let values = [
+                    ("resource", resource.map(|(kind, _)| word(kind))),
+                    ("name", resource.map(|(_, name)| name.to_owned())),
+                    ("operation", operation.map(word)),
+                    ("principal", self.principal()),
+                    ("host", self.host.clone()),
+                    ("pattern", self.prefixed.then(|| word(Pattern::Prefixed))),
+                    ("permission", self.allow.then(|| word(Permission::Allow))),
+                    ("permission", self.deny.then(|| word(Permission::Deny))),
+                ];
+                filters.push(
+                    values.into_iter().filter_map(|(key, value)| Some((key, value?))).collect(),
+                );
+            }
+        }
+        filters
+    }
+}
+
+fn each_or_any<T>(named: Vec<T>) -> Vec<Option<T>> {
+    if named.is_empty() { vec![None] } else { named.into_iter().map(Some).collect() }
+}
+
+/// Runs one of them.
+pub(crate) fn run(config: Option<&Path>, command: &AclCommand) -> Result<Exit, Failure> {
+    match command {
+        AclCommand::Add(args) => {
+            let body = json!({ "acls": args.new_acls() });
+            let added: Acls =
+                args.admin.node(config)?.api_send(Method::POST, "/acls", &[], Some(body))?;
+            print(added.acls, args.json)?;
+        }
+        AclCommand::List(args) => {
+            let node = args.admin.node(config)?;
+            let mut acls = Vec::new();
+            for filter in args.filters() {
+                acls.extend(node.api_list::<Rule>("/acls", &filter)?);
+            }
+            print(acls, args.json)?;
+        }
+        AclCommand::Delete { acls, dry_run } => delete(config, acls, *dry_run)?,
+    }
+    Ok(Exit::Done)
+}
+
+fn delete(config: Option<&Path>, args: &AclArgs, dry_run: bool) -> Result<(), Failure> {
+    let node = args.admin.node(config)?;
+    let mut count = 0;
+    for mut filter in args.filters() {
+        filter.push(("dry_run", dry_run.to_string()));
+        let Acls { acls } = node.api_send(Method::DELETE, "/acls", &filter, None)?;
+        count += acls.len();
+        match args.json {
+            true => output::json(acls)?,
+            false => {
+                acls.iter().try_for_each(|acl| output::deleted(dry_run, &format!("ACL: {acl}")))?
+            }
+        }
+    }
+    if count == 0 {
+        return Err(Failure::new(Exit::Failed, "no ACL fits these flags")
+            .hint("`thetis acl list` shows all"));
+    }
+    output::end_dry_run(dry_run);
+    Ok(())
+}
+
+fn print(acls: Vec<Rule>, json: bool) -> std::io::Result<()> {
+    if json {
+        return output::json(acls);
+    }
+    let mut table = Table::new(&[
+        "PRINCIPAL",
+        "HOST",
+        "PERMISSION",
+        "OPERATION",
+        "RESOURCE",
+        "PATTERN",
+        "NAME",
+    ]);
+    for Rule { resource, pattern, name, principal, host, operation, permission } in acls {
+        table.row([
+            principal,
+            host,
+            word(permission),
+            word(operation),
+            word(resource),
+            word(pattern),
+            name,
+        ]);
+    }
+    output::text(&table.text())
+}

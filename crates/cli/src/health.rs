@@ -1,0 +1,77 @@
+//! `thetis health`: whether all nodes are well and evenly loaded, and what is not.
+
+use std::path::Path;
+
+use clap::Args;
+use serde::Serialize;
+use thetis_admin::api::cluster::Balance;
+use thetis_admin::api::health::{Health, Status};
+
+use crate::admin::AdminArgs;
+use crate::exit::{Exit, Failure};
+use crate::output::{self, Table, word};
+
+/// Arguments of `thetis health`.
+#[derive(Args, Debug)]
+#[command(
+    after_help = "The exit code is 1 if a node is degraded, failing or unreachable. Warnings and the balance do not change it."
+)]
+pub(crate) struct HealthArgs {
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+/// The output of `--json`. Fields are only added.
+#[derive(Serialize)]
+struct Report<'a> {
+    #[serde(flatten)]
+    health: &'a Health,
+    balance: Option<&'a Balance>,
+}
+
+/// Runs it.
+pub(crate) fn run(config: Option<&Path>, args: &HealthArgs) -> Result<Exit, Failure> {
+    let node = args.admin.node(config)?;
+    let health: Health = node.api_get("/health", &[])?;
+    // A cluster in trouble may not know its balance, and its problems matter more.
+    let balance = node.api_get::<Balance>("/cluster/balance", &[]).map_err(Failure::into_message);
+    if args.json {
+        output::json([Report { health: &health, balance: balance.as_ref().ok() }])?;
+    } else {
+        output::line(&format!("status:  {}", word(health.status)))?;
+        match &balance {
+            Ok(balance) => output::line(&format!("balance: {}", balance.verdict))?,
+            Err(why) => output::line(&format!("balance: not known: {why}"))?,
+        }
+        for problem in &health.problems {
+            output::line(&format!(
+                "{} (node {}): {}",
+                word(problem.severity),
+                problem.node,
+                problem.message
+            ))?;
+        }
+        if health.nodes.len() > 1 {
+            output::text(&format!("\n{}", nodes(&health, balance.as_ref().ok()).text()))?;
+        }
+    }
+    Ok(if health.status == Status::Ok { Exit::Done } else { Exit::Failed })
+}
+
+fn nodes(health: &Health, balance: Option<&Balance>) -> Table {
+    let mut table = Table::new(&["NODE", "STATUS", "LOAD", "PARTITIONS", "DISK"]);
+    for node in &health.nodes {
+        let load = balance.and_then(|all| all.nodes.iter().find(|it| it.node == node.node));
+        let figures = [
+            load.map(|it| format!("{}/s", output::bytes(it.load))),
+            load.map(|it| it.partitions.to_string()),
+            load.and_then(|it| it.disk_percent).map(|it| format!("{it} %")),
+        ];
+        let figures = figures.map(|cell| cell.unwrap_or_else(|| "-".to_owned()));
+        table.row([node.node.to_string(), word(node.status)].into_iter().chain(figures));
+    }
+    table
+}
