@@ -5,9 +5,11 @@
 //! every failure, because only tests call it.
 
 pub mod apache;
+pub mod api;
 pub mod azurite;
 pub mod bookies;
 mod companions;
+pub mod console;
 pub mod corpus;
 pub mod disk;
 pub mod driver;

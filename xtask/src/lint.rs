@@ -26,6 +26,7 @@ const JAVA_WARNINGS: &str = "-Xlint:all,-path,-classfile";
 pub(crate) fn run(repository: &Path, report: &Report) {
     report.check("lint: Python", || python(repository));
     report.check("lint: JavaScript", || javascript(repository));
+    report.check("lint: console", || console(repository));
     report.check("lint: cargo-deny", || deny(repository, &["bans", "licenses", "sources"]));
     report.check("lint: clippy", || {
         let mut clippy = command::cargo(repository);
@@ -78,6 +79,22 @@ fn javascript(repository: &Path) -> Result<()> {
         command::run(Command::new("node").arg("--check").arg(script))?;
     }
     Ok(())
+}
+
+/// Checks the console's types against the OpenAPI file, and lints it and its tests.
+fn console(repository: &Path) -> Result<()> {
+    tools::console_packages(repository)?;
+    let run = |program: &str, arguments: &[&str]| {
+        let program = repository.join(".tools/console/node_modules/.bin").join(program);
+        command::run(Command::new(program).args(arguments).current_dir(repository))
+    };
+    let types = "--output=.tools/console/openapi.d.ts";
+    // A field with a default may be left out of a request.
+    let defaults = "--default-non-nullable=false";
+    run("openapi-typescript", &["docs/reference/openapi.json", types, defaults])?;
+    run("tsc", &["--project", "tests/console"])?;
+    let check = ["check", "--error-on-warnings", "--config-path=tests/console"];
+    run("biome", &[check.as_slice(), &["crates/admin/console", "tests/console"]].concat())
 }
 
 fn java(repository: &Path) -> Result<()> {

@@ -29,9 +29,13 @@ pub(crate) enum Need {
     Bookkeeper,
     S3,
     Azurite,
+    Schemathesis,
+    Kubernetes,
+    Prometheus,
+    Browser,
 }
 
-const WORDS: [(&str, Need); 15] = [
+const WORDS: [(&str, Need); 19] = [
     ("slow", Need::Slow),
     ("alone", Need::Alone),
     ("root", Need::Root),
@@ -47,6 +51,10 @@ const WORDS: [(&str, Need); 15] = [
     ("bookkeeper", Need::Bookkeeper),
     ("s3", Need::S3),
     ("azurite", Need::Azurite),
+    ("schemathesis", Need::Schemathesis),
+    ("kubernetes", Need::Kubernetes),
+    ("prometheus", Need::Prometheus),
+    ("browser", Need::Browser),
 ];
 
 /// The needs in the reason of an ignored test; `None` if the reason is not a mark, so that no stage runs the test.
@@ -78,7 +86,11 @@ pub(crate) fn install(repository: &Path, needs: &BTreeSet<Need>) -> Result<()> {
         Need::PulsarBroker => tools::pulsar(repository, "broker"),
         Need::Bookkeeper => tools::bookkeeper(repository),
         Need::S3 => tools::s3_server(repository),
+        Need::Schemathesis => tools::schemathesis(repository),
         Need::Azurite => tools::azurite(repository),
+        Need::Kubernetes => tools::kubernetes(repository),
+        Need::Prometheus => tools::prometheus(repository),
+        Need::Browser => tools::browser(repository),
     })
 }
 

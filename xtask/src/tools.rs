@@ -13,7 +13,8 @@ use crate::command;
 /// Programs and the Debian packages that bring them. Node is taken as it is where there is one.
 const NODE: [(&str, &str); 2] = [("node", "nodejs"), ("npm", "npm")];
 /// The same for disks and networks of their own, which only root can make.
-const FOR_ROOT: [(&str, &str); 5] = [
+const FOR_ROOT: [(&str, &str); 6] = [
+    ("curl", "curl"),
     ("ip", "iproute2"),
     ("mkfs.ext4", "e2fsprogs"),
     ("mkfs.xfs", "xfsprogs"),
@@ -54,6 +55,11 @@ pub(crate) fn python_clients(repository: &Path) -> Result<()> {
 /// Quix Streams, unless it is there.
 pub(crate) fn quix_streams(repository: &Path) -> Result<()> {
     python_project(repository, "tests/clients/programs/quix.txt", ".tools/quix")
+}
+
+/// schemathesis, unless it is there.
+pub(crate) fn schemathesis(repository: &Path) -> Result<()> {
+    python_project(repository, "tests/clients/schemathesis/requirements.txt", ".tools/schemathesis")
 }
 
 /// A Python environment with what a file of requirements names.
@@ -260,36 +266,79 @@ pub(crate) fn s3_server(repository: &Path) -> Result<()> {
     fs::write(&mark, S3_SERVER).with_context(|| format!("could not write {}", mark.display()))
 }
 
-/// Debian's etcd, unless it is there. Its packages are only unpacked, because installing them starts a service.
+/// Debian's etcd, unless it is there.
 pub(crate) fn etcd(repository: &Path) -> Result<()> {
-    const PACKAGES: [&str; 2] = ["etcd-server", "etcd-client"];
-    let root = repository.join(".tools/etcd");
+    unpack(&["etcd-server", "etcd-client"], &repository.join(".tools/etcd"), "THETIS_E2E_ETCD")
+}
+
+/// Debian's Prometheus with `promtool`, unless it is there.
+pub(crate) fn prometheus(repository: &Path) -> Result<()> {
+    const VARIABLE: &str = "THETIS_E2E_PROMETHEUS";
+    let root = repository.join(".tools/prometheus");
+    unpack(&["prometheus"], &root, VARIABLE)?;
+    if root.join("usr/bin/promtool").exists() {
+        return Ok(());
+    }
+    // Newer distributions have it in a package of its own.
+    unpack(&["prometheus", "promtool"], &root, VARIABLE)
+}
+
+/// Unpacks Debian packages into `root`, because installing them starts a service. Does nothing if they are there, or if
+/// `variable` names another directory.
+fn unpack(packages: &[&str], root: &Path, variable: &str) -> Result<()> {
     let mark = root.join("installed.txt");
-    if mark.exists() || std::env::var_os("THETIS_E2E_ETCD").is_some() {
+    let installed = fs::read_to_string(&mark).unwrap_or_default();
+    if packages.iter().all(|it| installed.contains(it)) || std::env::var_os(variable).is_some() {
         return Ok(());
     }
     if !command::exists("apt-get") {
-        bail!("missing: etcd and etcdctl; name their directory in THETIS_E2E_ETCD");
+        bail!("missing: {}; name the directory of the programs in {variable}", packages.join(", "));
     }
-    fs::create_dir_all(&root).with_context(|| format!("could not create {}", root.display()))?;
+    fs::create_dir_all(root).with_context(|| format!("could not create {}", root.display()))?;
     let download =
-        || command::run(Command::new("apt-get").arg("download").args(PACKAGES).current_dir(&root));
+        || command::run(Command::new("apt-get").arg("download").args(packages).current_dir(root));
     if download().is_err() {
         // The lists of packages are missing or old.
         let update =
-            [privileges(&PACKAGES)?, vec!["apt-get", "-o", APT_LOCK_WAIT, "update"]].concat();
+            [privileges(packages)?, vec!["apt-get", "-o", APT_LOCK_WAIT, "update"]].concat();
         command::run(Command::new(update[0]).args(&update[1..]))?;
         download()?;
     }
-    for entry in fs::read_dir(&root)? {
+    for entry in fs::read_dir(root)? {
         let package = entry?.path();
         if package.extension().is_some_and(|it| it == "deb") {
-            command::run(Command::new("dpkg-deb").arg("--extract").arg(&package).arg(&root))?;
+            command::run(Command::new("dpkg-deb").arg("--extract").arg(&package).arg(root))?;
             fs::remove_file(package)?;
         }
     }
-    fs::write(&mark, PACKAGES.join(" "))
+    fs::write(&mark, packages.join(" "))
         .with_context(|| format!("could not write {}", mark.display()))
+}
+
+/// Helm, the control plane of Kubernetes and Docker Compose from conda-forge, unless they are there. Debian lacks them.
+pub(crate) fn kubernetes(repository: &Path) -> Result<()> {
+    const PACKAGES: [&str; 3] =
+        ["kubernetes-helm=4.2.0", "kubernetes-server=1.34.3", "docker-compose=5.5.1"];
+    const VARIABLE: &str = "THETIS_E2E_KUBERNETES";
+    let root = repository.join(".tools/kubernetes");
+    let mark = root.join("installed.txt");
+    let wanted = PACKAGES.join(" ");
+    let is_installed = fs::read_to_string(&mark).is_ok_and(|installed| installed == wanted);
+    if is_installed || std::env::var_os(VARIABLE).is_some() {
+        return Ok(());
+    }
+    // GitHub's runners have conda.
+    let Some(installer) = ["micromamba", "conda"].into_iter().find(|it| command::exists(it)) else {
+        bail!("missing: {wanted}; install micromamba, or name their directory in {VARIABLE}");
+    };
+    if root.exists() {
+        fs::remove_dir_all(&root)
+            .with_context(|| format!("could not remove {}", root.display()))?;
+    }
+    let mut create = Command::new(installer);
+    create.args(["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge"]);
+    command::run(create.arg("--prefix").arg(&root).args(PACKAGES))?;
+    fs::write(&mark, wanted).with_context(|| format!("could not write {}", mark.display()))
 }
 
 /// Node.js and npm.
@@ -315,12 +364,30 @@ pub(crate) fn kafkajs(repository: &Path) -> Result<()> {
 
 /// Azurite, the emulator of Azure Blob Storage, unless what is there is what its lock file asks for.
 pub(crate) fn azurite(repository: &Path) -> Result<()> {
+    npm_project(repository, "tests/clients/azurite", ".tools/azurite")
+}
+
+/// Chromium and the packages that drive it.
+pub(crate) fn browser(repository: &Path) -> Result<()> {
+    if std::env::var_os("THETIS_E2E_CHROMIUM").is_none() {
+        programs(&[("chromium", "chromium")])?;
+    }
+    console_packages(repository)
+}
+
+/// The npm packages that check the console, unless they are there.
+pub(crate) fn console_packages(repository: &Path) -> Result<()> {
+    npm_project(repository, "tests/console", ".tools/console")
+}
+
+/// Installs what the lock file of an npm project names into a directory.
+fn npm_project(repository: &Path, project: &str, root: &str) -> Result<()> {
     node()?;
-    let project = repository.join("tests/clients/azurite");
+    let project = repository.join(project);
     let lock = project.join("package-lock.json");
     let wanted =
         fs::read_to_string(&lock).with_context(|| format!("could not read {}", lock.display()))?;
-    let root = repository.join(".tools/azurite");
+    let root = repository.join(root);
     let mark = root.join("installed.json");
     if fs::read_to_string(&mark).is_ok_and(|installed| installed == wanted) {
         return Ok(());

@@ -1,0 +1,171 @@
+// The client of /api/v1: URLs, the login token, errors and server-sent events. Its types come from the OpenAPI file.
+
+/** @import { components, paths } from "openapi" */
+/** @typedef {components["schemas"]} Schemas */
+/** @typedef {"get" | "post" | "put" | "patch" | "delete"} Method */
+/** @typedef {keyof paths extends `/api/v1${infer Rest}` ? Rest : never} Path */
+/** @template {Method} M @template {Path} P @typedef {NonNullable<paths[`/api/v1${P}`][M]>} Operation */
+/** @template T @typedef {T extends { content: { "application/json": infer Body } } ? Body : never} Json */
+/** @template T @typedef {[T] extends [undefined] ? unknown : NonNullable<T>} IfAny */
+/** @template O @typedef {O extends { responses: { 200: infer Ok } } ? Json<Ok> : never} Result */
+/** @template O @typedef {O extends { requestBody?: infer Content } ? Json<Content> : never} Body */
+/**
+ * @template {{ parameters: { path?: unknown, query?: unknown } }} O
+ * @typedef {IfAny<O["parameters"]["path"]> & IfAny<O["parameters"]["query"]>} Params
+ */
+/** @template {Path} P @typedef {Result<Operation<"get", P>>} Got the response to a GET */
+
+/** With the path, because a proxy may serve several clusters under one origin. */
+const TOKEN_KEY = `thetis.token:${location.pathname}`;
+/** A node that hangs must not leave old figures on the page as if they were current. */
+const GET_TIMEOUT_MS = 30_000;
+
+/** A request that failed. */
+export class ApiError extends Error {
+  /**
+   * @param {string} message
+   * @param {number} status 0 if there was no response
+   * @param {string} outcome whether a change happened: `not_done`, `unknown` or `done`
+   */
+  constructor(message, status, outcome) {
+    super(message);
+    this.status = status;
+    this.outcome = outcome;
+    this.isOutage = status === 0 || status === 429 || status >= 500;
+  }
+}
+
+/**
+ * Puts the parameters that the path names into it, and the others into the query.
+ * @param {string} path @param {unknown} params
+ */
+function url(path, params) {
+  const query = new URLSearchParams();
+  let filled = path;
+  for (const [name, value] of Object.entries(params ?? {})) {
+    if (path.includes(`{${name}}`)) filled = filled.replace(`{${name}}`, segment(String(value)));
+    else if (value !== undefined && value !== null) query.set(name, String(value));
+  }
+  return `api/v1${filled}${query.size ? `?${query}` : ""}`;
+}
+
+/** @param {string} name */
+function segment(name) {
+  // A browser resolves these even if they are percent-encoded, which would send the request to another route.
+  if (name === "." || name === "..") {
+    throw new ApiError(`A browser cannot address the name "${name}". Use the command line.`, 0, "not_done");
+  }
+  return encodeURIComponent(name);
+}
+
+/** @returns {never} */
+function noResponse() {
+  throw new ApiError("The node does not respond.", 0, "unknown");
+}
+
+/** @param {string} target @param {RequestInit} options */
+async function request(target, options) {
+  const headers = new Headers(options.headers);
+  const isLogin = headers.has("authorization");
+  const token = sessionStorage.getItem(TOKEN_KEY);
+  if (token && !isLogin) headers.set("authorization", `Bearer ${token}`);
+  const response = await fetch(target, { ...options, headers, cache: "no-store" }).catch(noResponse);
+  if (response.ok) return response;
+  if (response.status === 401 && !isLogin && token === sessionStorage.getItem(TOKEN_KEY)) {
+    logOut(token ? "Your session has ended. Log in again." : "");
+  }
+  // A proxy in between does not respond in our format.
+  const body = await response.json().catch(() => ({}));
+  const message = body.error ?? `The response has the status ${response.status}.`;
+  throw new ApiError(message, response.status, body.outcome ?? "unknown");
+}
+
+/**
+ * Parses a response. An integer that a double would round stays a string of its digits, which is shown exactly.
+ * @param {string} text
+ */
+function parse(text) {
+  /** @type {(key: string, value: unknown, context?: { source: string }) => unknown} */
+  const exact = (_, value, context) =>
+    Number.isInteger(value) && !Number.isSafeInteger(value) ? (context?.source ?? value) : value;
+  return JSON.parse(text, exact);
+}
+
+/** @param {string} target @param {RequestInit} options */
+async function requestJson(target, options) {
+  const response = await request(target, options);
+  return parse(await response.text().catch(noResponse));
+}
+
+/**
+ * @template {Path} P
+ * @param {P} path @param {Params<Operation<"get", P>>} params @param {AbortSignal} [signal]
+ * @returns {Promise<Got<P>>}
+ */
+export async function get(path, params, signal) {
+  const timeout = AbortSignal.timeout(GET_TIMEOUT_MS);
+  return requestJson(url(path, params), { signal: signal ? AbortSignal.any([signal, timeout]) : timeout });
+}
+
+/**
+ * Asks for a change.
+ * @template {Method} M @template {Path} P
+ * @param {M} method @param {P} path @param {Params<Operation<M, P>>} params @param {Body<Operation<M, P>>} [body]
+ * @returns {Promise<Result<Operation<M, P>>>}
+ */
+export async function send(method, path, params, body) {
+  const headers = { "content-type": "application/json" };
+  return requestJson(url(path, params), { method: method.toUpperCase(), headers, body: JSON.stringify(body) });
+}
+
+/**
+ * Saves a response as a file. A plain link could not carry the token.
+ * @template {Path} P
+ * @param {P} path @param {Params<Operation<"get", P>>} params @param {string} name
+ */
+export async function download(path, params, name) {
+  const response = await request(url(path, params), {});
+  const href = URL.createObjectURL(await response.blob().catch(noResponse));
+  Object.assign(document.createElement("a"), { href, download: name }).click();
+  URL.revokeObjectURL(href);
+}
+
+/**
+ * Yields server-sent events until the server ends them. EventSource could not carry the token.
+ * @template {Path} P
+ * @param {P} path @param {Params<Operation<"get", P>>} params @param {AbortSignal} signal
+ * @returns {AsyncGenerator<{ name?: string, id?: string, data: unknown }>}
+ */
+export async function* events(path, params, signal) {
+  const response = await request(url(path, params), { signal });
+  const reader = (response.body ?? noResponse()).pipeThrough(new TextDecoderStream()).getReader();
+  let rest = "";
+  for (;;) {
+    const { done, value } = await reader.read().catch(noResponse);
+    if (done) return;
+    const blocks = (rest + value).split("\n\n");
+    rest = blocks.pop() ?? "";
+    for (const block of blocks) {
+      const fields = Object.fromEntries(block.split("\n").map((line) => line.split(/: ?(.*)/s)));
+      if (fields.data) yield { name: fields.event, id: fields.id, data: parse(fields.data) };
+    }
+  }
+}
+
+/** @param {string} user @param {string} password */
+export async function logIn(user, password) {
+  const bytes = new TextEncoder().encode(`${user}:${password}`);
+  const headers = { authorization: `Basic ${btoa(String.fromCharCode(...bytes))}` };
+  /** @type {Result<Operation<"post", "/session">>} */
+  const session = await requestJson(url("/session", {}), { method: "POST", headers });
+  sessionStorage.setItem(TOKEN_KEY, session.token);
+}
+
+/**
+ * Forgets the token, and sends the event `logout` to the window.
+ * @param {string} reason
+ */
+export function logOut(reason) {
+  sessionStorage.removeItem(TOKEN_KEY);
+  dispatchEvent(new CustomEvent("logout", { detail: reason }));
+}

@@ -1,0 +1,78 @@
+//! Serves the files of the console, which are compiled into the binary. They hold no data and need no login: the console
+//! gets everything else from `/api/v1`.
+
+use axum::http::header;
+use axum::response::{IntoResponse as _, Response};
+
+/// Allows only our own files and requests. Trusted types without a policy make the browser refuse every string that a script
+/// passes as markup, so names and records can only ever be text.
+const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
+     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
+     require-trusted-types-for 'script'; trusted-types 'none'";
+
+const INDEX: &str = include_str!("../console/index.html");
+
+macro_rules! files {
+    ($($name:literal,)*) => {
+        &[$((concat!("/console/", $name), include_str!(concat!("../console/", $name)))),*]
+    };
+}
+
+/// Path and content of each file but the index.
+const FILES: &[(&str, &str)] = files![
+    "api.js",
+    "format.js",
+    "logo.svg",
+    "main.js",
+    "pages/access.js",
+    "pages/clients.js",
+    "pages/cluster-actions.js",
+    "pages/cluster.js",
+    "pages/events.js",
+    "pages/overview.js",
+    "pages/quotas.js",
+    "pages/reader.js",
+    "pages/readers.js",
+    "pages/record.js",
+    "pages/records.js",
+    "pages/settings.js",
+    "pages/topic-actions.js",
+    "pages/topic.js",
+    "pages/topics.js",
+    "pages/transactions.js",
+    "route.js",
+    "style.css",
+    "ui/chart.js",
+    "ui/dialog.js",
+    "ui/dom.js",
+    "ui/form.js",
+    "ui/live.js",
+    "ui/parts.js",
+    "ui/table.js",
+];
+
+/// The response to `GET path`, if that is a file of the console.
+pub(crate) fn file(path: &str) -> Option<Response> {
+    let content = match path {
+        "/" => INDEX,
+        _ => FILES.iter().find(|(known, _)| *known == path)?.1,
+    };
+    let headers = [
+        (header::CONTENT_TYPE, content_type(path)),
+        (header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY_POLICY),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::REFERRER_POLICY, "no-referrer"),
+        // A browser must not mix the modules of two versions after an upgrade.
+        (header::CACHE_CONTROL, "no-cache"),
+    ];
+    Some((headers, content).into_response())
+}
+
+fn content_type(path: &str) -> &'static str {
+    match path.rsplit_once('.') {
+        Some((_, "js")) => "text/javascript; charset=utf-8",
+        Some((_, "css")) => "text/css; charset=utf-8",
+        Some((_, "svg")) => "image/svg+xml",
+        _ => "text/html; charset=utf-8",
+    }
+}
