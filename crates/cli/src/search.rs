@@ -63,7 +63,7 @@ pub(crate) fn run(config: Option<&Path>, args: &SearchArgs) -> Result<Exit, Fail
     let query = query_of(args)?;
     let node = args.admin.node(config)?;
     let path = format!("/topics/{}/search", segment(&args.topic));
-    let style = ProgressStyle::with_template("searching {bar:32} {percent}%  {eta} left  {msg}");
+    let style = ProgressStyle::with_template("searching {bar:20} {percent}%  {eta} left  {msg}");
     // It is hidden unless stderr is a terminal.
     let bar = ProgressBar::new(1).with_style(style.expect("the template is valid"));
     let wanted = args.count.unwrap_or(usize::MAX);

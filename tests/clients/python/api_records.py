@@ -64,5 +64,7 @@ def write_transactions() -> None:
 client = pulsar.Client(f"pulsar://{address}", logger=pulsar.ConsoleLogger(pulsar.LoggerLevel.Error))
 read_appended(client)
 write_compressed(client)
-client.close()
+exclusive = client.create_producer("large", access_mode=pulsar.ProducerAccessMode.Exclusive)
 write_transactions()
+exclusive.close()
+client.close()

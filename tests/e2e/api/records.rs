@@ -38,6 +38,11 @@ fn append(api: &Api, topic: &str, records: impl IntoIterator<Item = Value>) -> V
     list(&body["records"])
 }
 
+fn await_leaders(api: &Api, topic: &str) {
+    let status = || api.send("GET", &format!("/topics/{topic}/records"), None).0;
+    eventually("the node reaches all leaders", || (status() == 200).then_some(()));
+}
+
 fn list(array: &Value) -> Vec<Value> {
     array.as_array().expect("an array").clone()
 }
@@ -140,8 +145,7 @@ fn any_node_serves_the_records_of_all_protocols() {
     for (topic, partitions) in [("mixed", 1), ("keyed", 6), ("paged", 6), ("large", 1)] {
         kafka(&nodes[0]).request_topic(topic, partitions, &[("max.message.bytes", "60000000")]);
         for api in &apis {
-            let status = || api.send("GET", &format!("/topics/{topic}/records"), None).0;
-            eventually("every node serves the topic", || (status() == 200).then_some(()));
+            await_leaders(api, topic);
         }
     }
     exchange_with_other_protocols(&nodes[0], &pulsars[0], &apis);
@@ -177,6 +181,7 @@ fn exchange_with_other_protocols(node: &Server, pulsar: &str, apis: &[Api; 3]) {
     let mut clients = Driver::python("api_records.py", &[node.bootstrap(), pulsar]);
     clients.await_word("open");
     for api in apis {
+        assert_refused(try_append(api, "large", [json!({})]), 409, "exclusive access");
         let records = all(api, "mixed/records?limit=2");
         assert_eq!(values(&records), ["9007199254740993", "/wB6", "Täxt", "Kafka", "Pulsar"]);
         assert_eq!(records[1]["value"]["encoding"], "base64");
@@ -270,6 +275,7 @@ fn follow_across_a_failover(nodes: &mut [Server], admins: &[String; 3]) {
 
     nodes[2].stop(Stop::Kill);
     admins[..2].iter().for_each(|admin| await_takeover_of(3, admin));
+    await_leaders(&Api::new(&admins[1]), "keyed");
     Api::new(&admins[1]).ok("POST", "/topics/keyed/partitions", Some(&json!({ "partitions": 7 })));
     let after = write(7);
     assert_eq!(places(&staying.records(7)), after);
