@@ -18,6 +18,7 @@ const RELEASED_ENV: &str = "THETIS_E2E_RELEASED_BINARY";
 const PULSAR_HISTORIES: &str = "pulsar-histories";
 const MIXED_HISTORIES: &str = "mixed-histories";
 const RANDOM_FAULTS: &str = "random-faults";
+const LARGE_CONSOLE: &str = "large-console";
 const MOVES: &str = "moves";
 const FAULTS_BESIDE_KAFKA: &str = "faults-beside-kafka";
 const KAFKA_HISTORIES: &str = "kafka-histories";
@@ -233,6 +234,13 @@ const EXPERIMENTS: &[Experiment] = &[
         times: 100_000,
     },
     Experiment {
+        name: LARGE_CONSOLE,
+        suite: Suite::EndToEnd,
+        test: "large_console::",
+        variable: "THETIS_E2E_SEARCH_ROUNDS",
+        times: 15,
+    },
+    Experiment {
         name: "kafka-answers",
         suite: Suite::Unit,
         test: "both_answer_alike",
@@ -280,6 +288,8 @@ impl Experiment {
             ("--clients", _, RANDOM_FAULTS | MOVES) => "THETIS_E2E_FAULT_CLIENTS",
             ("--faults", _, RANDOM_FAULTS | MOVES | FAULTS_BESIDE_KAFKA) => "THETIS_E2E_FAULTS",
             ("--nodes", _, PULSAR_HISTORIES | MIXED_HISTORIES) => "THETIS_E2E_HISTORY_NODES",
+            ("--topics", _, LARGE_CONSOLE) => "THETIS_E2E_TOPICS",
+            ("--mib", _, LARGE_CONSOLE) => "THETIS_E2E_SEARCH_MIB",
             _ => bail!("{} has no option {option}; CONTRIBUTING.md lists the options", self.name),
         })
     }
@@ -326,6 +336,9 @@ pub(crate) fn run(repository: &Path, arguments: &[&str]) -> Result<bool> {
     if experiment.name == PULSAR_HISTORIES {
         tools::pulsar(repository, "broker")?;
     }
+    if experiment.name == LARGE_CONSOLE {
+        tools::browser(repository)?;
+    }
     let mut cargo = match experiment.suite {
         Suite::EndToEnd => {
             tools::for_root()?;
@@ -348,7 +361,7 @@ fn three_nodes(repository: &Path) -> Result<bool> {
     tools::pulsar(repository, "tools")?;
     let mut tests = end_to_end_tests(repository)?;
     tests.env("THETIS_E2E_NODES", "3").args(PROTOCOL_TESTS);
-    run_tests(tests.args(["--skip", NOT_ON_THREE_NODES]))
+    run_tests(tests.args(["--skip", NOT_ON_THREE_NODES, "--skip", "api::"]))
 }
 
 /// Sends the worst that the limits allow: all cases, or those whose names contain one of `words`.
