@@ -87,6 +87,7 @@ pub(crate) struct ProduceArgs {
     repartition: bool,
     /// With --from-json: write each record to the topic that its line names.
     #[arg(long, requires = "from_json", group = "destination")]
+    #[arg(conflicts_with_all = ["length_prefixed", "whole", "key", "key_separator", "raw"])]
     keep_topics: bool,
     /// Keep the bytes of each line, also those of a byte-order mark, of UTF-16, and a CR at its end.
     #[arg(long)]

@@ -52,6 +52,7 @@ fn records_have_keys_headers_times_and_topics() {
     shell.fails("consume a nothing", 1, "topic nothing does not exist");
     shell.fails("produce a -H plain", 2, "NAME=VALUE");
     shell.fails("produce a --timestamp 1700000000", 2, "looks like seconds");
+    shell.fails("produce --keep-topics --whole", 2, "cannot be used with");
     shell.fails("produce --from-json", 2, "TOPIC");
 }
 

@@ -34,8 +34,7 @@ pub(super) fn added(command: Command) -> Command {
         command.get_subcommands().flat_map(|it| it.get_all_aliases().chain([it.get_name()]));
     let mut taken = Vec::from_iter(names.map(str::to_owned));
     command.mut_subcommands(|mut below| {
-        let synonyms =
-            SYNONYMS.into_iter().find(|names| names.iter().any(|it| *it == below.get_name()));
+        let synonyms = SYNONYMS.into_iter().find(|names| names.contains(&below.get_name()));
         for &alias in synonyms.unwrap_or_default() {
             if taken.iter().all(|name| name != alias) {
                 taken.push(alias.to_owned());
