@@ -13,8 +13,14 @@ use thetis_e2e::wire::{Connection, code};
 use thetis_e2e::{reproduce, say};
 
 pub(crate) fn get(address: &str, path: &str) -> (u16, String) {
+    send_empty(address, "GET", path)
+}
+
+/// The status and the body of the response to a request without a body.
+pub(crate) fn send_empty(address: &str, method: &str, path: &str) -> (u16, String) {
     let mut socket = TcpStream::connect(address).expect("the listener accepts");
-    let request = format!("GET {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n");
+    let request =
+        format!("{method} {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n");
     socket.write_all(request.as_bytes()).expect("a request can be sent");
     let mut answer = String::new();
     socket.read_to_string(&mut answer).expect("the answer is text, and ends");

@@ -1,5 +1,7 @@
 //! `thetis completions` and `thetis manual`: completion scripts and manual pages, made from the command tree.
 
+mod markdown;
+
 use std::path::PathBuf;
 
 use clap::{Args, Command};
@@ -22,6 +24,9 @@ pub(crate) struct CompletionsArgs {
 pub(crate) struct ManualArgs {
     /// An existing directory.
     directory: PathBuf,
+    /// Write all commands into one page of Markdown, `commands.md`.
+    #[arg(long)]
+    markdown: bool,
 }
 
 /// Prints a shell's completions.
@@ -32,9 +37,14 @@ pub(crate) fn completions(mut tree: Command, args: &CompletionsArgs) -> Result<E
     Ok(Exit::Done)
 }
 
-/// Writes `thetis.1` and a page for each command.
+/// Writes `thetis.1` and a page for each command, or the page in Markdown.
 pub(crate) fn pages(tree: Command, args: &ManualArgs) -> Result<Exit, Failure> {
-    clap_mangen::generate_to(tree, &args.directory).map_err(|error| {
+    let written = if args.markdown {
+        std::fs::write(args.directory.join("commands.md"), markdown::page(tree))
+    } else {
+        clap_mangen::generate_to(tree, &args.directory)
+    };
+    written.map_err(|error| {
         let directory = args.directory.display();
         Failure::new(Exit::Failed, format!("could not write into {directory}: {error}"))
     })?;
