@@ -38,9 +38,6 @@ jobs:
         stage: [lint, e2e, packages, bench, sim, spec]
     steps:
       - uses: actions/checkout@v4
-        with:
-          # The README's commands install from the repository, and cargo cannot fetch from a shallow one.
-          fetch-depth: 0
       - uses: ./.github/actions/setup
         with:
           cache: ${{ matrix.stage }}

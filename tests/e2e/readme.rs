@@ -1,5 +1,7 @@
-//! The README's commands, as a newcomer pastes them.
+//! The commands of the README and of the tutorial, as a newcomer pastes them. They run in a copy of this machine, since they
+//! listen on the usual ports and install a program.
 
+use std::fs;
 use std::path::Path;
 use std::process::Command;
 
@@ -7,88 +9,82 @@ use thetis_e2e::machine::run_apart;
 use thetis_e2e::server::program;
 use thetis_e2e::{repository, reproduce, target, tool};
 
-/// What the README prints in its first ten minutes: a record read by a Kafka client, one by ours, and one from a cluster.
-const EXPECTED: [&str; 3] = ["\nhello\n", "\nhello again\n", "\nhello cluster\n"];
+/// Ends a loop that waits in vain. The README's commands may include a whole build.
+const README_SECONDS_MAX: u32 = 3600;
+const TUTORIAL_SECONDS_MAX: u32 = 600;
 
-/// All its shell commands, in order, in one shell, in a new clone, with an empty home directory. In a copy of this
-/// machine, since they listen on Kafka's port and install a program.
+/// The demo runs while the other commands are pasted. In the copy of the repository, cargo finds the release build of the
+/// packages, and compiles only the last crate again.
 #[test]
 #[ignore = "ci: packages, root"]
 fn every_command_works_as_pasted() {
-    reproduce("readme::every_command_works_as_pasted");
+    const TEST: &str = "readme::every_command_works_as_pasted";
+    reproduce(TEST);
     let home = tempfile::tempdir().expect("a temporary directory can be made");
-    // The copy has no network.
-    download("confluent-kafka", &home.path().join("wheels"));
-    let readme = std::fs::read_to_string(repository().join("README.md")).expect("there is one");
+    let readme = fs::read_to_string(repository().join("README.md")).expect("there is one");
+    // `.ci/run` begins with that command.
+    let mut blocks = blocks(&readme, "sh").filter(|block| *block != "cargo xtask test\n");
+    let demo = blocks.next().expect("it begins with the demo").trim_end();
     let script = format!(
         r#"
-        export RUSTUP_HOME=${{RUSTUP_HOME:-$HOME/.rustup}}
-        export HOME=$PWD/home PIP_NO_INDEX=1 PIP_FIND_LINKS=$PWD/wheels
-        mkdir "$HOME"
-        # The repository may belong to another user than root.
-        git config --global safe.directory '*'
-        git clone --quiet {repository} "$HOME/thetis"
-        cd "$HOME/thetis"
-        # Cargo finds the dependencies that the release build compiled; our own crates are compiled fast.
-        export CARGO_HOME={cargo_home} CARGO_TARGET_DIR={target}
+        export CARGO_HOME={cargo_home} CARGO_TARGET_DIR={target} CARGO_NET_OFFLINE=true
         PATH=$CARGO_HOME/bin:$PATH
-        for name in $(sed -n 's/^name = "\(thetis.*\)"/\1/p' crates/*/Cargo.toml | sort -u); do
-            printf '[profile.release.package.%s]\nopt-level = 0\n' "$name"
-        done >> "$CARGO_HOME/config.toml"
-        # Without a network, cargo installs only from a repository that it has fetched before. This fetches it, and fails
-        # to reach the registry.
-        CARGO_NET_RETRY=0 cargo install --git "file://$PWD" thetis-cli >/dev/null 2>&1 || true
-        export CARGO_NET_OFFLINE=true
-        {commands}
+        cd {repository}
+        touch ~/demo.txt
+        {demo} >> ~/demo.txt &
+        until grep 'http://127.0.0.1:9600' ~/demo.txt; do kill -0 $!; sleep 0.2; done
+        curl -fsS http://127.0.0.1:9600 | grep '<title>'
+        {others}
+        kill -INT $!
+        wait $!
         "#,
         cargo_home = cargo_home().display(),
         target = target().display(),
         repository = repository().display(),
-        commands = shell_commands(&readme),
+        others = String::from_iter(blocks),
     );
-    let test = "readme::every_command_works_as_pasted";
-    let Some(printed) = run_apart(test, home.path(), &script) else { return };
-    for expected in EXPECTED {
-        assert!(printed.contains(expected), "{expected:?} is missing in:\n{printed}");
-    }
+    let Some(printed) = paste(TEST, home.path(), &script, README_SECONDS_MAX) else { return };
+    assert!(printed.contains("\nhello\n"), "{printed}");
 }
 
-/// The block with the three nodes alone, on a loopback address of this process's own.
+/// The lines of the blocks marked `text` must be printed, in their order.
 #[test]
-fn the_three_nodes_work_as_pasted() {
-    reproduce("readme::the_three_nodes_work_as_pasted");
+#[ignore = "ci: root"]
+fn the_tutorial_prints_what_it_shows() {
+    const TEST: &str = "readme::the_tutorial_prints_what_it_shows";
+    reproduce(TEST);
     let home = tempfile::tempdir().expect("a temporary directory can be made");
-    std::os::unix::fs::symlink(program(), home.path().join("thetis")).expect("it can be linked");
-    let readme = std::fs::read_to_string(repository().join("README.md")).expect("there is one");
-    let mut blocks = readme.split("```").filter_map(|block| block.strip_prefix("sh\n"));
-    let block = blocks.find(|block| block.contains("--join")).expect("it starts a cluster");
-    let [_, high, middle, low] = std::process::id().to_be_bytes();
-    let host = format!("127.{}.{middle}.{low}", high + 128);
+    fs::copy(program(), home.path().join("thetis")).expect("the program can be copied");
+    // The copy has no network.
+    download(&["confluent-kafka", "pulsar-client"], &home.path().join("wheels"));
+    let tutorial = fs::read_to_string(repository().join("docs/tutorial.md")).expect("there is one");
     let script = format!(
-        "PATH=$PWD:$PATH; export THETIS_SERVER={host}:9092; trap 'kill -9 $(jobs -p) 2>/dev/null || true' EXIT\n{}",
-        block.replace("127.0.0.1", &host)
+        "export PATH=$PWD:$PATH PIP_NO_INDEX=1 PIP_FIND_LINKS=$PWD/wheels\n{}",
+        String::from_iter(blocks(&tutorial, "sh"))
     );
-    let mut shell = Command::new("timeout");
-    shell.args(["300", "bash", "-ec", &script]).current_dir(home.path());
-    shell.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
-    let output = shell.output().expect("bash can be started");
-    let printed = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{printed}{}", String::from_utf8_lossy(&output.stderr));
-    for expected in [&format!("{host}:9094"), "\nhello cluster\n"] {
-        assert!(printed.contains(expected), "{expected:?} is missing in:\n{printed}");
+    let Some(printed) = paste(TEST, home.path(), &script, TUTORIAL_SECONDS_MAX) else { return };
+    let shown = String::from_iter(blocks(&tutorial, "text"));
+    assert!(!shown.is_empty(), "the tutorial shows no output");
+    let mut lines = printed.lines();
+    for expected in shown.lines() {
+        assert!(lines.any(|line| line == expected), "{expected:?} is missing in:\n{printed}");
     }
 }
 
-/// The blocks marked `sh`, except those that run tests.
-fn shell_commands(readme: &str) -> String {
-    let blocks = readme.split("```sh\n").skip(1);
-    let blocks = blocks.map(|block| block.split("```").next().expect("a split has a first part"));
-    let commands: String = blocks.filter(|block| !block.starts_with("cargo xtask ")).collect();
-    assert!(
-        commands.contains("cargo install"),
-        "the README does not say how to install:\n{commands}"
+/// Runs commands in one shell with a new home directory, until one fails. Returns what they printed.
+fn paste(test: &str, home: &Path, commands: &str, seconds_max: u32) -> Option<String> {
+    fs::write(home.join("pasted.sh"), commands).expect("the script can be written");
+    let script = format!(
+        "export RUSTUP_HOME=${{RUSTUP_HOME:-$HOME/.rustup}}
+        HOME=$PWD no_proxy=127.0.0.1 timeout {seconds_max} bash -euo pipefail pasted.sh"
     );
-    commands
+    run_apart(test, home, &script)
+}
+
+/// A page's blocks of code in one language.
+fn blocks<'a>(page: &'a str, language: &'a str) -> impl Iterator<Item = &'a str> {
+    let all = page.split("```").skip(1).step_by(2);
+    all.filter_map(move |block| block.strip_prefix(language)?.strip_prefix('\n'))
 }
 
 /// Where cargo keeps its downloads, and installs programs.
@@ -99,10 +95,10 @@ fn cargo_home() -> std::path::PathBuf {
     )
 }
 
-/// Fetches the version of a Python package that the tests use.
-fn download(package: &str, directory: &Path) {
+/// Fetches the versions of Python packages that the tests use.
+fn download(packages: &[&str], directory: &Path) {
     let mut pip = Command::new(tool("python/bin/python", "THETIS_E2E_PYTHON"));
-    pip.args(["-m", "pip", "download", "--quiet", "--no-deps", "--dest"]).arg(directory);
+    pip.args(["-m", "pip", "download", "--quiet", "--dest"]).arg(directory);
     pip.arg("--constraint").arg(repository().join("tests/clients/python/requirements.txt"));
-    assert!(pip.arg(package).status().expect("Python can be started").success());
+    assert!(pip.args(packages).status().expect("Python can be started").success());
 }

@@ -42,10 +42,11 @@ pub fn run_apart(test: &str, home: &Path, script: &str) -> Option<String> {
     command.args(["--mount", "--net", "--ipc", "--uts", "--pid", "--fork", "--kill-child"]);
     command.args(["sh", "-c", SETUP, "copy"]).arg(place.path()).arg(repository()).arg(home);
     command.arg(format!("set -euo pipefail\nexec 2>&1\n{script}")).stdin(Stdio::null());
-    // What cargo tells its tests is not meant for the script.
+    // What cargo tells its tests is not meant for the script. With other profiles, cargo would compile everything again.
     for (name, _) in std::env::vars_os() {
         let name = name.to_string_lossy();
-        if name.starts_with("CARGO_") && name != "CARGO_HOME" || name.starts_with("THETIS_") {
+        let is_kept = name == "CARGO_HOME" || name.starts_with("CARGO_PROFILE_");
+        if name.starts_with("CARGO_") && !is_kept || name.starts_with("THETIS_") {
             command.env_remove(name.as_ref());
         }
     }
