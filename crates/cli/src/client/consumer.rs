@@ -22,6 +22,8 @@ const FETCH_WAIT: Duration = Duration::from_millis(500);
 const FETCH_BYTES_MAX: i32 = 16 << 20;
 /// Bytes of one partition in an answer, unless its first batch is larger.
 const PARTITION_BYTES_MAX: i32 = 1 << 20;
+/// Bytes fetched for each record that is wanted, so that few records cost little. One batch always comes.
+const RECORD_BYTES_GUESS: usize = 256;
 /// Highest version of Fetch this client knows: later ones name topics by id.
 const FETCH_VERSION_MAX: i16 = 12;
 
@@ -222,15 +224,18 @@ impl Consumer {
         }
         leaders.rotate_left(self.round % count);
         let (mut records, mut failure) = (Vec::new(), None);
-        for (leader, topics) in leaders {
+        for (leader, mut topics) in leaders {
+            let room = count_max - records.len();
+            if room == 0 {
+                break;
+            }
+            rotate(&mut topics, self.round / count);
             // A leader that has nothing must not hold up the records of the others.
             let wait = match count == 1 || (self.is_idle && records.is_empty()) {
                 true => FETCH_WAIT / count.try_into().unwrap_or(u32::MAX),
                 false => Duration::ZERO,
             };
-            let taken = self.fetch(leader, topics, wait).and_then(|mut found| {
-                let first = (self.round / count) % found.len().max(1);
-                found.rotate_left(first);
+            let taken = self.fetch(leader, topics, room, wait).and_then(|found| {
                 found.iter().try_for_each(|(name, partition)| match self.topics.get_mut(name) {
                     Some(it) => it.take(partition, self.options, count_max, &mut records),
                     None => Ok(()),
@@ -293,15 +298,17 @@ impl Consumer {
         &mut self,
         leader: i32,
         topics: Vec<FetchTopic>,
+        count_max: usize,
         wait: Duration,
     ) -> Result<Vec<(String, FetchPartitionResponse)>, ClientError> {
         let ConsumerOptions { follow, committed, .. } = self.options;
+        let bytes = i32::try_from(count_max.saturating_mul(RECORD_BYTES_GUESS)).unwrap_or(i32::MAX);
         let request = FetchRequest {
             max_wait_ms: wait_ms(wait),
             // Without `follow` the records are there already, unless an open transaction holds them back.
             min_bytes: i32::from(follow || !committed),
             isolation_level: committed.into(),
-            max_bytes: FETCH_BYTES_MAX,
+            max_bytes: bytes.min(FETCH_BYTES_MAX),
             topics,
             ..FetchRequest::default()
         };
@@ -311,6 +318,16 @@ impl Consumer {
         })?;
         let found = answer.responses.into_iter();
         Ok(found.flat_map(|it| std::iter::repeat(it.topic).zip(it.partitions)).collect())
+    }
+}
+
+/// Puts another partition first in each turn: a server fills its response in the order of the request. No list is empty.
+fn rotate(topics: &mut [FetchTopic], turn: usize) {
+    let count = topics.len();
+    topics.rotate_left(turn % count);
+    for FetchTopic { partitions, .. } in topics {
+        let first = (turn / count) % partitions.len();
+        partitions.rotate_left(first);
     }
 }
 

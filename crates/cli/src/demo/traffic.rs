@@ -35,6 +35,8 @@ const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(30);
 const BACKLOG_TICKS: u64 = 200;
 /// What the group that falls behind reads in a tick: half of the orders.
 const SLOW_RECORDS_MAX: usize = 2;
+/// Small, because that group fetches a batch again until it has read all of it.
+const BATCH_BYTES: usize = 1 << 10;
 /// The header that names the client that wrote a record.
 const SOURCE: &str = "source";
 const SIX_HOURS: (&str, &str) = ("retention.ms", "21600000");
@@ -206,7 +208,7 @@ impl Service {
     /// Writes `mean` records in an average tick.
     fn write_kafka(&self, topic: &Topic, mean: u64) -> Outcome {
         let options =
-            ProducerOptions { partition: None, batch_bytes: 16 << 10, compression: Codec::None };
+            ProducerOptions { partition: None, batch_bytes: BATCH_BYTES, compression: Codec::None };
         let mut producer = Producer::new(self.connect()?, topic.name, options)?;
         let is_first = self.starting().contains_key(self.name);
         let mut count = if is_first { mean * BACKLOG_TICKS } else { mean };
