@@ -7,6 +7,7 @@ use std::net::TcpStream;
 use std::process::Command;
 
 use thetis_e2e::apache::Java;
+use thetis_e2e::api::Api;
 use thetis_e2e::driver::Driver;
 use thetis_e2e::server::{Server, Stop, free_address, run};
 use thetis_e2e::wire::requests::eventually;
@@ -124,6 +125,21 @@ fn abort_hanging(java: &Java, node: &Node, topic: &str) {
     kafka_transactions(java, node, &abort);
 }
 
+/// The same through the API.
+fn abort_orphan(node: &Node, topic: &str) {
+    let api = Api::new(&node.admin).login("operator", "secret");
+    let id = eventually("the transaction is orphaned", || {
+        let page = api.get(&format!("/transactions?topic={topic}"));
+        let is_found = page["total"] == 1 && page["items"][0]["state"] == "orphaned";
+        page["items"][0]["id"].as_str().filter(|_| is_found).map(str::to_owned)
+    });
+    // A shard may be changing its leader.
+    eventually("it is aborted", || {
+        let (status, _) = api.send("POST", &format!("/transactions/kafka/{id}/abort"), None);
+        (status == 200).then_some(())
+    });
+}
+
 #[test]
 #[ignore = "ci: java"]
 fn a_shard_that_lost_two_of_its_three_nodes_goes_on_by_force() {
@@ -133,7 +149,10 @@ fn a_shard_that_lost_two_of_its_three_nodes_goes_on_by_force() {
         Err(why) => return say(&format!("SKIPPED {test}: {why}")),
     };
     java.log_only_errors();
-    let Some(mut nodes) = start(test, 5, &[]) else { return };
+    let login = tempfile::NamedTempFile::new().expect("there is room");
+    fs::write(&login, "operator:secret\n").expect("there is room");
+    let login = format!("--access-admin-file={}", login.path().display());
+    let Some(mut nodes) = start(test, 5, &[&login]) else { return };
     let (written, mut clients) = fill(&nodes, 3);
 
     // The first shard has its replicas on the first three nodes. The last of them misses the end of two transactions.
@@ -170,8 +189,8 @@ fn a_shard_that_lost_two_of_its_three_nodes_goes_on_by_force() {
 
     // One producer comes back, and its next transaction must not commit the one before. The other one stays away.
     step(&mut clients, "restart_producers");
-    abort_hanging(&java, &nodes[2], "orders");
     abort_hanging(&java, &nodes[2], "__consumer_offsets");
+    abort_orphan(&nodes[3], "orders");
     step(&mut clients, "check");
     clients.finish();
 }

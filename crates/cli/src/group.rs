@@ -41,6 +41,7 @@ pub(crate) struct ListArgs {
 
 /// Arguments of `thetis group describe`.
 #[derive(Args, Debug)]
+#[command(after_help = "`thetis reader describe GROUP` also says why a group is stuck.")]
 pub(crate) struct DescribeArgs {
     /// Name of the group.
     group: String,
@@ -289,6 +290,10 @@ fn describe(config: Option<&Path>, args: &DescribeArgs) -> Result<Exit, Failure>
         text.push_str(&table.text());
     }
     output::text(&text)?;
+    let is_behind = described.lag > 0 || !matches!(described.state, "Stable" | "Empty");
+    if is_behind && output::is_terminal() {
+        output::note(&format!("if it is stuck, `thetis reader describe {}` says why", args.group));
+    }
     Ok(Exit::Done)
 }
 

@@ -35,6 +35,7 @@ pub(crate) use zones::leader::serve as serve_relay;
 pub(crate) use zones::produce::place as place_produce_in_zone;
 pub(crate) use zones::respond as respond_in_zone;
 
+pub(crate) use self::list_offsets::offset_at;
 use crate::broker::Broker;
 use crate::charge::Current;
 use crate::fetch;

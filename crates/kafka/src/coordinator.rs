@@ -270,6 +270,14 @@ impl<M: Machine> Coordinators<M> {
         }
     }
 
+    /// Waits until the machines of all partitions that this node serves are loaded.
+    pub(crate) async fn load_all(&self) -> Result<(), Unreachable> {
+        for (index, stream) in here::<M>(&self.catalog) {
+            self.running(index, &stream).await?;
+        }
+        Ok(())
+    }
+
     /// Shows all machines that are loaded, each with its log. `show` must be quick: requests wait meanwhile.
     pub(crate) fn each(&self, mut show: impl FnMut(&Stream, &M)) {
         let slots: Vec<Arc<Slot<M>>> = self.slots.lock().values().cloned().collect();

@@ -45,6 +45,7 @@ mod outbox;
 mod pending_offsets;
 pub mod record;
 mod replay;
+mod report;
 pub mod settings;
 mod settle;
 mod share_groups;
@@ -59,6 +60,7 @@ pub use consumers::{ASSIGNORS, Classic, Consumer, LEAVING, LEAVING_FOR_NOW, Shar
 pub(crate) use coordinators::{Groups, OFFSETS_TOPIC};
 pub use message::{Effect, Event, Now, Record, ReplyTo, Request, Response, Token, Written};
 pub use replay::Loading;
+pub(crate) use report::Reporter;
 pub use settings::Settings;
 pub(crate) use share_groups::{SHARE_LEADER, SHARE_TOOL};
 

@@ -30,6 +30,7 @@
 //! | `settings` | the settings of a broker |
 //! | `broker` | the features of one node, put together |
 //! | `api` | authorization and a handler for each request |
+//! | `report` | groups, producers and transactions for the admin API |
 //! | `session` | one connection: authentication, quotas, the order of responses |
 //! | `server` | accepting connections |
 
@@ -48,6 +49,7 @@ pub mod partition;
 mod peers;
 mod reassignment;
 mod relay;
+mod report;
 mod server;
 mod session;
 mod settings;
@@ -58,6 +60,7 @@ pub mod transaction;
 pub mod wire;
 mod zones;
 
+pub use api::Unacknowledged;
 pub use broker::{Broker, GroupLag};
 pub use configs::ConsumerTimes;
 pub use listener::{Listener, Other};

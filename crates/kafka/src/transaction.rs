@@ -202,6 +202,7 @@ impl Coordinator {
             Request::Begin { id, .. }
             | Request::Add { id, .. }
             | Request::Verify { id, .. }
+            | Request::Abort { id, .. }
             | Request::End { id, .. } => id.clone(),
         };
         if !self.slots.contains_key(&id) {
@@ -301,9 +302,22 @@ impl Coordinator {
                 };
                 self.reply(to, Response::Done(code));
             }
+            Request::Abort { started_ms, .. } => self.abort(now, id, to, started_ms),
             Request::Marked { .. } | Request::Describe { .. } | Request::List => {
                 unreachable!("answered at once")
             }
+        }
+    }
+
+    /// Aborts the open transaction of an id, if it began at `started_ms`.
+    fn abort(&mut self, now: Now, id: &str, to: ReplyTo, started_ms: i64) {
+        let current = self.slots.get(id).and_then(|slot| slot.durable.clone());
+        match current.filter(|it| it.state == State::Ongoing && it.started_ms == started_ms) {
+            Some(open) => {
+                let done = Response::Done(ErrorCode::None);
+                self.log(id, Some(open.timed_out(now.wall_ms)), Some((to, done)));
+            }
+            None => self.reply(to, Response::Done(ErrorCode::InvalidTxnState)),
         }
     }
 
@@ -483,9 +497,7 @@ impl Coordinator {
             }
             Step::Rests if slot.ends.is_some() => {
                 if slot.ends <= Some(now.monotonic) {
-                    // Its producer recovers by asking for the next epoch.
-                    let predecessor = Some(current.producer);
-                    let next = Transaction { predecessor, ..current.clone().shut_out(now.wall_ms) };
+                    let next = current.clone().timed_out(now.wall_ms);
                     self.log(id, Some(next), None);
                 }
             }

@@ -40,6 +40,7 @@ mod permissions;
 mod places;
 mod policies;
 mod rates;
+mod report;
 mod retention;
 mod runtime;
 mod schemas;

@@ -7,10 +7,11 @@ mod ids;
 pub(crate) mod memory;
 mod metered;
 mod pending;
+mod report;
 mod send;
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use thetis_access::{Caller, Operation, Resource};
@@ -106,6 +107,8 @@ pub(crate) struct Subscription {
     clock: Arc<dyn Clock>,
     /// Where the notes of acknowledgements end in their log.
     noted_until: AtomicU64,
+    /// When a consumer last acknowledged, in milliseconds since 1970.
+    acknowledged_ms: AtomicI64,
     transactions: Arc<Transactions>,
     /// [`Partition::meta`].
     meta: Arc<dyn MetaStore>,
@@ -153,6 +156,7 @@ impl Subscription {
             wake: Arc::default(),
             clock: partition.clock.clone(),
             noted_until: AtomicU64::new(0),
+            acknowledged_ms: AtomicI64::new(0),
             transactions: partition.transactions.clone(),
             meta: partition.meta.clone(),
             pending_turn: tokio::sync::Mutex::default(),
@@ -266,6 +270,7 @@ impl Subscription {
 
     /// What an acknowledgement says of each entry that it names, and all offsets that it covers.
     fn meant_by(&self, ack: &Ack) -> Result<(Vec<acks::Finished>, Vec<OffsetRange>), Refused> {
+        self.acknowledged_ms.store(self.clock.wall_ms(), Ordering::Relaxed);
         let is_cumulative = is_cumulative(ack);
         if is_cumulative && !matches!(self.inner.lock().delivery.mode(), Mode::One(_)) {
             // It would cover messages that other consumers have.

@@ -67,6 +67,13 @@ pub(crate) struct Transactions {
     ends: Notify,
     /// For compacted streams, the offset below which no reader can have an aborted message any more.
     pub(crate) compacted_until: Mutex<HashMap<StreamId, u64>>,
+    /// The first stream and the age in milliseconds of each that was open at the last sweep.
+    pub(crate) swept: Mutex<Vec<(u64, i64)>>,
+}
+
+/// When the transaction of this id began, in milliseconds since 1970.
+pub(crate) fn started_ms(id: TransactionId) -> i64 {
+    (id >> RANDOM_BITS).cast_signed()
 }
 
 /// The pending acknowledgements of a subscription are below this key, by transaction.
@@ -110,6 +117,7 @@ impl Transactions {
             begun: Mutex::default(),
             ends: Notify::new(),
             compacted_until: Mutex::default(),
+            swept: Mutex::default(),
         }
     }
 
@@ -220,6 +228,16 @@ impl Transactions {
         Ok(block_in_place(|| self.committed.pulsar().get(id))?)
     }
 
+    /// All that are open.
+    pub(crate) fn open(&self) -> Result<Vec<Transaction>, Refused> {
+        let (now_ms, mut open) = (self.now_ms(), Vec::new());
+        self.records().each(all_key(), |_, seen: Transaction| {
+            open.extend(check_open(&seen, now_ms).is_ok().then_some(seen));
+            Ok(())
+        })?;
+        Ok(open)
+    }
+
     /// The state of a transaction whose id a message or an acknowledgement carries.
     pub(crate) fn state(&self, id: TransactionId) -> Result<State, Refused> {
         Ok(block_in_place(|| self.committed.pulsar().state(id))?)
@@ -263,11 +281,18 @@ impl Transactions {
     ) -> Result<(), Refused> {
         let now_ms = self.now_ms();
         self.begun.lock().retain(|_, open| open.last().is_some_and(|(ms, _)| *ms > now_ms));
+        let mut open = Vec::new();
         self.records().each(all_key(), |key, seen: Transaction| {
             match seen.aborted_ms {
                 None if seen.deadline_ms <= now_ms => return self.get(seen.id).map(drop),
                 Some(aborted_ms) if now_ms - aborted_ms > LATE_MS_MAX => {}
-                _ => return Ok(()),
+                Some(_) => return Ok(()),
+                None => {
+                    open.extend(
+                        seen.parts.first().map(|it| (it.stream, now_ms - started_ms(seen.id))),
+                    );
+                    return Ok(());
+                }
             }
             let mut parts = Vec::new();
             for part in &seen.parts {
@@ -284,7 +309,9 @@ impl Transactions {
                 }
                 Ok(())
             })
-        })
+        })?;
+        *self.swept.lock() = open;
+        Ok(())
     }
 
     /// What has to be remembered of a part of an aborted transaction.

@@ -190,7 +190,7 @@ pub(crate) fn save_soon(cursor: &Arc<Bookmark>) {
 }
 
 /// The cursors under a key, as they are stored.
-fn read(home: &Bookmarks, under: Key) -> Result<All, MetaError> {
+pub(crate) fn read(home: &Bookmarks, under: Key) -> Result<All, MetaError> {
     let items = home.records(under)?.into_iter();
     items
         .map(|item| Ok((parts(&item.key)?, Arc::new(home.load(&item).map_err(corrupt)?))))

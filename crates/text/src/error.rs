@@ -150,7 +150,7 @@ pub(crate) enum Error {
 
 impl Error {
     /// What the client should do.
-    fn kind(&self) -> ErrorKind {
+    pub(crate) fn kind(&self) -> ErrorKind {
         match self {
             Error::UnknownTopic { .. } | Error::UnknownCursor { .. } => ErrorKind::NotFound,
             Error::Unserved { .. }
@@ -183,7 +183,7 @@ impl Error {
     }
 
     /// Whether what was asked happened (invariant CERTAIN).
-    fn outcome(&self) -> Outcome {
+    pub(crate) fn outcome(&self) -> Outcome {
         match self {
             Error::Append(error) => error.outcome(),
             Error::Unanswered { is_repeatable: false, .. } => Outcome::MayHaveCommitted,

@@ -370,6 +370,15 @@ impl Front {
         Ok(queue)
     }
 
+    /// Deletes the queue of a topic, so that the next GET begins at the start. False if there is none. Blocks.
+    pub(crate) fn forget_queue(&self, stream: &Stream) -> Result<bool, Error> {
+        let cursors = self.cursors_of(stream)?;
+        let mut queues = self.queues.lock();
+        let was_there = cursors.forget(stream.id(), QUEUE)?;
+        queues.remove(&stream.id());
+        Ok(was_there)
+    }
+
     /// Refuses a GET now and then if another node has taken the queue over. Until then both hand out the same records.
     pub(crate) fn check_queue(&self, queue: &Queue, stream: &Stream) -> Result<(), Error> {
         if !self.catalog.is_clustered() {

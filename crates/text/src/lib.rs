@@ -25,6 +25,7 @@ mod map;
 mod moves;
 mod queue;
 pub mod reply;
+mod report;
 mod segments;
 mod session;
 #[cfg(test)]
@@ -32,4 +33,5 @@ mod tests;
 pub mod wire;
 
 pub use front::{Front, OpenError, Settings};
+pub use report::Readers;
 pub use session::{serve, serve_nodes};

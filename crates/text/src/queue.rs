@@ -17,6 +17,9 @@ use crate::cursor::save_soon;
 /// All connections count as one consumer of a shared subscription: each GET is a permit for one record.
 const CLIENTS: ConsumerId = ConsumerId(0);
 
+/// How long a reset waits for the records that are on their way.
+const RESET_WAIT_MAX: Duration = Duration::from_secs(5);
+
 /// The queue of one topic.
 pub(crate) struct Queue {
     cursor: Arc<Bookmark>,
@@ -34,6 +37,14 @@ struct State {
     handed: usize,
 }
 
+impl State {
+    fn at(next: Offset) -> State {
+        let mut delivery = Delivery::new(Mode::Any, next);
+        delivery.join(CLIENTS, Consumer::default(), next);
+        State { delivery, delivered: Cursor::at(next), handed: 0 }
+    }
+}
+
 /// A record on its way to a client. Dropped, it goes back to the queue.
 pub(crate) struct Handed {
     queue: Arc<Queue>,
@@ -45,10 +56,7 @@ impl Queue {
     /// The queue from where `cursor` stands, `end` being the end of the stream: records of a weak
     /// durability may be gone that were delivered once.
     pub(crate) fn new(cursor: Arc<Bookmark>, end: Offset) -> Queue {
-        let next = cursor.position().min(end);
-        let mut delivery = Delivery::new(Mode::Any, next);
-        delivery.join(CLIENTS, Consumer::default(), next);
-        let state = State { delivery, delivered: Cursor::at(next), handed: 0 };
+        let state = State::at(cursor.position().min(end));
         Queue {
             cursor,
             state: Mutex::new(state),
@@ -80,6 +88,17 @@ impl Queue {
     /// Waits until no record is on its way to a client, for `wait_max` at most. Blocks.
     pub(crate) fn settle(&self, wait_max: Duration) {
         self.settled.wait_while_for(&mut self.state.lock(), |state| state.handed > 0, wait_max);
+    }
+
+    /// Goes on at `to`, not durably yet. False if records stay on their way to clients. Blocks.
+    pub(crate) fn reset(&self, to: Offset) -> bool {
+        let mut state = self.state.lock();
+        self.settled.wait_while_for(&mut state, |state| state.handed > 0, RESET_WAIT_MAX);
+        if state.handed == 0 {
+            *state = State::at(to);
+            self.cursor.set(to);
+        }
+        state.handed == 0
     }
 
     fn give_back(&self, offset: Offset) {

@@ -32,6 +32,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ("thetis-compaction", &["thetis-records", "thetis-isolation"]),
     ("thetis-schema", &["thetis-meta"]),
     ("thetis-pattern", &["thetis-net"]),
+    ("thetis-report", &["thetis-types", "thetis-stream", "thetis-access"]),
     ("thetis-kafka", PROTOCOL),
     ("thetis-kafka", &["thetis-pattern"]),
     ("thetis-pulsar", PROTOCOL),
@@ -40,6 +41,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ("thetis-cluster", CORE),
     ("thetis-cluster", &["thetis-replication"]),
     ("thetis-admin", PROTOCOL),
+    ("thetis-admin", &["thetis-isolation", "thetis-pattern", "thetis-records"]),
     ("thetis-admin", &["thetis-cluster", "thetis-wal"]),
     ("thetis", CORE),
     ("thetis", &["thetis-isolation"]),
@@ -71,6 +73,7 @@ const PROTOCOL: &[&str] = &[
     "thetis-compaction",
     "thetis-net",
     "thetis-access",
+    "thetis-report",
 ];
 /// What puts the core together.
 const CORE: &[&str] = &[
@@ -102,6 +105,7 @@ const ANY: &[&str] = &[
     "thetis-compaction",
     "thetis-net",
     "thetis-access",
+    "thetis-report",
     "thetis-pattern",
     "thetis-raft",
     "thetis-meta-external",

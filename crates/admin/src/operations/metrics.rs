@@ -1,8 +1,10 @@
 //! `/metrics`, for Prometheus. The parts of the node count their own (`thetis_types::measure`).
 
+pub(crate) mod backlog;
 mod exposition;
 pub(crate) mod lag;
 mod process;
+mod usage;
 
 use std::sync::Arc;
 
@@ -14,6 +16,7 @@ use axum::routing::get;
 use crate::Backend;
 use crate::routes::{Routes, blocking, error_response};
 use exposition::Format;
+use usage::Usage;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes.custom("/metrics", get(metrics))
@@ -22,9 +25,16 @@ pub(super) fn routes(routes: Routes) -> Routes {
 async fn metrics(State(backend): State<Arc<Backend>>, headers: HeaderMap) -> Response {
     let types = headers.get(header::ACCEPT).and_then(|types| types.to_str().ok());
     let format = Format::accepted(types);
-    blocking(move || match exposition::text(format, backend.node.metrics(), backend.node.lags()) {
-        Ok(text) => ([(header::CONTENT_TYPE, format.content_type())], text).into_response(),
-        Err(error) => error_response(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
+    blocking(move || {
+        match exposition::text(
+            format,
+            backend.node.metrics(),
+            Usage::of(&backend),
+            backend.node.lags(),
+        ) {
+            Ok(text) => ([(header::CONTENT_TYPE, format.content_type())], text).into_response(),
+            Err(error) => error_response(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
+        }
     })
     .await
 }

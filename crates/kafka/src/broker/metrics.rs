@@ -1,8 +1,9 @@
-//! The metrics of a broker: how long requests take, and bytes by rack.
+//! The metrics of a broker: how long requests take, open transactions, and bytes by rack.
 
 use std::array::from_fn;
 use std::time::Duration;
 
+use thetis_report::{OpenTransactions, WriterProtocol};
 use thetis_types::measure::{Figure, Latency, Samples};
 
 use super::Broker;
@@ -29,9 +30,13 @@ impl RequestTimes {
 }
 
 impl Broker {
-    /// Adds how long requests took, and the bytes of clients by rack.
+    /// Adds how long requests took, the open transactions, and the bytes of clients by rack.
     pub fn measure(&self, samples: &mut Samples) {
         self.zones.measure(samples);
+        let now_ms = self.catalog.environment().clock.wall_ms();
+        let mut open = OpenTransactions::default();
+        self.transactions.each_open(|_, it| open.add(now_ms - it.started_ms));
+        open.measure(WriterProtocol::Kafka, samples);
         for (api, times) in ApiKey::ALL.iter().zip(&self.request_times.0) {
             let times = times.snapshot();
             // Nobody uses all APIs, and each has many series.

@@ -19,6 +19,8 @@ use super::{Code, Coordinator};
 /// What is known of a member's being there. It is not in the log.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Presence {
+    /// When it joined, or this coordinator started.
+    pub(super) since: Duration,
     /// When it is taken for gone.
     session_deadline: Duration,
     /// When it must have given up what it has to give up.
@@ -33,11 +35,18 @@ impl Presence {
     fn of(member: &Consumer, now: Duration) -> Presence {
         let revocation = now + timeout(member.rebalance_timeout_ms);
         Presence {
+            since: now,
             session_deadline: now + member.session_timeout(),
             revocation_deadline: (!member.revoking.is_empty()).then_some(revocation),
             rebalance_deadline: None,
             matched_at: None,
         }
+    }
+
+    /// How long the group has waited for its `member` to give up partitions or to join again.
+    pub(super) fn awaited(&self, member: &Consumer, now: Duration) -> Option<Duration> {
+        let deadline = self.revocation_deadline.or(self.rebalance_deadline)?;
+        Some((now + timeout(member.rebalance_timeout_ms)).saturating_sub(deadline))
     }
 
     fn deadline(&self) -> Duration {

@@ -207,6 +207,17 @@ impl Groups {
         }
     }
 
+    /// Adds the reports of this node's groups.
+    pub(crate) async fn report(
+        &self,
+        reporter: &super::Reporter<'_>,
+        into: &mut Vec<thetis_report::Reader>,
+    ) -> Result<(), Unreachable> {
+        self.coordinators.load_all().await?;
+        self.coordinators.each(|_, coordinator| reporter.report(coordinator, into));
+        Ok(())
+    }
+
     /// Shows all committed offsets: the coordinator's log, group, topic, partition and offset. `show` must be quick:
     /// requests of the group wait meanwhile.
     pub(crate) fn each_committed(&self, mut show: impl FnMut(&Stream, &str, &str, i32, i64)) {

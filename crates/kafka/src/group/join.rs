@@ -323,6 +323,7 @@ impl Group {
         self.record_due = None;
         let delay = turn.settings.initial_rebalance_delay;
         self.rebalance = Some(Rebalance {
+            since: turn.now.monotonic,
             deadline: turn.now.monotonic + delay,
             extendable_by: Some(self.rebalance_timeout().saturating_sub(delay)),
         });
@@ -338,7 +339,8 @@ impl Group {
         self.pending_sync.clear();
         self.sync_deadline = None;
         let deadline = turn.now.monotonic + self.rebalance_timeout();
-        self.rebalance = Some(Rebalance { deadline, extendable_by: None });
+        self.rebalance =
+            Some(Rebalance { since: turn.now.monotonic, deadline, extendable_by: None });
         self.state = State::PreparingRebalance;
     }
 
@@ -370,6 +372,7 @@ impl Group {
             self.member_added = false;
             let delay = turn.settings.initial_rebalance_delay.min(rest);
             self.rebalance = Some(Rebalance {
+                since: turn.now.monotonic,
                 deadline: now + delay,
                 extendable_by: Some(rest.saturating_sub(delay)),
             });
@@ -392,7 +395,8 @@ impl Group {
         if !self.members.is_empty() && !self.elect_joined_leader() {
             // Only static members, none of them back: wait on, until they come or their sessions end.
             let deadline = turn.now.monotonic + self.rebalance_timeout().max(MIN_REBALANCE_WAIT);
-            self.rebalance = Some(Rebalance { deadline, extendable_by: None });
+            self.rebalance =
+                Some(Rebalance { since: turn.now.monotonic, deadline, extendable_by: None });
             return;
         }
         self.rebalance = None;

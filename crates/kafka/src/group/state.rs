@@ -36,6 +36,8 @@ pub(super) struct Turn<'a> {
 /// A rebalance that waits for members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Rebalance {
+    /// When this wait began.
+    pub(super) since: Duration,
     /// When those who have not joined are left behind.
     pub(super) deadline: Duration,
     /// The group was empty: wait for the deadline even when all have joined, and put it off by

@@ -113,6 +113,21 @@ impl Registry {
         }
     }
 
+    /// The producers of a partition that is loaded; with `only_open`, those that have an open transaction there. Blocks.
+    pub(crate) fn loaded_producers(
+        &self,
+        stream: &Stream,
+        only_open: bool,
+    ) -> Vec<super::ActiveProducer> {
+        let known = self.partitions.lock().get(&stream.id()).cloned();
+        let has_any = |state: &super::State| !only_open || state.isolation.open().len() > 0;
+        let loaded =
+            known.filter(|it| it.is_of(stream) && it.state.lock().as_ref().is_some_and(has_any));
+        let mut active = loaded.and_then(|it| it.active_producers().ok()).unwrap_or_default();
+        active.retain(|it| !only_open || it.transaction_from.is_some());
+        active
+    }
+
     /// Drops the partitions of deleted streams.
     pub(crate) fn remove(&self, streams: impl Iterator<Item = StreamId>) {
         let mut partitions = self.partitions.lock();

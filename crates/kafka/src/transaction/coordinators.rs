@@ -99,6 +99,23 @@ impl Transactions {
         self.coordinators.ask_all(request).await
     }
 
+    /// Waits until all coordinators of this node are loaded.
+    pub(crate) async fn load(&self) -> Result<(), Unreachable> {
+        self.coordinators.load_all().await
+    }
+
+    /// Shows the transactions that have partitions without a marker. `show` must be quick: requests wait meanwhile.
+    pub(crate) fn each_open(&self, mut show: impl FnMut(&str, &super::Transaction)) {
+        self.coordinators.each(|_, coordinator| {
+            for (id, slot) in &coordinator.slots {
+                slot.durable
+                    .iter()
+                    .filter(|it| !it.partitions.is_empty())
+                    .for_each(|it| show(id, it));
+            }
+        });
+    }
+
     /// Other partitions of the topic are served here than before.
     pub(crate) async fn follow(&self) {
         self.coordinators.follow().await;

@@ -54,6 +54,13 @@ pub enum Request {
         /// Give the producer its next epoch with the response (KIP-890), or this id, which nobody had, if there is none.
         unused: Option<i64>,
     },
+    /// Abort a transaction for an operator, as its timeout would.
+    Abort {
+        /// The transactional id.
+        id: String,
+        /// When the transaction began. A later one is left alone.
+        started_ms: i64,
+    },
     /// All markers that [`Markers`] asked for are written.
     Marked {
         /// The transactional id.

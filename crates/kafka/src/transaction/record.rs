@@ -169,6 +169,11 @@ impl Transaction {
         self.renewed().decided(false, now_ms)
     }
 
+    /// The same, but its producer recovers by asking for the next epoch.
+    pub(super) fn timed_out(self, now_ms: i64) -> Transaction {
+        Transaction { predecessor: Some(self.producer), ..self.shut_out(now_ms) }
+    }
+
     /// Under the next epoch.
     pub(super) fn renewed(mut self) -> Transaction {
         self.producer.epoch = self.producer.epoch.saturating_add(1);

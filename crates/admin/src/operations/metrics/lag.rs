@@ -28,6 +28,8 @@ pub struct Lags {
     pub shown: Vec<Lag>,
     /// Partitions of groups that were left out because there are more.
     pub omitted: usize,
+    /// The same for subscriptions.
+    pub backlogs: super::backlog::Backlogs,
 }
 
 impl Collector for Lags {
@@ -46,6 +48,7 @@ impl Collector for Lags {
             "Partitions of consumer groups whose lag is not shown because there are too many";
         let mut omitted =
             encoder.encode_descriptor("consumer_lag_omitted", help, None, MetricType::Gauge)?;
-        omitted.encode_gauge(&(self.omitted as u64))
+        omitted.encode_gauge(&(self.omitted as u64))?;
+        self.backlogs.encode(encoder)
     }
 }

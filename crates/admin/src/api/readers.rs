@@ -1,0 +1,195 @@
+//! Readers of every kind, producers and transactions. The protocol servers report facts (`thetis_report`); `survey` collects
+//! them from all nodes, `bounds` adds where the partitions end, and `stuck` draws the conclusions. A list costs two calls to
+//! each node, however many readers there are.
+
+mod bounds;
+mod changes;
+mod stuck;
+mod survey;
+mod types;
+mod writers;
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use schemars::JsonSchema;
+use serde::Deserialize;
+use thetis_access::Resource;
+use thetis_report::{Failure, Query, Source};
+pub use thetis_report::{Producer, ReaderKind, Transaction, WriterProtocol};
+
+use self::stuck::Diagnosis;
+use self::survey::{Found, Survey};
+pub use self::types::{
+    PositionChanged, ReaderChanged, ReaderDetail, ReaderName, ReaderPartition, ReaderSummary,
+    ResetReader, ResetTarget, Stuck, TransactionAborted, TransactionSummary,
+};
+use super::{Code, Error, Outcome, Page, Paging, Request, Routes};
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(
+        "GET /api/v1/readers",
+        "List groups, subscriptions and cursors, with their lag",
+        list,
+    );
+    let summary = "Show a reader's members and positions, and why it is stuck";
+    routes.add("GET /api/v1/readers/{kind}/{name}", summary, describe);
+    changes::routes(routes);
+    writers::routes(routes);
+    routes.serve(&survey::REPORT);
+    routes.serve(&bounds::BOUNDS);
+}
+
+/// The protocol servers of a node.
+pub struct Sources {
+    /// Groups, producers and transactions.
+    pub kafka: Arc<dyn Source>,
+    /// Subscriptions, producers and transactions.
+    pub pulsar: Arc<dyn Source>,
+    /// Cursors and queues.
+    pub text: Arc<dyn Source>,
+}
+
+impl Sources {
+    fn all(&self) -> [&dyn Source; 3] {
+        [&*self.kafka, &*self.pulsar, &*self.text]
+    }
+
+    fn of(&self, kind: ReaderKind) -> &dyn Source {
+        match kind {
+            ReaderKind::Group | ReaderKind::ShareGroup => &*self.kafka,
+            ReaderKind::Subscription => &*self.pulsar,
+            ReaderKind::Cursor | ReaderKind::Queue => &*self.text,
+        }
+    }
+}
+
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Error {
+        match failure {
+            Failure::NotFound(why) => Error::not_found(why),
+            Failure::Conflict(why) => Error::conflict(why),
+            Failure::Denied(why) => Error::new(Code::Forbidden, why),
+            Failure::Unavailable(why) => Error::unavailable(why),
+            Failure::Unknown(why) => Error::unavailable(why).with_outcome(Outcome::Unknown),
+        }
+    }
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct List {
+    /// Only the readers of this topic, with their lag in it.
+    topic: Option<String>,
+    /// Only readers of this kind.
+    kind: Option<ReaderKind>,
+    /// Only readers of exactly this name.
+    name: Option<String>,
+    /// Only readers whose names contain this, in any case.
+    search: Option<String>,
+    /// Only readers that are stuck, or only the others.
+    stuck: Option<bool>,
+    /// The order; by name by default.
+    sort: Option<ReaderOrder>,
+    /// How long a wait lasts before it counts as stuck. By default 60 s for a commit, and 10 s for all others.
+    stuck_after_ms: Option<u64>,
+    #[serde(flatten)]
+    paging: Paging,
+}
+
+#[derive(Deserialize, JsonSchema, PartialEq)]
+#[serde(rename_all = "snake_case")]
+enum ReaderOrder {
+    /// By name.
+    Name,
+    /// The largest lag first.
+    Lag,
+}
+
+/// One reader, as a request names it.
+#[derive(Deserialize, JsonSchema)]
+struct Named {
+    /// The reader's kind.
+    kind: ReaderKind,
+    /// Its name.
+    name: String,
+    /// Its topic, if several have a reader of this name. Of a group, only its offsets in this topic.
+    topic: Option<String>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct Describe {
+    #[serde(flatten)]
+    named: Named,
+    /// How long a wait lasts before it counts as stuck. By default 60 s for a commit, and 10 s for all others.
+    stuck_after_ms: Option<u64>,
+}
+
+fn list(request: &Request, params: List) -> Result<Page<ReaderSummary>, Error> {
+    let List { topic, kind, name, search, stuck, sort, stuck_after_ms, paging } = params;
+    check_exists(request, topic.as_deref())?;
+    let kinds = kind.map_or(ReaderKind::ALL.to_vec(), |kind| vec![kind]);
+    let query = Query { kinds, name, topic, transactions: true, producers: false };
+    let mut survey = Survey::take(request, &query);
+    if let Some(search) = search.map(|it| it.to_lowercase()) {
+        survey.readers.retain(|it| it.id.name.to_lowercase().contains(&search));
+    }
+    let diagnosis = Diagnosis::new(request, &survey, stuck_after_ms);
+    let mut readers = Vec::from_iter(survey.readers.iter().map(|it| diagnosis.summary(it)));
+    readers.retain(|it| stuck.is_none_or(|stuck| stuck == it.stuck.is_some()));
+    if sort == Some(ReaderOrder::Lag) {
+        readers.sort_by_key(|it| Reverse(it.lag));
+    }
+    paging.page(readers, diagnosis.bounds.unanswered)
+}
+
+fn describe(request: &Request, params: Describe) -> Result<ReaderDetail, Error> {
+    let survey = params.named.survey(request)?;
+    let found = params.named.one(&survey)?;
+    let diagnosis = Diagnosis::new(request, &survey, params.stuck_after_ms);
+    Ok(ReaderDetail {
+        summary: diagnosis.summary(found),
+        consumers: found.reader.members.clone(),
+        partitions: found.reader.positions.iter().map(|it| diagnosis.partition(it)).collect(),
+    })
+}
+
+/// Refuses a filter that names no topic, unless the user may not know that.
+fn check_exists(request: &Request, topic: Option<&str>) -> Result<(), Error> {
+    if let Some(topic) = topic.filter(|it| request.may(Resource::Topic, it)) {
+        request.backend.topic(topic)?;
+    }
+    Ok(())
+}
+
+impl Named {
+    /// Checks the rights on what it names, and finds the readers that it may mean.
+    fn survey(&self, request: &Request) -> Result<Survey, Error> {
+        if self.kind.is_group() {
+            request.check(Resource::Group, &self.name)?;
+        }
+        if let Some(topic) = &self.topic {
+            request.check(Resource::Topic, topic)?;
+            request.backend.topic(topic)?;
+        }
+        let (kinds, name, topic) = (vec![self.kind], Some(self.name.clone()), self.topic.clone());
+        Ok(Survey::take(
+            request,
+            &Query { kinds, name, topic, transactions: true, producers: false },
+        ))
+    }
+
+    fn one<'a>(&self, survey: &'a Survey) -> Result<&'a Found, Error> {
+        let id = ReaderName { name: self.name.clone(), kind: self.kind, topic: self.topic.clone() };
+        match &survey.readers[..] {
+            [only] => Ok(only),
+            [] => {
+                survey.check_complete()?;
+                Err(Error::not_found(format!("there is no {id}; `thetis reader list` shows all")))
+            }
+            several => Err(Error::conflict(format!(
+                "{} topics have a {id}; name one with the parameter topic",
+                several.len()
+            ))),
+        }
+    }
+}
