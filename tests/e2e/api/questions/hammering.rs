@@ -17,7 +17,7 @@ fn the_client_with_the_most_requests_is_named() {
     reproduce(TEST);
     let Some((nodes, admins)) = three(TEST) else { return };
     Api::new(&admins[0]).ok("POST", "/topics", Some(&json!({"name": "orders", "partitions": 3})));
-    // Another client sends more bytes.
+    // A quiet client beside it.
     fill(&nodes[0], "orders", 0, 20);
     let mut hammer =
         Driver::python("hammer.py", &[nodes[0].bootstrap(), "orders", "unbatched-billing"]);
