@@ -1,5 +1,7 @@
 //! Topics in the API: their life, sizes, rates and rights.
 
+use kafka_protocol::messages::create_topics_request::CreatableTopic;
+use kafka_protocol::messages::{CreateTopicsRequest, TopicName};
 use serde_json::{Value, json};
 use thetis_e2e::api::Api;
 use thetis_e2e::reproduce;
@@ -153,7 +155,12 @@ fn sizes_and_metrics_follow_records_into_objects_and_series_are_limited() {
         batch.len()
     });
     kafka.fetch_now("orders", 0, 2);
-    (0..500).for_each(|number| kafka.request_topic(&format!("idle-{number}"), 1, &[]));
+    let idle = (0..500).map(|number| {
+        let name = TopicName(format!("idle-{number}").into());
+        CreatableTopic::default().with_name(name).with_num_partitions(1).with_replication_factor(1)
+    });
+    let creation = CreateTopicsRequest::default().with_topics(idle.collect());
+    kafka.request(4, &creation).expect("it responds");
     for size in ["/size/object_bytes", "/size/bytes"] {
         await_column(api, "/topics?search=orders", size, &json!([large + small]));
     }
