@@ -112,12 +112,16 @@ fn user_of_token(backend: &Backend, host: &str, token: &str) -> Option<String> {
     let access = &*backend.access;
     let login = Login { access, protocol: Protocol::Admin, host, method: "token" };
     let user = match access.issuer().filter(|_| session::node_of(token).is_none()) {
-        Some(issuer) => issuer.check(token).map(|(user, _)| user).map_err(|why| why.to_string()),
+        Some(issuer) => {
+            let user = issuer.check(token).map(|(user, _)| user).map_err(|why| why.to_string());
+            user.inspect(|user| login.succeeded(user))
+        }
+        // Its login was recorded when it began.
         None => {
             session::user_of(backend, token).ok_or_else(|| "there is no such session".to_owned())
         }
     };
-    user.inspect(|user| login.succeeded(user)).inspect_err(|why| login.failed("", why)).ok()
+    user.inspect_err(|why| login.failed("", why)).ok()
 }
 
 fn log_in(access: &Access, host: &str, user: &str, password: &str) -> bool {

@@ -59,6 +59,9 @@ pub(crate) struct AclArgs {
     /// The names are prefixes.
     #[arg(long)]
     prefixed: bool,
+    /// The names are whole names. This is the default for new ACLs.
+    #[arg(long, conflicts_with = "prefixed")]
+    literal: bool,
     /// Operations with commas between them, such as read, write, create, delete, alter, describe, describe-configs, alter-configs or all.
     #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = operation)]
     operation: Vec<Operation>,
@@ -132,6 +135,7 @@ impl AclArgs {
                     ("principal", self.principal()),
                     ("host", self.host.clone()),
                     ("pattern", self.prefixed.then(|| word(Pattern::Prefixed))),
+                    ("pattern", self.literal.then(|| word(Pattern::Literal))),
                     ("permission", self.allow.then(|| word(Permission::Allow))),
                     ("permission", self.deny.then(|| word(Permission::Deny))),
                 ];

@@ -116,6 +116,12 @@ impl Request<'_> {
     fn is_change(&self) -> bool {
         self.method != Method::GET
     }
+
+    /// The failure of a change without a response. Commands on the routes outside the API keep their `released` exit code.
+    fn unanswered(&self, why: &str, released: Exit) -> Failure {
+        let is_api = self.path.starts_with(thetis_admin::api::PREFIX);
+        uncertain(if is_api { Exit::Uncertain } else { released }, why)
+    }
 }
 
 struct Response {
@@ -305,7 +311,11 @@ impl Listener {
             let failure = self.strange(status.as_u16());
             // A proxy may have passed the request on before it gave up.
             let is_open = request.is_change() && status.is_server_error();
-            return if is_open { uncertain(&failure.into_message()) } else { failure };
+            return if is_open {
+                request.unanswered(&failure.into_message(), Exit::Failed)
+            } else {
+                failure
+            };
         };
         if status == StatusCode::UNAUTHORIZED {
             return Failure::new(Exit::Failed, why)
@@ -320,7 +330,7 @@ impl Listener {
             Some("not_done") => Failure::new(Exit::Failed, format!("{why}; nothing was changed")),
             // Not `Failed`, which promises that nothing happened.
             Some("done") => Failure::new(Exit::Uncertain, format!("{why}; the change was made")),
-            Some(_) => uncertain(why),
+            Some(_) => uncertain(Exit::Uncertain, why),
             None => Failure::new(Exit::Failed, why),
         }
     }
@@ -409,7 +419,7 @@ impl Listener {
         };
         let why = format!("no response from {address}: {why}");
         if request.is_change() && !error.is_connect() {
-            return uncertain(&why);
+            return request.unanswered(&why, Exit::Unreachable);
         }
         Failure::new(Exit::Unreachable, why)
             .hint("start the node with --admin HOST:PORT, and name that address with --admin")
@@ -430,8 +440,8 @@ impl Listener {
     }
 }
 
-fn uncertain(why: &str) -> Failure {
-    Failure::new(Exit::Uncertain, format!("{why}; the change may or may not have been made"))
+fn uncertain(exit: Exit, why: &str) -> Failure {
+    Failure::new(exit, format!("{why}; the change may or may not have been made"))
         .hint("look at the current state before you repeat the command")
 }
 

@@ -27,10 +27,10 @@ Examples:
         #[command(flatten)]
         limits: Limits,
         #[command(flatten)]
-        common: Common,
+        args: QuotaArgs,
     },
     /// List the quotas.
-    List(Common),
+    List(QuotaArgs),
     /// Delete a quota.
     Delete {
         #[command(flatten)]
@@ -42,7 +42,7 @@ Examples:
         #[arg(long)]
         dry_run: bool,
         #[command(flatten)]
-        common: Common,
+        args: QuotaArgs,
     },
 }
 
@@ -89,7 +89,7 @@ pub(crate) struct Limits {
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct Common {
+pub(crate) struct QuotaArgs {
     /// Print one line of JSON for each quota.
     #[arg(long)]
     json: bool,
@@ -100,7 +100,7 @@ pub(crate) struct Common {
 /// Runs one of them.
 pub(crate) fn run(config: Option<&Path>, command: &QuotaCommand) -> Result<Exit, Failure> {
     match command {
-        QuotaCommand::Set { entity, limits, common } => {
+        QuotaCommand::Set { entity, limits, args } => {
             let mut body = json!({
                 "producer_byte_rate": limits.produce_rate.map(|it| it.0),
                 "consumer_byte_rate": limits.consume_rate.map(|it| it.0),
@@ -110,22 +110,22 @@ pub(crate) fn run(config: Option<&Path>, command: &QuotaCommand) -> Result<Exit,
                 body[key] = name.into();
             }
             let quota =
-                common.admin.node(config)?.api_send(Method::PUT, "/quotas", &[], Some(body))?;
-            print(vec![quota], common.json)?;
+                args.admin.node(config)?.api_send(Method::PUT, "/quotas", &[], Some(body))?;
+            print(vec![quota], args.json)?;
         }
-        QuotaCommand::List(common) => {
-            print(common.admin.node(config)?.api_list("/quotas", &[])?, common.json)?
+        QuotaCommand::List(args) => {
+            print(args.admin.node(config)?.api_list("/quotas", &[])?, args.json)?
         }
-        QuotaCommand::Delete { entity, only, dry_run, common } => {
+        QuotaCommand::Delete { entity, only, dry_run, args } => {
             let mut query = entity.values();
             query.extend(only.clone().map(|limit| ("only", limit)));
             query.push(("dry_run", dry_run.to_string()));
             let quota =
-                common.admin.node(config)?.api_send(Method::DELETE, "/quotas", &query, None)?;
-            if !common.json {
+                args.admin.node(config)?.api_send(Method::DELETE, "/quotas", &query, None)?;
+            if !args.json {
                 output::deleted(*dry_run, "these limits:")?;
             }
-            print(vec![quota], common.json)?;
+            print(vec![quota], args.json)?;
             output::end_dry_run(*dry_run);
         }
     }

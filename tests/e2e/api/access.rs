@@ -161,6 +161,7 @@ fn acls(cluster: &Guarded) {
         cluster.stdout("root", "acl delete --user alice --topic ord --dry-run").lines().count(),
         2
     );
+    assert_eq!(cluster.command("root", "acl delete --topic ord --literal").status.code(), Some(1));
     assert!(sees_orders());
     cluster.stdout("root", "acl delete --user alice --topic ord");
     assert!(!sees_orders());

@@ -42,7 +42,8 @@ fn the_next_address_is_tried_but_no_change_is_sent_twice() {
     shell.ok(&format!("gc --dry-run --admin {down},{mute},{admin}"));
     shell.ok(&format!("gc --admin {down},{admin}"));
     shell.fails(&format!("gc --admin {down},{down}"), 4, "no response");
-    shell.fails(&format!("gc --admin {mute},{admin}"), 5, "may or may not have been made");
+    shell.fails(&format!("gc --admin {mute},{admin}"), 4, "may or may not have been made");
+    shell.fails(&format!("quota delete --user a --admin {mute},{admin}"), 5, "may or may not");
     for (outcome, code, words) in [
         ("not_done", 1, "busy; nothing was changed"),
         ("unknown", 5, "busy; the change may or may not"),

@@ -88,9 +88,14 @@ fn balance(request: &Request, _: NoParams) -> Result<Balance, Error> {
     let excess = excess(&nodes, "load", |it| it.load, EXCESS_LOAD_MIN).or_else(|| {
         excess(&nodes, "number of partitions", |it| it.partitions as u64, EXCESS_PARTITIONS_MIN)
     });
+    let mut shards = request.backend.member.iter().flat_map(|it| it.cluster().shards());
+    let is_settling = shards.any(|it| it.home.is_some() && it.home != it.leader);
     let verdict = match &excess {
         None if nodes.len() < 2 => "there is only one node".to_owned(),
         None => "the cluster is balanced".to_owned(),
+        Some(excess) if is_settling => {
+            format!("{excess}; some shards wait for their usual leaders to return")
+        }
         Some(excess) if moves_planned > 0 => {
             format!("{excess}; `thetis cluster balance` evens it out")
         }

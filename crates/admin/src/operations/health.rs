@@ -1,7 +1,9 @@
 //! The probes. `/health`: whether the node does its work, for supervisors. `/ready`: whether it accepts clients, for load
-//! balancers; other nodes do not count, or the loss of one would take all out of service.
+//! balancers; other nodes do not count, or the loss of one would take all out of service. `/caught-up`: whether its
+//! replicas have also caught up since it started, for rolling restarts.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::Json;
 use axum::extract::State;
@@ -16,14 +18,27 @@ use crate::phase::Unready;
 use crate::routes::{Routes, blocking, error_response};
 
 pub(super) fn routes(routes: Routes) -> Routes {
-    let ready = || async { Json(Ready { ready: true, status: "running" }) };
-    routes.custom("/health", get(health)).custom("/ready", get(ready))
+    let has_caught_up = Arc::new(AtomicBool::new(false));
+    let probe = move |State(backend): State<Arc<Backend>>| caught_up(backend, has_caught_up);
+    routes
+        .custom("/health", get(health))
+        .custom("/ready", get(|| async { Json(RUNNING) }))
+        .custom("/caught-up", get(probe))
 }
 
 #[derive(Serialize)]
 struct Ready {
     ready: bool,
     status: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    waits_for: Option<String>,
+}
+
+const RUNNING: Ready = Ready { ready: true, status: "running", waits_for: None };
+
+fn not_ready(status: &'static str, waits_for: Option<String>) -> Response {
+    let body = Json(Ready { ready: false, status, waits_for });
+    (StatusCode::SERVICE_UNAVAILABLE, body).into_response()
 }
 
 #[derive(Serialize)]
@@ -40,23 +55,37 @@ struct Health {
 impl Unready {
     /// The response to any request. `/health` is 200, because a restart would only begin the wait again.
     pub(crate) fn response(self, path: &str) -> Response {
-        let (status, waits_for) = match self {
+        let (status, waits_for) = match self.clone() {
             Unready::Starting { waits_for } => ("starting", Some(waits_for)),
             Unready::Stopping => ("stopping", None),
         };
-        let unavailable = StatusCode::SERVICE_UNAVAILABLE;
         match (path, waits_for) {
             ("/health", waits_for) => {
                 Json(Health { status, faults: Vec::new(), warnings: Vec::new(), waits_for })
                     .into_response()
             }
-            ("/ready", _) => (unavailable, Json(Ready { ready: false, status })).into_response(),
-            (_, Some(what)) => {
-                error_response(unavailable, &format!("the node is starting; it waits for {what}"))
-            }
-            (_, None) => error_response(unavailable, "the node is stopping"),
+            ("/ready", _) => not_ready(status, None),
+            ("/caught-up", waits_for) => not_ready(status, waits_for),
+            _ => error_response(StatusCode::SERVICE_UNAVAILABLE, &self.to_string()),
         }
     }
+}
+
+/// Once it has succeeded, it does so until the node stops. Replicas are out of sync for a moment whenever their leader
+/// changes, and the loss of one node must not make the others unready.
+async fn caught_up(backend: Arc<Backend>, has_caught_up: Arc<AtomicBool>) -> Response {
+    if has_caught_up.load(Ordering::Relaxed) {
+        return Json(RUNNING).into_response();
+    }
+    blocking(move || {
+        let waits_for = backend.member.as_ref().and_then(|it| it.cluster().catch_up_waits_for());
+        if waits_for.is_some() {
+            return not_ready("catching_up", waits_for);
+        }
+        has_caught_up.store(true, Ordering::Relaxed);
+        Json(RUNNING).into_response()
+    })
+    .await
 }
 
 async fn health(State(backend): State<Arc<Backend>>) -> Response {

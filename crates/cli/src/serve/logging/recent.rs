@@ -17,6 +17,8 @@ impl<S: Subscriber> Layer<S> for Recent {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let level = match *event.metadata().level() {
             _ if event.metadata().target() == thetis_access::audit::TARGET => Level::Audit,
+            // It calls each retry an error. What matters of that, the node reports itself.
+            _ if event.metadata().target().starts_with("openraft") => return,
             tracing::Level::ERROR => Level::Error,
             tracing::Level::WARN => Level::Warning,
             tracing::Level::INFO => Level::Info,
@@ -25,7 +27,8 @@ impl<S: Subscriber> Layer<S> for Recent {
         let mut line = String::new();
         let is_written = TextFields.format_fields(Writer::new(&mut line), event).is_ok();
         // They come with every connection, and would push the changes out.
-        let is_login = line.starts_with("login ") && line.ends_with(" outcome=\"ok\"");
+        let is_login = line.starts_with("login ") && line.ends_with(" outcome=\"ok\"")
+            || line.starts_with("left out ") && line.contains(" event=\"login\" failed=false ");
         if is_written && !is_login {
             self.0.add(SystemClock::default().wall_ms(), level, &line);
         }
