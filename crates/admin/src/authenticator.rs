@@ -1,4 +1,4 @@
-//! Who sent an admin request, and whether they may. `/health` and `/ready` are for everybody: supervisors and load
+//! Who sent an admin request, and whether they may. The probes are for everybody: supervisors and load
 //! balancers have no users. So are the console's files and the OpenAPI file, which are the same on every node.
 
 use std::sync::Arc;

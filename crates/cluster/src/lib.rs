@@ -36,11 +36,13 @@
 //! | `fitness` | whether this node should lead, given its disk and its network |
 //! | `damage` | scrubbing this node's replicas, and reporting their damage |
 //! | `health`, `overview` | what is wrong, and how all nodes and shards are, for operators |
+//! | `caught_up` | whether this node's replicas are in sync, for rolling restarts |
 //! | `operator`, `relocate`, `forced` | what operators can do; the ways back after too many nodes were lost |
 
 mod assign;
 mod balance;
 mod balancer;
+mod caught_up;
 mod damage;
 mod error;
 mod fitness;

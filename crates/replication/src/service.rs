@@ -84,6 +84,13 @@ impl Copies {
         self.open.lock().get(&shard).map(|replica| Arc::clone(replica.disk()))
     }
 
+    /// Whether the replica of `shard` has caught up with its leader since this node started.
+    #[must_use]
+    pub fn follows(&self, shard: ShardId) -> bool {
+        let replica = self.open.lock().get(&shard).cloned();
+        replica.is_some_and(|replica| replica.follows())
+    }
+
     /// The replicas that were used since the node started.
     pub(crate) fn replicas(&self) -> BTreeMap<ShardId, Arc<Replica>> {
         self.open.lock().clone()

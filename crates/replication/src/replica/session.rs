@@ -7,7 +7,7 @@ use std::sync::Arc;
 use thetis_journal::Disk;
 use thetis_journal::disk::{File, Promise};
 
-use super::{check_name, found};
+use super::{Replica, check_name, found};
 use crate::inventory::Inventory;
 use crate::wire::Change;
 
@@ -35,6 +35,13 @@ pub(super) struct Session {
 pub(super) struct Held {
     pub(super) name: String,
     pub(super) io: Option<Arc<dyn File>>,
+}
+
+impl Replica {
+    /// Whether a leader has caught it up since it was opened, and no other has fenced it.
+    pub(crate) fn follows(&self) -> bool {
+        self.state.lock().session.as_ref().is_some_and(|session| session.applied.is_some())
+    }
 }
 
 impl Session {

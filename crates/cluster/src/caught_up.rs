@@ -1,0 +1,60 @@
+//! Whether this node's replicas have caught up, so that a rolling restart may stop the next node. Uses only cached state.
+
+use std::sync::Arc;
+
+use thetis_catalog::REPLICAS_MAX;
+use thetis_types::ShardId;
+
+use crate::records::State;
+use crate::status::Follower;
+use crate::{Cluster, Running};
+
+impl Cluster {
+    /// What this node waits for until all replicas that it should have are in sync; `None` if they are. Nodes that are
+    /// away do not count, unless a shard of this node has no leader without them.
+    #[must_use]
+    pub fn catch_up_waits_for(&self) -> Option<String> {
+        if self.metadata_silence().is_some() {
+            return Some("a quorum of the cluster's metadata".to_owned());
+        }
+        let node = &self.node;
+        let state = Arc::clone(&node.seen.lock().0);
+        state.terms.keys().find_map(|&shard| {
+            missing_replica(shard, node.me, &state).or_else(|| node.lagging_replica(shard, &state))
+        })
+    }
+}
+
+/// A replica that is yet to be made. Metadata names none on a node that is new, was away for long, or lost its disk.
+fn missing_replica(shard: ShardId, me: u32, state: &State) -> Option<String> {
+    let address = |node: u32| state.nodes.get(&node).map(|record| &record.copies);
+    let is_predecessor = |node: u32| node != me && address(node) == address(me);
+    let exists = |node: &u32| state.nodes.contains_key(node) && !is_predecessor(*node);
+    let count = state.replica_nodes(shard).into_iter().filter(exists).count();
+    let candidates = state.nodes.keys().filter(|node| **node == me || state.may_lead(**node));
+    let wanted = candidates.count().min(REPLICAS_MAX);
+    (count < wanted).then(|| format!("another replica of {shard}, which has {count} of {wanted}"))
+}
+
+impl Running {
+    fn lagging_replica(&self, shard: ShardId, state: &State) -> Option<String> {
+        let reported = state.status(shard).and_then(|status| status.followers.get(&self.me));
+        let has_replica = reported.is_some() || state.replica_nodes(shard).contains(&self.me);
+        let served = self.served.lock().get(&shard).cloned();
+        if !has_replica || served.is_some_and(|served| served.is_open()) {
+            return None;
+        }
+        let is_confirmed = reported == Some(&Follower::Follows) || state.has_silent_leader(shard);
+        // After a quick restart, the leader's report may still be about the previous process.
+        if is_confirmed && self.copies.follows(shard) {
+            return None;
+        }
+        Some(match reported {
+            Some(Follower::CatchesUp { bytes_left }) => {
+                format!("its replica of {shard}, which lacks {} MB", bytes_left.div_ceil(1_000_000))
+            }
+            Some(Follower::Away { why }) => format!("the leader of {shard} to reach it: {why}"),
+            Some(Follower::Follows) | None => format!("a leader of {shard}"),
+        })
+    }
+}
