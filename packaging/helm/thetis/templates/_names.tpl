@@ -1,0 +1,39 @@
+{{/* Names, labels and ports that several resources share. */}}
+
+{{/* Short enough for the suffixes that Kubernetes and this chart append. */}}
+{{- define "thetis.name" -}}
+{{- $name := ternary .Release.Name (printf "%s-thetis" .Release.Name) (contains "thetis" .Release.Name) -}}
+{{- $name | trunc 48 | trimSuffix "-" -}}
+{{- end }}
+
+{{/* The DNS domain of the pods. */}}
+{{- define "thetis.domain" -}}
+{{ include "thetis.name" . }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.cluster.domain }}
+{{- end }}
+
+{{/* The host that clients connect to first. */}}
+{{- define "thetis.host" -}}
+{{ include "thetis.name" . }}.{{ .Release.Namespace }}.svc.{{ .Values.cluster.domain }}
+{{- end }}
+
+{{/* Without a version: selectors and volume templates cannot change. */}}
+{{- define "thetis.selector" -}}
+app.kubernetes.io/name: thetis
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "thetis.labels" -}}
+{{ include "thetis.selector" . }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version | replace "+" "_" }}
+{{- end }}
+
+{{/* The ports for clients within Kubernetes. */}}
+{{- define "thetis.ports" -}}
+kafka: 9092
+admin: 9600
+{{- if .Values.pulsar.enabled }}
+pulsar: {{ if .Values.tls.secret }}6651{{ else }}6650{{ end }}
+pulsar-http: {{ if .Values.tls.secret }}8443{{ else }}8080{{ end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,90 @@
+{{/*
+The settings that follow from the chart's values. They become environment variables, in which Kubernetes expands $(NAME).
+The seeds are always the first three pods, so that scaling restarts no pod.
+*/}}
+{{- define "thetis.ownSettings" -}}
+{{- $name := include "thetis.name" . }}
+{{- $domain := include "thetis.domain" . }}
+{{- $ports := include "thetis.ports" . | fromYaml }}
+{{- $protocols := list "kafka" "admin" }}
+data.dir: /data
+kafka.listen: 0.0.0.0:9092
+kafka.advertised: $(POD_NAME).{{ $domain }}:9092
+admin.listen: 0.0.0.0:9600
+cluster.listen: 0.0.0.0:9300
+cluster.advertised: $(POD_NAME).{{ $domain }}:9300
+cluster.rack: $(POD_ZONE)
+cluster.secret_file: /etc/thetis/cluster/secret
+{{- if not (dig "metadata" "url" "" .Values.settings) }}
+cluster.join: {{ $name }}-0.{{ $domain }}:9300,{{ $name }}-1.{{ $domain }}:9300,{{ $name }}-2.{{ $domain }}:9300
+{{- end }}
+
+{{- if .Values.cluster.tlsSecret }}
+cluster.tls_certificate_file: /etc/thetis/cluster-tls/tls.crt
+cluster.tls_key_file: /etc/thetis/cluster-tls/tls.key
+cluster.tls_ca_file: /etc/thetis/cluster-tls/ca.crt
+{{- end }}
+
+{{- if .Values.pulsar.enabled }}
+{{- $protocols = append $protocols "pulsar" }}
+pulsar.advertised_host: $(POD_NAME).{{ $domain }}
+pulsar.{{ if .Values.tls.secret }}tls_listen{{ else }}listen{{ end }}: 0.0.0.0:{{ $ports.pulsar }}
+pulsar.{{ if .Values.tls.secret }}https_listen{{ else }}http_listen{{ end }}: 0.0.0.0:{{ get $ports "pulsar-http" }}
+{{- end }}
+
+{{- if .Values.tls.secret }}
+{{- range $protocols }}
+{{ . }}.tls_certificate_file: /etc/thetis/tls/tls.crt
+{{ . }}.tls_key_file: /etc/thetis/tls/tls.key
+{{- end }}
+{{- end }}
+
+{{- if .Values.auth.secret }}
+access.admin_file: /etc/thetis/auth/login
+access.enforce_acls: true
+{{- range append $protocols "text" }}
+{{ . }}.authenticate: true
+{{- end }}
+{{- end }}
+
+{{- if .Values.external.domain }}
+{{- $sasl := ternary "" "SASL_" (empty .Values.auth.secret) }}
+{{- $transport := ternary "PLAINTEXT" "SSL" (empty .Values.tls.secret) }}
+kafka.listeners: EXTERNAL={{ $sasl }}{{ $transport }}://0.0.0.0:9094?advertised=$(POD_NAME).{{ .Values.external.domain }}:9094
+{{- end }}
+{{- end }}
+
+{{/* The value `settings` as thetis.toml. A node refuses an unknown key there, but only warns of an unknown variable. */}}
+{{- define "thetis.settingsFile" -}}
+{{- $flat := dict }}
+{{- range $section, $content := .Values.settings }}
+  {{- if kindIs "map" $content }}
+    {{- range $key, $value := $content }}
+      {{- $_ := set $flat (printf "%s.%s" $section $key) $value }}
+    {{- end }}
+  {{- else }}
+    {{- $_ := set $flat $section $content }}
+  {{- end }}
+{{- end }}
+{{- $own := include "thetis.ownSettings" . | fromYaml }}
+{{- range $key, $value := $flat }}
+  {{- if hasKey $own $key }}
+    {{- fail (printf "settings.%s would have no effect, because the chart sets it to %v; remove it" $key (get $own $key)) }}
+  {{- end }}
+  {{- printf "%s = %s\n" $key (toRawJson $value) }}
+{{- end }}
+{{- end }}
+
+{{/* The Secrets that pods mount, by their directory under /etc/thetis. */}}
+{{- define "thetis.secrets" -}}
+cluster: {{ .Values.cluster.secret | default (printf "%s-cluster" (include "thetis.name" .)) | quote }}
+{{- with .Values.cluster.tlsSecret }}
+cluster-tls: {{ quote . }}
+{{- end }}
+{{- with .Values.auth.secret }}
+auth: {{ quote . }}
+{{- end }}
+{{- with .Values.tls.secret }}
+tls: {{ quote . }}
+{{- end }}
+{{- end }}

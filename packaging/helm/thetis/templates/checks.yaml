@@ -1,0 +1,15 @@
+{{- /* Refuses upgrades that could take two nodes out at once. Renders nothing. */}}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "thetis.name" .) }}
+  {{- $present := int .spec.replicas }}
+  {{- $wanted := int $.Values.replicas }}
+  {{- $ready := int (dig "status" "readyReplicas" 0 .) }}
+
+  {{- /* Kubernetes stops the last pod even while an earlier one is down. With no pod ready, there is nothing to protect. */}}
+  {{- if and (gt $ready 0) (lt $ready $present) (not $.Values.rollout.allowUnready) }}
+    {{- fail (printf "only %d of %d pods are ready, and an upgrade may stop another; wait, or set rollout.allowUnready=true" $ready $present) }}
+  {{- end }}
+
+  {{- if lt $wanted (sub $present 1) }}
+    {{- fail (printf "going from %d to %d replicas stops several nodes at once; decommission and remove one at a time" $present $wanted) }}
+  {{- end }}
+{{- end }}
