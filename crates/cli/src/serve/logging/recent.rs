@@ -26,11 +26,20 @@ impl<S: Subscriber> Layer<S> for Recent {
         };
         let mut line = String::new();
         let is_written = TextFields.format_fields(Writer::new(&mut line), event).is_ok();
-        // They come with every connection, and would push the changes out.
-        let is_login = line.starts_with("login ") && line.ends_with(" outcome=\"ok\"")
-            || line.starts_with("left out ") && line.contains(" event=\"login\" failed=false ");
-        if is_written && !is_login {
+        if is_written && !is_routine(level, &line) {
             self.0.add(SystemClock::default().wall_ms(), level, &line);
         }
+    }
+}
+
+/// Such lines come with every connection, and would push the others out.
+fn is_routine(level: Level, line: &str) -> bool {
+    match level {
+        Level::Audit if line.starts_with("login ") => line.ends_with(" outcome=\"ok\""),
+        Level::Audit => {
+            line.starts_with("left out ") && line.contains(" event=\"login\" failed=false ")
+        }
+        Level::Info => line.starts_with("connection closed "),
+        Level::Warning | Level::Error => false,
     }
 }

@@ -1,0 +1,5 @@
+//! The questions of an operator on call. Each test causes the situation on three nodes; a command and the console name the culprit.
+mod balance;
+mod disk;
+mod hammering;
+mod stuck;
