@@ -35,6 +35,28 @@ struct Cost {
     /// Requests that create, those for parts of a large object among them.
     puts: u64,
     gets: u64,
+    /// How busy the processors of the machine were, with the S3 server and its proxy.
+    busy_percent: f64,
+}
+
+/// The time of all processors since the machine started.
+struct Ticks {
+    all: f64,
+    idle: f64,
+}
+
+impl Ticks {
+    fn now() -> Result<Ticks> {
+        let stat = std::fs::read_to_string("/proc/stat")?;
+        // User, nice, system, idle, waiting for I/O, two kinds of interrupts, and stolen.
+        let ticks = stat.split_whitespace().skip(1).take(8).map(str::parse);
+        let ticks = ticks.collect::<Result<Vec<f64>, _>>()?;
+        Ok(Ticks { all: ticks.iter().sum(), idle: ticks[3] + ticks[4] })
+    }
+
+    fn busy_percent_since(&self, earlier: &Ticks) -> f64 {
+        100.0 * (1.0 - (self.idle - earlier.idle) / (self.all - earlier.all).max(1.0))
+    }
 }
 
 /// A figure of a cost, for a volume of so many bytes.
@@ -46,7 +68,13 @@ struct View {
 }
 
 const GIB: f64 = (1_u64 << 30) as f64;
-const VIEWS: [View; 3] = [
+const VIEWS: [View; 4] = [
+    View {
+        what: "machine busy",
+        unit: "%",
+        better: Better::Less,
+        figure: |cost, _| cost.busy_percent,
+    },
     View {
         what: "rate",
         unit: "MB/s",
@@ -102,7 +130,7 @@ fn log(place: &Place, prefix: &str, mib: usize) -> Result<Vec<Cost>> {
     let thetis = place.open(prefix, LINGER)?;
     let stream = thetis.stream(STREAM)?;
     let mut costs = vec![
-        place.cost("append", || append(&stream, records))?,
+        place.cost(&appending(0), || append(&stream, records))?,
         place.cost("upkeep", || keep_up(place, &thetis))?,
     ];
     drop(stream);
@@ -112,6 +140,14 @@ fn log(place: &Place, prefix: &str, mib: usize) -> Result<Vec<Cost>> {
         let thetis = place.open(prefix, LINGER)?;
         let stream = thetis.stream(STREAM)?;
         costs.push(place.cost(&catch_up(answers_ms), || read_back(&stream, records as u64))?);
+        drop(stream);
+        thetis.close()?;
+    }
+    for answers_ms in ANSWERS_MS.into_iter().filter(|ms| *ms > 0) {
+        place.hold_back(answers_ms);
+        let thetis = place.open(&format!("{prefix}-{answers_ms}"), LINGER)?;
+        let stream = thetis.stream(STREAM)?;
+        costs.push(place.cost(&appending(answers_ms), || append(&stream, records))?);
         drop(stream);
         thetis.close()?;
     }
@@ -145,7 +181,7 @@ fn objects(place: &Place, prefix: &str, mib: usize, loops: usize) -> Result<Vec<
         }
         check.finish(&[keys.len() as u64])
     };
-    let mut costs = vec![place.cost("append", || in_loops(&create))?];
+    let mut costs = vec![place.cost(&appending(0), || in_loops(&create))?];
     for answers_ms in ANSWERS_MS {
         place.hold_back(answers_ms);
         costs.push(place.cost(&catch_up(answers_ms), || in_loops(&read))?);
@@ -174,6 +210,10 @@ fn idle(args: &ObjectArgs, place: &Place) -> Result<()> {
     let subject =
         Subject { work: "idle, requests", durability: "", unit: "/h", better: Better::Less };
     Line::alone(&subject, &[hourly]).promised(Bar::figure_at_most(0.0)).print(args.json)
+}
+
+fn appending(answers_ms: u64) -> String {
+    format!("append, S3 at {answers_ms} ms")
 }
 
 fn catch_up(answers_ms: u64) -> String {
@@ -214,6 +254,7 @@ impl Place {
     /// Does something with the whole volume and tells what it took.
     fn cost(&self, work: &str, act: impl FnOnce() -> Result<()>) -> Result<Cost> {
         let before = self.requests();
+        let ticks = Ticks::now()?;
         let watch = Watch::default();
         act()?;
         let seconds = watch.elapsed().as_secs_f64();
@@ -225,6 +266,7 @@ impl Place {
             seconds,
             puts: count("PUT") + count("POST"),
             gets: count("GET"),
+            busy_percent: Ticks::now()?.busy_percent_since(&ticks),
         })
     }
 }

@@ -1,4 +1,4 @@
-//! Markdown tables: the targets that are missed, then one table for each figure.
+//! Markdown tables: one for each figure.
 
 use std::fmt::Write as _;
 
@@ -15,7 +15,6 @@ pub(super) fn markdown(lines: &[Value], note: &str) -> String {
     if !note.is_empty() {
         put(&mut page, format_args!("\n{note}"));
     }
-    targets(lines, &mut page);
     let mut whats: Vec<&str> = Vec::new();
     for line in lines {
         let what = line["cell"]["what"].as_str().unwrap_or_default();
@@ -27,20 +26,6 @@ pub(super) fn markdown(lines: &[Value], note: &str) -> String {
         figures(lines, what, &mut page);
     }
     page
-}
-
-/// How many targets are met, and the others. Their figures are in the tables that follow.
-fn targets(lines: &[Value], page: &mut String) {
-    let targets: Vec<&Value> = lines.iter().filter(|line| line["bar"].is_string()).collect();
-    let met = targets.iter().filter(|line| line["met"] == true).count();
-    put(page, format_args!("\n## Targets\n\n{met} of {} are met. The others:\n", targets.len()));
-    page.push_str("| work | level | compared with | ratio | target |\n|---|---|---|--:|---|\n");
-    for line in targets.into_iter().filter(|line| line["met"] != true) {
-        let text = |field: &str| line[field].as_str().unwrap_or_default().to_owned();
-        let (work, level, rival) = (text("work"), text("durability"), text("rival_name"));
-        let (ratio, bar) = (ratio(line), text("bar"));
-        put(page, format_args!("| {work} | {level} | {rival} | {ratio} | {bar} |"));
-    }
 }
 
 /// One figure: a row for each work, a column for each rival.
@@ -118,16 +103,15 @@ mod tests {
 
     #[test]
     fn a_work_has_one_row_and_a_column_for_each_rival() {
-        let line = |work: &str, rival: &str, figure: Value, bar: Value, met: Value| {
+        let line = |work: &str, rival: &str, figure: Value| {
             json!({"work": work, "durability": "os", "unit": "records/s", "ours": 1_341_423.4,
-                "rival": figure, "rival_name": rival, "ratio": 4.391, "bar": bar, "met": met,
+                "rival": figure, "rival_name": rival, "ratio": 4.391,
                 "cell": {"what": "rate"}})
         };
-        let none = Value::Null;
         let lines = [
-            line("8 writers, rate", "device", json!(305_410.0), none.clone(), none.clone()),
-            line("8 writers, rate", "walrus", json!(12.25), json!(">= 3x"), json!(true)),
-            line("1 writer, rate", "walrus", none.clone(), json!(">= 2x"), json!(false)),
+            line("8 writers, rate", "device", json!(305_410.0)),
+            line("8 writers, rate", "walrus", json!(12.25)),
+            line("1 writer, rate", "walrus", Value::Null),
         ];
         let page = markdown(&lines, "Two cores.");
         assert!(page.contains("\nTwo cores.\n"), "{page}");
@@ -136,8 +120,6 @@ mod tests {
             "{page}"
         );
         assert!(page.contains("| 1 writer | os | 1 341 423 |  | failed |"), "{page}");
-        assert!(page.contains("1 of 2 are met"), "{page}");
-        assert!(page.contains("| 1 writer, rate | os | walrus | 4.39x | >= 2x |"), "{page}");
         assert_eq!(page.matches("| 8 writers | os |").count(), 1);
     }
 }
