@@ -15,11 +15,14 @@ const PHONE = { width: 360, height: 740 };
 async function checkAccessibility(page, runOnly) {
   if (await page.evaluate(() => !window.axe)) await page.evaluate(axe.source);
   const find = () =>
-    page.evaluate(async (options) => {
-      const { violations } = await window.axe.run(document.querySelector("dialog") ?? document, options);
-      const serious = violations.filter(({ impact }) => impact === "serious" || impact === "critical");
-      return serious.map(({ id, nodes }) => `${id}: ${nodes[0].html} ${nodes[0].failureSummary}`);
-    }, { runOnly, resultTypes: ["violations"], preload: false });
+    page.evaluate(
+      async (options) => {
+        const { violations } = await window.axe.run(document.querySelector("dialog") ?? document, options);
+        const serious = violations.filter(({ impact }) => impact === "serious" || impact === "critical");
+        return serious.map(({ id, nodes }) => `${id}: ${nodes[0].html} ${nodes[0].failureSummary}`);
+      },
+      { runOnly, resultTypes: ["violations"], preload: false },
+    );
   // A refresh during the check can make it judge an element that is gone. A real fault is found again.
   if ((await find()).length > 0) assert.deepEqual(await find(), []);
 }
@@ -67,10 +70,17 @@ export async function confirm(page, program) {
   const command = await page.innerText("dialog .command code");
   execFileSync("sh", ["-c", `thetis() { "$0" "$@" --help; }; ${command}`, program]);
   await page.locator("dialog .primary").press("Enter");
-  // On a busy machine a leader can change just then.
-  await until(`the success of ${command}`, () =>
-    page.evaluate(() => {
-      document.querySelector("dialog form:has(.notice.bad)")?.requestSubmit();
-      return !document.querySelector("dialog");
-    }));
+  // On a busy machine a leader can change just then. The second attempt may be refused because the first took effect,
+  // so the caller checks the result.
+  let mayBeDone = false;
+  await until(`the success of ${command}`, async () => {
+    const [error] = await page.locator("dialog form > [role=alert] > .bad").allInnerTexts();
+    if (error) {
+      console.log(error);
+      const isRefused = error.includes("Nothing was changed");
+      await page.keyboard.press(isRefused && mayBeDone ? "Escape" : "Enter");
+      mayBeDone ||= !isRefused;
+    }
+    return (await page.locator("dialog").count()) === 0;
+  });
 }

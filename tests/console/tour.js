@@ -30,7 +30,7 @@ const PAGES = {
   "#/clients/connections?search=planted": [`client ${markup}`],
   "#/transactions/producers": ["payments/0"],
   "#/cluster": ["Node 3", "in sync", "No partition is moving"],
-  "#/cluster/space?node=1": ["being written"],
+  "#/cluster/space?node=1": ["Kept by", "journal"],
   "#/settings?node=3&search=admin.": ["flag --admin-authenticate"],
   "#/events?search=payments": ["audit"],
   "#/access": [guest],
@@ -74,7 +74,12 @@ async function grantAccess(page) {
   await visit(page, "#/access/acls");
   await act(page, "Add ACL", { User: guest, Name: "orders" });
   await visit(page, "#/access/quotas");
-  await act(page, "Set quota", { Users: "default", "Client ids": "named", "Client id": markup, "Produced bytes a second": "1048576" });
+  await act(page, "Set quota", {
+    Users: "default",
+    "Client ids": "named",
+    "Client id": markup,
+    "Produced bytes a second": "1048576",
+  });
 }
 
 /** @param {Page} page */
@@ -166,6 +171,7 @@ async function lifeOfATopic(page) {
   await audit(page);
   await enter(page, { Name: "fresh", Partitions: "1", "Settings, one on each line": "retention.ms=1h" });
   await confirm(page, program);
+  await visit(page, "#/topics/fresh");
   await act(page, "Add partitions", { "Partitions in all": "2" });
   await shows(page, ["Node "], "tbody tr:nth-child(2)");
   const target = (await page.innerText("tbody tr:nth-child(2)")).includes("Node 1") ? "2" : "1";
@@ -219,7 +225,15 @@ async function fewRights(page) {
 /** @param {Page} page */
 async function repairs(page) {
   await visit(page, groupPage);
-  await act(page, "Reset position", { "Continue at": "offset", Offset: "77" });
+  await press(page, "Reset position");
+  await enter(page, { "Continue at": "offset", Offset: "77" });
+  await until("the preview", async () => {
+    if (await page.locator("dialog table").count()) return true;
+    await page.evaluate(() => document.querySelector("dialog:not(:has(table)) footer button:nth-child(2)")?.click());
+    return false;
+  });
+  await shows(page, ["orders/0\t20\t77"], "dialog");
+  await confirm(page, program);
   await shows(page, ["43 records"]);
   await act(page, "Delete reader");
   await visit(page, groupPage);
@@ -248,7 +262,18 @@ async function outages(page) {
 }
 
 await withPage(async (page) => {
-  const steps = [login, grantAccess, records, search, everyPage, keyboardAndLinks, lifeOfATopic, fewRights, repairs, outages];
+  const steps = [
+    login,
+    grantAccess,
+    records,
+    search,
+    everyPage,
+    keyboardAndLinks,
+    lifeOfATopic,
+    fewRights,
+    repairs,
+    outages,
+  ];
   for (const step of steps) {
     console.log(`${step.name} at ${Math.round(process.uptime())} s`);
     await step(page);

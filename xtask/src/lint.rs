@@ -84,17 +84,17 @@ fn javascript(repository: &Path) -> Result<()> {
 /// Checks the console's types against the OpenAPI file, and lints it and its tests.
 fn console(repository: &Path) -> Result<()> {
     tools::console_packages(repository)?;
+    let checks = repository.join("tests/console");
     let run = |program: &str, arguments: &[&str]| {
         let program = repository.join(".tools/console/node_modules/.bin").join(program);
-        command::run(Command::new(program).args(arguments).current_dir(repository))
+        command::run(Command::new(program).args(arguments).current_dir(&checks))
     };
-    let types = "--output=.tools/console/openapi.d.ts";
+    let types = "--output=../../.tools/console/openapi.d.ts";
     // A field with a default may be left out of a request.
     let defaults = "--default-non-nullable=false";
-    run("openapi-typescript", &["docs/reference/openapi.json", types, defaults])?;
-    run("tsc", &["--project", "tests/console"])?;
-    let check = ["check", "--error-on-warnings", "--config-path=tests/console"];
-    run("biome", &[check.as_slice(), &["crates/admin/console", "tests/console"]].concat())
+    run("openapi-typescript", &["../../docs/reference/openapi.json", types, defaults])?;
+    run("tsc", &[])?;
+    run("biome", &["check", "--error-on-warnings", ".", "../../crates/admin/console"])
 }
 
 fn java(repository: &Path) -> Result<()> {

@@ -6,7 +6,7 @@ export const NONE = "–";
 const WHOLE = new Intl.NumberFormat("en-US", { maximumFractionDigits: 0 });
 const SHORT = new Intl.NumberFormat("en-US", { notation: "compact", maximumFractionDigits: 1 });
 const BYTE_UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
-const MINUTE_MS = 60_000;
+export const MINUTE_MS = 60_000;
 /** @type {[string, number][]} */
 const TIME_UNITS = [
   ["d", 24 * 60 * MINUTE_MS],

@@ -73,6 +73,7 @@ function focus(selector) {
 }
 
 async function endSession() {
+  leavePage();
   try {
     await send("delete", "/session", {});
     logOut("");

@@ -24,7 +24,7 @@ import { clientName, isBrowser } from "./clients.js";
 import { DISK_WARNING_PERCENT, NODES_MAX, usedPercent } from "./cluster.js";
 import { eventLevel } from "./events.js";
 import { KIND_LABELS, readerLink } from "./readers.js";
-import { trafficCharts } from "./topics.js";
+import { periodFilter, trafficCharts } from "./topics.js";
 
 /** @import { Got } from "../api.js" */
 /** @import { Child, Leaf } from "../ui/dom.js" */
@@ -63,7 +63,7 @@ async function load(forbidden, signal) {
     part("/nodes", { limit: NODES_MAX }),
     part("/cluster/balance", {}),
     part("/history", {}),
-    part("/events", { level: "info", limit: TOP }),
+    part("/events", { level: "warning", limit: TOP }),
   ]);
   if (all.every(({ error }) => error)) throw all[0].error;
   const [stuck, readers, topics, transactions, clients, health, nodes, balance, history, events] = all;
@@ -74,7 +74,7 @@ async function load(forbidden, signal) {
 function findings({ health, nodes, balance, stuck, transactions }) {
   const lines = [];
   for (const { node, severity, message } of health.data?.problems ?? []) {
-    lines.push([link("#/cluster", `Node ${node}`), `, ${severity}: ${message}`]);
+    lines.push([...prose(capital(message)), h("span", "note", ` · ${severity}, `, link("#/cluster", `node ${node}`))]);
   }
   for (const { node, disk } of nodes.data?.items ?? []) {
     const percent = disk ? usedPercent(disk) : 0;
@@ -90,7 +90,8 @@ function findings({ health, nodes, balance, stuck, transactions }) {
   if (stuck.data?.next_cursor) {
     lines.push([link("#/readers?stuck=true&sort=lag", `All ${count(stuck.data.total)} stuck readers`)]);
   }
-  if (balance.data?.is_balanced === false) lines.push([link("#/cluster", "Unbalanced"), `: ${balance.data.verdict}`]);
+  if (balance.data?.is_balanced === false)
+    lines.push([link("#/cluster", "Unbalanced"), ": ", ...prose(balance.data.verdict)]);
   return lines;
 }
 
@@ -220,10 +221,10 @@ function nodeLoads({ nodes, verdict }) {
 /** @param {Got<"/events">} page */
 function recentEvents({ items }) {
   const lines = items.map((it) => {
-    const message = h("span", { title: it.message }, it.level !== "info" && [eventLevel(it), " "], it.message);
+    const message = h("span", { title: it.message }, eventLevel(it), " ", it.message);
     return h("li", "", row(message, note(clock(it.time_ms))));
   });
-  return lines.length > 0 ? h("ul", "ranking", lines) : empty("No events");
+  return lines.length > 0 ? h("ul", "ranking", lines) : empty("No warnings");
 }
 
 /**
@@ -250,12 +251,12 @@ function render(parts) {
       partCard("Readers with most lag", "#/readers?sort=lag", parts.readers, laggingReaders),
       partCard("Oldest transactions", "#/transactions", parts.transactions, oldestTransactions),
       partCard("Load of the nodes", "#/cluster", parts.balance, nodeLoads),
-      partCard("Recent events", "#/events", parts.events, recentEvents),
+      partCard("Recent warnings", "#/events?level=warning", parts.events, recentEvents),
     ),
   ];
 }
 
 export function overviewPage() {
   const forbidden = new Map();
-  return [heading("Overview", null), live((signal) => load(forbidden, signal), render)];
+  return [heading("Overview", null, periodFilter()), live((signal) => load(forbidden, signal), render)];
 }

@@ -11,7 +11,7 @@ import { list, table } from "../ui/table.js";
 import { topicReaders } from "./readers.js";
 import { recordBrowser } from "./records.js";
 import { addPartitions, appendRecord, deleteTopic, editSetting, movePartition, trimTopic } from "./topic-actions.js";
-import { trafficCharts } from "./topics.js";
+import { periodFilter, trafficCharts } from "./topics.js";
 import { producerList } from "./transactions.js";
 
 /** @import { Schemas } from "../api.js" */
@@ -161,7 +161,7 @@ export function topicPage(topic, tab) {
   const append = button("Append record", () => appendRecord(topic), "primary");
   const remove = button("Delete topic", () => deleteTopic(topic), "danger");
   return [
-    heading(topic, "Topic", remove, append),
+    heading(topic, "Topic", !tab && periodFilter(), remove, append),
     tabs(["topics", topic], tab, {
       Summary: () => summary(topic),
       Records: () => recordBrowser(topic),

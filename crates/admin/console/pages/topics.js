@@ -1,18 +1,29 @@
 // The list of topics, and the charts of traffic that a topic and the overview share.
 
 import { get } from "../api.js";
-import { byteRate, bytes, count, rate } from "../format.js";
-import { query, queryChoice } from "../route.js";
+import { byteRate, bytes, count, MINUTE_MS, rate } from "../format.js";
+import { query, queryChoice, queryNumber } from "../route.js";
 import { timeChart } from "../ui/chart.js";
 import { h } from "../ui/dom.js";
 import { badge, button, card, heading, row, topicLink } from "../ui/parts.js";
-import { list, listCard, searchBox } from "../ui/table.js";
+import { filter, list, listCard, searchBox } from "../ui/table.js";
 import { createTopic } from "./topic-actions.js";
 
 /** @import { Schemas } from "../api.js" */
 
+/** A choice of how far back the charts go. The nodes keep 15 minutes. */
+export function periodFilter() {
+  return filter("Period of the charts", "minutes", [
+    ["", "Last 15 minutes"],
+    ["5", "Last 5 minutes"],
+    ["1", "Last minute"],
+  ]);
+}
+
 /** @param {Schemas["RateHistory"]} history */
-export function trafficCharts({ points, unanswered }) {
+export function trafficCharts({ points: all, interval_ms, unanswered }) {
+  const periodMs = (queryNumber("minutes") ?? Infinity) * MINUTE_MS;
+  const points = all.slice(-1 - periodMs / interval_ms);
   const times = points.map((point) => point.time_ms);
   /** @param {"bytes" | "records"} unit @returns {import("../ui/chart.js").Series[]} */
   const series = (unit) => [

@@ -5,7 +5,7 @@ import { pageSignal } from "../route.js";
 import { fill, h } from "./dom.js";
 import { valuesOf } from "./form.js";
 import { refresh } from "./live.js";
-import { button, messageOf, note, notice, row } from "./parts.js";
+import { button, messageOf, note, notice, prose, row } from "./parts.js";
 
 /** @import { Child } from "./dom.js" */
 /** @import { Values } from "./form.js" */
@@ -83,7 +83,7 @@ export function action({ title, verb, content, command, run, done = "Done.", pre
     try {
       await work(valuesOf(form));
     } catch (error) {
-      fill(result, notice("bad", messageOf(error), note(outcomeOf(error))));
+      fill(result, notice("bad", prose(messageOf(error)), note(outcomeOf(error))));
       // The user may have closed the dialog while waiting, and must still learn of the failure.
       if (!dialog.isConnected) dialog = openDialog(title, form);
     }

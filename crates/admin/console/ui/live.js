@@ -71,13 +71,14 @@ export function live(load, render, { isManual, hidesRefusal } = {}) {
       patch(content, render(data));
       patch(warning);
       loadedMs = Date.now();
+      if (isManual) return;
     } catch (error) {
       if (signal.aborted) return;
       fail(error);
       // Asking again would fill the node's log with refusals.
       if (error instanceof ApiError && error.status === 403) return;
     }
-    if (!isManual) schedule();
+    schedule();
   }
 
   page.addEventListener("abort", stop);

@@ -67,7 +67,7 @@ export function note(...text) {
 }
 
 /**
- * A description from the server, which has code between backticks.
+ * A text from the server, which has code between backticks.
  * @param {string} text
  */
 export function prose(text) {
@@ -147,7 +147,7 @@ export function messageOf(error) {
 export function failure(error) {
   const status = error instanceof ApiError ? error.status : 0;
   if (status === 403) return empty("You have no permission to see this", messageOf(error));
-  if (status === 404) return empty("Not found", messageOf(error));
+  if (status === 404) return empty("Not found", prose(messageOf(error)));
   return Object.assign(notice("bad", messageOf(error)), { role: "alert" });
 }
 

@@ -19,6 +19,7 @@ import { button, empty, incomplete, row } from "./parts.js";
  * @template Row
  * @typedef {{ items: Row[], total: number, next_cursor?: string | null } & Parameters<typeof incomplete>[0]} Page
  */
+/** @typedef {{ limit: number, cursor?: string }} Paging */
 
 const PAGE_ROWS = 50;
 const TYPING_PAUSE_MS = 200;
@@ -61,10 +62,10 @@ export function table(label, rows, columns) {
 
 /**
  * A list that stays current.
- * @template Row
+ * @template [Row=never] not `any` if it cannot be inferred, which would hide wrong fields
  * @param {object} options
  * @param {string} options.label
- * @param {(paging: { limit: number, cursor?: string }, signal: AbortSignal) => Promise<Page<Row>>} options.load
+ * @param {(paging: Paging, signal: AbortSignal) => Promise<Page<Row>>} options.load
  * @param {Column<NoInfer<Row>>[]} options.columns
  * @param {[title: string, hint: string]} options.whenEmpty
  */
