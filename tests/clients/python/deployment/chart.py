@@ -87,6 +87,8 @@ def install(kubelet: Kubelet) -> None:
     Path("values.json").write_text(json.dumps(VALUES))
     run("helm install thetis chart --values values.json")
     kubelet.run_until("the pods are ready", lambda: is_rolled_out("thetis"))
+    # This load is too small to tell it from /ready; deployment.rs tests what it waits for.
+    assert kubelet.pods["thetis-0"].container_spec["readinessProbe"]["httpGet"]["path"] == "/caught-up"
     for path in ("/metrics", "/cluster", "/api/v1/users"):
         assert http(f"https://{HOST}:9600{path}")[0] == 401, path
     command = f"thetis cluster status --admin https://{HOST}:9600 --tls-ca /etc/thetis/tls/ca.crt --json"
@@ -118,8 +120,6 @@ def upgrade_with_a_wrong_setting(kubelet: Kubelet) -> None:
 def upgrade(kubelet: Kubelet) -> None:
     def is_done() -> bool:
         assert len(kubelet.ready()) >= 2, "two pods are down at once"
-        for pod in kubelet.ready():
-            assert http(f"https://{pod.container.address}:9600/caught-up")[0] == 200, f"{pod.name} is ready too early"
         return is_rolled_out("thetis")
 
     # A new version of the chart must change no immutable field.
