@@ -308,7 +308,7 @@ settings! {
     admin_listen: Listen { key: "admin.listen", flag: "admin", default: "" }
 
     /// Whether clients of that address have to say by basic authentication that they are a user, but for
-    /// /health and /ready.
+    /// the probes.
     admin_authenticate: bool {
         key: "admin.authenticate", flag: "admin-authenticate", default: "false",
     }

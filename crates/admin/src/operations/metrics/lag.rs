@@ -44,8 +44,7 @@ impl Collector for Lags {
                 family.encode_family(&labels)?.encode_gauge(records)?;
             }
         }
-        let help =
-            "Partitions of consumer groups whose lag is not shown because there are too many";
+        let help = "Partitions of consumer groups whose lag is unknown now, or not shown because there are too many";
         let mut omitted =
             encoder.encode_descriptor("consumer_lag_omitted", help, None, MetricType::Gauge)?;
         omitted.encode_gauge(&(self.omitted as u64))?;
