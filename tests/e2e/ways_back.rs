@@ -129,14 +129,16 @@ fn abort_hanging(java: &Java, node: &Node, topic: &str) {
 fn abort_orphan(node: &Node, topic: &str) {
     let api = Api::new(&node.admin).login("operator", "secret");
     let id = eventually("the transaction is orphaned", || {
-        let page = api.get(&format!("/transactions?topic={topic}"));
+        let page = api.send("GET", &format!("/transactions?topic={topic}"), None).1;
         let is_found = page["total"] == 1 && page["items"][0]["state"] == "orphaned";
         page["items"][0]["id"].as_str().filter(|_| is_found).map(str::to_owned)
     });
-    // A shard may be changing its leader.
+    // A shard may be changing its leader. An attempt with an unknown outcome may have aborted it.
+    let mut may_be_aborted = false;
     eventually("it is aborted", || {
-        let (status, _) = api.send("POST", &format!("/transactions/kafka/{id}/abort"), None);
-        (status == 200).then_some(())
+        let (status, body) = api.send("POST", &format!("/transactions/kafka/{id}/abort"), None);
+        may_be_aborted |= body["outcome"] == "unknown";
+        (status == 200 || status == 404 && may_be_aborted).then_some(())
     });
 }
 

@@ -42,8 +42,8 @@ impl Guarded {
             .collect::<Option<_>>()?;
         let cluster = Guarded { nodes, admins, files };
         let is_whole = |node| {
-            let health = cluster.api(node, "root").get("/health");
-            let shards = &cluster.api(node, "root").get("/cluster")["shards"];
+            let health = cluster.api(node, "root").send("GET", "/health", None).1;
+            let shards = &cluster.api(node, "root").send("GET", "/cluster", None).1["shards"];
             health["status"] == "ok" && (0..3).all(|shard| shards[shard]["copies"][2].is_object())
         };
         eventually("the cluster is whole", || (0..3).all(is_whole).then_some(()));
@@ -86,6 +86,8 @@ fn any_node_manages_access_and_reports_on_the_others() {
     const TEST: &str = "api::access::any_node_manages_access_and_reports_on_the_others";
     let Some(mut cluster) = Guarded::start(TEST) else { return };
     cluster.api(1, "root").ok("PUT", "/users/alice", Some(&json!({ "password": "secret" })));
+    let knows_her = |node| cluster.api(node, "root").get("/users").to_string().contains("alice");
+    eventually("all nodes know the user", || (0..3).all(knows_her).then_some(()));
     no_route_is_open(&cluster);
     acls(&cluster);
     quotas(&cluster);
@@ -126,6 +128,9 @@ fn no_route_is_open(cluster: &Guarded) {
 
 fn acls(cluster: &Guarded) {
     cluster.stdout("root", "topic create orders --partitions 1");
+    eventually("the topic is listed", || {
+        cluster.stdout("root", "topic list").contains("orders").then_some(())
+    });
     let sees_orders = || cluster.stdout("alice", "topic list").contains("orders");
     assert!(!sees_orders());
     cluster.stdout(
@@ -184,7 +189,9 @@ fn quotas(cluster: &Guarded) {
 fn reports(cluster: &Guarded) {
     let setting = cluster.stdout("root", "config show admin.listen --node 3");
     assert!(setting.contains(&cluster.admins[2]) && setting.contains("flag --admin"), "{setting}");
-    assert!(cluster.stdout("root", "events ACL:").contains("remove ACL: Allow User:alice"));
+    eventually("the removal is an event", || {
+        cluster.stdout("root", "events ACL:").contains("remove ACL: Allow User:alice").then_some(())
+    });
     cluster.stdout("root", "acl add --user alice --cluster --operation describe");
     assert_eq!(cluster.stdout("alice", "events ACL:"), "", "the audit trail needs Alter");
 

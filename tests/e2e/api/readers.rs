@@ -79,9 +79,14 @@ impl Scene {
         (output.status.success(), Vec::from_iter(text.split_whitespace()).join(" "))
     }
 
+    /// A command that must succeed. It is repeated while it fails without effect because a leader is missing.
     #[track_caller]
     pub(super) fn command(&self, line: &str) -> String {
-        let (is_done, text) = self.try_command(line);
+        let is_early =
+            |text: &str| text.contains("try again") && text.contains("nothing was changed");
+        let (is_done, text) = eventually(line, || {
+            Some(self.try_command(line)).filter(|(is_done, text)| *is_done || !is_early(text))
+        });
         assert!(is_done, "{line}: {text}");
         text
     }
@@ -122,7 +127,7 @@ impl Scene {
 /// Waits until a list has exactly these names and lags.
 fn await_lags(api: &Api, query: &str, expected: &str) {
     eventually(&format!("/readers{query} has {expected}"), || {
-        let page = api.get(&format!("/readers{query}"));
+        let page = api.send("GET", &format!("/readers{query}"), None).1;
         let lag = |it: &Value| format!("{}={}", it["name"].as_str().unwrap_or_default(), it["lag"]);
         (Vec::from_iter(page["items"].as_array()?.iter().map(lag)).join(" ") == expected)
             .then_some(())
@@ -130,9 +135,16 @@ fn await_lags(api: &Api, query: &str, expected: &str) {
 }
 
 #[track_caller]
-fn assert_refused(api: &Api, request: &str, body: Option<&Value>, status: u16, words: &str) {
+pub(super) fn assert_refused(
+    api: &Api,
+    request: &str,
+    body: Option<&Value>,
+    status: u16,
+    words: &str,
+) {
     let (method, path) = request.split_once(' ').expect("it has a method");
-    let (found, error) = api.send(method, path, body);
+    let (found, error) =
+        eventually(request, || Some(api.send(method, path, body)).filter(|it| it.0 != 503));
     assert_eq!((found, &error["outcome"]), (status, &json!("not_done")), "{request}: {error}");
     assert!(error["error"].as_str().is_some_and(|it| it.contains(words)), "{request}: {error}");
 }
@@ -152,7 +164,9 @@ fn readers_of_every_kind_are_listed_moved_and_deleted() {
     scene.await_output("reader list", &["node 3", "audit"]);
     await_takeover_of(3, &scene.admins[0]);
     await_lags(&scene.api, "", "GET=4 audit=7 billing=6 mirror=3 workers=2");
-    assert_eq!(scene.api.get("/readers")["unanswered"][0]["node"], 3);
+    eventually("the lost node is named", || {
+        (scene.api.get("/readers")["unanswered"][0]["node"] == 3).then_some(())
+    });
     // The clients go on where the operator has put them.
     assert_eq!(scene.step("join again billing orders consumer, read again 6"), "2 2 2 3 3 3");
     assert_eq!(
@@ -200,7 +214,9 @@ fn fill(scene: &mut Scene) {
         "producer list",
         &["jobs 0 pulsar feeder", "orders 0 kafka", "orders 2 kafka"],
     );
-    let producers = scene.api.get("/producers?topic=orders");
+    let producers = eventually("all leaders report", || {
+        Some(scene.api.get("/producers?topic=orders")).filter(|it| it["unanswered"][0].is_null())
+    });
     assert_eq!(
         (&producers["total"], &producers["items"][0]["last_sequence"]),
         (&json!(3), &json!(3))
@@ -289,5 +305,9 @@ fn rights(scene: &mut Scene) {
             .then_some(())
     });
     assert_refused(&alice, "DELETE /readers/group/billing", None, 403, "Delete");
+    eventually("her node knows that the subscription is reserved", || {
+        (alice.send("DELETE", "/readers/subscription/audit?dry_run=true", None).0 == 403)
+            .then_some(())
+    });
     assert_refused(&alice, "DELETE /readers/subscription/audit", None, 403, "may not use");
 }

@@ -47,13 +47,26 @@ fn list(array: &Value) -> Vec<Value> {
     array.as_array().expect("an array").clone()
 }
 
+/// Gets a path below `/topics`, again while a leader is missing.
+fn get_raw(api: &Api, path: &str) -> (u16, Vec<u8>) {
+    let path = format!("/topics/{path}");
+    eventually(&path, || Some(api.raw("GET", &path, None)).filter(|it| it.0 != 503))
+}
+
+fn get_page(api: &Api, path: &str) -> Value {
+    let (status, body) = get_raw(api, path);
+    let page = serde_json::from_slice(&body).expect("it is JSON");
+    assert_eq!(status, 200, "{path}: {page}");
+    page
+}
+
 /// The records of all pages. `path` is below `/topics`, and has a query.
 fn all(api: &Api, path: &str) -> Vec<Value> {
-    let mut page = api.get(&format!("/topics/{path}"));
+    let mut page = get_page(api, path);
     let mut records = list(&page["items"]);
     while let Some(cursor) = page["next_cursor"].as_str() {
         assert!(page["progress"]["done"].as_u64() < page["progress"]["total"].as_u64());
-        page = api.get(&format!("/topics/{path}&cursor={cursor}"));
+        page = get_page(api, &format!("{path}&cursor={cursor}"));
         records.extend(list(&page["items"]));
     }
     assert_eq!(page["progress"]["done"], page["progress"]["total"]);
@@ -173,10 +186,14 @@ fn exchange_with_other_protocols(node: &Server, pulsar: &str, apis: &[Api; 3]) {
         "keyed",
         (0..20).map(|n| json!({ "key": format!("key-{n}"), "value": "first" })),
     );
-    let (host, port) = node.text().rsplit_once(':').unwrap();
-    let mut text = thetis_text::client::Client::connect(host, port.parse().unwrap(), None).unwrap();
-    assert_eq!(text.get("mixed").unwrap().unwrap(), "9007199254740993");
-    text.put("mixed", "Täxt").unwrap();
+    let (host, port) = node.text().rsplit_once(':').expect("it has a port");
+    let port = port.parse().expect("a port is a number");
+    let mut text = thetis_text::client::Client::connect(host, port, None).expect("it listens");
+    assert_eq!(
+        text.get("mixed").expect("it responds").expect("a record is there"),
+        "9007199254740993"
+    );
+    text.put("mixed", "Täxt").expect("it takes the record");
 
     let mut clients = Driver::python("api_records.py", &[node.bootstrap(), pulsar]);
     clients.await_word("open");
@@ -186,8 +203,7 @@ fn exchange_with_other_protocols(node: &Server, pulsar: &str, apis: &[Api; 3]) {
         assert_eq!(values(&records), ["9007199254740993", "/wB6", "Täxt", "Kafka", "Pulsar"]);
         assert_eq!(records[1]["value"]["encoding"], "base64");
         assert_eq!([&records[4]["key"]["data"], &records[4]["headers"][0]["name"]], ["p", "trace"]);
-        let value =
-            |at| api.raw("GET", &format!("/topics/mixed/partitions/0/records/{at}/value"), None);
+        let value = |at| get_raw(api, &format!("mixed/partitions/0/records/{at}/value"));
         assert_eq!(value(1), (200, b"\xff\0z".to_vec()));
         assert!((5..10).all(|offset| value(offset).0 == 404), "aborted or open");
     }
@@ -195,7 +211,8 @@ fn exchange_with_other_protocols(node: &Server, pulsar: &str, apis: &[Api; 3]) {
     assert_eq!(*cut, json!({ "data": "T", "encoding": "text", "bytes": 5, "is_cut": true }));
 
     let page = apis[0].get("/topics/mixed/records?from=latest");
-    let path = format!("/topics/mixed/follow?cursor={}", page["follow_cursor"].as_str().unwrap());
+    let cursor = page["follow_cursor"].as_str().expect("a first page has it");
+    let path = format!("/topics/mixed/follow?cursor={cursor}");
     clients.send("commit");
     clients.finish();
     assert_eq!(values(&Follower::of(apis[1].open("GET", &path, None)).records(1)), ["late needle"]);
@@ -227,7 +244,7 @@ fn search(api: &Api, admin: &str) {
         );
     }
     let words = ["mixed", "-iE", "NE+DLE", "--from", "end", "--count", "2", "--admin", admin];
-    let output = run("search").args(words).output().unwrap();
+    let output = run("search").args(words).output().expect("the program runs");
     let printed = String::from_utf8_lossy(&output.stdout);
     let last_fields = Vec::from_iter(printed.lines().filter_map(|it| it.rsplit('\t').next()));
     assert_eq!(last_fields, ["late needle", "trace=a needle"], "{output:?}");
@@ -276,13 +293,18 @@ fn follow_across_a_failover(nodes: &mut [Server], admins: &[String; 3]) {
     nodes[2].stop(Stop::Kill);
     admins[..2].iter().for_each(|admin| await_takeover_of(3, admin));
     await_leaders(&Api::new(&admins[1]), "keyed");
-    Api::new(&admins[1]).ok("POST", "/topics/keyed/partitions", Some(&json!({ "partitions": 7 })));
+    // The metadata may still be electing its leader. The writes below need the new partition.
+    let growth = json!({ "partitions": 7 });
+    let grow = || Api::new(&admins[1]).send("POST", "/topics/keyed/partitions", Some(&growth)).0;
+    eventually("the topic grows", || (grow() != 503).then_some(()));
+    await_leaders(&Api::new(&admins[1]), "keyed");
     let after = write(7);
     assert_eq!(places(&staying.records(7)), after);
-    let mut socket = TcpStream::connect(&admins[1]).unwrap();
-    socket.set_read_timeout(Some(ANSWER_WAIT)).unwrap();
+    let mut socket = TcpStream::connect(&admins[1]).expect("it listens");
+    socket.set_read_timeout(Some(ANSWER_WAIT)).expect("it is not zero");
     let headers = format!("host: {}\r\nlast-event-id: {}\r\n", admins[1], lost.id);
-    write!(socket, "GET /api/v1/topics/keyed/follow HTTP/1.0\r\n{headers}\r\n").unwrap();
+    write!(socket, "GET /api/v1/topics/keyed/follow HTTP/1.0\r\n{headers}\r\n")
+        .expect("a request can be sent");
     assert_eq!(places(&Follower::of(socket).records(7)), after);
 }
 
@@ -292,13 +314,14 @@ fn download_a_large_record(nodes: &[Server], apis: &[Api; 3]) {
     let batch = batch::encode(&[Record::new(1, &value)], Codec::None, Producer::ANONYMOUS);
     let body = produce_body("large", 0, -1, &batch);
     let takes = |node| {
-        kafka(node).call(api::PRODUCE, 7, &body).map(read_produced).unwrap().code == code::NONE
+        let response = kafka(node).call(api::PRODUCE, 7, &body).expect("it responds");
+        read_produced(response).code == code::NONE
     };
     let leader = eventually("a node takes the record", || nodes.iter().position(takes));
     let other = &apis[1 - leader];
     let shown = &all(other, "large/records?from=latest")[0]["value"];
     assert!(shown["bytes"] == value.len() && shown.to_string().len() < 2_000);
-    assert!(other.raw("GET", "/topics/large/partitions/0/records/0/value", None) == (200, value));
+    assert!(get_raw(other, "large/partitions/0/records/0/value") == (200, value));
 }
 
 #[test]
@@ -350,7 +373,8 @@ fn refuse_bad_requests(api: &Api) {
     assert_eq!(places(&all(api, "small/records?limit=9")), [(0, 0)]);
 
     let page = api.get("/topics/table/records");
-    let foreign = format!("small/follow?cursor={}", page["follow_cursor"].as_str().unwrap());
+    let cursor = page["follow_cursor"].as_str().expect("a first page has it");
+    let foreign = format!("small/follow?cursor={cursor}");
     for (path, status, words) in [
         ("table/search?query=(&regex=true", 422, "not a regular expression"),
         ("small/records?cursor=1", 422, "no cursor"),
@@ -380,7 +404,7 @@ fn read_across_gaps(node: &Server, api: &Api) {
     for (page, skipped_from, offsets) in pages {
         let next = api.get(&format!(
             "/topics/small/records?cursor={}",
-            page["next_cursor"].as_str().unwrap()
+            page["next_cursor"].as_str().expect("records are left")
         ));
         let skipped =
             json!({ "partition": 1, "start": skipped_from, "end": 3, "why": "they were trimmed" });

@@ -11,7 +11,7 @@ use thetis_e2e::wire::batch::{self, Codec, Producer, Record};
 use thetis_e2e::wire::requests::eventually;
 
 use crate::admin::{get, metric};
-use crate::cluster::three;
+use crate::cluster::{await_balance, three};
 
 /// Writes records of 1 000 bytes through Kafka's protocol, each as a batch of its own.
 pub(super) fn fill(node: &Server, topic: &str, partition: u32, records: usize) {
@@ -65,6 +65,7 @@ fn any_node_changes_and_measures_a_topic_also_after_a_failover() {
     const PARTITIONS: &str = "/topics/orders/partitions";
     reproduce(TEST);
     let Some((mut nodes, admins)) = three(TEST) else { return };
+    await_balance(&admins);
     let [one, two, last] = &admins.each_ref().map(|it| Api::new(it));
     let orders = json!({"name": "orders", "partitions": 2, "settings": {"retention.ms": "1h"}});
     ok(one, "POST /topics?dry_run=true", &orders);
@@ -165,8 +166,10 @@ fn sizes_and_metrics_follow_records_into_objects_and_series_are_limited() {
         await_column(api, "/topics?search=orders", size, &json!([large + small]));
     }
     let total = |name| metric(&admin, &format!("thetis_topic_{name}_total{{topic=\"orders\"}}"));
-    eventually("the read is sampled", || (total("out_bytes") > 0.0).then_some(()));
-    let totals = ["in_records", "in_bytes", "out_records", "out_bytes"].map(total);
+    let totals = eventually("the read is sampled", || {
+        let is_sampled = total("out_records") > 0.0 && total("out_bytes") > 0.0;
+        is_sampled.then(|| ["in_records", "in_bytes", "out_records", "out_bytes"].map(total))
+    });
     assert_eq!(totals, [4, large + small, 2, small].map(|it| it as f64));
     assert_eq!(get(&admin, "/metrics").1.matches("topic_in_bytes_total{").count(), 500);
     assert!(metric(&admin, "thetis_topics_omitted") >= 1.0);

@@ -7,7 +7,7 @@ use thetis_e2e::{console, reproduce};
 
 use crate::api::clients::top;
 use crate::api::topics::fill;
-use crate::cluster::three;
+use crate::cluster::{await_balance, three};
 
 #[test]
 #[ignore = "ci: browser"]
@@ -15,6 +15,7 @@ fn the_topic_with_the_most_bytes_on_disk_is_named() {
     const TEST: &str = "api::questions::disk::the_topic_with_the_most_bytes_on_disk_is_named";
     reproduce(TEST);
     let Some((nodes, admins)) = three(TEST) else { return };
+    await_balance(&admins);
     let api = Api::new(&admins[0]);
     // Only the sum over the nodes makes `traces` the largest.
     for (name, partitions, records) in [("orders", 1, 80), ("traces", 3, 45)] {

@@ -8,7 +8,7 @@ use thetis_e2e::{console, reproduce};
 
 use crate::api::clients::top;
 use crate::api::topics::fill;
-use crate::cluster::three;
+use crate::cluster::{await_balance, three};
 
 #[test]
 #[ignore = "ci: browser"]
@@ -16,6 +16,7 @@ fn the_client_with_the_most_requests_is_named() {
     const TEST: &str = "api::questions::hammering::the_client_with_the_most_requests_is_named";
     reproduce(TEST);
     let Some((nodes, admins)) = three(TEST) else { return };
+    await_balance(&admins);
     Api::new(&admins[0]).ok("POST", "/topics", Some(&json!({"name": "orders", "partitions": 3})));
     // A quiet client beside it.
     fill(&nodes[0], "orders", 0, 20);

@@ -1,6 +1,8 @@
 //! Why is this group stuck, and which transaction hangs? One cluster serves both, so that their waits overlap.
 
-use crate::api::readers::Scene;
+use thetis_e2e::wire::requests::eventually;
+
+use crate::api::readers::{Scene, assert_refused};
 
 #[test]
 #[ignore = "ci: browser"]
@@ -59,7 +61,10 @@ fn stall_groups(scene: &mut Scene) {
         );
         scene.step(&format!("join new-{protocol} {protocol} orders {protocol}"));
     }
-    assert_eq!(scene.api.get("/readers?stuck=true&stuck_after_ms=3600000")["total"], 0);
+    eventually("none has been stuck for an hour", || {
+        let page = scene.api.get("/readers?stuck=true&stuck_after_ms=3600000");
+        (page["total"] == 0 && page["unanswered"][0].is_null()).then_some(())
+    });
 }
 
 fn stall_subscriptions(scene: &mut Scene) {
@@ -91,10 +96,13 @@ fn abort(scene: &mut Scene, pulsar: &str) {
     scene.await_metric(r#"thetis_transactions_open{protocol="kafka"}"#, 2.0);
     scene.await_metric(r#"thetis_transactions_open{protocol="pulsar"}"#, 1.0);
     let age = r#"thetis_transaction_oldest_age_seconds{protocol="kafka"}"#;
-    assert!(scene.admins.iter().any(|it| crate::admin::metric(it, age) >= 10.0));
+    eventually("the age is measured", || {
+        scene.admins.iter().any(|it| crate::admin::metric(it, age) >= 10.0).then_some(())
+    });
 
     scene.command("transaction abort later --dry-run");
-    assert_eq!(scene.api.send("POST", "/transactions/kafka/later/abort?started_ms=1", None).0, 404);
+    let earlier = "POST /transactions/kafka/later/abort?started_ms=1";
+    assert_refused(&scene.api, earlier, None, 404, "no transaction");
     assert_eq!(scene.step("commit_kafka later"), "ok");
     scene.command("transaction abort crashed-payer");
     scene.command(&format!("transaction abort {pulsar}"));
