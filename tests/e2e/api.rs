@@ -6,4 +6,5 @@ mod generated;
 mod questions;
 mod readers;
 mod records;
+mod storage;
 mod topics;

@@ -97,6 +97,9 @@ impl Catalog {
                 fault,
             });
         }
+        if parsed.profile() != topic.configs().profile() {
+            admit(&self.shards, &parsed)?;
+        }
         Ok(parsed)
     }
 
@@ -108,9 +111,6 @@ impl Catalog {
         mark_as_chosen(topic, &mut configs);
         let parsed = self.check_configs(topic, &configs)?;
         let profile = parsed.profile();
-        if profile != topic.configs().profile() {
-            admit(&self.shards, &parsed)?;
-        }
         let mut record = topic.record();
         record.configs = configs;
         let (wanted, default) = (parsed.durability(), self.shards.environment.durability);

@@ -31,6 +31,8 @@ const RESPONSE_BYTES_MAX: usize = 64 << 20;
 const REDIRECTS_MAX: u32 = 2;
 /// How long connecting and agreeing on TLS may take.
 const CONNECT_WAIT_MAX: Duration = Duration::from_secs(10);
+/// How long a node may take to show that it is alive, while there are others to ask.
+const PROBE_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The flags of commands that use the admin listener.
 #[derive(Args, Debug)]
@@ -256,6 +258,11 @@ impl Node {
         loop {
             let listener = self.listener();
             untried -= 1;
+            if untried > 0 && runtime.block_on(listener.hangs(listener.client()?)) {
+                self.current.fetch_add(1, Ordering::Relaxed);
+                output::note(&format!("thetis: {listener} does not respond; trying {self}"));
+                continue;
+            }
             let response = runtime.block_on(listener.exchange(&listener.client()?, request));
             let may_go_on = match &response {
                 Ok(it) => it.status == StatusCode::SERVICE_UNAVAILABLE && !request.is_change(),
@@ -347,6 +354,7 @@ impl Listener {
         // Never a proxy from the environment: it would see the password, and seldom reaches a node.
         // Redirects are followed by `request`, since reqwest drops the password on the way to another node.
         let client = reqwest::Client::builder()
+            .user_agent("thetis")
             .no_proxy()
             .redirect(redirect::Policy::none())
             .tls_backend_preconfigured(trust)
@@ -355,6 +363,12 @@ impl Listener {
         client.build().map_err(|error| {
             Failure::new(Exit::Failed, format!("could not start the HTTP client: {error}"))
         })
+    }
+
+    /// The system accepts connections for a process that hangs. A request may take minutes, so it would not tell.
+    async fn hangs(&self, client: reqwest::Client) -> bool {
+        let probe = client.get(format!("{self}/ready")).timeout(PROBE_WAIT_MAX);
+        probe.send().await.is_err_and(|error| error.is_timeout())
     }
 
     async fn exchange(

@@ -32,7 +32,14 @@ pub(crate) struct CostArgs {
 /// Asks and shows.
 pub(crate) fn run(config: Option<&Path>, args: &CostArgs) -> Result<Exit, Failure> {
     let path = format!("/cost?topic={}", escaped(&args.topic));
-    let cost: Cost = args.admin.node(config)?.get(&path)?;
+    let node = args.admin.node(config)?;
+    // This route also works with an older node, and without the API's login.
+    let here: Cost = node.get(&path)?;
+    let of_all = node.api_get(&format!("/topics/{}/cost", escaped(&args.topic)), &[]);
+    let cost = of_all.unwrap_or_else(|failure| {
+        output::note(&format!("thetis: only this node's share: {}", failure.into_message()));
+        here
+    });
     match args.json {
         true => output::json([&cost])?,
         false => output::text(&text(&cost, SystemClock::default().wall_ms()))?,

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use clap::Args;
 use thetis::SystemClock;
-use thetis_admin::{Candidate, Hold, Reclaimed, Space};
+use thetis_admin::{Candidate, DEFAULT_ADDRESS, Hold, Reclaimed, Space};
 use thetis_node::storage::Storage;
 use thetis_types::clock::Clock;
 
@@ -54,7 +54,12 @@ impl Asked {
         }
         let settings = args.data.existing(config, &args.objects)?;
         output::note(&format!("opening {}", settings.data_dir.display()));
-        Ok(Asked::Directory(Storage::open_directory(&settings)?))
+        let storage = Storage::open_directory(&settings).inspect_err(|_| {
+            output::note(&format!(
+                "to ask a running node instead: thetis gc --admin {DEFAULT_ADDRESS}"
+            ));
+        });
+        Ok(Asked::Directory(storage?))
     }
 
     fn space(&self) -> Result<Space, Failure> {

@@ -204,7 +204,10 @@ impl<K: Kinds> Selection<K> {
             // The node says whether it is missing, hidden or unavailable.
             ([], Some(kind)) => kind,
             ([], None) => {
-                let failure = Failure::new(Exit::Failed, format!("no reader {name:?} was found"));
+                let failure = Failure::new(
+                    Exit::Failed,
+                    format!("no reader {name:?} was found on the nodes that responded"),
+                );
                 return Err(failure.hint("`thetis reader list` shows all that you may see"));
             }
             (several, kind) => {

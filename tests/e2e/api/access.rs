@@ -155,6 +155,9 @@ fn acls(cluster: &Guarded) {
         (&other.get("/acls")["items"][3], &Value::Null)
     );
 
+    let full_name = "acl add --user alice --topic persistent://a/b/c --operation read --deny";
+    assert_eq!(cluster.command("root", full_name).status.code(), Some(1), "it would deny nothing");
+
     let delete = |query: &str| other.send("DELETE", &format!("/acls?{query}"), None);
     assert_refused(delete(""), (422, "invalid"), "all ACLs");
     assert_refused(delete("name=ord&dryrun=true"), (400, "malformed"), "did you mean dry_run?");

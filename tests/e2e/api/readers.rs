@@ -286,6 +286,7 @@ fn rights(scene: &mut Scene) {
     await_total("/transactions", 1);
     assert_eq!(alice.get("/transactions")["items"][0]["owner"], Value::Null);
     assert_eq!(alice.get("/readers/group/billing")["partitions"], json!([]));
+    assert_refused(&alice, "GET /readers?topic=orders", None, 403, "Describe");
     let latest = json!({ "to": "latest" });
     assert_refused(&alice, "POST /readers/group/billing/reset", Some(&latest), 403, "Read");
     assert_refused(&alice, "DELETE /readers/queue/GET", None, 403, "Read");

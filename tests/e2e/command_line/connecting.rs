@@ -41,6 +41,8 @@ fn the_next_address_is_tried_but_no_change_is_sent_twice() {
 
     shell.ok(&format!("gc --dry-run --admin {down},{mute},{admin}"));
     shell.ok(&format!("gc --admin {down},{admin}"));
+    let paused = TcpListener::bind("127.0.0.1:0").unwrap();
+    shell.ok(&format!("gc --timeout 60s --admin {},{admin}", paused.local_addr().unwrap()));
     shell.fails(&format!("gc --admin {down},{down}"), 4, "no response");
     shell.fails(&format!("gc --admin {mute},{admin}"), 4, "may or may not have been made");
     shell.fails(&format!("quota delete --user a --admin {mute},{admin}"), 5, "may or may not");

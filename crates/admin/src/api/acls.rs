@@ -88,6 +88,10 @@ fn check_enforced(request: &Request) -> Result<(), Error> {
     }
 }
 
+fn has_pulsar_name(acl: &Rule) -> bool {
+    acl.resource == Resource::Topic && acl.name.starts_with("persistent://")
+}
+
 fn add(request: &Request, _: NoParams, added: Acls) -> Result<Acls, Error> {
     check_enforced(request)?;
     if added.acls.len() > ADDED_MAX {
@@ -97,6 +101,11 @@ fn add(request: &Request, _: NoParams, added: Acls) -> Result<Acls, Error> {
         )));
     }
     added.acls.iter().try_for_each(Rule::check).map_err(Error::invalid)?;
+    if let Some(Rule { name, .. }) = added.acls.iter().find(|it| has_pulsar_name(it)) {
+        return Err(Error::invalid(format!(
+            "an ACL on {name:?} would never apply; use the name that `thetis topic list` shows, not Pulsar's full name"
+        )));
+    }
     request.change_access(added.acls.iter().cloned().map(Change::AddRule).collect())?;
     Ok(added)
 }

@@ -41,7 +41,7 @@ pub(super) fn routes(routes: &mut Routes) {
 /// Whether the nodes carry equal shares.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Balance {
-    /// Whether no node has much more load, or many more partitions, than the mean.
+    /// Whether all nodes report, and none has much more load, or many more partitions, than the mean.
     pub is_balanced: bool,
     /// The answer as a sentence, which names the node that carries too much.
     pub verdict: String,
@@ -90,8 +90,17 @@ fn balance(request: &Request, _: NoParams) -> Result<Balance, Error> {
     });
     let mut shards = request.backend.member.iter().flat_map(|it| it.cluster().shards());
     let is_settling = shards.any(|it| it.home.is_some() && it.home != it.leader);
+    let members = request.backend.member.iter().flat_map(|it| it.cluster().nodes());
+    let mut staying = members.filter(|it| !it.is_leaving).map(|it| it.node.id);
+    if let Some(silent) = staying.find(|node| nodes.iter().all(|it| it.node != *node)) {
+        let verdict = format!("node {silent} reports no load; it may be away");
+        return Ok(Balance { is_balanced: false, verdict, nodes, moves_planned });
+    }
     let verdict = match &excess {
         None if nodes.len() < 2 => "there is only one node".to_owned(),
+        None if moves_planned > 0 => format!(
+            "the cluster is balanced, though `thetis cluster balance` would still move {moves_planned} of its partitions"
+        ),
         None => "the cluster is balanced".to_owned(),
         Some(excess) if is_settling => {
             format!("{excess}; some shards wait for their usual leaders to return")

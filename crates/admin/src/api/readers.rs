@@ -14,7 +14,8 @@ use std::sync::Arc;
 
 use schemars::JsonSchema;
 use serde::Deserialize;
-use thetis_access::Resource;
+use thetis_access::rights::Right;
+use thetis_access::{Operation, Resource};
 use thetis_report::{Failure, Query, Source};
 pub use thetis_report::{Producer, ReaderKind, Transaction, WriterProtocol};
 
@@ -153,11 +154,16 @@ fn describe(request: &Request, params: Describe) -> Result<ReaderDetail, Error> 
     })
 }
 
-/// Refuses a filter that names no topic, unless the user may not know that.
+/// Refuses a filter that names a hidden topic, whose result would tell who uses it, or no topic at all.
 fn check_exists(request: &Request, topic: Option<&str>) -> Result<(), Error> {
-    if let Some(topic) = topic.filter(|it| request.may(Resource::Topic, it)) {
-        request.backend.topic(topic)?;
+    let Some(topic) = topic else { return Ok(()) };
+    if !request.caller.may(Operation::Describe, Resource::Topic, topic) {
+        return Err(request
+            .attempt()
+            .lacks(Right(Operation::Describe, Resource::Topic), topic)
+            .into());
     }
+    request.backend.topic(topic)?;
     Ok(())
 }
 

@@ -80,13 +80,12 @@ fn reclaim(request: &Request, OnNode { node }: OnNode) -> Result<Reclaimed, Erro
 
 fn cost(request: &Request, TopicName { topic }: TopicName) -> Result<Cost, Error> {
     let backend = &request.backend;
-    let found = backend.topic(&topic)?;
+    backend.topic(&topic)?;
     let replies = COST.on_all(backend, &topic);
     let view = backend.catalog.view();
-    // The partitions of a node that is away have other leaders.
-    let may_lead = |node| {
-        found.partitions.iter().any(|it| view.server_of(it.id()).is_none_or(|it| it.id == node))
-    };
+    // The shards of a node that is away have other leaders.
+    let may_lead =
+        |node| view.shards.keys().any(|it| view.owner(*it).is_none_or(|it| it.id == node));
     if let Some(missing) = replies.unanswered.iter().find(|it| may_lead(it.node)) {
         return Err(Error::unavailable(&missing.why));
     }

@@ -1,5 +1,7 @@
 //! `/cost`: what a topic costs in the object store, at the operator's prices.
 
+use std::collections::BTreeSet;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thetis_wal::{Bill, Request, Spending};
@@ -90,12 +92,22 @@ impl Cost {
     }
 }
 
-/// The cost of the partitions that this node leads.
+/// The cost of the partitions that this node leads, and of the records that moved partitions have left in its shards.
 pub(crate) fn here(backend: &Backend, topic: &str) -> Result<Cost, Error> {
     let topic = backend.topic(topic)?;
     let mut total = Bill::default();
     for stream in topic.here() {
         total.add(stream.bill().map_err(Error::unavailable)?);
+    }
+    let stores = backend.catalog.stores();
+    for partition in topic.partitions.iter() {
+        let earlier = backend.catalog.earlier_parts(partition.id()).map_err(Error::unavailable)?;
+        for part in BTreeSet::from_iter(earlier.into_iter().flatten().map(|it| it.part)) {
+            let store = stores.iter().find(|it| it.limits().shard == part.shard());
+            if let Some(stream) = store.and_then(|it| it.get(part)) {
+                total.add(stream.bill().map_err(Error::unavailable)?);
+            }
+        }
     }
     total.spending.sort_by_key(|spending| (spending.purpose, spending.request));
     Ok(Cost {

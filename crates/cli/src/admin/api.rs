@@ -3,31 +3,13 @@
 use std::collections::BTreeSet;
 
 use reqwest::Method;
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use thetis_admin::api::{PAGE_ITEMS_MAX, PREFIX, Page, Unanswered};
 
 use super::{Node, Request, escaped};
 use crate::exit::Failure;
 use crate::output;
-
-/// Items asked for at once; the most that a page has.
-const PAGE_ITEMS_MAX: u32 = 1_000;
-
-/// What is read of a page.
-#[derive(Deserialize)]
-struct Page<T> {
-    items: Vec<T>,
-    next_cursor: Option<String>,
-    #[serde(default)]
-    unanswered: Vec<Unanswered>,
-}
-
-#[derive(Deserialize)]
-struct Unanswered {
-    node: i64,
-    why: String,
-}
 
 impl Node {
     /// Reads `path`, which is written without `/api/v1`.
@@ -75,7 +57,7 @@ impl Node {
         query: &[(&str, String)],
         body: Option<Value>,
     ) -> Result<T, Failure> {
-        let mut path = format!("/api/v1{path}");
+        let mut path = format!("{PREFIX}{path}");
         for (index, (key, value)) in query.iter().enumerate() {
             let separator = if index == 0 { '?' } else { '&' };
             path += &format!("{separator}{key}={}", escaped(value));

@@ -8,7 +8,7 @@ use axum::body::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thetis_net::Connection;
-use thetis_net::peer::{self, Peers, Service};
+use thetis_net::peer::{self, Endpoint, Peers, Service};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -22,10 +22,12 @@ use crate::{Backend, Phase};
 
 /// Bytes of a call or of its reply.
 const FRAME_BYTES_MAX: u32 = 256 << 20;
-/// How long a node may take for a call that only reads. A node that hangs holds up each list this long.
+/// How long a node may take for a call that only reads.
 const READ_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The same for a change.
 const CHANGE_WAIT_MAX: Duration = Duration::from_secs(60);
+/// How often a waiting call checks that the cluster still has its node.
+const PRESENCE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A function that runs on any node. Its name and the JSON of `A` and `R` are on the wire, so fields are only added, with
 /// defaults. Calling it blocks, and needs a blocking thread of the runtime, as handlers have.
@@ -147,11 +149,18 @@ impl Outgoing {
     fn start(self) -> Started {
         tokio::spawn(async move {
             let mut was_sent = false;
-            let reply = timeout(self.wait_max, self.exchange(&mut was_sent)).await;
+            let reply = tokio::select! {
+                biased;
+                reply = timeout(self.wait_max, self.exchange(&mut was_sent)) => reply,
+                () = self.node_has_gone() => Ok(Err(io::ErrorKind::AddrNotAvailable.into())),
+            };
             let why = match reply {
                 Ok(Ok(reply)) => return Ok(reply),
                 Ok(Err(error)) if error.kind() == io::ErrorKind::AddrNotAvailable => {
-                    "is away, or runs a release without this API".to_owned()
+                    match self.peers.endpoint(self.node, Service::Kafka) {
+                        Some(Endpoint::Released(_)) => "runs a release without this API".to_owned(),
+                        _ => "is away".to_owned(),
+                    }
                 }
                 Ok(Err(error)) => format!("cannot be reached: {error}"),
                 Err(_) => format!("did not respond within {:?}", self.wait_max),
@@ -160,6 +169,13 @@ impl Outgoing {
                 if was_sent && self.changes { Outcome::Unknown } else { Outcome::NotDone };
             Err(Error::unavailable(format!("node {} {why}", self.node)).with_outcome(outcome))
         })
+    }
+
+    /// Ends when the cluster misses the node. A process that hangs keeps its connections open.
+    async fn node_has_gone(&self) {
+        while self.peers.endpoint(self.node, Service::Api).is_some() {
+            tokio::time::sleep(PRESENCE_CHECK_INTERVAL).await;
+        }
     }
 
     async fn exchange(&self, was_sent: &mut bool) -> io::Result<Vec<u8>> {
