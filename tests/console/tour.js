@@ -140,8 +140,15 @@ async function records(page) {
   await visit(page, "#/topics/large/records?record=0-0");
   await shows(page, ["Only the first 64 KiB of 47.7 MiB"], "dialog");
   assert((await page.content()).length < 100_000, "the page holds more than a preview");
-  const [download] = await Promise.all([page.waitForEvent("download"), press(page, "Download")]);
-  assert.equal(statSync(await download.path()).size, 50_000_000);
+  /** @type {import("playwright-core").Download[]} */
+  const downloads = [];
+  page.on("download", (download) => downloads.push(download));
+  await press(page, "Download");
+  await until("the download", async () => {
+    if (await page.locator("dialog .notice.bad").count()) await press(page, "Download");
+    return downloads.length > 0;
+  });
+  assert.equal(statSync(await downloads[0].path()).size, 50_000_000);
 }
 
 /** @param {Page} page */

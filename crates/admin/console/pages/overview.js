@@ -33,6 +33,8 @@ import { periodFilter, trafficCharts } from "./topics.js";
 
 /** Lines in a card. */
 const TOP = 4;
+/** Stuck readers among which the most urgent are chosen. */
+const STUCK_READERS_MAX = 200;
 
 /**
  * Loads all parts. Each may fail alone, for example for lack of a right.
@@ -54,7 +56,7 @@ async function load(forbidden, signal) {
     }
   }
   const all = await Promise.all([
-    part("/readers", { stuck: true, sort: "lag", limit: TOP }),
+    part("/readers", { stuck: true, sort: "lag", limit: STUCK_READERS_MAX }),
     part("/readers", { sort: "lag", limit: TOP }),
     part("/topics", { sort: "disk", limit: TOP }),
     part("/transactions", { limit: TOP }),
@@ -70,12 +72,33 @@ async function load(forbidden, signal) {
   return { stuck, readers, topics, transactions, clients, health, nodes, balance, history, events };
 }
 
+/**
+ * The worst problem, with the others folded away: one cause, such as a lost node, shows as several.
+ * @param {Got<"/health">["problems"]} problems @returns {Leaf[][]}
+ */
+function problemLines(problems) {
+  const lines = problems.map(({ node, severity, message }) => [
+    ...prose(capital(message)),
+    h("span", "note", ` · ${severity}, `, link("#/cluster", `node ${node}`)),
+  ]);
+  if (lines.length <= 2) return lines;
+  const others = lines.slice(1).map((line) => h("li", "", line));
+  return [lines[0], [h("details", "", h("summary", "", `${others.length} more from the nodes`), h("ul", "", others))]];
+}
+
+/**
+ * Readers without members come last, because they may be idle on purpose.
+ * @param {Got<"/readers">["items"]} readers
+ */
+function mostUrgent(readers) {
+  /** @param {(typeof readers)[number]} reader */
+  const rank = ({ stuck }) => Number(stuck?.reason === "no_members");
+  return readers.toSorted((a, b) => rank(a) - rank(b)).slice(0, TOP);
+}
+
 /** @param {Parts} parts @returns {Leaf[][]} a line for each thing that needs attention */
 function findings({ health, nodes, balance, stuck, transactions }) {
-  const lines = [];
-  for (const { node, severity, message } of health.data?.problems ?? []) {
-    lines.push([...prose(capital(message)), h("span", "note", ` · ${severity}, `, link("#/cluster", `node ${node}`))]);
-  }
+  const lines = problemLines(health.data?.problems ?? []);
   for (const { node, disk } of nodes.data?.items ?? []) {
     const percent = disk ? usedPercent(disk) : 0;
     if (percent < DISK_WARNING_PERCENT) continue;
@@ -84,10 +107,15 @@ function findings({ health, nodes, balance, stuck, transactions }) {
   for (const { id, age_ms } of transactions.data?.items.filter((it) => it.hanging) ?? []) {
     lines.push(["The transaction ", link("#/transactions", id), ` has been open for ${duration(age_ms)}`]);
   }
-  for (const reader of stuck.data?.items ?? []) {
-    lines.push([`${KIND_LABELS[reader.kind]} `, readerLink(reader), ` is stuck: ${reader.stuck?.message}`]);
+  for (const reader of mostUrgent(stuck.data?.items ?? [])) {
+    lines.push([
+      `${KIND_LABELS[reader.kind]} `,
+      readerLink(reader),
+      " is stuck: ",
+      ...prose(reader.stuck?.message ?? ""),
+    ]);
   }
-  if (stuck.data?.next_cursor) {
+  if (stuck.data && stuck.data.total > TOP) {
     lines.push([link("#/readers?stuck=true&sort=lag", `All ${count(stuck.data.total)} stuck readers`)]);
   }
   if (balance.data?.is_balanced === false)

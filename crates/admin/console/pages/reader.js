@@ -8,7 +8,7 @@ import { action } from "../ui/dialog.js";
 import { h } from "../ui/dom.js";
 import { exactPlace, field, optionalNumber, partitionField, placeFields, placeWord } from "../ui/form.js";
 import { live } from "../ui/live.js";
-import { button, card, empty, figures, heading, link, note, notice, topicLink } from "../ui/parts.js";
+import { button, card, empty, figures, heading, link, note, notice, prose, topicLink } from "../ui/parts.js";
 import { table } from "../ui/table.js";
 import { KIND_LABELS, KINDS } from "./readers.js";
 
@@ -114,7 +114,7 @@ function details({ stuck, state, mode, lag, partitions, consumers }) {
     { title: "Permits", kind: "number", cell: (it) => count(it.permits) },
   ]);
   return [
-    h("div", "optional", stuck && notice("warn", h("strong", "", "Stuck: "), stuck.message)),
+    h("div", "optional", stuck && notice("warn", h("strong", "", "Stuck: "), prose(stuck.message))),
     figures({ State: state, Lag: plural(lag, "record"), Members: count(consumers.length), Mode: plain(mode) }),
     card(title, partitions.length > 0 ? positions : empty("No positions", "It has committed nothing yet.")),
     card("Members", consumers.length > 0 ? members : empty("No consumer is connected")),

@@ -6,7 +6,7 @@ import { href, query, queryChoice } from "../route.js";
 import { bar } from "../ui/chart.js";
 import { h } from "../ui/dom.js";
 import { live } from "../ui/live.js";
-import { badge, card, empty, heading, incomplete, link, note, row, some, topicLink } from "../ui/parts.js";
+import { badge, card, empty, heading, incomplete, link, note, prose, row, some, topicLink } from "../ui/parts.js";
 import { filter, list, listCard, searchBox } from "../ui/table.js";
 
 /** @import { Schemas } from "../api.js" */
@@ -36,7 +36,7 @@ export function readerState({ stuck, state, members }) {
 
 /** @param {Reader} reader */
 function reason({ stuck }) {
-  return stuck && note(stuck.message);
+  return stuck && note(prose(stuck.message));
 }
 
 /** @param {string} topic @param {import("../api.js").Got<"/readers">} page */

@@ -72,7 +72,8 @@ function patchChildren(shown, wanted) {
 /** @param {Element} shown @param {Element} wanted */
 function patchElement(shown, wanted) {
   for (const name of shown.getAttributeNames()) {
-    if (!wanted.hasAttribute(name)) shown.removeAttribute(name);
+    // The user decides whether details are open.
+    if (name !== "open" && !wanted.hasAttribute(name)) shown.removeAttribute(name);
   }
   for (const { name, value } of wanted.attributes) {
     if (shown.getAttribute(name) !== value) shown.setAttribute(name, value);
