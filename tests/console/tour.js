@@ -36,10 +36,16 @@ const PAGES = {
   "#/access": [guest],
   "#/access/acls": [`User:${guest}`, "orders"],
   "#/access/quotas": [markup, "1 MiB/s"],
-  "#/readers": [group, "Stuck", "shipping"],
-  [groupPage]: ["Stuck", "100 records"],
-  "#/transactions": [transaction, "hanging", "payments/0"],
-  "#/": ["3 of 3", `${group} is stuck`, `${transaction} has been open`, "47.7 MiB", "Load of the nodes"],
+  "#/readers?stuck_after_ms=1000": [group, "Stuck", "shipping"],
+  [`${groupPage}?stuck_after_ms=1000`]: ["Stuck", "100 records"],
+  "#/transactions?stuck_after_ms=1000": [transaction, "hanging", "payments/0"],
+  "#/?stuck_after_ms=1000": [
+    "3 of 3",
+    `${group} is stuck`,
+    `${transaction} has been open`,
+    "47.7 MiB",
+    "Load of the nodes",
+  ],
 };
 
 /**

@@ -23,7 +23,7 @@ import {
 import { clientName, isBrowser } from "./clients.js";
 import { DISK_WARNING_PERCENT, NODES_MAX, usedPercent } from "./cluster.js";
 import { eventLevel } from "./events.js";
-import { KIND_LABELS, readerLink } from "./readers.js";
+import { KIND_LABELS, readerLink, stuckAfter } from "./readers.js";
 import { periodFilter, trafficCharts } from "./topics.js";
 
 /** @import { Got } from "../api.js" */
@@ -56,10 +56,10 @@ async function load(forbidden, signal) {
     }
   }
   const all = await Promise.all([
-    part("/readers", { stuck: true, sort: "lag", limit: STUCK_READERS_MAX }),
-    part("/readers", { sort: "lag", limit: TOP }),
+    part("/readers", { ...stuckAfter(), stuck: true, sort: "lag", limit: STUCK_READERS_MAX }),
+    part("/readers", { ...stuckAfter(), sort: "lag", limit: TOP }),
     part("/topics", { sort: "disk", limit: TOP }),
-    part("/transactions", { limit: TOP }),
+    part("/transactions", { ...stuckAfter(), limit: TOP }),
     part("/clients", { limit: TOP }),
     part("/health", {}),
     part("/nodes", { limit: NODES_MAX }),

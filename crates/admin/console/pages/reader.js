@@ -10,7 +10,7 @@ import { exactPlace, field, optionalNumber, partitionField, placeFields, placeWo
 import { live } from "../ui/live.js";
 import { button, card, empty, figures, heading, link, note, notice, prose, topicLink } from "../ui/parts.js";
 import { table } from "../ui/table.js";
-import { KIND_LABELS, KINDS } from "./readers.js";
+import { KIND_LABELS, KINDS, stuckAfter } from "./readers.js";
 
 /** @import { Schemas } from "../api.js" */
 /** @typedef {{ kind: Schemas["ReaderKind"], name: string, topic?: string }} Name */
@@ -135,6 +135,6 @@ export function readerPage(kindName, name) {
       remove,
       button("Reset position", () => resetReader(reader)),
     ),
-    live((signal) => get("/readers/{kind}/{name}", reader, signal), details),
+    live((signal) => get("/readers/{kind}/{name}", { ...reader, ...stuckAfter() }, signal), details),
   ];
 }

@@ -2,7 +2,7 @@
 
 import { get } from "../api.js";
 import { count, plural } from "../format.js";
-import { href, query, queryChoice } from "../route.js";
+import { href, query, queryChoice, queryNumber } from "../route.js";
 import { bar } from "../ui/chart.js";
 import { h } from "../ui/dom.js";
 import { live } from "../ui/live.js";
@@ -23,6 +23,11 @@ export const KIND_LABELS = {
 export const KINDS = /** @type {Schemas["ReaderKind"][]} */ (Object.keys(KIND_LABELS));
 
 const TOPIC_READERS_MAX = 100;
+
+/** The wait after which a reader is stuck or a transaction hangs, if the URL overrides the API's default. */
+export function stuckAfter() {
+  return { stuck_after_ms: queryNumber("stuck_after_ms") };
+}
 
 /** @param {Schemas["ReaderName"]} reader */
 export function readerLink({ kind, name, topic }) {
@@ -66,7 +71,7 @@ function sideBySide(topic, page) {
 /** @param {string} topic */
 export function topicReaders(topic) {
   return live(
-    (signal) => get("/readers", { topic, sort: "lag", limit: TOPIC_READERS_MAX }, signal),
+    (signal) => get("/readers", { ...stuckAfter(), topic, sort: "lag", limit: TOPIC_READERS_MAX }, signal),
     (page) => sideBySide(topic, page),
   );
 }
@@ -82,7 +87,11 @@ export function readersPage() {
         kind: queryChoice("kind", KINDS),
         stuck: query("stuck") ? true : undefined,
       };
-      return get("/readers", { ...paging, ...filters, sort: queryChoice("sort", ["name", "lag"]) }, signal);
+      return get(
+        "/readers",
+        { ...stuckAfter(), ...paging, ...filters, sort: queryChoice("sort", ["name", "lag"]) },
+        signal,
+      );
     },
     columns: [
       { title: "Reader", kind: "name", sort: "name", cell: readerLink },

@@ -7,7 +7,7 @@ import { action } from "../ui/dialog.js";
 import { h } from "../ui/dom.js";
 import { badge, card, heading, link, note, rowButton, some, tabs } from "../ui/parts.js";
 import { list } from "../ui/table.js";
-import { readerLink } from "./readers.js";
+import { readerLink, stuckAfter } from "./readers.js";
 
 /** @param {import("../api.js").Schemas["TransactionSummary"]} transaction */
 function abort({ protocol, id }) {
@@ -34,7 +34,7 @@ export function partitionLink({ topic, partition }) {
 function transactionList() {
   return list({
     label: "Transactions",
-    load: (paging, signal) => get("/transactions", paging, signal),
+    load: (paging, signal) => get("/transactions", { ...paging, ...stuckAfter() }, signal),
     columns: [
       {
         title: "Transaction",
