@@ -46,6 +46,12 @@ pub(crate) struct ObjectArgs {
     /// MiB written and read back in a round. With less, the first requests, which wait for each other, count for much.
     #[arg(long, default_value_t = 512)]
     mib: usize,
+    /// MiB of appends that the writer has under way. The default is what 16 loops have.
+    #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..))]
+    window_mib: u16,
+    /// MiB of `objects.cache`, half of which may be read ahead; as in a node unless given.
+    #[arg(long)]
+    cache_mib: Option<u64>,
     /// Seconds in which nothing happens and requests are counted.
     #[arg(long, default_value_t = 5)]
     idle_seconds: u64,
@@ -56,7 +62,7 @@ pub(crate) struct ObjectArgs {
 
 /// Runs it.
 pub(crate) fn run(args: &ObjectArgs) -> Result<()> {
-    let place = Place::new(&crate::base_dir(args.dir.as_deref())?)?;
+    let place = Place::new(&crate::base_dir(args.dir.as_deref())?, args.cache_mib)?;
     latency::run(args, &place)?;
     volume::run(args, &place)
 }
@@ -65,12 +71,15 @@ pub(crate) fn run(args: &ObjectArgs) -> Result<()> {
 struct Place {
     server: S3Server,
     dir: TempDir,
+    cache_bytes_max: u64,
 }
 
 impl Place {
-    fn new(base: &Path) -> Result<Place> {
+    fn new(base: &Path, cache_mib: Option<u64>) -> Result<Place> {
         let dir = tempfile::Builder::new().prefix("object-").tempdir_in(base)?;
-        Ok(Place { server: S3Server::start_in(dir.path()), dir })
+        let default = thetis_wal::object::Options::default().cache_bytes_max;
+        let cache_bytes_max = cache_mib.map_or(default, |mib| mib << 20);
+        Ok(Place { server: S3Server::start_in(dir.path()), dir, cache_bytes_max })
     }
 
     /// The bucket under a prefix.
@@ -91,6 +100,7 @@ impl Place {
             // What was merged is deleted with the next round of upkeep, so that this is measured too.
             options: thetis_wal::object::Options {
                 linger,
+                cache_bytes_max: self.cache_bytes_max,
                 sources_kept: Duration::ZERO,
                 ..thetis_wal::object::Options::default()
             },

@@ -19,8 +19,6 @@ const MIB: usize = 1 << 20;
 const LINGER: Duration = Duration::from_millis(250);
 /// An object of the bare loop: as large as the log makes them under load.
 const OBJECT_BYTES: usize = 4 * MIB;
-/// Appends under way: as many bytes as the loops have.
-const WINDOW: usize = LOOPS * OBJECT_BYTES / RECORD_BYTES;
 /// Rounds of upkeep after which a log that still finds something to do is broken.
 const UPKEEP_ROUNDS_MAX: usize = 100;
 const STREAM: &str = "volume";
@@ -98,7 +96,7 @@ const VIEWS: [View; 4] = [
 pub(super) fn run(args: &ObjectArgs, place: &Place) -> Result<()> {
     let (mut ours, mut bare, mut many) = (Vec::new(), Vec::new(), Vec::new());
     for round in 0..args.rounds {
-        ours.extend(log(place, &format!("volume-{round}"), args.mib)?);
+        ours.extend(log(place, &format!("volume-{round}"), args)?);
         bare.extend(objects(place, &format!("bare-{round}"), args.mib, 1)?);
         many.extend(objects(place, &format!("many-{round}"), args.mib, LOOPS)?);
     }
@@ -124,13 +122,14 @@ pub(super) fn run(args: &ObjectArgs, place: &Place) -> Result<()> {
 }
 
 /// Appends the volume, lets upkeep merge what it finds, and reads it with empty caches.
-fn log(place: &Place, prefix: &str, mib: usize) -> Result<Vec<Cost>> {
+fn log(place: &Place, prefix: &str, args: &ObjectArgs) -> Result<Vec<Cost>> {
     place.hold_back(0);
-    let records = mib * MIB / RECORD_BYTES;
+    let records = args.mib * MIB / RECORD_BYTES;
+    let window = usize::from(args.window_mib) * MIB / RECORD_BYTES;
     let thetis = place.open(prefix, LINGER)?;
     let stream = thetis.stream(STREAM)?;
     let mut costs = vec![
-        place.cost(&appending(0), || append(&stream, records))?,
+        place.cost(&appending(0), || append(&stream, records, window))?,
         place.cost("upkeep", || keep_up(place, &thetis))?,
     ];
     drop(stream);
@@ -147,7 +146,7 @@ fn log(place: &Place, prefix: &str, mib: usize) -> Result<Vec<Cost>> {
         place.hold_back(answers_ms);
         let thetis = place.open(&format!("{prefix}-{answers_ms}"), LINGER)?;
         let stream = thetis.stream(STREAM)?;
-        costs.push(place.cost(&appending(answers_ms), || append(&stream, records))?);
+        costs.push(place.cost(&appending(answers_ms), || append(&stream, records, window))?);
         drop(stream);
         thetis.close()?;
     }
@@ -221,11 +220,11 @@ fn catch_up(answers_ms: u64) -> String {
 }
 
 /// Appends as fast as it goes.
-fn append(stream: &Stream, records: usize) -> Result<()> {
+fn append(stream: &Stream, records: usize, window: usize) -> Result<()> {
     let mut source = Source::new(0, RECORD_BYTES);
-    let mut under_way: VecDeque<Appending> = VecDeque::with_capacity(WINDOW);
+    let mut under_way: VecDeque<Appending> = VecDeque::with_capacity(window);
     for _ in 0..records {
-        if under_way.len() == WINDOW
+        if under_way.len() == window
             && let Some(oldest) = under_way.pop_front()
         {
             oldest.wait()?;
