@@ -152,6 +152,22 @@ fn what_is_too_large_is_refused_before_anything_happens(store: &dyn ObjectStore)
     assert_eq!(store.head(&large), Ok(None));
 }
 
+/// Whether this call has created the object. A server that refuses a body before it has read it may end the connection, and
+/// the response is lost with it. The contract then says to try again, and to look whose the object is.
+fn wins(store: &dyn ObjectStore, key: &ObjectKey, mine: &Bytes) -> bool {
+    const LOST_RESPONSES_MAX: usize = 5;
+    let half = mine.len() / 2;
+    let mut lost = 0;
+    loop {
+        match store.create(key, &[mine.slice(..half), mine.slice(half..)]) {
+            Ok(()) => return true,
+            Err(ObjectError::Exists { .. }) => return lost > 0 && whole(store, key) == *mine,
+            Err(ObjectError::Unknown { .. }) if lost < LOST_RESPONSES_MAX => lost += 1,
+            Err(error) => panic!("the store works: {error}"),
+        }
+    }
+}
+
 fn racing_creators_have_one_winner(store: &dyn ObjectStore) {
     const RACERS: usize = 8;
     const KEYS: usize = 16;
@@ -161,10 +177,8 @@ fn racing_creators_have_one_winner(store: &dyn ObjectStore) {
             let key = key(&format!("race/{number}"));
             // Large enough that a reader could meet half of it.
             let mine = Bytes::from(format!("{racer}").repeat(100_000));
-            match store.create(&key, &[mine.slice(..50_000), mine.slice(50_000..)]) {
-                Ok(()) => won.push((number, racer)),
-                Err(ObjectError::Exists { .. }) => {}
-                Err(error) => panic!("the store works: {error}"),
+            if wins(store, &key, &mine) {
+                won.push((number, racer));
             }
             let found = whole(store, &key);
             assert!(found.len() == 100_000 && found.iter().all(|byte| *byte == found[0]));
