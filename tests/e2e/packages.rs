@@ -92,7 +92,7 @@ fn debian_package() {
         package = package.display(),
     );
     let Some(said) = run_apart("packages::debian_package", home.path(), &script) else { return };
-    assert!(said.contains("completed: topic\n"), "{said}");
+    assert!(said.contains("completed: topic top\n"), "{said}");
     assert!(said.contains("are kept"), "a purge says what it leaves: {said}");
     if said.contains("no systemd\n") {
         say("SKIPPED packages::debian_package: the check of the systemd unit, without systemd");
