@@ -46,8 +46,9 @@ pub(crate) struct ObjectArgs {
     /// MiB written and read back in a round. With less, the first requests, which wait for each other, count for much.
     #[arg(long, default_value_t = 512)]
     mib: usize,
-    /// MiB of appends that the writer has under way. The default is what 16 loops have.
-    #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..))]
+    /// MiB of appends that the writer has under way. The default is what 16 loops have, and the most that a stream takes of
+    /// these records.
+    #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=64))]
     window_mib: u16,
     /// MiB of `objects.cache`, half of which may be read ahead; as in a node unless given.
     #[arg(long)]
