@@ -150,7 +150,8 @@ fn entry(payload: &'static [u8]) -> Entry {
 fn images() -> &'static [Image] {
     static IMAGES: OnceLock<Vec<Image>> = OnceLock::new();
     IMAGES.get_or_init(|| {
-        let golden = include_bytes!("../../crates/journal/golden/v1/0000000000000001.journal");
+        let golden =
+            include_bytes!("../../crates/storage/journal/golden/v1/0000000000000001.journal");
         let golden = vec![("0000000000000001.journal".to_owned(), golden.to_vec())];
         vec![golden, made(6, false), made(60, true)]
     })

@@ -5,7 +5,7 @@ use thetis_types::{Durability, Profile};
 
 use crate::input::Input;
 
-#[path = "../../crates/stream/tests/model/world.rs"]
+#[path = "../../crates/core/stream/tests/model/world.rs"]
 mod world;
 
 use world::{Step, run};

@@ -104,7 +104,7 @@ impl Network for Nowhere {
 }
 
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
-    let messages = lines(include_str!("../../crates/raft/golden/messages-v1.txt")).map(hex);
+    let messages = lines(include_str!("../../crates/storage/raft/golden/messages-v1.txt")).map(hex);
     let mut seeds: Vec<_> = messages.map(|message| [&[2], &message[..]].concat()).collect();
     for start in [&b"\0THPT\x01\x01\x02\0"[..], b"\0THPT\x01\0\0\x01", b"\x01THMD\x01\0\x01\0"] {
         seeds.push([start, &[0; 72]].concat());

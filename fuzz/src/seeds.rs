@@ -16,14 +16,14 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
         "group_log" => group_log(),
         "producer_snapshot" => both_ways(&producer_snapshot()),
         "journal" => journal(),
-        "object" => both_ways(include_bytes!("../../crates/wal/golden/object-v1.tho")),
+        "object" => both_ways(include_bytes!("../../crates/storage/wal/golden/object-v1.tho")),
         "ledger" => ledger(),
         "grpc_answers" => crate::stores::grpc_seeds(),
         "zookeeper_answers" => crate::stores::zookeeper_seeds(),
         "metadata_key" => keys(),
         "stream_record" => stream_record(),
         "topic_record" => {
-            vec![include_bytes!("../../crates/catalog/golden/topic-record-v1.bin").to_vec()]
+            vec![include_bytes!("../../crates/core/catalog/golden/topic-record-v1.bin").to_vec()]
         }
         "plain_records" => vec![b"\x02\x03\0\x01\0\0\0a\0\0\0\0\x02\0\0\0bc".to_vec()],
         "pulsar_frames" => pulsar_frames(),
@@ -37,7 +37,9 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
 
 fn ledger() -> Vec<Vec<u8>> {
     let entries: Vec<_> =
-        lines(include_str!("../../crates/bookkeeper/golden/entries-v1.txt")).map(hex).collect();
+        lines(include_str!("../../crates/storage/bookkeeper/golden/entries-v1.txt"))
+            .map(hex)
+            .collect();
     // The metadata of an open ledger on one bookie.
     vec![entries.join(&b'\n'), hex("11 0801 1001 2801 3205 0a0161 1000 3803 4801")]
 }
@@ -59,7 +61,7 @@ fn both_ways(bytes: &[u8]) -> Vec<Vec<u8>> {
 
 /// As recorded from real clients.
 fn requests() -> Vec<Vec<u8>> {
-    let recorded = include_str!("../../crates/kafka/golden/requests.txt");
+    let recorded = include_str!("../../crates/protocols/kafka/golden/requests.txt");
     lines(recorded).map(|line| hex(line.rsplit(' ').next().unwrap_or_default())).collect()
 }
 
@@ -136,7 +138,7 @@ fn pulsar_frames() -> Vec<Vec<u8>> {
 
 /// The golden keys with each of the golden values, and one log of all.
 fn group_log() -> Vec<Vec<u8>> {
-    let golden = include_str!("../../crates/kafka/golden/consumer-offsets.txt");
+    let golden = include_str!("../../crates/protocols/kafka/golden/consumer-offsets.txt");
     let mut records: Vec<(&str, Vec<u8>)> = Vec::new();
     for line in lines(golden) {
         let Some((name, bytes)) = line.split_once(": ") else { continue };
@@ -162,7 +164,7 @@ fn group_log() -> Vec<Vec<u8>> {
 }
 
 fn producer_snapshot() -> Vec<u8> {
-    let golden = include_str!("../../crates/kafka/golden/producer-snapshot-v1.txt");
+    let golden = include_str!("../../crates/protocols/kafka/golden/producer-snapshot-v1.txt");
     lines(golden).flat_map(hex).collect()
 }
 
@@ -184,18 +186,21 @@ fn keys() -> Vec<Vec<u8>> {
     use thetis_meta::Key;
     let key = Key::of("topic").number(7).text("a\0b").bytes(&[0, 255, 1]);
     let plain = Key::root().number(u64::MAX).text("orders").bytes(b"x");
-    let stream = include_bytes!("../../crates/stream/golden/stream-record-v1.bin");
+    let stream = include_bytes!("../../crates/core/stream/golden/stream-record-v1.bin");
     vec![key.as_bytes().to_vec(), plain.as_bytes().to_vec(), stream.to_vec()]
 }
 
 fn stream_record() -> Vec<Vec<u8>> {
-    let golden = include_bytes!("../../crates/stream/golden/stream-record-v1.bin");
-    let moved = include_bytes!("../../crates/stream/golden/stream-record-v2.bin");
+    let golden = include_bytes!("../../crates/core/stream/golden/stream-record-v1.bin");
+    let moved = include_bytes!("../../crates/core/stream/golden/stream-record-v2.bin");
     let mut seeds = vec![[&[2], &golden[..]].concat(), [&[2], &moved[..]].concat()];
     seeds.push(
-        [&[2], &include_bytes!("../../crates/stream/golden/stream-record-v4.bin")[..]].concat(),
+        [&[2], &include_bytes!("../../crates/core/stream/golden/stream-record-v4.bin")[..]]
+            .concat(),
     );
-    seeds.push([&[2], &include_bytes!("../../crates/catalog/golden/place-v1.bin")[..]].concat());
+    seeds.push(
+        [&[2], &include_bytes!("../../crates/core/catalog/golden/place-v1.bin")[..]].concat(),
+    );
     seeds.push([&[0, 2, 1, 1, 0][..], &7_u32.to_le_bytes()].concat());
     seeds.push([&[1, 3, 1, 1, 0][..], &7_u64.to_le_bytes()].concat());
     seeds

@@ -30,7 +30,7 @@ pub const FAULTS: [(&str, &str); 25] = [
     ("SAME-VIEW", "engine: a read gives another's bytes"),
 ];
 
-/// Faults of Kafka's transactions and compaction, in `crates/kafka`, `crates/isolation` and `crates/compaction`.
+/// Faults of Kafka's transactions and compaction, in `crates/protocols/kafka`, `crates/shared/isolation` and `crates/shared/compaction`.
 pub const KAFKA_FAULTS: [&str; 8] = [
     "compaction: aborted records replace others",
     "compaction: open transactions take part",
@@ -42,7 +42,7 @@ pub const KAFKA_FAULTS: [&str; 8] = [
     "transactions: open ones are read",
 ];
 
-/// Faults of Pulsar's server, in `crates/pulsar`, `crates/cursor` and `crates/isolation`.
+/// Faults of Pulsar's server, in `crates/protocols/pulsar`, `crates/shared/cursor` and `crates/shared/isolation`.
 pub const PULSAR_FAULTS: [&str; 10] = [
     "deduplication: only the snapshot is read",
     "subscriptions: ack sets are ignored",

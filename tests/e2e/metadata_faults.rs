@@ -1,4 +1,4 @@
-//! A cluster's metadata under damaged files. Changed addresses and one-way links are tested in `crates/raft`.
+//! A cluster's metadata under damaged files. Changed addresses and one-way links are tested in `crates/storage/raft`.
 
 use std::fs;
 

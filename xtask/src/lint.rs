@@ -108,7 +108,7 @@ fn console(repository: &Path) -> Result<()> {
     let defaults = "--default-non-nullable=false";
     run("openapi-typescript", &["../../docs/reference/openapi.json", types, defaults])?;
     run("tsc", &[])?;
-    run("biome", &["check", "--error-on-warnings", ".", "../../crates/admin/console"])
+    run("biome", &["check", "--error-on-warnings", ".", "../../crates/protocols/admin/console"])
 }
 
 fn java(repository: &Path) -> Result<()> {

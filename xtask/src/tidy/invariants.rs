@@ -55,7 +55,8 @@ mod tests {
     fn every_invariant_needs_code() {
         let architecture = File::new(ARCHITECTURE, TABLE);
         assert_eq!(invariants(TABLE), ["ONE-HEAD", "DENSE"]);
-        let code = File::new("crates/stream/src/a.rs", "// INVARIANT(ONE-HEAD): x\n// DENSE-SET\n");
+        let code =
+            File::new("crates/core/stream/src/a.rs", "// INVARIANT(ONE-HEAD): x\n// DENSE-SET\n");
         let findings = check(&[architecture, code]);
         assert_eq!(findings.len(), 1, "{findings:?}");
         assert!(findings[0].ends_with("DENSE"));

@@ -19,13 +19,13 @@ struct Exception {
 /// The exceptions. One that is not needed any more is itself a finding.
 const EXCEPTIONS: &[Exception] = &[
     Exception {
-        path: "crates/kafka/src/api.rs",
+        path: "crates/protocols/kafka/src/api.rs",
         name: "respond",
         lines_max: 150,
         reason: "a table: one arm for each request of the protocol",
     },
     Exception {
-        path: "crates/kafka/src/api/authorize.rs",
+        path: "crates/protocols/kafka/src/api/authorize.rs",
         name: "judge",
         lines_max: 150,
         reason: "a table: one arm for each request of the protocol",

@@ -1,0 +1,248 @@
+//! The one table of operations and the rights that they need, for all protocols. The servers take the rights from it, and
+//! docs/reference/rights.md shows it. Owns the rows; [`crate::Attempt`] checks a client against one.
+//!
+//! An operation without a row cannot be served: an HTTP request that matches none gets 404, and the other protocols find
+//! their rows in a `match` over all commands or in a test over all APIs.
+
+mod admin;
+mod api;
+pub mod iceberg;
+mod kafka;
+pub mod pulsar;
+mod pulsar_http;
+mod registry;
+pub mod text;
+
+use std::fmt;
+
+use crate::{Operation, Resource};
+
+/// A way to talk to a node.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Protocol {
+    /// The Kafka protocol.
+    Kafka,
+    /// Pulsar's binary protocol.
+    Pulsar,
+    /// Pulsar's admin and WebSocket APIs.
+    PulsarHttp,
+    /// The text protocol.
+    Text,
+    /// The admin listener.
+    Admin,
+    /// The HTTP API on the admin listener.
+    Api,
+    /// The Iceberg REST catalog on the admin listener.
+    Iceberg,
+    /// The REST API of the schema registry.
+    Registry,
+}
+
+impl Protocol {
+    /// Its name in the audit trail.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Protocol::Kafka => "kafka",
+            Protocol::Pulsar => "pulsar",
+            Protocol::PulsarHttp => "pulsar-http",
+            Protocol::Text => "text",
+            Protocol::Admin => "admin",
+            Protocol::Api => "api",
+            Protocol::Iceberg => "iceberg",
+            Protocol::Registry => "registry",
+        }
+    }
+
+    /// Its part of the table.
+    #[must_use]
+    pub fn rows(self) -> &'static [Row] {
+        match self {
+            Protocol::Kafka => kafka::ROWS,
+            Protocol::Pulsar => pulsar::ROWS,
+            Protocol::PulsarHttp => pulsar_http::ROWS,
+            Protocol::Text => text::ROWS,
+            Protocol::Admin => admin::ROWS,
+            Protocol::Api => api::ROWS,
+            Protocol::Iceberg => iceberg::ROWS,
+            Protocol::Registry => registry::ROWS,
+        }
+    }
+
+    /// The row of the operation with this name.
+    #[must_use]
+    pub fn row(self, name: &str) -> Option<&'static Row> {
+        self.rows().iter().find(|row| row.name == name)
+    }
+}
+
+/// An operation of ACLs on a kind of resource.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Right(pub Operation, pub Resource);
+
+impl fmt::Display for Right {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?} on {}", self.0, self.1.name())
+    }
+}
+
+/// What a client may have in place of the rights of a row.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Instead {
+    /// This right on the cluster.
+    Cluster(Operation),
+    /// Being an administrator of the Pulsar tenant that the request names.
+    TenantAdministrator,
+}
+
+/// What an operation does, as far as rights and the audit trail go.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Effect {
+    /// It is refused without the right. Only a denial is recorded.
+    Uses,
+    /// It is never refused, and leaves out what the client has no right to.
+    Lists,
+    /// It is refused without the right, and always recorded.
+    Changes,
+}
+
+/// One operation of one protocol.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Row {
+    /// Whose operation it is.
+    pub protocol: Protocol,
+    /// The API or command; for HTTP, the methods and the path.
+    pub name: &'static str,
+    /// The right that it needs on each resource that a request names, by the kind of the resource.
+    pub needs: &'static [Right],
+    /// What does as well.
+    pub instead: Option<Instead>,
+    /// What it does.
+    pub effect: Effect,
+    /// What only some requests need.
+    pub note: &'static str,
+}
+
+impl Row {
+    const fn new(protocol: Protocol, name: &'static str, needs: &'static [Right]) -> Row {
+        Row { protocol, name, needs, instead: None, effect: Effect::Uses, note: "" }
+    }
+
+    const fn lists(self) -> Row {
+        Row { effect: Effect::Lists, ..self }
+    }
+
+    const fn changes(self) -> Row {
+        Row { effect: Effect::Changes, ..self }
+    }
+
+    const fn or_cluster(self, operation: Operation) -> Row {
+        Row { instead: Some(Instead::Cluster(operation)), ..self }
+    }
+
+    const fn or_tenant(self) -> Row {
+        Row { instead: Some(Instead::TenantAdministrator), ..self }
+    }
+
+    const fn note(self, note: &'static str) -> Row {
+        Row { note, ..self }
+    }
+
+    /// Its rights, in words.
+    #[must_use]
+    pub fn needs_text(&self) -> String {
+        let rights: Vec<String> = self.needs.iter().map(Right::to_string).collect();
+        let mut needs = if rights.is_empty() { "nothing".to_owned() } else { rights.join(", ") };
+        match self.instead {
+            Some(Instead::Cluster(operation)) => needs += &format!(", or {}", cluster(operation)),
+            Some(Instead::TenantAdministrator) => needs += ", or the tenant's administrator",
+            None => {}
+        }
+        needs
+    }
+
+    /// What it needs on a resource of this kind. For a kind that it does not list, nothing less than all rights will do.
+    #[must_use]
+    pub fn operation(&self, resource: Resource) -> Operation {
+        self.needs.iter().find(|right| right.1 == resource).map_or(Operation::All, |right| right.0)
+    }
+}
+
+const fn topic(operation: Operation) -> Right {
+    Right(operation, Resource::Topic)
+}
+
+const fn group(operation: Operation) -> Right {
+    Right(operation, Resource::Group)
+}
+
+const fn cluster(operation: Operation) -> Right {
+    Right(operation, Resource::Cluster)
+}
+
+const fn transaction(operation: Operation) -> Right {
+    Right(operation, Resource::TransactionalId)
+}
+
+/// Gives each row a name by which its server refers to it, and lists them in `ROWS`.
+macro_rules! named_rows {
+    ($($name:ident = $row:expr;)*) => {
+        $(
+            /// The row of the command of this name.
+            pub const $name: &Row = &$row;
+        )*
+        pub(super) const ROWS: &[Row] = &[$(*$name),*];
+    };
+}
+use named_rows;
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    const DOCUMENT: &str = include_str!("../../../../docs/reference/rights.md");
+
+    const PROTOCOLS: [Protocol; 8] = [
+        Protocol::Kafka,
+        Protocol::Pulsar,
+        Protocol::PulsarHttp,
+        Protocol::Text,
+        Protocol::Admin,
+        Protocol::Api,
+        Protocol::Iceberg,
+        Protocol::Registry,
+    ];
+
+    fn line(row: &Row) -> String {
+        let needs = row.needs_text();
+        let effect = match row.effect {
+            Effect::Uses => "",
+            Effect::Lists => "list",
+            Effect::Changes => "change",
+        };
+        format!("| `{}` | {needs} | {effect} | {} |\n", row.name, row.note).replace("  ", " ")
+    }
+
+    #[test]
+    fn the_document_shows_the_table() {
+        let tables = PROTOCOLS.map(|protocol| {
+            let lines: String = protocol.rows().iter().map(line).collect();
+            format!("| operation | needs | kind | note |\n|---|---|---|---|\n{lines}\n")
+        });
+        let missing: Vec<_> = tables.into_iter().filter(|it| !DOCUMENT.contains(it)).collect();
+        assert!(missing.is_empty(), "docs/reference/rights.md needs:\n{}", missing.concat());
+    }
+
+    #[test]
+    fn an_operation_has_one_row_and_one_right_for_each_kind_of_resource() {
+        for protocol in PROTOCOLS {
+            for row in protocol.rows() {
+                assert_eq!((row.protocol, protocol.row(row.name)), (protocol, Some(row)));
+                let kinds: BTreeSet<_> = row.needs.iter().map(|right| right.1).collect();
+                assert_eq!(kinds.len(), row.needs.len(), "{}", row.name);
+            }
+        }
+    }
+}
