@@ -180,7 +180,7 @@ impl RequestHeader {
             header.client_id = Wire::decode(&mut reader, true).map_err(in_header)?;
             if api.flexible(version) {
                 reader.set_flexible(true);
-                reader.tagged_fields(|_tag, _reader| Ok(false)).map_err(in_header)?;
+                reader.tagged_fields(&mut |_tag, _reader| Ok(false)).map_err(in_header)?;
             }
         }
         Ok((header, reader.rest()))
@@ -263,7 +263,7 @@ pub fn decode_response<R: Call>(
     let flexible = reader.flexible();
     reader.set_flexible(R::API.response_header_flexible(version));
     let correlation_id = i32::decode(&mut reader, false).map_err(in_header)?;
-    reader.tagged_fields(|_tag, _reader| Ok(false)).map_err(in_header)?;
+    reader.tagged_fields(&mut |_tag, _reader| Ok(false)).map_err(in_header)?;
     reader.set_flexible(flexible);
     Ok((correlation_id, R::Response::decode(&mut reader, false)?))
 }

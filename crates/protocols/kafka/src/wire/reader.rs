@@ -257,8 +257,18 @@ impl Reader {
     }
 
     pub(super) fn elements<T: Wire>(&mut self) -> Result<Option<Vec<T>>, DecodeError> {
-        let Some(count) = self.length(false)? else { return Ok(None) };
         let each = T::bytes_min(self.version, self.flexible).max(1);
+        let Some(count) = self.count(each, size_of::<T>())? else { return Ok(None) };
+        let mut elements = Vec::with_capacity(count);
+        for _ in 0..count {
+            elements.push(T::decode(self, false)?);
+        }
+        Ok(Some(elements))
+    }
+
+    /// The length of a list whose elements take at least `each` bytes of the frame, and `memory` bytes when they are decoded.
+    fn count(&mut self, each: usize, memory: usize) -> Result<Option<usize>, DecodeError> {
+        let Some(count) = self.length(false)? else { return Ok(None) };
         let have = self.remaining();
         if count > have / each {
             return Err(self.error(DecodeFault::Count { count, each, have }));
@@ -267,22 +277,30 @@ impl Reader {
         if self.size.elements > self.elements_max {
             return Err(self.error(DecodeFault::Elements(self.elements_max)));
         }
-        self.spend(count.saturating_mul(size_of::<T>()))?;
-        let mut elements = Vec::with_capacity(count);
-        for _ in 0..count {
-            elements.push(T::decode(self, false)?);
-        }
-        Ok(Some(elements))
+        self.spend(count.saturating_mul(memory))?;
+        Ok(Some(count))
+    }
+
+    /// Reads the field `name` of a structure into its place. A function, so that its code exists once for each type of field.
+    pub(crate) fn field<T: Wire>(
+        &mut self,
+        place: &mut T,
+        nullable: bool,
+        name: &'static str,
+    ) -> Result<(), DecodeError> {
+        *place = T::decode(self, nullable).map_err(|error| error.in_field(name))?;
+        Ok(())
     }
 
     /// Reads the tagged fields at the end of a structure, if this version has them. `read` reads
     /// the value of a tag it knows and answers true; values it does not know are skipped.
+    /// It is not generic, because hundreds of structures call it.
     ///
     /// # Errors
     /// Those of `read`, and a size that does not match the value.
     pub fn tagged_fields(
         &mut self,
-        mut read: impl FnMut(u32, &mut Reader) -> Result<bool, DecodeError>,
+        read: &mut dyn FnMut(u32, &mut Reader) -> Result<bool, DecodeError>,
     ) -> Result<(), DecodeError> {
         if !self.flexible {
             return Ok(());

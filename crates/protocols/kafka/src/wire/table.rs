@@ -56,15 +56,12 @@ macro_rules! messages {
                 $(
                     if $crate::wire::table::tag_of!($($tag)?).is_none() && ($versions).contains(&version) {
                         let nullable = $crate::wire::table::nullable_in!(version $(, $nullable)?);
-                        message.$field = $crate::wire::Wire::decode(reader, nullable).map_err(
-                            |error: $crate::wire::DecodeError| {
-                                error.in_field(concat!(stringify!($name), ".", stringify!($field)))
-                            },
-                        )?;
+                        let name = concat!(stringify!($name), ".", stringify!($field));
+                        reader.field(&mut message.$field, nullable, name)?;
                     }
                 )*
                 reader
-                    .tagged_fields(|tag, reader| {
+                    .tagged_fields(&mut |tag, reader| {
                         $(
                             if $crate::wire::table::tag_of!($($tag)?) == Some(tag)
                                 && ($versions).contains(&version)
