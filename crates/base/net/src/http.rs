@@ -13,6 +13,7 @@ mod upgrade;
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -31,7 +32,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use crate::listener::Said;
 use crate::memory::Memory;
 use crate::tls::Tls;
-use crate::{Clients, Connection, Newcomer, told_to_stop};
+use crate::{Clients, Connection, Newcomer, Serving, told_to_stop};
 pub use body::BODY_BYTES_MAX;
 pub use credentials::{Authorization, Credentials};
 use deadline::{Deadline, Phase, Watched};
@@ -117,16 +118,17 @@ pub trait Authenticator: Send + Sync + 'static {
 
 /// Serves the requests that `authenticator` accepts with `handler`, until told to stop. A response that is under way
 /// then is finished.
-pub async fn serve<A, H, F>(
+pub fn serve<A, H, F>(
     socket: TcpListener,
     options: Options,
     authenticator: A,
     handler: H,
     stop: watch::Receiver<bool>,
-) where
+) -> Serving
+where
     A: Authenticator,
     H: Fn(A::Caller, Request<Bytes>) -> F + Send + Sync + 'static,
-    F: Future<Output = Response> + Send,
+    F: Future<Output = Response> + Send + 'static,
 {
     let exposure = Exposure {
         is_loopback: socket.local_addr().is_ok_and(|it| it.ip().to_canonical().is_loopback()),
@@ -157,13 +159,23 @@ pub async fn serve<A, H, F>(
         timeouts,
         error,
     };
-    let server = Arc::new(server);
+    listen(socket, options, timeouts, Arc::new(server), stop)
+}
+
+/// Not generic, so that hyper's server is compiled once, in this crate.
+fn listen(
+    socket: TcpListener,
+    options: crate::Options,
+    timeouts: Timeouts,
+    server: Arc<dyn Responder>,
+    stop: watch::Receiver<bool>,
+) -> Serving {
     let session = move |connection, peer, stop, newcomer| {
-        server.clone().serve(connection, peer, stop, newcomer)
+        serve_connection(server.clone(), timeouts, connection, peer, stop, newcomer)
     };
     // The head and the body have their own timeouts, whose responses say more.
     let first_request_max = 2 * (timeouts.head + timeouts.body);
-    crate::serve_clients(socket, options, Some(first_request_max), stop, session).await;
+    crate::serve_clients(socket, options, Some(first_request_max), stop, session)
 }
 
 /// What a client without TLS gets. The body ends with the connection.
@@ -206,58 +218,87 @@ impl Place {
     }
 }
 
+async fn serve_connection(
+    server: Arc<dyn Responder>,
+    timeouts: Timeouts,
+    connection: Connection,
+    peer: SocketAddr,
+    mut stop: watch::Receiver<bool>,
+    newcomer: Newcomer,
+) -> Result<(), Closed> {
+    let place = &Place { newcomer, lasting: OnceLock::new() };
+    let subject = connection.subject();
+    let deadline = Deadline::new(timeouts);
+    let agreed = &Agreed::default();
+    let service = service_fn(|mut request: Request<Incoming>| {
+        let credentials = Credentials::read(request.headers(), peer, subject.clone());
+        let server = server.clone();
+        let deadline = deadline.clone();
+        async move {
+            deadline.enter(Phase::Handling);
+            let asked = hyper::upgrade::on(&mut request);
+            let mut response = server.respond(credentials, request, place).await;
+            keep_inert(&mut response);
+            agreed.note(asked, &mut response);
+            deadline.enter(Phase::Idle);
+            Ok::<_, Infallible>(response)
+        }
+    });
+    let connection = TokioIo::new(Watched { connection, deadline: deadline.clone() });
+    let mut builder = http1::Builder::new();
+    builder.max_buf_size(HEAD_BYTES_MAX);
+    let served = builder.serve_connection(connection, service).with_upgrades();
+    let mut served = std::pin::pin!(served);
+    tokio::select! {
+        ended = served.as_mut() => ended?,
+        phase = deadline.passed() => return match phase {
+            Phase::Head => Err(Closed::SlowHead(timeouts.head)),
+            Phase::Handling | Phase::Idle => Ok(()),
+        },
+        () = told_to_stop(&mut stop) => {
+            served.as_mut().graceful_shutdown();
+            // The listener bounds this wait.
+            served.await?;
+        }
+    }
+    Ok(agreed.run(stop).await?)
+}
+
+type Responding<'a> = Pin<Box<dyn Future<Output = Response> + Send + 'a>>;
+
+/// A [`Server`] of any types.
+trait Responder: Send + Sync {
+    fn respond<'a>(
+        self: Arc<Self>,
+        credentials: Credentials,
+        request: Request<Incoming>,
+        place: &'a Place,
+    ) -> Responding<'a>;
+}
+
+impl<A, H, F> Responder for Server<A, H>
+where
+    A: Authenticator,
+    H: Fn(A::Caller, Request<Bytes>) -> F + Send + Sync + 'static,
+    F: Future<Output = Response> + Send + 'static,
+{
+    fn respond<'a>(
+        self: Arc<Self>,
+        credentials: Credentials,
+        request: Request<Incoming>,
+        place: &'a Place,
+    ) -> Responding<'a> {
+        Box::pin(self.handle(credentials, request, place))
+    }
+}
+
 impl<A, H, F> Server<A, H>
 where
     A: Authenticator,
     H: Fn(A::Caller, Request<Bytes>) -> F + Send + Sync + 'static,
-    F: Future<Output = Response> + Send,
+    F: Future<Output = Response> + Send + 'static,
 {
-    async fn serve(
-        self: Arc<Self>,
-        connection: Connection,
-        peer: SocketAddr,
-        mut stop: watch::Receiver<bool>,
-        newcomer: Newcomer,
-    ) -> Result<(), Closed> {
-        let place = &Place { newcomer, lasting: OnceLock::new() };
-        let subject = connection.subject();
-        let deadline = Deadline::new(self.timeouts);
-        let agreed = &Agreed::default();
-        let service = service_fn(|mut request: Request<Incoming>| {
-            let credentials = Credentials::read(request.headers(), peer, subject.clone());
-            let server = self.clone();
-            let deadline = deadline.clone();
-            async move {
-                deadline.enter(Phase::Handling);
-                let asked = hyper::upgrade::on(&mut request);
-                let mut response = server.respond(credentials, request, place).await;
-                keep_inert(&mut response);
-                agreed.note(asked, &mut response);
-                deadline.enter(Phase::Idle);
-                Ok::<_, Infallible>(response)
-            }
-        });
-        let connection = TokioIo::new(Watched { connection, deadline: deadline.clone() });
-        let mut builder = http1::Builder::new();
-        builder.max_buf_size(HEAD_BYTES_MAX);
-        let served = builder.serve_connection(connection, service).with_upgrades();
-        let mut served = std::pin::pin!(served);
-        tokio::select! {
-            ended = served.as_mut() => ended?,
-            phase = deadline.passed() => return match phase {
-                Phase::Head => Err(Closed::SlowHead(self.timeouts.head)),
-                Phase::Handling | Phase::Idle => Ok(()),
-            },
-            () = told_to_stop(&mut stop) => {
-                served.as_mut().graceful_shutdown();
-                // The listener bounds this wait.
-                served.await?;
-            }
-        }
-        Ok(agreed.run(stop).await?)
-    }
-
-    async fn respond(
+    async fn handle(
         self: Arc<Self>,
         credentials: Credentials,
         request: Request<Incoming>,

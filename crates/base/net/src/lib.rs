@@ -22,7 +22,7 @@ pub mod usage;
 pub use attended::Attended;
 pub use clients::{Clients, Connected};
 pub use connection::Connection;
-pub use listener::{Options, Source, serve, serve_clients, told_to_stop};
+pub use listener::{Options, Serving, Source, serve, serve_clients, told_to_stop};
 pub use newcomer::{LOGIN_BYTES_MAX, LOGIN_TIME_MAX, LOGINS_MAX, Newcomer};
 pub use protocol::{FIRST_BYTES, Protocol};
 pub use socket::Socket;

@@ -48,6 +48,15 @@ const REFUSED_BYTES_MAX: u64 = 64 << 10;
 #[cfg(target_os = "linux")]
 const UNSENT_BYTES_MAX: u32 = 64 << 10;
 
+/// A listener at work. Boxed, because an `async fn` is compiled in the crate that awaits it: all sessions would be compiled in
+/// the node's crate, and without the optimisation of their own.
+pub type Serving = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+/// Begins the session of a connection. Not generic, so that all listeners share the code that accepts.
+type Sessions =
+    dyn Fn(Connection, SocketAddr, watch::Receiver<bool>, Newcomer) -> Session + Send + Sync;
+type Session = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
+
 /// How a listener behaves.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -174,37 +183,66 @@ pub async fn told_to_stop(stop: &mut watch::Receiver<bool>) {
 /// returns. Small-packet delay is turned off on every connection.
 ///
 /// For connections that need no login, such as those that the port between nodes has greeted.
-pub async fn serve<S, F, E>(
+pub fn serve<S, F, E>(
     source: impl Into<Source>,
     options: Options,
     stop: watch::Receiver<bool>,
     session: S,
-) where
-    S: Fn(Connection, SocketAddr, watch::Receiver<bool>) -> F + Clone + Send + 'static,
-    F: Future<Output = Result<(), E>> + Send,
+) -> Serving
+where
+    S: Fn(Connection, SocketAddr, watch::Receiver<bool>) -> F + Send + Sync + 'static,
+    F: Future<Output = Result<(), E>> + Send + 'static,
     E: Display,
 {
     let session = move |connection, peer, stop, newcomer: Newcomer| {
         newcomer.admit();
         session(connection, peer, stop)
     };
-    serve_clients(source, options, None, stop, session).await;
+    serve_clients(source, options, None, stop, session)
 }
 
 /// As [`serve`], but a connection is a [`Newcomer`] until its session admits it. `login_time_max` is given if clients
 /// have to log in, usually as [`LOGIN_TIME_MAX`](crate::LOGIN_TIME_MAX).
-pub async fn serve_clients<S, F, E>(
+pub fn serve_clients<S, F, E>(
     source: impl Into<Source>,
     options: Options,
     login_time_max: Option<Duration>,
-    mut stop: watch::Receiver<bool>,
+    stop: watch::Receiver<bool>,
     session: S,
-) where
-    S: Fn(Connection, SocketAddr, watch::Receiver<bool>, Newcomer) -> F + Clone + Send + 'static,
-    F: Future<Output = Result<(), E>> + Send,
+) -> Serving
+where
+    S: Fn(Connection, SocketAddr, watch::Receiver<bool>, Newcomer) -> F + Send + Sync + 'static,
+    F: Future<Output = Result<(), E>> + Send + 'static,
     E: Display,
 {
-    let source = source.into();
+    let session = Arc::new(session);
+    let sessions = move |connection, peer, stop, newcomer| -> Session {
+        let session = session.clone();
+        Box::pin(async move {
+            session(connection, peer, stop, newcomer).await.map_err(|error| error.to_string())
+        })
+    };
+    listen(source.into(), options, login_time_max, stop, Arc::new(sessions))
+}
+
+/// Not generic, so that [`accept`] is compiled in this crate.
+fn listen(
+    source: Source,
+    options: Options,
+    login_time_max: Option<Duration>,
+    stop: watch::Receiver<bool>,
+    session: Arc<Sessions>,
+) -> Serving {
+    Box::pin(accept(source, options, login_time_max, stop, session))
+}
+
+async fn accept(
+    source: Source,
+    options: Options,
+    login_time_max: Option<Duration>,
+    mut stop: watch::Receiver<bool>,
+    session: Arc<Sessions>,
+) {
     let options = Arc::new(options);
     let kind = Kind { is_reserved: options.is_reserved, needs_login: login_time_max.is_some() };
     let gate = options.clients.gate(options.protocol, options.connections_max, kind);
@@ -319,18 +357,14 @@ impl Said {
 }
 
 /// One connection from its first byte to its last.
-async fn one<S, F, E>(
+async fn one(
     options: &Options,
     said: &Said,
     accepted: Accepted,
     peer: SocketAddr,
     mut stop: watch::Receiver<bool>,
-    session: S,
-) where
-    S: FnOnce(Connection, SocketAddr, watch::Receiver<bool>) -> F,
-    F: Future<Output = Result<(), E>>,
-    E: Display,
-{
+    session: impl FnOnce(Connection, SocketAddr, watch::Receiver<bool>) -> Session,
+) {
     let protocol = options.protocol;
     let begun = async {
         match accepted {
@@ -353,7 +387,7 @@ async fn one<S, F, E>(
     };
     match session(connection, peer, stop).await {
         Ok(()) => tracing::debug!(protocol, %peer, "connection ended"),
-        Err(error) if options.limits_error_log && !said.is_news(peer.ip(), error.to_string()) => {}
+        Err(error) if options.limits_error_log && !said.is_news(peer.ip(), error.clone()) => {}
         Err(error) => tracing::info!(protocol, %peer, %error, "connection closed"),
     }
 }

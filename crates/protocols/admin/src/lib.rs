@@ -28,7 +28,7 @@ use axum::http::Request;
 use axum::response::{IntoResponse as _, Response};
 use thetis_net::peer::Incoming;
 use thetis_net::tls::Tls;
-use thetis_net::{Clients, http};
+use thetis_net::{Clients, Serving, http};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tower_service::Service as _;
@@ -86,12 +86,12 @@ fn host_and_port((host, port): &(String, u16)) -> String {
 }
 
 /// Serves probes on `listener` until told to stop, and the admin operations while the node runs.
-pub async fn serve(
+pub fn serve(
     phase: Phase,
     options: Options,
     listener: TcpListener,
     stop: watch::Receiver<bool>,
-) {
+) -> Serving {
     let Options { authenticates, tls, sites, clients } = options;
     let authenticator = Passwords { phase: phase.clone(), are_required: authenticates };
     let options = http::Options {
@@ -106,21 +106,21 @@ pub async fn serve(
         error: api::framework::error::refusal,
     };
     let handler = move |admitted, request| respond(phase.clone(), admitted, request);
-    http::serve(listener, options, authenticator, handler, stop).await;
+    http::serve(listener, options, authenticator, handler, stop)
 }
 
 /// Replies to the API's calls from other nodes until told to stop.
-pub async fn serve_nodes(
+pub fn serve_nodes(
     phase: Phase,
     clients: Clients,
     incoming: Incoming,
     stop: watch::Receiver<bool>,
-) {
+) -> Serving {
     let options = thetis_net::Options::for_nodes("api-nodes", NODE_CONNECTIONS_MAX, clients);
     let session = move |connection, _, stop| {
         api::framework::calls::serve(&api::ROUTES, phase.clone(), connection, stop)
     };
-    thetis_net::serve(incoming, options, stop, session).await;
+    thetis_net::serve(incoming, options, stop, session)
 }
 
 async fn respond(phase: Phase, admitted: Admitted, request: Request<Bytes>) -> Response {

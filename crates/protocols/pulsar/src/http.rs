@@ -40,6 +40,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use thetis_access::Caller;
 use thetis_access::rights::Protocol;
+use thetis_net::Serving;
 use thetis_net::http::{self, Authenticator, Authorization, Credentials};
 use thetis_net::tls::Tls;
 use tokio::net::TcpListener;
@@ -158,13 +159,13 @@ pub use forward::serve_nodes;
 type Answered = Result<Answer, Failure>;
 
 /// Serves administrators and clients of `front` on a bound socket until told to stop; with `tls`, over HTTPS.
-pub async fn serve_http(
+pub fn serve_http(
     front: Arc<Front>,
     socket: TcpListener,
     tls: Option<Tls>,
     sites: http::Sites,
     stop: watch::Receiver<bool>,
-) {
+) -> Serving {
     let options = http::Options {
         protocol: "pulsar-http",
         connections_max: front.settings.connections_max,
@@ -178,7 +179,7 @@ pub async fn serve_http(
     };
     front.start_sampling();
     let authenticator = Logins(front);
-    http::serve(socket, options, authenticator, respond, stop).await;
+    http::serve(socket, options, authenticator, respond, stop)
 }
 
 /// Accepts the same proofs as the binary protocol.

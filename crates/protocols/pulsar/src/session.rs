@@ -26,7 +26,7 @@ use thetis_access::{Caller, Operation};
 use thetis_cursor::ConsumerId;
 use thetis_net::memory::{STALL_MAX, TooSlow};
 use thetis_net::tls::Tls;
-use thetis_net::{Connection, LOGIN_TIME_MAX, Newcomer};
+use thetis_net::{Connection, LOGIN_TIME_MAX, Newcomer, Serving};
 use thetis_records::pulsar::KeyValue;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
@@ -96,12 +96,12 @@ pub(crate) enum SessionError {
 type Answer = Pin<Box<dyn Future<Output = Option<Command>> + Send>>;
 
 /// Serves `front` on a bound socket until `stop` becomes true or its sender is gone; with `tls`, to clients that speak TLS.
-pub async fn serve(
+pub fn serve(
     front: Arc<Front>,
     socket: TcpListener,
     tls: Option<Tls>,
     stop: watch::Receiver<bool>,
-) {
+) -> Serving {
     let options = thetis_net::Options {
         protocol: "pulsar",
         connections_max: front.settings.connections_max,
@@ -118,7 +118,7 @@ pub async fn serve(
         let origin = Origin { host, subject: connection.subject(), user: None, newcomer };
         run(front.clone(), connection, origin, stop)
     };
-    thetis_net::serve_clients(socket, options, login_time_max, stop, session).await;
+    thetis_net::serve_clients(socket, options, login_time_max, stop, session)
 }
 
 /// Serves one client on a connection that is no socket, as the simulation has them.

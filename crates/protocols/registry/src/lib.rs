@@ -27,6 +27,7 @@ use axum::response::Response;
 use thetis_access::rights::Effect;
 use thetis_access::{Access, Caller};
 use thetis_net::Clients;
+use thetis_net::Serving;
 use thetis_net::http::{self, Sites};
 use thetis_net::memory::{Held, SMALL_BYTES};
 use thetis_net::tls::Tls;
@@ -97,12 +98,12 @@ impl Server {
     }
 
     /// Serves clients until told to stop.
-    pub async fn serve(
+    pub fn serve(
         self: Arc<Self>,
         socket: TcpListener,
         options: Options,
         stop: watch::Receiver<bool>,
-    ) {
+    ) -> Serving {
         let Options { requires_login, tls, sites } = options;
         let options = http::Options {
             protocol: "registry",
@@ -117,7 +118,7 @@ impl Server {
         };
         let logins = Logins { access: self.access.clone(), are_required: requires_login };
         let handler = move |caller, request| self.clone().respond(caller, request);
-        http::serve(socket, options, logins, handler, stop).await;
+        http::serve(socket, options, logins, handler, stop)
     }
 
     /// Adds its metrics.

@@ -18,7 +18,7 @@ use bytes::{Bytes, BytesMut};
 use thetis_access::{ANONYMOUS, Caller};
 use thetis_net::memory::{Held, PACE_INTERVAL, Pace, SMALL_BYTES, TooSlow};
 use thetis_net::peer::Incoming;
-use thetis_net::{Attended, Connection, LOGIN_TIME_MAX, Newcomer, told_to_stop};
+use thetis_net::{Attended, Connection, LOGIN_TIME_MAX, Newcomer, Serving, told_to_stop};
 use thetis_types::Offset;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpListener;
@@ -74,7 +74,7 @@ enum SessionError {
 /// Serves `front` on a bound socket until `stop` becomes true or its sender is gone; then takes no
 /// more requests, sends the answers that are on their way, and returns. Needs tokio's runtime of
 /// several threads.
-pub async fn serve(front: Arc<Front>, socket: TcpListener, stop: watch::Receiver<bool>) {
+pub fn serve(front: Arc<Front>, socket: TcpListener, stop: watch::Receiver<bool>) -> Serving {
     let options = thetis_net::Options {
         protocol: "text",
         connections_max: front.settings.connections_max,
@@ -91,18 +91,18 @@ pub async fn serve(front: Arc<Front>, socket: TcpListener, stop: watch::Receiver
         run(front.clone(), connection, caller, host, newcomer, stop)
     };
     let login_time_max = (!is_open).then_some(LOGIN_TIME_MAX);
-    thetis_net::serve_clients(socket, options, login_time_max, stop, session).await;
+    thetis_net::serve_clients(socket, options, login_time_max, stop, session)
 }
 
 /// The same for the requests that other nodes forward. Those nodes have checked their clients' rights.
-pub async fn serve_nodes(front: Arc<Front>, incoming: Incoming, stop: watch::Receiver<bool>) {
+pub fn serve_nodes(front: Arc<Front>, incoming: Incoming, stop: watch::Receiver<bool>) -> Serving {
     let Settings { connections_max, clients, .. } = &front.settings;
     let options = thetis_net::Options::for_nodes("text-nodes", *connections_max, clients.clone());
     let session = move |connection, _, stop| {
         let caller = Some(Caller::free(&front.access));
         run(front.clone(), connection, caller, String::new(), Newcomer::default(), stop)
     };
-    thetis_net::serve(incoming, options, stop, session).await;
+    thetis_net::serve(incoming, options, stop, session)
 }
 
 /// Serves one connection until either side ends it or `stop` becomes true.

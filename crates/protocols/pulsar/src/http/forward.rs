@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thetis_catalog::Partition;
 use thetis_net::Connection;
+use thetis_net::Serving;
 use thetis_net::peer::{Incoming, Service};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::sync::watch;
@@ -138,11 +139,11 @@ async fn is_lost(front: &Front, node: u32) {
 }
 
 /// Serves the admin requests that other nodes of the cluster forward, until told to stop.
-pub async fn serve_nodes(front: Arc<Front>, incoming: Incoming, stop: watch::Receiver<bool>) {
+pub fn serve_nodes(front: Arc<Front>, incoming: Incoming, stop: watch::Receiver<bool>) -> Serving {
     let crate::Settings { connections_max, clients, .. } = &front.settings;
     let options = thetis_net::Options::for_nodes("pulsar-nodes", *connections_max, clients.clone());
     let session = move |connection, _, _| answer(front.clone(), connection);
-    thetis_net::serve(incoming, options, stop, session).await;
+    thetis_net::serve(incoming, options, stop, session)
 }
 
 async fn answer(front: Arc<Front>, mut connection: Connection) -> io::Result<()> {

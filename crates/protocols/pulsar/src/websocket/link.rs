@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use thetis_net::Connection;
+use thetis_net::Serving;
 use thetis_net::peer::{Incoming, Service};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::{mpsc, watch};
@@ -137,12 +138,16 @@ async fn is_lost(front: &Front, node: u32) {
 }
 
 /// Serves the WebSocket clients of other nodes on the partitions that this one leads, until told to stop.
-pub async fn serve_gateways(front: Arc<Front>, incoming: Incoming, stop: watch::Receiver<bool>) {
+pub fn serve_gateways(
+    front: Arc<Front>,
+    incoming: Incoming,
+    stop: watch::Receiver<bool>,
+) -> Serving {
     let crate::Settings { connections_max, clients, .. } = &front.settings;
     let options =
         thetis_net::Options::for_nodes("pulsar-gateways", *connections_max, clients.clone());
     let session = move |connection, _, stop| serve_gateway(front.clone(), connection, stop);
-    thetis_net::serve(incoming, options, stop, session).await;
+    thetis_net::serve(incoming, options, stop, session)
 }
 
 async fn serve_gateway(
