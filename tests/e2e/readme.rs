@@ -13,8 +13,8 @@ use thetis_e2e::{repository, reproduce, target, tool};
 const README_SECONDS_MAX: u32 = 3600;
 const TUTORIAL_SECONDS_MAX: u32 = 600;
 
-/// The demo runs while the other commands are pasted. In the copy of the repository, cargo finds the release build of the
-/// packages, and compiles only the last crate again.
+/// The demo runs while the other commands are pasted. In the copy of the repository, cargo finds the build of the tests.
+/// `cargo install` is told to use that too, unless `THETIS_PROFILE` names another: an optimised one takes a quarter of an hour.
 #[test]
 #[ignore = "ci: packages, root"]
 fn every_command_works_as_pasted() {
@@ -34,11 +34,13 @@ fn every_command_works_as_pasted() {
         {demo} >> ~/demo.txt &
         until grep 'http://127.0.0.1:9600' ~/demo.txt; do kill -0 $!; sleep 0.2; done
         curl -fsS http://127.0.0.1:9600 | grep '<title>'
+        cargo() {{ command cargo "$@" --profile {profile}; }}
         {others}
         kill -INT $!
         wait $!
         "#,
         cargo_home = cargo_home().display(),
+        profile = std::env::var("THETIS_PROFILE").unwrap_or_else(|_| "dev".to_owned()),
         target = target().display(),
         repository = repository().display(),
         others = String::from_iter(blocks),

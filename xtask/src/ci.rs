@@ -2,8 +2,8 @@
 //! beside what:
 //!
 //! ```text
-//! lint, build tests, install     e2e, packages, bench
-//! release build                  spec, sim
+//! build, install     e2e, bench          packages
+//!                    lint, spec, sim
 //! ```
 //!
 //! The lower row only computes, at the lowest priority: it takes the processor time that the upper row leaves while it
@@ -16,7 +16,7 @@ use std::thread;
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::compile::{self, BENCH, SIMULATION, TestBinary};
+use crate::compile::{self, BENCH, DEV, SIMULATION, TestBinary};
 use crate::needs::{self, Need};
 use crate::report::Report;
 use crate::runner::{self, Test};
@@ -86,40 +86,30 @@ impl Run<'_> {
     }
 
     fn all(&self) {
-        let mut server = None;
-        let mut binaries = Vec::new();
-        thread::scope(|scope| {
-            if self.starts_servers() {
-                scope.spawn(|| {
-                    lower_priority();
-                    server = self.report.step("build release", || compile::server(self.repository));
-                });
-            }
-            if self.has(Stage::Lint) {
-                self.report.step("lint", || {
-                    lint::run(self.repository, &self.report);
-                    Ok(())
-                });
-            }
-            binaries = self.build_and_install().unwrap_or_default();
-        });
+        // Before the tests: building those puts the server that is not static back into its place.
+        let build = || compile::static_server(self.repository, DEV);
+        let server =
+            self.starts_servers().then(|| self.report.step("build server", build)).flatten();
+        let binaries = self.build_and_install().unwrap_or_default();
         thread::scope(|scope| {
             scope.spawn(|| {
                 lower_priority();
-                if self.has(Stage::Specification) {
-                    self.specification();
-                }
-                if self.has(Stage::Simulation) {
-                    self.report.step("sim", || self.tests(Stage::Simulation, &binaries, None));
-                }
+                self.computing_stages(&binaries);
             });
-            if let Some(server) = &server {
-                self.server_stages(&binaries, server);
+            if let Some(server) = server.as_deref().filter(|_| self.has(Stage::EndToEnd)) {
+                self.report.step("e2e", || self.tests(Stage::EndToEnd, &binaries, Some(server)));
             }
             if self.has(Stage::Bench) {
                 self.report.step("bench", || self.tests(Stage::Bench, &binaries, None));
             }
         });
+        // Last, because its tests call cargo, which must not meet the linters in the target directory.
+        if let Some(server) = server.filter(|_| self.has(Stage::Packages)) {
+            self.report.step("packages", || {
+                package::pack(self.repository, server.clone())?;
+                self.tests(Stage::Packages, &binaries, Some(&server))
+            });
+        }
     }
 
     /// Builds the tests, if a stage has any, and installs what those of the chosen stages need.
@@ -127,8 +117,9 @@ impl Run<'_> {
         if self.stages.iter().all(|stage| matches!(stage, Stage::Lint | Stage::Specification)) {
             return None;
         }
+        let cargo = compile::cargo_test(self.repository, &[]);
         let binaries =
-            self.report.step("build tests", || compile::test_binaries(self.repository, &[]))?;
+            self.report.step("build tests", || compile::test_binaries(self.repository, cargo))?;
         self.report.step("install", || {
             if self.starts_servers() {
                 tools::python_package()?;
@@ -142,23 +133,22 @@ impl Run<'_> {
         Some(binaries)
     }
 
-    fn server_stages(&self, binaries: &[TestBinary], server: &Path) {
-        if self.has(Stage::EndToEnd) {
-            self.report.step("e2e", || self.tests(Stage::EndToEnd, binaries, Some(server)));
-        }
-        if self.has(Stage::Packages) {
-            self.report.step("packages", || {
-                package::run(self.repository)?;
-                self.tests(Stage::Packages, binaries, Some(server))
+    fn computing_stages(&self, binaries: &[TestBinary]) {
+        if self.has(Stage::Lint) {
+            self.report.step("lint", || {
+                lint::run(self.repository, &self.report);
+                Ok(())
             });
         }
-    }
-
-    fn specification(&self) {
-        self.report.check("spec", || {
-            ensure!(spec::run(self.repository)?, "a model did not behave as expected");
-            Ok(())
-        });
+        if self.has(Stage::Specification) {
+            self.report.check("spec", || {
+                ensure!(spec::run(self.repository)?, "a model did not behave as expected");
+                Ok(())
+            });
+        }
+        if self.has(Stage::Simulation) {
+            self.report.step("sim", || self.tests(Stage::Simulation, binaries, None));
+        }
     }
 
     fn tests(&self, stage: Stage, binaries: &[TestBinary], server: Option<&Path>) -> Result<()> {

@@ -1,6 +1,8 @@
-//! What cargo builds for the tests: the test binaries and the release binary. Tests are always built with `--workspace`,
-//! because a package alone asks for other features of its dependencies, and cargo would compile those again.
+//! What cargo builds: the test binaries and the server. Tests are always built together with the server's package, so that
+//! their dependencies have the server's features, and cargo reuses the build of `cargo run`.
 
+use std::ffi::OsString;
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -16,8 +18,17 @@ pub(crate) const BENCH: &str = "thetis-bench";
 pub(crate) const SERVER: &str = "thetis-cli";
 /// The test target that starts the server as a process.
 pub(crate) const END_TO_END: &str = "e2e";
-/// Names the server for these tests. Without it they start the one of the test profile.
+/// Names the server for these tests. Without it they start the one of `cargo run`.
 pub(crate) const SERVER_ENV: &str = "THETIS_E2E_BINARY";
+/// Names another profile for the server that a command builds.
+const PROFILE_ENV: &str = "THETIS_PROFILE";
+/// Set when cargo calls this program in place of the compiler. Its value is the user's own wrapper, or empty.
+pub(crate) const WRAPPING_ENV: &str = "XTASK_WRAPS_RUSTC";
+
+/// The profiles of Cargo.toml.
+pub(crate) const DEV: &str = "dev";
+pub(crate) const RELEASE: &str = "release";
+pub(crate) const FULL: &str = "full";
 
 /// A program with tests.
 #[derive(Debug)]
@@ -32,7 +43,7 @@ pub(crate) struct TestBinary {
 
 /// `cargo test` of the workspace without the `excluded` packages.
 pub(crate) fn cargo_test(repository: &Path, excluded: &[&str]) -> Command {
-    let mut cargo = command::cargo(repository);
+    let mut cargo = wrapped_cargo(repository);
     cargo.args(["test", "--workspace"]);
     for package in excluded {
         cargo.args(["--exclude", package]);
@@ -40,11 +51,58 @@ pub(crate) fn cargo_test(repository: &Path, excluded: &[&str]) -> Command {
     cargo
 }
 
-/// Builds the tests and examples of all packages but the `excluded` ones.
-pub(crate) fn test_binaries(repository: &Path, excluded: &[&str]) -> Result<Vec<TestBinary>> {
+/// `cargo test` of some packages alone; `None` if a name is not that of a library in the workspace.
+pub(crate) fn cargo_test_of(repository: &Path, names: &[&str]) -> Result<Option<Command>> {
     let metadata = tidy::metadata(repository)?;
     let packages = metadata["packages"].as_array().context("cargo metadata has no packages")?;
-    let mut cargo = cargo_test(repository, excluded);
+    let mut cargo = wrapped_cargo(repository);
+    // The server has no library, so none of its tests are built.
+    cargo.args(["test", "--package", SERVER, "--lib"]);
+    for name in names {
+        let package = packages.iter().find(|it| it["name"] == *name && it["source"].is_null());
+        let Some(targets) = package.and_then(|it| it["targets"].as_array()) else {
+            return Ok(None);
+        };
+        let of_kind = |kind: &'static str| targets.iter().filter(move |it| it["kind"][0] == kind);
+        if of_kind("lib").next().is_none() || of_kind("test").any(|it| it["name"] == END_TO_END) {
+            return Ok(None);
+        }
+        cargo.args(["--package", name]);
+        cargo.args(
+            of_kind("test").filter_map(|it| Some(format!("--test={}", it["name"].as_str()?))),
+        );
+    }
+    Ok(Some(cargo))
+}
+
+/// A cargo that compiles through [`wrap_rustc`]. Cargo reuses what it built without a wrapper.
+fn wrapped_cargo(repository: &Path) -> Command {
+    let mut cargo = command::cargo(repository);
+    // Not `current_exe`: cargo may replace that file meanwhile.
+    cargo.env("RUSTC_WRAPPER", format!("/proc/{}/exe", std::process::id()));
+    cargo.env(WRAPPING_ENV, std::env::var_os("RUSTC_WRAPPER").unwrap_or_default());
+    cargo
+}
+
+/// Runs the compiler as cargo asks, but never optimises a test binary. Unit tests compile their whole crate again, and a
+/// profile cannot give them another level than the library. Returns only on failure.
+pub(crate) fn wrap_rustc(users_wrapper: OsString) -> std::io::Error {
+    let mut words = std::iter::once(users_wrapper)
+        .filter(|it| !it.is_empty())
+        .chain(std::env::args_os().skip(1));
+    let mut rustc = Command::new(words.next().unwrap_or_default());
+    rustc.args(words);
+    if rustc.get_args().any(|argument| argument == "--test") {
+        // In many units, so that a small change compiles few of them again.
+        rustc.args(["-Copt-level=0", "-Ccodegen-units=256"]);
+    }
+    rustc.exec()
+}
+
+/// Builds the tests and examples that a `cargo test` selects.
+pub(crate) fn test_binaries(repository: &Path, mut cargo: Command) -> Result<Vec<TestBinary>> {
+    let metadata = tidy::metadata(repository)?;
+    let packages = metadata["packages"].as_array().context("cargo metadata has no packages")?;
     cargo.args(["--no-run", "--message-format=json-render-diagnostics"]);
     let mut binaries = Vec::new();
     for line in command::output(cargo.stderr(Stdio::inherit()))?.lines() {
@@ -70,20 +128,37 @@ fn test_binary(artifact: &Value, packages: &[Value]) -> Option<TestBinary> {
     })
 }
 
-/// Builds the binary that the packages hold, and returns its path. It needs nothing of the system it runs on, not even the
-/// C library. The flag is given to the binary alone, so that its dependencies are those of `cargo build --release`.
-pub(crate) fn release_binary(repository: &Path) -> Result<PathBuf> {
-    let mut cargo = command::cargo(repository);
-    cargo.args(["rustc", "--release", "--package", SERVER, "--bin", "thetis"]);
-    command::run(cargo.args(["--", "-C", "target-feature=+crt-static"]))?;
-    Ok(target_directory(repository)?.join("release/thetis"))
+/// The profile that the environment names, or else the `usual` one.
+pub(crate) fn profile(usual: &str) -> String {
+    std::env::var(PROFILE_ENV).unwrap_or_else(|_| usual.to_owned())
 }
 
-/// The server that the environment names, or else the release binary.
+/// The directory with the programs of a profile.
+pub(crate) fn profile_directory(repository: &Path, profile: &str) -> Result<PathBuf> {
+    Ok(target_directory(repository)?.join(if profile == DEV { "debug" } else { profile }))
+}
+
+/// Builds the server as the packages hold it, and returns its path. It needs nothing of the system it runs on, not even the
+/// C library. The flags are given to the binary alone, so that its dependencies are those of `cargo build`.
+pub(crate) fn static_server(repository: &Path, usual_profile: &str) -> Result<PathBuf> {
+    let profile = profile(usual_profile);
+    let mut cargo = command::cargo(repository);
+    cargo.args(["rustc", "--profile", &profile, "--package", SERVER, "--bin", "thetis"]);
+    command::run(cargo.args(["--", "-Ctarget-feature=+crt-static", "-Cstrip=symbols"]))?;
+    // The next `cargo build` puts its own binary under the usual name.
+    let directory = profile_directory(repository, &profile)?;
+    let path = directory.join("static/thetis");
+    std::fs::create_dir_all(directory.join("static"))
+        .and_then(|()| std::fs::rename(directory.join("thetis"), &path))
+        .with_context(|| format!("could not move the server to {}", path.display()))?;
+    Ok(path)
+}
+
+/// The server that the environment names, or else the static one of the profile `release`.
 pub(crate) fn server(repository: &Path) -> Result<PathBuf> {
     match std::env::var_os(SERVER_ENV) {
         Some(path) => Ok(std::path::absolute(path)?),
-        None => release_binary(repository),
+        None => static_server(repository, RELEASE),
     }
 }
 

@@ -19,7 +19,7 @@ mod spec;
 mod tidy;
 mod tools;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 const USAGE: &str = "\
@@ -49,6 +49,12 @@ usage: cargo xtask COMMAND
          `bench plot FILE` draws what was measured. With --rivals, builds RocksDB and raft-engine too";
 
 fn main() -> ExitCode {
+    if let Some(users_wrapper) = std::env::var_os(compile::WRAPPING_ENV)
+        && std::env::args_os().nth(1).is_some_and(|it| Path::new(&it).ends_with("rustc"))
+    {
+        eprintln!("xtask: could not start the compiler: {}", compile::wrap_rustc(users_wrapper));
+        return ExitCode::FAILURE;
+    }
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let done = match words.as_slice() {
@@ -59,7 +65,7 @@ fn main() -> ExitCode {
         ["ci", stages @ ..] => ci::run(&repository(), stages),
         ["advisories"] => lint::advisories(&repository()).map(|()| true),
         ["install"] => needs::install_all(&repository()).map(|()| true),
-        ["package"] => package::run(&repository()).map(|()| true),
+        ["package"] => package::build_and_pack(&repository()).map(|()| true),
         ["spec"] => spec::run(&repository()),
         ["tidy"] => tidy::run(&repository()),
         ["experiment", rest @ ..] => experiment::run(&repository(), rest),

@@ -13,7 +13,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result, bail};
 
 use crate::command;
-use crate::compile::{self, SERVER};
+use crate::compile::{self, FULL, SERVER};
 
 /// Completions: what clap calls the shell, and how its file is named.
 const SHELLS: [(&str, &str); 3] = [("bash", "thetis"), ("zsh", "_thetis"), ("fish", "thetis.fish")];
@@ -40,16 +40,20 @@ struct Release<'a> {
 }
 
 /// Builds the server and packs it.
-pub(crate) fn run(repository: &Path) -> Result<()> {
-    compile::release_binary(repository)?;
-    let release = prepare(repository)?;
+pub(crate) fn build_and_pack(repository: &Path) -> Result<()> {
+    pack(repository, compile::static_server(repository, FULL)?)
+}
+
+/// Packs a static server.
+pub(crate) fn pack(repository: &Path, binary: PathBuf) -> Result<()> {
+    let release = prepare(repository, binary)?;
     for made in [archive(&release)?, debian::make(&release)?, image::make(&release)?] {
         println!("{} ({} KiB)", made.display(), fs::metadata(&made)?.len() / 1024);
     }
     Ok(())
 }
 
-fn prepare(repository: &Path) -> Result<Release<'_>> {
+fn prepare(repository: &Path, binary: PathBuf) -> Result<Release<'_>> {
     let metadata = crate::tidy::metadata(repository)?;
     let target =
         PathBuf::from(metadata["target_directory"].as_str().context("no target directory")?);
@@ -67,7 +71,6 @@ fn prepare(repository: &Path) -> Result<Release<'_>> {
     let (manual, completions) = (dist.join("parts/man"), dist.join("parts/completions"));
     fs::create_dir_all(&manual)?;
     fs::create_dir_all(&completions)?;
-    let binary = target.join("release/thetis");
     command::run(Command::new(&binary).arg("manual").arg(&manual))?;
     for (shell, name) in SHELLS {
         let script = command::output(Command::new(&binary).args(["completions", shell]))?;

@@ -2,6 +2,7 @@
 //! package registries. It goes on after failures, so that one run shows all of them. The other stages are in `ci.rs`.
 
 use std::path::Path;
+use std::process::Command;
 use std::thread;
 
 use anyhow::ensure;
@@ -24,7 +25,8 @@ pub(crate) fn run(repository: &Path) -> bool {
     report.check("fmt", || {
         command::run(command::cargo(repository).args(["fmt", "--all", "--check"]))
     });
-    if let Some(binaries) = prepare(repository, &EXCLUDED, &report) {
+    if let Some(binaries) = prepare(repository, compile::cargo_test(repository, &EXCLUDED), &report)
+    {
         thread::scope(|scope| {
             scope.spawn(|| {
                 let mut cargo = compile::cargo_test(repository, &EXCLUDED);
@@ -44,7 +46,12 @@ pub(crate) fn run(repository: &Path) -> bool {
 /// Runs the tests, marked or not, whose names contain one of `filters`, and installs what they need. True if they pass.
 pub(crate) fn run_some(repository: &Path, filters: &[&str]) -> bool {
     let report = Report::new();
-    if let Some(binaries) = prepare(repository, &[], &report) {
+    // Filters that name packages need only those built.
+    let packages: Vec<&str> =
+        filters.iter().filter_map(|filter| filter.split('/').next()).collect();
+    let cargo = compile::cargo_test_of(repository, &packages).ok().flatten();
+    let cargo = cargo.unwrap_or_else(|| compile::cargo_test(repository, &[]));
+    if let Some(binaries) = prepare(repository, cargo, &report) {
         report.step("tests", || {
             let tests = runner::list(&binaries)?;
             let is_wanted =
@@ -58,9 +65,9 @@ pub(crate) fn run_some(repository: &Path, filters: &[&str]) -> bool {
 }
 
 /// Builds the tests, and meanwhile installs the Python clients.
-fn prepare(repository: &Path, excluded: &[&str], report: &Report) -> Option<Vec<TestBinary>> {
+fn prepare(repository: &Path, cargo: Command, report: &Report) -> Option<Vec<TestBinary>> {
     thread::scope(|scope| {
         scope.spawn(|| report.step("install Python clients", || tools::python_clients(repository)));
-        report.step("build tests", || compile::test_binaries(repository, excluded))
+        report.step("build tests", || compile::test_binaries(repository, cargo))
     })
 }

@@ -2,6 +2,7 @@
 //! and returns findings; this one finds the files, runs the checks and prints what they found.
 
 mod edges;
+mod features;
 mod formats;
 mod invariants;
 mod licences;
@@ -63,6 +64,7 @@ pub(crate) fn run(repository: &Path) -> Result<bool> {
         findings.extend(words::check_text(file));
     }
     findings.extend(edges::check(&metadata));
+    findings.extend(features::check(repository)?);
     findings.extend(order::check(&files));
     findings.extend(licences::check(&metadata, &text_of(&files, "deny.toml")?)?);
     findings.extend(invariants::check(&files));

@@ -11,8 +11,11 @@ use std::time::Duration;
 use clap::Args;
 use rustyline::completion::Completer;
 use rustyline::error::ReadlineError;
+use rustyline::highlight::Highlighter;
+use rustyline::hint::Hinter;
 use rustyline::history::DefaultHistory;
-use rustyline::{Context, Editor, Helper, Highlighter, Hinter, Validator};
+use rustyline::validate::Validator;
+use rustyline::{Context, Editor, Helper};
 use thetis_net::Protocol;
 use thetis_net::tls::TlsFault;
 use thetis_node::config::Config;
@@ -331,9 +334,15 @@ fn prompt(
 }
 
 /// What a line is completed with: commands first, then topics.
-#[derive(Helper, Highlighter, Hinter, Validator)]
 struct Words {
     topics: Vec<String>,
+}
+
+impl Helper for Words {}
+impl Highlighter for Words {}
+impl Validator for Words {}
+impl Hinter for Words {
+    type Hint = String;
 }
 
 impl Completer for Words {

@@ -20,6 +20,8 @@ struct Version {
     os: &'static str,
     arch: &'static str,
     rust: &'static str,
+    /// The profile that cargo built it with.
+    build: &'static str,
 }
 
 /// Prints the version.
@@ -29,11 +31,19 @@ pub(crate) fn run(args: &VersionArgs) -> Result<Exit, Failure> {
         os: std::env::consts::OS,
         arch: std::env::consts::ARCH,
         rust: env!("CARGO_PKG_RUST_VERSION"),
+        build: env!("THETIS_BUILD_PROFILE"),
     };
     if args.json {
         output::json([version])?;
     } else {
-        output::text(&format!("thetis {} ({}, {})\n", version.version, version.os, version.arch))?;
+        let Version { version, os, arch, build, .. } = version;
+        let purpose = match build {
+            "dev" => ": for trying and testing, not for production",
+            "release" => ": optimised, for production",
+            "full" => ": fully optimised, for production and benchmarks",
+            _ => "",
+        };
+        output::text(&format!("thetis {version} ({os}, {arch}), {build} build{purpose}\n"))?;
     }
     Ok(Exit::Done)
 }

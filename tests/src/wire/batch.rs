@@ -1,6 +1,9 @@
 //! Record batches (magic 2): built with every codec, read back only as far as the tests look.
 
+use std::io::Read as _;
+
 use bytes::{Buf as _, Bytes, BytesMut};
+use flate2::read::{GzDecoder, GzEncoder};
 use kafka_protocol::records::{
     self, Compression, RecordBatchDecoder, RecordBatchEncoder, RecordEncodeOptions, TimestampType,
 };
@@ -123,17 +126,56 @@ pub fn encode(records: &[Record], codec: Codec, producer: Producer) -> Vec<u8> {
         headers: Default::default(),
     };
     let records: Vec<records::Record> = (0..).zip(records).map(convert).collect();
+    encode_records(&records, codec)
+}
+
+/// One batch of the records of `kafka-protocol`. That crate is built without gzip and zstd, because it would ask for more features
+/// of their libraries than the server has, and the tests could not reuse the server's build. It writes Snappy only in blocks.
+///
+/// # Panics
+/// When the records do not fit a batch.
+#[must_use]
+pub fn encode_records(records: &[records::Record], codec: Codec) -> Vec<u8> {
     let options = RecordEncodeOptions { version: 2, compression: codec.compression() };
-    // The crate writes Snappy only in blocks.
-    let raw_snappy = |plain: &mut BytesMut, batch: &mut Vec<u8>, _| {
-        batch.extend(snap::raw::Encoder::new().compress_vec(plain)?);
+    let compress = |plain: &mut BytesMut, batch: &mut Vec<u8>, _| {
+        match codec {
+            Codec::Gzip => drop(
+                GzEncoder::new(&plain[..], flate2::Compression::default()).read_to_end(batch)?,
+            ),
+            Codec::Zstd => batch.extend(zstd::encode_all(&plain[..], 0)?),
+            _ => batch.extend(snap::raw::Encoder::new().compress_vec(plain)?),
+        }
         Ok(())
     };
-    let compressor = (codec == Codec::SnappyRaw).then_some(raw_snappy);
+    let compress =
+        matches!(codec, Codec::Gzip | Codec::Zstd | Codec::SnappyRaw).then_some(compress);
     let mut batch = Vec::new();
-    RecordBatchEncoder::encode_with_custom_compression(&mut batch, &records, &options, compressor)
+    RecordBatchEncoder::encode_with_custom_compression(&mut batch, records, &options, compress)
         .expect("the records fit a batch");
     batch
+}
+
+/// The reverse of [`encode_records`].
+///
+/// # Panics
+/// When the batch is malformed.
+#[must_use]
+pub fn decode_records(batch: &[u8]) -> Vec<records::Record> {
+    let mut batch = Bytes::copy_from_slice(batch);
+    let header = RecordBatchDecoder::decode_batch_info(&mut batch.clone());
+    let compression = header.expect("the batch has a header")[0].compression;
+    let decompress = |packed: &mut Bytes, compression| {
+        let mut plain = Vec::new();
+        match compression {
+            Compression::Gzip => GzDecoder::new(&packed[..]).read_to_end(&mut plain)?,
+            _ => zstd::Decoder::new(&packed[..])?.read_to_end(&mut plain)?,
+        };
+        Ok(Bytes::from(plain))
+    };
+    let decompress =
+        matches!(compression, Compression::Gzip | Compression::Zstd).then_some(decompress);
+    let decoded = RecordBatchDecoder::decode_with_custom_compression(&mut batch, decompress);
+    decoded.expect("the batch is well formed").records
 }
 
 /// `batch` with another largest timestamp in its header, as some producers send it.
@@ -174,14 +216,13 @@ impl Batch {
     /// When it is malformed.
     #[must_use]
     pub fn records(&self) -> Vec<(i64, Record)> {
-        let decoded = RecordBatchDecoder::decode(&mut &self.bytes[..]);
         let convert = |record: records::Record| {
             assert!(record.headers.is_empty(), "the tests send no headers");
             let key = record.key.map(Vec::from);
             let value = record.value.map(Vec::from);
             (record.offset, Record { timestamp: record.timestamp, key, value })
         };
-        decoded.expect("the batch is well formed").records.into_iter().map(convert).collect()
+        decode_records(&self.bytes).into_iter().map(convert).collect()
     }
 }
 

@@ -8,16 +8,14 @@ use base64::Engine as _;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 
+use crate::x509::{self, BIT_STRING, IDENTIFIER, INTEGER, SEQUENCE};
+
 const BEGIN: &str = "-----BEGIN ";
 const END: &str = "-----END ";
 const DASHES: &str = "-----";
 
-/// Tags of DER.
-const INTEGER: u8 = 2;
-const BIT_STRING: u8 = 3;
+/// A tag of DER.
 const OCTET_STRING: u8 = 4;
-const IDENTIFIER: u8 = 6;
-const SEQUENCE: u8 = 0x30;
 
 /// The label of a key that needs a password, whatever its form.
 pub const ENCRYPTED: &str = "ENCRYPTED PRIVATE KEY";
@@ -180,15 +178,10 @@ fn der_blocks(mut bytes: &[u8]) -> Vec<Block> {
 /// The content of the sequence at the start of `bytes`, and what follows it. One that is cut short ends with `bytes`, so
 /// that the caller's parser reports it.
 fn sequence(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-    let [SEQUENCE, first, rest @ ..] = bytes else { return None };
-    let (length, rest) = match first {
-        0..0x80 => (usize::from(*first), rest),
+    let (length, rest) = match bytes {
         // Keystores may leave the length open.
-        0x80 => (rest.len(), rest),
-        0x81..=0x83 => {
-            let (digits, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
-            (digits.iter().fold(0, |length, digit| length << 8 | usize::from(*digit)), rest)
-        }
+        [SEQUENCE, 0x80, rest @ ..] => (rest.len(), rest),
+        [SEQUENCE, rest @ ..] => x509::length(rest)?,
         _ => return None,
     };
     Some(rest.split_at(length.min(rest.len())))

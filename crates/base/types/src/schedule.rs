@@ -95,6 +95,11 @@ pub(crate) fn here() -> Option<Here> {
 /// other. What is left of a failed run stays in memory.
 pub fn run(setting: Setting, main: impl FnOnce() + Send + 'static) -> Report {
     static TELLS_PANICS: Once = Once::new();
+    if !cfg!(debug_assertions) {
+        panic!(
+            "only a build with debug assertions has the locks of a simulation; leave out --release"
+        );
+    }
     TELLS_PANICS.call_once(|| {
         let before = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| match here() {

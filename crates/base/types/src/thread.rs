@@ -3,12 +3,12 @@
 
 use std::panic::resume_unwind;
 
-#[cfg(feature = "scheduled")]
+#[cfg(all(feature = "scheduled", debug_assertions))]
 pub use crate::schedule::thread::{
     Builder, JoinHandle, Scope, ScopedJoinHandle, Thread, current, park, park_timeout, scope,
     sleep, spawn, yield_now,
 };
-#[cfg(not(feature = "scheduled"))]
+#[cfg(not(all(feature = "scheduled", debug_assertions)))]
 pub use std::thread::{
     Builder, JoinHandle, Scope, ScopedJoinHandle, Thread, current, park, park_timeout, scope,
     sleep, spawn, yield_now,

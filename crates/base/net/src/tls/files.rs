@@ -3,12 +3,13 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SigningKey};
 use thetis_input::encoding;
 use thetis_input::pem::{self, Block};
-use x509_parser::prelude::{FromDer as _, X509Certificate, X509Version};
+use thetis_input::x509::Certificate;
 
 use super::{TlsError, fault, provider};
 
@@ -44,7 +45,7 @@ struct File<'a> {
 pub(super) fn authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let file = File::read(path)?;
     let all = file.certificates()?;
-    let unsupported = |der: &CertificateDer<'_>| unsupported(parse(der)?.public_key().raw);
+    let unsupported = |der: &CertificateDer<'_>| unsupported(parse(der)?.public_key);
     // The bundles of operating systems have some such among the others.
     match all.iter().map(unsupported).collect::<Option<Vec<_>>>().as_deref() {
         Some([kind, ..]) => Err(file.unusable(format!(
@@ -74,7 +75,7 @@ pub(super) fn identity(certificate: &Path, key: &Path) -> Result<CertifiedKey, T
     let parsed = parsed
         .ok_or_else(|| certificates.unusable("holds a damaged certificate; copy it again"))?;
     let public = signer.public_key();
-    let is_own = |it: &X509Certificate<'_>| public.as_deref() == Some(it.public_key().raw);
+    let is_own = |it: &Certificate<'_>| public.as_deref() == Some(it.public_key);
     let Some(own) = parsed.iter().position(is_own) else {
         let why = "the key belongs to another certificate; name the key with which this one was requested";
         return Err(mismatch(why.to_owned()));
@@ -84,7 +85,7 @@ pub(super) fn identity(certificate: &Path, key: &Path) -> Result<CertifiedKey, T
             "the key is that of the authority; name the key of the certificate that it signed";
         return Err(mismatch(why.to_owned()));
     }
-    if parsed[own].version() != X509Version::V3 {
+    if !parsed[own].is_version_3 {
         return Err(certificates.unusable(format!("holds a certificate that {}", fault::VERSION_1)));
     }
     chain = signing_order(&parsed, own).into_iter().map(|at| chain[at].clone()).collect();
@@ -95,30 +96,36 @@ pub(super) fn identity(certificate: &Path, key: &Path) -> Result<CertifiedKey, T
 
 /// Why a certificate is not valid at a time in milliseconds since 1970; `None` if it is.
 pub(super) fn lapse(certificate: &CertificateDer<'_>, now_ms: i64) -> Option<String> {
-    let parsed = parse(certificate)?;
-    let (from, until) = (parsed.validity().not_before, parsed.validity().not_after);
-    if now_ms / 1000 > until.timestamp() {
-        return Some(format!("expired on {until}; renew it"));
+    let Certificate { not_before, not_after, .. } = parse(certificate)?;
+    if now_ms / 1000 > seconds(&not_after) {
+        return Some(format!("expired on {not_after}; renew it"));
     }
-    (now_ms / 1000 < from.timestamp())
-        .then(|| format!("is not valid before {from}; compare the clocks"))
+    (now_ms / 1000 < seconds(&not_before))
+        .then(|| format!("is not valid before {not_before}; compare the clocks"))
 }
 
 /// When a certificate expires, in seconds since 1970.
 pub(super) fn expiry_seconds(certificate: &CertificateDer<'_>) -> Option<i64> {
-    Some(parse(certificate)?.validity().not_after.timestamp())
+    Some(seconds(&parse(certificate)?.not_after))
 }
 
-fn parse<'a>(der: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
-    X509Certificate::from_der(der).ok().map(|(_, certificate)| certificate)
+/// Seconds since 1970; 0 for an earlier time.
+fn seconds(time: &str) -> i64 {
+    let since =
+        humantime::parse_rfc3339(time).ok().and_then(|it| it.duration_since(UNIX_EPOCH).ok());
+    since.map_or(0, |it| it.as_secs().cast_signed())
 }
 
-fn has_signed(authority: &X509Certificate<'_>, other: &X509Certificate<'_>) -> bool {
-    other.issuer() == authority.subject() && other.subject() != authority.subject()
+fn parse<'a>(der: &'a CertificateDer<'_>) -> Option<Certificate<'a>> {
+    Certificate::parse(der)
+}
+
+fn has_signed(authority: &Certificate<'_>, other: &Certificate<'_>) -> bool {
+    other.issuer == authority.subject && other.subject != authority.subject
 }
 
 /// The places of all certificates: `own`, its authority, the authority of that, and then the rest.
-fn signing_order(all: &[X509Certificate<'_>], own: usize) -> Vec<usize> {
+fn signing_order(all: &[Certificate<'_>], own: usize) -> Vec<usize> {
     let mut rest: Vec<usize> = (0..all.len()).filter(|at| *at != own).collect();
     let mut order = vec![own];
     let mut last = own;

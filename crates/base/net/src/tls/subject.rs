@@ -2,8 +2,7 @@
 //! spelling never changes; `thetis_access` knows that Java, and so Apache Kafka, spells some names differently.
 
 use rustls::pki_types::CertificateDer;
-use x509_parser::der_parser::asn1_rs::ToDer as _;
-use x509_parser::prelude::{AttributeTypeAndValue, FromDer as _, X509Certificate};
+use thetis_input::x509::{Attribute, Certificate};
 
 /// Attributes that have a name; others are written by number.
 const NAMES: [(&str, &str); 9] = [
@@ -20,10 +19,10 @@ const NAMES: [(&str, &str); 9] = [
 
 /// Whom a certificate is about, such as `CN=alice,O=Example`.
 pub(crate) fn subject(certificate: &CertificateDer<'_>) -> Option<String> {
-    let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
-    let mut parts: Vec<String> = certificate
-        .subject()
-        .iter_rdn()
+    let mut parts: Vec<String> = Certificate::parse(certificate)?
+        .subject
+        .units()?
+        .iter()
         .map(|part| part.iter().map(attribute).collect::<Vec<_>>().join("+"))
         .collect();
     // The certificate begins with the largest unit, the text with the smallest.
@@ -31,14 +30,13 @@ pub(crate) fn subject(certificate: &CertificateDer<'_>) -> Option<String> {
     Some(parts.join(","))
 }
 
-fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
-    let number = attribute.attr_type().to_id_string();
-    let name = NAMES.iter().find(|(known, _)| *known == number).map(|(_, name)| *name);
-    match (name, attribute.as_str()) {
-        (Some(name), Ok(value)) => format!("{name}={}", escaped(value)),
+fn attribute(attribute: &Attribute<'_>) -> String {
+    let number = &attribute.kind;
+    let name = NAMES.iter().find(|(known, _)| known == number).map(|(_, name)| *name);
+    match (name, attribute.text) {
+        (Some(name), Some(value)) => format!("{name}={}", escaped(value)),
         _ => {
-            let bytes = attribute.attr_value().to_der_vec().unwrap_or_default();
-            let digits: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+            let digits: String = attribute.der.iter().map(|byte| format!("{byte:02x}")).collect();
             format!("{number}=#{digits}")
         }
     }

@@ -5,9 +5,8 @@ use p521::ecdsa::signature::Verifier as _;
 use ring::{hmac, signature};
 use serde::Deserialize;
 use serde_json::Value;
+use thetis_input::x509::{self, Certificate, PublicKey};
 use thetis_input::{encoding, pem, secret};
-use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo, X509Certificate};
-use x509_parser::public_key::RSAPublicKey;
 
 /// Bytes of a shared secret, as RFC 7518 demands for HS256.
 const SECRET_BYTES_MIN: usize = 32;
@@ -20,6 +19,8 @@ const UNCOMPRESSED: u8 = 4;
 
 /// The object identifier of keys on elliptic curves, whose parameter names the curve.
 const EC_KEY: &str = "1.2.840.10045.2.1";
+
+const DAMAGED: &str = "it holds a damaged key; copy it again";
 
 /// One key.
 #[derive(Clone)]
@@ -252,12 +253,8 @@ fn rsa(n: &[u8], e: &[u8]) -> Result<Material, String> {
 
 fn public_in(block: &pem::Block) -> Result<Material, String> {
     match &block.label[..] {
-        "PUBLIC KEY" => {
-            in_key_info(&SubjectPublicKeyInfo::from_der(&block.der).map_err(damaged)?.1)
-        }
-        "CERTIFICATE" => {
-            in_key_info(X509Certificate::from_der(&block.der).map_err(damaged)?.1.public_key())
-        }
+        "PUBLIC KEY" => in_key_info(&block.der),
+        "CERTIFICATE" => in_key_info(Certificate::parse(&block.der).ok_or(DAMAGED)?.public_key),
         "RSA PUBLIC KEY" => in_pkcs1(&block.der),
         label if label.ends_with("PRIVATE KEY") => {
             Err("it holds a private key; name the public one: openssl pkey -in FILE -pubout"
@@ -267,12 +264,10 @@ fn public_in(block: &pem::Block) -> Result<Material, String> {
     }
 }
 
-fn in_key_info(info: &SubjectPublicKeyInfo<'_>) -> Result<Material, String> {
-    let key = info.subject_public_key.data.to_vec();
-    let mut kind = info.algorithm.algorithm.to_id_string();
-    if let (EC_KEY, Some(curve)) = (&kind[..], &info.algorithm.parameters) {
-        kind = curve.as_oid().map_err(damaged)?.to_id_string();
-    }
+fn in_key_info(der: &[u8]) -> Result<Material, String> {
+    let PublicKey { algorithm, curve, key } = PublicKey::parse(der).ok_or(DAMAGED)?;
+    let key = key.to_vec();
+    let kind = if algorithm == EC_KEY { curve.ok_or(DAMAGED)? } else { algorithm };
     match &kind[..] {
         "1.2.840.113549.1.1.1" | "1.2.840.113549.1.1.10" => in_pkcs1(&key),
         "1.2.840.10045.3.1.7" => Ok(Material::P256(key)),
@@ -286,10 +281,6 @@ fn in_key_info(info: &SubjectPublicKeyInfo<'_>) -> Result<Material, String> {
 }
 
 fn in_pkcs1(der: &[u8]) -> Result<Material, String> {
-    let (_, key) = RSAPublicKey::from_der(der).map_err(damaged)?;
-    rsa(key.modulus, key.exponent)
-}
-
-fn damaged<E>(_: E) -> String {
-    "it holds a damaged key; copy it again".to_owned()
+    let (modulus, exponent) = x509::rsa_numbers(der).ok_or(DAMAGED)?;
+    rsa(modulus, exponent)
 }

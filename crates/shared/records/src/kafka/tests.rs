@@ -2,9 +2,9 @@
 //! bytes end in errors.
 
 use bytes::{Bytes, BytesMut};
-use kafka_protocol::records::{Compression, RecordBatchDecoder, RecordBatchEncoder};
-use kafka_protocol::records::{RecordEncodeOptions, TimestampType};
+use kafka_protocol::records::TimestampType;
 use proptest::prelude::*;
+use thetis_e2e::wire::batch::{Codec as Compression, decode_records, encode_records};
 
 use super::*;
 
@@ -212,7 +212,7 @@ fn their_codec(codec: Codec) -> Compression {
     match codec {
         Codec::None => Compression::None,
         Codec::Gzip => Compression::Gzip,
-        Codec::Snappy => Compression::Snappy,
+        Codec::Snappy => Compression::SnappyXerial,
         Codec::Lz4 => Compression::Lz4,
         Codec::Zstd => Compression::Zstd,
     }
@@ -225,8 +225,7 @@ fn another_implementation_reads_our_batches() {
     for codec in Codec::ALL {
         let mut records = awkward();
         records[0].headers.pop();
-        let mut bytes = built(Attributes::new(codec).transactional(), &records);
-        let theirs = RecordBatchDecoder::decode(&mut bytes).unwrap().records;
+        let theirs = decode_records(&built(Attributes::new(codec).transactional(), &records));
         assert_eq!(theirs.len(), records.len());
         for (ours, theirs) in records.iter().zip(&theirs) {
             assert_eq!((ours.offset, ours.timestamp), (theirs.offset, theirs.timestamp));
@@ -264,12 +263,10 @@ fn we_read_batches_of_another_implementation() {
                 headers: Default::default(),
             })
             .collect();
-        let mut bytes = BytesMut::new();
-        let options = RecordEncodeOptions { version: 2, compression: their_codec(codec) };
-        RecordBatchEncoder::encode(&mut bytes, &theirs, &options).unwrap();
+        let bytes = Bytes::from(encode_records(&theirs, their_codec(codec)));
         let header = validate(&bytes).unwrap();
         assert_eq!((header.leader_epoch, header.base_sequence), (4, 40));
-        for (read, mut record) in read(bytes.freeze()).into_iter().zip(records) {
+        for (read, mut record) in read(bytes).into_iter().zip(records) {
             record.headers.clear();
             assert_eq!(read, record, "{codec:?}");
         }

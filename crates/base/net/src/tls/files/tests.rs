@@ -118,7 +118,7 @@ fn a_certificate_of_version_1_is_refused_with_the_remedy() {
 #[test]
 fn a_certificate_is_valid_only_between_its_dates() {
     let own = chain(&files(), "leaf.pem", "leaf.key").unwrap().remove(0);
-    let from_ms = parse(&own).unwrap().validity().not_before.timestamp() * 1000;
+    let from_ms = seconds(&parse(&own).unwrap().not_before) * 1000;
     assert_eq!(lapse(&own, from_ms), None);
     assert!(lapse(&own, from_ms - 1000).unwrap().contains("not valid before"));
     assert!(lapse(&own, from_ms * 2).unwrap().contains("expired"));

@@ -1,0 +1,15 @@
+//! Tells the binary which of cargo's profiles it is built with, for `thetis version`.
+
+use std::path::PathBuf;
+
+fn main() {
+    // Cargo's variable `PROFILE` knows only `debug` and `release`. The directory is `TARGET/PROFILE/build/PACKAGE/out`.
+    let out = PathBuf::from(std::env::var_os("OUT_DIR").unwrap_or_default());
+    let directory = out.iter().rev().skip_while(|name| *name != "build").nth(1);
+    let profile = match directory.and_then(|name| name.to_str()) {
+        Some("debug") => "dev",
+        name => name.unwrap_or("unknown"),
+    };
+    println!("cargo::rustc-env=THETIS_BUILD_PROFILE={profile}");
+    println!("cargo::rerun-if-changed=build.rs");
+}
