@@ -29,6 +29,8 @@ mod records;
 pub mod schedule;
 pub mod spelling;
 pub mod sync;
+#[doc(hidden)]
+pub mod testing;
 pub mod thread;
 pub mod turn;
 
