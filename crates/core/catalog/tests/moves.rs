@@ -11,6 +11,7 @@ use thetis_meta::{Key, KeyRange, Write};
 use thetis_stream::error::Refusal;
 use thetis_stream::{Append, AppendError, Fate, Lifecycle, Read, Stream};
 use thetis_types::sync::Mutex;
+use thetis_types::testing::eventually;
 use thetis_types::{Durability, Entry, EntryFormat, ErrorKind, Offset, OffsetRange, ShardId};
 
 use crate::nodes::{Nodes, environment};
@@ -383,9 +384,7 @@ fn a_deletion_waits_for_the_shard_that_a_partition_has_moved_to() {
     house.shards.is_paused[1].store(true, Ordering::SeqCst);
     std::thread::scope(|scope| {
         let deletion = scope.spawn(|| house.nodes[0].delete("t"));
-        while house.keys(Key::of("topic")) > 0 {
-            std::thread::yield_now();
-        }
+        eventually("the topic's record is gone", || house.keys(Key::of("topic")) == 0);
         house.shards.is_paused[1].store(false, Ordering::SeqCst);
         deletion.join().unwrap().unwrap();
         assert_eq!((moved.lifecycle(), house.keys(places_key())), (Lifecycle::Deleting, 0));

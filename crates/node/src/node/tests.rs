@@ -1,11 +1,11 @@
 //! Nodes in this process, on ports that the kernel chooses.
 
-use std::fmt::Debug;
 use std::path::Path;
 
 use thetis_text::client::{self, Client};
 use thetis_text::command::From;
 use thetis_types::Offset;
+use thetis_types::testing::{WAIT_MAX, eventually};
 
 use super::*;
 use crate::ErrorKind;
@@ -14,10 +14,6 @@ use crate::supervisor::Stop;
 mod kafka;
 
 const ANY_PORT: &str = "127.0.0.1:0";
-
-/// Only so that a broken test ends.
-const WAIT_MAX: Duration = Duration::from_secs(120);
-const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 fn settings(data: &Path, more: &[(&str, &str)]) -> Settings {
     let mut values = vec![("data.dir", data.display().to_string())];
@@ -32,18 +28,8 @@ fn settings(data: &Path, more: &[(&str, &str)]) -> Settings {
 /// Repeats a request, each time on a new connection, until it succeeds: a cluster refuses while shards move.
 fn request<T>(node: &Node, send: impl Fn(&mut Client) -> Result<T, client::Error>) -> T {
     let port = node.address(Protocol::Text).unwrap().port();
-    eventually(|| send(&mut Client::connect_within("127.0.0.1", port, None, WAIT_MAX)?))
-}
-
-fn eventually<T, E: Debug>(attempt: impl Fn() -> Result<T, E>) -> T {
-    let deadline = tokio::time::Instant::now() + WAIT_MAX;
-    loop {
-        match block_in_place(&attempt) {
-            Ok(done) => return done,
-            Err(error) => assert!(tokio::time::Instant::now() < deadline, "{error:?}"),
-        }
-        std::thread::sleep(RETRY_DELAY);
-    }
+    let attempt = || send(&mut Client::connect_within("127.0.0.1", port, None, WAIT_MAX)?);
+    block_in_place(|| eventually("the request succeeds", attempt))
 }
 
 fn write(node: &Node, topic: &str, value: &str) -> Offset {
@@ -89,11 +75,12 @@ async fn a_cluster_of_three_goes_on_without_its_founder() {
     let third = Node::start(&settings(&data.path().join("3"), &join)).await.unwrap();
 
     let Storage::Clustered(clustered) = &founder.storage else { panic!("it runs alone") };
-    eventually(|| {
+    let has_replicas = || {
         let view = clustered.cluster().catalog().view();
         let replicas = Vec::from_iter(view.shards.values().map(|shard| shard.copies.len()));
         if replicas == [3, 3, 3] { Ok(()) } else { Err(replicas) }
-    });
+    };
+    block_in_place(|| eventually("each shard has three replicas", has_replicas));
     let topics = ["a", "b", "c"];
     let offsets = topics.map(|topic| write(&founder, topic, topic));
     founder.stop().await.unwrap();

@@ -9,6 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use thetis_meta::MemoryStore;
 use thetis_types::clock::{ManualClock, SeededEntropy};
+use thetis_types::testing::eventually;
 
 use super::*;
 use crate::scram::{Client, Exchange, ScramError};
@@ -185,9 +186,7 @@ fn a_change_holds_at_once_here_and_soon_on_other_nodes() {
     {
         here.change(vec![change]).unwrap();
         assert_eq!(may(&near), expected);
-        while may(&far) != expected {
-            std::thread::sleep(Duration::from_millis(1));
-        }
+        eventually("the other node has the change", || may(&far) == expected);
     }
 }
 

@@ -2,24 +2,22 @@
 //! share files and objects with it; and its name begins anew.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
+use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fs, thread};
 
 use thetis::{Durability, Objects, Offset, Options, Stream, SystemClock, Thetis};
 use thetis_catalog::{Format, TopicSpec};
 use thetis_stream::Materializing;
 use thetis_types::clock::Clock;
+use thetis_types::testing::eventually;
 
 const PROFILES: [&str; 4] =
     ["WAL_ONLY", "WAL_ASYNC_OBJECT", "OBJECT_WAL_SYNC_OBJECT", "OBJECT_WAL_ASYNC_OBJECT"];
 
 /// Batches written to a topic, of 1 MB each.
 const BATCHES: u64 = 6;
-
-/// Rounds after which it is given up; a few are enough once everything is flushed and sealed.
-const ROUNDS_MAX: usize = 400;
 
 fn open(dir: &Path) -> Thetis {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
@@ -82,16 +80,12 @@ fn a_deleted_topic_gives_all_its_space_back_and_its_name_begins_anew() {
             little.wait().unwrap();
         }
         thetis.delete("orders").unwrap();
-        let left = || (thetis.journal().stats().file_bytes, bytes_in(&bucket));
-        let is_small = |(journal, objects)| journal <= 3 << 20 && objects <= 200_000;
-        for _ in 0..ROUNDS_MAX {
+        eventually(&format!("{profile}: journal and bucket are small"), || {
             thetis.reclaim().unwrap();
-            if is_small(left()) {
-                break;
-            }
-            thread::sleep(Duration::from_millis(50));
-        }
-        assert!(is_small(left()), "{profile}: bytes left in journal and bucket: {:?}", left());
+            let journal = thetis.journal().stats().file_bytes;
+            let objects = bytes_in(&bucket);
+            if journal <= 3 << 20 && objects <= 200_000 { Ok(()) } else { Err((journal, objects)) }
+        });
     }
     thetis.close().unwrap();
     drop(beside);

@@ -12,6 +12,7 @@ use thetis::{
     keyed_dir,
 };
 use thetis_meta::{Key, Write};
+use thetis_types::testing::eventually;
 
 #[path = "../../examples/readers.rs"]
 #[expect(dead_code, reason = "an example's main")]
@@ -105,10 +106,7 @@ fn the_interval_saves_without_further_reads() {
     let saves = Saves::Every { records: 1_000, interval: Some(Duration::from_millis(2)) };
     let reader = filled(&thetis, 3).reader_with("r", saves).unwrap();
     reader.read_next().unwrap().unwrap();
-    // Ends when it is saved; a saver that never saves fails by the runner's limit.
-    while reader.saved() != Offset(1) {
-        thread::yield_now();
-    }
+    eventually("the position is saved", || reader.saved() == Offset(1));
     drop((thetis, reader));
     // The thread has let go of the directory.
     let thetis = open(&dir);
@@ -195,15 +193,13 @@ fn disk_bytes(dir: &TempDir) -> u64 {
     files.filter_map(blocks).sum::<u64>() * 512
 }
 
-/// Reclaims until the journal takes less than `bytes`. Full files are sealed by a thread meanwhile; a
-/// minute is plenty.
+/// Reclaims until the journal takes less than `bytes`. Full files are sealed by a thread meanwhile.
 fn reclaim_to(thetis: &Thetis, dir: &TempDir, bytes: u64) {
-    let is_done = || {
+    eventually("the space is reclaimed", || {
         thetis.reclaim().unwrap();
-        thread::sleep(Duration::from_millis(10));
-        disk_bytes(dir) < bytes
-    };
-    assert!((0..6_000).any(|_| is_done()), "{} bytes are not given back", disk_bytes(dir));
+        let used = disk_bytes(dir);
+        if used < bytes { Ok(()) } else { Err(used) }
+    });
 }
 
 #[test]

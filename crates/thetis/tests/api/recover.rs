@@ -13,6 +13,7 @@ use thetis_object::memory::MemoryObjects;
 use thetis_object::{ObjectKey, ObjectStore};
 use thetis_stream::Materializing;
 use thetis_types::clock::Clock;
+use thetis_types::testing::eventually;
 
 fn open(dir: &Path, store: &Arc<impl ObjectStore + 'static>) -> Result<Thetis, thetis::Error> {
     let options = thetis_wal::object::Options {
@@ -209,12 +210,7 @@ fn upkeep_names_the_object_store_when_that_is_away() {
     let stream = thetis.stream("orders").unwrap();
     objects.set_away(true);
     let append = stream.start_append(b"record").unwrap();
-    let error = loop {
-        match thetis.reclaim() {
-            Ok(_) => std::thread::yield_now(),
-            Err(error) => break error.to_string(),
-        }
-    };
+    let error = eventually("reclaiming fails", || thetis.reclaim().err()).to_string();
     assert!(error.contains("object store") && !error.contains("directory"), "{error}");
     objects.set_away(false);
     append.wait().unwrap();

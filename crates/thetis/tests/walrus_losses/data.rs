@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::thread;
 
 use thetis::walrus::{FsyncSchedule, Walrus};
+use thetis_types::testing::eventually;
 
 use super::{MIB, again, at_least_once, builder, drain, given, numbered, numbers, open};
 
@@ -21,10 +22,13 @@ fn a_cursor_holds_when_files_before_it_are_given_back() {
             wal.read_next("t", true).unwrap().unwrap();
         }
         // Reads give files back by themselves once those are sealed, which a thread does meanwhile.
-        while wal.thetis().journal().stats().file_bytes > 200 << 20 {
+        eventually("files are reclaimed", || {
+            if wal.thetis().journal().stats().file_bytes <= 200 << 20 {
+                return true;
+            }
             wal.thetis().reclaim().unwrap();
-            thread::yield_now();
-        }
+            false
+        });
     }
     let wal = open(dir.path());
     assert_eq!(wal.get_topic_entry_count("t"), 60);

@@ -5,10 +5,10 @@ use std::fs;
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 use std::thread;
-use std::time::Duration;
 
 use thetis::Durability;
 use thetis::walrus::{FsyncSchedule, Walrus};
+use thetis_types::testing::eventually;
 
 use super::allocated::allocated;
 use super::{again, at_least_once, builder, drain, given, numbered, open};
@@ -80,13 +80,11 @@ fn appends_that_wait_for_a_late_flush_take_no_memory() {
     append(150_000);
     let before = allocated();
     append(MORE);
-    // What full files take goes when threads have flushed and sealed them; a minute is plenty.
-    let grown = || allocated().saturating_sub(before);
-    let is_small = || {
-        thread::sleep(Duration::from_millis(100));
-        grown() < (EACH_BYTES_MAX * MORE) as u64
-    };
-    assert!((0..600).any(|_| is_small()), "{} bytes more after {MORE} appends", grown());
+    // What full files take goes when threads have flushed and sealed them.
+    eventually("the memory of full files is freed", || {
+        let grown = allocated().saturating_sub(before);
+        if grown < (EACH_BYTES_MAX * MORE) as u64 { Ok(()) } else { Err(grown) }
+    });
 }
 
 /// `batchkill`: SIGKILL while batches of 2000 are appended.

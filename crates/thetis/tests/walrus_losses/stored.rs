@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use thetis::walrus::{FsyncSchedule, PREFIX_META_SIZE, Walrus};
+use thetis_types::testing::eventually;
 
 use super::{drain, numbered, open};
 
@@ -144,10 +145,7 @@ fn nothing_depends_on_io_uring() {
     let batch = [&b"one"[..]; 2_000];
     for _ in 0..3 {
         wal.batch_append_for_topic("t", &batch).unwrap();
-        // Ends when the thread has flushed it; one that is dead fails by the runner's limit.
-        while wal.thetis().journal().stats().unflushed_bytes > 0 {
-            std::thread::yield_now();
-        }
+        eventually("the thread flushes", || wal.thetis().journal().stats().unflushed_bytes == 0);
     }
     assert_eq!(wal.batch_read_for_topic("t", usize::MAX, true, None).unwrap().len(), 2_000);
     if let Ok(open) = fs::read_dir("/proc/self/fd") {

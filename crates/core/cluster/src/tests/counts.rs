@@ -2,8 +2,9 @@
 
 use thetis_catalog::ReplicaError;
 use thetis_types::ShardId;
+use thetis_types::testing::eventually;
 
-use crate::tests::nodes::{Place, append, make_topic, replicas_are, stream, until};
+use crate::tests::nodes::{Place, append, make_topic, replicas_are, stream};
 
 #[test]
 fn every_node_knows_the_replicas_in_sync_and_the_leader_counts_them() {
@@ -20,20 +21,20 @@ fn every_node_knows_the_replicas_in_sync_and_the_leader_counts_them() {
     let third = place.start(13);
     replicas_are(&first, 3);
     let in_sync = || second.catalog().view().shards[&shard].in_sync.len();
-    until("another node sees three in sync", || (in_sync() == 3).then_some(()));
-    until("the leader counts three", || catalog.check_replicas(id, 7).ok());
+    eventually("another node sees three in sync", || (in_sync() == 3).then_some(()));
+    eventually("the leader counts three", || catalog.check_replicas(id, 7).ok());
     append(&orders, "on all").unwrap();
-    until("all have it", || catalog.wait_for_replicas(id, 3).ok());
+    eventually("all have it", || catalog.wait_for_replicas(id, 3).ok());
 
     drop(third);
     append(&orders, "on two").unwrap();
-    until("the leader counts two", || {
+    eventually("the leader counts two", || {
         (catalog.check_replicas(id, 3) == too_few(2, 3)).then_some(())
     });
     append(&orders, "surely on two").unwrap();
     assert_eq!(catalog.wait_for_replicas(id, 3), too_few(2, 3));
     assert_eq!(catalog.wait_for_replicas(id, 2), Ok(()));
-    until("another node sees two in sync", || (in_sync() == 2).then_some(()));
+    eventually("another node sees two in sync", || (in_sync() == 2).then_some(()));
 }
 
 #[test]
@@ -44,7 +45,7 @@ fn a_leader_that_has_not_heard_of_its_successor_is_not_confirmed() {
     let others = [place.start(12), place.start(13)];
     replicas_are(&first, 3);
     let (id, shard) = (stream(&[&first], 0).id(), ShardId(0));
-    until("the leader is confirmed", || first.catalog().confirm(id).ok());
+    eventually("the leader is confirmed", || first.catalog().confirm(id).ok());
     assert_eq!(others[0].catalog().confirm(id), Err(ReplicaError::NotLeader { shard }));
 
     // As if it were cut off from metadata: it goes on serving, and only the followers know better.

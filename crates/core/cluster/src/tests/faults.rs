@@ -11,14 +11,13 @@ use thetis_meta::{
 };
 use thetis_types::ShardId;
 use thetis_types::sync::Mutex;
+use thetis_types::testing::eventually;
 
 use crate::records::{State, copies_key};
-use crate::tests::nodes::{
-    Place, Started, append, contents, make_topic, replicas_are, stream, until,
-};
+use crate::tests::nodes::{Place, Started, append, contents, make_topic, replicas_are, stream};
 
 fn appends(node: &Started, what: &str) {
-    until("the shard takes records", || append(&stream(&[node], 0), what).ok());
+    eventually("the shard takes records", || append(&stream(&[node], 0), what).ok());
 }
 
 /// A shard that cannot be opened, or whose journal stops after an error of the disk, keeps its leader as long as others
@@ -43,7 +42,7 @@ fn a_shard_goes_on_after_errors_of_the_disk() {
     let disk = disk.kill();
     disk.fail(Some(Fault { call: Call::Truncate, after: 0, sticky: true }));
     let node = start(&disk);
-    until("opening fails", || (disk.failures() > 0).then_some(()));
+    eventually("opening fails", || (disk.failures() > 0).then_some(()));
     disk.fail(None);
     appends(&node, "third");
     let found = contents(&stream(&[&node], 0));

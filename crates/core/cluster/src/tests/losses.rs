@@ -5,11 +5,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use thetis_types::ShardId;
+use thetis_types::testing::eventually;
 
 use crate::records::State;
-use crate::tests::nodes::{
-    Place, Started, append, contents, make_topic, says, stream, until, whole,
-};
+use crate::tests::nodes::{Place, Started, append, contents, make_topic, says, stream, whole};
 use crate::{Error, Loss, keep_only, survival};
 
 const SHARD: ShardId = ShardId(0);
@@ -25,7 +24,7 @@ fn three(place: &Place) -> [Started; 3] {
 }
 
 fn appends(nodes: &[&Started], what: &str) {
-    until("the shard takes records", || append(&stream(nodes, 0), what).ok());
+    eventually("the shard takes records", || append(&stream(nodes, 0), what).ok());
 }
 
 fn copy_tree(from: &Path, to: &Path) {
@@ -48,7 +47,7 @@ fn a_shard_goes_on_from_its_last_replica_only_by_force() {
     assert!(matches!(third.forget(1), Err(Error::Needed { node: 1, .. })));
     assert!(third.nodes()[0].is_away);
 
-    let planned = until("a plan", || third.elect(Some(SHARD), false).unwrap().pop());
+    let planned = eventually("a plan", || third.elect(Some(SHARD), false).unwrap().pop());
     assert_eq!((planned.leader, &planned.given_up[..]), (3, &[1, 2][..]));
     assert_ne!(planned.loss, Loss::Everything);
     assert_eq!(State::read(&*place.environment.meta).unwrap().replica_nodes(SHARD).len(), 3);
@@ -79,14 +78,14 @@ fn a_takeover_waits_for_the_replica_that_did_not_go_back_in_time() {
     appends(&[&first], "second");
     let floor = first.newest_status(SHARD, &State::default()).unwrap().floor;
     let reported = || State::read(&*place.environment.meta).unwrap().floor(SHARD);
-    until("the leader reports it", || (reported() >= floor).then_some(()));
+    eventually("the leader reports it", || (reported() >= floor).then_some(()));
     drop((second, first));
     place.await_stopped(12);
     fs::remove_dir_all(&disk).unwrap();
     copy_tree(&backup, &disk);
 
     let [second, third] = [place.start(12), place.start(13)];
-    let planned = until("a plan", || second.elect(Some(SHARD), false).unwrap().pop());
+    let planned = eventually("a plan", || second.elect(Some(SHARD), false).unwrap().pop());
     assert_eq!((planned.loss, planned.given_up), (Loss::Behind, vec![1]));
     let first = place.start(11);
     assert_eq!(contents(&stream(&[&first, &second, &third], 0)), ["first", "second"]);
@@ -118,7 +117,7 @@ fn a_shard_without_any_replica_can_begin_again_empty() {
     let place = Place::new();
     drop(three(&place));
     let fourth = place.start(14);
-    let planned = until("a plan", || fourth.elect(Some(SHARD), false).unwrap().pop());
+    let planned = eventually("a plan", || fourth.elect(Some(SHARD), false).unwrap().pop());
     assert_eq!((planned.leader, planned.loss), (4, Loss::Everything));
     fourth.elect(None, true).unwrap();
     appends(&[&fourth], "again");
@@ -130,7 +129,7 @@ fn a_node_that_comes_back_after_a_month_gets_its_replicas_again() {
     let place = Place::new();
     let [first, second, third] = three(&place);
     drop(third);
-    until("its replicas are given up", || {
+    eventually("its replicas are given up", || {
         *place.time.skipped.lock() += Duration::from_secs(30 * 24 * 3600);
         // Every lease has lapsed with that.
         std::thread::sleep(Duration::from_secs(2));
@@ -155,20 +154,20 @@ fn a_restored_replica_is_reported_and_one_that_lags_is_not() {
     let state = || State::read(&*place.environment.meta).unwrap();
     let floor = |nodes: &[&Started]| {
         let status = || nodes.iter().find_map(|it| it.newest_status(SHARD, &State::default()));
-        until("a node leads", status).floor
+        eventually("a node leads", status).floor
     };
     drop(third);
     place.await_stopped(13);
     copy_tree(&disk, &backup);
     appends(&[&first, &second], "second");
     let floor = floor(&[&first, &second]);
-    until("the leader reports it", || (state().floor(SHARD) >= floor).then_some(()));
+    eventually("the leader reports it", || (state().floor(SHARD) >= floor).then_some(()));
     let third = place.start(13);
     assert_eq!(third.damage().found, 0);
 
     let replica = state().copies[&SHARD].iter().find(|it| it.node == third.node()).unwrap().copy;
     let has_caught_up = || state().reached(SHARD).get(&replica) >= Some(&floor);
-    until("the replica has caught up", || has_caught_up().then_some(()));
+    eventually("the replica has caught up", || has_caught_up().then_some(()));
     drop((third, second, first));
     [11, 12, 13].into_iter().for_each(|name| place.await_stopped(name));
     fs::remove_dir_all(&disk).unwrap();
@@ -178,7 +177,7 @@ fn a_restored_replica_is_reported_and_one_that_lags_is_not() {
     assert_eq!((third.damage().found, third.damage().repaired), (1, 0));
 
     let [first, second] = [place.start(11), place.start(12)];
-    until("it is repaired", || (third.damage().repaired == 1).then_some(()));
+    eventually("it is repaired", || (third.damage().repaired == 1).then_some(()));
     assert_eq!(third.damage().damaged, []);
     assert_eq!([first.damage().found, second.damage().found], [0, 0]);
 }

@@ -17,13 +17,11 @@ use thetis_replication::{Copies, Network, Serving, Tcp};
 use thetis_stream::{Append, Read, Stream};
 use thetis_types::clock::{Clock, Entropy, SeededEntropy};
 use thetis_types::sync::Mutex;
+use thetis_types::testing::eventually;
 use thetis_types::{Durability, Entry, EntryFormat, Offset, ShardId};
 
 use crate::records::{NodeRecord, State};
 use crate::{Cluster, Options};
-
-/// Longer than any of it takes on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The real time, and what a test has added to it.
 pub(crate) struct RealClock {
@@ -78,7 +76,7 @@ impl Place {
     /// Waits until the threads of a node that was dropped have let go of its replica of the first shard.
     pub(crate) fn await_stopped(&self, name: u64) {
         let disk = OsDisk::new(self.directory(name).join("journal-0")).unwrap();
-        until("the directory is free", || disk.lock().ok());
+        eventually("the directory is free", || disk.lock().ok());
     }
 
     pub(crate) fn start(&self, name: u64) -> Started {
@@ -133,28 +131,16 @@ impl Place {
     }
 }
 
-pub(crate) fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    #[expect(clippy::disallowed_methods, reason = "a test that hangs is to end")]
-    let begun = Instant::now();
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        assert!(begun.elapsed() < TIMEOUT, "{what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
-
 /// Makes the topic "orders".
 pub(crate) fn make_topic(node: &Cluster, partitions: u32) {
     let (name, format, configs) = ("orders".into(), Format::Kafka, BTreeMap::new());
     let spec = TopicSpec { name, partitions, format, configs };
-    until("the topic is made", || node.catalog().create(spec.clone()).ok());
+    eventually("the topic is made", || node.catalog().create(spec.clone()).ok());
 }
 
 /// The partition's stream on whatever node serves it.
 pub(crate) fn stream(nodes: &[&Started], index: i32) -> Stream {
-    until("a node serves the partition", || {
+    eventually("a node serves the partition", || {
         let mut topics = nodes.iter().filter_map(|node| node.catalog().get("orders"));
         topics.find_map(|topic| topic.partition(index).cloned())
     })
@@ -179,15 +165,17 @@ pub(crate) fn contents(stream: &Stream) -> Vec<String> {
 /// Waits until each node knows all the others, and has no fault.
 pub(crate) fn whole(nodes: &[&Started]) {
     let is_well = |it: &&Started| it.shards().len() == nodes.len() && it.faults().is_empty();
-    until("the cluster is whole", || nodes.iter().all(is_well).then_some(()));
+    eventually("the cluster is whole", || nodes.iter().all(is_well).then_some(()));
 }
 
 pub(crate) fn says(node: &Started, words: &str) {
-    until(words, || node.faults().iter().any(|fault| fault.what.contains(words)).then_some(()));
+    eventually(words, || {
+        node.faults().iter().any(|fault| fault.what.contains(words)).then_some(())
+    });
 }
 
 pub(crate) fn replicas_are(node: &Cluster, count: usize) {
-    until("every shard has its replicas", || {
+    eventually("every shard has its replicas", || {
         let view = node.catalog().view();
         let is_whole =
             view.shards.len() == count && view.shards.values().all(|it| it.copies.len() == count);
@@ -218,7 +206,9 @@ fn what_a_lost_node_acknowledged_is_served_by_another() {
     let left = [&first, &third];
     for index in 0..6 {
         let what = format!("{index}/after");
-        until("the partition takes records again", || append(&stream(&left, index), &what).ok());
+        eventually("the partition takes records again", || {
+            append(&stream(&left, index), &what).ok()
+        });
         said[index as usize].push(what);
         assert_eq!(contents(&stream(&left, index)), said[index as usize]);
     }
@@ -229,7 +219,9 @@ fn what_a_lost_node_acknowledged_is_served_by_another() {
     let left = [&second, &third];
     for index in 0..6 {
         let what = format!("{index}/again");
-        until("the partition takes records again", || append(&stream(&left, index), &what).ok());
+        eventually("the partition takes records again", || {
+            append(&stream(&left, index), &what).ok()
+        });
         said[index as usize].push(what);
         assert_eq!(contents(&stream(&left, index)), said[index as usize]);
     }
@@ -265,15 +257,15 @@ fn a_drained_node_serves_nothing_until_it_takes_part_again() {
     let serves = |node: &Cluster| {
         node.catalog().stores().iter().any(|it| it.limits().shard == shard).then_some(())
     };
-    until("the shard is served", || serves(second));
+    eventually("the shard is served", || serves(second));
     assert!(first.drain(second.node(), true).unwrap());
-    until("another node serves the shard", || serves(first).or_else(|| serves(third)));
+    eventually("another node serves the shard", || serves(first).or_else(|| serves(third)));
     assert!(second.catalog().stores().is_empty());
     // Each change of leader has taken one epoch: the next leader had everything, so nothing was fenced.
     let term = |state: State| state.terms[&shard].0.clone();
     assert_eq!(term(State::read(&*place.environment.meta).unwrap()).epoch, 2);
     assert!(first.drain(second.node(), false).unwrap());
-    until("the shard is back", || serves(second));
+    eventually("the shard is back", || serves(second));
     assert!(!first.drain(9, true).unwrap());
 }
 

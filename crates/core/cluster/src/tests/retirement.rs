@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use thetis_catalog::{Format, MoveRequest, Shard, TopicSpec, View};
 use thetis_meta::Write;
+use thetis_types::testing::eventually;
 use thetis_types::{ShardId, StreamId};
 
 use crate::records::{Retirement, State, level_key};
 use crate::shards::FURTHER_SHARDS;
-use crate::tests::nodes::{Place, Started, append, contents, make_topic, stream, until, whole};
+use crate::tests::nodes::{Place, Started, append, contents, make_topic, stream, whole};
 use crate::{Balancing, Error, Purpose};
 
 fn start(place: &Place, name: u64, shard_bytes_max: u64) -> Started {
@@ -29,14 +30,14 @@ fn state(place: &Place) -> State {
 
 /// Returns the epoch in which it is retired.
 fn await_erased(place: &Place, shard: ShardId) -> u64 {
-    until("the shard is retired and erased", || {
+    eventually("the shard is retired and erased", || {
         let (term, _) = state(place).retired.remove(&shard)?;
         (term.retired == Some(Retirement::Erased)).then_some(term.epoch)
     })
 }
 
 fn await_contents(nodes: &[&Started], shard: ShardId, wanted: &[String]) {
-    let moved = until("the partition is served in the shard", || {
+    let moved = eventually("the partition is served in the shard", || {
         Some(stream(nodes, 0)).filter(|it| it.part().shard() == shard)
     });
     assert_eq!(contents(&moved), wanted);
@@ -45,7 +46,7 @@ fn await_contents(nodes: &[&Started], shard: ShardId, wanted: &[String]) {
 /// Creates a topic as a node does that has not heard of the end of `shard`.
 fn create_late(node: &Started, shard: ShardId) -> (String, StreamId) {
     let mut names = (0..).map(|number| format!("late-{number}"));
-    until("the view is outdated for long enough", || {
+    eventually("the view is outdated for long enough", || {
         let outdated = Shard { owner: Some(node.node()), ..Shard::default() };
         node.catalog().set_view(View {
             shards: [(shard, outdated)].into(),
@@ -68,23 +69,23 @@ fn the_shard_of_a_removed_node_is_retired_and_comes_back_for_late_topics() {
     let [second, third] = [12, 13].map(|name| start(&place, name, u64::MAX));
     whole(&[&first, &second, &third]);
     first.leave();
-    until("the node is removed", || second.forget(1).ok());
+    eventually("the node is removed", || second.forget(1).ok());
     let epoch = await_erased(&place, shard);
     assert_eq!(contents(&stream(&[&second, &third], 0)), ["first"]);
     for name in [12, 13] {
         let files = || fs::read_dir(place.directory(name).join("journal-0")).unwrap().count();
-        until("the replica is deleted", || (files() == 0).then_some(()));
+        eventually("the replica is deleted", || (files() == 0).then_some(()));
     }
     whole(&[&second, &third]);
 
     let (name, late) = create_late(&third, shard);
     assert!(late > old.id(), "no number is given twice");
-    until("the partition has moved on", || {
+    eventually("the partition has moved on", || {
         let here = [&second, &third].into_iter().find_map(|node| node.catalog().stream(late))?;
         (here.part().shard() != shard).then(|| append(&here, "late").ok())?
     });
-    until("the shard has ended again", || (await_erased(&place, shard) > epoch).then_some(()));
-    until("it can be deleted", || third.catalog().delete(&name).ok());
+    eventually("the shard has ended again", || (await_erased(&place, shard) > epoch).then_some(()));
+    eventually("it can be deleted", || third.catalog().delete(&name).ok());
 
     // Its deletion waits for a leader of the shard, and must get one.
     let (name, _) = create_late(&third, shard);
@@ -122,11 +123,11 @@ fn a_reassignment_gets_a_shard_on_its_nodes_until_it_is_decommissioned() {
     whole(&nodes);
     assert_eq!(catalog.shard_with(&[2, 3, 1]), Ok(ShardId(1)));
     let replicas = vec![2, 4, 3];
-    let to = until("it is founded", || catalog.shard_with(&replicas).ok());
+    let to = eventually("it is founded", || catalog.shard_with(&replicas).ok());
     assert_eq!((to, second.catalog().shard_with(&[2, 3, 4])), (FURTHER_SHARDS, Ok(to)));
     assert!(!catalog.view().open_shards().contains(&to));
     let request = [(id, MoveRequest { to, drains: true, replicas: replicas.clone() })];
-    until("it has a leader", || catalog.request_moves(&request).ok());
+    eventually("it has a leader", || catalog.request_moves(&request).ok());
     await_contents(&nodes, to, &["first".to_owned()]);
     assert_eq!(state(&place).replica_nodes(to), replicas);
     let mut lacking = state(&place);
@@ -138,12 +139,12 @@ fn a_reassignment_gets_a_shard_on_its_nodes_until_it_is_decommissioned() {
     assert!(plan.moves.is_empty() && plan.replicas.iter().all(|it| it.shard != to), "{plan:?}");
 
     first.drain(2, true).unwrap();
-    until("another node leads", || state(&place).leader(to).filter(|leader| *leader != 2));
+    eventually("another node leads", || state(&place).leader(to).filter(|leader| *leader != 2));
     assert!(
         catalog.elect_preferred(to).unwrap_err().to_string().contains("node 2 is away, draining")
     );
     first.drain(2, false).unwrap();
-    until("its home leads", || catalog.elect_preferred(to).ok());
+    eventually("its home leads", || catalog.elect_preferred(to).ok());
     assert_eq!(catalog.elect_preferred(to), Ok(false));
 
     first.decommission(2, false).unwrap();
@@ -152,7 +153,7 @@ fn a_reassignment_gets_a_shard_on_its_nodes_until_it_is_decommissioned() {
     assert_eq!(contents(&stream(&nodes, 0)), ["first"]);
     // Cancelled: it gets a new shard.
     first.drain(2, false).unwrap();
-    assert!(until("it takes partitions", || state(&place).target(2)) > to);
+    assert!(eventually("it takes partitions", || state(&place).target(2)) > to);
 }
 
 #[test]

@@ -8,10 +8,9 @@ use thetis_journal::sim::{Call, Fault, SimDisk};
 use thetis_replication::{Network, Socket, Tcp};
 use thetis_types::ShardId;
 use thetis_types::sync::Mutex;
+use thetis_types::testing::eventually;
 
-use crate::tests::nodes::{
-    Place, Started, append, contents, make_topic, says, stream, until, whole,
-};
+use crate::tests::nodes::{Place, Started, append, contents, make_topic, says, stream, whole};
 
 /// Gives the first node a topic with the record "first", and two more nodes.
 fn two_more(place: &Place, first: &Started) -> [Started; 2] {
@@ -34,7 +33,7 @@ fn first_on(place: &Place, disk: &SimDisk) -> Started {
 /// Waits until one of `others` takes records, and has all that were acknowledged.
 fn goes_on(others: &[Started; 2], acknowledged: usize) {
     let others = others.each_ref();
-    until("another node takes records", || append(&stream(&others, 0), "after").ok());
+    eventually("another node takes records", || append(&stream(&others, 0), "after").ok());
     let found = contents(&stream(&others, 0));
     assert!(found.len() > acknowledged && found[0] == "first", "{} records", found.len());
 }

@@ -23,6 +23,7 @@ use thetis_e2e::apache::Apache;
 use thetis_meta::MemoryStore;
 use thetis_stream::{Engines, Limits, Store};
 use thetis_types::clock::{ManualClock, SeededEntropy};
+use thetis_types::testing::eventually;
 use thetis_wal::memory::MemoryWal;
 use tokio::sync::watch;
 
@@ -42,10 +43,6 @@ const REQUESTS: &str = "THETIS_KAFKA_ANSWERS";
 
 /// How long a response may take.
 const ANSWER_WAIT: Duration = Duration::from_secs(10);
-
-/// How often, and how many times, a server is asked whether new topics are ready.
-const READY_TRY_EVERY: Duration = Duration::from_millis(10);
-const READY_TRIES_MAX: usize = 2_000;
 
 /// A server and a connection to it.
 struct Server {
@@ -140,20 +137,18 @@ impl Server {
             |(name, _): &(&str, i32)| created.iter().find(|it| it.name == *name).unwrap().topic_id;
         self.ids = TOPICS.iter().map(id).collect();
         // Apache Kafka answers before its brokers know of it, and of the leaders.
-        for _ in 0..READY_TRIES_MAX {
-            let topics = self.topics();
-            let mut topics = topics.iter().filter(|topic| !topic.is_internal);
+        eventually(&format!("{} has the new topics", self.address), || {
+            let all = self.topics();
+            let mut topics = all.iter().filter(|topic| !topic.is_internal);
             let is_ready = |topic: &MetadataTopic| {
                 self.ids.contains(&topic.topic_id)
                     && topic.partitions.iter().all(|partition| partition.leader_id >= 0)
             };
             if topics.clone().count() == TOPICS.len() && topics.all(is_ready) && self.leads() {
-                return;
+                return Ok(());
             }
-            std::thread::sleep(READY_TRY_EVERY);
-        }
-        let topics = self.topics();
-        panic!("{} has other topics: {topics:?}", self.address);
+            Err(all)
+        });
     }
 }
 
@@ -162,22 +157,16 @@ impl Server {
     fn await_coordinator(&mut self) {
         let request = FindCoordinatorRequest { key: "readers".to_owned(), ..Default::default() };
         let transactions = FindCoordinatorRequest { key_type: 1, ..request.clone() };
-        for _ in 0..READY_TRIES_MAX {
+        eventually(&format!("{} has a coordinator", self.address), || {
             let found = self.ask(3, &transactions).expect("an answer");
             if found.error_code != ErrorCode::None {
-                std::thread::sleep(READY_TRY_EVERY);
-                continue;
+                return false;
             }
             let found = self.ask(3, &request).expect("an answer");
             let fetch = OffsetFetchRequest { group_id: request.key.clone(), ..Default::default() };
-            if found.error_code == ErrorCode::None
+            found.error_code == ErrorCode::None
                 && self.ask(7, &fetch).expect("an answer").error_code == ErrorCode::None
-            {
-                return;
-            }
-            std::thread::sleep(READY_TRY_EVERY);
-        }
-        panic!("{} has no coordinator", self.address);
+        });
     }
 }
 

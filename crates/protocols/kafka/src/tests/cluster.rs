@@ -8,6 +8,7 @@ use thetis_catalog::{Catalog, Defaults, Environment, Node as Peer};
 use thetis_meta::faults::{FaultRates, FaultyStore};
 use thetis_net::peer::{Directory, Endpoint, Peers, Port, Service};
 use thetis_types::ShardId;
+use thetis_types::testing::Deadline;
 use tokio::sync::watch;
 
 use crate::api;
@@ -504,8 +505,9 @@ async fn a_group_moves_with_its_partition() {
         let node = cluster.nodes[first].clone();
         async move { ask(&node, join_request(""), 3).await }
     });
+    let deadline = Deadline::new("the second member joins");
     while cluster.heartbeat(first, &member).await != ErrorCode::RebalanceInProgress {
-        tokio::task::yield_now().await;
+        tokio::time::sleep(deadline.pause()).await;
     }
 
     cluster.shards.leave(shard);

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use thetis_access::{Change, Entity, Limit, Who};
 use thetis_types::Profile;
+use thetis_types::testing::WAIT_MAX;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -16,9 +17,6 @@ use crate::records::{Attributes, BatchBuilder, Codec};
 use crate::wire::*;
 
 const TOPIC: &str = "orders";
-
-/// Only so that a broken test ends.
-const WAIT_MAX: Duration = Duration::from_secs(120);
 
 /// A node with one topic, on a socket.
 struct Served {

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use thetis_journal::sim::{Call, Fault, SimDisk, append_next};
 use thetis_journal::verify::verify;
 use thetis_journal::{AppendError, Journal, Log, OpenError, Options, OsDisk, Position, ReadError};
+use thetis_types::testing::eventually;
 use thetis_types::{Durability, HeadVersion, Offset, StreamId};
 
 const FILE: u64 = 16 << 10;
@@ -363,13 +364,7 @@ fn a_real_disk_that_fills_up_comes_back() {
     readable(&log, 0, end).unwrap();
     log.trim(Offset(end - 10));
     // Files without room for their footers go, too, one after the other.
-    for _ in 0..1000 {
-        if append(&log).is_ok() {
-            break;
-        }
-        let _ = journal.reclaim();
-        std::thread::sleep(std::time::Duration::from_millis(50));
-    }
+    eventually("there is room again", || append(&log).inspect_err(|_| drop(journal.reclaim())));
     for _ in 1..100 {
         journal.wait(append(&log).unwrap(), Durability::Disk).unwrap();
     }

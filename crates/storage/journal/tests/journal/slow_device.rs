@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use thetis_journal::sim::{Call, Fault, SimDisk, append_next};
 use thetis_journal::{Append, AppendError, Journal, Log, Options, Patience, Position};
+use thetis_types::testing::eventually;
 use thetis_types::{AttemptId, Durability, Entry, Epoch, ErrorKind, Offset, Outcome, StreamId};
 
 const UNFLUSHED_BYTES_MAX: u64 = 32 << 10;
@@ -75,9 +76,7 @@ fn appends_are_refused_at_the_limit_and_go_on_with_the_device() {
         assert!(append(&journal.log(StreamId(2))).is_err(), "one device for all streams");
         check(&log, end);
         disk.stall(false);
-        while append(&log).is_err() {
-            std::thread::yield_now();
-        }
+        eventually("appends are taken again", || append(&log));
         check(&log, end + 1);
         journal.close().unwrap();
     }
@@ -97,9 +96,9 @@ fn an_append_that_waits_for_the_device_holds_nobody_up() {
             // More than may wait for a flush was taken, so there were some.
             assert!(flushes.load(Ordering::Acquire));
         });
-        while journal.stats().unflushed_bytes <= UNFLUSHED_BYTES_MAX {
-            std::thread::yield_now();
-        }
+        eventually("the writer reaches the limit", || {
+            journal.stats().unflushed_bytes > UNFLUSHED_BYTES_MAX
+        });
         // Its stream is read, and all that is asked of the journal is answered.
         let now = log.head().unwrap().end.0;
         check(&log, now);
@@ -135,9 +134,7 @@ fn an_append_that_must_not_block_is_told_to_come_again() {
         assert!(!try_one(&mut patience) && !patience.pause().is_zero());
         check(&log, end);
         disk.stall(false);
-        while !try_one(&mut patience) {
-            std::thread::yield_now();
-        }
+        eventually("appends are taken again", || try_one(&mut patience));
         check(&log, end + 1);
         journal.close().unwrap();
     }
@@ -193,9 +190,7 @@ fn files_that_cannot_be_sealed_are_limited_too() {
     assert_eq!(unsealed_files, unsealed_files_max + 1);
     check(&log, end);
     disk.fail(None);
-    while append(&log).is_err() {
-        std::thread::yield_now();
-    }
+    eventually("appends are taken again", || append(&log));
     check(&log, end + 1);
     journal.close().unwrap();
 }

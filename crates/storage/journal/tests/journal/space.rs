@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use thetis_journal::sim::append_next;
 use thetis_journal::{Journal, Log, Options, OsDisk};
+use thetis_types::testing::eventually;
 use thetis_types::{Durability, Offset, StreamId};
 
 const FILE: u64 = 1 << 20;
@@ -55,9 +56,7 @@ fn the_journal_takes_a_few_files_more_than_what_is_kept() {
             append(&journal, &kept, 100);
         }
         if entry % ENTRIES_A_FILE == 0 {
-            while journal.stats().unsealed_files > 0 {
-                std::thread::yield_now();
-            }
+            eventually("full files are sealed", || journal.stats().unsealed_files == 0);
         }
         if is_worth_it.swap(false, Ordering::AcqRel) {
             journal.reclaim().unwrap();

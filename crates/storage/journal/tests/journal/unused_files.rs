@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use thetis_journal::sim::{SimDisk, append_next};
 use thetis_journal::{CrashRow, Disk as _, Journal, Options, Recovery};
+use thetis_types::testing::eventually;
 use thetis_types::{Durability, Offset, StreamId};
 
 const FILE: u64 = 4 << 20;
@@ -32,9 +33,7 @@ fn crashed(then: impl FnOnce(&Journal)) -> SimDisk {
     let disk = SimDisk::new(1);
     let (journal, _) = open(&disk);
     (0..10).for_each(|_| append(&journal, SMALL));
-    while files(&disk).len() < 2 {
-        std::thread::yield_now();
-    }
+    eventually("the next file is prepared", || files(&disk).len() >= 2);
     then(&journal);
     disk.sync_dir().unwrap();
     disk.crash()
@@ -84,9 +83,7 @@ fn a_journal_that_winds_down_has_no_unused_files_and_takes_appends() {
     let disk = SimDisk::new(1);
     let (journal, _) = open(&disk);
     append(&journal, SMALL);
-    while files(&disk).len() < 2 {
-        std::thread::yield_now();
-    }
+    eventually("the next file is prepared", || files(&disk).len() >= 2);
     journal.wind_down(Duration::from_secs(60));
     assert_eq!(files(&disk).len(), 1);
     (0..10).for_each(|_| append(&journal, SMALL));

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use thetis_e2e::wire::requests::eventually;
 use thetis_meta::conformance::{Seeded, suite};
 use thetis_meta::faults::{FaultRates, FaultyStore};
 use thetis_meta::{
@@ -14,6 +13,7 @@ use thetis_meta::{
     VALUE_BYTES_MAX, Version, Wake, Write, WriteOutcome, resolve, write_all,
 };
 use thetis_meta_external::{ExternalStore, PlainStore, StoreId, Trouble};
+use thetis_types::testing::eventually;
 
 use crate::manual::Manual;
 use crate::relay::Relay;
@@ -23,7 +23,7 @@ use crate::{open, patient};
 pub(crate) const LONG: Duration = Duration::from_secs(300);
 
 pub(crate) fn insist<T>(call: impl Fn() -> Result<T, MetaError>) -> T {
-    eventually("the store answers", || call().inspect_err(|error| println!("{error:?}")).ok())
+    eventually("the store answers", call)
 }
 
 pub(crate) fn key(number: u64) -> Key {

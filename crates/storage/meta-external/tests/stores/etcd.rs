@@ -1,8 +1,8 @@
 //! The engine for etcd, against real servers.
 
 use thetis_e2e::etcd::Etcd;
-use thetis_e2e::wire::requests::eventually;
 use thetis_meta::{Key, MetaError, MetaStore, Wake, Write};
+use thetis_types::testing::eventually;
 
 use crate::checks::{self, done, insist, key};
 use crate::{open, refusal};

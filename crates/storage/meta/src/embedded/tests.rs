@@ -5,6 +5,7 @@ use std::io::ErrorKind as IoKind;
 
 use bytes::Bytes;
 use thetis_types::clock::Entropy;
+use thetis_types::testing::eventually;
 
 use super::*;
 use crate::conformance::{ManualClock, Seeded, suite};
@@ -351,9 +352,7 @@ fn writers_that_wait_for_a_flush_share_the_next() {
         for number in 1..=WAITING {
             scope.spawn(move || put(store, number, number).unwrap());
         }
-        while store.groups.waiting() < 63 {
-            std::thread::yield_now();
-        }
+        eventually("the writers wait", || store.groups.waiting() >= 63);
         disk.release_flushes();
     });
     // Two commits of two flushes each.

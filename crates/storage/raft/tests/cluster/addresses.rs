@@ -2,14 +2,16 @@
 
 use std::net::{SocketAddr, TcpListener};
 
-use crate::rig::{Node, World, cluster, has, leader, listener, put, wait_for};
+use thetis_types::testing::eventually;
+
+use crate::rig::{Node, World, cluster, has, leader, listener, put};
 
 /// Every member writes and reads, and the log names the present addresses.
 fn assert_together(nodes: &[Node], name: &str) {
     for node in nodes {
         put(node.member(), name);
         assert!(has(node.member(), name));
-        wait_for("the new addresses", || {
+        eventually("the new addresses", || {
             let members = node.member().status().members;
             let is_named = |other: &Node| {
                 members

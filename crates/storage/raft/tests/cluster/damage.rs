@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use thetis_meta::{EMBEDDED_FILE, MetaStore, Wake};
 use thetis_raft::{LOG_FILE, Member, verify};
+use thetis_types::testing::eventually;
 
-use crate::rig::{Node, World, cluster, has, key, leader, listener, options, put, wait_for};
+use crate::rig::{Node, World, cluster, has, key, leader, listener, options, put};
 
 const CARD_FILE: &str = "member.id";
 const FILES: [&str; 3] = [CARD_FILE, LOG_FILE, EMBEDDED_FILE];
@@ -38,7 +39,7 @@ fn set_aside(node: &Node) -> usize {
 }
 
 fn wait_until_repaired(node: &Node) {
-    wait_for("the repair", || node.member().faults().is_empty().then_some(()));
+    eventually("the repair", || node.member().faults().is_empty().then_some(()));
 }
 
 /// Copies the files of a member; it runs again afterwards.
@@ -160,12 +161,12 @@ fn running_members_find_damage_and_repair_it_in_place() {
     let watch = nodes[0].member().watch(&key("later")).unwrap();
     let metadata = path(&nodes[0], EMBEDDED_FILE);
     let is_flushed = || fs::read(&metadata).unwrap().windows(8).any(|it| it == b"precious");
-    wait_for("the flush", || is_flushed().then_some(()));
+    eventually("the flush", || is_flushed().then_some(()));
     assert!(has(nodes[1].member(), "precious"));
     change(&metadata, "precious");
     fs::remove_file(path(&nodes[1], LOG_FILE)).unwrap();
     fs::remove_file(path(&nodes[2], CARD_FILE)).unwrap();
-    wait_for("the scrub", || {
+    eventually("the scrub", || {
         assert!(has(nodes[0].member(), "precious"));
         let are_back = path(&nodes[1], LOG_FILE).exists() && path(&nodes[2], CARD_FILE).exists();
         (set_aside(&nodes[0]) > 0 && are_back).then_some(())
@@ -173,7 +174,7 @@ fn running_members_find_damage_and_repair_it_in_place() {
     nodes.iter().for_each(wait_until_repaired);
     while watch.try_wake().is_some() {}
     put(nodes[1].member(), "later");
-    assert_eq!(wait_for("the watch", || watch.try_wake()), Wake::Changed);
+    assert_eq!(eventually("the watch", || watch.try_wake()), Wake::Changed);
     nodes.iter_mut().for_each(Node::stop);
     nodes.iter_mut().for_each(Node::restart);
     assert!(nodes.iter().all(|node| has(node.member(), "precious")));
@@ -195,9 +196,9 @@ fn a_sole_member_with_damaged_metadata_says_what_to_do_and_moves_nothing() {
 fn a_member_whose_disk_refused_writes_resumes_without_a_restart() {
     let nodes = cluster(3, &World::default());
     let obstacle = path(&nodes[0], "member.id.new");
-    wait_for("the obstacle", || fs::create_dir(&obstacle).ok());
+    eventually("the obstacle", || fs::create_dir(&obstacle).ok());
     put(nodes[1].member(), "before");
-    wait_for("the fault", || {
+    eventually("the fault", || {
         nodes[0].member().faults().into_iter().find(|it| it.what.contains("cannot keep"))
     });
     put(nodes[1].member(), "meanwhile");

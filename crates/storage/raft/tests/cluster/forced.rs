@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use thetis_meta::{EMBEDDED_FILE, MetaError, MetaStore, Refusal, Write};
 use thetis_raft::{LOG_FILE, Member, force_new_cluster, survey};
+use thetis_types::testing::eventually;
 
 use crate::rig::{
-    Node, Random, World, cluster, directory, has, key, leader, listener, options, put, wait_for,
+    Node, Random, World, cluster, directory, has, key, leader, listener, options, put,
 };
 
 /// Three stopped members. The first has the key `last` in its log only, and `leased` under a lease.
@@ -18,9 +19,9 @@ fn stopped_cluster() -> Vec<Node> {
     let earlier = fs::read(&metadata).unwrap();
     nodes[0].restart();
     let store = nodes[0].member();
-    let lease = wait_for("a lease", || store.grant_lease(Duration::from_secs(600)).ok());
+    let lease = eventually("a lease", || store.grant_lease(Duration::from_secs(600)).ok());
     let leased = Write::put(key("leased"), "v").with_lease(lease);
-    wait_for("a write", || store.write(leased.clone()).ok()).done().unwrap();
+    eventually("a write", || store.write(leased.clone()).ok()).done().unwrap();
     put(store, "last");
     assert!(has(store, "last"));
     nodes.iter_mut().for_each(Node::stop);

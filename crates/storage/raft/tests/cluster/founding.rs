@@ -5,8 +5,9 @@ use std::thread;
 use std::time::Duration;
 
 use thetis_raft::{Forming, FormingError, Member, Options, Standing};
+use thetis_types::testing::eventually;
 
-use crate::rig::{World, cluster, directory, listener, options, wait_for};
+use crate::rig::{World, cluster, directory, listener, options};
 
 /// For a founder that listens only briefly.
 fn quick() -> Options {
@@ -66,7 +67,7 @@ fn a_seed_whose_name_does_not_resolve_is_waited_for() {
 fn a_node_that_members_call_founds_nothing() {
     let mut nodes = cluster(2, &World::default());
     nodes[0].stop();
-    let listener = wait_for("the address", || std::net::TcpListener::bind(nodes[0].address).ok());
+    let listener = eventually("the address", || std::net::TcpListener::bind(nodes[0].address).ok());
     let options = Options { silence: Duration::from_secs(60), ..options(listener) };
     let refused = Forming::decide(&options, &[], Standing::Empty, &|_| true);
     assert!(matches!(refused, Err(FormingError::EarlierCluster)), "{refused:?}");

@@ -16,8 +16,9 @@ use thetis_meta::{
 };
 use thetis_raft::{Client, Member, Tcp};
 use thetis_types::clock::Entropy as _;
+use thetis_types::testing::eventually;
 
-use crate::rig::{Random, listener, options, wait_for};
+use crate::rig::{Random, listener, options};
 
 /// As many as [`Seen`] has places.
 const KEYS: u64 = 4;
@@ -188,11 +189,11 @@ fn a_killed_leader_takes_no_answer_back() {
             .collect();
         let some_writes = |what| {
             let before = count.load(Ordering::Relaxed);
-            wait_for(what, || (count.load(Ordering::Relaxed) >= before + 50).then_some(()));
+            eventually(what, || (count.load(Ordering::Relaxed) >= before + 50).then_some(()));
         };
         for kill in 0..KILLS {
             some_writes("writes");
-            let leader = wait_for("an answer", || clients[0].leader());
+            let leader = eventually("an answer", || clients[0].leader());
             let leader = processes.iter_mut().find(|it| it.address.to_string() == leader);
             let leader = leader.expect("one of ours leads");
             leader.kill();

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use thetis_meta::{MetaError, MetaStore, Write};
+use thetis_types::testing::eventually;
 
-use crate::rig::{Node, World, cluster, has, key, leader, put, wait_for};
+use crate::rig::{Node, World, cluster, has, key, leader, put};
 
 fn go_on(nodes: &[&Node]) {
     for node in nodes {
@@ -29,9 +30,9 @@ fn a_leader_that_cannot_be_called_is_replaced_and_keeps_no_lease() {
     world.cables.block(second.address, faulty.address);
     world.cables.block(third.address, faulty.address);
     std::thread::scope(|scope| {
-        scope.spawn(|| wait_for("renewals to fail", || faulty.member().renew_lease(lease).err()));
+        scope.spawn(|| eventually("renewals to fail", || faulty.member().renew_lease(lease).err()));
         go_on(&[second, third]);
-        wait_for("the lease to end", || (!has(second.member(), "alive")).then_some(()));
+        eventually("the lease to end", || (!has(second.member(), "alive")).then_some(()));
     });
     assert_ne!(second.member().status().leader, Some(faulty.id()));
     assert!(faulty.member().faults()[0].what.contains("both directions"));
@@ -46,7 +47,7 @@ fn a_leader_that_only_one_follower_can_call_goes_on_with_that_one() {
     let first = leader(&nodes);
     let [second, third] = [(first + 1) % 3, (first + 2) % 3];
     world.cables.block(nodes[third].address, nodes[first].address);
-    wait_for("the link to be missed", || {
+    eventually("the link to be missed", || {
         let member = nodes[third].member();
         // On a busy machine another leader is elected meanwhile.
         let is_replaced = member.status().leader.is_some_and(|it| it != nodes[first].id());

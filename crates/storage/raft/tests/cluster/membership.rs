@@ -8,8 +8,9 @@ use bytes::Bytes;
 use thetis_meta::conformance::ManualClock;
 use thetis_meta::{Condition, EmbeddedStore, Key, MetaError, MetaStore, Refusal, Renewal, Write};
 use thetis_raft::Member;
+use thetis_types::testing::eventually;
 
-use crate::rig::{Real, World, cluster, leader, listener, options, wait_for};
+use crate::rig::{Real, World, cluster, leader, listener, options};
 
 fn key(number: u64) -> Key {
     Key::of("k").number(number)
@@ -18,7 +19,7 @@ fn key(number: u64) -> Key {
 fn put(store: &dyn MetaStore, number: u64, value: &'static str) {
     // Once more when the leader was lost: it may be done twice.
     let put = || store.put_if(key(number), Bytes::from(value), Condition::Any, 0).ok();
-    assert!(wait_for("a write", put).done().is_some());
+    assert!(eventually("a write", put).done().is_some());
 }
 
 fn get(store: &dyn MetaStore, number: u64) -> Option<Bytes> {
@@ -74,8 +75,8 @@ fn a_member_that_was_away_while_the_log_was_cut_gets_a_snapshot() {
     store.delete_if(key(1), Condition::Any).unwrap().done().unwrap();
     put(store, 2, "new");
     // More than the log keeps.
-    wait_for("the log to be cut", || {
-        let _ = wait_for("a write", || store.write(Write::put(key(100), vec![7; 1 << 20])).ok());
+    eventually("the log to be cut", || {
+        let _ = eventually("a write", || store.write(Write::put(key(100), vec![7; 1 << 20])).ok());
         let mut running = nodes.iter().flat_map(|node| &node.member);
         running.all(|member| member.status().cut > seen).then_some(())
     });
@@ -111,7 +112,7 @@ fn a_member_that_lost_its_disk_comes_back_as_another() {
         let members = member.status().members;
         members.into_iter().filter(|it| it.votes).map(|it| it.member).collect::<Vec<_>>()
     };
-    wait_for("the others to be known", || voters(&back).contains(&lost).then_some(()));
+    eventually("the others to be known", || voters(&back).contains(&lost).then_some(()));
     assert!(!voters(&back).contains(&new));
     back.remove(lost).unwrap();
     back.promote(new).unwrap();
@@ -131,12 +132,12 @@ fn a_member_sees_its_own_change_of_members() {
         member.status().members.iter().find(|it| it.member == third).map(|it| it.votes)
     };
     for asking in nodes.iter().cycle().take(150).map(|node| node.member()) {
-        wait_for("the promotion", || asking.promote(third).ok());
+        eventually("the promotion", || asking.promote(third).ok());
         assert_eq!(vote(asking), Some(true));
-        wait_for("the demotion", || asking.demote(third).ok());
+        eventually("the demotion", || asking.demote(third).ok());
         assert_eq!(vote(asking), Some(false));
     }
-    wait_for("the removal", || nodes[1].member().remove(third).ok());
+    eventually("the removal", || nodes[1].member().remove(third).ok());
     assert_eq!(vote(nodes[1].member()), None);
 }
 
@@ -179,7 +180,7 @@ fn who_is_cut_off_answers_nothing_and_the_others_go_on() {
     let refused = cut.member().get(&key(1)).err();
     assert!(matches!(refused, Some(MetaError::Refused(_))), "{refused:?}");
     world.cables.mend();
-    let found = wait_for("an answer", || cut.member().get(&key(1)).ok());
+    let found = eventually("an answer", || cut.member().get(&key(1)).ok());
     assert_eq!(found.map(|stored| stored.value), Some(Bytes::from("after")));
 }
 
@@ -194,7 +195,7 @@ fn a_change_of_members_without_a_quorum_is_not_called_refused() {
     let failed = first.remove(second);
     assert!(matches!(failed, Err(MetaError::Unknown { .. })), "{failed:?}");
     world.cables.mend();
-    wait_for("the removal", || first.remove(second).ok());
+    eventually("the removal", || first.remove(second).ok());
     assert_eq!(first.status().members.len(), 1);
 }
 

@@ -13,6 +13,7 @@ use thetis_meta::{
 use thetis_net::peer::{Peers, Port, Service};
 use thetis_raft::{Member, MemberId, Options};
 use thetis_types::clock::{Clock, Entropy};
+use thetis_types::testing::eventually;
 
 use crate::cables::{Cables, Socket};
 
@@ -163,13 +164,15 @@ pub(crate) fn cluster(count: usize, world: &World) -> Vec<Node> {
     }
     // A majority makes a member a voter before that one has heard of it.
     let voters = |node: &Node| node.member().status().members.iter().filter(|it| it.votes).count();
-    wait_for("all to know the voters", || nodes.iter().all(|it| voters(it) == count).then_some(()));
+    eventually("all to know the voters", || {
+        nodes.iter().all(|it| voters(it) == count).then_some(())
+    });
     nodes
 }
 
 /// Where the leader is among the nodes that run, once they agree.
 pub(crate) fn leader(nodes: &[Node]) -> usize {
-    wait_for("a leader", || {
+    eventually("a leader", || {
         let running = || nodes.iter().filter(|node| node.member.is_some());
         let named = running().next()?.member().status().leader?;
         let agreed = running().all(|node| node.member().status().leader == Some(named));
@@ -178,32 +181,20 @@ pub(crate) fn leader(nodes: &[Node]) -> usize {
     })
 }
 
-/// Waits for something that has no event.
-pub(crate) fn wait_for<T>(what: &str, mut ready: impl FnMut() -> Option<T>) -> T {
-    let clock = Real::default();
-    while clock.monotonic() < Duration::from_secs(180) {
-        if let Some(found) = ready() {
-            return found;
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    panic!("waited three minutes for {what}");
-}
-
 pub(crate) fn key(name: &str) -> Key {
     Key::of("k").text(name)
 }
 
 /// Writes a key, again if the leader was lost meanwhile.
 pub(crate) fn put(store: &dyn MetaStore, name: &str) {
-    wait_for("a write", || store.write(Write::put(key(name), name.to_owned())).ok())
+    eventually("a write", || store.write(Write::put(key(name), name.to_owned())).ok())
         .done()
         .unwrap();
 }
 
 /// Whether [`put`] has written this key.
 pub(crate) fn has(store: &dyn MetaStore, name: &str) -> bool {
-    let found = wait_for("a read", || store.get(&key(name)).ok());
+    let found = eventually("a read", || store.get(&key(name)).ok());
     found.inspect(|found| assert_eq!(found.value, name.as_bytes())).is_some()
 }
 

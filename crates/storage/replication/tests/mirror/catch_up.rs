@@ -8,9 +8,10 @@ use std::time::Duration;
 use thetis_journal::sim::append_next;
 use thetis_journal::{Disk as _, Options, SealedFile};
 use thetis_replication::{CopyState, CopyStatus, Limits};
+use thetis_types::testing::{WAIT_MAX, eventually};
 use thetis_types::{Durability, Offset};
 
-use crate::damage::{STREAM, await_followers, overwrite, until};
+use crate::damage::{STREAM, await_followers, overwrite};
 use crate::nodes::{Cluster, Leader, SHARD};
 
 const MIB: u64 = 1 << 20;
@@ -38,7 +39,7 @@ fn lead_sealed(cluster: &mut Cluster, limits: Limits) -> Leader {
     leader.journal.close().unwrap();
     let is_there = |it: &CopyStatus| it.node == 1 || it.state == CopyState::Follows;
     for follower in leader.disk.status().into_iter().filter(is_there) {
-        leader.disk.wait_for(follower.node, Duration::from_secs(120));
+        leader.disk.wait_for(follower.node, WAIT_MAX);
     }
     leader.crash();
     lead(cluster, limits)
@@ -145,7 +146,7 @@ fn a_rebuild_is_no_faster_than_its_rate() {
     let before = cluster.nodes[2].gate.passed_bytes();
     cluster.nodes[2].start();
     let gate = &cluster.nodes[2].gate;
-    until("6 MiB are copied", || {
+    eventually("6 MiB are copied", || {
         let now = leader.disk.elapsed();
         let sent = gate.passed_bytes() - before;
         if sent == 0 {

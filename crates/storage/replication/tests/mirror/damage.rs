@@ -11,6 +11,7 @@ use tempfile::TempDir;
 use thetis_journal::sim::append_next;
 use thetis_journal::{Options, OsDisk, ReadError};
 use thetis_replication::{CopyState, DamageReport, Refusal, Shards, verify_replica};
+use thetis_types::testing::{WAIT_MAX, eventually};
 use thetis_types::{Durability, Offset, StreamId};
 
 use crate::nodes::{Cluster, Leader, SHARD};
@@ -71,20 +72,12 @@ pub(crate) fn payload(offset: u64) -> Vec<u8> {
     vec![u8::try_from(offset).unwrap() + 1; RECORD_BYTES]
 }
 
-pub(crate) fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    for _ in 0..24_000 {
-        if holds() {
-            return;
-        }
-        std::thread::sleep(Duration::from_millis(5));
-    }
-    panic!("waited in vain until {what}");
-}
-
 pub(crate) fn await_followers(leader: &Leader) {
-    until("all follow", || leader.disk.status().iter().all(|it| it.state == CopyState::Follows));
+    eventually("all follow", || {
+        leader.disk.status().iter().all(|it| it.state == CopyState::Follows)
+    });
     for follower in leader.disk.status() {
-        leader.disk.wait_for(follower.node, Duration::from_secs(120));
+        leader.disk.wait_for(follower.node, WAIT_MAX);
     }
 }
 
@@ -263,7 +256,7 @@ fn a_leader_mends_a_file_before_it_copies_it() {
         harm.apply(&shard.path(0, 1));
         Harm::RemovedWithSpare.apply(&shard.path(1, 1));
         shard.restart(1);
-        until("the follower has a file again", || {
+        eventually("the follower has a file again", || {
             shard.path(1, 1).with_extension("spare").exists()
         });
         shard.assert_whole(&leader, &format!("{harm:?}"));
@@ -316,7 +309,7 @@ fn a_directory_that_is_removed_while_in_use_is_filled_again() {
     let leader = shard.lead(0, &[0, 1, 2]);
     await_followers(&leader);
     fs::remove_dir_all(shard.directory(1)).unwrap();
-    until("the follower is whole", || {
+    eventually("the follower is whole", || {
         shard.scrub(1);
         (0..shard.files.len()).all(|file| shard.is_sound(1, file))
             && shard.damage(1).damaged.is_empty()
@@ -435,7 +428,9 @@ fn reclaimed_files_stay_away_and_delay_no_takeover() {
     shard.cluster.nodes[2].kill();
     let leader = shard.lead(0, &[0, 1]);
     // Reclaiming also removes the other replicas of a file that the leader has lost.
-    until("one follows", || leader.disk.status().iter().any(|it| it.state == CopyState::Follows));
+    eventually("one follows", || {
+        leader.disk.status().iter().any(|it| it.state == CopyState::Follows)
+    });
     Harm::Removed.apply(&shard.path(0, 1));
     leader.journal.log(STREAM).trim(Offset(RECORDS));
     leader.journal.reclaim().unwrap();
@@ -500,12 +495,12 @@ fn a_replica_that_is_restored_during_a_handover_does_not_count_as_equal() {
     let leader = shard.lead(0, &[0, 1, 2]);
     await_followers(&leader);
     let name = seal_another(&shard, &leader);
-    let equal = leader.disk.end_with(1, Duration::from_secs(120)).unwrap();
+    let equal = leader.disk.end_with(1, WAIT_MAX).unwrap();
     assert_eq!(equal.len(), 3);
     leader.crash();
     shard.cluster.nodes[2].kill();
     let disk = OsDisk::existing(shard.directory(2)).unwrap();
-    until("the directory is free", || thetis_journal::Disk::lock(&disk).is_ok());
+    eventually("the directory is free", || thetis_journal::Disk::lock(&disk).is_ok());
     shard.cluster.nodes[2].empty();
     fs::create_dir_all(shard.directory(2)).unwrap();
     snapshot.iter().for_each(|(bytes, path)| fs::write(path, bytes).unwrap());
@@ -514,7 +509,7 @@ fn a_replica_that_is_restored_during_a_handover_does_not_count_as_equal() {
     let Cluster { nodes, epoch, members, .. } = &shard.cluster;
     let options = thetis_replication::Options { equal };
     let next = nodes[1].replicas().own(SHARD, epoch + 1, members, options).unwrap();
-    next.wait_for(2, Duration::from_secs(120));
+    next.wait_for(2, WAIT_MAX);
     next.stop();
     let [sound, restored] = [1, 2].map(|node| fs::read(shard.directory(node).join(&name)).ok());
     assert!(sound.is_some() && restored == sound);

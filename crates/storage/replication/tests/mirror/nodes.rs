@@ -13,6 +13,7 @@ use thetis_replication::{
     Copies, CopyId, FenceError, Member, MirrorDisk, Options, Reach, Refusal, Serving, Tcp, fence,
     fences_needed,
 };
+use thetis_types::testing::eventually;
 
 use thetis_net::peer::{Peers, Port, Service};
 use thetis_types::ShardId;
@@ -20,8 +21,6 @@ use thetis_types::ShardId;
 use crate::bad_sector::{BadSector, Device};
 
 pub(crate) const SHARD: ShardId = ShardId(3);
-/// How often a node is asked that should respond.
-const TRIES_MAX: u32 = 3000;
 
 /// What every connection to a node goes through.
 pub(crate) struct Gate {
@@ -195,14 +194,8 @@ impl Cluster {
     /// What the node says of its replica now.
     pub(crate) fn member(&self, node: usize) -> Member {
         let address = self.nodes[node].gate.address.clone();
-        let mut responses = (0..TRIES_MAX).filter_map(|_| {
-            let response = fence(&address, &Tcp::default(), SHARD, self.epoch).ok();
-            response.or_else(|| {
-                std::thread::sleep(Duration::from_millis(20));
-                None
-            })
-        });
-        let (replica, _) = responses.next().unwrap();
+        let (replica, _) =
+            eventually("the node responds", || fence(&address, &Tcp::default(), SHARD, self.epoch));
         Member { node: node as u64, copy: replica, address }
     }
 
@@ -217,20 +210,18 @@ impl Cluster {
     /// Fences one replica. A node that was just restarted may not have its directory back yet.
     fn fence_one(&self, node: usize) -> Reach {
         let Member { copy: replica, address, .. } = &self.members[node];
-        for _ in 0..TRIES_MAX {
+        eventually(&format!("node {node} is fenced"), || {
             match fence(address, &Tcp::default(), SHARD, self.epoch) {
                 Ok((found, reach)) => {
                     assert_eq!(found, *replica, "metadata names another replica of node {node}");
-                    return reach;
+                    Ok(reach)
                 }
                 Err(FenceError::Refused(Refusal::Fenced { epoch })) => {
                     panic!("node {node} obeys epoch {epoch}, and {} is the last", self.epoch)
                 }
-                Err(error) => eprintln!("node {node} was not fenced: {error}"),
+                Err(error) => Err(error),
             }
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        panic!("node {node} cannot be fenced")
+        })
     }
 
     /// Has `node` lead the shard under the epoch of the last fence.

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use thetis_journal::sim::append_next;
 use thetis_replication::{Reach, Refusal};
+use thetis_types::testing::eventually;
 use thetis_types::{Durability, Offset};
 
 use crate::damage::{
-    RECORDS, STREAM, Shard, assert_reads, await_followers, options, overwrite, payload, until,
+    RECORDS, STREAM, Shard, assert_reads, await_followers, options, overwrite, payload,
 };
 use crate::nodes::{Cluster, Leader, SHARD};
 
@@ -177,8 +178,8 @@ fn a_running_node_finds_damage_in_its_open_file() {
     for harm in [Changed, Zeroed, HeaderLost, CutShort, Removed, Older] {
         harm.apply(&file, &record);
         shard.scrub(1);
-        until("the follower is staged anew", || fs::read(&file).is_ok_and(|it| it == sound));
-        until("it knows", || shard.damage(1).damaged.is_empty());
+        eventually("the follower is staged anew", || fs::read(&file).is_ok_and(|it| it == sound));
+        eventually("it knows", || shard.damage(1).damaged.is_empty());
         // The switch is over when a change behind it is acknowledged.
         assert!(leader.disk.confirm(Duration::from_secs(120)));
         await_followers(&leader);

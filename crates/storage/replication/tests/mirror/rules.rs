@@ -9,28 +9,18 @@ use bytes::Bytes;
 use thetis_journal::sim::append_next;
 use thetis_journal::{Journal, Options, OsDisk, extent};
 use thetis_replication::{CopyState, Tcp, fence};
+use thetis_types::testing::{WAIT_MAX, eventually};
 use thetis_types::{Durability, Offset, StreamId};
 
 use crate::nodes::{Cluster, Leader, SHARD};
 
 /// How long something is watched that must not happen.
 const A_WHILE: Duration = Duration::from_millis(200);
-/// The longest that is waited for what must happen.
-const AT_MOST: Duration = Duration::from_secs(120);
 
 fn write(journal: &Journal, bytes: usize) {
     let log = journal.log(StreamId(1));
     let at = append_next(&log, |at| vec![u8::try_from(at % 250).unwrap() + 1; bytes].into());
     journal.wait(at.unwrap(), Durability::Disk).unwrap();
-}
-
-fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let mut waited = Duration::ZERO;
-    while !holds() {
-        assert!(waited < AT_MOST, "waited in vain until {what}");
-        std::thread::sleep(Duration::from_millis(5));
-        waited += Duration::from_millis(5);
-    }
 }
 
 fn all_follow(leader: &Leader) -> bool {
@@ -51,7 +41,7 @@ fn a_longer_replica_of_a_former_leader_does_not_win() {
     let mut cluster = Cluster::new(directory.path());
     let old = cluster.take_over(&[0, 1, 2], Options::default());
     write(&old.journal, 10);
-    until("all follow", || all_follow(&old));
+    eventually("all follow", || all_follow(&old));
     let others: Vec<usize> = (0..3).filter(|node| *node != old.node).collect();
     let addresses = others.iter().map(|node| cluster.nodes[*node].running_at()).collect::<Vec<_>>();
     others.iter().for_each(|node| cluster.nodes[*node].gate.lead(None));
@@ -60,7 +50,7 @@ fn a_longer_replica_of_a_former_leader_does_not_win() {
     let journal = old.journal.clone();
     let waits = std::thread::spawn(move || journal.wait(far, Durability::Disk));
     let here = OsDisk::new(cluster.nodes[old.node].path.join(SHARD.0.to_string())).unwrap();
-    until("the old leader's own disk has it", || extent(&here).is_ok_and(|it| it.end >= far));
+    eventually("the old leader's own disk has it", || extent(&here).is_ok_and(|it| it.end >= far));
 
     for (node, address) in others.iter().zip(addresses) {
         // Before the old leader can connect again.
@@ -71,7 +61,7 @@ fn a_longer_replica_of_a_former_leader_does_not_win() {
     assert!(waits.join().unwrap().is_err(), "nobody else ever had it");
     // It holds the journal, and that the directory.
     drop(log);
-    until("the third follows", || all_follow_but(&new, old.node));
+    eventually("the third follows", || all_follow_but(&new, old.node));
     let (lost, left) = (new.node, others.into_iter().find(|node| *node != new.node).unwrap());
     new.crash();
     cluster.nodes[lost].kill();
@@ -104,7 +94,7 @@ fn nothing_is_served_that_only_one_disk_has() {
         scope.spawn(move || opened.send(cluster.own(leader, Options::default())).unwrap());
         assert!(opens.recv_timeout(A_WHILE).is_err());
         cluster.nodes[others[0]].gate.lead(Some(address));
-        opens.recv_timeout(AT_MOST).unwrap().crash();
+        opens.recv_timeout(WAIT_MAX).unwrap().crash();
     });
 }
 
@@ -117,7 +107,7 @@ fn a_change_waits_for_a_quorum_and_is_not_lost() {
     let others: Vec<usize> = (0..3).filter(|node| *node != leader.node).collect();
     let address = cluster.nodes[others[0]].running_at();
     others.iter().for_each(|node| cluster.nodes[*node].gate.lead(None));
-    until("both are away", || {
+    eventually("both are away", || {
         let status = leader.disk.status();
         status.iter().all(|replica| matches!(replica.state, CopyState::Away { .. }))
     });
@@ -130,7 +120,7 @@ fn a_change_waits_for_a_quorum_and_is_not_lost() {
         });
         assert!(is_done.recv_timeout(A_WHILE).is_err());
         cluster.nodes[others[0]].gate.lead(Some(address));
-        is_done.recv_timeout(AT_MOST).unwrap();
+        is_done.recv_timeout(WAIT_MAX).unwrap();
     });
     leader.crash();
 }
@@ -166,7 +156,7 @@ fn replicas_become_equal_byte_for_byte() {
             1 => cluster.nodes[away].kill(),
             3 => {
                 cluster.nodes[away].start();
-                until("it is back", || all_follow(&leader));
+                eventually("it is back", || all_follow(&leader));
                 cluster.nodes[restarted].kill();
                 cluster.nodes[restarted].start();
             }
@@ -179,11 +169,11 @@ fn replicas_become_equal_byte_for_byte() {
     let become_equal = |leader: &Leader| {
         let here = contents(&directories[leader.node]);
         assert!(!here.is_empty());
-        until("the replicas are equal", || directories.iter().all(|it| contents(it) == here));
+        eventually("the replicas are equal", || directories.iter().all(|it| contents(it) == here));
     };
     become_equal(&leader);
 
-    let equal = leader.disk.end_with(away as u64, AT_MOST).unwrap();
+    let equal = leader.disk.end_with(away as u64, WAIT_MAX).unwrap();
     // Of the third it may not be known yet.
     assert!(equal.len() >= 2, "{equal:?}");
     drop(log);

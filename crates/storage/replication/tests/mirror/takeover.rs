@@ -9,6 +9,7 @@ use thetis_journal::sim::append_next;
 use thetis_journal::{Journal, Options};
 use thetis_replication::CopyState;
 use thetis_types::clock::{Entropy, SeededEntropy};
+use thetis_types::testing::eventually;
 use thetis_types::{Durability, Offset, StreamId};
 
 use crate::nodes::{Cluster, Leader};
@@ -96,9 +97,7 @@ fn disturb(cluster: &mut Cluster, leader: &Leader, dice: &SeededEntropy) {
             let mut members = cluster.members.clone();
             members[other] = cluster.member(other);
             leader.disk.replace(&members).unwrap();
-            while !leader.disk.may_settle() {
-                std::thread::sleep(Duration::from_millis(1));
-            }
+            eventually("the new replica has everything", || leader.disk.may_settle());
             cluster.members = members;
             leader.disk.settle();
         }
@@ -190,8 +189,8 @@ fn a_leader_that_was_replaced_acknowledges_nothing() {
     assert_eq!(new.journal.log(StreamId(1)).head().unwrap().end, Offset(2));
     old.crash();
     // Its node follows the new leader, as soon as the old one is gone.
-    while new.disk.status().iter().any(|replica| replica.state != CopyState::Follows) {
-        std::thread::sleep(Duration::from_millis(1));
-    }
+    eventually("all follow", || {
+        new.disk.status().iter().all(|replica| replica.state == CopyState::Follows)
+    });
     new.crash();
 }

@@ -1,7 +1,9 @@
 //! The open transaction that generated requests meet. Each has its own, so that none depends on how fast another one ends.
 
+use thetis_types::testing::eventually;
+
 use super::words::{PRODUCER, TRANSACTION};
-use super::{Pair, READY_TRIES_MAX, READY_TRY_EVERY, Server};
+use super::{Pair, Server};
 use crate::wire::*;
 
 pub(super) fn needs_one(api: ApiKey) -> bool {
@@ -28,14 +30,10 @@ impl Server {
             ..Default::default()
         };
         // The coordinator may still be loading.
-        let began = (0..READY_TRIES_MAX).find_map(|_| {
-            let began = self.ask(4, &request).filter(|it| it.error_code == ErrorCode::None);
-            if began.is_none() {
-                std::thread::sleep(READY_TRY_EVERY);
-            }
-            began
+        let began = eventually("a producer is made", || {
+            self.ask(4, &request).filter(|it| it.error_code == ErrorCode::None)
         });
-        let producer = began.expect("a producer").producer_id;
+        let producer = began.producer_id;
         self.transaction = vec![
             (TRANSACTION.into(), id.clone().into()),
             (PRODUCER.to_be_bytes().into(), producer.to_be_bytes().into()),
@@ -72,14 +70,10 @@ impl Pair {
             committed: true,
         };
         self.compare(5, &commit);
-        for _ in 0..READY_TRIES_MAX {
-            if self.apache.ask(5, &commit).expect("an answer").error_code
+        eventually("the commit is complete", || {
+            self.apache.ask(5, &commit).expect("an answer").error_code
                 != ErrorCode::ConcurrentTransactions
-            {
-                break;
-            }
-            std::thread::sleep(READY_TRY_EVERY);
-        }
+        });
         self.compare(5, &commit);
         self.compare(5, &EndTxnRequest { producer_epoch: 1, ..commit });
     }

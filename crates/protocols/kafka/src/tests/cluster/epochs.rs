@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use thetis_types::ShardId;
+use thetis_types::testing::Deadline;
 
 use super::{Cluster, TOPIC, produce};
 use crate::Broker;
@@ -141,8 +142,9 @@ async fn clients_follow_a_planned_move_without_an_error() {
 
     let broker = Arc::clone(&cluster.nodes[1]);
     let early = tokio::spawn(async move { produce(&broker, index, 2).await });
+    let deadline = Deadline::new("the request waits");
     while cluster.nodes[1].cluster.routed.listener_count() == 0 {
-        tokio::task::yield_now().await;
+        tokio::time::sleep(deadline.pause()).await;
     }
     cluster.shards.serve(0, 1);
     let response = early.await.unwrap();

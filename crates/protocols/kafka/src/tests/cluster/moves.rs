@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use thetis_catalog::{MoveRequest, Topic};
+use thetis_types::testing::Deadline;
 use thetis_types::{ShardId, StreamId};
 use tokio::task::{block_in_place, yield_now};
 
@@ -292,8 +293,9 @@ async fn a_fetch_session_hears_only_of_the_partition_that_has_moved() {
         let request = FetchRequest { max_wait_ms: 300_000, min_bytes: 1, ..next.clone() };
         let asked = node.clone();
         let waiting = tokio::spawn(async move { ask(&asked, 12, request).await });
+        let deadline = Deadline::new("the fetch waits");
         while node.cluster.moved.listener_count() == 0 && !waiting.is_finished() {
-            yield_now().await;
+            tokio::time::sleep(deadline.pause()).await;
         }
         cluster.move_over(TOPIC, (0..4).find(|index| !here.contains(index)).unwrap());
         cluster.move_over(TOPIC, here[0]);

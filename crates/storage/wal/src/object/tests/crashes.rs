@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use thetis_object::Cause;
+use thetis_types::testing::eventually;
 
 use super::*;
 
@@ -227,9 +228,7 @@ fn while_a_store_is_away_nothing_is_acknowledged_and_nothing_lost() {
             last = owner.put(1).unwrap();
         }
     }
-    while wal.fault().is_none() {
-        std::thread::yield_now();
-    }
+    eventually("a fault is reported", || wal.fault().is_some());
     assert!(wal.fault().is_some_and(|fault| fault.passes), "a restart would not help");
     assert!(!owners[0].log.reached(last, Durability::Disk));
     assert!(!owners[0].log.reached(last, Durability::Memory), "what waits has a limit");
@@ -249,12 +248,7 @@ fn expired_credentials_are_no_fault_that_passes() {
     world.faulty_objects.set_cause(Cause::Expired);
     world.faulty_objects.set_away(true);
     let at = owner.put(1).unwrap();
-    let fault = loop {
-        match wal.fault() {
-            Some(fault) => break fault,
-            None => std::thread::yield_now(),
-        }
-    };
+    let fault = eventually("a fault is reported", || wal.fault());
     assert!(!fault.passes && fault.what.contains("injected fault"), "{fault:?}");
     world.faulty_objects.set_away(false);
     owner.log.wait(at, Durability::Disk).unwrap();

@@ -1,5 +1,7 @@
 //! Two engines over the same stores: one that does not know that it was followed, and the other.
 
+use thetis_types::testing::eventually;
+
 use super::*;
 
 /// Waits for an append that must not have been committed.
@@ -164,9 +166,7 @@ fn a_commit_that_arrives_after_its_object_was_cleared_away_is_none() {
         }
         let end = owner.head.end;
         break_off_commit(&world, &mut owner, MetaFaults { delay: 1000, ..MetaFaults::default() });
-        while broken.fault().is_none() {
-            std::thread::yield_now();
-        }
+        eventually("a fault is reported", || broken.fault().is_some());
         drop(broken);
         world.answer();
 
@@ -196,9 +196,7 @@ fn clearing_away_an_abandoned_object_disturbs_no_owner() {
     let mut owner = Owner::new(&broken, 1, 1);
     owner.put_safely(1);
     break_off_commit(&world, &mut owner, MetaFaults { refuse: 1000, ..MetaFaults::default() });
-    while broken.fault().is_none() {
-        std::thread::yield_now();
-    }
+    eventually("a fault is reported", || broken.fault().is_some());
     drop(broken);
     world.answer();
     assert_eq!(world.stored().len(), 2);

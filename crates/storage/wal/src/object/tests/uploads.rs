@@ -1,6 +1,7 @@
 //! A store that is slower than the appends: more objects are created at once, and they get larger.
 
 use thetis_object::Request;
+use thetis_types::testing::eventually;
 
 use super::*;
 use crate::object::rebuild::survey;
@@ -34,9 +35,7 @@ fn overload(world: &World) -> (ObjectWal, Owner) {
     let holding = held.write();
     let mut owner = Owner::new(&wal, 1, 1);
     let last = (0..400).map(|_| owner.put(1).unwrap()).last().unwrap();
-    while begun.load(Ordering::SeqCst) < AT_ONCE {
-        std::thread::yield_now();
-    }
+    eventually("all uploads have begun", || begun.load(Ordering::SeqCst) >= AT_ONCE);
     assert_eq!(notes(world), 1, "the note comes before the fifth object");
     drop(holding);
     world.clock.advance(Duration::from_secs(1));
