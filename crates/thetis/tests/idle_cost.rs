@@ -1,11 +1,7 @@
 //! What streams cost while nothing happens, by an allocator that counts: the invariant BOUNDED for memory.
 
-#[path = "shared/allocated.rs"]
-mod allocated;
-
 use std::sync::Arc;
 
-use allocated::allocated;
 use thetis::{Offset, Stream, SystemClock, SystemEntropy, Thetis};
 use thetis_catalog::{Catalog, Format, TopicSpec};
 use thetis_journal::OsDisk;
@@ -14,13 +10,21 @@ use thetis_stream::Store;
 use thetis_types::clock::Clock;
 use thetis_wal::journal::JournalWal;
 
+use crate::allocated::allocated;
+use crate::own_process::{again, given};
+
 /// 10 000 topics of one stream each. What the parts take is told; what names, configurations and
 /// handles add to a stream is limited.
 #[test]
 fn an_idle_stream_costs_little() {
     const STREAMS: u64 = 10_000;
     const NAMED_AND_HELD_BYTES_MAX: u64 = 192;
-    let dir = tempfile::tempdir().unwrap();
+    const TEST: &str = "idle_cost::an_idle_stream_costs_little";
+    let Some(dir) = given() else {
+        let directory = tempfile::tempdir().unwrap();
+        assert!(again(TEST, directory.path()).status().unwrap().success());
+        return;
+    };
     let name = |index: u64| format!("idle-{index:05}");
     {
         let spec = |index| TopicSpec {
@@ -29,21 +33,21 @@ fn an_idle_stream_costs_little() {
             format: Format::Plain,
             configs: [].into(),
         };
-        let thetis = Thetis::open(dir.path()).unwrap();
+        let thetis = Thetis::open(&dir).unwrap();
         let made = thetis.catalog().create_all((0..STREAMS).map(spec).collect());
         assert!(made.iter().all(Result::is_ok));
     }
     let mut before = allocated();
     let mut each = || {
-        let bytes = (allocated() - before) / STREAMS;
+        let bytes = allocated().saturating_sub(before) / STREAMS;
         before = allocated();
         bytes
     };
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
-    let disk = Arc::new(OsDisk::new(dir.path().join("journal")).unwrap());
+    let disk = Arc::new(OsDisk::new(dir.join("journal")).unwrap());
     let (wal, _) = JournalWal::open(disk, Default::default()).unwrap();
     let journal = each();
-    let meta = Arc::new(EmbeddedStore::open(dir.path(), clock.clone()).unwrap());
+    let meta = Arc::new(EmbeddedStore::open(&dir, clock.clone()).unwrap());
     let cache = each();
     let (wal, entropy) = (Arc::new(wal), Arc::new(SystemEntropy));
     let (store, _) = Store::open(wal, meta, clock, entropy, Default::default()).unwrap();
@@ -60,7 +64,7 @@ fn an_idle_stream_costs_little() {
     let names = opened.min().unwrap();
     drop(store);
 
-    let thetis = Thetis::open(dir.path()).unwrap();
+    let thetis = Thetis::open(&dir).unwrap();
     let held = (0..5).map(|_| {
         let before = allocated();
         let mut streams = Vec::with_capacity(10_000);

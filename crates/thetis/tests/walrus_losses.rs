@@ -3,36 +3,15 @@
 //! order of docs/operations/from-walrus.md, where they are listed.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 
 use thetis::walrus::{FsyncSchedule, ReadConsistency, Walrus, WalrusBuilder};
 
-#[path = "shared/allocated.rs"]
-mod allocated;
-#[path = "walrus_losses/data.rs"]
 mod data;
-#[path = "walrus_losses/process.rs"]
 mod process;
-#[path = "walrus_losses/stored.rs"]
 mod stored;
 
 const MIB: usize = 1 << 20;
-
-/// The variable that tells a test that it was run again, and in which directory.
-const AGAIN: &str = "WALRUS_LOSSES_DIR";
-
-/// The directory of a test that runs in a process of its own, there.
-fn given() -> Option<PathBuf> {
-    std::env::var_os(AGAIN).map(PathBuf::from)
-}
-
-/// `test` of this program, in a process of its own.
-fn again(test: &str, dir: &Path) -> Command {
-    let mut command = Command::new(std::env::current_exe().expect("a test knows its program"));
-    command.args(["--exact", test, "--nocapture", "--include-ignored"]).env(AGAIN, dir);
-    command
-}
 
 fn builder(dir: &Path) -> WalrusBuilder {
     Walrus::builder().data_dir(dir.into()).fsync_schedule(FsyncSchedule::NoFsync)

@@ -6,7 +6,8 @@ use std::thread;
 use thetis::walrus::{FsyncSchedule, Walrus};
 use thetis_types::testing::eventually;
 
-use super::{MIB, again, at_least_once, builder, drain, given, numbered, numbers, open};
+use super::{MIB, at_least_once, builder, drain, numbered, numbers, open};
+use crate::own_process::{again, given};
 
 /// `idxshift`: strict reads of four fifths of a topic, the files of those given back, a restart.
 #[test]
@@ -223,7 +224,8 @@ fn a_batch_under_a_long_name_is_refused_and_poisons_nothing() {
 #[test]
 #[ignore = "ci: root"]
 fn a_full_disk_is_an_error_and_keeps_what_was_acknowledged() {
-    const TEST: &str = "data::a_full_disk_is_an_error_and_keeps_what_was_acknowledged";
+    const TEST: &str =
+        "walrus_losses::data::a_full_disk_is_an_error_and_keeps_what_was_acknowledged";
     if let Some(dir) = given() {
         let each = FsyncSchedule::SyncEach;
         let small = || Walrus::builder().data_dir(dir.clone()).fsync_schedule(each).build();

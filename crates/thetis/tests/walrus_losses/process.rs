@@ -10,8 +10,9 @@ use thetis::Durability;
 use thetis::walrus::{FsyncSchedule, Walrus};
 use thetis_types::testing::eventually;
 
-use super::allocated::allocated;
-use super::{again, at_least_once, builder, drain, given, numbered, open};
+use super::{at_least_once, builder, drain, numbered, open};
+use crate::allocated::allocated;
+use crate::own_process::{again, given};
 
 /// `wouldblock`: appends beside a thread that appends batches to the same topic.
 #[test]
@@ -42,7 +43,7 @@ fn threads_and_files() -> Option<(usize, usize)> {
 /// `threadleak`: an instance opened, used and dropped again and again.
 #[test]
 fn a_dropped_instance_leaves_no_thread_and_no_file() {
-    const TEST: &str = "process::a_dropped_instance_leaves_no_thread_and_no_file";
+    const TEST: &str = "walrus_losses::process::a_dropped_instance_leaves_no_thread_and_no_file";
     let Some(dir) = given() else {
         let dir = tempfile::tempdir().unwrap();
         assert!(again(TEST, dir.path()).status().unwrap().success());
@@ -63,7 +64,7 @@ fn a_dropped_instance_leaves_no_thread_and_no_file() {
 /// `chanmem`: many appends with a flush every hour.
 #[test]
 fn appends_that_wait_for_a_late_flush_take_no_memory() {
-    const TEST: &str = "process::appends_that_wait_for_a_late_flush_take_no_memory";
+    const TEST: &str = "walrus_losses::process::appends_that_wait_for_a_late_flush_take_no_memory";
     let Some(dir) = given() else {
         let dir = tempfile::tempdir().unwrap();
         assert!(again(TEST, dir.path()).status().unwrap().success());
@@ -90,7 +91,7 @@ fn appends_that_wait_for_a_late_flush_take_no_memory() {
 /// `batchkill`: SIGKILL while batches of 2000 are appended.
 #[test]
 fn after_a_kill_a_batch_is_whole_or_absent() {
-    const TEST: &str = "process::after_a_kill_a_batch_is_whole_or_absent";
+    const TEST: &str = "walrus_losses::process::after_a_kill_a_batch_is_whole_or_absent";
     const BATCH: u64 = 2_000;
     if let Some(dir) = given() {
         let wal = open(&dir);
@@ -122,7 +123,7 @@ fn after_a_kill_a_batch_is_whole_or_absent() {
 /// `open2`: a second process opens the directory.
 #[test]
 fn a_second_process_is_refused() {
-    const TEST: &str = "process::a_second_process_is_refused";
+    const TEST: &str = "walrus_losses::process::a_second_process_is_refused";
     if let Some(dir) = given() {
         let error = builder(&dir).build().err().expect("two processes held one directory");
         assert!(error.to_string().contains("use"), "{error}");
@@ -185,7 +186,7 @@ fn written_bytes() -> Option<u64> {
 /// What is written for a cursor does not grow with the number of cursors.
 #[test]
 fn a_strict_read_writes_its_own_cursor_alone() {
-    const TEST: &str = "process::a_strict_read_writes_its_own_cursor_alone";
+    const TEST: &str = "walrus_losses::process::a_strict_read_writes_its_own_cursor_alone";
     const READS: usize = 50;
     let Some(dir) = given() else {
         let dir = tempfile::tempdir().unwrap();

@@ -1,9 +1,10 @@
-//! The journal's integration tests. `descriptors.rs` lowers a limit of the process, so it is a binary of its own.
+//! The journal's integration tests.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
 mod cold_reads;
 mod damage;
 mod damage_sweep;
+mod descriptors;
 mod extent;
 mod faults;
 mod golden;

@@ -1,7 +1,7 @@
 //! The binary as its users meet it: help, messages, exit codes, configuration, and a node that
 //! starts and stops. Every test runs the built binary in a directory of its own.
 
-#[path = "cli/typed.rs"]
+mod offline;
 mod typed;
 
 use std::io::{BufRead, BufReader, Read};

@@ -1,5 +1,5 @@
 //! Programs written against the Walrus engine's documented API: they compile with another import and
-//! behave as documented. What the engine is known to get wrong is in `../walrus_losses.rs`.
+//! behave as documented. What the engine is known to get wrong is in `walrus_losses.rs`.
 
 use std::collections::HashMap;
 use std::io::ErrorKind;

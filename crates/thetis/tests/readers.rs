@@ -14,7 +14,7 @@ use thetis::{
 use thetis_meta::{Key, Write};
 use thetis_types::testing::eventually;
 
-#[path = "../../examples/readers.rs"]
+#[path = "../examples/readers.rs"]
 #[expect(dead_code, reason = "an example's main")]
 mod example;
 
@@ -323,7 +323,7 @@ fn readers_go_when_dropped_and_with_their_stream() {
 fn positions_beyond_the_end_are_set_back_for_good_and_orphans_go() {
     let dir = tempfile::tempdir().unwrap();
     let key = |stream| Key::of("reader").number(stream).text("r");
-    let position_500 = &include_bytes!("../../golden/reader-records-v1.bin")[..12];
+    let position_500 = &include_bytes!("../golden/reader-records-v1.bin")[..12];
     {
         let thetis = open(&dir);
         let stream = filled(&thetis, 3);

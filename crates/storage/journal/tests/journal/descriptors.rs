@@ -1,7 +1,8 @@
-//! A process that has no file descriptor left goes on writing its journal. The limit is the process's, so this test is
-//! alone in its file.
+//! A process that has no file descriptor left goes on writing its journal. The limit is the process's, so the test runs
+//! itself again in a process of its own.
 
 use std::fs::File;
+use std::process::Command;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,6 +15,15 @@ use thetis_types::{Durability, Offset, StreamId};
 fn the_journal_goes_on_when_others_took_all_descriptors() {
     const DESCRIPTORS: u64 = 100;
     const ENTRIES: u64 = 400;
+    const TEST: &str = "descriptors::the_journal_goes_on_when_others_took_all_descriptors";
+    const IS_ALONE: &str = "THETIS_TEST_IS_ALONE";
+    if std::env::var_os(IS_ALONE).is_none() {
+        let mut again = Command::new(std::env::current_exe().unwrap());
+        let output = again.args(["--exact", TEST]).env(IS_ALONE, "1").output().unwrap();
+        let report = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.success() && report.contains(" 1 passed"), "{report}");
+        return;
+    }
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, rustix::process::Rlimit { current: Some(DESCRIPTORS), ..limit })
         .unwrap();

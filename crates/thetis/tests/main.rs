@@ -1,0 +1,18 @@
+//! The library as programs use it, in one binary.
+
+mod allocated;
+#[cfg(feature = "convert")]
+mod converted;
+mod deleted_topic;
+mod directory;
+mod given_up;
+mod idle_cost;
+mod library;
+mod materialize;
+mod own_process;
+mod readers;
+mod recover;
+mod released_api;
+mod walrus;
+mod walrus_losses;
+mod walrus_programs;
