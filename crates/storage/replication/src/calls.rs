@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use thetis_types::sync::{Mutex, RwLock};
 
-use crate::network::{Socket, connect_within};
-use crate::service::Copies;
+use crate::network::{Network, Socket, connect_within};
 use crate::wire::{self, DATA_BYTES_MAX, Data, Receiver, Refusal, Request, Response};
 
 /// How long a node may take to accept a connection, and for each piece of a response.
@@ -42,6 +41,41 @@ pub(crate) struct Calls {
 }
 
 impl Calls {
+    pub(crate) fn set_answer(
+        &self,
+        kind: CallKind,
+        answer: impl Fn(&[u8]) -> Vec<u8> + Send + Sync + 'static,
+    ) {
+        self.answers.write().insert(kind as u8, Arc::new(answer));
+    }
+
+    pub(crate) fn call(
+        &self,
+        network: &Arc<dyn Network>,
+        address: &str,
+        kind: CallKind,
+        request: &[u8],
+    ) -> io::Result<Vec<u8>> {
+        let idle = self.idle.lock().get_mut(address).and_then(Vec::pop);
+        let (socket, response) = match idle.map(|it| (exchange(&*it, kind, request), it)) {
+            Some((Ok(response), socket)) => (socket, response),
+            Some((Err(error), _)) if is_timeout(&error) => return Err(error),
+            // The other end may have closed it long ago.
+            _ => {
+                let socket = connect_within(network, address, TIMEOUT)?;
+                socket.set_patience(TIMEOUT)?;
+                let response = exchange(&*socket, kind, request)?;
+                (socket, response)
+            }
+        };
+        let mut idle = self.idle.lock();
+        let its = idle.entry(address.to_owned()).or_default();
+        if its.len() < IDLE_MAX {
+            its.push(socket);
+        }
+        Ok(response)
+    }
+
     /// Responds to the first call of a connection, and to all that follow.
     pub(crate) fn serve(
         &self,
@@ -70,42 +104,6 @@ impl Calls {
                 _ => return Err(io::Error::other("a connection has one purpose")),
             };
         }
-    }
-}
-
-impl Copies {
-    /// Has `answer` respond to the calls of this kind, each on the thread of its connection.
-    pub fn answer_calls(
-        &self,
-        kind: CallKind,
-        answer: impl Fn(&[u8]) -> Vec<u8> + Send + Sync + 'static,
-    ) {
-        self.calls.answers.write().insert(kind as u8, Arc::new(answer));
-    }
-
-    /// The response of the node at `address` to a `request` of at most 4 MiB. Blocks.
-    ///
-    /// # Errors
-    /// The node cannot be reached, refuses, or takes too long.
-    pub fn call(&self, address: &str, kind: CallKind, request: &[u8]) -> io::Result<Vec<u8>> {
-        let idle = self.calls.idle.lock().get_mut(address).and_then(Vec::pop);
-        let (socket, response) = match idle.map(|it| (exchange(&*it, kind, request), it)) {
-            Some((Ok(response), socket)) => (socket, response),
-            Some((Err(error), _)) if is_timeout(&error) => return Err(error),
-            // The other end may have closed it long ago.
-            _ => {
-                let socket = connect_within(&self.network, address, TIMEOUT)?;
-                socket.set_patience(TIMEOUT)?;
-                let response = exchange(&*socket, kind, request)?;
-                (socket, response)
-            }
-        };
-        let mut idle = self.calls.idle.lock();
-        let its = idle.entry(address.to_owned()).or_default();
-        if its.len() < IDLE_MAX {
-            its.push(socket);
-        }
-        Ok(response)
     }
 }
 

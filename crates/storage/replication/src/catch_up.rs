@@ -18,11 +18,10 @@ use thetis_journal::{Depth, Integrity, SealedFile, seal_of};
 use thetis_types::{planted, thread};
 
 use crate::change_order::{CONTENTS, Link, Ranges, widen};
-use crate::disk::Mirror;
 use crate::fetch::FETCHES_MAX;
 use crate::ids::CopyId;
-use crate::link::live;
 use crate::mend::{mend, mend_spare};
+use crate::mirror::{Mirror, live};
 use crate::network::Socket;
 use crate::pace::Pace;
 use crate::split_write::pieces;

@@ -1,55 +1,29 @@
 //! The disk of a shard's leader: each change is made in the local directory and in the replicas on other nodes.
 //!
-//! Owns the way of one change; what counts is decided in `change_order`, and how replicas are
-//! reached in `link`.
+//! Owns the term and the changes of the directory. The way of one change is in `mirror`, and how replicas are reached
+//! in `link`.
 
 use std::any::Any;
 use std::io;
-use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use thetis_journal::disk::{File, Source};
 use thetis_journal::{Disk, IoChoice, IoPath, SealedFile};
+use thetis_types::planted;
 use thetis_types::sync::{Condvar, Mutex};
-use thetis_types::{ShardId, planted};
 
 use crate::change_order::{CONTENTS, Ended, Link, Order};
 use crate::ids::{CopyId, Member};
-use crate::inventory::Inventory;
 use crate::link;
+use crate::mirror::{Limits, Mirror, Options, plain};
 use crate::mirror_file::MirrorFile;
-use crate::names::Names;
 use crate::network::Network;
-use crate::remote::Remotes;
 use crate::repair;
-use crate::replica::{Replica, found, is_content};
-use crate::wire::{Change, Data, Refusal};
-
-/// How a leader begins its term.
-#[derive(Clone, Debug, Default)]
-pub struct Options {
-    /// Replicas, this node's among them, that the last leader left equal ([`MirrorDisk::end_with`]). They need not be
-    /// compared before the shard is served.
-    pub equal: Vec<CopyId>,
-}
-
-/// What a leader spends on a follower that is behind.
-#[derive(Clone, Copy, Debug)]
-pub struct Limits {
-    /// Bytes a second copied to a replica that was away or is new, beyond what makes up for the leader's writes
-    /// meanwhile. Less leaves more of the network and the disks to flushes; more has the replica back sooner.
-    pub copied_bytes_per_second: u64,
-    /// Bytes of changes kept for a follower that writers do not wait for. One that is further behind catches up by copying.
-    pub queue_bytes_max: u64,
-}
-
-impl Default for Limits {
-    fn default() -> Limits {
-        Limits { copied_bytes_per_second: 200 << 20, queue_bytes_max: 512 << 20 }
-    }
-}
+use crate::replica::{Replica, is_content};
+use crate::state_file::found;
+use crate::wire::{Change, Refusal};
 
 /// The state of a follower.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -79,25 +53,6 @@ pub struct CopyStatus {
     pub copy: CopyId,
     /// Its state.
     pub state: CopyState,
-}
-
-/// What a leader's disk, its files and its connections share.
-pub(crate) struct Mirror {
-    pub(crate) shard: ShardId,
-    pub(crate) epoch: u64,
-    pub(crate) session: u64,
-    pub(crate) options: Options,
-    pub(crate) limits: Limits,
-    pub(crate) network: Arc<dyn Network>,
-    pub(crate) local: Arc<dyn Disk>,
-    pub(crate) inventory: Arc<Inventory>,
-    /// Held while a name changes, so that names and their numbers agree.
-    pub(crate) names: Mutex<Names>,
-    pub(crate) order: Mutex<Order>,
-    /// Notified when a follower acknowledges a change or a local write ends.
-    pub(crate) progressed: Condvar,
-    /// Notified when there is a change to send.
-    pub(crate) work: Condvar,
 }
 
 /// A shard's directory on this node, with replicas on others. A change returns once a quorum has it, the local disk
@@ -328,106 +283,6 @@ impl Drop for MirrorDisk {
     fn drop(&mut self) {
         self.give_back();
     }
-}
-
-impl Mirror {
-    /// Ends all writing for this reason, and returns when nothing is being written any more.
-    fn stop_writing(&self, why: Ended) {
-        let mut order = self.order.lock();
-        order.end(why);
-        self.progressed.notify_all();
-        self.work.notify_all();
-        while !order.is_still() {
-            self.progressed.wait(&mut order);
-        }
-    }
-
-    /// Ends all writing without waiting for what is being written.
-    pub(crate) fn end(&self, why: Ended) {
-        self.order.lock().end(why);
-        self.progressed.notify_all();
-        self.work.notify_all();
-    }
-
-    /// Ends the term because of a damaged file. The next leader has it undamaged, or mends it before it leads.
-    pub(crate) fn resign(&self, file: &str, why: &str) -> io::Error {
-        tracing::error!(shard = %self.shard, file, why, "a journal file is damaged; the leader resigns");
-        let ended = Ended::Local { why: format!("{file} is damaged: {why}") };
-        self.end(ended.clone());
-        ended.error()
-    }
-
-    /// The followers' replicas, those first that are most likely to have a file.
-    pub(crate) fn remotes(&self) -> Remotes {
-        let order = self.order.lock();
-        let mut links: Vec<&Link> = order.links.values().collect();
-        links.sort_by_key(|link| (link.away.is_some(), link.touched.is_some()));
-        let addresses = links.iter().map(|link| link.address.clone()).collect();
-        Remotes { network: Arc::clone(&self.network), shard: self.shard, addresses }
-    }
-
-    /// Waits until the change counts.
-    pub(crate) fn wait(&self, number: u64) -> io::Result<()> {
-        let mut order = self.order.lock();
-        loop {
-            if let Some(ended) = &order.ended {
-                return Err(ended.error());
-            }
-            if order.counts(number) {
-                return Ok(());
-            }
-            self.progressed.wait(&mut order);
-        }
-    }
-
-    /// Makes a change on the local disk, then on the followers. They get it only if it succeeded here, so a full disk
-    /// is left to the journal.
-    pub(crate) fn first_here<T>(
-        &self,
-        touched: Option<(u64, Range<u64>)>,
-        act: impl FnOnce() -> io::Result<T>,
-        changes: impl FnOnce(&T) -> Vec<(Change, Data)>,
-    ) -> io::Result<(T, u64)> {
-        self.order.lock().begin()?;
-        let outcome = act();
-        let changes = outcome.as_ref().map(changes).unwrap_or_default();
-        let number = self.order.lock().done(touched, changes);
-        self.tell();
-        Ok((outcome?, number))
-    }
-
-    /// Makes a change on the local disk and on the followers at the same time. If it fails here, the local contents are
-    /// unknown, and the term ends.
-    pub(crate) fn at_once(
-        &self,
-        file: u64,
-        touched: Range<u64>,
-        changes: Vec<(Change, Data)>,
-        act: impl FnOnce() -> io::Result<()>,
-    ) -> io::Result<()> {
-        let number = self.order.lock().begin_everywhere(file, changes)?;
-        self.work.notify_all();
-        let outcome = act();
-        let mut order = self.order.lock();
-        order.done_locally(number, touched);
-        if let Err(error) = &outcome {
-            order.end(Ended::Local { why: error.to_string() });
-        }
-        drop(order);
-        self.progressed.notify_all();
-        outcome?;
-        self.wait(number)
-    }
-
-    fn tell(&self) {
-        self.work.notify_all();
-        self.progressed.notify_all();
-    }
-}
-
-/// A change without data.
-pub(crate) fn plain(change: Change) -> Vec<(Change, Data)> {
-    vec![(change, Data::default())]
 }
 
 impl Disk for MirrorDisk {

@@ -5,16 +5,10 @@ use std::io;
 
 use thetis_types::ShardId;
 
+use crate::ids::Usage;
 use crate::service::Copies;
+use crate::state_file::found;
 use crate::wire::Refusal;
-
-/// Changes whenever a leader or a takeover turns to a replica.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Usage {
-    /// The epoch that the replica obeys.
-    pub epoch: u64,
-    pub(crate) connections: u64,
-}
 
 impl Copies {
     /// The shards whose replicas were used since the node started, and not erased.
@@ -51,7 +45,7 @@ impl Copies {
             // CRASH: the identity goes first. A directory that has lost files must not count as the replica that it was.
             names.sort_by_key(|name| !name.starts_with(crate::identity::NAME));
             for name in &names {
-                crate::replica::found(disk.remove(name))?;
+                found(disk.remove(name))?;
                 if name.starts_with(crate::identity::NAME) {
                     disk.sync_dir()?;
                 }

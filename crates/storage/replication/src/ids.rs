@@ -1,4 +1,4 @@
-//! The identity of a replica, how far its journal goes, and the sizes of quorums.
+//! The identity of a replica, how far its journal goes, how it was used, and the sizes of quorums.
 
 use std::fmt;
 
@@ -58,4 +58,12 @@ impl fmt::Display for CopyId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "replica {:016x}", self.0)
     }
+}
+
+/// Changes whenever a leader or a takeover turns to a replica.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Usage {
+    /// The epoch that the replica obeys.
+    pub epoch: u64,
+    pub(crate) connections: u64,
 }

@@ -13,7 +13,7 @@ use thetis_types::ShardId;
 use thetis_types::sync::Mutex;
 
 use crate::open_list::OpenList;
-use crate::state_file::StateFile;
+use crate::state_file::{StateFile, found};
 use crate::tally::Tally;
 use crate::watch::Watch;
 
@@ -297,7 +297,7 @@ impl Inventory {
         }
         if self.store(&state).is_err() {
             // A full disk must still be able to reclaim files, and no list is better than a wrong one.
-            crate::replica::found(self.disk.remove(FILE.name))?;
+            found(self.disk.remove(FILE.name))?;
         }
         self.disk.sync_dir()?;
         state.is_stale = false;

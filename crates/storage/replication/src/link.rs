@@ -3,18 +3,18 @@
 
 use std::cell::Cell;
 use std::io::{self, BufReader};
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use thetis_types::{ShardId, planted, thread};
+use thetis_types::{planted, thread};
 
 use crate::catch_up;
-use crate::change_order::{Ended, Link, Order};
-use crate::disk::Mirror;
-use crate::ids::{CopyId, Reach};
-use crate::network::{Network, SILENCE_MAX, Socket};
+use crate::change_order::Ended;
+use crate::ids::CopyId;
+use crate::mirror::{Mirror, live};
+use crate::network::{SILENCE_MAX, Socket};
+use crate::request::{begin, unexpected};
 use crate::wire::{self, Data, Receiver, Refusal, Request, Response, Sealed};
 
 /// How often a replica that has nothing to do is asked whether it is there.
@@ -23,90 +23,6 @@ const PING_EVERY: Duration = Duration::from_secs(1);
 /// disk is full.
 const BACKOFF_MIN: Duration = Duration::from_millis(200);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
-
-/// Why a node's replica was not fenced, or perhaps was.
-#[derive(Debug, thiserror::Error)]
-pub enum FenceError {
-    /// It refuses.
-    #[error(transparent)]
-    Refused(Refusal),
-    /// It was not reached, or its response was lost: it may be fenced.
-    #[error("could not reach the node: {0}")]
-    Unreached(#[source] io::Error),
-}
-
-/// Has the replica on another node refuse every epoch before `epoch` from now on. Says which replica it is and how far it
-/// goes. A node without the shard makes an empty replica and fences that.
-///
-/// # Errors
-/// [`FenceError`]. Fencing again does no harm.
-pub fn fence(
-    address: &str,
-    network: &dyn Network,
-    shard: ShardId,
-    epoch: u64,
-) -> Result<(CopyId, Reach), FenceError> {
-    ask_reach(address, network, |version| Request::Fence { version, shard: shard.0, epoch })
-}
-
-/// The same for a replica that has reported [`Reach::UNKNOWN`]. Says where its last frame is.
-pub(crate) fn survey(
-    address: &str,
-    network: &dyn Network,
-    shard: ShardId,
-    epoch: u64,
-) -> Result<Reach, FenceError> {
-    Ok(ask_reach(address, network, |_| Request::Survey { shard: shard.0, epoch })?.1)
-}
-
-fn ask_reach(
-    address: &str,
-    network: &dyn Network,
-    first: impl Fn(u16) -> Request,
-) -> Result<(CopyId, Reach), FenceError> {
-    // It may have to read the newest files first.
-    let response = begin(address, network, wire::VERSIONS, 2 * SILENCE_MAX, first);
-    match response.map_err(FenceError::Unreached)?.1 {
-        Response::Fenced { replica, reach } => Ok((replica, reach)),
-        Response::Refused(refusal) => Err(FenceError::Refused(refusal)),
-        response => Err(FenceError::Unreached(unexpected(&response))),
-    }
-}
-
-pub(crate) fn unexpected(response: &Response) -> io::Error {
-    io::Error::new(
-        io::ErrorKind::InvalidData,
-        format!("a response to another request: {response:?}"),
-    )
-}
-
-/// Connects to a node and sends the first request, in the highest of `versions` that the node speaks too. Returns the
-/// response; nothing more arrives until the next request.
-pub(crate) fn begin(
-    address: &str,
-    network: &dyn Network,
-    versions: RangeInclusive<u16>,
-    timeout: Duration,
-    first: impl Fn(u16) -> Request,
-) -> io::Result<(Arc<dyn Socket>, Response)> {
-    let mut version = *versions.end();
-    loop {
-        let stream = network.connect(address)?;
-        stream.set_patience(timeout)?;
-        wire::send(&mut &*stream, &first(version), &Data::default())?;
-        match Receiver::new(&*stream).receive()?.0 {
-            Response::Refused(Refusal::Version { version: theirs })
-                if theirs < version && versions.contains(&theirs) =>
-            {
-                version = theirs;
-            }
-            response => {
-                stream.set_patience(SILENCE_MAX)?;
-                return Ok((stream, response));
-            }
-        }
-    }
-}
 
 /// Starts the thread that replicates to one follower.
 pub(crate) fn start(mirror: &Arc<Mirror>, replica: CopyId) -> io::Result<()> {
@@ -142,14 +58,6 @@ fn keep(mirror: &Mirror, replica: CopyId) {
         drop(order);
         thread::sleep(backoff);
     }
-}
-
-/// The link to a replica, unless the term has ended or the replica has left the shard.
-pub(crate) fn live(order: &mut Order, replica: CopyId) -> io::Result<&mut Link> {
-    if let Some(ended) = &order.ended {
-        return Err(ended.error());
-    }
-    order.links.get_mut(&replica).ok_or_else(|| io::Error::other("the replica is no longer wanted"))
 }
 
 /// A replica that takes this leader's changes.

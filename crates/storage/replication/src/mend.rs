@@ -10,7 +10,7 @@ use thetis_journal::{Depth, Integrity, LocalSource, SealedFile};
 
 use crate::inventory::Inventory;
 use crate::remote::Remotes;
-use crate::replica::found;
+use crate::state_file::found;
 
 /// The name of a file while it is built.
 pub(crate) const BUILT: &str = "copy.mended.prepare";

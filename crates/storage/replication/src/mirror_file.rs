@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use thetis_journal::disk::{File, Promise, ReadBuffer};
 
-use crate::disk::{Mirror, plain};
+use crate::mirror::{Mirror, plain};
 use crate::split_write::pieces;
 use crate::wire::Change;
 

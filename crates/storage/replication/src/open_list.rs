@@ -8,8 +8,7 @@ use std::sync::Arc;
 use thetis_journal::Disk;
 use thetis_types::sync::Mutex;
 
-use crate::replica::found;
-use crate::state_file::StateFile;
+use crate::state_file::{StateFile, found};
 
 pub(crate) const FILE: StateFile = StateFile { name: "copy.open", magic: *b"THTSOPEN" };
 

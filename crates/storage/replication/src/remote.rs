@@ -8,8 +8,8 @@ use thetis_journal::disk::Source;
 use thetis_journal::{Disk, LocalSource, SealedFile, is_damage};
 use thetis_types::ShardId;
 
-use crate::link;
 use crate::network::{Network, Socket, connect_within};
+use crate::request::unexpected;
 use crate::wire::{self, DATA_BYTES_MAX, Data, Receiver, Refusal, Request, Response};
 
 /// How long a node may take to accept a connection, and to respond. A reader waits meanwhile.
@@ -74,7 +74,7 @@ impl RemoteFile {
             let part = match responses.receive()? {
                 (Response::Part, part) => part,
                 (Response::Refused(refusal), _) => return Err(io::Error::other(refusal)),
-                (response, _) => return Err(link::unexpected(&response)),
+                (response, _) => return Err(unexpected(&response)),
             };
             all.extend_from_slice(part);
             if (part.len() as u64) < wanted || all.len() as u64 >= bytes {

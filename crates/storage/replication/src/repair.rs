@@ -13,11 +13,11 @@ use thetis_types::{ShardId, planted, thread};
 
 use crate::ids::{Member, Reach, fences_needed};
 use crate::inventory::Inventory;
-use crate::link;
 use crate::mend::mend;
 use crate::network::Network;
 use crate::remote::Remotes;
 use crate::replica::Replica;
+use crate::request::{FenceError, fence, survey};
 use crate::tail::Tail;
 use crate::wire::Refusal;
 
@@ -257,17 +257,17 @@ fn greet(
     shard: ShardId,
     epoch: u64,
     network: &Arc<dyn Network>,
-) -> io::Result<mpsc::Receiver<Result<Responder, link::FenceError>>> {
+) -> io::Result<mpsc::Receiver<Result<Responder, FenceError>>> {
     let (sender, responses) = mpsc::sync_channel(members.len().max(1));
     let sender = Arc::new(sender);
     for member in members.iter().cloned() {
         let sender = Arc::clone(&sender);
         let network = Arc::clone(network);
         let ask = move || {
-            let (id, mut reach) = link::fence(&member.address, &*network, shard, epoch)?;
+            let (id, mut reach) = fence(&member.address, &*network, shard, epoch)?;
             let is_doubtful = reach.position == Reach::UNKNOWN;
             if is_doubtful {
-                reach = link::survey(&member.address, &*network, shard, epoch)?;
+                reach = survey(&member.address, &*network, shard, epoch)?;
             }
             Ok(Responder { reach: (id == member.copy).then_some(reach), member, is_doubtful })
         };

@@ -24,10 +24,10 @@ use thetis_types::sync::{Mutex, MutexGuard};
 
 use self::session::{Held, Session, write};
 use crate::change_order::Ended;
-use crate::erase::Usage;
 use crate::identity::{self, Identity};
-use crate::ids::{CopyId, Reach};
+use crate::ids::{CopyId, Reach, Usage};
 use crate::inventory::Inventory;
+use crate::state_file::found;
 use crate::tail::Tail;
 use crate::verify::damaged_state_files;
 use crate::watch::written_end;
@@ -90,12 +90,6 @@ fn check_name(name: &str) -> io::Result<()> {
 
 fn staged(file: u64) -> String {
     format!("{file:016x}{STAGED}")
-}
-
-/// Treats a file that is not there as done with.
-pub(crate) fn found(outcome: io::Result<()>) -> io::Result<()> {
-    outcome
-        .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
 impl Replica {

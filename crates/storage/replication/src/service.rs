@@ -9,10 +9,11 @@ use thetis_journal::Disk;
 use thetis_types::ShardId;
 use thetis_types::sync::Mutex;
 
-use crate::calls::Calls;
-use crate::disk::{Limits, MirrorDisk, Options};
+use crate::calls::{CallKind, Calls};
+use crate::disk::MirrorDisk;
 use crate::fetch::Fetches;
 use crate::ids::{CopyId, Member, Reach};
+use crate::mirror::{Limits, Options};
 use crate::network::{Network, Socket, connect_within};
 use crate::remote;
 use crate::replica::Replica;
@@ -30,7 +31,7 @@ pub struct Copies {
     pub(crate) network: Arc<dyn Network>,
     open: Mutex<BTreeMap<ShardId, Arc<Replica>>>,
     pub(crate) scrubber: Scrubber,
-    pub(crate) calls: Calls,
+    calls: Calls,
     limits: Mutex<Limits>,
 }
 
@@ -66,6 +67,23 @@ impl Copies {
     #[must_use]
     pub fn can_call(&self, address: &str, timeout: Duration) -> bool {
         connect_within(&self.network, address, timeout).is_ok()
+    }
+
+    /// Has `answer` respond to the calls of this kind, each on the thread of its connection.
+    pub fn answer_calls(
+        &self,
+        kind: CallKind,
+        answer: impl Fn(&[u8]) -> Vec<u8> + Send + Sync + 'static,
+    ) {
+        self.calls.set_answer(kind, answer);
+    }
+
+    /// The response of the node at `address` to a `request` of at most 4 MiB. Blocks.
+    ///
+    /// # Errors
+    /// The node cannot be reached, refuses, or takes too long.
+    pub fn call(&self, address: &str, kind: CallKind, request: &[u8]) -> io::Result<Vec<u8>> {
+        self.calls.call(&self.network, address, kind, request)
     }
 
     pub(crate) fn replica(&self, shard: ShardId) -> Result<Arc<Replica>, Refusal> {

@@ -1,4 +1,5 @@
 //! The framing of the small files in which a replica keeps its own state: `docs/formats/shard-copy.md`.
+//! Also tells which errors of a file mean that it is missing or unreadable.
 
 use std::io::{self, IoSlice};
 
@@ -88,4 +89,10 @@ impl StateFile {
 pub(crate) fn is_unreadable(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::Unsupported)
         || is_damage(error)
+}
+
+/// Treats a file that is not there as done with.
+pub(crate) fn found(outcome: io::Result<()>) -> io::Result<()> {
+    outcome
+        .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }

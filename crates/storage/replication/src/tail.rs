@@ -18,7 +18,7 @@ use crate::ids::Reach;
 use crate::inventory::Inventory;
 use crate::mend::BUILT;
 use crate::remote::Remotes;
-use crate::replica::found;
+use crate::state_file::found;
 
 /// The length that a missing file begins with: its header.
 const HEADER_BYTES: u64 = 4096;

@@ -1,12 +1,16 @@
 //! Nodes of two releases: the bytes that the first version will always have, and peers that offer other versions.
 
 use std::net::{SocketAddr, TcpListener};
+use std::ops::RangeInclusive;
 use std::sync::atomic::AtomicU16;
 
 use thetis_journal::{Disk, OsDisk};
 use thetis_net::peer::{Peers, Port, Service};
+use thetis_types::ShardId;
 
 use super::*;
+use crate::ids::Reach;
+use crate::request::fence;
 use crate::service::Copies;
 use crate::tcp::Tcp;
 use crate::wire::{Change, Fetch, Level, Placed, Sealed, VERSIONS};

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use thetis_journal::Disk;
 use thetis_journal::disk::{File, Promise};
 
-use super::{Replica, check_name, found};
+use super::{Replica, check_name};
 use crate::inventory::Inventory;
+use crate::state_file::found;
 use crate::wire::Change;
 
 /// Files of a replica that are held open. Only the newest are written.
