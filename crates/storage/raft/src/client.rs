@@ -17,8 +17,9 @@ use crate::engine::Engine;
 use crate::founding::find;
 use crate::link::{Links, Network};
 use crate::message::{News, Request};
-use crate::router::{Router, unavailable};
+use crate::router::Router;
 use crate::session::QUIET;
+use crate::types::unavailable;
 
 /// Pause before changes are followed again.
 const FOLLOW_AGAIN: Duration = Duration::from_millis(100);

@@ -13,8 +13,7 @@ use thetis_meta::{EMBEDDED_FILE, MetaError, Refusal};
 
 use crate::card::{CARD_FILE, Card};
 use crate::log::{Facts, Gap, LOG_FILE, Log, LogFile};
-use crate::router::unavailable;
-use crate::types::{Position, Types, encode};
+use crate::types::{Position, Types, encode, unavailable};
 
 /// The directory of files that were replaced. Nothing reads or deletes them.
 const SET_ASIDE: &str = "set-aside";

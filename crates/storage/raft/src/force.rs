@@ -19,8 +19,7 @@ use crate::card::Card;
 use crate::files::{FORCED, Found, beyond_repair, finish_forcing};
 use crate::log::{Facts, Identity, LOG_FILE, LogFile};
 use crate::member::{Peer, peers_of};
-use crate::router::unavailable;
-use crate::types::{ClusterId, MemberId, Position, encode};
+use crate::types::{ClusterId, MemberId, Position, encode, unavailable};
 
 /// The directory in which the new files are built.
 const FORCED_NEW: &str = "forced.new";

@@ -19,8 +19,7 @@ use crate::link::{Link, Network};
 use crate::log::{Identity, Log};
 use crate::member::{Member, Options};
 use crate::message::MembersChange;
-use crate::router::unavailable;
-use crate::types::{ClusterId, MemberId, Position, encode};
+use crate::types::{ClusterId, MemberId, Position, encode, unavailable};
 
 pub use seeds::{Forming, FormingError};
 

@@ -20,10 +20,10 @@ use crate::files::Files;
 use crate::link::{Links, Network};
 use crate::message::{Call, MembersChange, Reply};
 use crate::repair::{Findings, Supervisor};
-use crate::router::{Router, unavailable};
+use crate::router::Router;
 use crate::run::Run;
 use crate::session::Host;
-use crate::types::{ClusterId, MemberId, Types};
+use crate::types::{ClusterId, MemberId, Types, unavailable};
 
 /// Connections to a member at a time: from each other node a few, and one for each call at a time.
 const CONNECTIONS_MAX: usize = 4096;

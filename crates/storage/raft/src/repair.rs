@@ -16,11 +16,15 @@ use tokio::sync::watch;
 use tokio::task::{JoinSet, block_in_place};
 use tokio::time::{Instant, sleep, sleep_until};
 
+use crate::addresses::search::{report, search};
+use crate::chores;
 use crate::files::{Before, FORCE_ADVICE, Files, set_aside};
-use crate::router::{Router, unavailable};
+use crate::reach::probing;
+use crate::router::Router;
 use crate::run::Run;
 use crate::session::Host;
-use crate::{addresses, chores, reach, voting};
+use crate::types::unavailable;
+use crate::voting::regain::regain;
 
 /// Time between two attempts to begin a run.
 const RESTART_BACKOFF: Duration = Duration::from_secs(1);
@@ -164,7 +168,7 @@ impl Supervisor {
             if run.voting.gap().is_none() {
                 this.findings.note_repair();
             }
-            voting::regain(&run, &this.router).await?;
+            regain(&run, &this.router).await?;
             this.findings.note_repair();
             Ok(())
         });
@@ -172,9 +176,9 @@ impl Supervisor {
         tasks.spawn(async move {
             tokio::join!(
                 chores::sweep(&run),
-                reach::watch(&run),
-                addresses::search(&run, &this.router),
-                addresses::report(&run, &this.router, &this.address),
+                probing::watch(&run),
+                search(&run, &this.router),
+                report(&run, &this.router, &this.address),
             );
             Ok(())
         });

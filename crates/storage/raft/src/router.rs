@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
 use parking_lot::Mutex;
+use thetis_meta::MetaError;
 use thetis_meta::replica::Command;
-use thetis_meta::{MetaError, Refusal};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -18,7 +18,7 @@ use crate::link::Links;
 use crate::message::{Call, Failure, Reply, Request};
 use crate::run::Run;
 use crate::session::Host;
-use crate::types::MemberId;
+use crate::types::{MemberId, unavailable};
 
 /// How long a call may wait for a leader. An election is over within 3 s.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -208,8 +208,4 @@ impl Router {
             known.members.push(leader.to_owned());
         }
     }
-}
-
-pub(crate) fn unavailable(error: impl std::error::Error + Send + Sync + 'static) -> MetaError {
-    Refusal::Unavailable { cause: Arc::new(error) }.into()
 }

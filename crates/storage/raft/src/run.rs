@@ -19,8 +19,7 @@ use crate::log::Log;
 use crate::machine::{Applied, Machine};
 use crate::peers::Peers;
 use crate::reach::Reach;
-use crate::router::unavailable;
-use crate::types::{Library, MemberId, Types};
+use crate::types::{Library, MemberId, Types, unavailable};
 use crate::voting::Voting;
 
 pub(crate) struct Run {

@@ -18,8 +18,9 @@ use crate::client::Client;
 use crate::engine::Engine;
 use crate::member::Member;
 use crate::message::{Call, Reply};
-use crate::router::{Router, unavailable};
+use crate::router::Router;
 use crate::session::Host;
+use crate::types::unavailable;
 
 /// How long an answer is held back until this node has seen the change. One that is cut off from the leader hears of
 /// it later, and its watches wake then.

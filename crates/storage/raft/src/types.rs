@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
+use std::sync::Arc;
 
 use openraft::impls::{BasicNode, LogId, leader_id_adv};
 use openraft::type_config::alias::{LogIdOf, StoredMembershipOf};
@@ -10,6 +11,7 @@ use openraft::{Membership, Raft, StoredMembership};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thetis_meta::replica::{Answer, Command};
+use thetis_meta::{MetaError, Refusal};
 
 use crate::machine::Machine;
 
@@ -88,4 +90,8 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     postcard::from_bytes(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+}
+
+pub(crate) fn unavailable(error: impl std::error::Error + Send + Sync + 'static) -> MetaError {
+    Refusal::Unavailable { cause: Arc::new(error) }.into()
 }

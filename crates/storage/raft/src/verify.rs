@@ -15,7 +15,7 @@ use crate::chores;
 use crate::files::{FORCED, Found, has_identity};
 use crate::log::LOG_FILE;
 use crate::member::Member;
-use crate::router::unavailable;
+use crate::types::unavailable;
 
 const FILES: [&str; 3] = [LOG_FILE, EMBEDDED_FILE, CARD_FILE];
 

@@ -16,8 +16,7 @@ use thetis_meta::replica::{Access, CheckedFile};
 use thetis_meta::{MetaError, Refusal};
 
 use super::LOG_FILE;
-use crate::router::unavailable;
-use crate::types::{ClusterId, MemberId, Types, decode, encode};
+use crate::types::{ClusterId, MemberId, Types, decode, encode, unavailable};
 
 const FORMAT: u64 = 1;
 
