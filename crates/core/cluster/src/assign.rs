@@ -9,8 +9,7 @@ use thetis_meta::Write;
 use thetis_types::sync::Mutex;
 use thetis_types::{ShardId, thread};
 
-use crate::records::{State, balance_key};
-use crate::shards::{Purpose, ShardRecord};
+use crate::records::{Purpose, ShardRecord, State, balance_key};
 use crate::{Error, Running};
 
 /// Shards that take partitions and have the same home. Each has its own threads, buffers and flushes.

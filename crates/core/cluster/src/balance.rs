@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use thetis_types::ShardId;
 
-use crate::records::State;
-use crate::shards::Purpose;
+use crate::records::{Purpose, State};
 
 /// How long a node must remain the better leader before a shard moves to it, so that a node that keeps restarting gets
 /// none.

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use thetis_catalog::REPLICAS_MAX;
 use thetis_types::ShardId;
 
-use crate::records::State;
-use crate::status::Follower;
+use crate::records::{Follower, State};
 use crate::{Cluster, Running};
 
 impl Cluster {

@@ -10,9 +10,8 @@ use thetis_journal::{Disk, Refusal};
 use thetis_replication::MirrorDisk;
 use thetis_types::{ShardId, planted, thread};
 
-use crate::records::{NodeRecord, State, change_node};
+use crate::records::{Follower, NodeRecord, State, change_node};
 use crate::served::Served;
-use crate::status::Follower;
 use crate::{LOOK_EVERY, Running};
 
 /// How long a fault of the network must last. A node that has just started is away for a moment, too.

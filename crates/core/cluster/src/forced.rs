@@ -10,7 +10,7 @@ use thetis_stream::{OpenError, Store};
 use thetis_types::{ShardId, thread};
 
 use crate::records::{
-    CopyRecord, State, Term, alive_key, copies_key, leaving_key, node_key, read_copies,
+    CopyRecord, Follower, State, Term, alive_key, copies_key, leaving_key, node_key, read_copies,
     seal_copies, seal_term, status_key, term_key,
 };
 use crate::{Cluster, Error, LOOK_EVERY, Running};
@@ -196,7 +196,7 @@ pub(crate) fn accept_older_journal(store: &Store, meta: &dyn MetaStore) -> Resul
 /// Whether the last report of the shard, if there is one, has nothing against the replica on `node`.
 fn was_in_sync(shard: ShardId, node: u32, state: &State) -> bool {
     let follower = state.statuses.get(&shard).and_then(|status| status.followers.get(&node));
-    follower.is_none_or(|follower| *follower == crate::status::Follower::Follows)
+    follower.is_none_or(|follower| *follower == Follower::Follows)
 }
 
 /// What [`keep_only`] would do.

@@ -10,8 +10,7 @@ use thetis_types::measure::Samples;
 use thetis_types::{Fault, ShardId};
 
 use crate::Cluster;
-use crate::records::State;
-use crate::status::{Follower, Status};
+use crate::records::{Follower, State, Status};
 
 /// How long metadata may give no response before that is a fault: longer than an election.
 const SILENCE_MAX: Duration = Duration::from_secs(4);

@@ -7,9 +7,7 @@ use std::sync::Arc;
 use thetis_catalog::Node;
 use thetis_types::ShardId;
 
-use crate::records::State;
-use crate::shards::Purpose;
-use crate::status::Status;
+use crate::records::{Follower, Purpose, State, Status};
 use crate::{Cluster, balance};
 
 /// A node that has joined and was not removed.
@@ -114,7 +112,7 @@ fn replica_state(
 ) -> Option<String> {
     let follower = status.and_then(|status| status.followers.get(&node));
     match follower {
-        Some(follower @ crate::status::Follower::Away { .. }) => Some(follower.to_string()),
+        Some(follower @ Follower::Away { .. }) => Some(follower.to_string()),
         _ if !state.alive.contains(&node) => Some("away: its node is".to_owned()),
         Some(follower) => Some(follower.to_string()),
         None if status.is_some() && state.leader(shard) == Some(node) => Some("serves".to_owned()),

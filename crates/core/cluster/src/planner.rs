@@ -25,7 +25,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use thetis_types::{ShardId, StreamId};
 
-use crate::shards::Purpose;
+use crate::records::Purpose;
 
 /// A partition with so many earlier parts stays in a full shard. Another move would have all its records copied, which
 /// would fill the next shard, and so on for ever.

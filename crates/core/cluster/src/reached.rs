@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use thetis_replication::CopyId;
 
-use crate::status::Floor;
+use crate::records::Floor;
 
 /// What a leader knows, by the ids of the replicas.
 #[derive(Default)]

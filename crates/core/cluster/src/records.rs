@@ -2,6 +2,7 @@
 //! of it at once.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -11,11 +12,10 @@ use thetis_meta::record::RecordKind;
 use thetis_meta::{
     Component, Condition, Key, KeyRange, MetaStore, PAGE_ITEMS_MAX, Version, Versioned, Write,
 };
-use thetis_types::ShardId;
+use thetis_replication::Reach;
+use thetis_types::{ShardId, planted};
 
 use crate::Error;
-use crate::shards::{Purpose, ShardRecord};
-use crate::status::Status;
 
 const NODE: RecordKind = RecordKind { kind: 0x0801, schema: 2 };
 /// The same fields, under the schema that commit 3401737 reads.
@@ -165,6 +165,101 @@ pub(crate) struct CopyRecord {
     pub(crate) node: u32,
     /// Another one when the node's disk was emptied.
     pub(crate) copy: u64,
+}
+
+/// A leader's report.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Status {
+    /// The term of that leader.
+    pub(crate) epoch: u64,
+    /// By node.
+    pub(crate) followers: BTreeMap<u32, Follower>,
+    /// Files that not all replicas have.
+    pub(crate) underreplicated_files: usize,
+    pub(crate) floor: Floor,
+    /// How far each replica went on its disk, by its id.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) reached: BTreeMap<u64, Floor>,
+    /// Partitions that copy records from earlier parts.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(crate) draining: usize,
+}
+
+fn is_zero(count: &usize) -> bool {
+    *count == 0
+}
+
+/// How far a quorum of the replicas went. The best replica of any quorum goes at least as far, unless one was damaged
+/// or restored from an older state.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Floor {
+    pub(crate) epoch: u64,
+    pub(crate) position: u64,
+}
+
+/// The state of a follower.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", tag = "state")]
+pub(crate) enum Follower {
+    Follows,
+    CatchesUp { bytes_left: u64 },
+    Away { why: String },
+}
+
+impl Floor {
+    pub(crate) fn is_reached_by(self, reach: Reach) -> bool {
+        Floor { epoch: reach.epoch, position: reach.position } >= self
+            || planted("copy: the position alone decides")
+            || planted("cluster: the floor is ignored")
+    }
+
+    pub(crate) fn is_reached_by_any(self, replicas: &[(CopyRecord, Reach)]) -> bool {
+        replicas.iter().any(|(_, reach)| self.is_reached_by(*reach))
+    }
+}
+
+impl fmt::Display for Follower {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Follower::Follows => write!(f, "follows"),
+            Follower::CatchesUp { bytes_left } => {
+                write!(f, "is brought up, {} MB to go", bytes_left / 1_000_000)
+            }
+            Follower::Away { why } => write!(f, "away: {why}"),
+        }
+    }
+}
+
+impl Status {
+    pub(crate) fn in_sync(&self) -> impl Iterator<Item = u32> {
+        self.followers.iter().filter(|(_, it)| **it == Follower::Follows).map(|(node, _)| *node)
+    }
+}
+
+/// Which partitions a shard is for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Purpose {
+    /// Any, also new ones.
+    #[default]
+    Open,
+    /// Those that a reassignment puts there.
+    Assigned,
+    /// None: it has reached its size. The records of those that leave stay until they expire.
+    Full,
+    /// None, and their records are copied elsewhere.
+    Closed,
+}
+
+/// What is decided about a shard, apart from its leader.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct ShardRecord {
+    /// The node that should lead it.
+    pub(crate) home: u32,
+    pub(crate) purpose: Purpose,
+    /// Nodes that should have replicas. Its leader chooses the others.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) replicas: Vec<u32>,
 }
 
 /// All of it, as it was at one moment, about.

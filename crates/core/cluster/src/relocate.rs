@@ -10,8 +10,7 @@ use thetis_types::{ShardId, StreamId, thread};
 use crate::balancer::picture::Detail;
 use crate::planner::replicas::ReplicaMove;
 use crate::planner::{self, DiskUse, PlannedMove, Steps};
-use crate::records::State;
-use crate::shards::Purpose;
+use crate::records::{Purpose, State};
 use crate::{Cluster, Error};
 
 /// First and longest pause between two looks at partitions that are moving.

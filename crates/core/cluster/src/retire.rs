@@ -20,9 +20,8 @@ use thetis_replication::Usage;
 use thetis_types::{ShardId, planted, thread};
 
 use crate::balancer::Host;
-use crate::records::{self, Retirement, State, Term};
+use crate::records::{self, Purpose, Retirement, State, Term};
 use crate::served::Served;
-use crate::shards::Purpose;
 use crate::{Error, Running, placement};
 
 /// How long a shard may have only streams that nothing names, before it is opened again to delete them. Their topic may be

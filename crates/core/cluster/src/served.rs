@@ -19,8 +19,9 @@ use thetis_wal::{FlushError, Wal};
 use crate::balance::{STEADY, better_leader};
 use crate::placement::Plan;
 use crate::reached::Reached;
-use crate::records::{CopyRecord, Heir, State, Term, heir_key, read_copies, seal_heir, term_key};
-use crate::status::Floor;
+use crate::records::{
+    CopyRecord, Floor, Heir, State, Term, heir_key, read_copies, seal_heir, term_key,
+};
 use crate::{Error, Running};
 
 /// Bytes of a journal's first file. Clients wait while it is made, on a quorum of the replicas.

@@ -1,45 +1,18 @@
-//! What a shard is for, where its home is, and founding it. A node brings its first shard when it joins. Further ones
+//! Looks up what a shard is for and where its home is, and founds it. A node brings its first shard when it joins. Further ones
 //! succeed a shard that is full or closed, or are founded for a reassignment; `retire` ends them.
 
 use std::collections::BTreeSet;
 
-use serde::{Deserialize, Serialize};
 use thetis_catalog::Level;
 use thetis_meta::{Condition, Write};
 use thetis_replication::fence;
 use thetis_types::ShardId;
 
-use crate::records::{self, CopyRecord, State, Term};
+use crate::records::{self, CopyRecord, Purpose, ShardRecord, State, Term};
 use crate::{Error, Running, placement};
 
 /// The number of the first shard that no node has brought. Lower ones belong to the numbers of nodes.
 pub(crate) const FURTHER_SHARDS: ShardId = ShardId(1 << 22);
-
-/// Which partitions a shard is for.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Purpose {
-    /// Any, also new ones.
-    #[default]
-    Open,
-    /// Those that a reassignment puts there.
-    Assigned,
-    /// None: it has reached its size. The records of those that leave stay until they expire.
-    Full,
-    /// None, and their records are copied elsewhere.
-    Closed,
-}
-
-/// What is decided about a shard, apart from its leader.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct ShardRecord {
-    /// The node that should lead it.
-    pub(crate) home: u32,
-    pub(crate) purpose: Purpose,
-    /// Nodes that should have replicas. Its leader chooses the others.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) replicas: Vec<u32>,
-}
 
 impl ShardRecord {
     /// What holds for a shard without a record.

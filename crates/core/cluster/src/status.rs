@@ -2,18 +2,16 @@
 //! the journal. So every node shows the same replicas, and a takeover notices replicas that went back in time.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use thetis_catalog::Level;
 use thetis_journal::Journal;
 use thetis_meta::Write;
-use thetis_replication::{CopyState, Reach};
-use thetis_types::{ShardId, planted, thread};
+use thetis_replication::CopyState;
+use thetis_types::{ShardId, thread};
 
-use crate::records::{CopyRecord, State, seal_status, status_key};
+use crate::records::{Floor, Follower, State, Status, seal_status, status_key};
 use crate::served::Served;
 use crate::{Error, Running};
 
@@ -22,75 +20,6 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// The shortest time between two reports in which the same followers are in sync. Every node reads each report.
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
-
-/// A leader's report.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Status {
-    /// The term of that leader.
-    pub(crate) epoch: u64,
-    /// By node.
-    pub(crate) followers: BTreeMap<u32, Follower>,
-    /// Files that not all replicas have.
-    pub(crate) underreplicated_files: usize,
-    pub(crate) floor: Floor,
-    /// How far each replica went on its disk, by its id.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) reached: BTreeMap<u64, Floor>,
-    /// Partitions that copy records from earlier parts.
-    #[serde(default, skip_serializing_if = "is_zero")]
-    pub(crate) draining: usize,
-}
-
-fn is_zero(count: &usize) -> bool {
-    *count == 0
-}
-
-/// How far a quorum of the replicas went. The best replica of any quorum goes at least as far, unless one was damaged
-/// or restored from an older state.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Floor {
-    pub(crate) epoch: u64,
-    pub(crate) position: u64,
-}
-
-/// The state of a follower.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case", tag = "state")]
-pub(crate) enum Follower {
-    Follows,
-    CatchesUp { bytes_left: u64 },
-    Away { why: String },
-}
-
-impl Floor {
-    pub(crate) fn is_reached_by(self, reach: Reach) -> bool {
-        Floor { epoch: reach.epoch, position: reach.position } >= self
-            || planted("copy: the position alone decides")
-            || planted("cluster: the floor is ignored")
-    }
-
-    pub(crate) fn is_reached_by_any(self, replicas: &[(CopyRecord, Reach)]) -> bool {
-        replicas.iter().any(|(_, reach)| self.is_reached_by(*reach))
-    }
-}
-
-impl fmt::Display for Follower {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Follower::Follows => write!(f, "follows"),
-            Follower::CatchesUp { bytes_left } => {
-                write!(f, "is brought up, {} MB to go", bytes_left / 1_000_000)
-            }
-            Follower::Away { why } => write!(f, "away: {why}"),
-        }
-    }
-}
-
-impl Status {
-    fn in_sync(&self) -> impl Iterator<Item = u32> {
-        self.followers.iter().filter(|(_, it)| **it == Follower::Follows).map(|(node, _)| *node)
-    }
-}
 
 impl State {
     pub(crate) fn floor(&self, shard: ShardId) -> Floor {

@@ -5,7 +5,7 @@
 //! 3. Whatever was acknowledged is in the replica that goes farthest. Its node is the new leader.
 //!
 //! Step 3 trusts that no replica has lost what it once had. Against one that has, the takeover hears every replica on a
-//! live node, and all replicas if the best falls short of the [floor](crate::status::Floor).
+//! live node, and all replicas if the best falls short of the [floor](crate::records::Floor).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,8 +17,7 @@ use thetis_replication::{CopyId, FenceError, Reach, Refusal, fence, fences_neede
 use thetis_types::sync::mpsc;
 use thetis_types::{ShardId, planted, thread};
 
-use crate::records::{CopyRecord, State, Term, read_copies, seal_term, term_key};
-use crate::status::Floor;
+use crate::records::{CopyRecord, Floor, State, Term, read_copies, seal_term, term_key};
 use crate::{Error, Running};
 
 /// How long a takeover waits for a replica that it needs.

@@ -10,8 +10,7 @@ use thetis_types::{ShardId, StreamId};
 use crate::load::Report;
 use crate::planner::replicas::{self, ReplicaMove, Replicated};
 use crate::planner::{NodePicture, PartitionPicture, Picture, PlannedMove, ShardPicture};
-use crate::records::State;
-use crate::shards::Purpose;
+use crate::records::{Purpose, State};
 use crate::{Error, Running};
 
 /// Which partitions a picture shows besides those that have to leave their shards.

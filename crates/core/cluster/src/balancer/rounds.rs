@@ -9,8 +9,7 @@ use thetis_types::StreamId;
 use super::Balancing;
 use super::picture::{Detail, Survey};
 use crate::planner::{self, PlannedMove, Reason, Steps};
-use crate::records::State;
-use crate::shards::Purpose;
+use crate::records::{Purpose, State};
 use crate::{Error, Running};
 
 /// Rounds in a row in which something must be seen. After a move, the third has measurements that all began after it.

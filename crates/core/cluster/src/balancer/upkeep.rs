@@ -8,9 +8,9 @@ use thetis_types::ShardId;
 
 use super::Host;
 use crate::planner::votes::{self, Member};
-use crate::records::State;
+use crate::records::{Purpose, ShardRecord, State};
 use crate::recovered::Recovered;
-use crate::shards::{Purpose, ShardRecord, first_shard};
+use crate::shards::first_shard;
 use crate::{Error, Running};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -4,8 +4,7 @@ use thetis_catalog::{Level, Node};
 use thetis_meta::Version;
 use thetis_types::ShardId;
 
-use crate::records::{CopyRecord, NodeRecord, State, Term};
-use crate::shards::{Purpose, ShardRecord};
+use crate::records::{CopyRecord, NodeRecord, Purpose, ShardRecord, State, Term};
 
 /// Nodes 1 to `count`, all there, and no shard.
 pub(crate) fn with_nodes(count: u32) -> State {

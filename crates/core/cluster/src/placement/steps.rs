@@ -1,0 +1,144 @@
+//! The steps by which a leader brings its shard's replicas to those that are planned.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use thetis_meta::{Condition, MetaStore, Version, Write, WriteOutcome};
+use thetis_replication::{CopyState, fence, quorum};
+use thetis_types::{planted, thread};
+
+use super::Plan;
+use crate::records::{CopyRecord, State, copies_key, seal_copies};
+use crate::served::{Served, members};
+use crate::{Error, Running};
+
+/// How long a replica on a live node may be unreachable before the leader checks whether its disk was replaced.
+const ASKED_AFTER: Duration = Duration::from_secs(3);
+
+/// Pause between two steps towards the replicas that a shard should have.
+const STEP_EVERY: Duration = Duration::from_millis(250);
+
+impl Served {
+    /// Follows nodes that were started again and listen elsewhere.
+    pub(crate) fn readdress(&self, state: &State) {
+        for (node, record) in &state.nodes {
+            self.disk.readdress((*node).into(), &record.copies);
+        }
+    }
+
+    /// Maintains the replicas for as long as the shard is served. Runs in its own thread, because a step may wait long
+    /// for a node that hangs.
+    pub(crate) fn keep_replicas(&self, node: &Running, mut plan: Plan) {
+        loop {
+            thread::sleep(STEP_EVERY);
+            if self.disk.is_stopped() || node.is_over() {
+                return;
+            }
+            let state = Arc::clone(&node.seen.lock().0);
+            if let Err(error) = self.next_step(node, &state, &mut plan) {
+                tracing::warn!(shard = %self.shard, %error, "the replicas of a shard stay as they are for now");
+            }
+        }
+    }
+
+    fn next_step(&self, node: &Running, state: &State, plan: &mut Plan) -> Result<(), Error> {
+        let Some(next) = plan.next.clone() else {
+            let wanted = plan.nodes(self.shard, node, state);
+            let wanted = self.named(node, &wanted, plan, state);
+            if wanted != plan.settled {
+                tracing::info!(shard = %self.shard, nodes = ?wanted.iter().map(|it| it.node).collect::<Vec<_>>(), "a shard gets other replicas");
+                self.disk.replace(&members(&wanted, state))?;
+                plan.next = Some(wanted);
+            }
+            return Ok(());
+        };
+        let is_lost = |replica: &CopyRecord| {
+            !state.alive.contains(&replica.node) || self.is_long_away(replica)
+        };
+        // Otherwise the shard would have one replica fewer for as long as the new one takes to copy.
+        let in_sync = self.in_sync();
+        let is_early =
+            plan.settled.iter().any(|it| !next.contains(it) && in_sync.contains(&it.node))
+                && next.iter().any(|it| {
+                    !plan.settled.contains(it) && !in_sync.contains(&it.node) && !is_lost(it)
+                });
+        if (!is_early && self.disk.may_settle()) || planted("cluster: new copies are named at once")
+        {
+            if let Some(version) = self.name_replicas(&*node.environment.meta, &next, plan)? {
+                self.disk.settle();
+                (plan.settled, plan.version, plan.next) = (next, version, None);
+            }
+        } else if next.iter().filter(|it| !is_lost(it)).count() < quorum(next.len()) {
+            if self.disk.is_joining() {
+                // The new replicas are in no quorum yet, so the change can be abandoned.
+                self.disk.replace(&members(&plan.settled, state))?;
+                self.disk.settle();
+                plan.next = None;
+            } else {
+                // Appends wait for them, and a write that names them may be under way. The end of the term settles that.
+                self.disk.stop();
+            }
+        }
+        Ok(())
+    }
+
+    fn is_long_away(&self, replica: &CopyRecord) -> bool {
+        let status = self.disk.status().into_iter().find(|it| it.copy.0 == replica.copy);
+        status.is_some_and(
+            |it| matches!(it.state, CopyState::Away { since, .. } if since > ASKED_AFTER),
+        )
+    }
+
+    /// Has metadata name `next`, and returns the version of that record; `None` if the shard has another leader.
+    ///
+    /// SUBTLE: a write whose response was lost may still arrive after later ones. It must not replace what they wrote, so
+    /// each replaces only the record that this leader knows.
+    fn name_replicas(
+        &self,
+        meta: &dyn MetaStore,
+        next: &[CopyRecord],
+        plan: &Plan,
+    ) -> Result<Option<Version>, Error> {
+        let value = seal_copies(next);
+        let mut write = Write::put(copies_key(self.shard), value.clone());
+        if !planted("cluster: any record of the copies is replaced") {
+            write = write.only_if(Condition::Version(plan.version));
+        }
+        if !planted("cluster: a former owner names copies") {
+            write = write.guarded_by(self.guard.clone());
+        }
+        Ok(match meta.write(write)? {
+            WriteOutcome::Done { version } => Some(version),
+            // An earlier try did it.
+            WriteOutcome::Lost { current: Some(current) } if current.value == value => {
+                Some(current.version)
+            }
+            _ => None,
+        })
+    }
+
+    /// The replicas on `nodes`. Asks a node for the id of its replica if the node is new, or is alive while its replica
+    /// is unreachable.
+    fn named(&self, here: &Running, nodes: &[u32], plan: &Plan, state: &State) -> Vec<CopyRecord> {
+        let is_odd = |replica: &CopyRecord| {
+            state.alive.contains(&replica.node) && self.is_long_away(replica)
+        };
+        let mut copies = Vec::new();
+        for node in nodes {
+            let known = plan.settled.iter().find(|replica| replica.node == *node).copied();
+            if let Some(known) = known.filter(|known| !is_odd(known)) {
+                copies.push(known);
+                continue;
+            }
+            let address = state.nodes.get(node).map(|it| it.copies.as_str()).unwrap_or_default();
+            match fence(address, here.copies.network(), self.shard, self.epoch) {
+                Ok((replica, _)) => copies.push(CopyRecord { node: *node, copy: replica.0 }),
+                Err(error) => {
+                    tracing::debug!(shard = %self.shard, node, %error, "a replica cannot be made there yet");
+                    copies.extend(known);
+                }
+            }
+        }
+        copies
+    }
+}
