@@ -6,6 +6,7 @@ use thetis_catalog::{CatalogError, Topic};
 use thetis_stream::{AppendError, ReadError, Stream, StreamError};
 use thetis_types::ErrorKind;
 
+use crate::coordinator::Unreachable;
 use crate::records::BatchError;
 use crate::wire::ErrorCode;
 
@@ -94,5 +95,22 @@ pub(crate) fn of_catalog(error: &CatalogError) -> ErrorCode {
             ErrorCode::InvalidConfig
         }
         other => of_kind(other.kind()),
+    }
+}
+
+/// The code for a write that is not in its producer's transaction. A client that `knows` TRANSACTION_ABORTABLE aborts and goes
+/// on; INVALID_TXN_STATE is fatal.
+pub(crate) fn abortable(code: ErrorCode, knows: bool) -> ErrorCode {
+    match code {
+        ErrorCode::InvalidTxnState if knows => ErrorCode::TransactionAbortable,
+        code => code,
+    }
+}
+
+/// What a client is told when the coordinator was not asked.
+pub(crate) fn of_unreachable(why: Unreachable) -> ErrorCode {
+    match why {
+        Unreachable::Elsewhere => ErrorCode::NotCoordinator,
+        Unreachable::NotAvailable => ErrorCode::CoordinatorNotAvailable,
     }
 }

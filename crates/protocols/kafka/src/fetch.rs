@@ -27,12 +27,12 @@ use tokio::time::Instant;
 
 pub(crate) use self::batches::{Batches, Source};
 use self::batches::{Budget, Fetched};
-use self::partitions::{Partitions, TopicKey};
+use self::partitions::Partitions;
 use self::racks::Detours;
 pub(crate) use self::read_ahead::Consumer;
 use self::read_ahead::Reads;
 use self::sessions::{FINAL_EPOCH, NO_SESSION, OPENING_EPOCH, Sessions};
-use self::wanted::{Route, WantedPartition};
+use self::wanted::{Route, TopicKey, WantedPartition};
 use crate::cluster::leadership::Moment;
 use crate::cluster::nodes::Leaders;
 use crate::cluster::{Cluster, arrivals};

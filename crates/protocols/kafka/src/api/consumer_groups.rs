@@ -8,10 +8,11 @@ use thetis_pattern::with_pattern;
 
 use super::Client;
 use super::blocking;
-use super::groups::{of_unreachable, wire};
+use super::groups::wire;
 use super::metadata::operations;
 use crate::broker::Broker;
 use crate::cluster::wire_id;
+use crate::error_codes::of_unreachable;
 use crate::group::message::{ConsumerHeartbeat, Matches};
 use crate::group::{ASSIGNORS, Code, LEAVING, LEAVING_FOR_NOW, Request, Response, Share};
 use crate::wire::{

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use super::Client;
 use super::metadata::operations;
 use crate::broker::Broker;
-use crate::coordinator::{Unreachable, partition_of};
+use crate::coordinator::partition_of;
+use crate::error_codes::{abortable, of_unreachable};
 use crate::group::OFFSETS_TOPIC;
 use crate::group::message::{
     Commit, CommitPartition, FetchOffsets, FetchedOffset, Heartbeat, InTransaction, Join, Leave,
@@ -29,14 +30,6 @@ use crate::wire::{
     TxnOffsetCommitPartitionResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
     TxnOffsetCommitTopicResponse,
 };
-
-/// What a client is told when the coordinator was not asked.
-pub(super) fn of_unreachable(why: Unreachable) -> ErrorCode {
-    match why {
-        Unreachable::Elsewhere => ErrorCode::NotCoordinator,
-        Unreachable::NotAvailable => ErrorCode::CoordinatorNotAvailable,
-    }
-}
 
 pub(super) fn wire(code: Code) -> ErrorCode {
     ErrorCode::from_code(code.number()).unwrap_or(ErrorCode::UnknownServerError)
@@ -251,7 +244,7 @@ pub(super) async fn commit_in_transaction(
             .map(|OffsetCommitPartitionResponse { partition_index, error_code }| {
                 let error_code = match error_code {
                     ErrorCode::StaleMemberEpoch if !has_ids => ErrorCode::IllegalGeneration,
-                    code => super::transactions::abortable(code, version >= ABORTABLE_VERSION_MIN),
+                    code => abortable(code, version >= ABORTABLE_VERSION_MIN),
                 };
                 TxnOffsetCommitPartitionResponse { partition_index, error_code }
             })

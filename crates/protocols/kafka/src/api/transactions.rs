@@ -4,10 +4,10 @@ use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
 
 use super::blocking;
-use super::groups::of_unreachable;
 use crate::broker::Broker;
 use crate::coordinator::partition_of;
 use crate::error_codes;
+use crate::error_codes::of_unreachable;
 use crate::group::OFFSETS_TOPIC;
 use crate::partition::{ActiveProducer as Active, End};
 use crate::transaction::{Partitions, Producer, Request, Response, State, Transaction};
@@ -229,15 +229,6 @@ async fn end_and_renew(
         Ok(Response::Producer(producer)) => producer,
         Ok(other) => Err(unexpected(&other)),
         Err(why) => Err(of_unreachable(why)),
-    }
-}
-
-/// The code for a write that is not in its producer's transaction. A client that `knows` TRANSACTION_ABORTABLE aborts and goes
-/// on; INVALID_TXN_STATE is fatal.
-pub(super) fn abortable(code: ErrorCode, knows: bool) -> ErrorCode {
-    match code {
-        ErrorCode::InvalidTxnState if knows => ErrorCode::TransactionAbortable,
-        code => code,
     }
 }
 

@@ -11,27 +11,16 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-use thetis_catalog::{Topic, TopicId};
 use thetis_stream::{Lifecycle, Listener, Stream};
 use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, sleep_until};
 
 use super::sessions::{Next, Told};
-use super::wanted::{Route, WantedPartition};
+use super::wanted::{Route, TopicKey, WantedPartition};
 use super::{Fetcher, PartitionResult, READ_COMMITTED, deadline};
-use crate::error_codes::stream_of;
 use crate::partition::Partition as Kept;
-use crate::wire::{ErrorCode, FetchRequest, Uuid};
-
-/// What a request calls a topic.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum TopicKey {
-    /// To version 12.
-    Name(String),
-    /// From version 13 on.
-    Id(Uuid),
-}
+use crate::wire::{ErrorCode, FetchRequest};
 
 /// A topic and the number of a partition.
 pub(super) type Key = (Arc<TopicKey>, i32);
@@ -77,45 +66,6 @@ impl Wake for Bell {
     fn wake(self: Arc<Self>) {
         // Without a receiver there is no session any more.
         let _ = self.changes.send(self.key.clone());
-    }
-}
-
-impl TopicKey {
-    pub(super) fn of(name: &str, id: Uuid, by_topic_id: bool) -> TopicKey {
-        match by_topic_id {
-            true => TopicKey::Id(id),
-            false => TopicKey::Name(name.to_owned()),
-        }
-    }
-
-    /// The topic, if this node has heard of it.
-    pub(super) fn topic(&self, fetcher: &Fetcher) -> Option<Arc<Topic>> {
-        match self {
-            TopicKey::Name(name) => fetcher.cluster.catalog.get(name),
-            TopicKey::Id(id) => fetcher.cluster.catalog.get_by_id(TopicId::from_bytes(id.0)),
-        }
-    }
-
-    fn partitions<'a>(
-        &self,
-        fetcher: &'a Fetcher,
-    ) -> impl Fn(i32) -> Result<Arc<Kept>, ErrorCode> + use<'a> {
-        let (topic, missing) = match self {
-            TopicKey::Name(name) => {
-                (fetcher.cluster.topic(name), ErrorCode::UnknownTopicOrPartition)
-            }
-            TopicKey::Id(id) => (fetcher.cluster.topic_by_id(*id), ErrorCode::UnknownTopicId),
-        };
-        move |partition| {
-            let topic = topic.as_ref().ok_or(missing)?;
-            let stream = stream_of(Some(topic), partition)?;
-            if stream.has_left() {
-                return Err(ErrorCode::NotLeaderOrFollower);
-            }
-            // It was deleted a moment ago, and will tell nothing more.
-            let is_there = stream.lifecycle() != Lifecycle::Deleting;
-            is_there.then(|| fetcher.partitions.of(stream)).ok_or(missing)
-        }
     }
 }
 

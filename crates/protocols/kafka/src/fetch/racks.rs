@@ -11,10 +11,10 @@ use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep};
 
 use super::batches::uses_schemas;
-use super::partitions::{Key, Partitions, TopicKey};
+use super::partitions::{Key, Partitions};
 use super::referred::{Relayed, Relaying};
 use super::upstream::{self, Asks, LeaderPoll, PartitionId};
-use super::wanted::{Route, WantedPartition};
+use super::wanted::{Route, TopicKey, WantedPartition};
 use super::{Consumer, Fetcher};
 use crate::cluster::wire_id;
 use crate::relay::to_wire;

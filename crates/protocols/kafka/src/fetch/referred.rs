@@ -13,13 +13,12 @@ use tokio::runtime::Handle;
 
 use super::PartitionResult;
 use super::batches::{Budget, Fetched};
+use super::upstream::result_of;
 use super::wanted::WantedPartition;
 use crate::peers::Peers;
 use crate::records::empty;
 use crate::relay::{Referred, Span, from_wire, to_wire};
-use crate::wire::{
-    ErrorCode, FetchPartition, FetchPartitionResponse, FetchRequest, FetchTopic, LeaderIdAndEpoch,
-};
+use crate::wire::{ErrorCode, FetchPartition, FetchPartitionResponse, FetchRequest, FetchTopic};
 use crate::zones::{Counted, Zones};
 
 /// Describes the first of the `stored` entries, which the filter of transactions has made into `visible`.
@@ -213,16 +212,6 @@ impl Relayed {
         let response = response.ok_or(ErrorCode::NotLeaderOrFollower)?;
         zones.count(Counted::ReadFromLeader, response.records.len_bytes());
         result_of(response)
-    }
-}
-
-/// A leader's response about a partition, as this node's own reads would give it.
-pub(super) fn result_of(response: FetchPartitionResponse) -> PartitionResult {
-    match response.error_code {
-        ErrorCode::None => {
-            Ok(FetchPartitionResponse { current_leader: LeaderIdAndEpoch::default(), ..response })
-        }
-        code => Err(code),
     }
 }
 

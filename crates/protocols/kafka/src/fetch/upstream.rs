@@ -20,13 +20,12 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::PartitionResult;
-use super::referred::result_of;
 use super::sessions::{NO_SESSION, OPENING_EPOCH};
 use crate::peers::{Peers, RESPONSE_WAIT_MAX};
 use crate::relay::{self, FETCH_VERSION, Frames, Kind};
 use crate::wire::{
     DivergingEpoch, ErrorCode, FetchPartition, FetchPartitionResponse, FetchRequest, FetchResponse,
-    FetchTopic, ForgottenTopic, Uuid,
+    FetchTopic, ForgottenTopic, LeaderIdAndEpoch, Uuid,
 };
 
 /// How long a leader holds a poll that is not woken.
@@ -328,4 +327,14 @@ async fn call(
     let wait_max = Duration::from_millis(POLL_WAIT_MS.unsigned_abs().into()) + RESPONSE_WAIT_MAX;
     let frame = peers.while_leader(&shards, leader, wait_max, exchange).await?;
     Ok((frames, frame.decode(Kind::Fetch)?))
+}
+
+/// A leader's response about a partition, as this node's own reads would give it.
+pub(super) fn result_of(response: FetchPartitionResponse) -> PartitionResult {
+    match response.error_code {
+        ErrorCode::None => {
+            Ok(FetchPartitionResponse { current_leader: LeaderIdAndEpoch::default(), ..response })
+        }
+        code => Err(code),
+    }
 }

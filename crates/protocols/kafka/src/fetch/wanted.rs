@@ -3,24 +3,73 @@
 
 use std::sync::Arc;
 
+use thetis_catalog::{Topic, TopicId};
 use thetis_isolation::Committed;
-use thetis_stream::{Read, Stream};
+use thetis_stream::{Lifecycle, Read, Stream};
 use thetis_types::{EntryFormat, Epoch, Offset, StoredEntry, StreamId};
 use tokio::task::block_in_place;
 
 use super::batches::{Budget, Fetched};
-use super::damaged;
-use super::partitions::TopicKey;
 use super::read_ahead::Reads;
 use super::referred::{self, Relayed};
+use super::{Fetcher, damaged};
 use crate::cluster::epochs::term_of;
 use crate::cluster::{Cluster, wire_epoch};
+use crate::error_codes::stream_of;
 use crate::isolation::Aborted;
 use crate::partition::Partition;
 use crate::relay::Referred;
 use crate::wire::{
-    AbortedTransaction, DivergingEpoch, ErrorCode, FetchPartition, FetchPartitionResponse,
+    AbortedTransaction, DivergingEpoch, ErrorCode, FetchPartition, FetchPartitionResponse, Uuid,
 };
+
+/// What a request calls a topic.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) enum TopicKey {
+    /// To version 12.
+    Name(String),
+    /// From version 13 on.
+    Id(Uuid),
+}
+
+impl TopicKey {
+    pub(super) fn of(name: &str, id: Uuid, by_topic_id: bool) -> TopicKey {
+        match by_topic_id {
+            true => TopicKey::Id(id),
+            false => TopicKey::Name(name.to_owned()),
+        }
+    }
+
+    /// The topic, if this node has heard of it.
+    pub(super) fn topic(&self, fetcher: &Fetcher) -> Option<Arc<Topic>> {
+        match self {
+            TopicKey::Name(name) => fetcher.cluster.catalog.get(name),
+            TopicKey::Id(id) => fetcher.cluster.catalog.get_by_id(TopicId::from_bytes(id.0)),
+        }
+    }
+
+    pub(super) fn partitions<'a>(
+        &self,
+        fetcher: &'a Fetcher,
+    ) -> impl Fn(i32) -> Result<Arc<Partition>, ErrorCode> + use<'a> {
+        let (topic, missing) = match self {
+            TopicKey::Name(name) => {
+                (fetcher.cluster.topic(name), ErrorCode::UnknownTopicOrPartition)
+            }
+            TopicKey::Id(id) => (fetcher.cluster.topic_by_id(*id), ErrorCode::UnknownTopicId),
+        };
+        move |partition| {
+            let topic = topic.as_ref().ok_or(missing)?;
+            let stream = stream_of(Some(topic), partition)?;
+            if stream.has_left() {
+                return Err(ErrorCode::NotLeaderOrFollower);
+            }
+            // It was deleted a moment ago, and will tell nothing more.
+            let is_there = stream.lifecycle() != Lifecycle::Deleting;
+            is_there.then(|| fetcher.partitions.of(stream)).ok_or(missing)
+        }
+    }
+}
 
 #[derive(Clone)]
 pub(super) struct WantedPartition {

@@ -17,11 +17,9 @@ use std::time::Duration;
 use thetis_catalog::TopicId;
 
 use super::Code;
-use super::join::clipped;
-use super::member::timeout;
+use super::member::{clipped, timeout};
 use super::message::{Commit, ConsumerHeartbeat, Consuming, Protocol};
 use super::settings::CONSUMER_SESSION_TIMEOUT;
-use super::size::{ELEMENT_BYTES, names_bytes};
 
 pub(super) mod assign;
 pub(super) mod record;
@@ -36,6 +34,9 @@ pub type Share = BTreeSet<(TopicId, i32)>;
 pub const LEAVING: i32 = -1;
 /// Epoch in the heartbeat of a static member that leaves and means to come back.
 pub const LEAVING_FOR_NOW: i32 = -2;
+
+/// Estimated memory of a topic's name in a subscription, and of a partition in an assignment.
+pub(super) const ELEMENT_BYTES: usize = 96;
 
 /// The topics that there are, as groups see them.
 pub trait Topics: Send + Sync {
@@ -516,4 +517,9 @@ impl Consumers {
             assert!(member.epoch <= self.epoch, "{id}: ahead of its group");
         }
     }
+}
+
+/// Estimated memory of the names in a subscription.
+pub(super) fn names_bytes<'a>(names: impl IntoIterator<Item = &'a String>) -> usize {
+    names.into_iter().map(|name| ELEMENT_BYTES + name.len()).sum()
 }

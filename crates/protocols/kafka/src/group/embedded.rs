@@ -3,7 +3,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::record::{Reader, put_count, put_string};
+use super::fields::{Reader, put_count, put_string};
 
 /// Partitions by the topic's name.
 pub(super) type Named = Vec<(String, Vec<i32>)>;

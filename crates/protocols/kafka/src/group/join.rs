@@ -7,7 +7,7 @@ use bytes::Bytes;
 use thetis_types::clock::Entropy;
 
 use super::Code;
-use super::member::{Member, timeout};
+use super::member::{Member, clipped, timeout};
 use super::message::{Join, Joined, Protocol, Record, ReplyTo, Response, State, Synced};
 use super::outbox::{Pending, StaticRejoin};
 use super::record;
@@ -16,9 +16,6 @@ use super::settings::{
     PROTOCOLS_PER_MEMBER_MAX, Settings,
 };
 use super::state::{Group, Rebalance, Turn};
-
-/// Bytes kept of a client's id and host: they are for people, and stand in every record.
-const CLIENT_TEXT_BYTES_MAX: usize = 255;
 
 /// Checks what can be said of a join without its group.
 pub(super) fn check(join: &Join, settings: &Settings) -> Result<(), Code> {
@@ -484,8 +481,4 @@ pub(super) fn new_member_id(named: &str, entropy: &dyn Entropy) -> String {
         &hex[16..20],
         &hex[20..]
     )
-}
-
-pub(super) fn clipped(text: &str) -> String {
-    text[..text.floor_char_boundary(CLIENT_TEXT_BYTES_MAX)].to_owned()
 }

@@ -8,6 +8,9 @@ use bytes::Bytes;
 use super::message::{JoinedMember, Protocol, ReplyTo};
 use super::record::MemberValue;
 
+/// Bytes kept of a client's id and host: they are for people, and stand in every record.
+const CLIENT_TEXT_BYTES_MAX: usize = 255;
+
 /// A member. At most one of its join and its sync waits for a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Member {
@@ -95,4 +98,8 @@ pub(super) fn timeout(ms: i32) -> Duration {
 
 pub(super) fn milliseconds(timeout: Duration) -> i32 {
     i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX)
+}
+
+pub(super) fn clipped(text: &str) -> String {
+    text[..text.floor_char_boundary(CLIENT_TEXT_BYTES_MAX)].to_owned()
 }

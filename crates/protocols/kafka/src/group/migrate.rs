@@ -15,7 +15,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Code;
-use super::consume::{Heard, Rebalancing, Seen};
 use super::consumers::{Classic, Consumer, Consumers, Share, Topics};
 use super::embedded::{Assignment, Named, Subscription};
 use super::join::{detached, new_member_id, rebalance_timeout};
@@ -23,6 +22,7 @@ use super::member::{Member, milliseconds, timeout};
 use super::message::{
     ConsumerHeartbeat, Heartbeat, Join, Joined, Leave, Left, ReplyTo, Response, State, Sync, Synced,
 };
+use super::presence::{Heard, Rebalancing, Seen};
 use super::state::{CONSUMER_PROTOCOL_TYPE, Group, Turn};
 
 /// Assignors whose members can do without the user data of an assignment, which the server does not make.

@@ -8,7 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Code;
 use super::message::FetchedOffset;
 use super::record::OffsetValue;
-use super::size::{OFFSET_BYTES, TOPIC_BYTES};
+
+/// Estimated memory of a topic in a group's offsets, and of one offset.
+pub(super) const TOPIC_BYTES: usize = 1_024;
+
+pub(super) const OFFSET_BYTES: usize = 128;
 
 /// One partition's place in the table. Kept while it has an offset or a record under way.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,6 +32,17 @@ pub(super) struct OffsetTable {
     metadata_bytes: usize,
     /// Topics that have entered or left since they were last taken.
     changed_topics: BTreeSet<String>,
+}
+
+/// Offsets by topic and partition.
+pub(super) type PendingOffsets = BTreeMap<(String, i32), PendingOffset>;
+
+/// An offset in an open transaction.
+#[derive(Debug)]
+pub(super) struct PendingOffset {
+    pub(super) value: OffsetValue,
+    /// Rises in the order of the log, which compaction keeps.
+    pub(super) position: u64,
 }
 
 impl OffsetTable {

@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::consume::Heard;
 use super::consumers::Consumers;
 use super::member::Member;
 use super::message::{
     Effect, InTransaction, Record, ReplyTo, Response, Token, TopicNames, Written,
 };
+use super::presence::Heard;
 use super::record::{OffsetValue, pending_key, tombstone};
 use crate::partition::fence::Fence;
 

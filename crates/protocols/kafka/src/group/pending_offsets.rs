@@ -13,10 +13,10 @@ use thetis_types::Offset;
 use thetis_types::planted;
 
 use super::message::{FetchedOffset, InTransaction, Now, Record, ReplyTo, Response, TopicNames};
+use super::offsets::{OFFSET_BYTES, PendingOffset};
 use super::outbox::{OffsetName, Pending, Superseded};
 use super::record::{self, OffsetValue};
 use super::settings::TOMBSTONES_PER_BATCH_MAX;
-use super::size::OFFSET_BYTES;
 use super::state::Group;
 use super::{Code, Coordinator};
 use crate::partition::fence::{Fence, has_epoch};
@@ -27,17 +27,6 @@ const FENCE_KEPT_MS: i64 = 2 * FENCE_RENEWED_AFTER_MS;
 
 /// Age from which a fence is written again although its epoch is the same.
 const FENCE_RENEWED_AFTER_MS: i64 = 24 * 3_600 * 1_000;
-
-/// Offsets by topic and partition.
-pub(super) type PendingOffsets = BTreeMap<(String, i32), PendingOffset>;
-
-/// An offset in an open transaction.
-#[derive(Debug)]
-pub(super) struct PendingOffset {
-    value: OffsetValue,
-    /// Rises in the order of the log, which compaction keeps.
-    position: u64,
-}
 
 impl Group {
     /// The offsets in open transactions that `is_meant` selects by their topic and partition.

@@ -9,8 +9,9 @@ use thetis_types::clock::Entropy;
 
 use super::Coordinator;
 use super::consumers::{self, Topics};
+use super::fields::RecordError;
 use super::message::{Now, Record};
-use super::record::{self, Key, RecordError};
+use super::record::{self, Key};
 use super::settings::{CONSUMER_SESSION_TIMEOUT, Settings};
 use super::state::Group;
 

@@ -8,10 +8,10 @@ use bytes::Bytes;
 use super::Code;
 use super::Coordinator;
 use super::commit::Codes;
-use super::consume::Heard;
 use super::consumers::Consumers;
 use super::message::{Joined, Now, ReplyTo, Request, Response, TopicNames, Written};
 use super::outbox::{OffsetName, Pending, StaticRejoin};
+use super::presence::Heard;
 use super::record::OffsetValue;
 use super::settings::RECORD_RETRY_DELAY;
 

@@ -1,19 +1,15 @@
 //! About how much memory a group takes, and how much a request would add. Estimates, with the nodes of the maps.
 
 use super::Coordinator;
-use super::consumers::Consumer;
+use super::consumers::{Consumer, ELEMENT_BYTES, names_bytes};
 use super::member::Member;
 use super::message::{Commit, ConsumerHeartbeat, Protocol, Request};
+use super::offsets::{OFFSET_BYTES, TOPIC_BYTES};
 use super::state::Group;
 use crate::coordinator::memory::Growth;
 
 const GROUP_BYTES: usize = 2_048;
 const MEMBER_BYTES: usize = 1_024;
-/// Of a topic in a group's offsets, and of one offset.
-pub(super) const TOPIC_BYTES: usize = 1_024;
-pub(super) const OFFSET_BYTES: usize = 128;
-/// Of a topic's name in a subscription, and of a partition in an assignment.
-pub(super) const ELEMENT_BYTES: usize = 96;
 /// An id stands in the keys of several maps.
 const ID_COPIES: usize = 3;
 
@@ -55,11 +51,6 @@ impl Consumer {
 
 fn bytes_of(protocols: &[Protocol]) -> usize {
     protocols.iter().map(|it| ELEMENT_BYTES + it.name.len() + it.metadata.len()).sum()
-}
-
-/// Of the names in a subscription.
-pub(super) fn names_bytes<'a>(names: impl IntoIterator<Item = &'a String>) -> usize {
-    names.into_iter().map(|name| ELEMENT_BYTES + name.len()).sum()
 }
 
 impl Coordinator {

@@ -9,15 +9,14 @@ use bytes::Bytes;
 use thetis_types::clock::Entropy;
 
 use super::Code;
-use super::consume::Presence;
 use super::consumers::{Consumers, Topics};
 use super::member::Member;
 use super::message::{
     DescribedMember, Description, JoinedMember, Listing, Now, Protocol, ReplyTo, Request, State,
 };
-use super::offsets::OffsetTable;
+use super::offsets::{OffsetTable, PendingOffsets};
 use super::outbox::Outbox;
-use super::pending_offsets::PendingOffsets;
+use super::presence::Presence;
 use super::record::{self, GroupValue};
 use super::settings::Settings;
 

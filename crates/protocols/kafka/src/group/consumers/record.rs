@@ -8,11 +8,11 @@ use bytes::{BufMut, Bytes, BytesMut};
 use thetis_catalog::TopicId;
 
 use super::{Classic, Consumer, Consumers, Share};
-use crate::group::message::{Protocol, Record};
-use crate::group::record::{
-    CONSUMER_KEY_VERSION, CONSUMERS_KEY_VERSION, Reader, RecordError, put_bytes, put_count,
-    put_nullable_string, put_string, tombstone,
+use crate::group::fields::{
+    Reader, RecordError, put_bytes, put_count, put_nullable_string, put_string,
 };
+use crate::group::message::{Protocol, Record};
+use crate::group::record::{CONSUMER_KEY_VERSION, CONSUMERS_KEY_VERSION, tombstone};
 
 /// Version written of both values.
 const VALUE_VERSION: i16 = 0;
