@@ -14,7 +14,7 @@ use thetis_node::login::Login;
 use crate::exit::{Exit, Failure};
 use crate::login::LoginArgs;
 use crate::output;
-use crate::profile::{self, Profile};
+use crate::profile_file::{self, Profile};
 use crate::tls::TlsArgs;
 
 /// The flags that go with an address.
@@ -93,12 +93,12 @@ impl ConnectArgs {
     /// The profile that applies. Unless it is asked for, its login never goes to a node that was named in another way.
     fn profile(&self, names_node: bool) -> Result<Option<(String, Profile)>, Failure> {
         if self.profile.is_some() {
-            return profile::find(self.profile.clone());
+            return profile_file::find(self.profile.clone());
         }
         if names_node {
             return Ok(None);
         }
-        let found = profile::find(text_of(PROFILE_VARIABLE).filter(|name| !name.is_empty()))?;
+        let found = profile_file::find(text_of(PROFILE_VARIABLE).filter(|name| !name.is_empty()))?;
         if let Some((name, _)) = found.as_ref().filter(|_| io::stderr().is_terminal()) {
             output::note(&format!("using profile {name}"));
         }

@@ -34,6 +34,7 @@ mod place;
 mod probe;
 mod produce;
 mod profile;
+mod profile_file;
 mod quota;
 mod reader;
 mod recover;

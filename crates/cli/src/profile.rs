@@ -1,8 +1,6 @@
 //! `thetis profile`: addresses, certificate and login of a cluster, saved under a name. Owns the commands; which profile
 //! applies to another command is decided in `connect.rs`. The storage profiles of topics are something else.
 
-mod file;
-
 use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
@@ -10,9 +8,8 @@ use serde::Serialize;
 
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Table};
+use crate::profile_file::{Profile, Saved};
 use crate::{admin, login, server, tls};
-pub(crate) use file::Profile;
-use file::Saved;
 
 /// Arguments of `thetis profile`.
 #[derive(Args, Debug)]
@@ -100,14 +97,6 @@ struct Line<'a> {
     current: bool,
     #[serde(flatten)]
     values: &'a Profile,
-}
-
-/// The profile `name`, or else the current one, with its name.
-pub(crate) fn find(name: Option<String>) -> Result<Option<(String, Profile)>, Failure> {
-    let saved = Saved::read()?;
-    let Some(name) = name.or_else(|| saved.current.clone()) else { return Ok(None) };
-    let profile = saved.get(&name)?.clone();
-    Ok(Some((name, profile)))
 }
 
 /// Runs one of the subcommands.

@@ -13,6 +13,7 @@ use crate::config::value::{Address, Value as _};
 use crate::reload::Reloads;
 use crate::services::{kafka, pulsar, registry, tables, text};
 use crate::socket::{ClientCertificates, tls};
+use crate::storage::clustered::is_clustered;
 use crate::{Error, port};
 
 /// All problems of settings that are well-formed. Warnings go to the log. Blocks.
@@ -33,7 +34,7 @@ pub fn check(config: &Config) -> Vec<Error> {
         pulsar::certificate(settings, reloads).map(drop),
         pulsar::token_keys(settings, reloads, Arc::new(SystemClock::default())).map(drop),
         registry::certificate(settings, reloads).map(drop),
-        port::check(settings, reloads),
+        port::check(settings, reloads, is_clustered(settings)),
     ];
     outcomes.extend(crate::access::check(settings, reloads));
     for listener in &settings.kafka_listeners.0 {

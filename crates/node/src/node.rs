@@ -29,6 +29,7 @@ use crate::services::sharing::Sharing;
 use crate::services::{kafka, pulsar, registry, sampling, tables, text};
 use crate::startup::Startup;
 use crate::storage::clustered::{Clustered, Endpoints, is_clustered};
+use crate::storage::stopping::Watchdog;
 use crate::storage::{Storage, local};
 use crate::supervisor::{Tasks, blocking};
 use crate::{Error, Process, access, memory};
@@ -105,7 +106,7 @@ impl Node {
         let text = text::Sockets::bind(settings, &reloads).await?;
         let pulsar = pulsar::Sockets::bind(settings, &reloads).await?;
         let registry = registry::Sockets::bind(settings, &process, &reloads).await?;
-        let port = NodePort::open(settings, &reloads).await?;
+        let port = NodePort::open(settings, &reloads, is_clustered(settings)).await?;
 
         let advertised = kafka.advertised.clone();
         let mut endpoints = Endpoints::new(advertised.clone());
@@ -113,7 +114,7 @@ impl Node {
             kafka.publish(&mut endpoints);
             pulsar.publish(settings, &mut endpoints);
             admin.iter().for_each(|admin| admin.publish(&mut endpoints));
-            port.publish(&mut endpoints, text.as_ref().map(|it| it.bound), pulsar.has_listeners());
+            endpoints.add_port(port, text.as_ref().map(|it| it.bound), pulsar.has_listeners());
         }
         let (storage, port) = open_storage(settings.clone(), endpoints, port, startup).await?;
         if is_clustered_by_settings {
@@ -261,7 +262,7 @@ impl Node {
     pub async fn stop(self) -> Result<(), Error> {
         let Node { probes, phase, tasks, services, storage, .. } = self;
         phase.stop();
-        let watchdog = storage.clustered().map(|node| node.watch_stop());
+        let watchdog = storage.clustered().map(Watchdog::start);
         tasks.end().await;
         let closed = block_in_place(move || {
             services.iter().for_each(|service| service.close());

@@ -1,7 +1,7 @@
 //! This node's port for the other nodes of its cluster, and where it finds theirs. Owns what the settings and the records
 //! of nodes mean to `thetis_net::peer`.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
@@ -15,13 +15,15 @@ use crate::config::settings::Settings;
 use crate::config::value::{Address, Advertised, Listen};
 use crate::reload::Reloads;
 use crate::socket::bind;
-use crate::storage::clustered::{Endpoints, is_clustered, listen};
 
 /// The name under which a node publishes its port. A node of commit 3401737 has none.
-const PUBLISHED_AS: &str = "peer://";
+pub(crate) const PUBLISHED_AS: &str = "peer://";
 
 /// The name under which a node says that it takes Pulsar's admin requests, and where nodes of commit 3401737 send them.
-const PULSAR_ADMIN: &str = "pulsar-nodes://";
+pub(crate) const PULSAR_ADMIN: &str = "pulsar-nodes://";
+
+/// How far the port for other nodes is above that for Kafka clients, unless cluster.listen says something else.
+const PORT_ABOVE: u16 = 1000;
 
 /// The port, listening.
 pub(crate) struct NodePort {
@@ -36,9 +38,12 @@ impl NodePort {
     pub(crate) async fn open(
         settings: &Settings,
         reloads: &Reloads,
+        is_clustered: bool,
     ) -> Result<Option<NodePort>, Error> {
-        let peers = Peers::new(tokio::task::block_in_place(|| credentials(settings, reloads))?);
-        if !is_clustered(settings) {
+        let peers = Peers::new(tokio::task::block_in_place(|| {
+            credentials(settings, reloads, is_clustered)
+        })?);
+        if !is_clustered {
             return check_alone(settings).map(|()| None);
         }
         let mut wanted = listen(settings);
@@ -71,25 +76,6 @@ impl NodePort {
         })
     }
 
-    /// Names the port, also in the places where nodes of commit 3401737 look for a port of each service.
-    pub(crate) fn publish(
-        &self,
-        endpoints: &mut Endpoints,
-        text: Option<SocketAddr>,
-        has_pulsar: bool,
-    ) {
-        endpoints.add(PUBLISHED_AS, self.address.clone());
-        endpoints.kafka_nodes = Some(self.address.clone());
-        // Without TLS between nodes, they forward to the listener for clients.
-        endpoints.text = text.map(|bound| match self.peers.credentials().tls {
-            Some(_) => self.address.clone(),
-            None => Address { port: bound.port(), ..endpoints.kafka.clone() },
-        });
-        if has_pulsar {
-            endpoints.add(PULSAR_ADMIN, self.address.clone());
-        }
-    }
-
     /// From now on other nodes are found by their numbers.
     pub(crate) fn follow(&self, catalog: &Arc<Catalog>) {
         self.peers.set_directory(Records(Arc::downgrade(catalog)));
@@ -97,9 +83,13 @@ impl NodePort {
 }
 
 /// Refuses what [`NodePort::open`] would, without listening. Blocks.
-pub(crate) fn check(settings: &Settings, reloads: &Reloads) -> Result<(), Error> {
-    credentials(settings, reloads)?;
-    if is_clustered(settings) { advertised(settings).map(drop) } else { check_alone(settings) }
+pub(crate) fn check(
+    settings: &Settings,
+    reloads: &Reloads,
+    is_clustered: bool,
+) -> Result<(), Error> {
+    credentials(settings, reloads, is_clustered)?;
+    if is_clustered { advertised(settings).map(drop) } else { check_alone(settings) }
 }
 
 /// Refuses settings that would have no effect on a node that runs alone.
@@ -171,7 +161,11 @@ impl Directory for Records {
 }
 
 /// Reads the files by which this node proves itself. Blocks.
-fn credentials(settings: &Settings, reloads: &Reloads) -> Result<Credentials, Error> {
+fn credentials(
+    settings: &Settings,
+    reloads: &Reloads,
+    is_clustered: bool,
+) -> Result<Credentials, Error> {
     let files = [
         &settings.cluster_tls_certificate_file,
         &settings.cluster_tls_key_file,
@@ -196,12 +190,16 @@ fn credentials(settings: &Settings, reloads: &Reloads) -> Result<Credentials, Er
         }
         _ => None,
     };
-    Ok(Credentials { tls, secret: shared_secret(settings, reloads)? })
+    Ok(Credentials { tls, secret: shared_secret(settings, reloads, is_clustered)? })
 }
 
-fn shared_secret(settings: &Settings, reloads: &Reloads) -> Result<Option<Secret>, Error> {
+fn shared_secret(
+    settings: &Settings,
+    reloads: &Reloads,
+    is_clustered: bool,
+) -> Result<Option<Secret>, Error> {
     let Some(path) = &settings.cluster_secret_file.0 else { return Ok(None) };
-    if !is_clustered(settings) {
+    if !is_clustered {
         return Err(runs_alone("cluster.secret_file"));
     }
     let failed = |why: String| {
@@ -214,6 +212,17 @@ fn shared_secret(settings: &Settings, reloads: &Reloads) -> Result<Option<Secret
     Secret::new(text.as_bytes())
         .map(Some)
         .map_err(|error| failed(format!("{}: {error}", path.display())))
+}
+
+/// Where the node accepts other nodes.
+pub(crate) fn listen(settings: &Settings) -> Address {
+    match &settings.cluster_listen {
+        Listen::At(address) => address.clone(),
+        Listen::Off => {
+            let Address { host, port } = settings.kafka_listen.clone();
+            Address { host, port: if port == 0 { 0 } else { port.saturating_add(PORT_ABOVE) } }
+        }
+    }
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ pub(crate) mod local;
 mod metadata;
 mod origin;
 mod racks;
-mod stopping;
+pub(crate) mod stopping;
 
 use std::path::Path;
 use std::sync::Arc;

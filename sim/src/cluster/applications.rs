@@ -2,12 +2,11 @@
 //! groups that commit offsets, and a subscription. They outlive all nodes, and go to any node that believes it serves
 //! what they need.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use thetis_catalog::{Format, TopicSpec};
 use thetis_kafka::records::BatchBuilder;
 use thetis_kafka::transaction::{Request, Response};
 use thetis_kafka::wire::ErrorCode;
@@ -16,7 +15,6 @@ use thetis_types::{Offset, OffsetRange, schedule};
 
 use super::broker::{Broker, Brokers, CLIENT, Deadline, TRANSACTIONS_TOPIC};
 use super::clients;
-use super::site::Site;
 use crate::chance::{Tally, below, once_in, one_of};
 use crate::kafka::ledger::Ledger;
 use crate::kafka::writer::{Connection, OFFSETS_TOPIC, Step, TOPIC, Writer};
@@ -40,40 +38,6 @@ pub(super) struct Applications {
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
-impl Site {
-    /// Gives every node a broker from now on. `homes` are the nodes that create the partitions of producers, of the
-    /// transaction coordinator and of the group coordinator.
-    pub(super) fn add_brokers(&mut self, homes: [u32; 3]) -> Arc<Applications> {
-        let topics = [(TOPIC, 2), (TRANSACTIONS_TOPIC, 1), (OFFSETS_TOPIC, 1)];
-        for ((name, partitions), home) in topics.into_iter().zip(homes) {
-            self.create_on(home, name, partitions);
-        }
-        // Where partitions move, compaction meets their earlier parts.
-        let compacts = self.shared.operators.is_some();
-        let brokers =
-            Arc::new(Brokers::new(self.shared.net.clone(), self.shared.tally.clone(), compacts));
-        for process in self.machines.values().filter_map(|it| it.process.as_ref()) {
-            process.cluster.catalog().refresh().expect("nothing fails yet");
-            brokers.start(&process.cluster, &process.line);
-        }
-        let applications = Arc::new(Applications {
-            brokers,
-            ledger: if compacts { Ledger::with_compaction(true) } else { Ledger::default() },
-            receipts: Mutex::default(),
-            healed_at: Mutex::default(),
-            threads: Mutex::default(),
-        });
-        self.shared.applications.insert(applications).clone()
-    }
-
-    /// Creates a topic in a shard that `node` serves.
-    pub(super) fn create_on(&self, node: u32, name: &str, partitions: u32) {
-        let (name, configs) = (name.to_owned(), BTreeMap::new());
-        let spec = TopicSpec { name, partitions, format: Format::Kafka, configs };
-        self.node(node).expect("it runs").catalog().create_here(spec).expect("nothing fails yet");
-    }
-}
-
 /// Tries again and again until `attempt` gives something.
 pub(super) fn retry<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
     let until = schedule::elapsed() + RETRY_MAX;
@@ -87,6 +51,16 @@ pub(super) fn retry<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T 
 }
 
 impl Applications {
+    pub(super) fn new(brokers: Arc<Brokers>, compacts: bool) -> Applications {
+        Applications {
+            brokers,
+            ledger: if compacts { Ledger::with_compaction(true) } else { Ledger::default() },
+            receipts: Mutex::default(),
+            healed_at: Mutex::default(),
+            threads: Mutex::default(),
+        }
+    }
+
     /// Starts clients that work at random until the history ends.
     pub(super) fn start(self: &Arc<Self>) {
         for id in PRODUCERS {

@@ -2,11 +2,11 @@
 //! compaction, and clients speak the protocol to it. Owns which clients and faults a history has, and the final check.
 
 mod consumer;
-mod executor;
+pub(super) mod executor;
 mod incidents;
 mod ledger;
 mod producer;
-mod server;
+pub(super) mod server;
 mod transactions;
 
 use std::collections::BTreeMap;
@@ -32,12 +32,11 @@ use crate::chance::{Tally, below, once_in, one_of};
 use crate::disk::Line;
 use crate::world::Time;
 use consumer::Consumer;
-pub(super) use executor::Tasks;
 pub use incidents::PULSAR_INCIDENTS;
 pub(super) use incidents::acknowledge_during_a_move;
 use ledger::Ledger;
 use producer::Producer;
-pub(super) use server::Servers;
+use server::Servers;
 use transactions::Processor;
 
 const TOPIC: &str = "events";

@@ -11,11 +11,14 @@ use thetis_meta::faults::FaultRates;
 use thetis_meta::{Key, MemoryStore, MetaStore as _};
 use thetis_types::{schedule, thread};
 
+use super::applications::Applications;
+use super::broker::{Brokers, TRANSACTIONS_TOPIC};
 use super::clients::{Clients, TOPIC, served};
 use super::machine::{End, Machine, Shared, Snapshot};
 use super::metadata::{Access, Uplink};
 use super::network::Way;
 use crate::chance::Tally;
+use crate::kafka::writer::{self, OFFSETS_TOPIC};
 use crate::world::Time;
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -235,5 +238,31 @@ impl Site {
         self.check_partitions();
         self.shared.tally.rest();
         self.machines.values_mut().for_each(|machine| machine.end(End::Kill, &self.shared.net));
+    }
+
+    /// Gives every node a broker from now on. `homes` are the nodes that create the partitions of producers, of the
+    /// transaction coordinator and of the group coordinator.
+    pub(super) fn add_brokers(&mut self, homes: [u32; 3]) -> Arc<Applications> {
+        let topics = [(writer::TOPIC, 2), (TRANSACTIONS_TOPIC, 1), (OFFSETS_TOPIC, 1)];
+        for ((name, partitions), home) in topics.into_iter().zip(homes) {
+            self.create_on(home, name, partitions);
+        }
+        // Where partitions move, compaction meets their earlier parts.
+        let compacts = self.shared.operators.is_some();
+        let brokers =
+            Arc::new(Brokers::new(self.shared.net.clone(), self.shared.tally.clone(), compacts));
+        for process in self.machines.values().filter_map(|it| it.process.as_ref()) {
+            process.cluster.catalog().refresh().expect("nothing fails yet");
+            brokers.start(&process.cluster, &process.line);
+        }
+        let applications = Arc::new(Applications::new(brokers, compacts));
+        self.shared.applications.insert(applications).clone()
+    }
+
+    /// Creates a topic in a shard that `node` serves.
+    pub(super) fn create_on(&self, node: u32, name: &str, partitions: u32) {
+        let (name, configs) = (name.to_owned(), BTreeMap::new());
+        let spec = TopicSpec { name, partitions, format: Format::Kafka, configs };
+        self.node(node).expect("it runs").catalog().create_here(spec).expect("nothing fails yet");
     }
 }

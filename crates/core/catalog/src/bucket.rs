@@ -26,8 +26,8 @@ use thetis_object::envelope::Envelope;
 use thetis_object::{ObjectError, ObjectKey, ObjectStore, pages};
 use thetis_types::sync::{Condvar, Mutex};
 
-use crate::record::TopicRecord;
-use crate::topic::{Topic, TopicId};
+use crate::record::{TopicId, TopicRecord};
+use crate::topic::Topic;
 
 const TOPIC: Envelope = Envelope { magic: *b"THTSTOPI", version: 1 };
 

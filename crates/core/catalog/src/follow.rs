@@ -9,9 +9,10 @@ use thetis_meta::{Component, Key, PAGE_ITEMS_MAX, Versioned};
 use thetis_stream::Store;
 use thetis_types::{ShardId, StreamId, planted};
 
+use crate::partition::Partition;
 use crate::record::topic_key;
 use crate::shards::{Environment, Shards};
-use crate::topic::{Partition, Topic};
+use crate::topic::Topic;
 use crate::view::View;
 use crate::{Catalog, CatalogError, Defaults, set_profile, unless_left};
 

@@ -42,6 +42,7 @@ mod load;
 mod locate;
 mod moves;
 mod names;
+mod partition;
 mod record;
 mod replicas;
 mod retain;
@@ -84,17 +85,18 @@ pub use moves::{
     places_key,
 };
 pub use names::{Named, indexes_with_keys, is_kafka_name, partition_name, split_partition_name};
-pub use record::{Format, TopicRecord};
+pub use partition::{Partition, Partitions, Segments};
+pub use record::{Format, TopicId, TopicRecord, TopicSegment};
 use record::{record_at, topic_key};
 pub use replicas::{REPLICAS_MAX, ReplicaError, Replicas};
 pub use retention::{Retention, RetentionPolicies, RetentionPolicy};
 pub use roles::MinInSync;
 pub use schemas::{InvalidRecord, RecordSchemas, ValidationError};
-pub use segments::{SEGMENTS_MAX, Segments, TopicSegment};
+pub use segments::SEGMENTS_MAX;
 pub use shards::{Environment, shard_key};
 use shards::{Planned, Shards};
 pub use status::{Applied, Inherited, STATUS, Status};
-pub use topic::{Partition, Partitions, Topic, TopicId, is_internal};
+pub use topic::{Topic, is_internal};
 use topics::Topics;
 pub use view::{Level, Node, Shard, View};
 

@@ -1,6 +1,8 @@
 //! The topic record: docs/formats/topic-record.md.
 
 use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -8,15 +10,68 @@ use thetis_meta::record::RecordKind;
 use thetis_meta::{Key, MetaError, MetaStore, Versioned, Write, write_all};
 use thetis_stream::StreamSpec;
 use thetis_types::StreamId;
+use thetis_types::clock::Entropy;
+use uuid::{Builder, Uuid};
 
 use crate::config::{Configs, Defaults};
 use crate::error::CatalogError;
-use crate::segments::TopicSegment;
 use crate::stream_spec;
-use crate::topic::TopicId;
 
 /// The envelope of topic records.
 const TOPIC: RecordKind = RecordKind { kind: 0x0201, schema: 1 };
+
+/// A topic, for ever: creating a name again gives a new id. A random UUID, never zero.
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
+)]
+#[serde(transparent)]
+pub struct TopicId(pub Uuid);
+
+impl TopicId {
+    /// A new id.
+    #[must_use]
+    pub fn random(entropy: &Arc<dyn Entropy>) -> TopicId {
+        let mut bytes = [0; 16];
+        bytes[..8].copy_from_slice(&entropy.next_u64().to_le_bytes());
+        bytes[8..].copy_from_slice(&entropy.next_u64().to_le_bytes());
+        TopicId(Builder::from_random_bytes(bytes).into_uuid())
+    }
+
+    /// The same id for a topic that no node of commit 3401737 serves. The mark is the version of its UUID, 8 instead of 4: a
+    /// field of the topic's record would keep a node from going back to that release.
+    pub(crate) fn of_level_one(self) -> TopicId {
+        TopicId(Builder::from_custom_bytes(self.0.into_bytes()).into_uuid())
+    }
+
+    /// Whether the topic was created at [`Level::ONE_PORT`](crate::Level::ONE_PORT) or later.
+    #[must_use]
+    pub fn is_of_level_one(self) -> bool {
+        self.0.get_version() == Some(uuid::Version::Custom)
+    }
+
+    /// The id with these bytes.
+    #[must_use]
+    pub fn from_bytes(bytes: [u8; 16]) -> TopicId {
+        TopicId(Uuid::from_bytes(bytes))
+    }
+
+    /// The topic a stream's label names.
+    pub(crate) fn of_label(label: &str) -> Option<TopicId> {
+        label.split_once('/')?.0.parse().ok().map(TopicId)
+    }
+}
+
+impl fmt::Display for TopicId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl fmt::Debug for TopicId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
 
 /// Who created a topic. Its entries may also be those of other protocols.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -28,6 +83,19 @@ pub enum Format {
     Plain,
     /// Messages of the Pulsar protocol.
     Pulsar,
+}
+
+/// What part of its topic a stream has.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TopicSegment {
+    /// Counts the segments that the topic ever had, from 1.
+    pub number: u32,
+    /// Its first offset.
+    pub start: u64,
+    /// Where it ends; none of the open one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub end: Option<u64>,
 }
 
 /// What metadata holds of a topic.

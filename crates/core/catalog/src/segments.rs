@@ -8,76 +8,18 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
 use thetis_stream::{Stream, StreamSpec};
 use thetis_types::{Offset, StreamId};
 
 use crate::config::SEGMENT_RECORDS;
 use crate::error::CatalogError;
-use crate::topic::{Partition, Topic};
+use crate::partition::Partition;
+use crate::record::TopicSegment;
+use crate::topic::Topic;
 use crate::{Catalog, TopicSpec, stream_spec};
 
 /// Segments of one topic: its record names each of them. Beyond, the open one grows.
 pub const SEGMENTS_MAX: usize = 1_000;
-
-/// What part of its topic a stream has.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct TopicSegment {
-    /// Counts the segments that the topic ever had, from 1.
-    pub number: u32,
-    /// Its first offset.
-    pub start: u64,
-    /// Where it ends; none of the open one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub end: Option<u64>,
-}
-
-/// The segments of a topic, oldest first. Those are missing whose records were all trimmed, except for the first.
-#[derive(Clone)]
-pub struct Segments {
-    streams: Box<[Partition]>,
-    all: Box<[TopicSegment]>,
-}
-
-impl Segments {
-    pub(crate) fn new(
-        streams: Box<[Partition]>,
-        all: Vec<TopicSegment>,
-    ) -> Result<Segments, CatalogError> {
-        let is_closed = |segment: &TopicSegment| segment.end.is_some();
-        let open = all.iter().position(|segment| !is_closed(segment));
-        if streams.len() != all.len() || open != Some(all.len() - 1) {
-            let detail = "its segments do not fit its streams".to_owned();
-            return Err(CatalogError::Record { detail });
-        }
-        Ok(Segments { streams, all: all.into() })
-    }
-
-    /// Their streams.
-    #[must_use]
-    pub fn streams(&self) -> &[Partition] {
-        &self.streams
-    }
-
-    /// What part of the topic each has.
-    #[must_use]
-    pub fn all(&self) -> &[TopicSegment] {
-        &self.all
-    }
-
-    /// The index of the segment that takes appends.
-    #[must_use]
-    pub fn open(&self) -> usize {
-        self.all.len() - 1
-    }
-
-    /// The index of the segment that has the record at `offset`, or the first one behind it.
-    #[must_use]
-    pub fn index_of(&self, offset: Offset) -> usize {
-        self.all.partition_point(|segment| segment.end.is_some_and(|end| end <= offset.0))
-    }
-}
 
 /// The segments of a new topic.
 pub(crate) fn first_of(spec: &TopicSpec) -> Vec<TopicSegment> {

@@ -12,7 +12,7 @@ use thetis_types::sync::RwLock;
 use thetis_types::{Durability, Profile, ShardId, StreamId, planted};
 
 use crate::Places;
-use crate::topic::Partition;
+use crate::partition::Partition;
 use crate::view::View;
 
 /// What a node has besides its shards.

@@ -1,72 +1,16 @@
 //! A topic as the protocols see it: an unchanging snapshot, replaced as a whole when the topic changes.
 
 use std::fmt;
-use std::ops::Deref;
-use std::sync::Arc;
 
 use thetis_meta::Version;
 use thetis_stream::Stream;
 use thetis_types::StreamId;
-use thetis_types::clock::Entropy;
-use uuid::{Builder, Uuid};
 
 use crate::config::{Configs, Defaults, TopicConfig};
 use crate::error::CatalogError;
-use crate::record::{Format, TopicRecord};
-use crate::segments::Segments;
+use crate::partition::{Partition, Partitions, Segments};
+use crate::record::{Format, TopicId, TopicRecord};
 use crate::shards::Shards;
-
-/// A topic, for ever: creating a name again gives a new id. A random UUID, never zero.
-#[derive(
-    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
-)]
-#[serde(transparent)]
-pub struct TopicId(pub Uuid);
-
-impl TopicId {
-    /// A new id.
-    #[must_use]
-    pub fn random(entropy: &Arc<dyn Entropy>) -> TopicId {
-        let mut bytes = [0; 16];
-        bytes[..8].copy_from_slice(&entropy.next_u64().to_le_bytes());
-        bytes[8..].copy_from_slice(&entropy.next_u64().to_le_bytes());
-        TopicId(Builder::from_random_bytes(bytes).into_uuid())
-    }
-
-    /// The same id for a topic that no node of commit 3401737 serves. The mark is the version of its UUID, 8 instead of 4: a
-    /// field of the topic's record would keep a node from going back to that release.
-    pub(crate) fn of_level_one(self) -> TopicId {
-        TopicId(Builder::from_custom_bytes(self.0.into_bytes()).into_uuid())
-    }
-
-    /// Whether the topic was created at [`Level::ONE_PORT`](crate::Level::ONE_PORT) or later.
-    #[must_use]
-    pub fn is_of_level_one(self) -> bool {
-        self.0.get_version() == Some(uuid::Version::Custom)
-    }
-
-    /// The id with these bytes.
-    #[must_use]
-    pub fn from_bytes(bytes: [u8; 16]) -> TopicId {
-        TopicId(Uuid::from_bytes(bytes))
-    }
-
-    /// The topic a stream's label names.
-    pub(crate) fn of_label(label: &str) -> Option<TopicId> {
-        label.split_once('/')?.0.parse().ok().map(TopicId)
-    }
-}
-
-impl fmt::Display for TopicId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-impl fmt::Debug for TopicId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
 
 /// Names of topics in which the Kafka server keeps its own state. If a client wrote to them, trimmed them or added
 /// partitions, groups would lose the offsets that they have committed.
@@ -76,80 +20,6 @@ const INTERNAL: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
 #[must_use]
 pub fn is_internal(name: &str) -> bool {
     INTERNAL.contains(&name)
-}
-
-/// A partition of a topic.
-#[derive(Clone)]
-pub enum Partition {
-    /// This node serves it.
-    Here(Stream),
-    /// Another node does, or none at this moment.
-    Elsewhere(StreamId),
-}
-
-impl Partition {
-    /// The number of its stream.
-    #[must_use]
-    pub fn id(&self) -> StreamId {
-        match self {
-            Partition::Here(stream) => stream.id(),
-            Partition::Elsewhere(id) => *id,
-        }
-    }
-
-    /// Its stream, if this node serves it.
-    #[must_use]
-    pub fn here(&self) -> Option<&Stream> {
-        match self {
-            Partition::Here(stream) => Some(stream),
-            Partition::Elsewhere(_) => None,
-        }
-    }
-}
-
-/// The partitions of a topic, by index: a slice. There may be very many topics, most of them with one
-/// partition, which needs no room beside the topic.
-#[derive(Clone)]
-pub enum Partitions {
-    /// The only one.
-    One(Partition),
-    /// Several.
-    Many(Box<[Partition]>),
-    /// Segments, which follow one another.
-    Segments(Box<Segments>),
-}
-
-impl FromIterator<Partition> for Partitions {
-    fn from_iter<I: IntoIterator<Item = Partition>>(partitions: I) -> Partitions {
-        let mut partitions = partitions.into_iter();
-        match (partitions.next(), partitions.next()) {
-            (Some(only), None) => Partitions::One(only),
-            (first, second) => {
-                Partitions::Many(first.into_iter().chain(second).chain(partitions).collect())
-            }
-        }
-    }
-}
-
-impl Deref for Partitions {
-    type Target = [Partition];
-
-    fn deref(&self) -> &[Partition] {
-        match self {
-            Partitions::One(only) => std::slice::from_ref(only),
-            Partitions::Many(partitions) => partitions,
-            Partitions::Segments(segments) => segments.streams(),
-        }
-    }
-}
-
-impl<'a> IntoIterator for &'a Partitions {
-    type Item = &'a Partition;
-    type IntoIter = std::slice::Iter<'a, Partition>;
-
-    fn into_iter(self) -> Self::IntoIter {
-        self.iter()
-    }
 }
 
 /// A topic.

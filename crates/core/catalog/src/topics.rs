@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use thetis_types::account::Charge;
 
-use crate::topic::{Topic, TopicId};
+use crate::record::TopicId;
+use crate::topic::Topic;
 
 /// Changes whose topics are remembered by name.
 const RECENT_CHANGES_MAX: usize = 4096;

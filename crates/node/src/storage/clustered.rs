@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,15 +25,11 @@ use super::local::{journal_options, materializing, object_options, topic_default
 use super::metadata::Metadata;
 use super::origin::Origin;
 use super::racks::{self, Racks};
-use super::stopping::Watchdog;
 use crate::Error;
 use crate::config::settings::Settings;
 use crate::config::value::{Address, Listen, OptionalUrl};
-use crate::port::NodePort;
+use crate::port::{NodePort, PUBLISHED_AS, PULSAR_ADMIN};
 use crate::startup::Startup;
-
-/// How far the port for other nodes is above that for Kafka clients, unless cluster.listen says something else.
-const PORT_ABOVE: u16 = 1000;
 
 /// How long `/health` warns of a call from another cluster.
 const FOREIGN_CALL_SHOWN: Duration = Duration::from_secs(60);
@@ -53,6 +50,20 @@ impl Endpoints {
     /// Only the first Kafka listener.
     pub(crate) fn new(kafka: Address) -> Endpoints {
         Endpoints { kafka, listeners: BTreeMap::new(), kafka_nodes: None, text: None }
+    }
+
+    /// Adds the port for other nodes, also in the places where nodes of commit 3401737 look for a port of each service.
+    pub(crate) fn add_port(&mut self, port: &NodePort, text: Option<SocketAddr>, has_pulsar: bool) {
+        self.add(PUBLISHED_AS, port.address.clone());
+        self.kafka_nodes = Some(port.address.clone());
+        // Without TLS between nodes, they forward to the listener for clients.
+        self.text = text.map(|bound| match port.peers.credentials().tls {
+            Some(_) => port.address.clone(),
+            None => Address { port: bound.port(), ..self.kafka.clone() },
+        });
+        if has_pulsar {
+            self.add(PULSAR_ADMIN, port.address.clone());
+        }
     }
 
     /// Adds a listener under its name or scheme.
@@ -197,11 +208,6 @@ impl Clustered {
         Origin::remove(&self.data)
     }
 
-    /// To be held while the node stops.
-    pub(crate) fn watch_stop(self: &Arc<Clustered>) -> Watchdog {
-        Watchdog::start(self)
-    }
-
     /// Hands over what the node serves.
     pub(crate) fn leave(&self) {
         self.cluster.leave();
@@ -335,16 +341,5 @@ fn place_of(url: &str, shard: ShardId) -> String {
     match shard {
         ShardId(0) => url.to_owned(),
         shard => format!("{}/{shard}{parameters}", place.trim_end_matches('/')),
-    }
-}
-
-/// Where the node accepts other nodes.
-pub(crate) fn listen(settings: &Settings) -> Address {
-    match &settings.cluster_listen {
-        Listen::At(address) => address.clone(),
-        Listen::Off => {
-            let Address { host, port } = settings.kafka_listen.clone();
-            Address { host, port: if port == 0 { 0 } else { port.saturating_add(PORT_ABOVE) } }
-        }
     }
 }

@@ -1,8 +1,11 @@
 //! How a node with built-in metadata becomes a member: it comes back, joins, or founds a cluster. Owns what its data
 //! directory says about that, and the end of a second cluster that was founded on a lost disk.
 
+use std::fmt::Display;
 use std::path::Path;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use thetis::{SystemClock, SystemEntropy};
@@ -18,7 +21,7 @@ use super::JOURNAL;
 use super::origin::{ORIGIN_FILE, Origin};
 use crate::Error;
 use crate::config::settings::Settings;
-use crate::port::NodePort;
+use crate::port::{NodePort, listen};
 use crate::startup::Startup;
 use crate::supervisor::blocking;
 
@@ -55,7 +58,7 @@ pub(super) fn member(
     } else {
         let standing = standing(settings, origin)?;
         // No earlier cluster can look for a member at a port that the kernel has just chosen.
-        let is_unknown = !has_seeds && super::clustered::listen(settings).port == 0;
+        let is_unknown = !has_seeds && listen(settings).port == 0;
         let decided = match standing {
             Standing::HasData | Standing::Empty if is_unknown => Ok(Forming::Found),
             _ => Forming::decide(&options, &seeds, standing, &|it| startup.keep_waiting(it)),
@@ -82,7 +85,7 @@ pub(super) fn member(
     let member = member.map_err(not_opened)?;
     port.peers.set_cluster(member.status().cluster.0);
     while has_seeds && let Err(error) = member.ask_to_be_added(port.address.to_string()) {
-        super::metadata::check_running(&member)?;
+        check_running(&member)?;
         startup.pause(&format!("the cluster to add this node: {}", cause(&error)))?;
     }
     Ok(member)
@@ -214,4 +217,16 @@ pub(super) fn cause(error: &MetaError) -> String {
 
 pub(super) fn failed(why: impl std::fmt::Display) -> Error {
     Error::failed(format!("could not become part of the cluster: {why}"))
+}
+
+/// Fails if the member has stopped for good, so that no start waits for it.
+pub(super) fn check_running(member: &Member) -> Result<(), Error> {
+    match pin!(member.failed()).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(why) => Err(not_kept(why)),
+        Poll::Pending => Ok(()),
+    }
+}
+
+pub(super) fn not_kept(why: impl Display) -> Error {
+    Error::failed(format!("the cluster's metadata cannot be kept on this node: {why}"))
 }

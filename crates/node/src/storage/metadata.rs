@@ -1,11 +1,8 @@
 //! Where a node of a cluster has its metadata: with the other nodes, or in an external store. Owns all that differs
 //! between the two.
 
-use std::fmt::Display;
 use std::path::Path;
-use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use thetis_admin::{DamagedFile, Verified};
@@ -17,13 +14,13 @@ use thetis_types::Fault;
 use thetis_types::clock::Clock;
 use thetis_types::measure::Samples;
 
-use super::clustered::listen;
 use super::external::{Membership, check_unbound};
 use super::forming;
+use super::forming::{check_running, not_kept};
 use crate::Error;
 use crate::config::settings::Settings;
 use crate::config::value::Address;
-use crate::port::NodePort;
+use crate::port::{NodePort, listen};
 use crate::startup::Startup;
 
 /// How long [`Metadata::verify`] waits for a repair.
@@ -198,16 +195,4 @@ impl Metadata {
         let Metadata::BuiltIn(member) = self else { return Ok(()) };
         check_running(member)
     }
-}
-
-/// Fails if the member has stopped for good, so that no start waits for it.
-pub(super) fn check_running(member: &Member) -> Result<(), Error> {
-    match pin!(member.failed()).poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(why) => Err(not_kept(why)),
-        Poll::Pending => Ok(()),
-    }
-}
-
-fn not_kept(why: impl Display) -> Error {
-    Error::failed(format!("the cluster's metadata cannot be kept on this node: {why}"))
 }

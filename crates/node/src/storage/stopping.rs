@@ -15,7 +15,7 @@ use super::metadata::Metadata;
 const SILENCE_MAX: Duration = Duration::from_secs(4);
 const ASK_EVERY: Duration = Duration::from_millis(250);
 
-/// Watches the node for as long as it lives.
+/// Watches the node for as long as it lives. To be held while the node stops.
 pub(crate) struct Watchdog {
     is_needed: Option<Arc<()>>,
     thread: Option<thread::JoinHandle<()>>,

@@ -4,12 +4,16 @@
 use axum::extract::Query;
 use axum::http::Uri;
 use serde::de::value::{Error, MapDeserializer};
-use serde::de::{Deserializer, Error as _, IntoDeserializer, Visitor};
+use serde::de::{DeserializeOwned, Deserializer, Error as _, IntoDeserializer, Visitor};
 use serde::forward_to_deserialize_any;
 use thetis_types::quantity;
 use thetis_types::spelling::nearest;
 
-use crate::routes::Parameters;
+/// The query of a request.
+pub(crate) trait Parameters: DeserializeOwned + Send + 'static {
+    /// The error message for a query that cannot be read.
+    const USAGE: &'static str;
+}
 
 /// The parameters in `uri`, or the message that refuses them. An operation that `changes` something takes no unknown
 /// name; another one only refuses those that look like slips, since proxies and browsers add their own.

@@ -9,10 +9,10 @@ use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{MethodFilter, MethodRouter, on};
 use axum::{Json, Router};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::Backend;
+use crate::parameters::Parameters;
 
 /// Why an operation has no result. The message names the value, and what to do.
 #[derive(Debug)]
@@ -43,12 +43,6 @@ impl Error {
             }
         }
     }
-}
-
-/// The query of a request.
-pub(crate) trait Parameters: DeserializeOwned + Send + 'static {
-    /// The error message for a query that cannot be read.
-    const USAGE: &'static str;
 }
 
 /// For operations that take none.

@@ -14,10 +14,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use thetis_catalog::Catalog;
 use thetis_net::usage::Usage;
 
-use crate::api::nodes::DiskSpace;
 use rates::Rates;
 use sizes::Sizes;
 
@@ -87,4 +88,13 @@ pub(crate) fn per_second(count: u64, time: Duration) -> f64 {
 
 pub(crate) fn milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// The size of a file system, without the blocks that only root may use.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct DiskSpace {
+    /// Used and free bytes.
+    pub total_bytes: u64,
+    /// Free bytes.
+    pub free_bytes: u64,
 }

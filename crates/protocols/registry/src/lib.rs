@@ -151,7 +151,7 @@ impl Server {
     async fn work(&self, caller: &Caller, request: &Request<Bytes>) -> Result<Response, Refusal> {
         let matched = Matched::find(request.method(), request.uri())?;
         let media_type = media::choose(request.headers())?;
-        let places = match matched.row.effect {
+        let places = match matched.address.row.effect {
             Effect::Changes => &self.changes,
             _ if request.method() == Method::POST => &self.checks,
             _ => &self.reads,

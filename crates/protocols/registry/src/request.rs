@@ -1,22 +1,53 @@
 //! Reads the parameters and the body of a request. Unknown ones are ignored, as newer clients send more.
 
+use std::collections::BTreeMap;
+
 use axum::http::StatusCode;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
-use thetis_access::rights::Right;
+use thetis_access::rights::{Right, Row};
 use thetis_access::{Attempt, CLUSTER, Denied, Operation, Resource};
 use thetis_schema::registry::{Draft, Error, Guid, Reference, Subject, View, Which};
 use thetis_schema_formats::Format;
 
 use crate::response::{INVALID_VERSION, Refusal};
-use crate::routes::Matched;
+
+/// In `subjectPrefix`: all contexts.
+const ANY_CONTEXT: &str = ":*:";
+
+/// A request's route, and what its address says.
+pub(crate) struct Address {
+    pub(crate) row: &'static Row,
+    /// The subject in the path, or else the context.
+    pub(crate) subject: Subject,
+    /// Whether the path begins with a context.
+    pub(crate) has_context: bool,
+    /// The parts of the path, by their names with braces.
+    pub(crate) parts: BTreeMap<&'static str, String>,
+    pub(crate) query: Vec<(String, String)>,
+}
+
+impl Address {
+    /// Checks the right of the row on the subject's topic, or on the cluster.
+    pub(crate) fn authorize(&self, attempt: Attempt<'_>) -> Result<(), Denied> {
+        let (resource, name) = self.resource();
+        attempt.check(resource, name)
+    }
+
+    pub(crate) fn resource(&self) -> (Resource, &str) {
+        match self.subject.is_context() {
+            true => (Resource::Cluster, CLUSTER),
+            false => (Resource::Topic, self.subject.topic()),
+        }
+    }
+}
 
 /// A request, and the registry as its client may see it.
 pub(crate) struct Request<'a> {
     pub(crate) view: View<'a>,
     pub(crate) attempt: Attempt<'a>,
-    pub(crate) address: &'a Matched,
+    pub(crate) address: &'a Address,
     pub(crate) body: &'a [u8],
 }
 
@@ -172,4 +203,16 @@ impl Request<'_> {
             Err(_) => String::new(),
         }
     }
+}
+
+/// The subjects that `subjectPrefix` and the context in the path select. Without either, those of all contexts.
+pub(crate) fn selected(request: &Request<'_>) -> Result<Vec<Subject>, Error> {
+    let prefix = request.parameter("subjectPrefix").unwrap_or(ANY_CONTEXT);
+    let is_anywhere = prefix.starts_with(ANY_CONTEXT) && !request.address.has_context;
+    let prefix = request.subject().resolve(prefix.strip_prefix(ANY_CONTEXT).unwrap_or(prefix))?;
+    let mut subjects = request.view.subjects(request.with_deleted());
+    subjects.retain(|it| {
+        (is_anywhere || it.context() == prefix.context()) && it.name().starts_with(prefix.name())
+    });
+    Ok(subjects)
 }

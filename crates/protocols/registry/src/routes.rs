@@ -6,11 +6,11 @@ use axum::extract::Query;
 use axum::http::{Method, StatusCode, Uri};
 use percent_encoding::percent_decode_str;
 use serde_json::json;
-use thetis_access::rights::{Effect, Protocol, Right, Row};
-use thetis_access::{Attempt, CLUSTER, Caller, Denied, Operation, Resource};
+use thetis_access::rights::{Effect, Protocol, Right};
+use thetis_access::{Caller, Operation, Resource};
 use thetis_schema::registry::{Error, Subject, View};
 
-use crate::request::Request;
+use crate::request::{Address, Request};
 use crate::response::{Refusal, Reply, reply};
 use crate::{schemas, settings, subjects};
 
@@ -58,17 +58,10 @@ const ROUTES: &[(&str, Handler)] = &[
 const REGISTER: &str = "POST /subjects/{subject}/versions";
 const CONFIGURE: &str = "PUT /config/{subject}";
 
-/// A request's route, and what its address says.
+/// A request's address, and the function for it.
 pub(crate) struct Matched {
-    pub(crate) row: &'static Row,
+    pub(crate) address: Address,
     handler: Handler,
-    /// The subject in the path, or else the context.
-    pub(crate) subject: Subject,
-    /// Whether the path begins with a context.
-    pub(crate) has_context: bool,
-    /// The parts of the path, by their names with braces.
-    pub(crate) parts: BTreeMap<&'static str, String>,
-    pub(crate) query: Vec<(String, String)>,
 }
 
 impl Matched {
@@ -105,18 +98,19 @@ impl Matched {
             let of_context = name.strip_suffix("/{subject}").filter(|_| subject.is_context());
             let row = of_context.and_then(|name| Protocol::Registry.row(name)).unwrap_or(row);
             let Query(query) = Query::try_from_uri(uri).map_err(|_| malformed())?;
-            return Ok(Matched { row, handler, subject, has_context, parts, query });
+            let address = Address { row, subject, has_context, parts, query };
+            return Ok(Matched { address, handler });
         }
         Err(Refusal::http(status, format!("HTTP {status}")))
     }
 
     /// Blocks.
     pub(crate) fn serve(&self, view: View<'_>, caller: &Caller, body: &[u8]) -> Reply {
-        let attempt = caller.attempt(self.row);
+        let attempt = caller.attempt(self.address.row);
         let may_describe = |topic: &str| caller.may(Operation::Describe, Resource::Topic, topic);
         let request =
-            Request { view: view.restricted(&may_describe), attempt, address: self, body };
-        let outcome = match self.row.effect {
+            Request { view: view.restricted(&may_describe), attempt, address: &self.address, body };
+        let outcome = match self.address.row.effect {
             Effect::Changes => self.change(&request),
             // The view withholds what the client may not read.
             Effect::Uses | Effect::Lists => (self.handler)(&request),
@@ -129,24 +123,11 @@ impl Matched {
         })
     }
 
-    /// Checks the right of the row on the subject's topic, or on the cluster.
-    pub(crate) fn authorize(&self, attempt: Attempt<'_>) -> Result<(), Denied> {
-        let (resource, name) = self.resource();
-        attempt.check(resource, name)
-    }
-
-    fn resource(&self) -> (Resource, &str) {
-        match self.subject.is_context() {
-            true => (Resource::Cluster, CLUSTER),
-            false => (Resource::Topic, self.subject.topic()),
-        }
-    }
-
     fn change(&self, request: &Request<'_>) -> Reply {
-        let (resource, name) = self.resource();
+        let (resource, name) = self.address.resource();
         if !request.attempt.may(resource, name) {
             // Serializers send these by themselves, also when there is nothing to change.
-            let unchanged = match self.row.name {
+            let unchanged = match self.address.row.name {
                 REGISTER => subjects::registered_reference(request)?,
                 CONFIGURE => settings::same_level(request),
                 _ => None,
@@ -155,8 +136,8 @@ impl Matched {
                 return Ok(body);
             }
         }
-        self.authorize(request.attempt)?;
-        let entry = request.attempt.change_of(format!("subject {}", self.subject));
+        self.address.authorize(request.attempt)?;
+        let entry = request.attempt.change_of(format!("subject {}", self.address.subject));
         let outcome = (self.handler)(request);
         let entry = entry.detail(request.summary(outcome.as_deref().unwrap_or_default()));
         // Otherwise it is recorded as unknown.

@@ -6,9 +6,8 @@ use serde_json::{Value, json};
 use thetis_schema::registry::{Error, Reference, Subject, Version};
 use thetis_schema_formats::{Format, Parsed};
 
-use crate::request::Request;
+use crate::request::{Request, selected};
 use crate::response::{Reply, reply};
-use crate::subjects::selected;
 
 /// Bytes of a list of schemas.
 const LIST_BYTES_MAX: usize = 8 << 20;

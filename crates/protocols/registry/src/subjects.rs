@@ -6,24 +6,9 @@ use serde_json::json;
 use thetis_access::{Operation, Resource};
 use thetis_schema::registry::{Error, Subject, Version, Which};
 
-use crate::request::Request;
+use crate::request::{Request, selected};
 use crate::response::{Refusal, Reply, reply};
 use crate::schemas::{self, shown};
-
-/// In `subjectPrefix`: all contexts.
-const ANY_CONTEXT: &str = ":*:";
-
-/// The subjects that `subjectPrefix` and the context in the path select. Without either, those of all contexts.
-pub(crate) fn selected(request: &Request<'_>) -> Result<Vec<Subject>, Error> {
-    let prefix = request.parameter("subjectPrefix").unwrap_or(ANY_CONTEXT);
-    let is_anywhere = prefix.starts_with(ANY_CONTEXT) && !request.address.has_context;
-    let prefix = request.subject().resolve(prefix.strip_prefix(ANY_CONTEXT).unwrap_or(prefix))?;
-    let mut subjects = request.view.subjects(request.with_deleted());
-    subjects.retain(|it| {
-        (is_anywhere || it.context() == prefix.context()) && it.name().starts_with(prefix.name())
-    });
-    Ok(subjects)
-}
 
 pub(crate) fn contexts(request: &Request<'_>) -> Reply {
     let subjects = request.view.subjects(true);

@@ -1,6 +1,6 @@
 //! Dates and times as in RFC 3339, for all days and microseconds that a value can hold, also before 1970.
 
-use crate::scalar::unscaled;
+use crate::number::unscaled;
 
 pub(crate) const SECOND_MICROS: i64 = 1_000_000;
 const MINUTE_MICROS: i64 = 60 * SECOND_MICROS;

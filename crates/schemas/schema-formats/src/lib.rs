@@ -14,6 +14,7 @@ mod comparison;
 pub mod json;
 pub mod limits;
 mod mismatch;
+mod number;
 pub mod protobuf;
 mod scalar;
 pub mod shape;

@@ -32,6 +32,8 @@ use self::layout::Layout;
 use self::link::{Source, Sources};
 use self::print::{Order, print};
 use crate::limits::SCHEMA_BYTES_MAX;
+use crate::shape::Shape;
+use crate::value::Value;
 use crate::{Codec, Dependency, Incompatibility, ParseError, ValueError};
 
 /// The file name of a registered schema, which has none of its own.
@@ -205,4 +207,18 @@ fn declared_fields(message: &MessageDescriptor) -> impl Iterator<Item = FieldDes
 fn oneof_of(field: &FieldDescriptor) -> Option<i32> {
     let declared = field.field_descriptor_proto();
     declared.oneof_index.filter(|_| !declared.proto3_optional())
+}
+
+impl Codec for Layout {
+    fn shape(&self) -> &Shape {
+        &self.shape
+    }
+
+    fn decode<'a>(&'a self, payload: &'a [u8]) -> Result<Value<'a>, ValueError> {
+        decode::decode(self, payload).map_err(|misfit| self.error(misfit))
+    }
+
+    fn encode(&self, json: &serde_json::Value) -> Result<Vec<u8>, ValueError> {
+        encode::message(self, &self.messages[0], json, 0).map_err(|misfit| self.error(misfit))
+    }
 }

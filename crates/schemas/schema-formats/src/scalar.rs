@@ -5,6 +5,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use uuid::Uuid;
 
 use crate::calendar;
+use crate::number::{is_special, unscaled};
 use crate::shape::Type;
 use crate::tree::Json;
 use crate::value::Value;
@@ -69,54 +70,8 @@ pub(crate) fn describe(r#type: &Type) -> String {
     text.to_owned()
 }
 
-/// Whether it is a floating point value that JSON has no number for.
-pub(crate) fn is_special(text: &str) -> bool {
-    matches!(text, "NaN" | "Infinity" | "-Infinity")
-}
-
 /// The value, unless it has more than `precision` digits.
 pub(crate) fn decimal(unscaled: i128, precision: u8) -> Option<Value<'static>> {
     let bound = 10_u128.checked_pow(precision.into())?;
     (unscaled.unsigned_abs() < bound).then_some(Value::Decimal(unscaled))
-}
-
-/// The number `text` times 10 to the power of `scale`, if that is exactly an integer.
-pub(crate) fn unscaled(text: &str, scale: u8) -> Option<i128> {
-    if let Ok(integer) = text.parse::<i128>() {
-        return integer.checked_mul(10_i128.checked_pow(scale.into())?);
-    }
-    let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
-    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    if !whole.ends_with(|it: char| it.is_ascii_digit()) {
-        return None;
-    }
-    let fraction = fraction.trim_end_matches('0');
-    let digits: i128 = [whole, fraction].concat().parse().ok()?;
-    let exponent = i64::from(exponent.parse::<i32>().ok()?);
-    let shift = exponent + i64::from(scale) - i64::try_from(fraction.len()).ok()?;
-    let factor = 10_i128.checked_pow(shift.unsigned_abs().try_into().ok()?)?;
-    if shift >= 0 {
-        digits.checked_mul(factor)
-    } else {
-        (digits % factor == 0).then(|| digits / factor)
-    }
-}
-
-pub(crate) fn decimal_text(unscaled: i128, scale: u8) -> String {
-    let scale = usize::from(scale);
-    let sign = if unscaled < 0 { "-" } else { "" };
-    let mut text = format!("{sign}{:0width$}", unscaled.unsigned_abs(), width = scale + 1);
-    if scale > 0 {
-        text.insert(text.len() - scale, '.');
-    }
-    text
-}
-
-/// The name of a value that is not finite.
-pub(crate) fn special_text(value: f64) -> &'static str {
-    match value {
-        f64::INFINITY => "Infinity",
-        f64::NEG_INFINITY => "-Infinity",
-        _ => "NaN",
-    }
 }

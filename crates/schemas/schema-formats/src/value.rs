@@ -7,9 +7,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use uuid::Uuid;
 
+use crate::calendar;
+use crate::number::{decimal_text, special_text};
 use crate::shape::{Shape, Type, TypeId};
 use crate::tree::{Json, Members, quote, sequence};
-use crate::{calendar, scalar};
 
 /// A value, which borrows from its payload where it can.
 #[derive(Clone, PartialEq, Debug)]
@@ -98,10 +99,10 @@ impl Value<'_> {
             (Value::Long(value), _) => write!(f, "{value}"),
             (Value::Float(value), _) if value.is_finite() => write!(f, "{value:?}"),
             (Value::Double(value), _) if value.is_finite() => write!(f, "{value:?}"),
-            (Value::Float(value), _) => quote(f, scalar::special_text((*value).into())),
-            (Value::Double(value), _) => quote(f, scalar::special_text(*value)),
+            (Value::Float(value), _) => quote(f, special_text((*value).into())),
+            (Value::Double(value), _) => quote(f, special_text(*value)),
             (Value::Decimal(digits), Type::Decimal { scale, .. }) => {
-                quote(f, &scalar::decimal_text(*digits, *scale))
+                quote(f, &decimal_text(*digits, *scale))
             }
             (Value::String(json), Type::Json) => f.write_str(json),
             (Value::String(text), _) => quote(f, text),

@@ -161,3 +161,8 @@ impl ReadError {
         ReadError::Missing { stream, offset, next }
     }
 }
+
+/// The error of an append whose store failed.
+pub(crate) fn refused(error: &dyn std::fmt::Display) -> AppendError {
+    AppendError::Io { detail: error.to_string() }
+}

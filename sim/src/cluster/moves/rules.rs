@@ -12,7 +12,8 @@ use thetis_stream::Stream;
 use thetis_types::sync::mpsc;
 use thetis_types::{Offset, ShardId, thread};
 
-use super::{handovers, reclaim, retirement, takes_record};
+use super::operators::{reclaim, takes_record};
+use super::{handovers, retirement};
 use crate::cluster::clients::{TOPIC, served};
 use crate::cluster::machine::End;
 use crate::cluster::metadata::Access;

@@ -9,6 +9,7 @@ use super::clients::ClientRates;
 use super::topics::RecordRates;
 use super::{Call, Error, Page, Paging, Request, Routes};
 use crate::Backend;
+pub use crate::traffic::DiskSpace;
 use crate::traffic::milliseconds;
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -35,15 +36,6 @@ pub struct NodeSummary {
     pub connections: u64,
     /// What all its clients do.
     pub client_rates: ClientRates,
-}
-
-/// The size of a file system, without the blocks that only root may use.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct DiskSpace {
-    /// Used and free bytes.
-    pub total_bytes: u64,
-    /// Free bytes.
-    pub free_bytes: u64,
 }
 
 #[derive(Deserialize, JsonSchema)]

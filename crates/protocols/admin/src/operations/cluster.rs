@@ -8,7 +8,8 @@ use thetis_cluster::{Loss, NodeOverview, Purpose, ShardOverview};
 use thetis_types::ShardId;
 
 use super::moves::{self, PartitionMove};
-use crate::routes::{Error, NoParameters, Parameters, Routes};
+use crate::parameters::Parameters;
+use crate::routes::{Error, NoParameters, Routes};
 use crate::{Backend, ClusterMember, host_and_port};
 
 pub(super) fn routes(routes: Routes) -> Routes {

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use thetis_wal::{Bill, Request, Spending};
 
 use crate::Backend;
-use crate::routes::{Error, Parameters, Routes};
+use crate::parameters::Parameters;
+use crate::routes::{Error, Routes};
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes.get("/cost", |backend, TopicName { topic }| here(backend, &topic))

@@ -7,7 +7,8 @@ use thetis_stream::{ExplainError, Explained};
 use thetis_types::{Home, Offset, ShardId, StreamId};
 use thetis_wal::FormState;
 
-use crate::routes::{Error, Parameters, Routes};
+use crate::parameters::Parameters;
+use crate::routes::{Error, Routes};
 use crate::{Backend, PUBLISHED_AS, PUBLISHED_WITH_TLS_AS, host_and_port};
 
 pub(super) fn routes(routes: Routes) -> Routes {

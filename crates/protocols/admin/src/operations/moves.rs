@@ -10,7 +10,8 @@ use thetis_types::StreamId;
 
 use super::cluster::refusal;
 use crate::Backend;
-use crate::routes::{Error, NoParameters, Parameters, Routes};
+use crate::parameters::Parameters;
+use crate::routes::{Error, NoParameters, Routes};
 
 /// How long a request to move waits before it responds with what is left.
 const MOVE_WAIT_MAX: Duration = Duration::from_secs(5);

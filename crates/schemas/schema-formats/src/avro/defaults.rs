@@ -2,7 +2,7 @@
 
 use super::{Field, Kind, Node};
 use crate::limits::{Budget, SCHEMA_DEPTH_MAX, steps_of};
-use crate::scalar;
+use crate::number::is_special;
 use crate::shape::TypeId;
 use crate::tree::Json;
 
@@ -44,7 +44,7 @@ impl<'s> Defaults<'s> {
         match (kind, json) {
             (Kind::Int, Json::Number(_)) => is_resolving || json.number::<i32>().is_some(),
             (Kind::Long, Json::Number(_)) => is_resolving || json.number::<i64>().is_some(),
-            (Kind::Float | Kind::Double, Json::String(text)) => scalar::is_special(text),
+            (Kind::Float | Kind::Double, Json::String(text)) => is_special(text),
             (Kind::Enum { symbols, .. }, Json::String(text)) if is_resolving => {
                 self.budget.spend(symbols.len()) && symbols.iter().any(|it| it == text)
             }

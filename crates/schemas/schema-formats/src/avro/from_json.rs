@@ -6,6 +6,7 @@ use super::{Field, Kind, Schema, logical, short_name};
 use crate::calendar::{self, MICROS_SCALE};
 use crate::limits::{Budget, VALUE_DEPTH_MAX, steps_of};
 use crate::mismatch::Mismatch;
+use crate::number::unscaled;
 use crate::scalar;
 use crate::shape::{Type, TypeId};
 use crate::tree::{Json, Members};
@@ -217,7 +218,7 @@ fn client_form(r#type: &Type, json: &Json<'_>) -> Option<Value<'static>> {
             Some(Value::Bytes(Cow::Owned(text.as_bytes().to_vec())))
         }
         (Type::Timestamp, Json::Number(seconds)) => {
-            let nanos = scalar::unscaled(seconds, MICROS_SCALE + 3)?;
+            let nanos = unscaled(seconds, MICROS_SCALE + 3)?;
             nanos.div_euclid(1000).try_into().ok().map(Value::Long)
         }
         (Type::Date, Json::Array(parts)) => date_of(parts).map(Value::Int),

@@ -6,9 +6,10 @@ use std::collections::{HashMap, HashSet};
 use super::defaults::{Defaults, Test};
 use super::{Field, Kind, Node, Schema, logical, namespace, print, short_name};
 use crate::limits::{self, Budget, STEPS_MAX, excerpt, steps_of};
+use crate::number::is_special;
 use crate::shape::TypeId;
 use crate::tree::{Json, Members, sort_members};
-use crate::{Dependency, ParseError, scalar};
+use crate::{Dependency, ParseError};
 
 /// Types in a schema and its references. A primitive type without properties counts once.
 const TYPES_MAX: usize = 100_000;
@@ -339,7 +340,7 @@ impl Parser {
         let default = match (json.get("default"), &self.nodes[r#type].kind) {
             (Some(Json::String(text)), Kind::Float | Kind::Double) => {
                 let number = text.trim().trim_end_matches(['f', 'F', 'd', 'D']).parse::<f64>().ok();
-                let number = number.filter(|it| it.is_finite() || scalar::is_special(text));
+                let number = number.filter(|it| it.is_finite() || is_special(text));
                 Some(print::double(number.ok_or_else(|| self.missing("default", "a number"))?))
             }
             (default, _) => default.map(|it| it.map_numbers(print::number)),

@@ -1,10 +1,11 @@
 //! Prints a schema as Java's Avro does: compactly, with a fixed order of keys, and each named type defined at its first use.
 
 use super::{Field, Kind, Node, namespace, short_name};
+use crate::ParseError;
 use crate::limits::{self, SCHEMA_DEPTH_MAX};
+use crate::number::special_text;
 use crate::shape::TypeId;
 use crate::tree::{Json, Members, sort_members};
-use crate::{ParseError, scalar};
 
 /// The order of properties, aliases and the keys of defaults.
 #[derive(Clone, Copy, PartialEq)]
@@ -42,7 +43,7 @@ pub(super) fn number(digits: &str) -> Json<'static> {
 /// Java's `Double.toString`.
 pub(super) fn double(value: f64) -> Json<'static> {
     if !value.is_finite() {
-        return Json::text(scalar::special_text(value));
+        return Json::text(special_text(value));
     }
     if value == 0.0 || (1e-3..1e7).contains(&value.abs()) {
         return Json::Number(format!("{value:?}").into());

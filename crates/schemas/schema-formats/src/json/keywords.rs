@@ -7,9 +7,10 @@ use serde_json::{Number, Value};
 use super::graph::{BOUNDS, Id, Node, Types};
 use super::link::{Draft, Linker, Place};
 use super::pattern::Pattern;
+use crate::ParseError;
 use crate::limits::{self, VALUE_DEPTH_MAX};
+use crate::number::unscaled;
 use crate::tree::Json;
-use crate::{ParseError, scalar};
 
 type Result<T> = std::result::Result<T, ParseError>;
 
@@ -245,7 +246,7 @@ fn members<'j>(place: Option<Place<'j>>) -> Result<impl Iterator<Item = (&'j str
 /// Gives `1` and `1.0` the same form.
 fn to_number(json: &Json<'_>) -> Option<Number> {
     let Json::Number(digits) = json else { return None };
-    let integer = scalar::unscaled(digits, 0).and_then(Number::from_i128);
+    let integer = unscaled(digits, 0).and_then(Number::from_i128);
     integer.or_else(|| Number::from_f64(digits.parse().ok()?))
 }
 

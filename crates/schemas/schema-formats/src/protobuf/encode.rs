@@ -7,7 +7,7 @@ use prost_reflect::Kind;
 use serde_json::{Value as Json, json};
 
 use super::layout::{Field, Form, Layout, Message, Misfit};
-use super::well_known::WellKnown;
+use super::well_known::{WellKnown, text_of};
 use super::wire;
 use crate::limits::VALUE_DEPTH_MAX;
 use crate::scalar;
@@ -150,11 +150,6 @@ impl Encoder<'_> {
             kind => integer(kind, &text_of(json)).ok_or_else(misfit),
         }
     }
-}
-
-/// A number as it is written, with or without quotes.
-pub(super) fn text_of(json: &Json) -> String {
-    json.as_str().map_or_else(|| json.to_string(), str::to_owned)
 }
 
 fn integer(kind: &Kind, text: &str) -> Option<Vec<u8>> {

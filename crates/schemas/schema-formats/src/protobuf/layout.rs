@@ -6,10 +6,9 @@ use prost::encoding::WireType;
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
 use super::well_known::{self, WellKnown};
-use super::{declared_fields, decode, encode, oneof_of};
+use super::{declared_fields, oneof_of};
+use crate::ValueError;
 use crate::shape::{self, Shape, Type, TypeId};
-use crate::value::Value;
-use crate::{Codec, ValueError};
 
 /// The digits of the largest `uint64`.
 const UINT64_DIGITS: u8 = 20;
@@ -92,23 +91,9 @@ impl Layout {
         builder.layout
     }
 
-    fn error(&self, misfit: Misfit) -> ValueError {
+    pub(super) fn error(&self, misfit: Misfit) -> ValueError {
         let name = self.messages[0].descriptor.name();
         ValueError(format!("{name}{}: {}", misfit.path, misfit.reason))
-    }
-}
-
-impl Codec for Layout {
-    fn shape(&self) -> &Shape {
-        &self.shape
-    }
-
-    fn decode<'a>(&'a self, payload: &'a [u8]) -> Result<Value<'a>, ValueError> {
-        decode::decode(self, payload).map_err(|misfit| self.error(misfit))
-    }
-
-    fn encode(&self, json: &serde_json::Value) -> Result<Vec<u8>, ValueError> {
-        encode::message(self, &self.messages[0], json, 0).map_err(|misfit| self.error(misfit))
     }
 }
 

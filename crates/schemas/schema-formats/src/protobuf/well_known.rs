@@ -5,7 +5,6 @@ use base64::engine::general_purpose::STANDARD;
 use prost_reflect::{FieldDescriptor, Kind, MapKey, MessageDescriptor};
 use serde_json::{Value as Json, json};
 
-use super::encode::text_of;
 use super::layout::{Misfit, scalar_type};
 use crate::scalar;
 use crate::shape::Type;
@@ -245,4 +244,9 @@ fn decimal_fields(digits: i128, scale: i32) -> Json {
     let sign_bits = digits.leading_zeros().max(digits.leading_ones());
     let needless_bytes = ((sign_bits - 1) / u8::BITS) as usize;
     json!({ "value": STANDARD.encode(&digits.to_be_bytes()[needless_bytes..]), "scale": scale })
+}
+
+/// A number as it is written, with or without quotes.
+pub(super) fn text_of(json: &Json) -> String {
+    json.as_str().map_or_else(|| json.to_string(), str::to_owned)
 }

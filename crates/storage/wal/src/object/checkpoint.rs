@@ -15,13 +15,13 @@ use std::sync::atomic::Ordering;
 
 use thetis_meta::{Condition, Key, KeyRange, MetaStore, PAGE_ITEMS_MAX, Write};
 
-use super::collect::refused;
 use super::commit::{taken_over, untouched};
 use super::log::LogState;
 use super::piece::Piece;
 use super::record::{self, IndexHead};
 use super::resend::Fate;
 use super::{OpenError, Shared};
+use crate::error::refused;
 use crate::{AppendError, LogId};
 
 /// A checkpoint is due when a log that is in every object can fill so many index records: after 64 objects by

@@ -30,6 +30,7 @@ use super::record::{self, IndexHead, ObjectRecord, ObjectState, Share};
 use super::regroup::Round;
 use super::resend::Fate;
 use super::trims::Told;
+use crate::error::refused;
 use crate::{AppendError, LogId, Reclaimed};
 
 /// How long the head of a discarded log stays, milliseconds: it is what fences an owner that does not
@@ -100,10 +101,6 @@ impl Retired {
         let pieces = self.pieces.iter().chain(records).map(|piece| piece.object);
         pieces.chain(self.left.iter().copied()).collect()
     }
-}
-
-pub(crate) fn refused(error: &dyn std::fmt::Display) -> AppendError {
-    AppendError::Io { detail: error.to_string() }
 }
 
 impl Shared {

@@ -4,10 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Shared;
-use super::collect::{Collector, refused};
+use super::collect::Collector;
 use super::log::LogState;
 use super::piece::ObjectId;
 use super::record::Share;
+use crate::error::refused;
 use crate::{AppendError, Candidate, Hold, LogId};
 
 /// What is known of an object that somebody has left or is about to leave.

@@ -10,13 +10,13 @@ use std::sync::Arc;
 use thetis_meta::{Condition, Write};
 
 use super::Shared;
-use super::collect::refused;
 use super::commit::{taken_over, untouched};
 use super::log::LogState;
 use super::piece::ObjectId;
 use super::record::{self, ObjectRecord, ObjectState};
 use super::regroup::Round;
 use super::resend::Fate;
+use crate::error::refused;
 use crate::{AppendError, LogId};
 
 /// At most so much of a hollow object lives, in percent, as with files of the journal.

@@ -17,10 +17,10 @@ use thetis_object::metered::Purpose;
 use thetis_object::{ObjectError, ObjectInfo, ObjectKey, PAGE_KEYS_MAX};
 
 use super::Shared;
-use super::collect::refused;
 use super::piece::ObjectId;
 use super::record::{self, RunRecord};
 use super::uploads;
+use crate::error::refused;
 use crate::{AppendError, Reclaimed};
 
 /// How long after its opening an engine lists for the first time, at most.

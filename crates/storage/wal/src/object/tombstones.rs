@@ -9,10 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use thetis_meta::{Condition, Version, Write};
 
 use super::Shared;
-use super::collect::{Collector, refused};
+use super::collect::Collector;
 use super::log::LogState;
 use super::record::{self, GONE_LOGS, GoneLogs};
 use super::resend::Fate;
+use crate::error::refused;
 use crate::{AppendError, LogId};
 
 impl Shared {

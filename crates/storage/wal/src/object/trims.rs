@@ -11,9 +11,9 @@ use thetis_object::{ObjectError, ObjectKey, ObjectStore, pages};
 use thetis_types::{Head, Offset, StreamId};
 
 use super::Shared;
-use super::collect::refused;
 use super::piece::ObjectId;
 use super::record::{self, put_head, take_head};
+use crate::error::refused;
 use crate::{AppendError, LogId};
 
 const TRIMS: Envelope = Envelope { magic: *b"THTSTRIM", version: 1 };

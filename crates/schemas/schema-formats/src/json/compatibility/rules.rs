@@ -5,10 +5,11 @@ use std::cmp::Ordering;
 use serde_json::Number;
 
 use super::Checker;
+use crate::Policy;
 use crate::comparison::{ITEMS, VALUES};
 use crate::json::graph::{ANYTHING, BOUNDS, Bound, Id, NOTHING, Node, Types};
 use crate::limits::{Budget, excerpt, steps_of};
-use crate::{Policy, scalar};
+use crate::number::unscaled;
 
 impl<'s> Checker<'s> {
     /// Whether `read` accepts the values of `written` that have these types.
@@ -305,7 +306,7 @@ fn is_within(bound: &Bound, read: &Node, written: &Node) -> bool {
 fn is_multiple(number: &Number, factor: &Number) -> bool {
     /// Decimal places that are compared exactly.
     const SCALE: u8 = 18;
-    let exact = |number: &Number| scalar::unscaled(&number.to_string(), SCALE);
+    let exact = |number: &Number| unscaled(&number.to_string(), SCALE);
     number == factor
         || exact(number).zip(exact(factor)).is_some_and(|(a, b)| a.checked_rem(b) == Some(0))
 }

@@ -24,11 +24,11 @@ pub(crate) struct Profile {
 /// The content of the file.
 #[derive(Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Saved {
+pub(crate) struct Saved {
     /// The profile of commands that name none.
-    pub(super) current: Option<String>,
+    pub(crate) current: Option<String>,
     #[serde(default)]
-    pub(super) profiles: BTreeMap<String, Profile>,
+    pub(crate) profiles: BTreeMap<String, Profile>,
 }
 
 /// `None` for a user without a home, as in some containers.
@@ -40,7 +40,7 @@ fn path() -> Option<PathBuf> {
 
 impl Saved {
     /// Reads the file; without one there are no profiles.
-    pub(super) fn read() -> Result<Saved, Failure> {
+    pub(crate) fn read() -> Result<Saved, Failure> {
         let Some(path) = path().filter(|path| path.exists()) else { return Ok(Saved::default()) };
         let unusable = |why: String| {
             Failure::new(Exit::Usage, format!("{}: {why}", path.display()))
@@ -54,7 +54,7 @@ impl Saved {
     }
 
     /// Replaces the file in one step.
-    pub(super) fn write(&self) -> Result<(), Failure> {
+    pub(crate) fn write(&self) -> Result<(), Failure> {
         let path = path().ok_or_else(|| {
             Failure::new(Exit::Usage, "there is no directory for profiles")
                 .hint("set HOME or XDG_CONFIG_HOME to an absolute path")
@@ -78,7 +78,7 @@ impl Saved {
     }
 
     /// The profile `name`.
-    pub(super) fn get(&self, name: &str) -> Result<&Profile, Failure> {
+    pub(crate) fn get(&self, name: &str) -> Result<&Profile, Failure> {
         self.profiles.get(name).ok_or_else(|| {
             let names = Vec::from_iter(self.profiles.keys().map(String::as_str));
             let hint = if name.to_ascii_uppercase().contains("WAL") {
@@ -91,4 +91,12 @@ impl Saved {
             Failure::new(Exit::Usage, format!("there is no saved profile {name:?}")).hint(hint)
         })
     }
+}
+
+/// The profile `name`, or else the current one, with its name.
+pub(crate) fn find(name: Option<String>) -> Result<Option<(String, Profile)>, Failure> {
+    let saved = Saved::read()?;
+    let Some(name) = name.or_else(|| saved.current.clone()) else { return Ok(None) };
+    let profile = saved.get(&name)?.clone();
+    Ok(Some((name, profile)))
 }

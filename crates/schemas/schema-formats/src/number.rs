@@ -1,0 +1,47 @@
+//! Numbers as text: exact decimals, and the floats that JSON has no number for.
+
+/// The number `text` times 10 to the power of `scale`, if that is exactly an integer.
+pub(crate) fn unscaled(text: &str, scale: u8) -> Option<i128> {
+    if let Ok(integer) = text.parse::<i128>() {
+        return integer.checked_mul(10_i128.checked_pow(scale.into())?);
+    }
+    let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    if !whole.ends_with(|it: char| it.is_ascii_digit()) {
+        return None;
+    }
+    let fraction = fraction.trim_end_matches('0');
+    let digits: i128 = [whole, fraction].concat().parse().ok()?;
+    let exponent = i64::from(exponent.parse::<i32>().ok()?);
+    let shift = exponent + i64::from(scale) - i64::try_from(fraction.len()).ok()?;
+    let factor = 10_i128.checked_pow(shift.unsigned_abs().try_into().ok()?)?;
+    if shift >= 0 {
+        digits.checked_mul(factor)
+    } else {
+        (digits % factor == 0).then(|| digits / factor)
+    }
+}
+
+pub(crate) fn decimal_text(unscaled: i128, scale: u8) -> String {
+    let scale = usize::from(scale);
+    let sign = if unscaled < 0 { "-" } else { "" };
+    let mut text = format!("{sign}{:0width$}", unscaled.unsigned_abs(), width = scale + 1);
+    if scale > 0 {
+        text.insert(text.len() - scale, '.');
+    }
+    text
+}
+
+/// The name of a value that is not finite.
+pub(crate) fn special_text(value: f64) -> &'static str {
+    match value {
+        f64::INFINITY => "Infinity",
+        f64::NEG_INFINITY => "-Infinity",
+        _ => "NaN",
+    }
+}
+
+/// Whether it is a floating point value that JSON has no number for.
+pub(crate) fn is_special(text: &str) -> bool {
+    matches!(text, "NaN" | "Infinity" | "-Infinity")
+}
