@@ -20,7 +20,7 @@ use crate::wire::{Change, Data};
 /// How a leader begins its term.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// Replicas, this node's among them, that the last leader left equal ([`MirrorDisk::end_with`]). They need not be
+    /// Replicas, this node's among them, that the last leader left equal ([`crate::MirrorDisk::end_with`]). They need not be
     /// compared before the shard is served.
     pub equal: Vec<CopyId>,
 }
