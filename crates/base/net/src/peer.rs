@@ -9,6 +9,7 @@
 //! no other.
 
 mod blocking;
+mod call;
 mod dial;
 mod greeting;
 mod port;
@@ -22,6 +23,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 pub use blocking::BlockingConnection;
+pub use call::{CallError, Framing};
 pub use dial::{Directory, Endpoint, ForeignCall, Link, Peers};
 pub use greeting::{Refusal, fuzz_greeting};
 pub use port::{Incoming, Port};

@@ -6,32 +6,20 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
 use thetis_catalog::{Catalog, Node};
-use thetis_net::peer::{self, Link, Service};
+pub(crate) use thetis_net::peer::CallError;
+use thetis_net::peer::{self, Framing, Link, Service};
 use thetis_stream::{Listener, Signal};
 use thetis_types::{ShardId, StreamId};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-use crate::wire::{Call, FRAME_BYTES_MAX, decode_response, encode_request, split_frame};
+use crate::wire::{Call, FRAME_BYTES_MAX, decode_response, encode_request};
 
 /// How long a leader may take to accept a connection. After a network fault, a new attempt is faster than TCP's own retries.
 const CONNECT_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// How long a leader may take to respond.
 pub(crate) const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(10);
-
-/// Why there is no response.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum CallError {
-    /// The request was not sent.
-    #[error("the leader cannot be reached: {0}")]
-    NotSent(io::Error),
-    /// The request may have been carried out, or may be later.
-    #[error("the leader has not responded: {0}")]
-    NoResponse(io::Error),
-}
 
 /// The leaders of streams on other nodes.
 pub(crate) struct Peers {
@@ -120,24 +108,15 @@ impl Peers {
 
     async fn call<R: Call>(
         &self,
-        mut link: Link,
+        link: Link,
         version: i16,
         request: &R,
     ) -> io::Result<R::Response> {
         let segments = encode_request(version, 0, None, request).map_err(io::Error::other)?;
-        link.connection.write_all(&segments.concat()).await?;
-        link.connection.flush().await?;
-        let mut buffer = BytesMut::new();
-        let frame = loop {
-            let frame = split_frame(&mut buffer, FRAME_BYTES_MAX).map_err(io::Error::other)?;
-            if let Some(frame) = frame {
-                break frame;
-            }
-            if link.connection.read_buf(&mut buffer).await? == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-        };
-        self.nodes.keep(link);
+        let framed = segments.concat();
+        // The framing writes the length.
+        let request = &framed[size_of::<i32>()..];
+        let frame = self.nodes.exchange(link, Framing::BigEndian, request, FRAME_BYTES_MAX).await?;
         Ok(decode_response::<R>(version, frame).map_err(io::Error::other)?.1)
     }
 }

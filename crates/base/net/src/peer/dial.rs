@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use std::{fmt, io};
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use socket2::{SockRef, TcpKeepalive};
 use thetis_types::measure::Samples;
@@ -16,6 +17,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsConnector;
 
+use super::call::Framing;
 use super::greeting::{self, Greeted, Greeter, Refusal};
 use super::traffic::Traffic;
 use super::{BlockingConnection, Credentials, Service};
@@ -166,6 +168,23 @@ impl Peers {
             }
         };
         Ok(Link { connection, is_new: true, to })
+    }
+
+    /// Sends a request, receives a response of at most `bytes_max`, and keeps the connection. Sets no time limit.
+    ///
+    /// # Errors
+    /// The connection has failed, or the response is too large. The request may have been carried out.
+    pub async fn exchange(
+        &self,
+        mut link: Link,
+        framing: Framing,
+        request: &[u8],
+        bytes_max: usize,
+    ) -> io::Result<Bytes> {
+        framing.send(&mut link.connection, request).await?;
+        let response = framing.receive(&mut link.connection, bytes_max).await?;
+        self.keep(link);
+        Ok(response)
     }
 
     /// Keeps a connection for the next call. No response may be outstanding on it.

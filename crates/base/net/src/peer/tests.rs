@@ -320,3 +320,31 @@ fn a_certificate_that_others_would_refuse_is_found_at_the_start() {
     let wrong = ours.node(&public, &[]).unwrap_err().to_string();
     assert!(wrong.contains("ca.pem holds the authorities of the public web"), "{wrong}");
 }
+
+#[tokio::test]
+async fn each_framing_has_its_bytes_and_its_limit() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    for (framing, bytes) in [
+        (Framing::LittleEndian, &b"\x02\0\0\0ab"[..]),
+        (Framing::BigEndian, b"\0\0\0\x02ab"),
+        (Framing::Line, b"ab\n"),
+    ] {
+        let socket = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let mut connection = crate::Connection::Plain(socket);
+        let mut other = listener.accept().await.unwrap().0;
+        framing.send(&mut connection, b"ab").await.unwrap();
+        let mut sent = vec![0; bytes.len()];
+        other.read_exact(&mut sent).await.unwrap();
+        assert_eq!(sent, bytes);
+
+        other.write_all(bytes).await.unwrap();
+        assert_eq!(framing.receive(&mut connection, 2).await.unwrap(), "ab");
+        other.write_all(bytes).await.unwrap();
+        let too_large = framing.receive(&mut connection, 1).await.unwrap_err();
+        assert!(too_large.to_string().contains("more than 1 bytes"), "{too_large}");
+        other.write_all(&bytes[..2]).await.unwrap();
+        drop(other);
+        let cut = framing.receive(&mut connection, 2).await.unwrap_err();
+        assert_eq!(cut.kind(), io::ErrorKind::UnexpectedEof);
+    }
+}

@@ -8,8 +8,7 @@ use axum::body::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thetis_net::Connection;
-use thetis_net::peer::{self, Endpoint, Peers, Service};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use thetis_net::peer::{self, Endpoint, Framing, Peers, Service};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -20,8 +19,9 @@ use super::page::Unanswered;
 use super::routes::Routes;
 use crate::{Backend, Phase};
 
+const FRAMING: Framing = Framing::LittleEndian;
 /// Bytes of a call or of its reply.
-const FRAME_BYTES_MAX: u32 = 256 << 20;
+const FRAME_BYTES_MAX: usize = 256 << 20;
 /// How long a node may take for a call that only reads.
 const READ_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The same for a change.
@@ -130,9 +130,9 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     })
 }
 
-type Started = JoinHandle<Result<Vec<u8>, Error>>;
+type Started = JoinHandle<Result<Bytes, Error>>;
 
-fn wait(started: Started) -> Result<Vec<u8>, Error> {
+fn wait(started: Started) -> Result<Bytes, Error> {
     Handle::current().block_on(started).map_err(Error::ended_badly)?
 }
 
@@ -178,22 +178,18 @@ impl Outgoing {
         }
     }
 
-    async fn exchange(&self, was_sent: &mut bool) -> io::Result<Vec<u8>> {
+    async fn exchange(&self, was_sent: &mut bool) -> io::Result<Bytes> {
         let call = [self.name.as_bytes(), b"\n", &self.argument].concat();
         loop {
-            let mut link = self.peers.connect(self.node, Service::Api).await?;
+            let link = self.peers.connect(self.node, Service::Api).await?;
+            let is_new = link.is_new;
             *was_sent = true;
-            let reply = match write(&mut link.connection, &call).await {
-                Ok(()) => read(&mut link.connection).await,
-                Err(error) => Err(error),
-            };
-            match reply {
-                Ok(_) => self.peers.keep(link),
+            peer::count_message();
+            match self.peers.exchange(link, FRAMING, &call, FRAME_BYTES_MAX).await {
                 // An idle connection may lead to a process that is gone.
-                Err(_) if !link.is_new && !self.changes => continue,
-                Err(_) => {}
+                Err(_) if !is_new && !self.changes => {}
+                reply => return reply,
             }
-            return reply;
         }
     }
 }
@@ -207,7 +203,7 @@ pub(crate) async fn serve(
 ) -> io::Result<()> {
     loop {
         let call = tokio::select! {
-            call = read(&mut connection) => match call {
+            call = FRAMING.receive(&mut connection, FRAME_BYTES_MAX) => match call {
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
                 call => call?,
             },
@@ -216,7 +212,8 @@ pub(crate) async fn serve(
         let phase = phase.clone();
         let reply = tokio::task::spawn_blocking(move || reply(routes, &phase, &call)).await?;
         let reply = reply.unwrap_or_else(|error| encode(&Err::<(), _>(error)));
-        timeout(CHANGE_WAIT_MAX, write(&mut connection, &reply)).await??;
+        peer::count_message();
+        timeout(CHANGE_WAIT_MAX, FRAMING.send(&mut connection, &reply)).await??;
     }
 }
 
@@ -226,25 +223,4 @@ fn reply(routes: &Routes, phase: &Phase, call: &[u8]) -> Result<Bytes, Error> {
     let served = str::from_utf8(name).ok().and_then(|name| routes.calls.get(name));
     let older = || Error::unavailable(format!("node {} runs an older release", backend.node_id()));
     Ok(served.ok_or_else(older)?.reply(&backend, argument))
-}
-
-async fn write(connection: &mut Connection, frame: &[u8]) -> io::Result<()> {
-    peer::count_message();
-    connection.write_u32_le(u32::try_from(frame.len()).map_err(io::Error::other)?).await?;
-    connection.write_all(frame).await?;
-    connection.flush().await
-}
-
-async fn read(connection: &mut Connection) -> io::Result<Vec<u8>> {
-    let bytes = connection.read_u32_le().await?;
-    if bytes > FRAME_BYTES_MAX {
-        return Err(io::Error::other(format!(
-            "a message has {bytes} bytes, over {FRAME_BYTES_MAX}"
-        )));
-    }
-    let mut frame = Vec::new();
-    match connection.take(bytes.into()).read_to_end(&mut frame).await? == bytes as usize {
-        true => Ok(frame),
-        false => Err(io::ErrorKind::UnexpectedEof.into()),
-    }
 }
