@@ -41,11 +41,6 @@ pub(crate) struct Cursors {
 
 type All = BTreeMap<(StreamId, String), Arc<Bookmark>>;
 
-/// There are as many as there may be.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("{CURSORS_MAX} cursors exist, which is the limit; forget some")]
-pub(crate) struct TooMany;
-
 impl Cursors {
     /// Loads all; deletes those of streams that `exists` does not know.
     pub(crate) fn open(
@@ -125,7 +120,7 @@ impl Cursors {
             return Ok(cursor.clone());
         }
         if all.len() >= CURSORS_MAX {
-            return Err(TooMany.into());
+            return Err(Error::TooManyCursors { max: CURSORS_MAX });
         }
         self.charge.lock().check_more(CURSOR_BYTES)?;
         let home = self.home.clone().or_else(|| self.homes.lock().get(&stream).cloned());

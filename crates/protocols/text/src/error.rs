@@ -9,7 +9,6 @@ use thetis_stream::{AppendError, StreamError};
 use thetis_types::account::Full;
 use thetis_types::{BatchError, ErrorKind, Offset, Outcome, SplitError};
 
-use crate::cursor::TooMany;
 use crate::reply::Reply;
 
 /// Why a command was not done.
@@ -144,8 +143,8 @@ pub(crate) enum Error {
     Validation(#[from] ValidationError),
     #[error(transparent)]
     Meta(#[from] MetaError),
-    #[error(transparent)]
-    Cursors(#[from] TooMany),
+    #[error("{max} cursors exist, which is the limit; forget some")]
+    TooManyCursors { max: usize },
     #[error(transparent)]
     Memory(#[from] Full),
 }
@@ -181,7 +180,7 @@ impl Error {
             Error::Closed(error) => error.kind(),
             Error::Validation(error) => error.kind(),
             Error::Meta(error) => error.kind(),
-            Error::Cursors(TooMany) | Error::Memory(_) => ErrorKind::Throttled,
+            Error::TooManyCursors { .. } | Error::Memory(_) => ErrorKind::Throttled,
         }
     }
 

@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use thetis_net::memory::{Held, Memory, SMALL_BYTES};
-use thetis_net::peer::{Link, Peers, Service};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use thetis_net::peer::{CallError, Framing, Link, Peers, Service};
+use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
 
 use crate::front::Settings;
-use crate::wire::{LENGTH_BYTES, frame};
+use crate::wire::LENGTH_BYTES;
 
 /// How long a node may take to accept a connection.
 const CONNECT_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -35,14 +35,6 @@ pub(crate) struct Peer {
     held: Option<Held>,
 }
 
-/// Why there is no response.
-pub(crate) enum Failure {
-    /// The node has certainly not got the request.
-    Unsent(io::Error),
-    /// It may have done it.
-    Unanswered(io::Error),
-}
-
 /// Sends the body of a request to a node. Returns the body of the response, and the connection,
 /// for [`Peer::keep`] once the response has reached the client.
 ///
@@ -51,12 +43,12 @@ pub(crate) async fn ask(
     settings: &Settings,
     node: u32,
     body: &[u8],
-) -> Result<(Bytes, Peer), Failure> {
+) -> Result<(Bytes, Peer), CallError> {
     let connected = within(CONNECT_WAIT_MAX, Peer::connect(settings, node)).await;
-    let mut peer = connected.map_err(Failure::Unsent)?;
-    peer.send(body).await.map_err(Failure::Unsent)?;
+    let mut peer = connected.map_err(CallError::NotSent)?;
+    peer.send(body).await.map_err(CallError::NotSent)?;
     let response = within(RESPONSE_WAIT_MAX, peer.receive()).await;
-    Ok((response.map_err(Failure::Unanswered)?, peer))
+    Ok((response.map_err(CallError::NoResponse)?, peer))
 }
 
 impl Peer {
@@ -89,8 +81,7 @@ impl Peer {
 
     /// Fails only if the request has not left as a whole, and so is none.
     async fn send(&mut self, body: &[u8]) -> io::Result<()> {
-        self.link.connection.write_all(&frame(body)).await?;
-        self.link.connection.flush().await
+        Framing::LittleEndian.send(&mut self.link.connection, body).await
     }
 
     /// The memory of the last response, for a caller that keeps that longer than the connection.

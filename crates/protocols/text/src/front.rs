@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use thetis_access::Access;
 use thetis_catalog::{
     Catalog, Change, Deletion, Environment, Format, HookError, Partition, Partitions, Topic,
-    TopicHooks,
+    TopicHooks, TopicId,
 };
 use thetis_cursor::bookmark::{Bookmark, Bookmarks};
 use thetis_isolation::Committed;
@@ -16,18 +16,17 @@ use thetis_meta::MetaError;
 use thetis_net::Clients;
 use thetis_net::peer::Peers;
 use thetis_net::tls::Tls;
-use thetis_stream::Stream;
+use thetis_stream::{Session, Stream};
 use thetis_types::{ErrorKind, Offset, StreamId};
 use tokio::sync::mpsc::unbounded_channel;
+use tokio::task::AbortHandle;
 
+use crate::batches::Batches;
 use crate::command::Command;
 use crate::cursor::{self, CURSOR, Cursors, QUEUE};
 use crate::error::Error;
-use crate::leases::Leases;
-use crate::map::Batches;
-use crate::moves::check_staying;
+use crate::names::{self, check_staying};
 use crate::queue::Queue;
-use crate::segments;
 
 /// How long a queue hands out records before this node confirms again that it leads the topic.
 const QUEUE_CONFIRMED_FOR: Duration = Duration::from_secs(1);
@@ -115,7 +114,8 @@ pub struct Front {
     pub(crate) access: Arc<Access>,
     pub(crate) committed: Arc<Committed>,
     pub(crate) cursors: Cursors,
-    pub(crate) leases: Leases,
+    /// The latest session of each topic that a client of this node holds, and the task that watches it.
+    pub(crate) leases: Mutex<HashMap<TopicId, (Session, AbortHandle)>>,
     pub(crate) batches: Batches,
     /// The queues of the topics that GET was asked about since the start.
     queues: Mutex<HashMap<StreamId, Arc<Queue>>>,
@@ -175,7 +175,7 @@ impl Front {
             access,
             committed,
             cursors,
-            leases: Leases::default(),
+            leases: Mutex::default(),
             batches: Batches::default(),
             queues: Mutex::default(),
             loaded: Mutex::default(),
@@ -239,7 +239,7 @@ impl Front {
     /// Where a command is to be done.
     pub(crate) fn place(&self, command: &Command) -> Place {
         let Some(name) = command.topic() else { return Place::Here };
-        if segments::split(name).is_some() {
+        if names::split(name).is_some() {
             return Place::Segment;
         }
         // What fails here fails again where the command is done, and is told there.
@@ -314,7 +314,7 @@ impl Front {
 
     /// The topic or segment of this name, with its stream.
     pub(crate) fn topic_and_stream(&self, name: &str) -> Result<(Arc<Topic>, Stream), Error> {
-        let (topic, stream) = match segments::split(name) {
+        let (topic, stream) = match names::split(name) {
             None => {
                 let topic = self.served(name)?;
                 let stream = topic.partition(0).cloned();
@@ -322,10 +322,10 @@ impl Front {
             }
             Some((name, number)) => {
                 let topic = self.plain(name)?;
-                match segments::stream_of(&topic, number) {
+                match names::stream_of(&topic, number) {
                     None => {
                         let topic = self.look(name)?;
-                        let stream = segments::stream_of(&topic, number);
+                        let stream = names::stream_of(&topic, number);
                         (topic, stream)
                     }
                     stream => (topic, stream),
@@ -351,7 +351,7 @@ impl Front {
             check_staying(&stream, topic)?;
         }
         let unknown = || Error::UnknownCursor {
-            topic: segments::topic_of(topic).to_owned(),
+            topic: names::topic_of(topic).to_owned(),
             name: name.to_owned(),
         };
         Ok((stream, cursor.ok_or_else(unknown)?))

@@ -1,6 +1,5 @@
 //! From commands to the core and back: what each command does.
 
-mod batches;
 mod reading;
 
 use std::collections::BTreeMap;
@@ -14,22 +13,22 @@ use thetis_access::{Caller, Operation, Resource};
 use thetis_catalog::config::{DURABILITY, SEGMENT_RECORDS};
 use thetis_catalog::{CatalogError, Format, MinInSync, TopicSpec};
 use thetis_cursor::bookmark::Bookmark;
+use thetis_net::peer::CallError;
 use thetis_net::told_to_stop;
-use thetis_stream::{Appending, Fate, Patience, Stream};
+use thetis_stream::{Appending, Fate, Patience};
 use thetis_types::{Durability, Entry, Offset, Receipt};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-pub(crate) use self::batches::Batches;
 pub(crate) use self::reading::{Reader, get, read};
-use crate::command::{self, Append, Command, From};
+use self::reading::{check_within, place_of};
+use crate::command::{self, Append, Command};
 use crate::cursor::{CURSORS_MAX, save_soon};
 use crate::error::Error;
-use crate::forward::{self, Failure, Peer};
+use crate::forward::{self, Peer};
 use crate::front::{Front, confirm};
-use crate::moves::check_staying;
+use crate::names::{self, check_staying};
 use crate::reply::Reply;
-use crate::segments;
 use crate::wire::{REQUEST_BYTES_MAX, REQUEST_BYTES_MAX_FIRST};
 
 /// The number of the one segment that each topic has, in STATE and FETCH.
@@ -196,13 +195,13 @@ pub(crate) fn act(front: &Front, command: Command) -> Result<Reply, Error> {
                 true => Ok(Reply::ok()),
                 false => {
                     check_staying(&stream, &topic)?;
-                    let topic = segments::topic_of(&topic).to_owned();
+                    let topic = names::topic_of(&topic).to_owned();
                     Err(Error::UnknownCursor { topic, name })
                 }
             }
         }
         Command::Trim { topic, before } => {
-            let whole = front.plain(segments::topic_of(&topic))?;
+            let whole = front.plain(names::topic_of(&topic))?;
             Ok(Reply::ok_with(
                 front.catalog.delete_records(&whole, &front.confirmed(&topic)?, before)?.0,
             ))
@@ -230,7 +229,7 @@ pub(crate) fn topics(front: &Front, caller: &Caller) -> Reply {
 fn exclusive(front: &Front, command: Command) -> Result<Reply, Error> {
     match command {
         Command::Acquire { topic, lease } => {
-            front.plain(segments::topic_of(&topic))?;
+            front.plain(names::topic_of(&topic))?;
             let session = front.stream(&topic)?.acquire(lease)?;
             Ok(Reply::ok_with(command::show_session(session)))
         }
@@ -269,15 +268,15 @@ pub(crate) async fn forward(
         asked = asked => asked,
         // Others are to be certain of what became of them.
         () = told_to_stop(stop), if is_repeatable => {
-            Err(Failure::Unanswered(io::Error::other("this node stops")))
+            Err(CallError::NoResponse(io::Error::other("this node stops")))
         }
         () = is_lost(front, node) => {
-            Err(Failure::Unanswered(io::Error::other("that node is lost")))
+            Err(CallError::NoResponse(io::Error::other("that node is lost")))
         }
     };
     asked.map_err(|failure| match failure {
-        Failure::Unsent(error) => Error::Unreached { node, error },
-        Failure::Unanswered(error) => Error::Unanswered { node, error, is_repeatable },
+        CallError::NotSent(error) => Error::Unreached { node, error },
+        CallError::NoResponse(error) => Error::Unanswered { node, error, is_repeatable },
     })
 }
 
@@ -336,17 +335,6 @@ fn register(
     }
 }
 
-/// A position is not to be past the end of its topic.
-fn check_within(front: &Front, topic: &str, stream: &Stream, at: Offset) -> Result<(), Error> {
-    let end = stream.committed_end();
-    // Not for a segment: the node that asks has checked the offset, and the topic may go on in other segments.
-    match at > end && segments::split(topic).is_none() {
-        // A later leader may have more.
-        true => confirm(&front.catalog, stream).and(Err(Error::PastEnd { at, end })),
-        false => Ok(()),
-    }
-}
-
 fn acknowledge(cursor: &Arc<Bookmark>, offset: Offset, is_relaxed: bool) -> Result<Reply, Error> {
     let position = cursor.advance(offset);
     if is_relaxed {
@@ -355,19 +343,6 @@ fn acknowledge(cursor: &Arc<Bookmark>, offset: Offset, is_relaxed: bool) -> Resu
         cursor.save()?;
     }
     Ok(Reply::ok_with(position.0))
-}
-
-/// The offset that a request names.
-fn place_of(front: &Front, topic: &str, stream: &Stream, from: &From) -> Result<Offset, Error> {
-    match from {
-        From::Start => Ok(stream.trim_offset()),
-        From::End => Ok(stream.committed_end()),
-        From::At(at) => check_within(front, topic, stream, *at).map(|()| *at),
-        From::Cursor(name) => {
-            let (_, cursor) = front.cursor(topic, name)?;
-            Ok(cursor.position().max(stream.trim_offset()))
-        }
-    }
 }
 
 fn state(front: &Front, topic: &str) -> Result<Reply, Error> {
@@ -385,7 +360,7 @@ fn state(front: &Front, topic: &str) -> Result<Reply, Error> {
         "durability": stream.durability().name(),
     });
     // A queue is a topic's, not a segment's.
-    if segments::split(topic).is_none() {
+    if names::split(topic).is_none() {
         state["queue"] = front.queue(&stream, stream.committed_end())?.position().0.into();
     }
     Ok(Reply::bare(state.to_string()))

@@ -12,10 +12,9 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 
 use crate::command::{Command, From, Read};
-use crate::error::Error;
 use crate::front::Front;
+use crate::names;
 use crate::reply::Reply;
-use crate::segments;
 
 /// Moves in a row that one request follows.
 const MOVES_MAX: usize = 100;
@@ -25,14 +24,6 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// How long it waits to learn where its topic is. Metadata may be as unavailable as the topic.
 const LOOK_WAIT_MAX: Duration = Duration::from_secs(2);
-
-/// Refuses a command for a stream that has left or is about to.
-pub(crate) fn check_staying(stream: &Stream, topic: &str) -> Result<(), Error> {
-    match stream.is_leaving() || stream.has_left() {
-        true => Err(Error::Elsewhere { name: segments::topic_of(topic).to_owned() }),
-        false => Ok(()),
-    }
-}
 
 /// Where the stream of a topic or segment was at some time.
 struct Route {
@@ -45,8 +36,8 @@ impl Route {
     /// None if nothing moves, or the name is not known here. Of a topic with segments, it is that of the first.
     fn of(front: &Front, command: &Command) -> Option<Route> {
         let name = command.topic().filter(|_| front.catalog.is_clustered())?;
-        let topic = front.catalog.get(segments::topic_of(name))?;
-        let index = match segments::split(name) {
+        let topic = front.catalog.get(names::topic_of(name))?;
+        let index = match names::split(name) {
             Some((_, number)) => {
                 topic.segments()?.all().iter().position(|it| it.number == number)?
             }

@@ -12,7 +12,7 @@ use thetis_types::{ErrorKind, Offset, Outcome};
 use crate::cursor::{self, CURSOR, QUEUE};
 use crate::error::Error;
 use crate::front::Front;
-use crate::moves::check_staying;
+use crate::names::check_staying;
 
 /// What operators call the queue of a topic.
 const QUEUE_NAME: &str = "GET";

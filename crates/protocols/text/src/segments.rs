@@ -24,36 +24,16 @@ use crate::command::{self, Append, Command, From, READ_WAIT_MAX, Read};
 use crate::error::Error;
 use crate::front::Front;
 use crate::map::{self, Placed};
-use crate::moves::{Request, check_staying};
+use crate::moves::Request;
+use crate::names::{MARK, check_staying, topic_of};
 use crate::queue::Handed;
 use crate::reply::{Reply, records};
-
-/// Between a topic's name, which has no control characters, and the number of a segment.
-const MARK: char = '\x1f';
 
 /// How often a request follows a topic to its next segment, and an append waits for one to be sealed.
 const TRIES_MAX: usize = 100;
 
 /// A reply, and the memory that it holds until it is written.
 pub(crate) type Answer = (Reply, Option<Held>);
-
-/// The topic and the number in a segment's name.
-pub(crate) fn split(name: &str) -> Option<(&str, u32)> {
-    let (topic, number) = name.split_once(MARK)?;
-    Some((topic, number.parse().ok()?))
-}
-
-/// The topic that a name is of, or of whose segment.
-pub(crate) fn topic_of(name: &str) -> &str {
-    split(name).map_or(name, |(topic, _)| topic)
-}
-
-/// The stream of a segment, if this node serves it.
-pub(crate) fn stream_of(topic: &Topic, number: u32) -> Option<Stream> {
-    let segments = topic.segments()?;
-    let index = segments.all().iter().position(|segment| segment.number == number)?;
-    segments.streams()[index].here().cloned()
-}
 
 /// Does requests for topics of several segments. An `Err` is the refusal to be sent.
 pub(crate) struct Segments<'a> {

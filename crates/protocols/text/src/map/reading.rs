@@ -13,11 +13,10 @@ use thetis_types::Offset;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
-use super::place_of;
-use crate::command::Read;
+use crate::command::{From, Read};
 use crate::error::Error;
 use crate::front::{Front, confirm};
-use crate::moves::check_staying;
+use crate::names::{self, check_staying};
 use crate::queue::Handed;
 use crate::reply::Reply;
 
@@ -212,6 +211,40 @@ pub(crate) fn get(front: &Front, topic: &str) -> Result<(Reply, Option<Handed>),
             // Trimmed meanwhile; the next take passes over it.
             Err(Error::Trimmed { .. }) => {}
             Err(error) => return Err(error),
+        }
+    }
+}
+
+/// A position is not to be past the end of its topic.
+pub(super) fn check_within(
+    front: &Front,
+    topic: &str,
+    stream: &Stream,
+    at: Offset,
+) -> Result<(), Error> {
+    let end = stream.committed_end();
+    // Not for a segment: the node that asks has checked the offset, and the topic may go on in other segments.
+    match at > end && names::split(topic).is_none() {
+        // A later leader may have more.
+        true => confirm(&front.catalog, stream).and(Err(Error::PastEnd { at, end })),
+        false => Ok(()),
+    }
+}
+
+/// The offset that a request names.
+pub(super) fn place_of(
+    front: &Front,
+    topic: &str,
+    stream: &Stream,
+    from: &From,
+) -> Result<Offset, Error> {
+    match from {
+        From::Start => Ok(stream.trim_offset()),
+        From::End => Ok(stream.committed_end()),
+        From::At(at) => check_within(front, topic, stream, *at).map(|()| *at),
+        From::Cursor(name) => {
+            let (_, cursor) = front.cursor(topic, name)?;
+            Ok(cursor.position().max(stream.trim_offset()))
         }
     }
 }

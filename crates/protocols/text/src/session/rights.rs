@@ -3,13 +3,14 @@
 use thetis_types::Offset;
 
 use super::{Session, SessionError};
+use crate::leases::watch_lease;
 use crate::reply::Reply;
 
 impl Session {
     /// Writes the answer to a command that changes something, or may have waited.
     pub(super) async fn conclude(&mut self, reply: &Reply) -> Result<(), SessionError> {
         if let (Some(command), Some(caller)) = (self.asked.leasing.take(), &self.caller) {
-            self.front.watch_lease(caller, command, reply);
+            watch_lease(&self.front, caller, command, reply);
         }
         let refusal = self.asked.end(self.caller.as_deref(), reply);
         self.write(refusal.as_ref().unwrap_or(reply)).await

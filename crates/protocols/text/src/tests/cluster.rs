@@ -8,6 +8,7 @@ use serde_json::Value;
 use thetis_catalog::{Catalog, Defaults, MoveRequest, Node as Peer, Partition};
 use thetis_net::peer::{Endpoint, Peers, Port, Service};
 use thetis_stream::MOVE_WAIT_MAX;
+use thetis_types::testing::Deadline;
 use thetis_types::{Offset, ShardId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -448,12 +449,10 @@ async fn a_large_reply_of_another_node_waits_for_memory_here() {
     // Less than the reply needs is left, and a waiting reply gets that much.
     let most = memory.whole_answer(memory.bytes_max() / 2 - 100_000).await;
     client.send("READ large 0").await;
-    let waits = async {
-        while !memory.is_short_for_answers() {
-            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-        }
-    };
-    tokio::time::timeout(std::time::Duration::from_secs(60), waits).await.unwrap();
+    let deadline = Deadline::new("the reply waits for memory");
+    while !memory.is_short_for_answers() {
+        tokio::time::sleep(deadline.pause()).await;
+    }
     drop(most);
     assert!(client.receive().await.ends_with(&value));
     assert!(client.ask("LIMITS").await.starts_with("OK"));

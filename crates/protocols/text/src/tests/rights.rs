@@ -2,7 +2,6 @@
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
-use std::time::Duration;
 
 use thetis_access::rights::{Effect, Protocol, Right};
 use thetis_access::{
@@ -11,6 +10,7 @@ use thetis_access::{
 };
 use thetis_meta::MemoryStore;
 use thetis_types::clock::{ManualClock, SeededEntropy};
+use thetis_types::testing::Deadline;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -180,11 +180,9 @@ async fn a_session_ends_with_the_right_on_any_node_also_without_its_connection()
         Client::of(&access, port, "other", &[READ], &[]).await;
         assert!(owner.ask("APPEND orders 1\na").await.starts_with("ERR fenced"));
         access.change(vec![Change::RemoveRule(rule("w", Permission::Allow, WRITE))]).unwrap();
-        let ended = async {
-            while !owner.ask("APPEND orders 1\na").await.starts_with("OK") {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(60), ended).await.unwrap();
+        let deadline = Deadline::new("the session ends");
+        while !owner.ask("APPEND orders 1\na").await.starts_with("OK") {
+            tokio::time::sleep(deadline.pause()).await;
+        }
     }
 }
