@@ -137,7 +137,7 @@ impl Admin {
             },
             registry: context.registry.clone(),
             resolver: context.resolver.clone(),
-            schema_policies: pulsar.clone(),
+            schema_policies: pulsar.schema_policies(),
             #[cfg(feature = "tables")]
             warehouse: None,
             traffic: Arc::new(traffic),

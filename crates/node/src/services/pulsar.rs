@@ -208,7 +208,6 @@ impl Service for Pulsar {
     }
 
     fn metrics(&self, into: &mut Samples) {
-        self.server.measure_cursors(into);
-        self.server.measure_transactions(into);
+        self.server.measure(into);
     }
 }

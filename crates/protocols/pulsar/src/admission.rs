@@ -1,127 +1,50 @@
-//! What policies allow the producers and consumers of a partition: how many may connect, and what they may send.
-//! Backlog quotas are in `backlog`.
+//! Which producers and consumers may connect to a partition, by its policies and limits. `rules` says what they may send,
+//! and backlog quotas are in `backlog`.
 
 use std::sync::Arc;
 
-use parking_lot::{Mutex, RwLock};
-use serde_json::Value;
-use thetis_records::pulsar::Metadata;
-use thetis_types::Offset;
-use tokio::sync::MutexGuard;
-
 use crate::bounds::{self, SUBSCRIPTIONS_MAX};
+use crate::configuration::Configurations;
+use crate::cursors::CursorLogs;
 use crate::error::Refused;
-use crate::front::Front;
 use crate::outbox::Outbox;
 use crate::partition::Partition;
 use crate::policies::table::{
-    DELAYED_DELIVERY, ENCRYPTION_REQUIRED, MAX_CONSUMERS, MAX_CONSUMERS_PER_SUBSCRIPTION,
-    MAX_PRODUCERS, MAX_SUBSCRIPTIONS, MAX_UNACKED,
+    ENCRYPTION_REQUIRED, MAX_CONSUMERS, MAX_CONSUMERS_PER_SUBSCRIPTION, MAX_PRODUCERS,
+    MAX_SUBSCRIPTIONS,
 };
-use crate::policies::{Policies, number};
+use crate::policies::{Policies, PolicyStore};
+use crate::rules::{Turn, check_room, is_on};
+use crate::topics::Topics;
 use crate::wire::{Producer, ServerError, Subscribe};
-
-/// The policies that are asked for each message.
-#[derive(Clone, Copy, Default, PartialEq)]
-struct Rules {
-    needs_encryption: bool,
-    ignores_delays: bool,
-    delay_ms_max: Option<i64>,
-    unacked_max: Option<usize>,
-}
-
-impl Rules {
-    fn of(policies: &Policies) -> Rules {
-        let delays = policies.get(DELAYED_DELIVERY).unwrap_or(&Value::Null);
-        let ignores_delays = delays["active"] == false;
-        let longest = ["maxDeliveryDelayInMillis", "maxDelayInMillis"].map(|it| &delays[it]);
-        let longest = longest.into_iter().filter_map(number).find(|ms| *ms > 0);
-        Rules {
-            needs_encryption: is_on(policies, ENCRYPTION_REQUIRED),
-            ignores_delays,
-            delay_ms_max: longest.filter(|_| !ignores_delays),
-            unacked_max: limit(policies, MAX_UNACKED),
-        }
-    }
-}
-
-/// What a partition keeps for its policies.
-#[derive(Default)]
-pub(crate) struct Admission {
-    /// Held from the checks of a client until it is connected, and while anything that such a client needs is deleted.
-    turn: tokio::sync::Mutex<()>,
-    rules: RwLock<Rules>,
-    /// Where the stream ended when the partition was first found inactive, and when that was, in milliseconds since 1970.
-    pub(crate) inactive_since: Mutex<Option<(Offset, i64)>>,
-}
-
-/// No other client connects to the partition while this exists, and none of its subscriptions expires.
-pub(crate) type Turn<'a> = MutexGuard<'a, ()>;
-
-impl Admission {
-    pub(crate) async fn turn(&self) -> Turn<'_> {
-        self.turn.lock().await
-    }
-
-    /// Whether messages are delivered at once, whatever time they name.
-    pub(crate) fn ignores_delays(&self) -> bool {
-        self.rules.read().ignores_delays
-    }
-
-    /// The unacknowledged entries at which a shared subscription gets no more.
-    pub(crate) fn unacked_max(&self) -> usize {
-        self.rules.read().unacked_max.unwrap_or(usize::MAX)
-    }
-
-    /// Refuses a message that a policy forbids.
-    pub(crate) fn check_message(&self, metadata: &Metadata) -> Result<(), Refused> {
-        let rules = *self.rules.read();
-        let delay_ms =
-            metadata.deliver_at_time.map(|at| at.saturating_sub_unsigned(metadata.publish_time));
-        let why = match rules.delay_ms_max {
-            _ if rules.needs_encryption && metadata.encryption_keys.is_empty() => {
-                format!("the policy {ENCRYPTION_REQUIRED} allows only encrypted messages")
-            }
-            // In the words that clients know.
-            Some(max) if delay_ms > Some(max) => {
-                format!("Exceeds max allowed delivery delay of {max} milliseconds")
-            }
-            _ => return Ok(()),
-        };
-        Err(Refused::new(ServerError::NotAllowedError, why))
-    }
-}
-
-fn is_on(policies: &Policies, name: &str) -> bool {
-    policies.get(name).is_some_and(|it| *it == true || it == "true")
-}
-
-/// The limit of this name. One of 0 is none.
-pub(crate) fn limit(policies: &Policies, name: &str) -> Option<usize> {
-    usize::try_from(number(policies.get(name)?)?).ok().filter(|max| *max > 0)
-}
-
-/// Refuses one more beside `others` if the limit of this name forbids so many.
-pub(crate) fn check_room(
-    policies: &Policies,
-    name: &str,
-    error: ServerError,
-    others: impl FnOnce() -> usize,
-) -> Result<(), Refused> {
-    match limit(policies, name) {
-        Some(max) if others() >= max => {
-            let message = format!("the limit of {max} is reached; raise the policy {name}");
-            Err(Refused::new(error, message))
-        }
-        _ => Ok(()),
-    }
-}
 
 fn consumer_count(partition: &Partition, subscription: &str) -> usize {
     partition.subscription(subscription).map_or(0, |it| it.consumer_count())
 }
 
-impl Front {
+/// Decides whether a client may connect to a partition.
+pub(crate) struct Admitter {
+    pub(crate) topics: Topics,
+    pub(crate) policies: Arc<PolicyStore>,
+    pub(crate) configurations: Configurations,
+    pub(crate) cursors: Arc<CursorLogs>,
+}
+
+impl Admitter {
+    /// Refuses a durable subscription that nobody has created, unless it may be created on first use.
+    pub(crate) fn check_subscription(
+        &self,
+        partition: &Partition,
+        name: &str,
+    ) -> Result<(), Refused> {
+        if partition.look(name, |_| ()).is_some()
+            || self.configurations.of(&partition.name)?.get("allowAutoSubscriptionCreation")
+        {
+            return Ok(());
+        }
+        Err(Refused::subscription(name))
+    }
+
     /// Refuses a subscription that does not exist if there are enough others.
     fn check_subscriptions(
         &self,
@@ -153,7 +76,7 @@ impl Front {
             )?;
         }
         match is_durable && partition.name.is_persistent {
-            true => self.check_room_for_subscriptions(0),
+            true => self.cursors.check_room(0),
             false => Ok(()),
         }
     }
@@ -164,9 +87,8 @@ impl Front {
         partition: &Partition,
         _turn: &Turn<'_>,
     ) -> Result<Policies, Refused> {
-        let policies = self.applied(&partition.name)?;
-        let rules = Rules::of(&policies);
-        if std::mem::replace(&mut *partition.admission.rules.write(), rules) != rules {
+        let policies = self.policies.applied(&partition.name)?;
+        if partition.admission.set_rules(&policies) {
             let names = partition.subscription_names();
             names.iter().filter_map(|name| partition.subscription(name)).for_each(|it| it.wake());
         }
@@ -176,7 +98,7 @@ impl Front {
     /// Waits for the turn of a client, which makes the partition active. Returns the policies, too.
     async fn admit<'a>(&self, partition: &'a Partition) -> Result<(Turn<'a>, Policies), Refused> {
         let turn = partition.admission.turn().await;
-        if !self.catalog.serves(&partition.stream) {
+        if !self.topics.catalog.serves(&partition.stream) {
             return Err(Refused::elsewhere());
         }
         *partition.admission.inactive_since.lock() = None;

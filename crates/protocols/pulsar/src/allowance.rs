@@ -11,12 +11,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use thetis_cursor::subscription_bytes;
 use thetis_net::Clients;
 use thetis_types::account::{self, Account, Purpose};
 
 use crate::error::Refused;
-use crate::front::Front;
 use crate::wire::ServerError;
 
 /// Bytes that a producer and a consumer count as, besides what their client says of them.
@@ -31,7 +29,7 @@ pub(crate) const READER_BYTES: usize = 7 << 10;
 pub(crate) struct Allowances {
     pub(crate) clients: Allowance,
     pub(crate) sending: Allowance,
-    subscription_bytes_max: usize,
+    pub(crate) subscription_bytes_max: usize,
 }
 
 impl Allowances {
@@ -127,26 +125,5 @@ impl Allowance {
 impl Drop for Charge {
     fn drop(&mut self) {
         self.used.fetch_sub(self.bytes, Ordering::Relaxed);
-    }
-}
-
-impl Front {
-    /// Refuses a new durable subscription, or more properties of one, if the node has no room for it and for so many
-    /// bytes of text.
-    pub(crate) fn check_room_for_subscriptions(&self, text_bytes: usize) -> Result<(), Refused> {
-        self.settings
-            .clients
-            .account
-            .check(Purpose::Subscriptions, subscription_bytes(text_bytes))?;
-        let all: Vec<_> = self.cursors.lock().values().cloned().collect();
-        let bytes: usize = all.iter().map(|cursors| cursors.bytes()).sum();
-        let max = self.allowances.subscription_bytes_max;
-        if bytes < max {
-            return Ok(());
-        }
-        let message = format!(
-            "the node's limit of {max} bytes for subscriptions is reached; delete some, or raise clients.memory"
-        );
-        Err(Refused::new(ServerError::NotAllowedError, message))
     }
 }

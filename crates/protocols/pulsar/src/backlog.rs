@@ -1,14 +1,10 @@
 //! Policies that limit backlogs: time to live and backlog quotas. `upkeep` applies them at intervals.
 
-use std::sync::Arc;
-
 use serde_json::Value;
 use thetis_stream::Stream;
 use thetis_types::Offset;
 
 use crate::error::Refused;
-use crate::front::Front;
-use crate::partition::Partition;
 use crate::policies::{Policies, number};
 use crate::wire::ServerError;
 
@@ -71,42 +67,20 @@ fn quotas(
     Ok(all)
 }
 
-/// Why a partition takes no producers now, if a quota says so.
-pub(crate) fn exceeded(
-    partition: &Partition,
+/// How producers are refused if a quota does not allow a backlog from `needed` on.
+pub(crate) fn refusal(
+    stream: &Stream,
+    needed: Offset,
     policies: &Policies,
-) -> Result<Option<Refused>, Refused> {
-    let Some(needed) = partition.backlog_from() else { return Ok(None) };
-    let quotas = tokio::task::block_in_place(|| quotas(&partition.stream, policies))?;
-    let error = quotas.into_iter().find_map(|(first, error)| error.filter(|_| needed < first));
-    Ok(error.map(|error| {
-        Refused::new(error, format!("{} has its backlog quota exceeded", partition.name))
-    }))
+) -> Result<Option<ServerError>, Refused> {
+    let quotas = tokio::task::block_in_place(|| quotas(stream, policies))?;
+    Ok(quotas.into_iter().find_map(|(first, error)| error.filter(|_| needed < first)))
 }
 
-/// Expires messages, and disconnects producers while a quota is exceeded. Blocks, outside any task.
-pub(crate) fn enforce(
-    front: &Front,
-    partition: &Arc<Partition>,
-    policies: &Policies,
-) -> Result<(), Refused> {
+/// The first message that neither the time to live nor a quota drops. Blocks.
+pub(crate) fn first_kept(stream: &Stream, policies: &Policies) -> Result<Offset, Refused> {
     let seconds = policies.get(TIME_TO_LIVE).and_then(number).filter(|seconds| *seconds > 0);
-    let alive = younger_than(&partition.stream, seconds.unwrap_or(-1).saturating_mul(1_000))?;
-    let evicting =
-        quotas(&partition.stream, policies)?.into_iter().filter(|(_, error)| error.is_none());
-    let first = evicting.map(|(first, _)| first).fold(alive, Offset::max);
-    // SUBTLE: the policies may have been old when `first` was computed, by any time. They count only if they still hold.
-    if partition.needed_from().is_some_and(|needed| needed < first)
-        && front.applied(&partition.name)? == *policies
-    {
-        tokio::runtime::Handle::current().block_on(partition.expire(first))?;
-    }
-    if exceeded(partition, policies)?.is_some() {
-        // The quota may be gone by now. No producer connects during the turn.
-        let _turn = tokio::runtime::Handle::current().block_on(partition.admission.turn());
-        if exceeded(partition, &front.applied(&partition.name)?)?.is_some() {
-            partition.close_for_quota();
-        }
-    }
-    Ok(())
+    let alive = younger_than(stream, seconds.unwrap_or(-1).saturating_mul(1_000))?;
+    let evicting = quotas(stream, policies)?.into_iter().filter(|(_, error)| error.is_none());
+    Ok(evicting.map(|(first, _)| first).fold(alive, Offset::max))
 }

@@ -16,6 +16,7 @@ use crate::front::Front;
 use crate::names::TopicName;
 use crate::partition::Partition;
 use crate::policies::{Kind, Policies, number};
+use crate::topics::is_visible;
 use crate::wire::ServerError;
 
 /// The mark of a partition that says how far an administrator has asked for its view.
@@ -40,7 +41,7 @@ impl From<CompactionError> for Refused {
 impl Protocol for Front {
     fn needed_from(&self, stream: &Stream) -> Result<Offset, HookError> {
         // Opening the cursors would create their log, also on a node that no Pulsar client uses.
-        let needed = self.cursors_if_any(stream)?.and_then(|it| it.backlog_from(stream));
+        let needed = self.cursors.if_any(stream)?.and_then(|it| it.backlog_from(stream));
         Ok(needed.unwrap_or_else(|| stream.committed_end()))
     }
 
@@ -88,7 +89,7 @@ pub(crate) async fn source(
 /// How far the view of a partition is asked for, if it covers less. Blocks.
 fn missing_until(front: &Front, partition: &Partition) -> Result<Option<Offset>, Refused> {
     let Some(asked) = partition.mark(ASKED_UNTIL)? else { return Ok(None) };
-    let covered = block_in_place(|| front.covered_until(&partition.stream))?;
+    let covered = block_in_place(|| covered_until(front, &partition.stream))?;
     // The stable end may take reading the whole partition.
     if covered.0 >= asked {
         return Ok(None);
@@ -132,7 +133,7 @@ impl Wanted {
         of_topics: &BTreeMap<String, Policies>,
         of_namespaces: &BTreeMap<String, Policies>,
     ) -> Option<Wanted> {
-        let name = TopicName::of_stored(&topic.name).filter(|_| Front::serves(topic))?;
+        let name = TopicName::of_stored(&topic.name).filter(|_| is_visible(topic))?;
         let own = of_topics.get(&name.to_string());
         let threshold = [own, of_namespaces.get(&name.namespace)]
             .into_iter()
@@ -158,64 +159,55 @@ fn has_partition_policies(topic: &TopicName, of_topics: &BTreeMap<String, Polici
     of_topics.range(prefix.clone()..).next().is_some_and(|(name, _)| name.starts_with(&prefix))
 }
 
-impl Front {
-    /// Extends the compacted views that are behind what an administrator or `compactionThreshold` asks for. Blocks, perhaps
-    /// for long.
-    pub fn extend_views(&self, goes_on: GoesOn<'_>) {
-        if let Err(refused) = self.extend_all(goes_on) {
-            tracing::warn!(why = refused.message, "compacted views are not extended for now");
-        }
+/// Extends the views that are behind. Blocks, perhaps for long.
+pub(crate) fn extend_all(front: &Front, goes_on: GoesOn<'_>) -> Result<(), Refused> {
+    let topics = front.catalog.list();
+    if !topics.iter().any(|topic| topic.here().any(|it| it.committed_end() > Offset(0))) {
+        return Ok(());
     }
-
-    fn extend_all(&self, goes_on: GoesOn<'_>) -> Result<(), Refused> {
-        let topics = self.catalog.list();
-        if !topics.iter().any(|topic| topic.here().any(|it| it.committed_end() > Offset(0))) {
-            return Ok(());
-        }
-        let of_topics = self.all_policies(Kind::Topic)?;
-        let of_namespaces = self.all_policies(Kind::Namespace)?;
-        let asks = |it: &Policies| it.contains_key(ASKED_UNTIL) || it.contains_key(THRESHOLD);
-        if !of_topics.values().chain(of_namespaces.values()).any(asks) {
-            return Ok(());
-        }
-        for topic in topics.iter().map(Arc::as_ref) {
-            for stream in topic.here() {
-                let wanted = Wanted::of(topic, stream, &of_topics, &of_namespaces);
-                match wanted.map(|wanted| self.extend(stream, &wanted, goes_on)) {
-                    None | Some(Ok(()) | Err(CompactionError::Elsewhere)) => {}
-                    Some(Err(CompactionError::Stopped)) => return Ok(()),
-                    Some(Err(error)) => {
-                        tracing::warn!(topic = topic.name, %error, "a compacted view is not extended for now");
-                    }
+    let of_topics = front.policies.all(Kind::Topic)?;
+    let of_namespaces = front.policies.all(Kind::Namespace)?;
+    let asks = |it: &Policies| it.contains_key(ASKED_UNTIL) || it.contains_key(THRESHOLD);
+    if !of_topics.values().chain(of_namespaces.values()).any(asks) {
+        return Ok(());
+    }
+    for topic in topics.iter().map(Arc::as_ref) {
+        for stream in topic.here() {
+            let wanted = Wanted::of(topic, stream, &of_topics, &of_namespaces);
+            match wanted.map(|wanted| extend(front, stream, &wanted, goes_on)) {
+                None | Some(Ok(()) | Err(CompactionError::Elsewhere)) => {}
+                Some(Err(CompactionError::Stopped)) => return Ok(()),
+                Some(Err(error)) => {
+                    tracing::warn!(topic = topic.name, %error, "a compacted view is not extended for now");
                 }
             }
         }
-        Ok(())
     }
+    Ok(())
+}
 
-    fn extend(
-        &self,
-        stream: &Stream,
-        wanted: &Wanted,
-        goes_on: GoesOn<'_>,
-    ) -> Result<(), CompactionError> {
-        let end = stream.committed_end();
-        let bytes_behind = |from| stream.bytes_between(from, end);
-        let is_over = |bytes| wanted.threshold_bytes.is_some_and(|threshold| bytes > threshold);
-        // Most partitions of a namespace with a threshold are small, and are spared the look into metadata.
-        if wanted.until.is_none() && !is_over(bytes_behind(Offset(0))?) {
-            return Ok(());
-        }
-        let covered = self.covered_until(stream)?;
-        let until = if is_over(bytes_behind(covered)?) { Some(end) } else { wanted.until };
-        match until.filter(|until| covered < *until) {
-            Some(until) => self.compactor.extend_view(stream, until, goes_on),
-            None => Ok(()),
-        }
+fn extend(
+    front: &Front,
+    stream: &Stream,
+    wanted: &Wanted,
+    goes_on: GoesOn<'_>,
+) -> Result<(), CompactionError> {
+    let end = stream.committed_end();
+    let bytes_behind = |from| stream.bytes_between(from, end);
+    let is_over = |bytes| wanted.threshold_bytes.is_some_and(|threshold| bytes > threshold);
+    // Most partitions of a namespace with a threshold are small, and are spared the look into metadata.
+    if wanted.until.is_none() && !is_over(bytes_behind(Offset(0))?) {
+        return Ok(());
     }
+    let covered = covered_until(front, stream)?;
+    let until = if is_over(bytes_behind(covered)?) { Some(end) } else { wanted.until };
+    match until.filter(|until| covered < *until) {
+        Some(until) => front.compactor.extend_view(stream, until, goes_on),
+        None => Ok(()),
+    }
+}
 
-    /// The offset below which a partition has no message that its view is still to cover.
-    fn covered_until(&self, stream: &Stream) -> Result<Offset, CompactionError> {
-        Ok(self.compactor.view_horizon(stream)?.unwrap_or_else(|| stream.trim_offset()))
-    }
+/// The offset below which a partition has no message that its view is still to cover.
+fn covered_until(front: &Front, stream: &Stream) -> Result<Offset, CompactionError> {
+    Ok(front.compactor.view_horizon(stream)?.unwrap_or_else(|| stream.trim_offset()))
 }

@@ -3,16 +3,15 @@
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use serde_json::Value;
 
 use crate::error::Refused;
-use crate::front::Front;
 use crate::names::TopicName;
-use crate::partition::Partition;
 use crate::policies::form::{COUNT, Form, INTEGER};
 use crate::policies::table::{DELETE_MODES, SUBSCRIPTION_TYPES, TOPIC_TYPES};
-use crate::policies::{Kind, is_confirmed};
+use crate::policies::{Kind, PolicyStore, is_confirmed};
 use crate::wire::{ServerError, SubscriptionType};
 
 /// The name of the record.
@@ -20,6 +19,25 @@ pub(crate) const RECORD: &str = "configuration";
 
 /// The setting that deletes inactive topics. Earlier releases ignored it, so it counts only if this release set it.
 pub(crate) const DELETES_INACTIVE: &str = "brokerDeleteInactiveTopicsEnabled";
+
+/// The dynamic settings about rates, with their defaults.
+pub(crate) const RATE_SETTINGS: [(&str, &str); 15] = [
+    ("brokerPublisherThrottlingMaxByteRate", "0"),
+    ("brokerPublisherThrottlingMaxMessageRate", "0"),
+    ("dispatchThrottlingOnBatchMessageEnabled", "false"),
+    ("dispatchThrottlingOnNonBacklogConsumerEnabled", "true"),
+    ("dispatchThrottlingRateInByte", "0"),
+    ("dispatchThrottlingRateInMsg", "0"),
+    ("dispatchThrottlingRatePerSubscriptionInByte", "0"),
+    ("dispatchThrottlingRatePerSubscriptionInMsg", "0"),
+    ("dispatchThrottlingRatePerTopicInByte", "0"),
+    ("dispatchThrottlingRatePerTopicInMsg", "0"),
+    ("dispatchThrottlingRateRelativeToPublishRate", "false"),
+    ("maxPublishRatePerTopicInBytes", "0"),
+    ("maxPublishRatePerTopicInMessages", "0"),
+    ("subscribeRatePeriodPerConsumerInSecond", "30"),
+    ("subscribeThrottlingRatePerConsumer", "0"),
+];
 
 /// The settings that Apache Pulsar 4.2 can change while it runs, each with the word for the values that it takes.
 fn rows() -> impl Iterator<Item = (&'static str, &'static str)> {
@@ -127,12 +145,20 @@ impl Configuration {
     }
 }
 
-impl Front {
+/// Reads the configuration that holds for the cluster or for a topic.
+#[derive(Clone)]
+pub(crate) struct Configurations {
+    pub(crate) policies: Arc<PolicyStore>,
+    /// The node's setting, which holds unless an administrator has said otherwise.
+    pub(crate) auto_create_topics: bool,
+}
+
+impl Configurations {
     /// The configuration of the cluster. Blocks.
-    pub(crate) fn configuration(&self) -> Result<Configuration, Refused> {
+    pub(crate) fn of_cluster(&self) -> Result<Configuration, Refused> {
         let defaults = [
             ("allowAutoSubscriptionCreation", "true"),
-            ("allowAutoTopicCreation", &self.settings.auto_create_topics.to_string()),
+            ("allowAutoTopicCreation", &self.auto_create_topics.to_string()),
             ("allowAutoTopicCreationType", "non-partitioned"),
             (DELETES_INACTIVE, "false"),
             ("brokerDeleteInactiveTopicsMaxInactiveDurationSeconds", "60"),
@@ -149,8 +175,8 @@ impl Front {
             ("subscriptionTypesEnabled", "Exclusive,Shared,Failover,Key_Shared"),
         ];
         let mut all = Configuration(defaults.map(|(name, it)| (name, it.to_owned())).into());
-        all.0.extend(crate::limits::SETTINGS.map(|(name, it)| (name, it.to_owned())));
-        let stored = self.policies(Kind::Broker, RECORD)?.unwrap_or_default();
+        all.0.extend(RATE_SETTINGS.map(|(name, it)| (name, it.to_owned())));
+        let stored = self.policies.get(Kind::Broker, RECORD)?.unwrap_or_default();
         for (name, value) in &stored {
             if name != DELETES_INACTIVE || is_confirmed(&stored, name) {
                 all.set(name, value);
@@ -160,8 +186,9 @@ impl Front {
     }
 
     /// The same under the policies of a topic and its namespace. Blocks.
-    pub(crate) fn configuration_of(&self, topic: &TopicName) -> Result<Configuration, Refused> {
-        let (mut all, policies) = (self.configuration()?, Value::Object(self.applied(topic)?));
+    pub(crate) fn of(&self, topic: &TopicName) -> Result<Configuration, Refused> {
+        let (mut all, policies) =
+            (self.of_cluster()?, Value::Object(self.policies.applied(topic)?));
         for (name, policy) in [
             (
                 "allowAutoSubscriptionCreation",
@@ -181,23 +208,10 @@ impl Front {
 
     /// Refuses a topic of so many partitions if it would exceed a limit. Concurrent requests can together exceed one.
     pub(crate) fn check_room(&self, name: &TopicName, partitions: u32) -> Result<(), Refused> {
-        let (limits, partitions) = (self.configuration_of(name)?, partitions as usize);
+        let (limits, partitions) = (self.of(name)?, partitions as usize);
         limits.check_limit("maxNumPartitionsPerPartitionedTopic", || partitions)?;
-        let others = || self.names(|it| it.namespace == name.namespace && it != name).len();
+        let others =
+            || self.policies.topics.names(|it| it.namespace == name.namespace && it != name).len();
         limits.check_limit("maxTopicsPerNamespace", || others() + partitions)
-    }
-
-    /// Refuses a durable subscription that nobody has created, unless it may be created on first use.
-    pub(crate) fn check_subscription(
-        &self,
-        partition: &Partition,
-        name: &str,
-    ) -> Result<(), Refused> {
-        if partition.look(name, |_| ()).is_some()
-            || self.configuration_of(&partition.name)?.get("allowAutoSubscriptionCreation")
-        {
-            return Ok(());
-        }
-        Err(Refused::subscription(name))
     }
 }

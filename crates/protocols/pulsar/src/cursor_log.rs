@@ -3,9 +3,10 @@
 use thetis_cursor::{Cursors, Placed, Position};
 use thetis_stream::{Append, AppendError, Appending, Patience, Stream};
 
+use crate::append::place;
 use crate::error::Refused;
-use crate::front::place;
-use crate::{moves, runtime};
+use crate::moves;
+use crate::runtime;
 
 /// Appends the record of a change. It counts only behind the whole cursor, which the log may have refused before.
 pub(crate) async fn append(

@@ -2,22 +2,18 @@
 //! each producer. They are found in a snapshot (docs/formats/pulsar-sequences.md), and in the messages behind it.
 
 use std::collections::HashMap;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use serde::{Deserialize, Serialize};
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Key, MetaStore};
 use thetis_records::pulsar::{Metadata, parse};
 use thetis_stream::{Read, Stream};
-use thetis_types::account::{Charge, Purpose};
+use thetis_types::account::{Account, Charge, Purpose};
 use thetis_types::{EntryFormat, Offset, planted, within_reach};
 
 use crate::backlog::smaller_than;
 use crate::error::Refused;
-use crate::partition::Partition;
 use crate::policies::Policies;
-use crate::runtime;
 use crate::stored::Stored;
 
 /// The envelope of a snapshot.
@@ -68,7 +64,18 @@ pub(crate) struct Sequences {
     charge: Charge,
 }
 
+/// Whether a snapshot is due when `bytes` of new entries follow so many.
+pub(crate) fn is_snapshot_due(before: u64, bytes: u64) -> bool {
+    let every = within_reach(SNAPSHOT_AFTER_BYTES, SNAPSHOT_AFTER_BYTES_SIMULATED);
+    before / every != (before + bytes) / every
+}
+
 impl Sequences {
+    /// Counts them in `account` from now on.
+    pub(crate) fn count_in(&mut self, account: &Account) {
+        self.charge = account.count(Purpose::Producers, self.charge.bytes());
+    }
+
     /// Reads them from the snapshot and the committed messages behind it, and saves them as the next snapshot. Blocks.
     pub(crate) fn catch_up(meta: &dyn MetaStore, stream: &Stream) -> Result<Sequences, Refused> {
         let (stored, key) = (Stored(meta, SEQUENCES), snapshots_key().number(stream.id().0));
@@ -178,34 +185,6 @@ impl Sequences {
     /// The highest number of a producer.
     pub(crate) fn last(&self, producer: &str) -> Option<u64> {
         self.highest.get(producer).map(|(highest, _)| *highest)
-    }
-}
-
-impl Partition {
-    /// Remembers what producers send from now on, and drops what they send twice. Blocks.
-    pub(crate) fn deduplicate(&self) -> Result<(), Refused> {
-        let mut sequences = self.sequences.lock();
-        if sequences.is_none() {
-            let mut found = Sequences::catch_up(&*self.meta, &self.stream)?;
-            found.charge = self.account.count(Purpose::Producers, found.charge.bytes());
-            *sequences = Some(found);
-        }
-        Ok(())
-    }
-
-    /// Counts a new entry, and has a snapshot saved after many.
-    pub(crate) fn count_for_snapshot(self: &Arc<Self>, bytes: u64) {
-        let before = self.deduplicated_bytes.fetch_add(bytes, Ordering::Relaxed);
-        let every = within_reach(SNAPSHOT_AFTER_BYTES, SNAPSHOT_AFTER_BYTES_SIMULATED);
-        if before / every == (before + bytes) / every {
-            return;
-        }
-        let this = self.clone();
-        runtime::spawn_blocking(move || {
-            if let Err(refused) = Sequences::catch_up(&*this.meta, &this.stream) {
-                tracing::warn!(topic = %this.name, why = refused.message, "sequence numbers are not saved for now");
-            }
-        });
     }
 }
 

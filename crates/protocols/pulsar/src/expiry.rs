@@ -15,6 +15,7 @@ use crate::names::TopicName;
 use crate::partition::Partition;
 use crate::policies::table::{CAUGHT_UP, INACTIVE_TOPICS, SUBSCRIPTION_EXPIRY};
 use crate::policies::{Policies, number};
+use crate::topics::partition_count;
 
 const MINUTE_MS: i64 = 60_000;
 
@@ -55,95 +56,95 @@ fn is_empty(stream: &Stream) -> bool {
     stream.trim_offset() >= stream.committed_end()
 }
 
-impl Front {
-    /// Deletes the subscriptions of a partition that have had no consumer for too long. Blocks, outside any task.
-    pub(crate) fn expire_subscriptions(
-        &self,
-        partition: &Arc<Partition>,
-        policies: &Policies,
-    ) -> Result<(), Refused> {
-        // A leader of commit 3401737 would not note that a consumer came.
-        let after_ms = subscription_ms(policies).filter(|_| !self.may_have_released_leaders());
-        let Some(after_ms) = after_ms else { return Ok(()) };
-        for name in partition.durable_names() {
-            Handle::current().block_on(self.expire_subscription(partition, &name, after_ms))?;
-        }
-        Ok(())
+/// Deletes the subscriptions of a partition that have had no consumer for too long. Blocks, outside any task.
+pub(crate) fn expire_subscriptions(
+    front: &Front,
+    partition: &Arc<Partition>,
+    policies: &Policies,
+) -> Result<(), Refused> {
+    // A leader of commit 3401737 would not note that a consumer came.
+    let after_ms = subscription_ms(policies).filter(|_| !front.topics.may_have_released_leaders());
+    let Some(after_ms) = after_ms else { return Ok(()) };
+    for name in partition.durable_names() {
+        Handle::current().block_on(expire_subscription(front, partition, &name, after_ms))?;
     }
+    Ok(())
+}
 
-    async fn expire_subscription(
-        &self,
-        partition: &Arc<Partition>,
-        name: &str,
-        after_ms: i64,
-    ) -> Result<(), Refused> {
-        let turn = partition.admission.turn().await;
-        if partition.subscription(name).is_some_and(|it| !it.is_idle()) {
-            return Ok(());
-        }
-        let now_ms = partition.stream.believed_ms();
-        let Some(since_ms) = self.notes_of(partition, name)?.idle_since_ms else {
-            let noted = self.change_notes(partition, name, &turn, |notes| {
-                notes.idle_since_ms = Some(now_ms);
-            });
-            return noted.await;
-        };
-        // SUBTLE: the policy may have been old by any time. It counts only if it still holds.
-        if now_ms.saturating_sub(since_ms) < after_ms
-            || subscription_ms(&self.applied(&partition.name)?) != Some(after_ms)
-        {
-            return Ok(());
-        }
-        self.confirm(&partition.stream)?;
-        // Loaded, so that what open transactions have acknowledged goes with it.
-        partition.subscribe(name, true, || Err(Refused::subscription(name))).await?;
-        partition.unsubscribe(name).await?;
-        tracing::info!(topic = %partition.name, name, "a subscription has expired");
-        Ok(())
+async fn expire_subscription(
+    front: &Front,
+    partition: &Arc<Partition>,
+    name: &str,
+    after_ms: i64,
+) -> Result<(), Refused> {
+    let turn = partition.admission.turn().await;
+    if partition.subscription(name).is_some_and(|it| !it.is_idle()) {
+        return Ok(());
     }
+    let now_ms = partition.stream.believed_ms();
+    let Some(since_ms) = front.notes.of(partition, name)?.idle_since_ms else {
+        let noted = front.notes.change(partition, name, &turn, |notes| {
+            notes.idle_since_ms = Some(now_ms);
+        });
+        return noted.await;
+    };
+    // SUBTLE: the policy may have been old by any time. It counts only if it still holds.
+    if now_ms.saturating_sub(since_ms) < after_ms
+        || subscription_ms(&front.policies.applied(&partition.name)?) != Some(after_ms)
+    {
+        return Ok(());
+    }
+    front.topics.confirm(&partition.stream)?;
+    // Loaded, so that what open transactions have acknowledged goes with it.
+    partition.subscribe(name, true, || Err(Refused::subscription(name))).await?;
+    partition.unsubscribe(name).await?;
+    tracing::info!(topic = %partition.name, name, "a subscription has expired");
+    Ok(())
+}
 
-    /// Deletes a topic if it has been inactive for too long. Blocks, outside any task.
-    ///
-    /// The clients of other protocols are not seen here. So only a topic that Pulsar created goes, and only without messages.
-    pub(crate) fn expire_topic(
-        self: &Arc<Self>,
-        topic: &Topic,
-        name: &TopicName,
-        policies: &Policies,
-        configuration: &Configuration,
-    ) -> Result<(), Refused> {
-        let Some(rule) = Inactivity::of(policies, configuration) else { return Ok(()) };
-        let is_candidate = topic.format == Format::Pulsar && Front::partition_count(topic) == 0;
-        if !is_candidate || !topic.here().any(is_empty) || self.may_have_released_leaders() {
-            return Ok(());
-        }
-        let partition = self.partition(name, false)?;
-        let _turn = Handle::current().block_on(partition.admission.turn());
-        if !has_been_inactive(&partition, rule) {
-            return Ok(());
-        }
-        // The policy may have been old by any time.
-        if Inactivity::of(&self.applied(name)?, &self.configuration()?) != Some(rule) {
-            return Ok(());
-        }
-        self.confirm(&partition.stream)?;
-        self.delete_if_empty(topic, &partition)
+/// Deletes a topic if it has been inactive for too long. Blocks, outside any task.
+///
+/// The clients of other protocols are not seen here. So only a topic that Pulsar created goes, and only without messages.
+pub(crate) fn expire_topic(
+    front: &Front,
+    topic: &Topic,
+    name: &TopicName,
+    policies: &Policies,
+    configuration: &Configuration,
+) -> Result<(), Refused> {
+    let Some(rule) = Inactivity::of(policies, configuration) else { return Ok(()) };
+    let is_candidate = topic.format == Format::Pulsar && partition_count(topic) == 0;
+    if !is_candidate || !topic.here().any(is_empty) || front.topics.may_have_released_leaders() {
+        return Ok(());
     }
+    let partition = front.partitions.open(name, false)?;
+    let _turn = Handle::current().block_on(partition.admission.turn());
+    if !has_been_inactive(&partition, rule) {
+        return Ok(());
+    }
+    // The policy may have been old by any time.
+    if Inactivity::of(&front.policies.applied(name)?, &front.configurations.of_cluster()?)
+        != Some(rule)
+    {
+        return Ok(());
+    }
+    front.topics.confirm(&partition.stream)?;
+    delete_if_empty(front, topic, &partition)
+}
 
-    fn delete_if_empty(&self, topic: &Topic, partition: &Partition) -> Result<(), Refused> {
-        let stream = &partition.stream;
-        // Its compacted view may have messages that retention has taken from it.
-        if self.compactor.compacted(stream)?.start() < stream.committed_end() {
-            return Ok(());
-        }
-        // So that no acknowledged record is deleted.
-        let delete =
-            || Ok(is_empty(stream).then(|| self.catalog.delete_unchanged(topic)).transpose()?);
-        if partition.without_writers(delete)?.is_some() {
-            tracing::info!(topic = %partition.name, "an inactive topic is deleted");
-        }
-        Ok(())
+fn delete_if_empty(front: &Front, topic: &Topic, partition: &Partition) -> Result<(), Refused> {
+    let stream = &partition.stream;
+    // Its compacted view may have messages that retention has taken from it.
+    if front.compactor.compacted(stream)?.start() < stream.committed_end() {
+        return Ok(());
     }
+    // So that no acknowledged record is deleted.
+    let delete =
+        || Ok(is_empty(stream).then(|| front.catalog.delete_unchanged(topic)).transpose()?);
+    if partition.without_writers(delete)?.is_some() {
+        tracing::info!(topic = %partition.name, "an inactive topic is deleted");
+    }
+    Ok(())
 }
 
 /// Whether a partition is inactive, and was at each look for long enough.

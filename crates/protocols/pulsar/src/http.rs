@@ -17,6 +17,7 @@
 mod body;
 mod brokers;
 mod forward;
+mod message;
 mod partitions;
 mod permissions;
 mod policies;
@@ -30,14 +31,11 @@ mod unload;
 
 use std::sync::Arc;
 
-use axum::Json;
 use axum::body::Bytes;
-use axum::http::{HeaderName, HeaderValue, Method, Request, StatusCode, Uri};
+use axum::http::{HeaderName, HeaderValue, Request, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use percent_encoding::percent_decode_str;
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 use thetis_access::Caller;
 use thetis_access::rights::Protocol;
 use thetis_net::Serving;
@@ -46,117 +44,13 @@ use thetis_net::tls::Tls;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use crate::error::Refused;
 use crate::front::Front;
 use crate::login::{Identity, Offer};
-use crate::names::TopicName;
+use crate::lookup;
 use crate::websocket::{self, Client};
-use crate::wire::ServerError;
-
-/// A request taken apart.
-struct Asked<'a> {
-    method: Method,
-    /// The parts of its path that are still to be matched, decoded.
-    path: &'a [&'a str],
-    query: Vec<(String, String)>,
-    body: Bytes,
-}
-
-impl<'a> Asked<'a> {
-    /// A request without parameters and body.
-    fn plain(method: Method, path: &'a [&'a str]) -> Asked<'a> {
-        Asked { method, path, query: Vec::new(), body: Bytes::new() }
-    }
-
-    /// The same request with another path.
-    fn at<'b>(&self, path: &'b [&'b str]) -> Asked<'b> {
-        Asked {
-            method: self.method.clone(),
-            path,
-            query: self.query.clone(),
-            body: self.body.clone(),
-        }
-    }
-
-    /// What the body says.
-    fn read<T: DeserializeOwned>(&self) -> Result<T, Failure> {
-        serde_json::from_slice(&self.body).map_err(|error| Failure::unreadable(&error))
-    }
-
-    fn parameter(&self, name: &str) -> Option<&str> {
-        self.query.iter().find(|(key, _)| key == name).map(|(_, value)| &value[..])
-    }
-
-    fn says(&self, name: &str) -> bool {
-        self.parameter(name) == Some("true")
-    }
-}
-
-fn query_of(uri: &axum::http::Uri) -> Vec<(String, String)> {
-    let decode = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
-    let pairs = uri.query().unwrap_or_default().split('&').filter_map(|pair| pair.split_once('='));
-    pairs.map(|(key, value)| (decode(key), decode(value))).collect()
-}
-
-/// What is answered.
-#[derive(Serialize, Deserialize)]
-enum Answer {
-    /// It is done.
-    Done,
-    /// The same for a setting, where tools expect 200 and no content type.
-    Set,
-    /// This is it.
-    Is(Value),
-    /// This is it, and it is not JSON.
-    Text(String),
-    /// A message, and what is said of it.
-    Message(Vec<(String, String)>, Vec<u8>),
-}
-
-/// Why not.
-struct Failure {
-    status: StatusCode,
-    reason: String,
-}
-
-impl Failure {
-    fn new(status: StatusCode, reason: impl Into<String>) -> Failure {
-        Failure { status, reason: reason.into() }
-    }
-
-    fn unreadable(error: &serde_json::Error) -> Failure {
-        Failure::new(StatusCode::BAD_REQUEST, format!("the body cannot be read: {error}"))
-    }
-
-    /// There is no such path.
-    fn nothing() -> Failure {
-        Failure::new(
-            StatusCode::NOT_FOUND,
-            "there is no such page; see docs/protocols/pulsar-admin.md",
-        )
-    }
-}
-
-impl From<Refused> for Failure {
-    fn from(refused: Refused) -> Failure {
-        let status = match refused.error {
-            ServerError::TopicNotFound | ServerError::SubscriptionNotFound => StatusCode::NOT_FOUND,
-            ServerError::AuthorizationError => StatusCode::FORBIDDEN,
-            ServerError::InvalidTopicName | ServerError::NotAllowedError => StatusCode::BAD_REQUEST,
-            ServerError::IncompatibleSchema => StatusCode::CONFLICT,
-            ServerError::ConsumerBusy | ServerError::ProducerBusy => {
-                StatusCode::PRECONDITION_FAILED
-            }
-            ServerError::ServiceNotReady => StatusCode::SERVICE_UNAVAILABLE,
-            _ => StatusCode::INTERNAL_SERVER_ERROR,
-        };
-        Failure::new(status, refused.message)
-    }
-}
-
 pub use forward::serve_nodes;
-
-type Answered = Result<Answer, Failure>;
+use message::{Answer, Answered, Asked, Failure, error_response, number, query_of, topic_name};
+pub(crate) use topics::calls::{copy_subscriptions, has_consumers};
 
 /// Serves administrators and clients of `front` on a bound socket until told to stop; with `tls`, over HTTPS.
 pub fn serve_http(
@@ -177,7 +71,7 @@ pub fn serve_http(
         timeouts: http::Timeouts::default(),
         error: error_response,
     };
-    front.start_sampling();
+    front.inflow.start_sampling();
     let authenticator = Logins(front);
     http::serve(socket, options, authenticator, respond, stop)
 }
@@ -217,10 +111,6 @@ impl Authenticator for Logins {
         let reason = "say who you are, by basic authentication or a token";
         error_response(StatusCode::UNAUTHORIZED, reason)
     }
-}
-
-fn error_response(status: StatusCode, reason: &str) -> Response {
-    (status, Json(json!({ "reason": reason }))).into_response()
 }
 
 /// Answers a request if its client has the right, and records a change.
@@ -296,24 +186,8 @@ async fn act(front: &Arc<Front>, caller: Caller, request: Request<Bytes>) -> Ans
 /// Where clients of a topic connect.
 fn look_up(front: &Front, caller: &Caller, topic: &[&str]) -> Answered {
     let name = topic_name(topic)?;
-    let (plain, encrypted) = front.service_urls_of(caller, &name)?;
+    let (plain, encrypted) = lookup::service_urls_of(front, caller, &name)?;
     Ok(Answer::Is(json!({
         "brokerUrl": plain, "brokerUrlTls": encrypted, "nativeUrl": plain, "httpUrl": null, "httpUrlTls": null,
     })))
-}
-
-/// The topic that a path names: domain, tenant, namespace and its own name.
-fn topic_name(path: &[&str]) -> Result<TopicName, Failure> {
-    let name = match path {
-        [domain, rest @ ..] if rest.len() >= 3 => {
-            TopicName::parse(&format!("{domain}://{}", rest.join("/")))
-        }
-        _ => None,
-    };
-    name.ok_or_else(|| Failure::new(StatusCode::BAD_REQUEST, "the path names no topic"))
-}
-
-fn number<T: std::str::FromStr>(text: &str) -> Result<T, Failure> {
-    let failed = |_| Failure::new(StatusCode::BAD_REQUEST, format!("{text:?} is not a number"));
-    text.parse().map_err(failed)
 }

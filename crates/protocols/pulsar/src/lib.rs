@@ -9,53 +9,120 @@
 //!
 //! An entry of a stream is a message, or a batch of them, as the producer sent it. The id of a message is the stream and the
 //! offset: nothing translates between the two.
+//!
+//! A module uses only those before it in this table. Those before `front` hold the parts that they need, never the `Front`.
+//!
+//! | from bottom to top | owns |
+//! |---|---|
+//! | `wire` | frames and commands |
+//! | `error` | why a request is refused |
+//! | `runtime` | tasks and timers, of tokio or the simulation |
+//! | `bounds` | the limits on what a client sends |
+//! | `names` | names of topics and namespaces |
+//! | `settings` | the settings of the front, and the addresses of nodes |
+//! | `stored` | JSON records in metadata |
+//! | `allowance` | memory that clients keep |
+//! | `outbox` | the frames that wait for a client's socket |
+//! | `login` | who a client is |
+//! | `acks` | what an acknowledgement covers |
+//! | `chunks` | messages that come in chunks |
+//! | `ledgers` | the ledger numbers in message ids |
+//! | `parts` | how entries are cut for consumers |
+//! | `rates` | meters of messages and bytes |
+//! | `append` | appending to a stream from a task |
+//! | `moves` | holding a partition, and closing its clients after a move |
+//! | `topics` | the catalog by Pulsar's names |
+//! | `cursor_log` | writing to a log of cursors |
+//! | `cursors` | the cursors of each shard, and their handover |
+//! | `transactions` | the transaction coordinator |
+//! | `policies` | policies: their forms and their records |
+//! | `configuration` | the dynamic broker configuration |
+//! | `permissions` | permissions as ACLs |
+//! | `creation` | creating topics |
+//! | `limits` | limits on rates |
+//! | `rules` | the policies that are checked for each message |
+//! | `backlog` | time to live and backlog quotas |
+//! | `dedup` | the sequence numbers of producers |
+//! | `shared_schemas` | the link to the schema registry |
+//! | `partition` | one partition: its producers, and its subscriptions, which send |
+//! | `partitions` | the open partitions of the node |
+//! | `schemas` | the schemas of topics |
+//! | `admission` | which clients may connect to a partition |
+//! | `notes` | the properties of subscriptions |
+//! | `inflow` | what enters each topic |
+//! | `front` | all these parts, put together |
+//! | `lookup` | where clients connect |
+//! | `reload` | keeping open partitions up to date with policies |
+//! | `leading` | sending clients on when the node no longer leads |
+//! | `compaction` | compacted views |
+//! | `retention` | retention policies |
+//! | `expiry` | deleting unused subscriptions and topics |
+//! | `non_persistent` | trimming topics that keep nothing |
+//! | `upkeep` | maintenance at intervals |
+//! | `report` | subscriptions, producers and transactions for the admin API |
+//! | `session` | one connection of the binary protocol |
+//! | `websocket` | the WebSocket gateway |
+//! | `http` | lookups and administration over HTTP |
+//! | `hooks` | what happens when a topic is created, grows, moves or is deleted |
+//! | `service` | what the node calls: start, maintenance, metrics |
 
 mod acks;
 mod admission;
 mod allowance;
+mod append;
 mod backlog;
 mod bounds;
 mod chunks;
 mod compaction;
 mod configuration;
+mod creation;
 mod cursor_log;
+mod cursors;
 mod dedup;
 mod error;
 mod expiry;
 mod front;
 mod hooks;
 mod http;
+mod inflow;
 mod leading;
 mod ledgers;
 mod limits;
 mod login;
+mod lookup;
 mod moves;
 mod names;
 mod non_persistent;
 mod notes;
 mod outbox;
 mod partition;
+mod partitions;
 mod parts;
 mod permissions;
-mod places;
 mod policies;
 mod rates;
+mod reload;
 mod report;
 mod retention;
+mod rules;
 mod runtime;
 mod schemas;
+mod service;
 mod session;
+mod settings;
+mod shared_schemas;
 mod stored;
-mod subscription;
 #[cfg(test)]
 mod tests;
+mod topics;
 mod transactions;
 mod upkeep;
 mod websocket;
 pub mod wire;
 
-pub use front::{ENCRYPTED, Front, PLAIN, Settings};
+pub use front::Front;
 pub use http::{serve_http, serve_nodes};
 pub use runtime::{Executor, Task, set_executor};
 pub use session::{serve, serve_connection};
+pub use settings::{ENCRYPTED, PLAIN, Settings};
 pub use websocket::serve_gateways;

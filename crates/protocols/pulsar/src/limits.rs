@@ -1,11 +1,10 @@
 //! Limits on rates: how much may be published to a partition and dispatched from it, and how often a consumer may subscribe.
-//! Owns how long a producer or consumer waits. `policy` says which limits hold, and `load` reads them.
+//! Owns how long a producer or consumer waits. `policy` says which limits hold, and `reload` reads them.
 //!
 //! A limit allows an amount in each period. An entry is never split: one that exceeds what is left passes, and the excess
 //! is taken from the following periods.
 
-mod load;
-mod policy;
+pub(crate) mod policy;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,7 +16,6 @@ use parking_lot::Mutex;
 use crate::error::Refused;
 use crate::rates::{Amount, Reading};
 use crate::wire::ServerError;
-pub(crate) use policy::SETTINGS;
 use policy::{Limit, Limits};
 
 /// The longest wait before the limit is looked at again: it may have been raised.
@@ -129,7 +127,7 @@ impl Throttle {
     }
 
     /// Takes over limits, unless it has some that were read later.
-    fn set(&self, limits: Limits, ticket: u64) {
+    pub(crate) fn set(&self, limits: Limits, ticket: u64) {
         let mut state = self.state.lock();
         if ticket > state.ticket {
             self.is_limited.store(limits.are_any(), Ordering::Relaxed);

@@ -8,7 +8,7 @@ use thetis_access::{ANONYMOUS, Access, Caller, Login, PasswordError};
 use tokio::task::block_in_place;
 
 use crate::error::Refused;
-use crate::front::Settings;
+use crate::settings::Settings;
 use crate::wire::ServerError;
 
 /// When a proof expires that never does.

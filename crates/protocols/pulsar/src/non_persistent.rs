@@ -12,35 +12,33 @@ use crate::names::TopicName;
 /// Bytes of a partition that stay for a consumer that is behind. It loses the older messages.
 const BEHIND_BYTES_MAX: i64 = 16 << 20;
 
-impl Front {
-    /// Removes the messages that all consumers have got, and those of an earlier process. Blocks.
-    pub(crate) fn trim_non_persistent(&self) {
-        for topic in self.catalog.list() {
-            if TopicName::of_stored(&topic.name).is_none_or(|name| name.is_persistent) {
-                continue;
-            }
-            for stream in topic.here().filter(|it| it.trim_offset() < it.committed_end()) {
-                if let Err(refused) = self.trim_delivered(stream) {
-                    tracing::warn!(
-                        topic = topic.name,
-                        why = refused.message,
-                        "delivered messages stay for now"
-                    );
-                }
+/// Removes the messages that all consumers have got, and those of an earlier process. Blocks.
+pub(crate) fn trim_non_persistent(front: &Front) {
+    for topic in front.catalog.list() {
+        if TopicName::of_stored(&topic.name).is_none_or(|name| name.is_persistent) {
+            continue;
+        }
+        for stream in topic.here().filter(|it| it.trim_offset() < it.committed_end()) {
+            if let Err(refused) = trim_delivered(front, stream) {
+                tracing::warn!(
+                    topic = topic.name,
+                    why = refused.message,
+                    "delivered messages stay for now"
+                );
             }
         }
     }
+}
 
-    fn trim_delivered(&self, stream: &Stream) -> Result<(), Refused> {
-        // First: a subscription that is created meanwhile begins behind it.
-        let mut needed = stream.committed_end();
-        let partition = self.partitions.lock().get(&stream.id()).cloned();
-        if let Some(partition) = partition {
-            let names = partition.subscription_names();
-            let marks = names.iter().filter_map(|name| partition.look(name, Cursor::mark));
-            needed = marks.fold(needed, Ord::min);
-        }
-        stream.trim(needed.max(smaller_than(stream, BEHIND_BYTES_MAX)?))?;
-        Ok(())
+fn trim_delivered(front: &Front, stream: &Stream) -> Result<(), Refused> {
+    // First: a subscription that is created meanwhile begins behind it.
+    let mut needed = stream.committed_end();
+    let partition = front.partitions.get(stream.id());
+    if let Some(partition) = partition {
+        let names = partition.subscription_names();
+        let marks = names.iter().filter_map(|name| partition.look(name, Cursor::mark));
+        needed = marks.fold(needed, Ord::min);
     }
+    stream.trim(needed.max(smaller_than(stream, BEHIND_BYTES_MAX)?))?;
+    Ok(())
 }

@@ -2,16 +2,19 @@
 //! batches. All are in the cursor log and in its handover, so they move with the partition and end with the subscription.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use thetis_cursor::{Cutting, Notes, Position};
 
-use crate::admission::Turn;
+use crate::append::place;
 use crate::bounds;
+use crate::cursors::CursorLogs;
 use crate::error::Refused;
-use crate::front::{Front, place};
 use crate::moves;
 use crate::partition::Partition;
-use crate::subscription::Subscription;
+use crate::partition::subscription::Subscription;
+use crate::rules::Turn;
+use crate::topics::Topics;
 use crate::wire::{ServerError, Subscribe, SubscriptionType};
 
 pub(crate) type Properties = BTreeMap<String, String>;
@@ -27,22 +30,29 @@ pub(crate) fn check_properties(all: &Properties) -> Result<(), Refused> {
     bounds::check_pairs("properties of a subscription", lengths).map(drop)
 }
 
-impl Front {
+/// Reads and changes the notes of subscriptions.
+pub(crate) struct SubscriptionNotes {
+    pub(crate) topics: Topics,
+    pub(crate) cursors: Arc<CursorLogs>,
+    pub(crate) message_bytes_max: u64,
+}
+
+impl SubscriptionNotes {
     /// The cursor of a subscription, also of one that nobody uses.
     fn position_of(&self, partition: &Partition, name: &str) -> Result<Position, Refused> {
         if let Some(subscription) = partition.subscription(name) {
             return Ok(subscription.position());
         }
-        let cursors = self.cursors_of(&partition.stream)?;
+        let cursors = self.cursors.of(&partition.stream)?;
         cursors.get(partition.stream.part(), name).ok_or_else(|| Refused::subscription(name))
     }
 
-    pub(crate) fn notes_of(&self, partition: &Partition, name: &str) -> Result<Notes, Refused> {
+    pub(crate) fn of(&self, partition: &Partition, name: &str) -> Result<Notes, Refused> {
         Ok(self.position_of(partition, name)?.notes())
     }
 
     /// Changes the notes of a subscription durably. The turn keeps the records in order.
-    pub(crate) async fn change_notes(
+    pub(crate) async fn change(
         &self,
         partition: &Partition,
         name: &str,
@@ -57,9 +67,9 @@ impl Front {
             return Ok(());
         }
         if position.is_durable() && notes.bytes() > before.bytes() {
-            self.check_room_for_subscriptions(notes.bytes() - before.bytes())?;
+            self.cursors.check_room(notes.bytes() - before.bytes())?;
         }
-        if self.may_have_released_leaders() {
+        if self.topics.may_have_released_leaders() {
             let message = "subscriptions keep properties once all nodes are upgraded";
             return Err(Refused::new(ServerError::ServiceNotReady, message));
         }
@@ -83,7 +93,7 @@ impl Front {
         properties: Properties,
         turn: &Turn<'_>,
     ) -> Result<(), Refused> {
-        if self.may_have_released_leaders() {
+        if self.topics.may_have_released_leaders() {
             return Ok(());
         }
         let change = |notes: &mut Notes| {
@@ -92,7 +102,7 @@ impl Front {
                 notes.properties = properties;
             }
         };
-        self.change_notes(partition, name, turn, change).await
+        self.change(partition, name, turn, change).await
     }
 
     /// A consumer is about to join `subscription`. If that `is_new`, it has sent nothing yet.
@@ -105,13 +115,13 @@ impl Front {
         turn: &Turn<'_>,
     ) -> Result<(), Refused> {
         self.note_use(partition, &subscription.name, properties_of(subscribe), turn).await?;
-        if !subscription.is_durable() || self.may_have_released_leaders() {
+        if !subscription.is_durable() || self.topics.may_have_released_leaders() {
             return Ok(());
         }
         // In this order: without consumers nothing is sent, and the turn keeps new ones away.
         let is_idle = subscription.is_idle();
         let end = partition.stream.committed_end().0;
-        let bytes_max = self.settings.message_bytes_max;
+        let bytes_max = self.message_bytes_max;
         let change = |Notes { cutting, .. }: &mut Notes| {
             if is_new {
                 *cutting = Cutting::at(bytes_max);
@@ -123,6 +133,6 @@ impl Front {
                 cutting.by_key_until = cutting.by_key_until.min(end);
             }
         };
-        self.change_notes(partition, &subscription.name, turn, change).await
+        self.change(partition, &subscription.name, turn, change).await
     }
 }

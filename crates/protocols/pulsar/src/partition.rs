@@ -2,14 +2,17 @@
 
 mod exclusive;
 mod gate;
+pub(crate) mod places;
+pub(crate) mod subscription;
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use thetis_catalog::{Format, Topic};
 use thetis_cursor::{Cursor, Cursors, Position};
 use thetis_meta::MetaStore;
+use thetis_net::Clients;
 use thetis_net::memory::Memory;
 use thetis_records::pulsar::KeyValue;
 use thetis_stream::Stream;
@@ -18,20 +21,22 @@ use thetis_types::clock::Clock;
 use thetis_types::sync::Mutex;
 use thetis_types::{Offset, OffsetRange, StoredEntry};
 
-use crate::admission::Admission;
+use self::subscription::Subscription;
 use crate::allowance::Allowance;
 use crate::cursor_log;
-use crate::dedup::Sequences;
+use crate::dedup::{self, Sequences};
 use crate::error::Refused;
-use crate::front::Front;
 use crate::ledgers::Ledgers;
-use crate::limits::Throttle;
+use crate::limits::{NodeUsage, Throttle};
 use crate::moves::{self, Receipts};
 use crate::names::TopicName;
 use crate::outbox::Outbox;
+use crate::policies::{PolicyStore, store};
 use crate::rates::Traffic;
-use crate::schemas::shared::Sharing;
-use crate::subscription::Subscription;
+use crate::rules::Admission;
+use crate::runtime;
+use crate::shared_schemas::{HasRuns, SharedSchemas, Sharing};
+use crate::topics::Topics;
 use crate::transactions::{TransactionId, Transactions, acks_in, acks_key};
 use crate::wire::{AccessMode, Close, Command, ProducerSuccess, ServerError};
 
@@ -79,6 +84,18 @@ impl Producers {
 /// Bytes of memory for a [`Partition`].
 const PARTITION_BYTES: usize = 2 << 10;
 
+/// What all partitions of the node use.
+pub(crate) struct Context {
+    pub(crate) topics: Topics,
+    pub(crate) policies: Arc<PolicyStore>,
+    pub(crate) shared_schemas: Arc<SharedSchemas>,
+    pub(crate) transactions: Arc<Transactions>,
+    pub(crate) usage: Arc<NodeUsage>,
+    pub(crate) clients: Clients,
+    pub(crate) sending: Allowance,
+    pub(crate) message_bytes_max: u64,
+}
+
 /// One stream as this protocol sees it.
 pub(crate) struct Partition {
     pub(crate) stream: Stream,
@@ -102,8 +119,7 @@ pub(crate) struct Partition {
     pub(crate) throttle: Throttle,
     /// The size that its consumers are told no message exceeds.
     pub(crate) message_bytes_max: usize,
-    /// Whether entries of other protocols are cut between schemas; none until the first of them is read.
-    pub(crate) has_runs: Mutex<Option<bool>>,
+    pub(crate) has_runs: HasRuns,
     producers: Mutex<Producers>,
     /// The budget for what its subscriptions read ahead.
     pub(crate) memory: Memory,
@@ -118,7 +134,7 @@ pub(crate) struct Partition {
     pub(crate) deduplicated_bytes: AtomicU64,
     /// Whether its backlog was over a quota that stops producers when that was last checked.
     was_over_quota: AtomicBool,
-    front: Weak<Front>,
+    context: Weak<Context>,
 }
 
 impl Partition {
@@ -128,34 +144,34 @@ impl Partition {
         name: TopicName,
         index: Option<u32>,
         cursors: Option<Arc<Cursors>>,
-        front: &Front,
+        context: &Arc<Context>,
     ) -> Result<Arc<Partition>, Refused> {
         Ok(Arc::new(Partition {
-            meta: front.catalog.fenced_meta(&stream)?,
+            meta: context.topics.catalog.fenced_meta(&stream)?,
             ledgers: Ledgers::of(topic, stream.id()),
             stream,
             topic: topic.name.clone(),
             name,
             index,
             cursors,
-            clock: front.catalog.environment().clock.clone(),
-            transactions: front.transactions.clone(),
+            clock: context.topics.catalog.environment().clock.clone(),
+            transactions: context.transactions.clone(),
             is_plain: topic.format == Format::Plain,
             admission: Admission::default(),
             traffic: Traffic::default(),
-            throttle: Throttle::new(front.usage.clone()),
-            message_bytes_max: front.settings.message_bytes_max.try_into().unwrap_or(usize::MAX),
+            throttle: Throttle::new(context.usage.clone()),
+            message_bytes_max: context.message_bytes_max.try_into().unwrap_or(usize::MAX),
             has_runs: Mutex::default(),
             producers: Mutex::default(),
-            memory: front.settings.clients.memory.clone(),
-            account: front.settings.clients.account.clone(),
-            _charge: front.settings.clients.account.count(Purpose::Topics, PARTITION_BYTES),
-            sending: front.allowances.sending.clone(),
+            memory: context.clients.memory.clone(),
+            account: context.clients.account.clone(),
+            _charge: context.clients.account.count(Purpose::Topics, PARTITION_BYTES),
+            sending: context.sending.clone(),
             subscriptions: Mutex::default(),
             sequences: Mutex::default(),
             deduplicated_bytes: AtomicU64::new(0),
             was_over_quota: AtomicBool::new(false),
-            front: front.this.clone(),
+            context: Arc::downgrade(context),
         }))
     }
 
@@ -164,7 +180,7 @@ impl Partition {
         if entry.format == thetis_types::EntryFormat::PulsarMessage {
             return None;
         }
-        self.front.upgrade()?.sharing(self)
+        self.context.upgrade()?.shared_schemas.sharing(&self.topic, &self.has_runs)
     }
 
     /// What consumers may see of entries that were read; none while the first belongs to an open transaction.
@@ -195,6 +211,44 @@ impl Partition {
         Ok(tokio::task::block_in_place(|| {
             self.transactions.committed.known_stable_end(&self.stream)
         })?)
+    }
+
+    /// A number among its policies that only rises. Blocks.
+    pub(crate) fn mark(&self, name: &str) -> Result<Option<u64>, Refused> {
+        let under = |owner: &TopicName| store::mark(&*self.meta, owner, name);
+        // The first partition may have been a topic without partitions, until Kafka added some.
+        let former = TopicName::of_stored(&self.topic).filter(|_| self.index == Some(0));
+        Ok(under(&self.name)?.max(former.as_ref().map(under).transpose()?.flatten()))
+    }
+
+    /// Blocks.
+    pub(crate) fn raise_mark(&self, name: &str, to: u64) -> Result<(), Refused> {
+        store::raise_mark(&*self.meta, &self.name, name, to)
+    }
+
+    /// Remembers what producers send from now on, and drops what they send twice. Blocks.
+    pub(crate) fn deduplicate(&self) -> Result<(), Refused> {
+        let mut sequences = self.sequences.lock();
+        if sequences.is_none() {
+            let mut found = Sequences::catch_up(&*self.meta, &self.stream)?;
+            found.count_in(&self.account);
+            *sequences = Some(found);
+        }
+        Ok(())
+    }
+
+    /// Counts a new entry, and has a snapshot saved after many.
+    pub(crate) fn count_for_snapshot(self: &Arc<Self>, bytes: u64) {
+        let before = self.deduplicated_bytes.fetch_add(bytes, Ordering::Relaxed);
+        if !dedup::is_snapshot_due(before, bytes) {
+            return;
+        }
+        let this = self.clone();
+        runtime::spawn_blocking(move || {
+            if let Err(refused) = Sequences::catch_up(&*this.meta, &this.stream) {
+                tracing::warn!(topic = %this.name, why = refused.message, "sequence numbers are not saved for now");
+            }
+        });
     }
 
     /// Lets a producer write, or has it wait. What it is told goes to its outbox.
@@ -402,7 +456,8 @@ impl Partition {
         for seat in waiting {
             seat.outbox.refuse(seat.success.request_id, Refused::elsewhere());
         }
-        let Some(urls) = self.front.upgrade().and_then(|it| it.next_urls(&self.stream)) else {
+        let Some(urls) = self.context.upgrade().and_then(|it| it.topics.next_urls(&self.stream))
+        else {
             return self.disconnect();
         };
         for (_, seat) in self.producers.lock().seated.drain() {

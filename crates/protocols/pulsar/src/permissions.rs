@@ -5,19 +5,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::Value;
-use thetis_access::rights::Right;
 use thetis_access::{
-    ANONYMOUS, ANY_NAME, ANY_USER, Attempt, Caller, Change, Operation, Pattern, Permission,
+    ANONYMOUS, ANY_NAME, ANY_USER, Access, Attempt, Caller, Change, Operation, Pattern, Permission,
     Resource, Rule, principal_of,
 };
 use tokio::task::block_in_place;
 
 use crate::error::Refused;
-use crate::front::Front;
 use crate::names::TopicName;
-use crate::partition::Partition;
 use crate::policies::table::SUBSCRIPTION_AUTH_MODE;
-use crate::policies::{Kind, Policies};
+use crate::policies::{Kind, Policies, PolicyStore};
+use crate::topics::Topics;
 use crate::wire::ServerError;
 
 /// The role of clients that do not authenticate.
@@ -123,18 +121,25 @@ fn has_role(caller: &Caller, role: &str) -> bool {
     role == ANY_NAME || principal(role) == caller.principal()
 }
 
-impl Front {
+/// Reads, grants and checks permissions.
+pub(crate) struct Permissions {
+    pub(crate) topics: Topics,
+    pub(crate) policies: Arc<PolicyStore>,
+    pub(crate) access: Arc<Access>,
+}
+
+impl Permissions {
     /// The permissions on a scope, including those that another node has just granted.
     pub(crate) fn grants(&self, scope: &Scope) -> Result<Grants, Refused> {
-        if self.catalog.is_clustered() {
+        if self.topics.catalog.is_clustered() {
             self.read_grants(scope)?;
         }
-        Ok(scope.grants(self.settings.access.state().rules.named(&scope.name)))
+        Ok(scope.grants(self.access.state().rules.named(&scope.name)))
     }
 
     /// Takes over what metadata says about the permissions on a scope.
     pub(crate) fn read_grants(&self, scope: &Scope) -> Result<(), Refused> {
-        let access = &self.settings.access;
+        let access = &self.access;
         Ok(block_in_place(|| access.read_rules(Resource::Topic, scope.pattern, &scope.name))?)
     }
 
@@ -142,7 +147,7 @@ impl Front {
     pub(crate) fn grant(&self, scope: &Scope, grants: &Grants) -> Result<(), Refused> {
         let changes = scope.changes(grants)?;
         if !changes.is_empty() {
-            block_in_place(|| self.settings.access.change(changes))?;
+            block_in_place(|| self.access.change(changes))?;
         }
         Ok(())
     }
@@ -156,8 +161,8 @@ impl Front {
     }
 
     /// Has the permissions on a topic revoked when it is deleted, through any protocol.
-    pub(crate) fn tie_permissions(&self, topic: &TopicName) -> Result<(), Refused> {
-        self.change_policies(Kind::Topic, &topic.to_string(), |policies| {
+    pub(crate) fn tie(&self, topic: &TopicName) -> Result<(), Refused> {
+        self.policies.change(Kind::Topic, &topic.to_string(), |policies| {
             policies.insert(HAS_PERMISSIONS.to_owned(), true.into());
         })
     }
@@ -166,9 +171,8 @@ impl Front {
     /// administrator can pass rights on.
     pub(crate) fn administers(&self, caller: &Caller, tenant: &str) -> bool {
         let scope = Scope::tenant(tenant);
-        let has_rule = |principal| {
-            self.settings.access.state().rules.contains(&scope.rule(principal, Operation::All))
-        };
+        let has_rule =
+            |principal| self.access.state().rules.contains(&scope.rule(principal, Operation::All));
         (has_rule(caller.principal()) || has_rule(ANY_USER))
             && caller.may(Operation::Alter, Resource::Topic, &scope.name)
     }
@@ -183,7 +187,7 @@ impl Front {
         if attempt.caller.is_free() {
             return Ok(());
         }
-        let policies = self.policies(Kind::Namespace, &topic.namespace)?.unwrap_or_default();
+        let policies = self.policies.get(Kind::Namespace, &topic.namespace)?.unwrap_or_default();
         self.allow_subscription_by(&policies, attempt, topic, subscription)
     }
 
@@ -208,43 +212,5 @@ impl Front {
         let hint = if is_reserved { "" } else { ": its name has to begin with the user's name" };
         let why = format_args!("may not use the subscription {subscription}{hint}");
         Err(attempt.deny(Resource::Topic, &topic.stored(), why).into())
-    }
-
-    /// Refuses to create a topic at its first use if an ACL denies Create. As in Pulsar, none has to allow it: its permissions
-    /// have no such action.
-    pub(crate) fn allow_creation(attempt: Attempt<'_>, name: &TopicName) -> Result<(), Refused> {
-        let name = name.stored();
-        if attempt.caller.is_denied(Operation::Create, Resource::Topic, &name) {
-            return Err(attempt.lacks(Right(Operation::Create, Resource::Topic), &name).into());
-        }
-        Ok(())
-    }
-
-    /// Has `create` make a topic at its first use if the client may, and records that.
-    pub(crate) fn create_for<T>(
-        attempt: Attempt<'_>,
-        name: &TopicName,
-        create: impl FnOnce() -> Result<T, Refused>,
-    ) -> Result<T, Refused> {
-        Front::allow_creation(attempt, name)?;
-        let made = create()?;
-        attempt.change(Resource::Topic, &name.stored()).detail("create").end(None::<&str>);
-        Ok(made)
-    }
-
-    /// The partition that a producer or consumer names, if it has the right to it; made if need be and allowed.
-    pub(crate) fn partition_for(
-        self: &Arc<Self>,
-        attempt: Attempt<'_>,
-        name: &TopicName,
-        creates: bool,
-    ) -> Result<Arc<Partition>, Refused> {
-        let partition = match creates && name.partition().is_none() && self.topic(name)?.is_none() {
-            true => Front::create_for(attempt, name, || self.partition(name, true))?,
-            false => self.partition(name, false)?,
-        };
-        // The name may have got its meaning since the first check.
-        attempt.check(Resource::Topic, &partition.topic)?;
-        Ok(partition)
     }
 }

@@ -1,26 +1,16 @@
 //! Counts messages and bytes, and tells their rates for statistics. `http/rates.rs` shows them, and `limits` restricts them.
 //!
-//! A meter has no timer: it moves on when it is used. What enters a topic is not counted on the path of a message at all,
-//! but read from the head of its stream, so it includes the records of all protocols.
+//! A meter has no timer: it moves on when it is used. `inflow` measures what enters a topic.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use thetis_stream::Stream;
-use thetis_types::StreamId;
-
-use crate::front::Front;
 
 /// A rate is the average over the current period and the one before.
 const PERIOD: Duration = Duration::from_secs(30);
 
 /// The shortest time that a rate is averaged over, so that the first message is no spike.
 const AVERAGED_MIN: Duration = Duration::from_secs(1);
-
-/// The pause between two readings of all heads.
-const SAMPLE_EVERY: Duration = Duration::from_secs(5);
 
 /// Messages, and the bytes of their entries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -67,7 +57,7 @@ pub(crate) struct Reading {
 /// A counter with its recent history. Times are those of the monotonic clock.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Meter {
-    total: Amount,
+    pub(crate) total: Amount,
     /// The totals when the previous and the current period began.
     before: [Amount; 2],
     /// When they began; none before anything was counted.
@@ -76,7 +66,7 @@ pub(crate) struct Meter {
 
 impl Meter {
     /// A meter that takes `total` as counted long ago.
-    fn at(total: Amount) -> Meter {
+    pub(crate) fn at(total: Amount) -> Meter {
         Meter { total, before: [total; 2], began: None }
     }
 
@@ -132,86 +122,6 @@ impl Traffic {
 
     pub(crate) fn read(&self, what: Counted, now: Duration) -> Reading {
         self.0.lock()[what as usize].read(now)
-    }
-}
-
-/// What enters the streams of this node.
-pub(crate) struct Inflow {
-    started: Once,
-    /// All partitions at the last sampling, with a meter if this node served them; none before the first one.
-    streams: Mutex<Option<Streams>>,
-}
-
-type Streams = HashMap<StreamId, Option<Box<Meter>>>;
-
-impl Default for Inflow {
-    fn default() -> Inflow {
-        Inflow { started: Once::new(), streams: Mutex::default() }
-    }
-}
-
-/// Brings the meter of a stream up to its head.
-fn sample(streams: &mut Streams, stream: &Stream, now: Duration) -> Reading {
-    let head = stream.head();
-    let total = Amount { messages: head.end.0, bytes: head.bytes };
-    // A stream that the last sampling did not see is new, and all of its records are recent. Those of one that has come
-    // from another node are not.
-    let meter = streams.entry(stream.id()).or_insert_with(|| Some(Box::default()));
-    let meter = meter.get_or_insert_with(|| Box::new(Meter::at(total)));
-    if total != meter.total {
-        meter.add(total.minus(meter.total), now);
-    }
-    Reading { total, ..meter.read(now) }
-}
-
-impl Front {
-    /// What has entered a stream. Blocks while all are sampled.
-    pub(crate) fn inflow_of(&self, stream: &Stream) -> Reading {
-        // On a node without a Pulsar listener, nothing else starts it.
-        self.start_sampling();
-        let now = self.catalog.environment().clock.monotonic();
-        match &mut *self.inflow.streams.lock() {
-            Some(streams) => sample(streams, stream, now),
-            None => sample(&mut Streams::from([(stream.id(), None)]), stream, now),
-        }
-    }
-
-    /// Starts the one task that reads all heads at intervals, unless it runs.
-    pub(crate) fn start_sampling(&self) {
-        self.inflow.started.call_once(|| {
-            let front = self.this.clone();
-            self.runtime.spawn(async move {
-                while let Some(front) = front.upgrade() {
-                    // It fails only when the runtime ends.
-                    let _ = tokio::task::spawn_blocking(move || front.sample_streams()).await;
-                    tokio::time::sleep(SAMPLE_EVERY).await;
-                }
-            });
-        });
-    }
-
-    /// Reads the heads of all streams. Blocks.
-    pub(crate) fn sample_streams(&self) {
-        let topics = self.catalog.list();
-        let now = self.catalog.environment().clock.monotonic();
-        let mut locked = self.inflow.streams.lock();
-        let mut before = locked.take();
-        let streams = locked.insert(Streams::new());
-        for place in topics.iter().filter(|it| Front::serves(it)).flat_map(|it| &it.partitions) {
-            let id = place.id();
-            match (place.here(), &mut before) {
-                (Some(_), Some(before)) => streams.extend(before.remove_entry(&id)),
-                _ => drop(streams.insert(id, None)),
-            }
-            if let Some(stream) = place.here() {
-                sample(streams, stream, now);
-            }
-        }
-        drop(locked);
-        let partitions: Vec<Arc<_>> = self.partitions.lock().values().cloned().collect();
-        for partition in partitions.iter().filter(|it| it.throttle.is_limited()) {
-            partition.throttle.note_inflow(self.inflow_of(&partition.stream));
-        }
     }
 }
 

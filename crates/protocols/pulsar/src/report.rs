@@ -14,20 +14,20 @@ use thetis_report::{
 };
 use thetis_stream::Stream;
 use thetis_types::measure::Samples;
-use thetis_types::{Offset, OffsetRange, ShardId, StreamId};
+use thetis_types::{Offset, OffsetRange, StreamId};
 
 use crate::error::Refused;
 use crate::front::Front;
-use crate::moves::PROTOCOL;
 use crate::names::TopicName;
 use crate::partition::Partition;
+use crate::topics::{is_visible, partition_count};
 use crate::transactions::{self, Part, started_ms};
 use crate::wire::ServerError;
 
 impl Source for Front {
     fn report_local(&self, query: &Query, into: &mut Report) -> Result<(), Failure> {
         if query.producers {
-            let partitions: Vec<_> = self.partitions.lock().values().cloned().collect();
+            let partitions = self.partitions.all();
             let is_asked = |it: &&Arc<Partition>| query.topic.iter().all(|name| *name == it.topic);
             into.producers.extend(partitions.iter().filter(is_asked).flat_map(|it| producers(it)));
         }
@@ -40,10 +40,10 @@ impl Source for Front {
         };
         let mut shards = BTreeMap::new();
         for (topic, index, stream) in served(&topics) {
-            let cursors = self.cursors_among(&mut shards, stream).map_err(Failure::unavailable)?;
+            let cursors = self.cursors.among(&mut shards, stream).map_err(Failure::unavailable)?;
             let place =
                 Position { topic: topic.name.clone(), partition: index, ..Position::default() };
-            self.report_subscriptions(stream, cursors, &place, query, into);
+            report_subscriptions(self, stream, cursors, &place, query, into);
         }
         Ok(())
     }
@@ -51,208 +51,178 @@ impl Source for Front {
     fn report_stored(&self, query: &Query, into: &mut Report) -> Result<(), Failure> {
         if query.transactions {
             let open = self.transactions.open().map_err(Failure::unavailable)?;
-            into.transactions.extend(open.into_iter().map(|it| self.reported(it)));
+            into.transactions.extend(open.into_iter().map(|it| reported(self, it)));
         }
         Ok(())
     }
 
     fn authorize(&self, attempt: Attempt<'_>, topic: &str, name: &str) -> Result<(), Failure> {
-        self.allow_subscription(attempt, &name_of(topic)?, name).map_err(refusal)
+        self.permissions.allow_subscription(attempt, &name_of(topic)?, name).map_err(refusal)
     }
 
     fn change(&self, change: Change) -> Result<(), Failure> {
         match change {
             Change::Reset { name, offsets, .. } => {
                 offsets.iter().try_for_each(|(place, offset)| {
-                    self.change_subscription(place, &name, Some(Offset(*offset)))
+                    change_subscription(self, place, &name, Some(Offset(*offset)))
                 })
             }
             Change::Delete { name, partitions, .. } => partitions
                 .iter()
                 .flatten()
-                .try_for_each(|place| self.change_subscription(place, &name, None)),
-            Change::Abort { id, .. } => self.abort(&id),
+                .try_for_each(|place| change_subscription(self, place, &name, None)),
+            Change::Abort { id, .. } => abort(self, &id),
             Change::AbortOrphan(_) => Err(Failure::NotFound("Pulsar has no markers".to_owned())),
         }
     }
 }
 
-impl Front {
-    /// [`Front::cursors_if_any`] for many streams. `shards` remembers which have a log, to read metadata once for each.
-    fn cursors_among(
-        &self,
-        shards: &mut BTreeMap<ShardId, bool>,
-        stream: &Stream,
-    ) -> Result<Option<Arc<Cursors>>, Refused> {
-        let shard = stream.part().shard();
-        let has_log = match shards.get(&shard) {
-            Some(has_log) => *has_log,
-            None if self.cursors.lock().contains_key(&shard) => true,
-            None => self.store_of(stream)?.has_own("cursors")?,
-        };
-        shards.insert(shard, has_log);
-        let has_any = has_log || self.catalog.handed_over(stream, PROTOCOL)?.is_some();
-        has_any.then(|| self.cursors_of(stream)).transpose()
-    }
-
-    /// Loads no [`Partition`]: a subscription that nobody uses is only a cursor.
-    fn report_subscriptions(
-        &self,
-        stream: &Stream,
-        cursors: Option<Arc<Cursors>>,
-        place: &Position,
-        query: &Query,
-        into: &mut Report,
-    ) {
-        let partition = self.partitions.lock().get(&stream.id()).cloned();
-        let partition = partition.filter(|it| it.stream.is_same(stream));
-        let names = match &partition {
-            Some(partition) => partition.subscription_names(),
-            None => cursors.iter().flat_map(|it| it.names(stream.part())).collect(),
-        };
-        let locate = |cursor: &Cursor| {
-            let first = cursor.first_unfinished(stream.trim_offset());
-            let behind = cursor.ranges().filter(|it| it.start > first);
-            let finished = behind.map(OffsetRange::count).sum();
-            Position { offset: Some(first.0), finished, ..place.clone() }
-        };
-        for name in names.into_iter().filter(|it| query.wants(ReaderKind::Subscription, it)) {
-            let position = match &partition {
-                Some(partition) => partition.look(&name, locate),
-                None => {
-                    cursors.as_ref().and_then(|it| Some(it.get(stream.part(), &name)?.look(locate)))
-                }
-            };
-            let Some(mut position) = position else { continue };
-            let mut reader = Reader::without_members(ReaderKind::Subscription, name, "Empty");
-            if let Some(partition) = &partition
-                && let Some(subscription) = partition.subscription(&reader.name)
-            {
-                subscription.report(&mut reader, &mut position, partition.admission.unacked_max());
+/// Loads no [`Partition`]: a subscription that nobody uses is only a cursor.
+fn report_subscriptions(
+    front: &Front,
+    stream: &Stream,
+    cursors: Option<Arc<Cursors>>,
+    place: &Position,
+    query: &Query,
+    into: &mut Report,
+) {
+    let partition = front.partitions.get(stream.id());
+    let partition = partition.filter(|it| it.stream.is_same(stream));
+    let names = match &partition {
+        Some(partition) => partition.subscription_names(),
+        None => cursors.iter().flat_map(|it| it.names(stream.part())).collect(),
+    };
+    let locate = |cursor: &Cursor| {
+        let first = cursor.first_unfinished(stream.trim_offset());
+        let behind = cursor.ranges().filter(|it| it.start > first);
+        let finished = behind.map(OffsetRange::count).sum();
+        Position { offset: Some(first.0), finished, ..place.clone() }
+    };
+    for name in names.into_iter().filter(|it| query.wants(ReaderKind::Subscription, it)) {
+        let position = match &partition {
+            Some(partition) => partition.look(&name, locate),
+            None => {
+                cursors.as_ref().and_then(|it| Some(it.get(stream.part(), &name)?.look(locate)))
             }
-            reader.positions.push(position);
-            into.readers.push(reader);
-        }
-    }
-
-    fn reported(&self, transaction: transactions::Transaction) -> Transaction {
-        let partition = |part: Part| {
-            let name = TopicName::parse(&part.topic)?;
-            let is_it = |(name, index): &(TopicName, u32)| {
-                let topic = self.catalog.get(&name.stored());
-                topic.and_then(|it| Some(it.place(index.cast_signed())?.id().0))
-                    == Some(part.stream)
-            };
-            let (name, partition) = name.partition().filter(is_it).unwrap_or((name, 0));
-            let Part { subscription, start: first_offset, .. } = part;
-            Some(TransactionPartition {
-                topic: name.stored(),
-                partition,
-                subscription,
-                first_offset,
-            })
         };
-        let started_ms = started_ms(transaction.id);
-        Transaction {
-            protocol: WriterProtocol::Pulsar,
-            id: transaction.id.to_string(),
-            state: TransactionState::Open,
-            owner: Some(transaction.owner),
-            started_ms,
-            timeout_ms: u64::try_from(transaction.deadline_ms - started_ms).ok(),
-            partitions: transaction.parts.into_iter().filter_map(partition).collect(),
+        let Some(mut position) = position else { continue };
+        let mut reader = Reader::without_members(ReaderKind::Subscription, name, "Empty");
+        if let Some(partition) = &partition
+            && let Some(subscription) = partition.subscription(&reader.name)
+        {
+            subscription.report(&mut reader, &mut position, partition.admission.unacked_max());
         }
+        reader.positions.push(position);
+        into.readers.push(reader);
     }
+}
 
-    /// Moves a subscription of one partition, or deletes it.
-    fn change_subscription(
-        &self,
-        (topic, index): &PartitionName,
-        name: &str,
-        to: Option<Offset>,
-    ) -> Result<(), Failure> {
-        let front = self.this.upgrade().ok_or_else(|| Failure::unavailable("the node stops"))?;
-        let of = match self.catalog.get(topic).map(|it| Front::partition_count(&it)) {
-            None | Some(0) => name_of(topic)?,
-            Some(_) => name_of(topic)?.with_partition(*index),
+fn reported(front: &Front, transaction: transactions::Transaction) -> Transaction {
+    let partition = |part: Part| {
+        let name = TopicName::parse(&part.topic)?;
+        let is_it = |(name, index): &(TopicName, u32)| {
+            let topic = front.catalog.get(&name.stored());
+            topic.and_then(|it| Some(it.place(index.cast_signed())?.id().0)) == Some(part.stream)
         };
-        let partition = front.confirmed_partition(&of).map_err(refusal)?;
-        if partition.topic != *topic {
-            return Err(Failure::Conflict(format!(
-                "the topic {of} hides the partition of this name"
-            )));
-        }
-        self.runtime.block_on(async {
-            // No consumer joins meanwhile.
-            let _turn = partition.admission.turn().await;
-            let known = partition.subscribe(name, true, || Err(Refused::subscription(name)));
-            let subscription = known.await.map_err(refusal)?;
-            match to {
-                Some(to) => subscription.seek(Cursor::at(to)).await.map_err(Failure::unknown),
-                None if subscription.is_idle() => {
-                    partition.unsubscribe(name).await.map_err(Failure::unknown)
-                }
-                None => Err(Failure::Conflict(format!("{name} has consumers; stop them first"))),
+        let (name, partition) = name.partition().filter(is_it).unwrap_or((name, 0));
+        let Part { subscription, start: first_offset, .. } = part;
+        Some(TransactionPartition { topic: name.stored(), partition, subscription, first_offset })
+    };
+    let started_ms = started_ms(transaction.id);
+    Transaction {
+        protocol: WriterProtocol::Pulsar,
+        id: transaction.id.to_string(),
+        state: TransactionState::Open,
+        owner: Some(transaction.owner),
+        started_ms,
+        timeout_ms: u64::try_from(transaction.deadline_ms - started_ms).ok(),
+        partitions: transaction.parts.into_iter().filter_map(partition).collect(),
+    }
+}
+
+/// Moves a subscription of one partition, or deletes it.
+fn change_subscription(
+    front: &Front,
+    (topic, index): &PartitionName,
+    name: &str,
+    to: Option<Offset>,
+) -> Result<(), Failure> {
+    let of = match front.catalog.get(topic).map(|it| partition_count(&it)) {
+        None | Some(0) => name_of(topic)?,
+        Some(_) => name_of(topic)?.with_partition(*index),
+    };
+    let partition = front.partitions.confirmed(&of).map_err(refusal)?;
+    if partition.topic != *topic {
+        return Err(Failure::Conflict(format!("the topic {of} hides the partition of this name")));
+    }
+    front.runtime.block_on(async {
+        // No consumer joins meanwhile.
+        let _turn = partition.admission.turn().await;
+        let known = partition.subscribe(name, true, || Err(Refused::subscription(name)));
+        let subscription = known.await.map_err(refusal)?;
+        match to {
+            Some(to) => subscription.seek(Cursor::at(to)).await.map_err(Failure::unknown),
+            None if subscription.is_idle() => {
+                partition.unsubscribe(name).await.map_err(Failure::unknown)
             }
-        })
-    }
+            None => Err(Failure::Conflict(format!("{name} has consumers; stop them first"))),
+        }
+    })
+}
 
-    fn abort(&self, id: &str) -> Result<(), Failure> {
-        let ended = || Failure::Conflict("the transaction has ended meanwhile".to_owned());
-        let id =
-            id.parse().map_err(|_| Failure::NotFound(format!("{id:?} is no transaction id")))?;
-        let owner = self.transactions.get(id).map_err(refusal)?.ok_or_else(ended)?.owner;
-        self.transactions.end(id, &owner, true).map_err(|refused| match refused.error {
-            ServerError::TransactionNotFound => ended(),
-            _ => Failure::unknown(refused),
-        })
-    }
+fn abort(front: &Front, id: &str) -> Result<(), Failure> {
+    let ended = || Failure::Conflict("the transaction has ended meanwhile".to_owned());
+    let id = id.parse().map_err(|_| Failure::NotFound(format!("{id:?} is no transaction id")))?;
+    let owner = front.transactions.get(id).map_err(refusal)?.ok_or_else(ended)?.owner;
+    front.transactions.end(id, &owner, true).map_err(|refused| match refused.error {
+        ServerError::TransactionNotFound => ended(),
+        _ => Failure::unknown(refused),
+    })
+}
 
-    /// Loads the cursors of all shards, so that [`Front::backlogs`] has those that no client has used yet. Blocks.
-    pub fn load_cursors(&self) {
-        let mut shards = BTreeMap::new();
-        for (.., stream) in served(&self.catalog.list()) {
-            if !shards.contains_key(&stream.part().shard())
-                && let Err(refused) = self.cursors_among(&mut shards, stream)
-            {
-                return tracing::debug!(why = refused.message, "cursors wait for their first use");
-            }
+/// Loads the cursors of all shards, so that [`backlogs`] has those that no client has used yet. Blocks.
+pub(crate) fn load_cursors(front: &Front) {
+    let mut shards = BTreeMap::new();
+    for (.., stream) in served(&front.catalog.list()) {
+        if !shards.contains_key(&stream.part().shard())
+            && let Err(refused) = front.cursors.among(&mut shards, stream)
+        {
+            return tracing::debug!(why = refused.message, "cursors wait for their first use");
         }
     }
+}
 
-    /// The unacknowledged messages in the partitions of this node, by topic and durable subscription. Reads no metadata.
-    #[must_use]
-    pub fn backlogs(&self) -> BTreeMap<(String, String), u64> {
-        let mut shards = self.cursors.lock().clone();
-        shards.retain(|_, it| self.catalog.serves(it.log()));
-        let topics = if shards.is_empty() { Vec::new() } else { self.catalog.list() };
-        let mut backlogs = BTreeMap::new();
-        for (topic, _, stream) in served(&topics) {
-            let Some(cursors) = shards.get(&stream.part().shard()) else { continue };
-            for name in cursors.names(stream.part()) {
-                let Some(cursor) = cursors.get(stream.part(), &name) else { continue };
-                let stored = OffsetRange::new(stream.trim_offset(), stream.committed_end());
-                *backlogs.entry((topic.name.clone(), name)).or_default() +=
-                    cursor.look(|it| it.unfinished(stored).map(OffsetRange::count).sum::<u64>());
-            }
+/// The unacknowledged messages in the partitions of this node, by topic and durable subscription. Reads no metadata.
+pub(crate) fn backlogs(front: &Front) -> BTreeMap<(String, String), u64> {
+    let mut shards = front.cursors.loaded();
+    shards.retain(|_, it| front.catalog.serves(it.log()));
+    let topics = if shards.is_empty() { Vec::new() } else { front.catalog.list() };
+    let mut backlogs = BTreeMap::new();
+    for (topic, _, stream) in served(&topics) {
+        let Some(cursors) = shards.get(&stream.part().shard()) else { continue };
+        for name in cursors.names(stream.part()) {
+            let Some(cursor) = cursors.get(stream.part(), &name) else { continue };
+            let stored = OffsetRange::new(stream.trim_offset(), stream.committed_end());
+            *backlogs.entry((topic.name.clone(), name)).or_default() +=
+                cursor.look(|it| it.unfinished(stored).map(OffsetRange::count).sum::<u64>());
         }
-        backlogs
     }
+    backlogs
+}
 
-    /// Adds the open transactions whose first partition this node leads, so that the nodes together count each once.
-    pub fn measure_transactions(&self, samples: &mut Samples) {
-        let mut open = OpenTransactions::default();
-        let swept = self.transactions.swept.lock().clone();
-        let ours =
-            swept.iter().filter(|(stream, _)| self.catalog.store_of(StreamId(*stream)).is_some());
-        ours.for_each(|(_, age_ms)| open.add(*age_ms));
-        open.measure(WriterProtocol::Pulsar, samples);
-    }
+/// Adds the open transactions whose first partition this node leads, so that the nodes together count each once.
+pub(crate) fn measure_transactions(front: &Front, samples: &mut Samples) {
+    let mut open = OpenTransactions::default();
+    let swept = front.transactions.swept.lock().clone();
+    let ours =
+        swept.iter().filter(|(stream, _)| front.catalog.store_of(StreamId(*stream)).is_some());
+    ours.for_each(|(_, age_ms)| open.add(*age_ms));
+    open.measure(WriterProtocol::Pulsar, samples);
 }
 
 /// The partitions of `topics` that this node serves to clients of this protocol.
 fn served(topics: &[Arc<Topic>]) -> impl Iterator<Item = (&Topic, u32, &Stream)> {
-    topics.iter().filter(|it| Front::serves(it)).flat_map(|topic| {
+    topics.iter().filter(|it| is_visible(it)).flat_map(|topic| {
         let places = (0..).zip(&topic.partitions);
         places.filter_map(move |(index, place)| Some((&**topic, index, place.here()?)))
     })

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use serde_json::{Value, json};
 use thetis_catalog::config::{RETENTION_BYTES, RETENTION_MS};
-use thetis_catalog::{HookError, Level, Retention, RetentionPolicies, RetentionPolicy, Topic};
+use thetis_catalog::{HookError, Retention, RetentionPolicies, RetentionPolicy, Topic};
 use thetis_stream::Stream;
 use thetis_types::{Offset, StreamId};
 use tokio::task::block_in_place;
@@ -14,7 +14,8 @@ use crate::compaction::Wanted;
 use crate::error::Refused;
 use crate::front::Front;
 use crate::names::TopicName;
-use crate::policies::{Kind, Policies, number};
+use crate::policies::{Kind, Policies, PolicyStore, number};
+use crate::topics::is_visible;
 
 /// The name of the policy.
 pub(crate) const RETENTION: &str = "retention";
@@ -63,8 +64,8 @@ impl AllPolicies<'_> {
     pub(crate) fn read(front: &Front) -> Result<AllPolicies<'_>, Refused> {
         Ok(AllPolicies {
             front,
-            of_topics: front.all_policies(Kind::Topic)?,
-            of_namespaces: front.all_policies(Kind::Namespace)?,
+            of_topics: front.policies.all(Kind::Topic)?,
+            of_namespaces: front.policies.all(Kind::Namespace)?,
             viewed: block_in_place(|| front.compactor.viewed())?,
         })
     }
@@ -73,13 +74,13 @@ impl AllPolicies<'_> {
 impl RetentionPolicies for AllPolicies<'_> {
     fn of(&self, topic: &Topic) -> RetentionPolicy {
         let has_any = !self.of_topics.is_empty() || !self.of_namespaces.is_empty();
-        let name = (has_any && Front::serves(topic)).then(|| TopicName::of_stored(&topic.name));
+        let name = (has_any && is_visible(topic)).then(|| TopicName::of_stored(&topic.name));
         let Some(name) = name.flatten() else { return RetentionPolicy::default() };
         policy_of(self.of_topics.get(&name.to_string()), self.of_namespaces.get(&name.namespace))
     }
 
     fn backlog_from(&self, stream: &Stream) -> Result<Option<Offset>, HookError> {
-        Ok(self.front.cursors_of(stream)?.backlog_from(stream))
+        Ok(self.front.cursors.of(stream)?.backlog_from(stream))
     }
 
     fn release(&self, topic: &Topic, stream: &Stream, cut: Offset) -> Result<Offset, HookError> {
@@ -96,61 +97,51 @@ impl RetentionPolicies for AllPolicies<'_> {
     }
 }
 
-impl Front {
-    /// Whether a node of commit 3401737 may lead a partition. Such a node trims by the topic's settings without regard to
-    /// subscriptions, so no limit may be put there.
-    pub(crate) fn may_have_released_leaders(&self) -> bool {
-        self.catalog.view().level < Level::ONE_PORT
-    }
+/// The retention of a topic as a policy, rounded up; none if it has none of its own. With `inherits`, also if it has that
+/// of its namespace or the server.
+pub(crate) fn retention_of(
+    store: &PolicyStore,
+    topic: &Topic,
+    name: &TopicName,
+    inherits: bool,
+) -> Result<Option<Value>, Refused> {
+    let policy = policy_of(
+        store.get(Kind::Topic, &name.to_string())?.as_ref(),
+        store.get(Kind::Namespace, &name.namespace)?.as_ref(),
+    );
+    let is_own = topic.sets_retention() || policy.of_topic.is_some();
+    let is_shown = is_own || inherits;
+    let Retention { age_ms, bytes } = topic.retention(&policy);
+    let shown = |limit: Option<u64>, unit: u32| {
+        limit.map_or(json!(-1), |limit| json!(limit.div_ceil(unit.into())))
+    };
+    Ok(is_shown.then(
+        || json!({ MINUTES: shown(age_ms, MINUTE_MS), MEGABYTES: shown(bytes, MEGABYTE_BYTES) }),
+    ))
+}
 
-    /// The retention of a topic as a policy, rounded up; none if it has none of its own. With `inherits`, also if it has that
-    /// of its namespace or the server.
-    pub(crate) fn retention_of(
-        &self,
-        topic: &Topic,
-        name: &TopicName,
-        inherits: bool,
-    ) -> Result<Option<Value>, Refused> {
-        let policy = policy_of(
-            self.policies(Kind::Topic, &name.to_string())?.as_ref(),
-            self.policies(Kind::Namespace, &name.namespace)?.as_ref(),
-        );
-        let is_own = topic.sets_retention() || policy.of_topic.is_some();
-        let is_shown = is_own || inherits;
-        let Retention { age_ms, bytes } = topic.retention(&policy);
-        let shown = |limit: Option<u64>, unit: u32| {
-            limit.map_or(json!(-1), |limit| json!(limit.div_ceil(unit.into())))
-        };
-        Ok(is_shown.then(
-            || json!({ MINUTES: shown(age_ms, MINUTE_MS), MEGABYTES: shown(bytes, MEGABYTE_BYTES) }),
-        ))
+/// Sets the retention of a topic, or removes it.
+pub(crate) fn set_retention(
+    store: &PolicyStore,
+    topic: &Topic,
+    name: &TopicName,
+    policy: Option<&Value>,
+) -> Result<(), Refused> {
+    let limited = policy.filter(|policy| parse(policy) != Retention::FOREVER);
+    if let Some(policy) = limited.filter(|_| store.topics.may_have_released_leaders()) {
+        return store.change(Kind::Topic, &name.to_string(), |all| {
+            all.remove(IN_SETTINGS);
+            all.insert(RETENTION.into(), policy.clone());
+        });
     }
-
-    /// Sets the retention of a topic, or removes it.
-    pub(crate) fn set_retention(
-        &self,
-        topic: &Topic,
-        name: &TopicName,
-        policy: Option<&Value>,
-    ) -> Result<(), Refused> {
-        let limited = policy.filter(|policy| parse(policy) != Retention::FOREVER);
-        if let Some(policy) = limited.filter(|_| self.may_have_released_leaders()) {
-            return self.change_policies(Kind::Topic, &name.to_string(), |all| {
-                all.remove(IN_SETTINGS);
-                all.insert(RETENTION.into(), policy.clone());
-            });
-        }
-        // First, so that the backlog is protected before a short retention counts.
-        self.change_policies(Kind::Topic, &name.to_string(), |all| match policy {
-            Some(policy) => {
-                all.extend([RETENTION, IN_SETTINGS].map(|it| (it.into(), policy.clone())))
-            }
-            None => drop(all.remove(RETENTION)),
-        })?;
-        let values = policy.map(|policy| limits(policy).map(|limit| limit.to_string()));
-        let value = |index: usize| values.as_ref().map(|values| values[index].as_str());
-        let changes = [(RETENTION_MS, value(0)), (RETENTION_BYTES, value(1))];
-        block_in_place(|| self.catalog.change_configs(topic.id, &changes))?;
-        Ok(())
-    }
+    // First, so that the backlog is protected before a short retention counts.
+    store.change(Kind::Topic, &name.to_string(), |all| match policy {
+        Some(policy) => all.extend([RETENTION, IN_SETTINGS].map(|it| (it.into(), policy.clone()))),
+        None => drop(all.remove(RETENTION)),
+    })?;
+    let values = policy.map(|policy| limits(policy).map(|limit| limit.to_string()));
+    let value = |index: usize| values.as_ref().map(|values| values[index].as_str());
+    let changes = [(RETENTION_MS, value(0)), (RETENTION_BYTES, value(1))];
+    block_in_place(|| store.topics.catalog.change_configs(topic.id, &changes))?;
+    Ok(())
 }

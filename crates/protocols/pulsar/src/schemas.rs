@@ -1,10 +1,11 @@
 //! What the schema of a producer, a consumer or an administrator does to a topic, under its policies.
 //! `thetis_schema::topic` stores and compares schemas.
 
-pub(crate) mod shared;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use serde_json::Value;
+use thetis_net::Clients;
 use thetis_records::pulsar::KeyValue;
 use thetis_schema::topic::{
     Listed, Registered, Schema, SchemaError, SchemaPolicies, SchemaType, Schemas, Strategy,
@@ -12,12 +13,15 @@ use thetis_schema::topic::{
 use thetis_types::EntryFormat;
 use tokio::task::block_in_place;
 
+use crate::configuration::Configurations;
 use crate::error::Refused;
-use crate::front::Front;
 use crate::names::TopicName;
 use crate::partition::Partition;
+use crate::partition::places::read_at;
 use crate::policies::table::{COMPATIBILITY, SCHEMA_REQUIRED};
-use crate::policies::{Kind, put};
+use crate::policies::{Kind, PolicyStore, put};
+use crate::shared_schemas::SharedSchemas;
+use crate::topics::{Topics, is_visible};
 use crate::wire::{self, ServerError};
 
 /// Bytes of definitions that are parsed or listed without waiting for a turn at long work.
@@ -36,7 +40,16 @@ pub(crate) enum ConsumerSchema {
     First(Schema),
 }
 
-impl Front {
+/// The schemas of all topics.
+pub(crate) struct TopicSchemas {
+    pub(crate) topics: Topics,
+    pub(crate) policies: Arc<PolicyStore>,
+    pub(crate) configurations: Configurations,
+    pub(crate) shared: Arc<SharedSchemas>,
+    pub(crate) clients: Clients,
+}
+
+impl TopicSchemas {
     /// The version for a producer, unless its schema has to be parsed first. It is empty for a producer without one.
     pub(crate) fn known_version(
         &self,
@@ -44,11 +57,12 @@ impl Front {
         schema: Option<&wire::Schema>,
     ) -> Result<Option<Bytes>, Refused> {
         if let Some(schema) = typed(schema) {
-            self.share(name, Some(&schema))?;
+            self.shared.share(name, Some(&schema))?;
             return Ok(self.with_schemas(name, |it| it.find_exact(&schema))?.map(version_bytes));
         }
-        let is_required = self.applied(name)?.get(SCHEMA_REQUIRED).is_some_and(|it| it == true);
-        if is_required && !self.schema_versions(name)?.is_empty() {
+        let is_required =
+            self.policies.applied(name)?.get(SCHEMA_REQUIRED).is_some_and(|it| it == true);
+        if is_required && !self.versions(name)?.is_empty() {
             return Err(incompatible(format!(
                 "{name} has a schema, and requires producers to have one"
             )));
@@ -57,24 +71,24 @@ impl Front {
     }
 
     /// The version of a client's schema, which is added if need be and allowed.
-    pub(crate) async fn register_schema(
+    pub(crate) async fn register(
         &self,
         name: &TopicName,
         schema: &Schema,
     ) -> Result<Bytes, Refused> {
         let register = || {
-            if self.configuration_of(name)?.get(AUTO_UPDATE) {
-                return Ok(self.add_schema(name, schema)?);
+            if self.configurations.of(name)?.get(AUTO_UPDATE) {
+                return Ok(self.add(name, schema)?);
             }
             let why =
                 "clients may not add schemas here: upload it first, or set isAllowAutoUpdateSchema";
-            self.schemas_of(name)?.find(schema)?.ok_or_else(|| incompatible(why))
+            self.of(name)?.find(schema)?.ok_or_else(|| incompatible(why))
         };
         self.comparing(name, schema, register).await?.map(version_bytes)
     }
 
     /// Refuses a consumer whose schema cannot read the partition. Changes nothing.
-    pub(crate) async fn check_consumer_schema(
+    pub(crate) async fn check_consumer(
         &self,
         partition: &Partition,
         schema: Option<&wire::Schema>,
@@ -85,8 +99,8 @@ impl Front {
         }
         let name = &partition.name;
         let strategy = self.strategy_for(name, &schema)?;
-        if self.schema_versions(name)?.is_empty() {
-            match crate::places::read_at(&partition.stream, partition.stream.trim_offset())? {
+        if self.versions(name)?.is_empty() {
+            match read_at(&partition.stream, partition.stream.trim_offset())? {
                 // The writers of other protocols have no way to declare a schema.
                 Some(first) if first.format != EntryFormat::PulsarMessage => {
                     return Ok(ConsumerSchema::Open);
@@ -97,7 +111,7 @@ impl Front {
                 _ => {}
             }
             // Again, because the client that was just found may have brought a schema.
-            if strategy != Strategy::ALWAYS_COMPATIBLE && self.schema_versions(name)?.is_empty() {
+            if strategy != Strategy::ALWAYS_COMPATIBLE && self.versions(name)?.is_empty() {
                 return Err(incompatible(format!(
                     "{name} is in use without a schema; subscribe without one, or upload this {} schema first",
                     schema.r#type.name()
@@ -115,8 +129,8 @@ impl Front {
         name: &TopicName,
         schema: Schema,
     ) -> Result<ConsumerSchema, Refused> {
-        match self.schema_work(schema.definition.len(), || schema.validate()).await {
-            Err(_) if self.configuration_of(name)?.get(AUTO_UPDATE) => Ok(ConsumerSchema::Settled),
+        match self.work(schema.definition.len(), || schema.validate()).await {
+            Err(_) if self.configurations.of(name)?.get(AUTO_UPDATE) => Ok(ConsumerSchema::Settled),
             _ => Ok(ConsumerSchema::First(schema)),
         }
     }
@@ -128,36 +142,36 @@ impl Front {
         schema: &Schema,
         work: impl FnOnce() -> T,
     ) -> Result<T, Refused> {
-        self.share(name, Some(schema))?;
-        let versions = self.schema_versions(name)?;
+        self.shared.share(name, Some(schema))?;
+        let versions = self.versions(name)?;
         let compared = match self.strategy_of(name)? {
             Strategy::Level(level) => level.comparisons(&versions).map(|(it, _)| it.bytes).sum(),
             Strategy::AlwaysIncompatible => 0,
         };
-        Ok(self.schema_work(schema.definition.len() + compared, work).await)
+        Ok(self.work(schema.definition.len() + compared, work).await)
     }
 
     /// Does `work` on so many `bytes` of definitions, without holding up other clients.
-    pub(crate) async fn schema_work<T>(&self, bytes: usize, work: impl FnOnce() -> T) -> T {
+    pub(crate) async fn work<T>(&self, bytes: usize, work: impl FnOnce() -> T) -> T {
         match bytes > QUICK_BYTES_MAX {
-            true => self.settings.clients.turns.long(work).await,
+            true => self.clients.turns.long(work).await,
             false => block_in_place(work),
         }
     }
 
     /// Refuses a schema that may not follow the topic's versions. Blocks.
-    pub(crate) fn test_schema(&self, name: &TopicName, schema: &Schema) -> Result<(), SchemaError> {
+    pub(crate) fn test(&self, name: &TopicName, schema: &Schema) -> Result<(), SchemaError> {
         let strategy = self.strategy_for(name, schema)?;
-        self.schemas_of(name)?.check(schema, strategy)?;
-        self.check_subjects(name, schema)
+        self.of(name)?.check(schema, strategy)?;
+        self.shared.check_subjects(name, schema)
     }
 
     /// Registers anybody's schema, and returns its version. Blocks.
-    pub(crate) fn add_schema(&self, name: &TopicName, schema: &Schema) -> Result<u64, SchemaError> {
+    pub(crate) fn add(&self, name: &TopicName, schema: &Schema) -> Result<u64, SchemaError> {
         let strategy = self.strategy_for(name, schema)?;
-        self.check_subjects(name, schema)?;
-        let version = self.schemas_of(name)?.register(schema, strategy)?;
-        self.share(name, None).map_err(|why| {
+        self.shared.check_subjects(name, schema)?;
+        let version = self.of(name)?.register(schema, strategy)?;
+        self.shared.share(name, None).map_err(|why| {
             SchemaError::Unavailable(format!(
                 "the schema is version {version}, but not yet in the registry: {why}; send it again"
             ))
@@ -166,12 +180,12 @@ impl Front {
     }
 
     /// A version of a topic's schema: the last one, unless one is named.
-    pub(crate) fn schema(
+    pub(crate) fn get(
         &self,
         name: &TopicName,
         version: Option<u64>,
     ) -> Result<Registered, Refused> {
-        if let Some(unlisted) = self.unlisted(name, version)? {
+        if let Some(unlisted) = self.shared.unlisted(name, version)? {
             return Ok(unlisted);
         }
         let found = self.with_schemas(name, |it| {
@@ -183,24 +197,32 @@ impl Front {
     }
 
     /// The versions that are not deleted.
-    pub(crate) fn schema_versions(&self, name: &TopicName) -> Result<Vec<Listed>, Refused> {
+    pub(crate) fn versions(&self, name: &TopicName) -> Result<Vec<Listed>, Refused> {
         let mut versions = self.with_schemas(name, |it| it.versions())?;
         versions.retain(|it| !it.is_deleted);
         Ok(versions)
     }
 
     pub(crate) fn strategy_of(&self, name: &TopicName) -> Result<Strategy, Refused> {
-        let policy = self.applied(name)?.remove(COMPATIBILITY);
+        let policy = self.policies.applied(name)?.remove(COMPATIBILITY);
         Ok(policy.as_ref().and_then(Value::as_str).and_then(Strategy::of).unwrap_or_default())
     }
 
+    /// The strategy by which `schema` is judged. Includes [`SharedSchemas::share`].
+    fn strategy_for(&self, name: &TopicName, schema: &Schema) -> Result<Strategy, SchemaError> {
+        let own = self.strategy_of(name)?;
+        let left =
+            self.shared.if_shared(name, |it, topic| Ok(it.strategy_for(topic, schema, own)?))?;
+        Ok(left.unwrap_or(own))
+    }
+
     /// The schemas of a topic; those of a partition are its topic's.
-    pub(crate) fn schemas_of(&self, name: &TopicName) -> Result<Schemas<'_>, Refused> {
-        let named = self.resolve(name)?.ok_or_else(|| Refused::topic(name))?;
+    pub(crate) fn of(&self, name: &TopicName) -> Result<Schemas<'_>, Refused> {
+        let named = self.topics.resolve(name)?.ok_or_else(|| Refused::topic(name))?;
         if named.topic.config().shares_schemas {
-            self.share(name, None)?;
+            self.shared.share(name, None)?;
         }
-        Ok(Schemas::of(&self.catalog, named.topic.id))
+        Ok(Schemas::of(&self.topics.catalog, named.topic.id))
     }
 
     fn with_schemas<T>(
@@ -208,12 +230,12 @@ impl Front {
         name: &TopicName,
         work: impl FnOnce(&Schemas<'_>) -> Result<T, SchemaError>,
     ) -> Result<T, Refused> {
-        block_in_place(|| Ok(work(&self.schemas_of(name)?)?))
+        block_in_place(|| Ok(work(&self.of(name)?)?))
     }
 
     /// The Pulsar name of a topic of the catalog.
-    fn name_for_schemas(&self, topic: &str) -> Result<TopicName, SchemaError> {
-        let is_served = self.catalog.get(topic).is_some_and(|it| Front::serves(&it));
+    fn name_of(&self, topic: &str) -> Result<TopicName, SchemaError> {
+        let is_served = self.topics.catalog.get(topic).is_some_and(|it| is_visible(&it));
         TopicName::of_stored(topic).filter(|_| is_served).ok_or_else(|| {
             SchemaError::Incompatible(format!(
                 "Pulsar's clients cannot use the topic {topic}; name a subject instead"
@@ -222,25 +244,25 @@ impl Front {
     }
 }
 
-impl SchemaPolicies for Front {
+impl SchemaPolicies for TopicSchemas {
     fn strategy(&self, topic: &str) -> Result<Strategy, SchemaError> {
-        Ok(self.strategy_of(&self.name_for_schemas(topic)?)?)
+        Ok(self.strategy_of(&self.name_of(topic)?)?)
     }
 
     fn set_strategy(&self, topic: &str, strategy: Option<Strategy>) -> Result<(), SchemaError> {
-        let name = self.name_for_schemas(topic)?.to_string();
-        Ok(self.change_policies(Kind::Topic, &name, |all| {
+        let name = self.name_of(topic)?.to_string();
+        Ok(self.policies.change(Kind::Topic, &name, |all| {
             put(all, COMPATIBILITY, strategy.map(|it| it.name().into()))
         })?)
     }
 
     fn check(&self, topic: &str, schema: &Schema) -> Result<(), SchemaError> {
-        self.test_schema(&self.name_for_schemas(topic)?, schema)
+        self.test(&self.name_of(topic)?, schema)
     }
 
     fn upload(&self, topic: &str, schema: &Schema) -> Result<u64, SchemaError> {
         crate::bounds::check_schema(&to_wire(schema.clone()))?;
-        self.add_schema(&self.name_for_schemas(topic)?, schema)
+        self.add(&self.name_of(topic)?, schema)
     }
 }
 

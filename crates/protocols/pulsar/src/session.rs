@@ -38,8 +38,9 @@ use crate::front::Front;
 use crate::login::{self, Identity, Offer};
 use crate::outbox::Outbox;
 use crate::partition::Peer;
+use crate::partition::subscription::Subscription;
 use crate::runtime;
-use crate::subscription::Subscription;
+use crate::topics::allow_topic;
 use crate::wire::{
     AuthChallenge, AuthData, Close, Command, Connect, Connected, FeatureFlags, Frame, FrameError,
     ServerError,
@@ -111,7 +112,7 @@ pub fn serve(
         plain_refusal: b"",
         limits_error_log: false,
     };
-    front.start_sampling();
+    front.inflow.start_sampling();
     let login_time_max = front.settings.authenticates.then_some(LOGIN_TIME_MAX);
     let session = move |connection: Connection, peer: SocketAddr, stop, newcomer| {
         let host = peer.ip().to_canonical().to_string();
@@ -380,7 +381,7 @@ impl Session {
             return;
         }
         for (id, Writer { partition, name, .. }) in &self.producers {
-            if Front::allow_topic(caller, Operation::Write, &partition.topic).is_err() {
+            if allow_topic(caller, Operation::Write, &partition.topic).is_err() {
                 partition.leave(&self.outbox, *id, name);
                 self.outbox.send(&Command::CloseProducer(Close::unasked(*id)));
             }

@@ -10,6 +10,7 @@ use thetis_catalog::{Catalog, Defaults, Environment, Node};
 use thetis_isolation::Committed;
 use thetis_records::pulsar::Metadata;
 use thetis_types::clock::ManualClock;
+use thetis_types::testing::WAIT_MAX;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -33,9 +34,6 @@ mod nodes;
 mod parts;
 mod rates;
 mod rights;
-
-/// Longer than any response takes on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Cluster {
     fronts: Vec<Arc<Front>>,
@@ -82,7 +80,7 @@ impl Cluster {
                 auto_create_topics: true,
                 connections_max: 100,
                 clients,
-                silence_max: 2 * TIMEOUT,
+                silence_max: 2 * WAIT_MAX,
             };
             let committed = Arc::new(Committed::without_broker(meta.clone(), clock.clone()));
             let compactor = thetis_compaction::Compactor::new(catalog.clone(), committed.clone());
@@ -113,7 +111,7 @@ impl Cluster {
 
     /// The topic "t" on a node, which creates it if need be.
     fn partition(&self, node: usize) -> Arc<Partition> {
-        self.fronts[node].partition(&name("t"), true).unwrap()
+        self.fronts[node].partitions.open(&name("t"), true).unwrap()
     }
 }
 
@@ -182,7 +180,7 @@ impl Client {
             if let Some(frame) = wire::split(&mut self.buffer).unwrap() {
                 return frame.command.unwrap();
             }
-            let read = tokio::time::timeout(TIMEOUT, self.socket.read_buf(&mut self.buffer)).await;
+            let read = tokio::time::timeout(WAIT_MAX, self.socket.read_buf(&mut self.buffer)).await;
             assert!(read.unwrap().unwrap() > 0);
         }
     }

@@ -4,112 +4,118 @@
 use std::sync::Arc;
 
 use thetis_catalog::{Partition as Place, Topic};
-use thetis_cursor::RANGES_MAX;
-use thetis_types::measure::Samples;
+use tokio::runtime::Handle;
 
+use crate::backlog;
 use crate::error::Refused;
+use crate::expiry;
 use crate::front::Front;
 use crate::names::TopicName;
+use crate::non_persistent;
+use crate::partition::Partition;
 use crate::policies::{Kind, Policies, merged};
+use crate::topics::{is_visible, partition_count};
 use crate::transactions::Part;
-use crate::{backlog, expiry};
 
-impl Front {
-    /// Does all of it. Blocks: it is for tokio's blocking threads.
-    pub fn keep_up(self: &Arc<Self>) {
-        self.let_go();
-        self.forget_former_parts();
-        self.trim_non_persistent();
-        if let Err(refused) = self.apply_policies() {
-            tracing::warn!(why = refused.message, "backlogs are not limited for now");
-        }
-        if let Err(refused) = self.transactions.sweep(|part| self.place_of_part(part)) {
-            tracing::warn!(why = refused.message, "aborted transactions are kept for now");
-        }
-        let cursors: Vec<_> = self.cursors.lock().values().cloned().collect();
-        for cursors in cursors {
-            if let Err(error) = cursors.shorten() {
-                tracing::warn!(%error, "the log of cursors was not shortened");
-            }
+/// Does all of it. Blocks: it is for tokio's blocking threads.
+pub(crate) fn keep_up(front: &Front) {
+    front.partitions.let_go();
+    front.cursors.forget_former_parts();
+    non_persistent::trim_non_persistent(front);
+    if let Err(refused) = apply_policies(front) {
+        tracing::warn!(why = refused.message, "backlogs are not limited for now");
+    }
+    if let Err(refused) = front.transactions.sweep(|part| place_of_part(front, part)) {
+        tracing::warn!(why = refused.message, "aborted transactions are kept for now");
+    }
+    for cursors in front.cursors.loaded().into_values() {
+        if let Err(error) = cursors.shorten() {
+            tracing::warn!(%error, "the log of cursors was not shortened");
         }
     }
+}
 
-    /// Where the partition is that a part of a transaction names.
-    fn place_of_part(&self, part: &Part) -> Result<Option<Place>, Refused> {
-        let Some(name) = TopicName::parse(&part.topic) else { return Ok(None) };
-        match self.place_of(&name)? {
-            // The topic that is known here may be a predecessor of the transaction's.
-            Some(place) if place.id().0 != part.stream => {
-                self.refresh(&name)?;
-                self.place_of(&name)
-            }
-            place => Ok(place),
+/// Where the partition is that a part of a transaction names.
+fn place_of_part(front: &Front, part: &Part) -> Result<Option<Place>, Refused> {
+    let Some(name) = TopicName::parse(&part.topic) else { return Ok(None) };
+    match front.topics.place_of(&name)? {
+        // The topic that is known here may be a predecessor of the transaction's.
+        Some(place) if place.id().0 != part.stream => {
+            front.topics.refresh(&name)?;
+            front.topics.place_of(&name)
+        }
+        place => Ok(place),
+    }
+}
+
+fn apply_policies(front: &Front) -> Result<(), Refused> {
+    let mut of_topics = front.policies.all(Kind::Topic)?;
+    let of_namespaces = front.policies.all(Kind::Namespace)?;
+    let configuration = front.configurations.of_cluster()?;
+    for topic in front.catalog.list().iter().filter(|topic| is_visible(topic)) {
+        let Some(name) = TopicName::of_stored(&topic.name) else { continue };
+        let policies = merged(
+            of_topics.remove(&name.to_string()),
+            of_namespaces.get(&name.namespace).cloned(),
+        );
+        let applied = apply(front, topic, &name, &policies);
+        let expired = expiry::expire_topic(front, topic, &name, &policies, &configuration);
+        if let Err(refused) = applied.and(expired) {
+            tracing::warn!(topic = topic.name, why = refused.message, "policies were not applied");
         }
     }
+    Ok(())
+}
 
-    /// Adds how near subscriptions are to their limit of ranges.
-    pub fn measure_cursors(&self, samples: &mut Samples) {
-        let mut all: Vec<_> = self.cursors.lock().values().cloned().collect();
-        all.retain(|it| {
-            self.catalog.stream(it.log().id()).is_some_and(|log| log.is_same(it.log()))
-        });
-        let most = all.iter().map(|cursors| cursors.most_ranges()).max().unwrap_or(0);
-        let help = "Separate ranges of acknowledged messages in the subscription that has most";
-        samples.gauge("subscription_ranges", help, most as u64);
-        let help = "Ranges at which a subscription gets no new messages";
-        samples.gauge("subscription_ranges_max", help, RANGES_MAX as u64);
+fn apply(
+    front: &Front,
+    topic: &Topic,
+    name: &TopicName,
+    policies: &Policies,
+) -> Result<(), Refused> {
+    let expires = expiry::subscription_ms(policies).is_some();
+    if !backlog::is_limited(policies) && !expires {
+        return Ok(());
     }
+    for (index, place) in (0..).zip(&topic.partitions) {
+        let stream = place.here().filter(|it| expires || it.trim_offset() < it.committed_end());
+        let Some(stream) = stream else { continue };
+        if front.cursors.of(stream)?.needed_from(stream.part()).is_none() {
+            continue;
+        }
+        let name = match partition_count(topic) {
+            0 => name.clone(),
+            _ => name.with_partition(index),
+        };
+        let partition = front.partitions.open(&name, false)?;
+        // Otherwise a topic hides the partition, and has policies of its own.
+        if partition.topic == topic.name {
+            expiry::expire_subscriptions(front, &partition, policies)?;
+            enforce_backlog(front, &partition, policies)?;
+        }
+    }
+    Ok(())
+}
 
-    fn apply_policies(self: &Arc<Self>) -> Result<(), Refused> {
-        let mut of_topics = self.all_policies(Kind::Topic)?;
-        let of_namespaces = self.all_policies(Kind::Namespace)?;
-        let configuration = self.configuration()?;
-        for topic in self.catalog.list().iter().filter(|topic| Front::serves(topic)) {
-            let Some(name) = TopicName::of_stored(&topic.name) else { continue };
-            let policies = merged(
-                of_topics.remove(&name.to_string()),
-                of_namespaces.get(&name.namespace).cloned(),
-            );
-            let applied = self.apply(topic, &name, &policies);
-            let expired = self.expire_topic(topic, &name, &policies, &configuration);
-            if let Err(refused) = applied.and(expired) {
-                tracing::warn!(
-                    topic = topic.name,
-                    why = refused.message,
-                    "policies were not applied"
-                );
-            }
-        }
-        Ok(())
+/// Expires messages, and disconnects producers while a quota is exceeded. Blocks, outside any task.
+pub(crate) fn enforce_backlog(
+    front: &Front,
+    partition: &Arc<Partition>,
+    policies: &Policies,
+) -> Result<(), Refused> {
+    let first = backlog::first_kept(&partition.stream, policies)?;
+    // SUBTLE: the policies may have been old when `first` was computed, by any time. They count only if they still hold.
+    if partition.needed_from().is_some_and(|needed| needed < first)
+        && front.policies.applied(&partition.name)? == *policies
+    {
+        Handle::current().block_on(partition.expire(first))?;
     }
-
-    fn apply(
-        self: &Arc<Self>,
-        topic: &Topic,
-        name: &TopicName,
-        policies: &Policies,
-    ) -> Result<(), Refused> {
-        let expires = expiry::subscription_ms(policies).is_some();
-        if !backlog::is_limited(policies) && !expires {
-            return Ok(());
+    if partition.over_quota(policies)?.is_some() {
+        // The quota may be gone by now. No producer connects during the turn.
+        let _turn = Handle::current().block_on(partition.admission.turn());
+        if partition.over_quota(&front.policies.applied(&partition.name)?)?.is_some() {
+            partition.close_for_quota();
         }
-        for (index, place) in (0..).zip(&topic.partitions) {
-            let stream = place.here().filter(|it| expires || it.trim_offset() < it.committed_end());
-            let Some(stream) = stream else { continue };
-            if self.cursors_of(stream)?.needed_from(stream.part()).is_none() {
-                continue;
-            }
-            let name = match Front::partition_count(topic) {
-                0 => name.clone(),
-                _ => name.with_partition(index),
-            };
-            let partition = self.partition(&name, false)?;
-            // Otherwise a topic hides the partition, and has policies of its own.
-            if partition.topic == topic.name {
-                self.expire_subscriptions(&partition, policies)?;
-                backlog::enforce(self, &partition, policies)?;
-            }
-        }
-        Ok(())
     }
+    Ok(())
 }

@@ -7,7 +7,9 @@
 //!                +-----> publisher (dead letters)
 //! ```
 
+mod client;
 mod consumer;
+mod endpoint;
 mod json;
 mod link;
 mod links;
@@ -16,7 +18,6 @@ mod producer;
 mod publisher;
 mod socket;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::request::Parts;
@@ -26,7 +27,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use percent_encoding::percent_decode_str;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
-use thetis_access::Caller;
 use thetis_net::http::{Upgraded, upgrade};
 use thetis_net::memory::SMALL_BYTES;
 use thetis_net::told_to_stop;
@@ -34,11 +34,11 @@ use tokio::task::block_in_place;
 use tokio::time::timeout;
 
 use crate::error::Refused;
-use crate::front::Front;
-use crate::login::Identity;
 use crate::names::TopicName;
 use crate::wire::ServerError;
+pub(crate) use client::Client;
 use consumer::Consumer;
+use endpoint::Endpoint;
 pub use link::serve_gateways;
 use parameters::Parameters;
 use producer::Producer;
@@ -52,29 +52,6 @@ const OPEN_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// What is hashed with the client's key to accept it (RFC 6455).
 const ACCEPT_SUFFIX: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
-
-/// A client of the HTTP listener, and the node that it has connected to.
-#[derive(Clone)]
-pub(crate) struct Client {
-    pub(crate) front: Arc<Front>,
-    pub(crate) identity: Identity,
-    /// When its token expires, in seconds since 1970.
-    pub(crate) expires: i64,
-}
-
-impl Client {
-    pub(crate) fn caller(&self) -> Caller {
-        self.identity.caller(&self.front.settings.access)
-    }
-
-    fn now_ms(&self) -> i64 {
-        self.front.catalog.environment().clock.wall_ms()
-    }
-
-    fn random(&self) -> u64 {
-        self.front.catalog.environment().entropy.next_u64()
-    }
-}
 
 /// The status and the reason with which a handshake fails.
 pub(crate) type Rejection = (StatusCode, String);
@@ -101,28 +78,6 @@ fn rejected(refused: Refused) -> Rejection {
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     };
     (status, refused.message)
-}
-
-/// A producer, consumer or reader.
-trait Endpoint: Send + 'static {
-    /// Whether it has been accepted by all partitions.
-    fn is_open(&self) -> bool;
-
-    /// Whether it has room for another request.
-    fn has_room(&self) -> bool;
-
-    /// Handles a request of the client.
-    fn take(&mut self, request: &str, socket: &mut Socket) -> Result<(), Ending>;
-
-    /// Sends what is ready for the client.
-    fn give(&mut self, socket: &mut Socket) -> Result<(), Ending>;
-
-    /// Waits for one event of its partitions or timers, and handles it. Cancel safe.
-    fn work(&mut self) -> impl Future<Output = Result<(), Refused>> + Send;
-
-    /// Completes what the client has asked for, and leaves the partitions. Returns how the socket ends.
-    fn close(&mut self, socket: &mut Socket, ending: Ending)
-    -> impl Future<Output = Ending> + Send;
 }
 
 /// The parameter `token` of a request to this API. Browsers cannot set headers there.
@@ -237,12 +192,4 @@ async fn serve(client: Client, mut endpoint: impl Endpoint, upgraded: Upgraded) 
     };
     let ending = endpoint.close(&mut socket, ending).await;
     socket.close(ending).await;
-}
-
-/// Waits until a time; without one, for ever.
-async fn until(due: Option<tokio::time::Instant>) {
-    match due {
-        Some(due) => tokio::time::sleep_until(due).await,
-        None => std::future::pending().await,
-    }
 }

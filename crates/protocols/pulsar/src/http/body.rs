@@ -6,7 +6,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use thetis_net::memory::SMALL_BYTES;
 
-use super::{Failure, error_response};
+use super::message::{Failure, error_response};
 use crate::allowance::{Allowance, Charge};
 
 /// Values in the body of a request.

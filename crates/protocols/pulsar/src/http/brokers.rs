@@ -3,10 +3,11 @@
 use axum::http::{Method, StatusCode};
 use serde_json::json;
 
-use super::{Answer, Answered, Asked, Failure};
+use super::message::{Answer, Answered, Asked, Failure};
 use crate::configuration::{DELETES_INACTIVE, RECORD, check, names};
-use crate::front::{ENCRYPTED, Front, PLAIN, Settings};
+use crate::front::Front;
 use crate::policies::{CLUSTER, CONFIRMED, Kind};
+use crate::settings::{ENCRYPTED, PLAIN, Settings};
 
 pub(super) fn act(front: &Front, asked: &Asked<'_>) -> Answered {
     match (&asked.method, asked.path) {
@@ -25,12 +26,12 @@ pub(super) fn act(front: &Front, asked: &Asked<'_>) -> Answered {
         }
         (&Method::GET, ["configuration"]) => Ok(Answer::Is(names().collect())),
         (&Method::GET, ["configuration", "values"]) => {
-            let mut all = front.policies(Kind::Broker, RECORD)?.unwrap_or_default();
+            let mut all = front.policies.get(Kind::Broker, RECORD)?.unwrap_or_default();
             all.retain(|name, _| !name.starts_with(CONFIRMED));
             Ok(Answer::Is(all.into()))
         }
         (&Method::GET, ["configuration", "runtime"]) => {
-            Ok(Answer::Is(json!(front.configuration()?.0)))
+            Ok(Answer::Is(json!(front.configurations.of_cluster()?.0)))
         }
         (&Method::POST, ["configuration", name, value]) => change(front, name, Some(value)),
         (&Method::DELETE, ["configuration", name]) => change(front, name, None),
@@ -46,7 +47,7 @@ fn change(front: &Front, name: &str, value: Option<&str>) -> Answered {
         None => Err(format!("{name} is not a dynamic setting")),
     };
     checked.map_err(|reason| Failure::new(StatusCode::PRECONDITION_FAILED, reason))?;
-    front.change_policies(Kind::Broker, RECORD, |all| {
+    front.policies.change(Kind::Broker, RECORD, |all| {
         let copy = (name == DELETES_INACTIVE).then(|| format!("{CONFIRMED}{name}"));
         for name in copy.into_iter().chain([name.to_owned()]) {
             match value {

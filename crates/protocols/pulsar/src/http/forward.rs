@@ -11,22 +11,22 @@ use axum::http::{Method, StatusCode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thetis_catalog::Partition;
-use thetis_net::Connection;
-use thetis_net::Serving;
-use thetis_net::peer::{Incoming, Service};
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use thetis_net::peer::{Framing, Incoming, Service};
+use thetis_net::{Connection, Serving};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::{Answer, Answered, Asked, Failure, partitions};
+use super::message::{Answer, Answered, Asked, Failure};
+use super::partitions;
 use crate::error::Refused;
 use crate::front::Front;
 use crate::moves;
 use crate::names::TopicName;
+use crate::settings::Settings;
 use crate::wire::ServerError;
 
 /// Bytes of a request or an answer.
-const LINE_BYTES_MAX: u64 = 64 << 20;
+const LINE_BYTES_MAX: usize = 64 << 20;
 
 /// How long the other node may take to send its line.
 const LINE_WAIT_MAX: Duration = Duration::from_secs(30);
@@ -52,7 +52,7 @@ pub(super) async fn ask(front: &Arc<Front>, name: &TopicName, asked: &Asked<'_>)
     let deadline = tokio::time::sleep(LEADER_WAIT_MAX);
     let mut deadline = std::pin::pin!(deadline);
     loop {
-        let answered = match front.place_of(name)? {
+        let answered = match front.topics.place_of(name)? {
             Some(Partition::Elsewhere(stream)) => {
                 let view = front.catalog.view();
                 match view.server_of(stream) {
@@ -75,7 +75,7 @@ pub(super) async fn ask(front: &Arc<Front>, name: &TopicName, asked: &Asked<'_>)
 }
 
 async fn ask_here(front: &Arc<Front>, name: &TopicName, asked: &Asked<'_>) -> Option<Answered> {
-    match front.confirmed_partition(name) {
+    match front.partitions.confirmed(name) {
         Ok(partition) => {
             let answered = partitions::act(front, &partition, asked).await;
             // A change that was refused for a move was not made. Subscriptions that have left may seem to be gone.
@@ -140,7 +140,7 @@ async fn is_lost(front: &Front, node: u32) {
 
 /// Serves the admin requests that other nodes of the cluster forward, until told to stop.
 pub fn serve_nodes(front: Arc<Front>, incoming: Incoming, stop: watch::Receiver<bool>) -> Serving {
-    let crate::Settings { connections_max, clients, .. } = &front.settings;
+    let Settings { connections_max, clients, .. } = &front.settings;
     let options = thetis_net::Options::for_nodes("pulsar-nodes", *connections_max, clients.clone());
     let session = move |connection, _, _| answer(front.clone(), connection);
     thetis_net::serve(incoming, options, stop, session)
@@ -152,7 +152,7 @@ async fn answer(front: Arc<Front>, mut connection: Connection) -> io::Result<()>
     let method = method.parse().map_err(io::Error::other)?;
     let path: Vec<&str> = path.iter().map(String::as_str).collect();
     let asked = Asked { method, path: &path, query, body: body.into() };
-    let answered = match front.refresh(&name) {
+    let answered = match front.topics.refresh(&name) {
         Ok(()) => ask_here(&front, &name, &asked).await,
         Err(_) => None,
     };
@@ -161,15 +161,12 @@ async fn answer(front: Arc<Front>, mut connection: Connection) -> io::Result<()>
 }
 
 async fn write(connection: &mut Connection, value: &impl Serialize) -> io::Result<()> {
-    let mut line = serde_json::to_vec(value)?;
-    line.push(b'\n');
+    let line = serde_json::to_vec(value)?;
     thetis_net::peer::count_message();
-    timeout(LINE_WAIT_MAX, connection.write_all(&line)).await??;
-    timeout(LINE_WAIT_MAX, connection.flush()).await?
+    timeout(LINE_WAIT_MAX, Framing::Line.send(connection, &line)).await?
 }
 
 async fn read<T: DeserializeOwned>(connection: &mut Connection) -> io::Result<T> {
-    let (mut reader, mut line) = (BufReader::new(connection.take(LINE_BYTES_MAX)), Vec::new());
-    timeout(LINE_WAIT_MAX, reader.read_until(b'\n', &mut line)).await??;
+    let line = timeout(LINE_WAIT_MAX, Framing::Line.receive(connection, LINE_BYTES_MAX)).await??;
     Ok(serde_json::from_slice(&line)?)
 }

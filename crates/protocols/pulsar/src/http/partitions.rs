@@ -14,16 +14,18 @@ use thetis_stream::Read;
 use thetis_types::{Offset, OffsetRange};
 use tokio::task::block_in_place;
 
+use super::message::{Answer, Answered, Asked, Failure, number};
+use super::stats;
 use super::unload::{DESTINATION, unload};
-use super::{Answer, Answered, Asked, Failure, number, stats};
+use crate::acks;
+use crate::compaction;
 use crate::error::Refused;
 use crate::front::Front;
 use crate::notes::{Properties, check_properties};
 use crate::partition::Partition;
+use crate::partition::subscription::Subscription;
 use crate::parts::Cuts;
-use crate::subscription::Subscription;
 use crate::wire::{MessageId, ServerError};
-use crate::{acks, compaction};
 
 /// How far a request can count entries to find the one to show.
 const POSITION_MAX: u64 = 100_000;
@@ -61,7 +63,7 @@ pub(super) async fn act(front: &Front, partition: &Arc<Partition>, asked: &Asked
                 let reason = format!("there is a subscription {of} already");
                 return Err(Failure::new(StatusCode::CONFLICT, reason));
             }
-            front.check_new_subscription(partition, true)?;
+            front.admitter.check_new_subscription(partition, true)?;
             let said = if asked.body.is_empty() { Value::from("latest") } else { asked.read()? };
             let properties = properties_in(&said["properties"])?;
             subscribe(front, partition, of, offset_of(partition, &said)?, &properties).await?;
@@ -69,7 +71,7 @@ pub(super) async fn act(front: &Front, partition: &Arc<Partition>, asked: &Asked
         (&Method::PUT, ["subscription", of, "properties"]) => {
             let properties = properties_in(&asked.read()?)?;
             let turn = partition.admission.turn().await;
-            front.change_notes(partition, of, &turn, |notes| notes.properties = properties).await?;
+            front.notes.change(partition, of, &turn, |notes| notes.properties = properties).await?;
         }
         (&Method::POST, ["subscription", of, "analyzeBacklog"]) => {
             let cursor =
@@ -94,7 +96,7 @@ fn show(front: &Front, partition: &Partition, asked: &Asked<'_>) -> Answered {
         ["stats"] => stats::of_partition(front, partition, asked)?,
         ["internalStats" | "internal-info"] => stats::internal(partition)?,
         ["backlog"] => stats::of_backlogs(partition),
-        ["subscription", of, "properties"] => json!(front.notes_of(partition, of)?.properties),
+        ["subscription", of, "properties"] => json!(front.notes.of(partition, of)?.properties),
         ["used"] => partition.is_used().into(),
         ["subscriptions"] => partition.subscription_names().into(),
         ["lastMessageId"] => id_json(&partition.last_id(None)?),
@@ -109,7 +111,7 @@ fn show(front: &Front, partition: &Partition, asked: &Asked<'_>) -> Answered {
         }
         ["ledger", _, "entry", _] => return Err(no_message()),
         ["subscription", of, "position", position] => {
-            front.check_subscription(partition, of)?;
+            front.admitter.check_subscription(partition, of)?;
             let cursor = partition.look(of, Clone::clone).unwrap_or_else(all);
             return message_at(partition, from_start(partition, &cursor, position)?);
         }
@@ -150,7 +152,7 @@ pub(super) async fn subscribe(
 ) -> Result<(), Refused> {
     let turn = partition.admission.turn().await;
     partition.subscribe(of, true, || Ok(start)).await?;
-    front.note_use(partition, of, properties.clone(), &turn).await
+    front.notes.note_use(partition, of, properties.clone(), &turn).await
 }
 
 async fn existing(partition: &Arc<Partition>, of: &str) -> Result<Arc<Subscription>, Refused> {
@@ -285,7 +287,7 @@ fn message_at(partition: &Partition, at: Offset) -> Answered {
         humantime::format_rfc3339_millis(time).to_string()
     };
     let headers = [
-        ("Message-ID", Some(partition.position(part.start.0))),
+        ("Message-ID", Some(partition.position_text(part.start.0))),
         ("publish-time", Some(time(metadata.publish_time))),
         ("event-time", metadata.event_time.map(time)),
         ("producer-name", Some(metadata.producer_name.clone())),

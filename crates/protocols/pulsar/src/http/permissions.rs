@@ -3,7 +3,7 @@
 use axum::http::{Method, StatusCode};
 use serde_json::json;
 
-use super::{Answer, Answered, Asked, Failure};
+use super::message::{Answer, Answered, Asked, Failure};
 use crate::front::Front;
 use crate::permissions::{Grants, Scope};
 
@@ -17,8 +17,9 @@ pub(super) fn act(
 ) -> Answered {
     let (role, actions) = match (&asked.method, path) {
         (&Method::GET, []) => {
-            let mut all = inherited.map(|it| front.grants(it)).transpose()?.unwrap_or_default();
-            for (role, own) in front.grants(scope)? {
+            let mut all =
+                inherited.map(|it| front.permissions.grants(it)).transpose()?.unwrap_or_default();
+            for (role, own) in front.permissions.grants(scope)? {
                 let actions = all.entry(role).or_default();
                 actions.retain(|it| !own.contains(it));
                 actions.extend(own);
@@ -33,6 +34,6 @@ pub(super) fn act(
         (&Method::DELETE, [role]) => (role, Vec::new()),
         _ => return Err(Failure::nothing()),
     };
-    front.grant(scope, &Grants::from([((*role).to_owned(), actions)]))?;
+    front.permissions.grant(scope, &Grants::from([((*role).to_owned(), actions)]))?;
     Ok(Answer::Done)
 }

@@ -5,13 +5,13 @@ use axum::http::{Method, StatusCode};
 use serde_json::{Map, Value, json};
 use thetis_catalog::Topic;
 
-use super::{Answer, Answered, Asked, Failure};
+use super::message::{Answer, Answered, Asked, Failure};
 use crate::front::Front;
-use crate::names::TopicName;
-use crate::policies::settings::show_settings;
+use crate::names::{DEFAULT_NAMESPACE, TopicName};
+use crate::policies::settings::{change_setting, check_available, show_settings};
 use crate::policies::table::{self, MAX_MESSAGE_SIZE, POLICIES, Policy};
-use crate::policies::{Kind, Policies, put};
-use crate::retention::RETENTION;
+use crate::policies::{CLUSTER, Kind, Policies, put};
+use crate::retention::{RETENTION, retention_of, set_retention};
 
 const PROPERTIES: &str = "properties";
 
@@ -56,7 +56,7 @@ fn checked(
 ) -> Result<Vec<(String, Value)>, Failure> {
     let one = |key: Option<&str>, said: &Value| {
         let (name, value) = (policy.stored_name(kind, key), policy.check(kind, key, said)?);
-        front.check_available(&name, &value)?;
+        check_available(&front.catalog, &front.settings, &name, &value)?;
         Ok((name, value))
     };
     let all: Result<Vec<_>, String> = match (policy.is_map && key.is_none(), said) {
@@ -169,7 +169,7 @@ pub(super) fn act(front: &Front, owner: Owner<'_>, asked: &Asked<'_>) -> Answere
     match (&asked.method, asked.path) {
         (&Method::GET, _) => return show(front, owner, policy, key, asked),
         (&Method::DELETE, ["permissions", _, role]) => {
-            front.change_policies(owner.kind(), &owner.name(), |all| {
+            front.policies.change(owner.kind(), &owner.name(), |all| {
                 if let Some(Value::Array(roles)) = all.get_mut(&name) {
                     roles.retain(|it| it != role);
                 }
@@ -192,13 +192,14 @@ fn show(
     key: Option<&str>,
     asked: &Asked<'_>,
 ) -> Answered {
-    let stored = || front.policies(owner.kind(), &owner.name()).map(Option::unwrap_or_default);
+    let stored = || front.policies.get(owner.kind(), &owner.name()).map(Option::unwrap_or_default);
     let value = match owner {
         Owner::Topic(topic, name) if asked.path == [RETENTION] => {
-            front.retention_of(topic, name, asked.says("applied"))?
+            retention_of(&front.policies, topic, name, asked.says("applied"))?
         }
         Owner::Topic(topic, name) => {
-            let mut all = if asked.says("applied") { front.applied(name)? } else { stored()? };
+            let mut all =
+                if asked.says("applied") { front.policies.applied(name)? } else { stored()? };
             show_settings(topic, &mut all);
             value_of(&all, policy, Kind::Topic, key)
         }
@@ -213,11 +214,11 @@ fn show(
 fn set(front: &Front, owner: Owner<'_>, values: &[(String, Value)]) -> Result<(), Failure> {
     if let (Owner::Topic(topic, of), [(name, value)]) = (owner, values) {
         if name == RETENTION {
-            return Ok(front.set_retention(topic, of, Some(value))?);
+            return Ok(set_retention(&front.policies, topic, of, Some(value))?);
         }
-        front.change_setting(topic, of, name, Some(value))?;
+        change_setting(&front.policies, topic, of, name, Some(value))?;
     }
-    Ok(front.change_policies(owner.kind(), &owner.name(), |all| {
+    Ok(front.policies.change(owner.kind(), &owner.name(), |all| {
         for (name, value) in values {
             // The topic's setting is its only record.
             put(all, name, Some(value.clone()).filter(|_| name != MAX_MESSAGE_SIZE));
@@ -234,15 +235,30 @@ fn remove(
     let name = policy.stored_name(owner.kind(), key);
     if let Owner::Topic(topic, of) = owner {
         if name == RETENTION {
-            return Ok(front.set_retention(topic, of, None)?);
+            return Ok(set_retention(&front.policies, topic, of, None)?);
         }
-        front.change_setting(topic, of, &name, None)?;
+        change_setting(&front.policies, topic, of, &name, None)?;
     }
     let prefix = format!("{name}/");
-    Ok(front.change_policies(owner.kind(), &owner.name(), |all| match key {
+    Ok(front.policies.change(owner.kind(), &owner.name(), |all| match key {
         None if policy.is_map => all.retain(|name, _| !name.starts_with(&prefix)),
         // Earlier releases stored it under the name that the request had.
         None => policy.names().iter().for_each(|name| put(all, name, None)),
         Some(_) => put(all, &name, None),
     })?)
+}
+
+/// The one that exists without anybody having made it.
+pub(super) fn built_in(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Cluster => CLUSTER,
+        Kind::Tenant => "public",
+        _ => DEFAULT_NAMESPACE,
+    }
+}
+
+pub(super) fn existing(front: &Front, kind: Kind, name: &str) -> Result<Policies, Failure> {
+    let found = front.policies.get(kind, name)?.or((name == built_in(kind)).then(Policies::new));
+    // In the words that tools know.
+    found.ok_or_else(|| Failure::new(StatusCode::NOT_FOUND, format!("{kind:?} does not exist")))
 }

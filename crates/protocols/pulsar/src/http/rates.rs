@@ -18,7 +18,7 @@ pub(super) fn subscription_limit<'a>(path: &[&'a str]) -> Option<[&'a str; 2]> {
 
 /// Of a partition.
 pub(super) fn of_partition(front: &Front, partition: &Partition, mut stats: Value) -> Value {
-    let inflow = tokio::task::block_in_place(|| front.inflow_of(&partition.stream));
+    let inflow = tokio::task::block_in_place(|| front.inflow.of(&partition.stream));
     add_incoming(&mut stats, inflow);
     stats["bytesInCounter"] = inflow.total.bytes.into();
     add_outgoing(&mut stats, partition.traffic.read(Counted::Sent, partition.clock.monotonic()));

@@ -10,8 +10,10 @@ use thetis_access::audit::{Entry, setting};
 use thetis_access::rights::{Effect, Instead, Protocol, Right, Row};
 use thetis_access::{Attempt, CLUSTER, Operation, Resource};
 
+use super::message::{Asked, Failure, query_of, topic_name};
 use super::unload::DESTINATION;
-use super::{Asked, Failure, policies, query_of, rates, topic_name};
+use super::{policies, rates};
+use crate::creation::allow_creation;
 use crate::error::Refused;
 use crate::front::Front;
 use crate::names::TopicName;
@@ -149,7 +151,7 @@ pub(super) fn admit(
 fn allow_cluster(front: &Front, attempt: Attempt<'_>, names: &Names<'_>) -> Result<(), Refused> {
     let tenant = names.one("{tenant}");
     let tenant = tenant.filter(|_| attempt.row.instead == Some(Instead::TenantAdministrator));
-    if tenant.is_some_and(|tenant| front.administers(attempt.caller, tenant)) {
+    if tenant.is_some_and(|tenant| front.permissions.administers(attempt.caller, tenant)) {
         return Ok(());
     }
     let mut checked = attempt.check_cluster().map_err(Refused::from);
@@ -176,19 +178,19 @@ fn allow_topic(
     }
     if topic.partition().is_some() {
         // So that the rights are checked on what the name means now.
-        front.refresh(topic)?;
+        front.topics.refresh(topic)?;
     }
-    front.allow(attempt.caller, attempt.row, topic)?;
+    front.topics.allow(attempt.caller, attempt.row, topic)?;
     if let Some(subscription) = names.one("{subscription}") {
-        front.allow_subscription(attempt, topic, subscription)?;
+        front.permissions.allow_subscription(attempt, topic, subscription)?;
     }
     let may_create = matches!(
         (method, attempt.row.name),
         (&Method::PUT, "PUT,DELETE TOPIC/subscription/{subscription}")
             | (&Method::POST, "POST,DELETE SCHEMA/schema")
     );
-    if may_create && front.resolve(topic)?.is_none() {
-        Front::allow_creation(attempt, topic)?;
+    if may_create && front.topics.resolve(topic)?.is_none() {
+        allow_creation(attempt, topic)?;
     }
     Ok(())
 }

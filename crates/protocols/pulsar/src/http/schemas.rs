@@ -4,7 +4,7 @@ use axum::http::{Method, StatusCode};
 use serde_json::{Value, json};
 use thetis_schema::topic::{Registered, Schema, SchemaError, SchemaType};
 
-use super::{Answer, Answered, Asked, Failure, topic_name};
+use super::message::{Answer, Answered, Asked, Failure, number, topic_name};
 use crate::bounds;
 use crate::error::Refused;
 use crate::front::Front;
@@ -15,51 +15,53 @@ pub(super) async fn act(front: &Front, asked: &Asked<'_>) -> Answered {
     let [tenant, namespace, topic, rest @ ..] = asked.path else { return Err(Failure::nothing()) };
     let name = &topic_name(&["persistent", tenant, namespace, topic])?;
     // Another node may just have deleted it, and created it again.
-    front.refresh(name)?;
-    let exists = front.resolve(name)?.is_some();
+    front.topics.refresh(name)?;
+    let exists = front.topics.resolve(name)?.is_some();
     Ok(Answer::Is(match (&asked.method, rest) {
-        (&Method::GET, ["schema"]) => shown(front.schema(name, None)?),
+        (&Method::GET, ["schema"]) => shown(front.schemas.get(name, None)?),
         (&Method::GET, ["schema", version]) => {
-            shown(front.schema(name, Some(super::number::<i64>(version)?.cast_unsigned()))?)
+            shown(front.schemas.get(name, Some(number::<i64>(version)?.cast_unsigned()))?)
         }
         (&Method::GET, ["schemas"]) if exists => {
-            let schemas = front.schemas_of(name)?;
-            let bytes = front.schema_versions(name)?.iter().map(|it| it.bytes).sum();
+            let schemas = front.schemas.of(name)?;
+            let bytes = front.schemas.versions(name)?.iter().map(|it| it.bytes).sum();
             let _room = front.settings.clients.memory.work(bytes).await;
-            let all = front.schema_work(bytes, || schemas.all()).await?;
+            let all = front.schemas.work(bytes, || schemas.all()).await?;
             Value::from_iter([("getSchemaResponses", Value::from_iter(all.into_iter().map(shown)))])
         }
         (&Method::GET, ["schemas"]) => json!({ "getSchemaResponses": [] }),
         (&Method::POST, ["version"]) if exists => {
-            numbered(front.schemas_of(name)?.find_exact(&read(asked)?)?)
+            numbered(front.schemas.of(name)?.find_exact(&read(asked)?)?)
         }
         (&Method::POST, ["version"]) => numbered(None),
         (&Method::POST, ["schema"]) => {
             let schema = read(asked)?;
             if !exists {
                 // A schema may be there before its topic is used.
-                front.schema_work(schema.definition.len(), || schema.validate()).await?;
-                front.create_if_missing(name)?;
+                front.schemas.work(schema.definition.len(), || schema.validate()).await?;
+                front.creator.create_if_missing(name)?;
             }
-            let version =
-                front.comparing(name, &schema, || front.add_schema(name, &schema)).await??;
+            let version = front
+                .schemas
+                .comparing(name, &schema, || front.schemas.add(name, &schema))
+                .await??;
             json!({ "version": numbered(Some(version)) })
         }
         (&Method::POST, ["compatibility"]) => {
             return test(front, name, &read(asked)?, exists).await;
         }
         (&Method::DELETE, ["schema"]) => {
-            numbered(front.schemas_of(name)?.delete(asked.says("force"))?)
+            numbered(front.schemas.of(name)?.delete(asked.says("force"))?)
         }
         _ => return Err(Failure::nothing()),
     }))
 }
 
 async fn test(front: &Front, name: &TopicName, schema: &Schema, exists: bool) -> Answered {
-    let strategy = front.strategy_of(name)?;
+    let strategy = front.schemas.strategy_of(name)?;
     let checked = match exists {
-        true => front.comparing(name, schema, || front.test_schema(name, schema)).await?,
-        false => front.schema_work(schema.definition.len(), || schema.validate()).await,
+        true => front.schemas.comparing(name, schema, || front.schemas.test(name, schema)).await?,
+        false => front.schemas.work(schema.definition.len(), || schema.validate()).await,
     };
     let mut answer = json!({
         "isCompatibility": checked.is_ok(),

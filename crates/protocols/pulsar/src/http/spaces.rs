@@ -9,15 +9,18 @@ use serde_json::{Value, json};
 use thetis_access::{Caller, Operation};
 use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
 
-use super::policies::Owner;
+use super::message::{Answer, Answered, Asked, Failure};
+use super::permissions;
+use super::policies::{self, Owner, built_in, existing};
+use super::topics;
 use super::topics::calls::{self, Action};
 use super::unload::{DESTINATION, check_bundle};
-use super::{Answer, Answered, Asked, Failure, permissions, policies, topics};
 use crate::bounds;
 use crate::front::Front;
-use crate::names::{DEFAULT_NAMESPACE, TopicName};
+use crate::names::TopicName;
 use crate::permissions::{ADMINISTER, Grants, Scope};
 use crate::policies::{CLUSTER, Kind, Policies};
+use crate::topics::allow_topic;
 
 pub(super) async fn act(front: &Arc<Front>, caller: &Caller, asked: &Asked<'_>) -> Answered {
     let list = |kind, prefix: &str| Ok(Answer::Is(json!(names(front, kind, prefix)?)));
@@ -50,24 +53,9 @@ fn checked(name: &str) -> Result<&str, Failure> {
     Err(Failure::new(StatusCode::PRECONDITION_FAILED, reason))
 }
 
-/// The one that exists without anybody having made it.
-fn built_in(kind: Kind) -> &'static str {
-    match kind {
-        Kind::Cluster => CLUSTER,
-        Kind::Tenant => "public",
-        _ => DEFAULT_NAMESPACE,
-    }
-}
-
 fn names(front: &Front, kind: Kind, prefix: &str) -> Result<BTreeSet<String>, Failure> {
-    let all = front.policy_owners(kind)?.into_iter().chain([built_in(kind).to_owned()]);
+    let all = front.policies.owners(kind)?.into_iter().chain([built_in(kind).to_owned()]);
     Ok(all.filter(|name| name.starts_with(prefix)).collect())
-}
-
-pub(super) fn existing(front: &Front, kind: Kind, name: &str) -> Result<Policies, Failure> {
-    let found = front.policies(kind, name)?.or((name == built_in(kind)).then(Policies::new));
-    // In the words that tools know.
-    found.ok_or_else(|| Failure::new(StatusCode::NOT_FOUND, format!("{kind:?} does not exist")))
 }
 
 /// The object in the body of a request, which may have none.
@@ -90,8 +78,8 @@ fn save(front: &Front, kind: Kind, name: &str, method: &Method, said: &Policies)
     }
     if method == Method::POST {
         existing(front, kind, name)?;
-        front.change_policies(kind, name, |all| all.extend(said.clone()))?;
-    } else if !front.create_policies(kind, name, said)? {
+        front.policies.change(kind, name, |all| all.extend(said.clone()))?;
+    } else if !front.policies.create(kind, name, said)? {
         let reason = format!("there is a {kind:?} {name} already");
         return Err(Failure::new(StatusCode::CONFLICT, reason));
     }
@@ -106,7 +94,7 @@ fn check_room(
     prefix: &str,
     name: &str,
 ) -> Result<(), Failure> {
-    let configuration = front.configuration()?;
+    let configuration = front.configurations.of_cluster()?;
     if configuration.get::<usize>(limit) == 0 {
         return Ok(());
     }
@@ -127,7 +115,7 @@ fn check_deletion(
         Ok(())
     } else if !asked.says("force") {
         Err(Failure::new(StatusCode::CONFLICT, "it is not empty: delete what is in it first"))
-    } else if front.configuration()?.get(permit) {
+    } else if front.configurations.of_cluster()?.get(permit) {
         Ok(())
     } else {
         Err(Failure::new(StatusCode::METHOD_NOT_ALLOWED, format!("{permit} is false")))
@@ -142,7 +130,7 @@ fn cluster(front: &Front, name: &str, asked: &Asked<'_>) -> Answered {
         Method::GET => Ok(Answer::Is(existing(front, Kind::Cluster, name)?.into())),
         Method::DELETE => {
             existing(front, Kind::Cluster, name)?;
-            front.forget_policies(Kind::Cluster, name)?;
+            front.policies.forget(Kind::Cluster, name)?;
             Ok(Answer::Done)
         }
         _ => Err(Failure::nothing()),
@@ -158,11 +146,14 @@ fn tenant(front: &Front, name: &str, asked: &Asked<'_>) -> Answered {
             let grants = roles.into_iter().map(|role| (role, vec![ADMINISTER.to_owned()]));
             check_room(front, "maxTenants", Kind::Tenant, "", name)?;
             save(front, Kind::Tenant, name, &asked.method, &said)?;
-            front.grant_only(&scope, grants.collect())?;
+            front.permissions.grant_only(&scope, grants.collect())?;
         }
         Method::GET => {
             let mut all = existing(front, Kind::Tenant, name)?;
-            all.insert("adminRoles".to_owned(), front.grants(&scope)?.into_keys().collect());
+            all.insert(
+                "adminRoles".to_owned(),
+                front.permissions.grants(&scope)?.into_keys().collect(),
+            );
             all.entry("allowedClusters").or_insert(json!([CLUSTER]));
             return Ok(Answer::Is(all.into()));
         }
@@ -173,8 +164,8 @@ fn tenant(front: &Front, name: &str, asked: &Asked<'_>) -> Answered {
             for namespace in namespaces {
                 delete_namespace(front, &namespace, asked)?;
             }
-            front.grant_only(&scope, Grants::new())?;
-            front.forget_policies(Kind::Tenant, name)?;
+            front.permissions.grant_only(&scope, Grants::new())?;
+            front.policies.forget(Kind::Tenant, name)?;
         }
         _ => return Err(Failure::nothing()),
     }
@@ -192,7 +183,7 @@ async fn namespace(front: &Arc<Front>, tenant: &str, local: &str, asked: &Asked<
     let action = match (&asked.method, asked.path) {
         (&Method::GET, []) => {
             let mut all = policies::to_document(&known);
-            all["auth_policies"]["namespace_auth"] = json!(front.grants(&scope)?);
+            all["auth_policies"]["namespace_auth"] = json!(front.permissions.grants(&scope)?);
             return Ok(Answer::Is(all));
         }
         (&Method::GET, ["replication"]) => return Ok(Answer::Is(clusters)),
@@ -212,8 +203,8 @@ async fn namespace(front: &Arc<Front>, tenant: &str, local: &str, asked: &Asked<
         (&Method::POST, ["unsubscribe", of]) => Action::Unsubscribe(of),
         _ => return policies::act(front, Owner::Namespace(name), asked),
     };
-    front.refresh_all()?;
-    for partition in front.names(|it| it.namespace == *name) {
+    front.topics.refresh_all()?;
+    for partition in front.topics.names(|it| it.namespace == *name) {
         match calls::apply(front, &partition, action).await {
             Err(failure) if failure.status != StatusCode::NOT_FOUND => return Err(failure),
             _ => {}
@@ -230,25 +221,25 @@ fn create_namespace(front: &Front, name: &str, said: &Value) -> Answered {
         let foreign = || Failure::new(StatusCode::BAD_REQUEST, format!("{topic} is not in {name}"));
         let topic =
             TopicName::parse(&topic).filter(|it| it.namespace == name).ok_or_else(foreign)?;
-        let topic = front.topic_of(&topic)?;
+        let topic = front.topics.topic_of(&topic)?;
         all.push((Scope::topic(&topic)?, field(&grants)?));
         topics.push(topic);
     }
     // A bad request leaves nothing behind.
     all.iter().try_for_each(|(scope, grants)| scope.changes(grants).map(drop))?;
     save(front, Kind::Namespace, name, &Method::PUT, &policies::of_document(front, said)?)?;
-    topics.iter().try_for_each(|topic| front.tie_permissions(topic))?;
-    all.iter().try_for_each(|(scope, grants)| front.grant(scope, grants))?;
+    topics.iter().try_for_each(|topic| front.permissions.tie(topic))?;
+    all.iter().try_for_each(|(scope, grants)| front.permissions.grant(scope, grants))?;
     Ok(Answer::Done)
 }
 
 fn delete_namespace(front: &Front, name: &str, asked: &Asked<'_>) -> Answered {
-    front.refresh_all()?;
-    let topics = front.counts(|topic| topic.namespace == name);
+    front.topics.refresh_all()?;
+    let topics = front.topics.counts(|topic| topic.namespace == name);
     check_deletion(front, topics.is_empty(), "forceDeleteNamespaceAllowed", asked)?;
     topics::delete_all(front, &Vec::from_iter(topics.into_iter().map(|(topic, _)| topic)))?;
-    front.grant_only(&Scope::namespace(name), Grants::new())?;
-    front.forget_policies(Kind::Namespace, name)?;
+    front.permissions.grant_only(&Scope::namespace(name), Grants::new())?;
+    front.policies.forget(Kind::Namespace, name)?;
     Ok(Answer::Done)
 }
 
@@ -263,7 +254,7 @@ fn topics_of(front: &Front, caller: &Caller, namespace: &str, asked: &Asked<'_>)
         };
         name.namespace == namespace
             && is_wanted
-            && Front::allow_topic(caller, Operation::Describe, &name.stored()).is_ok()
+            && allow_topic(caller, Operation::Describe, &name.stored()).is_ok()
     };
-    Ok(Answer::Is(front.names(is_its).iter().map(ToString::to_string).collect()))
+    Ok(Answer::Is(front.topics.names(is_its).iter().map(ToString::to_string).collect()))
 }

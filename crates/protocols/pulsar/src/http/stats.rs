@@ -8,11 +8,13 @@ use thetis_records::pulsar::KeyValue;
 use thetis_types::{Offset, OffsetRange};
 use tokio::task::block_in_place;
 
-use super::{Asked, Failure, rates};
+use super::message::{Asked, Failure};
+use super::rates;
 use crate::error::Refused;
 use crate::front::Front;
 use crate::names::TopicName;
 use crate::partition::{Partition, Peer};
+use crate::topics::allow_topic;
 use crate::transactions::TransactionId;
 use crate::wire::SubscriptionType;
 
@@ -60,7 +62,7 @@ pub(super) fn of_partition(
         "deduplicationStatus": if deduplicates { "Enabled" } else { "Disabled" },
         "replication": {},
         "lastPublishTimeStamp": last.map_or(0, |(_, ms)| ms),
-        CREATED: front.applied(&partition.name)?.remove(CREATED).unwrap_or(0.into()),
+        CREATED: front.policies.applied(&partition.name)?.remove(CREATED).unwrap_or(0.into()),
     });
     Ok(rates::of_partition(front, partition, figures))
 }
@@ -78,7 +80,7 @@ fn of_subscription(front: &Front, partition: &Partition, name: &str, asked: &Ask
     });
     let (first, backlog, holes) = cursor.unwrap_or_default();
     let delayed = partition.subscription(name).map_or(0, |it| it.delayed_count()).min(backlog);
-    let properties = front.notes_of(partition, name).unwrap_or_default().properties;
+    let properties = front.notes.of(partition, name).unwrap_or_default().properties;
     let mut figures = json!({
         "msgBacklog": backlog,
         "msgDelayed": delayed,
@@ -102,7 +104,7 @@ fn of_subscription(front: &Front, partition: &Partition, name: &str, asked: &Ask
             unacked += unfinished;
             figures["type"] = kind.name().into();
             // While a cluster is upgraded, only consumers have them.
-            if !link.properties.is_empty() && front.may_have_released_leaders() {
+            if !link.properties.is_empty() && front.topics.may_have_released_leaders() {
                 figures["subscriptionProperties"] = object(&link.properties);
             }
             if active == Some(id) {
@@ -165,8 +167,8 @@ pub(super) fn of_transaction(
     let knows = |owner: &str| owner == caller.principal() || caller.may_all(Operation::Describe);
     let sees = |topic: &str| {
         TopicName::parse(topic)
-            .and_then(|it| front.topic_of(&it).ok())
-            .is_some_and(|it| Front::allow_topic(caller, Operation::Describe, &it.stored()).is_ok())
+            .and_then(|it| front.topics.topic_of(&it).ok())
+            .is_some_and(|it| allow_topic(caller, Operation::Describe, &it.stored()).is_ok())
     };
     let found =
         found.filter(|it| knows(&it.owner) || it.parts.iter().all(|part| sees(&part.topic)));
@@ -228,7 +230,7 @@ pub(super) fn internal(partition: &Partition) -> Result<Value, Refused> {
     let stream = &partition.stream;
     let (start, end) = (stream.trim_offset(), stream.committed_end());
     let bytes = stream.readable_bytes().unwrap_or_default();
-    let before = |at: Offset| partition.position(at.0.wrapping_sub(1));
+    let before = |at: Offset| partition.position_text(at.0.wrapping_sub(1));
     let cursor = |name: String| {
         let (mark, holes) = partition.look(&name, |it| (it.mark(), it.ranges().count()))?;
         let figures = json!({

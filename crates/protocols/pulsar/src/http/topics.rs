@@ -11,16 +11,19 @@ use thetis_access::{Caller, Operation};
 use tokio::task::block_in_place;
 
 use super::forward::ask;
-use super::policies::Owner;
-use super::{Answer, Answered, Asked, Failure, permissions, policies, spaces, stats, topic_name};
-use crate::admission;
+use super::message::{Answer, Answered, Asked, Failure, topic_name};
+use super::policies::{self, Owner, existing};
+use super::{permissions, stats};
 use crate::bounds;
 use crate::error::Refused;
 use crate::front::Front;
+use crate::lookup;
 use crate::names::TopicName;
 use crate::permissions::Scope;
 use crate::policies::Kind;
 use crate::policies::table::MAX_SUBSCRIPTIONS;
+use crate::rules;
+use crate::topics::allow_topic;
 use crate::wire::ServerError;
 
 /// Parts of a path that name a topic: domain, tenant, namespace and its own name.
@@ -38,11 +41,11 @@ pub(super) async fn act(front: &Arc<Front>, caller: &Caller, asked: Asked<'_>) -
     let (name, asked) = (topic_name(name)?, asked.at(rest));
     if let (&Method::GET, ["partitions"]) = (&asked.method, rest) {
         let partitions =
-            front.partitions_of(caller, &name, asked.says("checkAllowAutoCreation"))?;
+            lookup::partitions_of(front, caller, &name, asked.says("checkAllowAutoCreation"))?;
         return Ok(Answer::Is(json!({ "partitions": partitions, "deleted": false })));
     }
-    front.refresh(&name)?;
-    front.check_namespace(&name)?;
+    front.topics.refresh(&name)?;
+    front.policies.check_namespace(&name)?;
     match (&asked.method, rest) {
         (&Method::PUT, ["partitions"]) => {
             let said = asked.read()?;
@@ -52,18 +55,20 @@ pub(super) async fn act(front: &Arc<Front>, caller: &Caller, asked: Asked<'_>) -
         (&Method::POST, ["partitions"]) => grow(front, &name, wanted_count(&asked.read()?)?).await,
         (&Method::DELETE, [] | ["partitions"]) => delete(front, &name, asked.says("force")).await,
         // A topic has all its partitions from the start.
-        (&Method::POST, ["createMissedPartitions"]) => each(front, &name).map(|_| Answer::Done),
+        (&Method::POST, ["createMissedPartitions"]) => {
+            calls::each(front, &name).map(|_| Answer::Done)
+        }
         (method, ["permissions", role @ ..]) => {
-            let topic = front.topic_of(&name)?;
+            let topic = front.topics.topic_of(&name)?;
             let scope = Scope::topic(&topic)?;
             if method == Method::POST && front.settings.access.obeys_rules() {
-                front.tie_permissions(&topic)?;
+                front.permissions.tie(&topic)?;
             }
             permissions::act(front, &scope, Some(&Scope::namespace(&name.namespace)), role, &asked)
         }
         _ if policies::is_policy(&asked) => {
-            let name = front.topic_of(&name)?;
-            let topic = front.topic(&name)?.ok_or_else(|| Refused::topic(&name))?;
+            let name = front.topics.topic_of(&name)?;
+            let topic = front.topics.get(&name)?.ok_or_else(|| Refused::topic(&name))?;
             policies::act(front, Owner::Topic(&topic, &name), &asked)
         }
         _ => of_partitions(front, &name, &asked).await,
@@ -115,7 +120,7 @@ async fn gather(
     asked: &Asked<'_>,
 ) -> Result<Vec<(String, Value)>, Failure> {
     let mut all = Vec::new();
-    for partition in each(front, name)? {
+    for partition in calls::each(front, name)? {
         if let Answer::Is(value) = ask(front, &partition, asked).await? {
             all.push((partition.to_string(), value));
         }
@@ -126,7 +131,7 @@ async fn gather(
 /// The properties of a subscription in the first partition that has it.
 async fn properties(front: &Arc<Front>, name: &TopicName, asked: &Asked<'_>) -> Answered {
     let mut answered = Err(Failure::nothing());
-    for partition in each(front, name)? {
+    for partition in calls::each(front, name)? {
         answered = ask(front, &partition, asked).await;
         if !answered.as_ref().is_err_and(|it| it.status == StatusCode::NOT_FOUND) {
             break;
@@ -142,15 +147,15 @@ async fn check_subscriptions(
     name: &TopicName,
     new: &str,
 ) -> Result<(), Failure> {
-    let policies = front.applied(name)?;
-    if admission::limit(&policies, MAX_SUBSCRIPTIONS).is_none() {
+    let policies = front.policies.applied(name)?;
+    if rules::limit(&policies, MAX_SUBSCRIPTIONS).is_none() {
         return Ok(());
     }
     for (_, names) in gather(front, name, &Asked::plain(Method::GET, &["subscriptions"])).await? {
         let Some(names) = names.as_array().filter(|all| !all.iter().any(|it| it == new)) else {
             continue;
         };
-        admission::check_room(&policies, MAX_SUBSCRIPTIONS, ServerError::NotAllowedError, || {
+        rules::check_room(&policies, MAX_SUBSCRIPTIONS, ServerError::NotAllowedError, || {
             names.len()
         })
         .map_err(|it| Failure::new(StatusCode::PRECONDITION_FAILED, it.message))?;
@@ -164,11 +169,11 @@ async fn change_all(front: &Arc<Front>, name: &TopicName, asked: &Asked<'_>) -> 
     if let (&Method::PUT, ["subscription", of]) = (&asked.method, asked.path) {
         bounds::check_name("subscription", of)?;
         // One may be made before its topic is used.
-        front.create_if_missing(name)?;
+        front.creator.create_if_missing(name)?;
         check_subscriptions(front, name, of).await?;
     }
     let mut outcome = Err(Failure::nothing());
-    for partition in each(front, name)? {
+    for partition in calls::each(front, name)? {
         match ask(front, &partition, asked).await {
             Err(it) if ![StatusCode::NOT_FOUND, StatusCode::CONFLICT].contains(&it.status) => {
                 return Err(it);
@@ -183,16 +188,16 @@ async fn change_all(front: &Arc<Front>, name: &TopicName, asked: &Asked<'_>) -> 
 fn list(front: &Front, caller: &Caller, asked: &Asked<'_>) -> Answered {
     let [domain, tenant, namespace, rest @ ..] = asked.path else { return Err(Failure::nothing()) };
     let namespace = format!("{tenant}/{namespace}");
-    spaces::existing(front, Kind::Namespace, &namespace)?;
+    existing(front, Kind::Namespace, &namespace)?;
     let is_persistent = *domain == "persistent";
     let is_its = |name: &TopicName| {
         name.namespace == namespace
             && name.is_persistent == is_persistent
-            && Front::allow_topic(caller, Operation::Describe, &name.stored()).is_ok()
+            && allow_topic(caller, Operation::Describe, &name.stored()).is_ok()
     };
     let names = match rest {
-        [] => front.names(is_its),
-        _ => front.partitioned_names(is_its),
+        [] => front.topics.names(is_its),
+        _ => front.topics.partitioned_names(is_its),
     };
     Ok(Answer::Is(names.iter().map(ToString::to_string).collect()))
 }
@@ -212,11 +217,11 @@ fn create(
     properties: &Value,
 ) -> Answered {
     let properties = policies::of_properties(front, properties)?;
-    if front.create(name, partitions)?.is_none() {
+    if front.creator.create(name, partitions)?.is_none() {
         return Err(Failure::new(StatusCode::CONFLICT, format!("there is a topic {name} already")));
     }
     let now_ms = front.catalog.environment().clock.wall_ms();
-    front.change_policies(Kind::Topic, &name.to_string(), |all| {
+    front.policies.change(Kind::Topic, &name.to_string(), |all| {
         all.insert(stats::CREATED.to_owned(), now_ms.into());
         all.extend(properties.iter().cloned());
     })?;
@@ -224,11 +229,11 @@ fn create(
 }
 
 async fn grow(front: &Arc<Front>, name: &TopicName, total: u32) -> Answered {
-    if each(front, name)?.contains(name) {
+    if calls::each(front, name)?.contains(name) {
         return Err(Failure::new(StatusCode::CONFLICT, format!("{name} has no partitions")));
     }
-    front.check_room(name, total)?;
-    let have = front.topic(name)?.ok_or_else(|| Refused::topic(name))?.partition_count();
+    front.configurations.check_room(name, total)?;
+    let have = front.topics.get(name)?.ok_or_else(|| Refused::topic(name))?.partition_count();
     // With the same number, it completes a request that failed halfway.
     let added = if total == have { 0..total } else { have..total };
     if total != have {
@@ -236,12 +241,12 @@ async fn grow(front: &Arc<Front>, name: &TopicName, total: u32) -> Answered {
             .map_err(Refused::from)?;
     }
     // The catalog only logs a failure of this. Here it can be told.
-    front.copy_subscriptions(name, added).await?;
+    calls::copy_subscriptions(front, name, added).await?;
     Ok(Answer::Done)
 }
 
 async fn delete(front: &Arc<Front>, name: &TopicName, forces: bool) -> Answered {
-    for partition in each(front, name)? {
+    for partition in calls::each(front, name)? {
         if !forces && calls::is_used(front, &partition).await? {
             let reason =
                 format!("{name} has producers or consumers; close them, or add ?force=true");
@@ -257,25 +262,13 @@ pub(super) fn delete_all(front: &Front, topics: &[TopicName]) -> Result<(), Refu
     for topic in topics {
         // This API shows ACLs as permissions, and revokes them, whichever protocol has made them.
         if let Ok(scope) = Scope::topic(topic)
-            && !front.grants(&scope)?.is_empty()
+            && !front.permissions.grants(&scope)?.is_empty()
         {
-            front.tie_permissions(topic)?;
+            front.permissions.tie(topic)?;
         }
     }
     let names: Vec<String> = topics.iter().map(TopicName::stored).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let outcomes = block_in_place(|| front.catalog.delete_all(&names));
     Ok(outcomes.into_iter().try_for_each(|outcome| outcome.map(drop))?)
-}
-
-/// The partitions of a topic, or the topic itself.
-fn each(front: &Front, name: &TopicName) -> Result<Vec<TopicName>, Failure> {
-    let named = front.resolve(name)?.ok_or_else(|| Refused::topic(name))?;
-    let count = Front::partition_count(&named.topic);
-    if count == 0 || named.partition.is_some() {
-        return Ok(vec![name.clone()]);
-    }
-    let names = (0..count).map(|index| name.with_partition(index));
-    // A topic that hides a partition is another topic, with ACLs of its own.
-    Ok(names.filter(|it| front.catalog.get(&it.stored()).is_none()).collect())
 }

@@ -4,7 +4,8 @@ use axum::http::StatusCode;
 use thetis_catalog::MoveRequest;
 use tokio::task::block_in_place;
 
-use super::{Failure, brokers};
+use super::brokers;
+use super::message::Failure;
 use crate::error::Refused;
 use crate::front::Front;
 use crate::partition::Partition;

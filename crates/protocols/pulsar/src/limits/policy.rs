@@ -10,25 +10,6 @@ use crate::configuration::Configuration;
 use crate::policies::{Policies, number};
 use crate::rates::Amount;
 
-/// The dynamic settings about rates, with their defaults.
-pub(crate) const SETTINGS: [(&str, &str); 15] = [
-    ("brokerPublisherThrottlingMaxByteRate", "0"),
-    ("brokerPublisherThrottlingMaxMessageRate", "0"),
-    ("dispatchThrottlingOnBatchMessageEnabled", "false"),
-    ("dispatchThrottlingOnNonBacklogConsumerEnabled", "true"),
-    ("dispatchThrottlingRateInByte", "0"),
-    ("dispatchThrottlingRateInMsg", "0"),
-    ("dispatchThrottlingRatePerSubscriptionInByte", "0"),
-    ("dispatchThrottlingRatePerSubscriptionInMsg", "0"),
-    ("dispatchThrottlingRatePerTopicInByte", "0"),
-    ("dispatchThrottlingRatePerTopicInMsg", "0"),
-    ("dispatchThrottlingRateRelativeToPublishRate", "false"),
-    ("maxPublishRatePerTopicInBytes", "0"),
-    ("maxPublishRatePerTopicInMessages", "0"),
-    ("subscribeRatePeriodPerConsumerInSecond", "30"),
-    ("subscribeThrottlingRatePerConsumer", "0"),
-];
-
 /// What the name of the policy of a single subscription begins with.
 const OF_SUBSCRIPTION: &str = "subscriptionDispatchRate/";
 
@@ -100,7 +81,7 @@ impl Limit {
 
 /// All limits that concern a partition.
 #[derive(Default)]
-pub(super) struct Limits {
+pub(crate) struct Limits {
     pub(super) publish: Option<Limit>,
     pub(super) dispatch: Option<Limit>,
     pub(super) subscription_dispatch: Option<Limit>,
@@ -117,7 +98,7 @@ pub(super) struct Limits {
 }
 
 impl Limits {
-    pub(super) fn of(topic: &Policies, namespace: &Policies, settings: &Configuration) -> Limits {
+    pub(crate) fn of(topic: &Policies, namespace: &Policies, settings: &Configuration) -> Limits {
         let policy = |name: &str, form: &Form| {
             [topic, namespace].into_iter().find_map(|policies| form.read(policies.get(name)?))
         };
@@ -166,9 +147,10 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::configuration::RATE_SETTINGS;
 
     fn limits(topic: &Value, namespace: &Value, set: &[(&'static str, &str)]) -> Limits {
-        let settings = SETTINGS.iter().chain(set).map(|(name, it)| (*name, (*it).to_owned()));
+        let settings = RATE_SETTINGS.iter().chain(set).map(|(name, it)| (*name, (*it).to_owned()));
         let [topic, namespace] = [topic, namespace].map(|it| it.as_object().unwrap());
         Limits::of(topic, namespace, &Configuration(settings.collect()))
     }
@@ -186,7 +168,7 @@ mod tests {
 
     #[test]
     fn each_setting_with_a_number_sets_its_limit() {
-        let numbers = SETTINGS.iter().filter(|(_, default)| *default == "0");
+        let numbers = RATE_SETTINGS.iter().filter(|(_, default)| *default == "0");
         for (name, _) in numbers {
             let all = limits(&json!({}), &json!({}), &[(name, "5")]);
             let limit = match *name {

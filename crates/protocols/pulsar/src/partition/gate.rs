@@ -12,6 +12,7 @@ use tokio::task::block_in_place;
 use super::Partition;
 use crate::backlog;
 use crate::error::Refused;
+use crate::policies::Policies;
 use crate::wire::ServerError;
 
 /// How long [`Partition::without_writers`] keeps writers out: longer than any act waits for metadata.
@@ -26,8 +27,8 @@ impl Gate for Partition {
             return None;
         }
         // Consumers may have caught up, or the quota may be gone.
-        let policies = self.front.upgrade()?.applied(&self.name);
-        if let Ok(None) = policies.and_then(|policies| backlog::exceeded(self, &policies)) {
+        let policies = self.context.upgrade()?.policies.applied(&self.name);
+        if let Ok(None) = policies.and_then(|policies| self.over_quota(&policies)) {
             self.was_over_quota.store(false, Ordering::Relaxed);
             return None;
         }
@@ -38,9 +39,18 @@ impl Gate for Partition {
 impl Partition {
     /// Has the writers of other protocols ask this partition from now on.
     pub(super) fn set_gate(self: &Arc<Self>) {
-        if let Some(front) = self.front.upgrade() {
-            front.catalog.set_gate(self.stream.id(), Arc::<Partition>::downgrade(self));
+        if let Some(context) = self.context.upgrade() {
+            context.topics.catalog.set_gate(self.stream.id(), Arc::<Partition>::downgrade(self));
         }
+    }
+
+    /// Why it takes no producers now, if a backlog quota says so.
+    pub(crate) fn over_quota(&self, policies: &Policies) -> Result<Option<Refused>, Refused> {
+        let Some(needed) = self.backlog_from() else { return Ok(None) };
+        let error = backlog::refusal(&self.stream, needed, policies)?;
+        Ok(error.map(|error| {
+            Refused::new(error, format!("{} has its backlog quota exceeded", self.name))
+        }))
     }
 
     /// Stops all writers until the backlog is within its quota.

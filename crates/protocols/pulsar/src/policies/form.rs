@@ -2,8 +2,6 @@
 
 use serde_json::{Map, Value};
 
-use super::number;
-
 /// What a value has to look like.
 #[derive(Clone, Copy)]
 pub(crate) enum Form {
@@ -83,6 +81,11 @@ fn object(fields: &[(&str, Form)], name: &str, said: &Map<String, Value>) -> Res
         }
     };
     said.iter().map(field).collect()
+}
+
+/// A number, which some tools write as text.
+pub(crate) fn number(value: &Value) -> Option<i64> {
+    value.as_i64().or_else(|| value.as_str()?.parse().ok())
 }
 
 #[cfg(test)]

@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use thetis_meta::{Component, Key};
-use thetis_types::account::{Charge, Purpose};
+use thetis_meta::Key;
+use thetis_types::account::{Account, Charge, Purpose};
+use thetis_types::sync::Mutex;
 
-use super::{Kind, Policies, all_policies_key};
+use super::values::Policies;
 use crate::error::Refused;
-use crate::front::Front;
 
 /// Bytes of memory for a record besides its values, for an object besides its members, and for a value besides its text.
 const RECORD_BYTES: usize = 1 << 10;
@@ -18,9 +18,6 @@ const VALUE_BYTES: usize = 128;
 
 /// How often a text counts: a listing has it in the record and in the response.
 const TEXT_WEIGHT: usize = 2;
-
-/// The charge of each record.
-pub(crate) type Charges = BTreeMap<Key, Charge>;
 
 /// About how much memory a record takes.
 pub(super) fn bytes_of(policies: &Policies) -> usize {
@@ -41,48 +38,38 @@ fn value_bytes(value: &Value) -> usize {
     VALUE_BYTES + content
 }
 
-impl Front {
+/// The charge of each record.
+pub(super) struct Charges {
+    account: Account,
+    by_key: Mutex<BTreeMap<Key, Charge>>,
+}
+
+impl Charges {
+    pub(super) fn new(account: Account) -> Charges {
+        Charges { account, by_key: Mutex::default() }
+    }
+
+    /// The records that are counted.
+    pub(super) fn keys(&self) -> BTreeSet<Key> {
+        self.by_key.lock().keys().cloned().collect()
+    }
+
     /// Refuses a record that has grown from `bytes_before` by more than the node has room for.
-    pub(super) fn check_room_for_policies(
+    pub(super) fn check_room(
         &self,
         policies: &Policies,
         bytes_before: usize,
     ) -> Result<(), Refused> {
         let more = bytes_of(policies).saturating_sub(bytes_before);
-        Ok(self.settings.clients.account.check(Purpose::Policies, more)?)
+        Ok(self.account.check(Purpose::Policies, more)?)
     }
 
     /// Counts the record at `key` with these bytes; none if it is gone.
-    pub(super) fn count_policies(&self, key: Key, bytes: Option<usize>) {
-        let mut charges = self.policy_charges.lock();
+    pub(super) fn count(&self, key: Key, bytes: Option<usize>) {
+        let mut charges = self.by_key.lock();
         match bytes {
-            Some(bytes) => {
-                charges.insert(key, self.settings.clients.account.count(Purpose::Policies, bytes))
-            }
+            Some(bytes) => charges.insert(key, self.account.count(Purpose::Policies, bytes)),
             None => charges.remove(&key),
         };
-    }
-
-    /// Counts the records that any node has changed, given by the keys of a watch; without keys, all. Blocks.
-    pub(super) fn recount_policies(&self, keys: Option<&BTreeSet<Key>>) -> Result<(), Refused> {
-        let Some(keys) = keys else {
-            let mut gone: BTreeSet<Key> = self.policy_charges.lock().keys().cloned().collect();
-            self.stored_policies().each(all_policies_key(), |key, policies: Policies| {
-                gone.remove(key);
-                self.count_policies(key.clone(), Some(bytes_of(&policies)));
-                Ok(())
-            })?;
-            gone.into_iter().for_each(|key| self.count_policies(key, None));
-            return Ok(());
-        };
-        for key in keys {
-            if let [Component::Word(word), Component::Text(name)] = &key.components()[..]
-                && let Some(kind) = Kind::ALL.into_iter().find(|kind| kind.word() == &word[..])
-            {
-                let bytes = self.policies(kind, name)?.as_ref().map(bytes_of);
-                self.count_policies(kind.key_of(name), bytes);
-            }
-        }
-        Ok(())
     }
 }

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::form::Form::{self, AtLeast, Decimal, Fields, Flag, OneOf, SomeOf, Text, Texts};
 use super::form::{COUNT, INTEGER};
-use super::{CLUSTER, Kind};
+use super::kind::{CLUSTER, Kind};
 
 pub(crate) const DELAYED_DELIVERY: &str = "delayedDelivery";
 pub(crate) const ENCRYPTION_REQUIRED: &str = "encryptionRequired";

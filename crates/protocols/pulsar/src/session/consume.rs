@@ -18,8 +18,8 @@ use crate::compaction;
 use crate::error::Refused;
 use crate::names::TopicName;
 use crate::partition::Partition;
+use crate::partition::subscription::{Link, Subscription};
 use crate::parts::Cuts;
-use crate::subscription::{Link, Subscription};
 use crate::wire::{
     Ack, AckResponse, Command, ConsumerStatsResponse, LastMessageIdResponse, Seek, ServerError,
     Subscribe, SubscriptionType,
@@ -38,19 +38,19 @@ impl Session {
         let name = name_of(&subscribe.topic)?;
         let charge = self.charge_consumer(&subscribe, &name)?;
         let attempt = caller.attempt(pulsar::SUBSCRIBE);
-        self.front.allow(caller, attempt.row, &name)?;
-        self.front.allow_subscription(attempt, &name, &subscribe.subscription)?;
-        self.front.configuration_of(&name)?.check_type(subscribe.sub_type())?;
+        self.front.topics.allow(caller, attempt.row, &name)?;
+        self.front.permissions.allow_subscription(attempt, &name, &subscribe.subscription)?;
+        self.front.configurations.of(&name)?.check_type(subscribe.sub_type())?;
         let is_shared =
             matches!(subscribe.sub_type(), SubscriptionType::Shared | SubscriptionType::KeyShared);
         check_compacted(&subscribe, !is_shared && name.is_persistent)?;
-        let unacked_max = self.front.applied(&name)?.remove("maxUnackedMessagesOnConsumer");
-        let unacked_max = unacked_max.and_then(|it| usize::try_from(it.as_u64()?).ok());
+        let policy = self.front.policies.applied(&name)?.remove("maxUnackedMessagesOnConsumer");
+        let unacked_max = policy.and_then(|it| usize::try_from(it.as_u64()?).ok());
         // It may have come back before the server noticed that it was gone.
         self.close_consumer(subscribe.consumer_id);
         let creates = subscribe.force_topic_creation.unwrap_or(true);
-        let partition = self.front.partition_for(attempt, &name, creates)?;
-        self.front.confirm(&partition.stream)?;
+        let partition = self.front.partitions.open_for(attempt, &name, creates)?;
+        self.front.topics.confirm(&partition.stream)?;
         self.count_subscribe(&partition, &subscribe)?;
         // It may wait for a view, which other clients must not.
         let source =
@@ -59,14 +59,15 @@ impl Session {
             self.admit_with_schema(caller, &partition, &subscribe).await?;
         let is_durable = subscribe.durable.unwrap_or(true) && name.is_persistent;
         if is_durable {
-            self.front.check_subscription(&partition, &subscribe.subscription)?;
+            self.front.admitter.check_subscription(&partition, &subscribe.subscription)?;
         }
         let is_new = partition.look(&subscribe.subscription, |_| ()).is_none();
         let now_ms = self.now_ms();
         let start = || first_offset(&partition, &source, &subscribe, now_ms);
         let subscription =
             subscribe_for(attempt, &partition, &subscribe.subscription, is_durable, start).await?;
-        self.front.note_consumer(&partition, &subscription, is_new, &subscribe, &turn).await?;
+        let notes = &self.front.notes;
+        notes.note_consumer(&partition, &subscription, is_new, &subscribe, &turn).await?;
         let id = ConsumerId(self.front.number());
         let consumer_name = subscribe.consumer_name.clone().filter(|name| !name.is_empty());
         let consumer_name = consumer_name.unwrap_or_else(|| format!("{:05x}", id.0));
@@ -131,7 +132,7 @@ impl Session {
     /// The partition of a subscription, if this node still leads it.
     fn confirmed(&self, subscription: &Subscription) -> Result<Arc<Partition>, Refused> {
         let partition = subscription.partition()?;
-        self.front.confirm(&partition.stream)?;
+        self.front.topics.confirm(&partition.stream)?;
         Ok(partition)
     }
 

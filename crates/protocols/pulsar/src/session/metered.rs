@@ -12,6 +12,7 @@ use crate::error::Refused;
 use crate::limits::Subscriber;
 use crate::partition::{Partition, Peer};
 use crate::rates::{Amount, Counted};
+use crate::reload;
 use crate::wire::{Command, ConsumerStatsResponse, Nothing, Subscribe};
 
 /// How often a client hears of the server while it has to wait. Its own pings are not read then.
@@ -62,7 +63,7 @@ impl Session {
         partition: &Arc<Partition>,
         subscribe: &Subscribe,
     ) -> Result<(), Refused> {
-        self.front.load_limits(std::slice::from_ref(partition))?;
+        reload::load_limits(&self.front, std::slice::from_ref(partition))?;
         let name = subscribe.consumer_name().to_owned();
         let who = Subscriber { host: self.host.clone(), name, id: subscribe.consumer_id };
         partition.throttle.count_subscribe(who, self.now())

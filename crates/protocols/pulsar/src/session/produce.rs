@@ -16,18 +16,20 @@ use super::requests::name_of;
 use super::rights::subscribe_for;
 use super::{Session, SessionError, validate};
 use crate::allowance::{Charge, PRODUCER_BYTES};
+use crate::append::place;
 use crate::bounds::{self, MESSAGE_PROPERTIES_MAX};
+use crate::dedup;
 use crate::error::Refused;
-use crate::front::{Front, place};
 use crate::moves::Receipts;
 use crate::names::TopicName;
 use crate::partition::{Partition, Seat};
 use crate::policies::Policies;
+use crate::reload;
+use crate::topics::partition_count;
 use crate::wire::{
     AccessMode, Close, Command, MessageId, Producer, ProducerSuccess, Send, SendError, SendReceipt,
     ServerError, count_metadata_parts,
 };
-use crate::{backlog, dedup};
 
 /// A producer of the connection.
 pub(super) struct Writer {
@@ -50,19 +52,19 @@ impl Session {
         let name = self.name_for(name, &producer)?;
         let mode = producer.producer_access_mode();
         let attempt = caller.attempt(pulsar::PRODUCER);
-        let partition = self.front.partition_for(attempt, &name, true)?;
+        let partition = self.front.partitions.open_for(attempt, &name, true)?;
         self.check_may_write(&partition, &producer)?;
-        let turn = self.front.admit_producer(&partition, &producer, &self.outbox).await?;
+        let turn = self.front.admitter.admit_producer(&partition, &producer, &self.outbox).await?;
         if partition.index.is_none() && name.partition().is_some() {
-            self.front.check_hides_nothing(&partition.topic)?;
+            self.front.topics.check_hides_nothing(&partition.topic)?;
         }
         let policies = self.check_open(&partition, &name)?;
-        self.front.load_limits(std::slice::from_ref(&partition))?;
+        reload::load_limits(&self.front, std::slice::from_ref(&partition))?;
         let (_turn, schema_version) = self.version_for(&partition, &producer, turn).await?;
         if let Some(first) =
             producer.initial_subscription_name.as_deref().filter(|it| !it.is_empty())
         {
-            self.front.check_subscription(&partition, first)?;
+            self.front.admitter.check_subscription(&partition, first)?;
             let start = partition.stream.trim_offset();
             subscribe_for(attempt, &partition, first, true, || Ok(start)).await?;
         }
@@ -117,8 +119,8 @@ impl Session {
             let message = format!("{name} was terminated");
             return Err(Refused::new(ServerError::TopicTerminatedError, message));
         }
-        let policies = self.front.applied(name)?;
-        if let Some(refused) = backlog::exceeded(partition, &policies)? {
+        let policies = self.front.policies.applied(name)?;
+        if let Some(refused) = partition.over_quota(&policies)? {
             partition.close_for_quota();
             return Err(refused);
         }
@@ -142,8 +144,8 @@ impl Session {
     /// goes on with the first.
     fn name_for(&self, name: TopicName, producer: &Producer) -> Result<TopicName, Refused> {
         if producer.epoch() > 0
-            && let Some(Named { topic, partition: None }) = self.front.resolve(&name)?
-            && Front::partition_count(&topic) > 0
+            && let Some(Named { topic, partition: None }) = self.front.topics.resolve(&name)?
+            && partition_count(&topic) > 0
         {
             return Ok(name.with_partition(0));
         }
@@ -152,7 +154,7 @@ impl Session {
 
     /// Refuses a producer if another node may lead the partition.
     fn check_may_write(&self, partition: &Partition, producer: &Producer) -> Result<(), Refused> {
-        self.front.confirm(&partition.stream)?;
+        self.front.topics.confirm(&partition.stream)?;
         // One that was disconnected for too few replicas backs off only if it is refused.
         if producer.epoch() > 0 {
             self.min_in_sync(partition)?;
@@ -217,7 +219,7 @@ impl Session {
             if partition.stream.has_left() {
                 // An error would have most clients close their connection. This node sends them on once it knows where,
                 // and then they send the message again.
-                if self.front.next_urls(&partition.stream).is_some() {
+                if self.front.topics.next_urls(&partition.stream).is_some() {
                     partition.dismiss();
                 }
                 return Ok(());

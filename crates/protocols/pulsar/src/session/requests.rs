@@ -9,6 +9,7 @@ use tokio::task::block_in_place;
 use super::Session;
 use crate::bounds;
 use crate::error::Refused;
+use crate::lookup;
 use crate::names::TopicName;
 use crate::wire::{
     Close, Command, GetTopics, GetTopicsResponse, LookupTopic, LookupTopicResponse, Nothing,
@@ -128,7 +129,7 @@ impl Session {
             Command::PartitionMetadata(of) => {
                 let request_id = of.request_id;
                 let found = name_of(&of.topic).and_then(|name| {
-                    self.front.partitions_of(caller, &name, of.may_create.unwrap_or(true))
+                    lookup::partitions_of(&self.front, caller, &name, of.may_create.unwrap_or(true))
                 });
                 Command::PartitionMetadataResponse(match found {
                     Ok(partitions) => PartitionMetadataResponse {
@@ -176,7 +177,7 @@ impl Session {
                 let message = format!("there is no listener {wanted:?}: name none");
                 Err(Refused::new(ServerError::NotAllowedError, message))
             }
-            _ => self.front.service_urls_of(caller, &name),
+            _ => lookup::service_urls_of(&self.front, caller, &name),
         });
         let (plain, tls) = match found {
             Ok(urls) => urls,
@@ -211,7 +212,7 @@ impl Session {
         };
         GetTopicsResponse {
             request_id: of.request_id,
-            topics: self.front.names(is_wanted).iter().map(ToString::to_string).collect(),
+            topics: self.front.topics.names(is_wanted).iter().map(ToString::to_string).collect(),
             filtered: Some(false),
             topics_hash: None,
             changed: Some(true),

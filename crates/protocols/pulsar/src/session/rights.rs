@@ -14,8 +14,8 @@ use super::Session;
 use crate::error::Refused;
 use crate::names::TopicName;
 use crate::partition::Partition;
+use crate::partition::subscription::Subscription;
 use crate::policies::{Kind, Policies};
-use crate::subscription::Subscription;
 use crate::wire::{Close, Command, Producer, ServerError};
 
 /// The row of a command in the table of rights; none for those that only the server sends.
@@ -104,17 +104,17 @@ impl Session {
         name: &TopicName,
         producer: &Producer,
     ) -> Result<(), Refused> {
-        self.front.allow(caller, pulsar::PRODUCER, name)?;
+        self.front.topics.allow(caller, pulsar::PRODUCER, name)?;
         let subscription = producer.initial_subscription_name();
         if subscription.is_empty() {
             return Ok(());
         }
         let attempt = caller.attempt(pulsar::PRODUCER);
-        let topic = self.front.topic_of(name)?.stored();
+        let topic = self.front.topics.topic_of(name)?.stored();
         if !caller.attempt(pulsar::SUBSCRIBE).may(Resource::Topic, &topic) {
             return Err(attempt.lacks(Right(Operation::Read, Resource::Topic), &topic).into());
         }
-        self.front.allow_subscription(attempt, name, subscription)
+        self.front.permissions.allow_subscription(attempt, name, subscription)
     }
 
     /// The entry in the audit trail of a command that changes a subscription.
@@ -181,11 +181,11 @@ impl Session {
         let (_, subscription) = self.consumer(consumer)?;
         let topic = &subscription.partition()?.name;
         if !known.contains_key(&topic.namespace) {
-            let policies = self.front.policies(Kind::Namespace, &topic.namespace)?;
+            let policies = self.front.policies.get(Kind::Namespace, &topic.namespace)?;
             known.insert(topic.namespace.clone(), policies.unwrap_or_default());
         }
         let attempt = caller.attempt(pulsar::SUBSCRIBE);
-        self.front.allow_subscription_by(
+        self.front.permissions.allow_subscription_by(
             &known[&topic.namespace],
             attempt,
             topic,

@@ -8,10 +8,10 @@ use thetis_schema::topic::{Registered, Schema};
 
 use super::Session;
 use super::requests::name_of;
-use crate::admission::Turn;
 use crate::bounds;
 use crate::error::Refused;
 use crate::partition::Partition;
+use crate::rules::Turn;
 use crate::schemas::{ConsumerSchema, from_wire, to_wire, version_bytes, version_number};
 use crate::wire::{
     Command, GetOrCreateSchema, GetOrCreateSchemaResponse, GetSchema, GetSchemaResponse, Producer,
@@ -27,13 +27,13 @@ impl Session {
         turn: Turn<'a>,
     ) -> Result<(Turn<'a>, Bytes), Refused> {
         let schema = producer.schema.as_ref();
-        if let Some(version) = self.front.known_version(&partition.name, schema)? {
+        if let Some(version) = self.front.schemas.known_version(&partition.name, schema)? {
             return Ok((turn, version));
         }
         drop(turn);
         let schema = schema.map(from_wire).unwrap_or_default();
-        let version = self.front.register_schema(&partition.name, &schema).await?;
-        Ok((self.front.admit_producer(partition, producer, &self.outbox).await?, version))
+        let version = self.front.schemas.register(&partition.name, &schema).await?;
+        Ok((self.front.admitter.admit_producer(partition, producer, &self.outbox).await?, version))
     }
 
     /// Admits a consumer, and says whether its schema is [settled](ConsumerSchema::Settled).
@@ -47,30 +47,30 @@ impl Session {
         let may_add =
             || caller.attempt(pulsar::GET_OR_CREATE_SCHEMA).may(Resource::Topic, &partition.topic);
         let is_settled =
-            match self.front.check_consumer_schema(partition, subscribe.schema.as_ref()).await? {
+            match self.front.schemas.check_consumer(partition, subscribe.schema.as_ref()).await? {
                 ConsumerSchema::First(schema) if may_add() => {
                     // A consumer that a policy forbids adds nothing.
-                    drop(self.front.admit_consumer(partition, subscribe).await?);
-                    self.front.register_schema(&partition.name, &schema).await?;
+                    drop(self.front.admitter.admit_consumer(partition, subscribe).await?);
+                    self.front.schemas.register(&partition.name, &schema).await?;
                     true
                 }
                 ConsumerSchema::Settled => true,
                 ConsumerSchema::First(_) | ConsumerSchema::Open => false,
             };
-        Ok((self.front.admit_consumer(partition, subscribe).await?, is_settled))
+        Ok((self.front.admitter.admit_consumer(partition, subscribe).await?, is_settled))
     }
 
     /// After a soft deletion, the latest version is one of plain bytes.
     pub(super) fn tell_schema(&self, of: &GetSchema, caller: &Caller) -> GetSchemaResponse {
         let found = name_of(&of.topic).and_then(|name| {
-            self.front.allow(caller, pulsar::GET_SCHEMA, &name)?;
+            self.front.topics.allow(caller, pulsar::GET_SCHEMA, &name)?;
             let version = of.schema_version.as_deref().map(version_number).transpose()?;
             if version.is_none()
-                && let Some(version) = self.front.schemas_of(&name)?.deletion()?
+                && let Some(version) = self.front.schemas.of(&name)?.deletion()?
             {
                 return Ok(Registered { version, schema: Schema::default(), registered_ms: 0 });
             }
-            self.front.schema(&name, version)
+            self.front.schemas.get(&name, version)
         });
         let mut response = GetSchemaResponse { request_id: of.request_id, ..Default::default() };
         match found {
@@ -90,10 +90,10 @@ impl Session {
         let version = async {
             let name = name_of(&of.topic)?;
             bounds::check_schema(&of.schema)?;
-            self.front.allow(caller, pulsar::GET_OR_CREATE_SCHEMA, &name)?;
-            match self.front.known_version(&name, Some(&of.schema))? {
+            self.front.topics.allow(caller, pulsar::GET_OR_CREATE_SCHEMA, &name)?;
+            match self.front.schemas.known_version(&name, Some(&of.schema))? {
                 Some(version) => Ok(version),
-                None => self.front.register_schema(&name, &from_wire(&of.schema)).await,
+                None => self.front.schemas.register(&name, &from_wire(&of.schema)).await,
             }
         };
         let mut response =

@@ -88,11 +88,12 @@ impl Session {
         let name = TopicName::parse(topic).ok_or_else(|| Refused::topic(topic))?;
         let row =
             if subscription.is_some() { pulsar::ADD_SUBSCRIPTIONS } else { pulsar::ADD_PARTITIONS };
-        self.front.allow(caller, row, &name)?;
+        self.front.topics.allow(caller, row, &name)?;
         if let Some(subscription) = &subscription {
-            self.front.allow_subscription(caller.attempt(row), &name, subscription)?;
+            self.front.permissions.allow_subscription(caller.attempt(row), &name, subscription)?;
         }
-        let stream = self.front.place_of(&name)?.ok_or_else(|| Refused::topic(topic))?.id().0;
+        let stream =
+            self.front.topics.place_of(&name)?.ok_or_else(|| Refused::topic(topic))?.id().0;
         let part = Part { topic: topic.to_owned(), stream, subscription, start: None, end: None };
         self.front.transactions.join(id, caller.principal(), &part)
     }

@@ -28,7 +28,7 @@ impl Session {
         mut entry: Entry,
         metadata: &Metadata,
     ) -> Result<Entry, Refused> {
-        let resolver = self.front.resolver.get().ok_or_else(Refused::elsewhere)?;
+        let resolver = self.front.schemas.shared.resolver.get().ok_or_else(Refused::elsewhere)?;
         if Chunk::of(&entry.payload).is_some_and(|it| it.is_last()) {
             self.await_earlier_messages().await;
         }

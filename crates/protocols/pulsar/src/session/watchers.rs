@@ -17,6 +17,7 @@ use crate::error::Refused;
 use crate::front::Front;
 use crate::names::TopicName;
 use crate::outbox::Outbox;
+use crate::topics::allow_topic;
 use crate::wire::{Command, ServerError, WatchTopics, WatchTopicsSuccess, WatchTopicsUpdate};
 
 /// Watchers of one connection.
@@ -85,10 +86,10 @@ impl Watcher {
 
     fn matching(&self, pattern: &mut Pattern) -> Result<BTreeSet<String>, PatternError> {
         let mut names = BTreeSet::new();
-        for (name, count) in self.front.counts(|name| name.namespace == self.namespace) {
+        for (name, count) in self.front.topics.counts(|name| name.namespace == self.namespace) {
             let text = name.to_string();
             if is_match(pattern, &text)?
-                && Front::allow_topic(&self.caller, Operation::Describe, &name.stored()).is_ok()
+                && allow_topic(&self.caller, Operation::Describe, &name.stored()).is_ok()
             {
                 names.extend((0..count).map(|index| name.with_partition(index).to_string()));
                 names.extend((count == 0).then_some(text));

@@ -122,7 +122,7 @@ async fn responses_are_limited_and_charged_until_they_are_written() {
     assert!(!outbox.takes_responses() && allowance.is_used_up());
     let known = Arc::downgrade(&outbox);
     tokio::spawn(async move { packets.write(&known, tokio::io::sink()).await });
-    tokio::time::timeout(TIMEOUT, outbox.room_for_responses()).await.unwrap();
+    tokio::time::timeout(WAIT_MAX, outbox.room_for_responses()).await.unwrap();
     drop(outbox);
     assert!(allowance.charge(1 << 20).is_ok());
 }

@@ -79,7 +79,7 @@ impl Cluster {
         while entry != last {
             let Some(frame) = wire::split(&mut client.buffer).unwrap() else {
                 let read = client.socket.read_buf(&mut client.buffer);
-                assert!(tokio::time::timeout(TIMEOUT, read).await.unwrap().unwrap() > 0);
+                assert!(tokio::time::timeout(WAIT_MAX, read).await.unwrap().unwrap() > 0);
                 continue;
             };
             let Some(Command::Message(message)) = frame.command else { continue };
@@ -202,7 +202,7 @@ async fn a_threshold_extends_the_view_unless_the_topic_turns_it_off() {
         let set = |all: &mut crate::policies::Policies| {
             all.insert("compactionThreshold".into(), bytes.into());
         };
-        cluster.fronts[0].change_policies(kind, name, set).unwrap();
+        cluster.fronts[0].policies.change(kind, name, set).unwrap();
     };
     let store = async |bytes: usize| {
         cluster.store(0, "a", &"x".repeat(bytes), None);

@@ -13,7 +13,7 @@ async fn the_next_leader_knows_the_sequence_numbers_of_deleted_messages() {
     let enable = |all: &mut crate::policies::Policies| {
         all.insert("deduplicationEnabled".into(), true.into());
     };
-    front.change_policies(Kind::Topic, &name("t").to_string(), enable).unwrap();
+    front.policies.change(Kind::Topic, &name("t").to_string(), enable).unwrap();
     write(&cluster, 0, 3).await;
     front.catalog.delete_records(&front.catalog.get("t").unwrap(), &stream, Offset(3)).unwrap();
     cluster.shards.serve(0, 1);

@@ -12,14 +12,14 @@ use crate::policies::{Kind, put};
 /// Sets a policy of the default namespace.
 fn set(cluster: &Cluster, policy: &str, value: &Value) {
     let change = |all: &mut _| put(all, policy, Some(value.clone()));
-    cluster.fronts[0].change_policies(Kind::Namespace, DEFAULT_NAMESPACE, change).unwrap();
+    cluster.fronts[0].policies.change(Kind::Namespace, DEFAULT_NAMESPACE, change).unwrap();
 }
 
 /// Stores a policy as commit 3401737 does.
 fn set_as_released(cluster: &Cluster, kind: Kind, of: &str, policy: &str, value: &Value) {
     let change =
         |all: &mut crate::policies::Policies| drop(all.insert(policy.into(), value.clone()));
-    cluster.fronts[0].change_policies(kind, of, change).unwrap();
+    cluster.fronts[0].policies.change(kind, of, change).unwrap();
 }
 
 /// Lets time pass, and then has a node do its maintenance.
@@ -150,7 +150,7 @@ async fn what_an_earlier_release_ignored_deletes_nothing_until_it_is_set_again()
     of_namespace(SUBSCRIPTION_EXPIRY, json!(1));
     of_namespace(PERSISTENCE, json!({ "managedLedgerStorageClassName": "unknown" }));
     visit(&cluster, 0).await;
-    cluster.fronts[0].partition(&name("unused"), true).unwrap();
+    cluster.fronts[0].partitions.open(&name("unused"), true).unwrap();
     assert!(outlives_an_hour("unused").await && has_subscription(&cluster, 0));
     of_namespace(INACTIVE_TOPICS, inactivity(CAUGHT_UP));
     assert!(outlives_an_hour("unused").await);

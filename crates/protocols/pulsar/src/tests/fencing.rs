@@ -8,11 +8,13 @@ use thetis_meta::{Key, KeyRange, Write};
 use thetis_types::{Offset, OffsetRange};
 
 use super::*;
+use crate::compaction;
+use crate::hooks::forget_name;
 use crate::permissions::{Grants, Scope};
 use crate::policies::Kind;
 use crate::transactions::{Part, PendingAcks, acks_in, acks_key};
+use crate::upkeep::enforce_backlog;
 use crate::wire::AccessMode;
-use crate::{backlog, compaction};
 
 const NOT_READY: Option<ServerError> = Some(ServerError::ServiceNotReady);
 
@@ -56,7 +58,7 @@ async fn a_deposed_leader_gives_no_response_from_memory() {
         client.socket.write_all(&request.frame(0)).await.unwrap();
         assert_eq!(error_of(&client.response().await), NOT_READY, "request {index}");
     }
-    assert!(cluster.fronts[0].confirmed_partition(&name("t")).is_err());
+    assert!(cluster.fronts[0].partitions.confirmed(&name("t")).is_err());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -111,7 +113,7 @@ async fn the_receipt_for_a_repeated_acknowledgement_holds_if_the_first_was_never
         let old = cluster.partition(0).subscribe("s", true, || Ok(Offset(0))).await.unwrap();
         assert!(matches!(consumer.ask(subscribe("t")).await, Command::Success(_)));
         let stream = cluster.fronts[0].catalog.list()[0].here().next().unwrap().clone();
-        let cursors = cluster.fronts[0].cursors_of(&stream).unwrap();
+        let cursors = cluster.fronts[0].cursors.of(&stream).unwrap();
         // As if the log had refused the record of the first.
         let position = cursors.get(stream.id(), "s").unwrap();
         drop(position.finish(&[OffsetRange::at(Offset(0), entry + 1)]));
@@ -178,14 +180,14 @@ async fn no_message_expires_by_a_time_to_live_that_was_raised() {
         let change = |all: &mut crate::policies::Policies| {
             drop(all.insert("messageTTL".into(), seconds.into()))
         };
-        front.change_policies(Kind::Topic, &partition.name.to_string(), change).unwrap();
-        front.applied(&partition.name).unwrap()
+        front.policies.change(Kind::Topic, &partition.name.to_string(), change).unwrap();
+        front.policies.applied(&partition.name).unwrap()
     };
     let short = set(1);
     set(60);
     cluster.clock.advance(Duration::from_secs(2));
     let enforce = || {
-        tokio::task::block_in_place(|| backlog::enforce(front, &partition, &short)).unwrap();
+        tokio::task::block_in_place(|| enforce_backlog(front, &partition, &short)).unwrap();
         partition.needed_from()
     };
     assert_eq!(enforce(), Some(Offset(0)));
@@ -232,8 +234,8 @@ impl TopicHooks for LateCleanUp {
         let meta = &front.catalog.environment().meta;
         let record = meta.range(&KeyRange::under(Key::of("deleted-topic")), 1)?.items.remove(0);
         let _ = meta.write(Write::delete(record.key))?;
-        front.grant(&Scope::topic(&name("t"))?, grants)?;
-        Ok(front.forget_name(deletion.topics().next().unwrap(), deletion)?)
+        front.permissions.grant(&Scope::topic(&name("t"))?, grants)?;
+        Ok(forget_name(front, deletion.topics().next().unwrap(), deletion)?)
     }
 }
 
@@ -244,10 +246,10 @@ async fn a_late_clean_up_revokes_no_permission_of_a_successor() {
     let scope = Scope::topic(&name("t")).unwrap();
     let grants: Grants = [("alice".to_owned(), vec!["produce".to_owned()])].into();
     let create_and_delete = || {
-        cluster.fronts[0].create(&name("t"), None).unwrap();
-        front.grant(&scope, &grants).unwrap();
+        cluster.fronts[0].creator.create(&name("t"), None).unwrap();
+        front.permissions.grant(&scope, &grants).unwrap();
         tokio::task::block_in_place(|| front.catalog.delete("t")).unwrap();
-        front.grants(&scope).unwrap()
+        front.permissions.grants(&scope).unwrap()
     };
     assert!(create_and_delete().is_empty());
     let late = Arc::new(LateCleanUp(front.clone(), grants.clone()));

@@ -16,10 +16,11 @@ async fn a_lookup_names_the_node_that_will_serve_a_new_topic() {
         }
         assert_eq!(urls[0], urls[1]);
         assert!(
-            cluster.fronts[0].topic(&name(&topic)).unwrap().is_none(),
+            cluster.fronts[0].topics.get(&name(&topic)).unwrap().is_none(),
             "a lookup creates nothing"
         );
-        let node = cluster.fronts.iter().position(|it| it.service_urls().0 == urls[0]).unwrap();
+        let node =
+            cluster.fronts.iter().position(|it| it.settings.service_urls().0 == urls[0]).unwrap();
         named[node] += 1;
         let response = cluster.client(node).await.ask(subscribe(&topic)).await;
         assert!(matches!(response, Command::Success(_)), "{:?}", error_of(&response));

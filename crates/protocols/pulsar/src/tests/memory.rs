@@ -2,11 +2,12 @@
 
 use thetis_types::Offset;
 use thetis_types::account::{Account, Charge, Purpose};
+use thetis_types::testing::eventually;
 
 use super::fencing::write;
 use super::*;
+use crate::partition::subscription::memory::ALWAYS_ALLOWED;
 use crate::policies::{Kind, Policies};
-use crate::subscription::memory::ALWAYS_ALLOWED;
 use crate::wire::{Ack, Flow, MessageId, Subscribe, SubscriptionType};
 
 impl Cluster {
@@ -35,20 +36,11 @@ fn names_memory(response: &Command) -> bool {
     format!("{response:?}").contains("node.memory")
 }
 
-async fn until(holds: impl Fn() -> bool) {
-    let poll = async {
-        while !holds() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, poll).await.unwrap();
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn new_subscriptions_consumers_and_deduplicated_producers_need_room() {
     let cluster = Cluster::new().await;
     let enable = |all: &mut Policies| drop(all.insert("deduplicationEnabled".into(), true.into()));
-    cluster.fronts[0].change_policies(Kind::Topic, &name("t").to_string(), enable).unwrap();
+    cluster.fronts[0].policies.change(Kind::Topic, &name("t").to_string(), enable).unwrap();
     let mut client = cluster.producer(0).await;
     assert_eq!(error_of(&client.ask(consumer("old", 1)).await), None);
     let all = cluster.fill(Purpose::Subscriptions);
@@ -82,7 +74,7 @@ async fn a_subscription_goes_on_with_few_messages_and_takes_acknowledgements_tha
         let Command::Message(message) = client.receive().await else { panic!("no message") };
         id = message.message_id;
     }
-    until(|| cluster.account(0).refusals(Purpose::Deliveries) > 0).await;
+    eventually("a delivery is refused", || cluster.account(0).refusals(Purpose::Deliveries) > 0);
     let ack = |entries: Vec<u64>| {
         let ids = entries.into_iter().map(|entry| MessageId { entry, ..id.clone() });
         let message_id = ids.collect();
@@ -111,7 +103,9 @@ async fn a_subscription_goes_on_with_few_messages_and_takes_acknowledgements_tha
         }
     }
     drop(all);
-    until(|| cluster.account(0).used_bytes(Purpose::Deliveries) == 0).await;
+    eventually("deliveries are released", || {
+        cluster.account(0).used_bytes(Purpose::Deliveries) == 0
+    });
 
     let ranges = [1, 3].map(|at| thetis_types::OffsetRange::at(Offset(at), 1));
     let stored = cluster.partition(0).subscribe("stored", true, || Ok(Offset(0))).await.unwrap();
@@ -130,14 +124,14 @@ async fn policies_count_on_every_node_and_can_always_shrink() {
     let used = |node| cluster.account(node).used_bytes(Purpose::Policies);
     let of = |bytes| Policies::from_iter([("a".to_owned(), "v".repeat(bytes).into())]);
     let front = &cluster.fronts[0];
-    assert!(front.create_policies(Kind::Tenant, "shop", &of(10_000)).unwrap());
-    until(|| used(0) > 10_000 && used(1) == used(0)).await;
+    assert!(front.policies.create(Kind::Tenant, "shop", &of(10_000)).unwrap());
+    eventually("both nodes count the policies", || used(0) > 10_000 && used(1) == used(0));
     let all = cluster.fill(Purpose::Policies);
-    let refused = front.create_policies(Kind::Tenant, "more", &of(1)).unwrap_err();
+    let refused = front.policies.create(Kind::Tenant, "more", &of(1)).unwrap_err();
     assert!(refused.message.contains("node.memory"), "{refused}");
-    let set = |bytes| front.change_policies(Kind::Tenant, "shop", |all| *all = of(bytes));
+    let set = |bytes| front.policies.change(Kind::Tenant, "shop", |all| *all = of(bytes));
     assert!(set(10_001).is_err() && set(5).is_ok());
-    front.forget_policies(Kind::Tenant, "shop").unwrap();
+    front.policies.forget(Kind::Tenant, "shop").unwrap();
     drop(all);
-    until(|| used(0) == 0 && used(1) == 0).await;
+    eventually("both nodes release the policies", || used(0) == 0 && used(1) == 0);
 }

@@ -84,7 +84,7 @@ async fn subscriptions_go_along_and_the_old_ones_do_not_come_back() {
         let properties: Properties = [("team".into(), "red".into())].into();
         let partition = cluster.partition(0);
         let turn = partition.admission.turn().await;
-        cluster.fronts[0].note_use(&partition, "a", properties.clone(), &turn).await.unwrap();
+        cluster.fronts[0].notes.note_use(&partition, "a", properties.clone(), &turn).await.unwrap();
 
         cluster.move_to(1);
         assert_eq!(cluster.subscriptions(other), "a=0+2 b=1");
@@ -99,9 +99,9 @@ async fn subscriptions_go_along_and_the_old_ones_do_not_come_back() {
         cluster.shards.serve(0, 1);
         assert_eq!(cluster.subscriptions(1), "a=1+2");
         let (front, partition) = (&cluster.fronts[1], cluster.partition(1));
-        assert_eq!(front.notes_of(&partition, "a").unwrap().properties, properties);
-        block_in_place(|| front.forget_former_parts());
-        assert_eq!(front.cursors_of(&partition.stream).unwrap().parts(), [partition.stream.part()]);
+        assert_eq!(front.notes.of(&partition, "a").unwrap().properties, properties);
+        block_in_place(|| front.cursors.forget_former_parts());
+        assert_eq!(front.cursors.of(&partition.stream).unwrap().parts(), [partition.stream.part()]);
     }
 }
 
@@ -154,10 +154,10 @@ async fn clients_are_sent_to_the_target_behind_their_receipts() {
     let cluster = Cluster::new().await;
     let partition = cluster.partition(0);
     let enable = |all: &mut Policies| drop(all.insert("deduplicationEnabled".into(), true.into()));
-    cluster.fronts[0].change_policies(Kind::Topic, &name("t").to_string(), enable).unwrap();
+    cluster.fronts[0].policies.change(Kind::Topic, &name("t").to_string(), enable).unwrap();
     let (mut writer, mut consumer) = (cluster.producer(0).await, cluster.client(0).await);
     assert!(matches!(consumer.ask(subscribe("t")).await, Command::Success(_)));
-    let neighbour = cluster.fronts[0].partition(&name("u"), true).unwrap();
+    let neighbour = cluster.fronts[0].partitions.open(&name("u"), true).unwrap();
     assert!(matches!(writer.ask(subscribe("u")).await, Command::Success(_)));
     writer.send(0).await;
     let Command::SendReceipt(first) = writer.receive().await else { panic!() };
@@ -165,7 +165,7 @@ async fn clients_are_sent_to_the_target_behind_their_receipts() {
     let outstanding = partition.show_producers(|seat| seat.receipts.clone());
 
     cluster.depart(1);
-    let url = cluster.fronts[1].service_urls().0;
+    let url = cluster.fronts[1].settings.service_urls().0;
     assert!(
         matches!(consumer.receive().await, Command::CloseConsumer(it) if it.assigned_url == url)
     );

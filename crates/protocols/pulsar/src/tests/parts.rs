@@ -84,7 +84,7 @@ impl Client {
     async fn message(&mut self) -> Got {
         loop {
             let Some(frame) = wire::split(&mut self.buffer).unwrap() else {
-                let read = tokio::time::timeout(TIMEOUT, self.socket.read_buf(&mut self.buffer));
+                let read = tokio::time::timeout(WAIT_MAX, self.socket.read_buf(&mut self.buffer));
                 assert!(read.await.unwrap().unwrap() > 0);
                 continue;
             };
@@ -235,7 +235,7 @@ async fn no_part_grows_when_schemas_are_shared_or_no_longer() {
     let (partition, kind) = (cluster.partition(0), SubscriptionType::Exclusive);
     let definition = br#""string""#.into();
     let schema = Schema { r#type: SchemaType::AVRO, definition, ..Schema::default() };
-    cluster.fronts[0].add_schema(&partition.name, &schema).unwrap();
+    cluster.fronts[0].schemas.add(&partition.name, &schema).unwrap();
     // The registry will have that as schema 1. Two records of the second batch fit into a message, but not three.
     for (schemas, bytes) in [(&[1, 1, 2, 3][..], 1), (&[1, 1, 1], 400_000)] {
         let mut batch = BatchBuilder::new(Attributes::new(Codec::Lz4));
@@ -472,7 +472,7 @@ async fn a_subscription_whose_store_has_closed_lets_other_tasks_run() {
     write_kafka(&partition, "a", 1);
     let mut client = consumer(&cluster, 0, SubscriptionType::Exclusive).await;
     client.expect(&[(0, "a")]).await;
-    cluster.fronts[0].store_of(&partition.stream).unwrap().close().unwrap();
+    cluster.fronts[0].topics.store_of(&partition.stream).unwrap().close().unwrap();
     let (tell, told) = std::sync::mpsc::channel();
     tokio::spawn(async move {
         for _ in 0..1_000 {
@@ -481,7 +481,7 @@ async fn a_subscription_whose_store_has_closed_lets_other_tasks_run() {
         tell.send(())
     });
     // No timer of the runtime would fire, and it would not end while the subscription has a consumer.
-    let has_run = told.recv_timeout(TIMEOUT).is_ok();
+    let has_run = told.recv_timeout(WAIT_MAX).is_ok();
     partition.dismiss();
     assert!(has_run);
 }

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 use thetis_stream::Append;
 use thetis_types::Entry;
+use thetis_types::testing::eventually;
 
 use super::*;
 use crate::configuration::RECORD;
@@ -13,20 +14,11 @@ const TOPIC: &str = "persistent://public/default/t";
 
 /// Sets or removes a policy through node 1. The topic is on node 0.
 fn set(cluster: &Cluster, kind: Kind, of: &str, policy: &str, value: Option<Value>) {
-    let changed = cluster.fronts[1].change_policies(kind, of, |all| match &value {
+    let changed = cluster.fronts[1].policies.change(kind, of, |all| match &value {
         Some(value) => drop(all.insert(policy.to_owned(), value.clone())),
         None => drop(all.remove(policy)),
     });
     changed.unwrap();
-}
-
-async fn eventually(holds: impl Fn() -> bool) {
-    let held = async {
-        while !holds() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, held).await.unwrap();
 }
 
 /// Gives the node the chance to pass more than it may. A test that is right does not depend on this time.
@@ -59,7 +51,7 @@ async fn a_connected_producer_follows_the_publish_rate() {
     let partition = cluster.partition(0);
     let rate = json!({ "publishThrottlingRateInMsg": 2 });
     set(&cluster, Kind::Namespace, "public/default", "publishRate", Some(rate));
-    eventually(|| partition.throttle.is_limited()).await;
+    eventually("the limit holds", || partition.throttle.is_limited());
     for sequence in 0..10 {
         client.send(sequence).await;
     }
@@ -96,13 +88,13 @@ async fn subscriptions_have_their_own_dispatch_rates_and_share_that_of_the_topic
     let mut consumers = Vec::new();
     for (name, total) in [("a", 3), ("b", 8), ("c", 10)] {
         consumers.push(consumer(&cluster, name).await);
-        eventually(|| sent() >= total).await;
+        eventually("the messages are sent", || sent() >= total);
         settle().await;
         assert_eq!(sent(), total, "with {name}");
     }
     set(&cluster, Kind::Topic, TOPIC, "dispatchRate", None);
     set(&cluster, Kind::Broker, RECORD, "dispatchThrottlingRatePerSubscriptionInMsg", None);
-    eventually(|| sent() >= 45).await;
+    eventually("all messages are sent", || sent() >= 45);
     settle().await;
     assert_eq!(sent(), 45);
 }
@@ -130,17 +122,17 @@ async fn what_a_former_leader_has_stored_is_not_recent() {
         let appending = partition.stream.append(&Append::of(entry)).unwrap();
         let _ = tokio::task::block_in_place(|| appending.wait()).unwrap();
     };
-    cluster.fronts[0].sample_streams();
+    cluster.fronts[0].inflow.sample_streams();
     let first = cluster.partition(0);
     write(&first, 100);
-    assert_eq!(cluster.fronts[0].inflow_of(&first.stream).messages_per_second, 100.0);
-    cluster.fronts[1].refresh_all().unwrap();
-    cluster.fronts[1].sample_streams();
+    assert_eq!(cluster.fronts[0].inflow.of(&first.stream).messages_per_second, 100.0);
+    cluster.fronts[1].topics.refresh_all().unwrap();
+    cluster.fronts[1].inflow.sample_streams();
     cluster.shards.leave(0);
     cluster.shards.serve(0, 1);
     let second = cluster.partition(1);
-    assert_eq!(cluster.fronts[1].inflow_of(&second.stream).messages_per_second, 0.0);
+    assert_eq!(cluster.fronts[1].inflow.of(&second.stream).messages_per_second, 0.0);
     write(&second, 7);
-    let reading = cluster.fronts[1].inflow_of(&second.stream);
+    let reading = cluster.fronts[1].inflow.of(&second.stream);
     assert_eq!((reading.messages_per_second, reading.total.messages), (7.0, 107));
 }

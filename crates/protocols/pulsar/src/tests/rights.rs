@@ -245,7 +245,7 @@ async fn an_initial_subscription_needs_the_rights_of_a_consumer() {
     let reserve = |all: &mut crate::policies::Policies| {
         all.insert("permissions/subscription/taken".into(), serde_json::json!(["other"]));
     };
-    cluster.fronts[0].change_policies(Kind::Namespace, "public/default", reserve).unwrap();
+    cluster.fronts[0].policies.change(Kind::Namespace, "public/default", reserve).unwrap();
     for (rights, subscription, is_made) in [
         (&[WRITE][..], "free", false),
         (&[WRITE, READ], "taken", false),
@@ -277,7 +277,7 @@ async fn the_schema_of_a_reader_is_checked_and_not_added() {
         let response =
             cluster.user("alice", rights, &[]).await.ask(Command::Subscribe(asked)).await;
         assert_eq!(
-            (error_of(&response), front.schema_versions(&name("t")).unwrap().len()),
+            (error_of(&response), front.schemas.versions(&name("t")).unwrap().len()),
             (error, versions)
         );
     }
@@ -316,7 +316,7 @@ async fn a_watcher_and_a_reserved_subscription_follow_the_rights() {
     let reserve = |all: &mut crate::policies::Policies| {
         all.insert("permissions/subscription/s".into(), serde_json::json!(["other"]));
     };
-    cluster.fronts[0].change_policies(Kind::Namespace, "public/default", reserve).unwrap();
+    cluster.fronts[0].policies.change(Kind::Namespace, "public/default", reserve).unwrap();
     assert!(matches!(client.receive().await, Command::CloseConsumer(_)));
 
     client.ask(command(pulsar::WATCH_TOPICS).unwrap()).await;

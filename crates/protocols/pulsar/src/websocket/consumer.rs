@@ -12,11 +12,12 @@ use serde_json::json;
 use thetis_records::pulsar::KeyValue;
 use tokio::time::{Instant, timeout};
 
+use super::client::Client;
+use super::endpoint::{Endpoint, until};
 use super::json::{self, Request};
 use super::links::{Event, Links};
 use super::publisher::{self, Outgoing, Publisher};
 use super::socket::{Ending, ErrorCode, Socket};
-use super::{Client, Endpoint, until};
 use crate::error::Refused;
 use crate::names::TopicName;
 use crate::wire::{

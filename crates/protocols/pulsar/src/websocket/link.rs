@@ -12,11 +12,12 @@ use thetis_net::peer::{Incoming, Service};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::{mpsc, watch};
 
-use super::Client;
+use super::client::Client;
 use crate::front::Front;
 use crate::login::Identity;
 use crate::outbox::{Outbox, Packets};
 use crate::session;
+use crate::settings::Settings;
 use crate::wire::{Command, Frame, Nothing, missing, split};
 
 /// Room made for arriving bytes at a time.
@@ -143,7 +144,7 @@ pub fn serve_gateways(
     incoming: Incoming,
     stop: watch::Receiver<bool>,
 ) -> Serving {
-    let crate::Settings { connections_max, clients, .. } = &front.settings;
+    let Settings { connections_max, clients, .. } = &front.settings;
     let options =
         thetis_net::Options::for_nodes("pulsar-gateways", *connections_max, clients.clone());
     let session = move |connection, _, stop| serve_gateway(front.clone(), connection, stop);

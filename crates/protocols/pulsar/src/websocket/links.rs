@@ -11,12 +11,13 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::Client;
+use super::client::Client;
 use super::link::{Arrival, Leader, Link};
 use crate::error::Refused;
-use crate::front::Front;
+use crate::lookup;
 use crate::names::TopicName;
 use crate::outbox::Outbox;
+use crate::topics::partition_count;
 use crate::wire::{Close, Command, Frame, ServerError};
 
 /// The first and the longest pause before a partition is opened again.
@@ -79,8 +80,8 @@ impl Links {
         topic: TopicName,
         closing: fn(Close) -> Command,
     ) -> Result<Links, Refused> {
-        client.front.refresh(&topic)?;
-        let count = client.front.partitions_of(&client.caller(), &topic, true)?;
+        client.front.topics.refresh(&topic)?;
+        let count = lookup::partitions_of(&client.front, &client.caller(), &topic, true)?;
         let mut links = Links {
             client: client.clone(),
             topic,
@@ -254,7 +255,7 @@ impl Links {
         if self.is_partitioned
             && let Some(topic) = self.client.front.catalog.get(&self.topic.stored())
         {
-            self.grow(Front::partition_count(&topic));
+            self.grow(partition_count(&topic));
         }
         let mut pause = GROWTH_CHECK_EVERY;
         self.backoff = match self.are_open() {
@@ -276,7 +277,9 @@ impl Links {
     fn leader_of(&self, index: usize) -> Option<Leader> {
         let front = &self.client.front;
         // A session of this node creates a topic that is missing, or says why not.
-        let Some(place) = front.place_of(self.name(index)).ok()? else { return Some(Leader::Here) };
+        let Some(place) = front.topics.place_of(self.name(index)).ok()? else {
+            return Some(Leader::Here);
+        };
         match front.catalog.locate(&place) {
             Location::Local(_) => Some(Leader::Here),
             Location::Remote(node) => Some(Leader::Node(node.id)),

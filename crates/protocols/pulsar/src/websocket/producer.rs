@@ -2,10 +2,11 @@
 
 use tokio::time::timeout;
 
+use super::client::Client;
+use super::endpoint::Endpoint;
 use super::json::{self, Publish};
 use super::publisher::{Options, Publisher};
 use super::socket::{Ending, ErrorCode, Socket};
-use super::{Client, Endpoint};
 use crate::error::Refused;
 use crate::names::TopicName;
 

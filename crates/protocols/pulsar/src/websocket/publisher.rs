@@ -10,9 +10,10 @@ use thetis_records::pulsar::client::{Compression, pack};
 use thetis_records::pulsar::{Metadata, SingleMetadata};
 use tokio::time::Instant;
 
+use super::client::Client;
+use super::endpoint::until;
 use super::links::{Event, Links};
 use super::parameters::Parameters;
-use super::{Client, until};
 use crate::error::Refused;
 use crate::names::TopicName;
 use crate::wire::{self, Close, Command, MessageId, ServerError};

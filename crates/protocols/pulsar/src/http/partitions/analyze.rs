@@ -37,7 +37,7 @@ pub(super) fn backlog(
 ) -> Result<Value, Refused> {
     let Found { entries, messages, span, is_aborted } =
         block_in_place(|| scan(partition, cursor, from))?;
-    let id = |at: Offset| partition.position(at.0);
+    let id = |at: Offset| partition.position_text(at.0);
     Ok(json!({
         "entries": entries,
         "messages": messages,

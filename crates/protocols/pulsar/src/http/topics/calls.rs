@@ -11,12 +11,14 @@ use thetis_catalog::Location;
 use crate::error::Refused;
 use crate::front::Front;
 use crate::http::forward::ask;
+use crate::http::message::{Answer, Asked, Failure};
+use crate::http::partitions;
 use crate::http::unload::{DESTINATION, unload};
-use crate::http::{Answer, Asked, Failure, partitions};
 use crate::moves;
 use crate::names::TopicName;
 use crate::notes::Properties;
 use crate::partition::Partition;
+use crate::topics::partition_count;
 use crate::wire::ServerError;
 
 /// A change to a partition.
@@ -36,13 +38,13 @@ pub(in crate::http) enum Action<'a> {
 
 /// The partition, if this node serves it.
 fn local(front: &Arc<Front>, name: &TopicName) -> Result<Option<Arc<Partition>>, Refused> {
-    match front.place_of(name)?.map(|partition| front.catalog.locate(&partition)) {
+    match front.topics.place_of(name)?.map(|partition| front.catalog.locate(&partition)) {
         Some(Location::Remote(_) | Location::Unavailable) => Ok(None),
-        Some(Location::Local(stream)) => match front.confirmed_partition(name) {
+        Some(Location::Local(stream)) => match front.partitions.confirmed(name) {
             Err(_) if moves::is_moving(&stream) => Ok(None),
             found => found.map(Some),
         },
-        None => front.confirmed_partition(name).map(Some),
+        None => front.partitions.confirmed(name).map(Some),
     }
 }
 
@@ -119,7 +121,7 @@ async fn durable_subscriptions(
 ) -> Result<Vec<(String, Properties)>, Failure> {
     if let Some(partition) = local(front, name)? {
         let with_properties = |name: String| {
-            let notes = front.notes_of(&partition, &name).ok()?;
+            let notes = front.notes.of(&partition, &name).ok()?;
             Some((name, notes.properties))
         };
         let all = partition.durable_names().into_iter().filter_map(with_properties).collect();
@@ -138,41 +140,50 @@ async fn durable_subscriptions(
     Ok(all.filter(|(_, it)| it["isDurable"] == true).map(with_properties).collect())
 }
 
-impl Front {
-    /// Whether a partition has consumers. One whose leader cannot be asked has none.
-    pub(crate) async fn has_consumers(self: &Arc<Self>, name: &TopicName) -> bool {
-        if let Ok(Some(partition)) = local(self, name) {
-            return partition.has_consumers();
-        }
-        let stats = ask(self, name, &Asked::plain(Method::GET, &["stats"])).await;
-        let Ok(Answer::Is(stats)) = stats else { return false };
-        let mut all = stats["subscriptions"].as_object().into_iter().flatten();
-        all.any(|(_, it)| it["consumers"].as_array().is_some_and(|all| !all.is_empty()))
+/// Whether a partition has consumers. One whose leader cannot be asked has none.
+pub(crate) async fn has_consumers(front: &Arc<Front>, name: &TopicName) -> bool {
+    if let Ok(Some(partition)) = local(front, name) {
+        return partition.has_consumers();
     }
+    let stats = ask(front, name, &Asked::plain(Method::GET, &["stats"])).await;
+    let Ok(Answer::Is(stats)) = stats else { return false };
+    let mut all = stats["subscriptions"].as_object().into_iter().flatten();
+    all.any(|(_, it)| it["consumers"].as_array().is_some_and(|all| !all.is_empty()))
+}
 
-    /// Gives these partitions of a topic the durable subscriptions of its first one.
-    pub(crate) async fn copy_subscriptions(
-        self: &Arc<Self>,
-        topic: &TopicName,
-        indexes: Range<u32>,
-    ) -> Result<(), Refused> {
-        let copy = async {
-            let Some(first) = super::each(self, topic)?.into_iter().next() else { return Ok(()) };
-            for (subscription, properties) in durable_subscriptions(self, &first).await? {
-                for partition in indexes.clone().map(|index| topic.with_partition(index)) {
-                    if self.topic_of(&partition)? == *topic {
-                        apply(self, &partition, Action::Subscribe(&subscription, &properties))
-                            .await?;
-                    }
+/// Gives these partitions of a topic the durable subscriptions of its first one.
+pub(crate) async fn copy_subscriptions(
+    front: &Arc<Front>,
+    topic: &TopicName,
+    indexes: Range<u32>,
+) -> Result<(), Refused> {
+    let copy = async {
+        let Some(first) = each(front, topic)?.into_iter().next() else { return Ok(()) };
+        for (subscription, properties) in durable_subscriptions(front, &first).await? {
+            for partition in indexes.clone().map(|index| topic.with_partition(index)) {
+                if front.topics.topic_of(&partition)? == *topic {
+                    apply(front, &partition, Action::Subscribe(&subscription, &properties)).await?;
                 }
             }
-            Ok(())
-        };
-        copy.await.map_err(|Failure { reason, .. }| {
-            let message = format!(
-                "{topic} has its partitions, but some lack its subscriptions ({reason}); ask Pulsar's admin API for the same number again"
-            );
-            Refused::new(ServerError::ServiceNotReady, message)
-        })
+        }
+        Ok(())
+    };
+    copy.await.map_err(|Failure { reason, .. }| {
+        let message = format!(
+            "{topic} has its partitions, but some lack its subscriptions ({reason}); ask Pulsar's admin API for the same number again"
+        );
+        Refused::new(ServerError::ServiceNotReady, message)
+    })
+}
+
+/// The partitions of a topic, or the topic itself.
+pub(super) fn each(front: &Front, name: &TopicName) -> Result<Vec<TopicName>, Failure> {
+    let named = front.topics.resolve(name)?.ok_or_else(|| Refused::topic(name))?;
+    let count = partition_count(&named.topic);
+    if count == 0 || named.partition.is_some() {
+        return Ok(vec![name.clone()]);
     }
+    let names = (0..count).map(|index| name.with_partition(index));
+    // A topic that hides a partition is another topic, with ACLs of its own.
+    Ok(names.filter(|it| front.catalog.get(&it.stored()).is_none()).collect())
 }

@@ -42,7 +42,7 @@ impl Partition {
     }
 
     /// An entry id with its ledger, as tools write a position. All ones are the place before the first message.
-    pub(crate) fn position(&self, entry: u64) -> String {
+    pub(crate) fn position_text(&self, entry: u64) -> String {
         format!("{}:{}", self.ledgers.at(entry), entry.cast_signed())
     }
 
@@ -69,8 +69,9 @@ impl Partition {
         entry: StoredEntry,
         bytes_max: usize,
     ) -> Result<Option<Opened>, Refused> {
-        let versions =
-            self.sharing(&entry).map(|it| it.versions(self, std::slice::from_ref(&entry)));
+        let versions = self
+            .sharing(&entry)
+            .map(|it| it.versions(&self.has_runs, std::slice::from_ref(&entry)));
         let versions = versions.transpose()?.and_then(|mut it| it.pop()).unwrap_or_default();
         Ok(Opened::new(self.stream.id(), entry, bytes_max, versions).ok())
     }

@@ -2,7 +2,6 @@
 
 mod ahead;
 mod consumers;
-mod controls;
 mod ids;
 pub(crate) mod memory;
 mod metered;
@@ -25,15 +24,20 @@ use thetis_types::clock::Clock;
 use thetis_types::{Offset, OffsetRange, planted};
 use tokio::sync::Notify;
 
+use crate::acks;
+use crate::bounds;
+use crate::chunks;
+use crate::cursor_log;
 use crate::error::Refused;
 use crate::ledgers::Ledgers;
-use crate::moves::{self, Urls};
+use crate::moves;
 use crate::outbox::Outbox;
 use crate::partition::{Partition, Peer};
 use crate::parts::Cuts;
+use crate::runtime;
+use crate::settings::Urls;
 use crate::transactions::{PendingAcks, TransactionId, Transactions};
 use crate::wire::{Ack, MessageId, Redeliver, ServerError, SubscriptionType};
-use crate::{acks, bounds, chunks, cursor_log, runtime};
 
 /// Ranges of a cursor at which no acknowledgement is taken that adds one. Half of them stop the delivery, so only a client
 /// that acknowledges what it never got comes so far.
@@ -167,6 +171,16 @@ impl Subscription {
         let reader = ahead::Reader::new(partition.stream.clone(), partition.memory.clone());
         runtime::spawn(send::run(Arc::downgrade(&subscription), subscription.wake.clone(), reader));
         subscription
+    }
+
+    /// Its cursor.
+    pub(crate) fn position(&self) -> Position {
+        self.position.clone()
+    }
+
+    /// Has it look for something to send, because a policy has changed.
+    pub(crate) fn wake(&self) {
+        self.wake.notify_one();
     }
 
     /// What it is a subscription of.

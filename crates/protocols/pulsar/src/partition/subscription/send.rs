@@ -22,7 +22,7 @@ use crate::moves;
 use crate::partition::Partition;
 use crate::parts::Opened;
 use crate::runtime;
-use crate::schemas::shared::Sharing;
+use crate::shared_schemas::Sharing;
 use crate::transactions::TransactionId;
 use crate::wire::{Command, Message};
 
@@ -190,7 +190,7 @@ impl Subscription {
                 entries.push(entry.clone());
             }
         }
-        let versions = sharing.versions(partition, &entries)?;
+        let versions = sharing.versions(&partition.has_runs, &entries)?;
         let offsets = entries.iter().map(|it| it.base_offset);
         self.inner.lock().unsent.versions = offsets.zip(versions).collect();
         Ok(())

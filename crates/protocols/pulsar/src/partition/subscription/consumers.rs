@@ -8,8 +8,9 @@ use thetis_cursor::{ConsumerId, Mode};
 use thetis_types::Offset;
 
 use super::{Inner, Link, send};
-use crate::moves::{Urls, close_for};
+use crate::moves::close_for;
 use crate::outbox::Outbox;
+use crate::settings::Urls;
 use crate::wire::{ActiveConsumerChange, Command, ReachedEnd, SubscriptionType};
 
 /// Indexes of the links.

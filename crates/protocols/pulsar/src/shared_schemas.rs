@@ -1,18 +1,18 @@
 //! Where a topic shares its schemas with the registry, this asks `thetis_schema_records` before the topic's versions are used.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use thetis_catalog::Topic;
 use thetis_records::convert::schemas::Versions;
-use thetis_schema::topic::{Registered, Schema, SchemaError, Strategy};
+use thetis_schema::topic::{Registered, Schema, SchemaError};
 use thetis_schema_records::{Resolver, Unavailable};
 use thetis_types::StoredEntry;
+use thetis_types::sync::Mutex;
 use tokio::task::block_in_place;
 
 use crate::error::Refused;
-use crate::front::Front;
 use crate::names::TopicName;
-use crate::partition::Partition;
+use crate::topics::Topics;
 use crate::wire::ServerError;
 
 impl From<Unavailable> for Refused {
@@ -21,6 +21,9 @@ impl From<Unavailable> for Refused {
         Refused::new(ServerError::ServiceNotReady, message)
     }
 }
+
+/// Whether the entries of other protocols in a partition are cut between schemas; none until the first of them is read.
+pub(crate) type HasRuns = Mutex<Option<bool>>;
 
 /// A topic, and who finds the schemas of its records.
 pub(crate) struct Sharing {
@@ -37,14 +40,14 @@ impl Sharing {
     /// 3. The consumer acknowledges the part.
     pub(crate) fn versions(
         &self,
-        partition: &Partition,
+        has_runs: &HasRuns,
         entries: &[StoredEntry],
     ) -> Result<Vec<Versions>, Refused> {
         block_in_place(|| {
-            if *partition.has_runs.lock() != Some(true) {
-                let has_runs = self.resolver.settle_runs(&self.topic)?;
-                *partition.has_runs.lock().get_or_insert(false) |= has_runs;
-                if !has_runs {
+            if *has_runs.lock() != Some(true) {
+                let is_cut = self.resolver.settle_runs(&self.topic)?;
+                *has_runs.lock().get_or_insert(false) |= is_cut;
+                if !is_cut {
                     return Ok(Vec::new());
                 }
             }
@@ -53,17 +56,18 @@ impl Sharing {
     }
 }
 
-impl Front {
-    /// Puts the settings `thetis.schema.*` into effect for this protocol. Only the first call counts.
-    pub fn set_resolver(&self, resolver: Arc<Resolver>) {
-        resolver.set_policies(self.this.clone());
-        self.resolver.get_or_init(|| resolver);
-    }
+/// The link between the schemas of topics and the registry.
+pub(crate) struct SharedSchemas {
+    pub(crate) topics: Topics,
+    /// Empty until the node has set it.
+    pub(crate) resolver: OnceLock<Arc<Resolver>>,
+}
 
+impl SharedSchemas {
     /// None if the partition's topic is not shared, and it is known that it never was.
-    pub(crate) fn sharing(&self, partition: &Partition) -> Option<Sharing> {
-        let (resolver, topic) = (self.resolver.get()?, self.catalog.get(&partition.topic)?);
-        let is_needed = topic.config().shares_schemas || *partition.has_runs.lock() != Some(false);
+    pub(crate) fn sharing(&self, topic: &str, has_runs: &HasRuns) -> Option<Sharing> {
+        let (resolver, topic) = (self.resolver.get()?, self.topics.catalog.get(topic)?);
+        let is_needed = topic.config().shares_schemas || *has_runs.lock() != Some(false);
         is_needed.then(|| Sharing { resolver: resolver.clone(), topic })
     }
 
@@ -73,17 +77,17 @@ impl Front {
     }
 
     /// Does `work` if the topic shares its schemas.
-    fn if_shared<T>(
+    pub(crate) fn if_shared<T>(
         &self,
         name: &TopicName,
         work: impl FnOnce(&Resolver, &Topic) -> Result<T, SchemaError>,
     ) -> Result<Option<T>, SchemaError> {
-        let sharing = self.resolve(name)?.and_then(|it| self.sharing_of(it.topic));
+        let sharing = self.topics.resolve(name)?.and_then(|it| self.sharing_of(it.topic));
         sharing.map(|it| block_in_place(|| work(&it.resolver, &it.topic))).transpose()
     }
 
     /// Gives each side the schemas of the other. The first client with a schema says where keys go.
-    pub(super) fn share(
+    pub(crate) fn share(
         &self,
         name: &TopicName,
         client: Option<&Schema>,
@@ -91,19 +95,8 @@ impl Front {
         self.if_shared(name, |resolver, topic| Ok(resolver.share(topic, client)?)).map(drop)
     }
 
-    /// The strategy by which `schema` is judged. Includes [`Front::share`].
-    pub(super) fn strategy_for(
-        &self,
-        name: &TopicName,
-        schema: &Schema,
-    ) -> Result<Strategy, SchemaError> {
-        let own = self.strategy_of(name)?;
-        let left = self.if_shared(name, |it, topic| Ok(it.strategy_for(topic, schema, own)?))?;
-        Ok(left.unwrap_or(own))
-    }
-
     /// Refuses a schema that the topic's subjects would not take.
-    pub(super) fn check_subjects(
+    pub(crate) fn check_subjects(
         &self,
         name: &TopicName,
         schema: &Schema,
@@ -112,13 +105,13 @@ impl Front {
     }
 
     /// A version that only converted messages name. Consumers may still have some when the topic is no longer shared.
-    pub(super) fn unlisted(
+    pub(crate) fn unlisted(
         &self,
         name: &TopicName,
         version: Option<u64>,
     ) -> Result<Option<Registered>, Refused> {
         let (Some(resolver), Some(version), Some(named)) =
-            (self.resolver.get(), version, self.resolve(name)?)
+            (self.resolver.get(), version, self.topics.resolve(name)?)
         else {
             return Ok(None);
         };

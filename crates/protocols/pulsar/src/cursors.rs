@@ -1,0 +1,169 @@
+//! The cursor logs of this node's shards, and the handover of a partition's cursors in a move. `thetis_cursor` owns what is in
+//! them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use thetis_cursor::{Cursors, RANGES_MAX, subscription_bytes};
+use thetis_stream::Stream;
+use thetis_types::account::{Account, Purpose};
+use thetis_types::measure::Samples;
+use thetis_types::sync::Mutex;
+use thetis_types::{ShardId, StreamId};
+use tokio::task::block_in_place;
+
+use crate::error::Refused;
+use crate::moves::PROTOCOL;
+use crate::topics::Topics;
+use crate::wire::ServerError;
+
+/// The cursors of each shard that has been asked for them.
+pub(crate) struct CursorLogs {
+    topics: Topics,
+    account: Account,
+    /// Bytes of all durable subscriptions.
+    bytes_max: usize,
+    by_shard: Mutex<BTreeMap<ShardId, Arc<Cursors>>>,
+}
+
+impl CursorLogs {
+    pub(crate) fn new(topics: Topics, account: Account, bytes_max: usize) -> CursorLogs {
+        CursorLogs { topics, account, bytes_max, by_shard: Mutex::default() }
+    }
+
+    /// Those that are loaded.
+    pub(crate) fn loaded(&self) -> BTreeMap<ShardId, Arc<Cursors>> {
+        self.by_shard.lock().clone()
+    }
+
+    /// The cursors of the shard in which `stream` is, perhaps without those that [`CursorLogs::of`] takes over.
+    fn of_shard(&self, stream: &Stream) -> Result<Arc<Cursors>, Refused> {
+        let store = self.topics.store_of(stream)?;
+        let shard = store.limits().shard;
+        // Others who want them wait: there must not be two.
+        let mut all = self.by_shard.lock();
+        if let Some(known) = all.get(&shard) {
+            let now = store.get(known.log().id());
+            if now.is_some_and(|log| log.is_same(known.log())) {
+                return Ok(known.clone());
+            }
+        }
+        let profile = self.topics.catalog.defaults().typed().profile;
+        // An acknowledgement does not wait until objects have a copy.
+        let profile = profile.without_wait();
+        let cursors =
+            tokio::task::block_in_place(|| Cursors::open_in(&store, profile, &self.account))?;
+        all.insert(shard, cursors.clone());
+        Ok(cursors)
+    }
+
+    /// The cursors of the shard in which `stream` is. They include those with which it has come.
+    pub(crate) fn of(&self, stream: &Stream) -> Result<Arc<Cursors>, Refused> {
+        let cursors = self.of_shard(stream)?;
+        if stream.part() != stream.id() {
+            let read = || Ok::<_, Refused>(self.topics.catalog.handed_over(stream, PROTOCOL)?);
+            let clear = || Ok(self.topics.catalog.clear_handover(stream, PROTOCOL)?);
+            block_in_place(|| cursors.take_over(stream, read, clear))?;
+        }
+        Ok(cursors)
+    }
+
+    /// The same; none if `stream` has none, and their log would have to be created. Blocks.
+    pub(crate) fn if_any(&self, stream: &Stream) -> Result<Option<Arc<Cursors>>, Refused> {
+        // In this order: a handover is cleared only when the log exists.
+        let has_any = self.topics.catalog.handed_over(stream, PROTOCOL)?.is_some()
+            || self.topics.store_of(stream)?.has_own("cursors")?;
+        has_any.then(|| self.of(stream)).transpose()
+    }
+
+    /// [`CursorLogs::if_any`] for many streams. `shards` remembers which have a log, to read metadata once for each.
+    pub(crate) fn among(
+        &self,
+        shards: &mut BTreeMap<ShardId, bool>,
+        stream: &Stream,
+    ) -> Result<Option<Arc<Cursors>>, Refused> {
+        let shard = stream.part().shard();
+        let has_log = match shards.get(&shard) {
+            Some(has_log) => *has_log,
+            None if self.by_shard.lock().contains_key(&shard) => true,
+            None => self.topics.store_of(stream)?.has_own("cursors")?,
+        };
+        shards.insert(shard, has_log);
+        let has_any = has_log || self.topics.catalog.handed_over(stream, PROTOCOL)?.is_some();
+        has_any.then(|| self.of(stream)).transpose()
+    }
+
+    /// The subscriptions of a partition that is about to leave. It has no handover of its own left, or that would go on. Blocks.
+    pub(crate) fn handover(&self, stream: &Stream) -> Result<Option<Vec<u8>>, Refused> {
+        if !self.topics.store_of(stream)?.has_own("cursors")? {
+            return Ok(None);
+        }
+        Ok(self.of_shard(stream)?.handover(stream))
+    }
+
+    /// Takes the subscriptions of those of `streams` that have come here, while their clients are on their way. Blocks.
+    pub(crate) fn receive(&self, streams: &[StreamId]) {
+        for stream in streams.iter().filter_map(|id| self.topics.catalog.stream(*id)) {
+            let taken = match self.topics.catalog.handed_over(&stream, PROTOCOL) {
+                Ok(handover) => handover.map(|_| self.of(&stream)).transpose(),
+                Err(error) => Err(error.into()),
+            };
+            if let Err(refused) = taken {
+                let why = refused.message;
+                tracing::debug!(stream = %stream.id(), why, "subscriptions wait for their first use");
+            }
+        }
+    }
+
+    /// Forgets the subscriptions of a part that was deleted or has left.
+    pub(crate) fn forget(&self, part: StreamId) {
+        let cursors = self.by_shard.lock().get(&part.shard()).cloned();
+        cursors.inspect(|cursors| cursors.forget_part(part));
+    }
+
+    /// Forgets the cursors of parts that have left or were deleted. Blocks.
+    pub(crate) fn forget_former_parts(&self) {
+        for cursors in self.loaded().into_values() {
+            let Some(store) = self.topics.catalog.store_of(cursors.log().id()) else { continue };
+            for part in cursors.parts() {
+                let is_former = match store.find(part) {
+                    Ok(Some(stream)) => self.topics.catalog.view().place(stream.id()).part != part,
+                    Ok(None) => true,
+                    // One that cannot be read is not gone.
+                    Err(_) => false,
+                };
+                if is_former {
+                    cursors.forget_part(part);
+                }
+            }
+        }
+    }
+
+    /// Refuses a new durable subscription, or more properties of one, if the node has no room for it and for so many
+    /// bytes of text.
+    pub(crate) fn check_room(&self, text_bytes: usize) -> Result<(), Refused> {
+        self.account.check(Purpose::Subscriptions, subscription_bytes(text_bytes))?;
+        let bytes: usize = self.loaded().values().map(|cursors| cursors.bytes()).sum();
+        let max = self.bytes_max;
+        if bytes < max {
+            return Ok(());
+        }
+        let message = format!(
+            "the node's limit of {max} bytes for subscriptions is reached; delete some, or raise clients.memory"
+        );
+        Err(Refused::new(ServerError::NotAllowedError, message))
+    }
+
+    /// Adds how near subscriptions are to their limit of ranges.
+    pub(crate) fn measure(&self, samples: &mut Samples) {
+        let mut all = self.loaded();
+        all.retain(|_, it| {
+            self.topics.catalog.stream(it.log().id()).is_some_and(|log| log.is_same(it.log()))
+        });
+        let most = all.values().map(|cursors| cursors.most_ranges()).max().unwrap_or(0);
+        let help = "Separate ranges of acknowledged messages in the subscription that has most";
+        samples.gauge("subscription_ranges", help, most as u64);
+        let help = "Ranges at which a subscription gets no new messages";
+        samples.gauge("subscription_ranges_max", help, RANGES_MAX as u64);
+    }
+}

@@ -1,0 +1,87 @@
+//! What clients ask before they connect to a topic: how many partitions it has, and which node serves each.
+
+use thetis_access::rights::pulsar;
+use thetis_access::{Caller, Operation, Resource};
+use thetis_catalog::{Location, Named, Node};
+
+use crate::creation::create_for;
+use crate::error::Refused;
+use crate::front::Front;
+use crate::names::TopicName;
+use crate::settings::{ENCRYPTED, PLAIN, Settings, Urls, urls_of};
+use crate::topics::partition_count;
+
+/// How many partitions a client is told that a topic has; 0 if it is one itself, or will be.
+pub(crate) fn partitions_of(
+    front: &Front,
+    caller: &Caller,
+    name: &TopicName,
+    may_create: bool,
+) -> Result<u32, Refused> {
+    if name.is_coordinator() {
+        return Ok(1);
+    }
+    front.policies.check_namespace(name)?;
+    front.topics.allow(caller, pulsar::PARTITION_METADATA, name)?;
+    if let Some(Named { topic, partition }) = front.topics.resolve(name)? {
+        return Ok(if partition.is_some() { 0 } else { partition_count(&topic) });
+    }
+    let configuration = front.configurations.of(name)?;
+    if !(may_create && configuration.get("allowAutoTopicCreation")) {
+        return Err(Refused::topic(name));
+    }
+    let count = configuration.partitions(name);
+    if count.is_none() && name.partition().is_none() {
+        return Ok(0);
+    }
+    // From here on the client uses names that create nothing, so this is the first use of the topic.
+    if !caller.may(Operation::Read, Resource::Topic, &name.stored()) {
+        front.topics.allow(caller, pulsar::PRODUCER, name)?;
+    }
+    let attempt = caller.attempt(pulsar::PARTITION_METADATA);
+    let made = create_for(attempt, name, || front.creator.make(name, true, count))?;
+    Ok(partition_count(&made))
+}
+
+/// Where clients of a topic or partition connect: to the node that serves it.
+pub(crate) fn service_urls_of(
+    front: &Front,
+    caller: &Caller,
+    name: &TopicName,
+) -> Result<Urls, Refused> {
+    if name.is_coordinator() {
+        return Ok(front.settings.service_urls());
+    }
+    front.policies.check_namespace(name)?;
+    front.topics.allow(caller, pulsar::LOOKUP, name)?;
+    let node = match front.topics.place_of(name)?.map(|partition| front.catalog.locate(&partition))
+    {
+        None => match creator_of(front, name) {
+            Some(node) => node,
+            None => return Ok(front.settings.service_urls()),
+        },
+        Some(Location::Local(stream)) => {
+            let urls = front.topics.confirm(&stream).map(|()| front.settings.service_urls());
+            let next = || front.topics.next_urls(&stream).filter(|urls| *urls != (None, None));
+            return urls.or_else(|refused| next().ok_or(refused));
+        }
+        Some(Location::Remote(node)) => node,
+        Some(Location::Unavailable) => return Err(Refused::elsewhere()),
+    };
+    match urls_of(&node) {
+        (None, None) => Err(Refused::elsewhere()),
+        urls => Ok(urls),
+    }
+}
+
+/// The node that is to create a topic at its first use, and then serves it. None if that is this one.
+fn creator_of(front: &Front, name: &TopicName) -> Option<Node> {
+    let Settings { advertised, advertised_tls, .. } = &front.settings;
+    let has_listeners = |node: &Node| {
+        let schemes = [(PLAIN, advertised), (ENCRYPTED, advertised_tls)];
+        schemes.iter().all(|(scheme, own)| own.is_none() || node.listeners.contains_key(*scheme))
+    };
+    // A node of commit 3401737 would create it anywhere.
+    let view = Some(front.catalog.view()).filter(|_| !front.topics.may_have_released_leaders())?;
+    view.node_for(&name.stored(), has_listeners).cloned()
+}

@@ -1,0 +1,140 @@
+//! The partitions that this node has opened for clients: opens one at its first use, and lets go of it when it is served
+//! elsewhere.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use thetis_access::{Attempt, Resource};
+use thetis_catalog::Named;
+use thetis_types::sync::Mutex;
+use thetis_types::{ShardId, StreamId};
+use tokio::task::block_in_place;
+
+use crate::creation::{Creator, create_for};
+use crate::cursors::CursorLogs;
+use crate::error::Refused;
+use crate::names::TopicName;
+use crate::partition::{Context, Partition};
+use crate::topics::{Topics, partition_count};
+use crate::wire::ServerError;
+
+/// Confirmations that fail in a row before clients are sent on. A producer that is sent on may repeat messages.
+const FAILURES_MAX: usize = 2;
+
+/// The open partitions of this node.
+pub(crate) struct Partitions {
+    topics: Topics,
+    creator: Creator,
+    cursors: Arc<CursorLogs>,
+    context: Arc<Context>,
+    by_stream: Mutex<BTreeMap<StreamId, Arc<Partition>>>,
+}
+
+impl Partitions {
+    pub(crate) fn new(context: Context, creator: Creator, cursors: Arc<CursorLogs>) -> Partitions {
+        Partitions {
+            topics: context.topics.clone(),
+            creator,
+            cursors,
+            context: Arc::new(context),
+            by_stream: Mutex::default(),
+        }
+    }
+
+    /// All that are open.
+    pub(crate) fn all(&self) -> Vec<Arc<Partition>> {
+        self.by_stream.lock().values().cloned().collect()
+    }
+
+    /// The partition of a stream, if it is open.
+    pub(crate) fn get(&self, stream: StreamId) -> Option<Arc<Partition>> {
+        self.by_stream.lock().get(&stream).cloned()
+    }
+
+    /// The topic or partition of this name; made if need be and allowed.
+    pub(crate) fn open(&self, name: &TopicName, creates: bool) -> Result<Arc<Partition>, Refused> {
+        // A client of a deleted topic reconnects to its partitions. Topics of those names would keep it from being created again.
+        let creates = creates && name.partition().is_none();
+        let Named { topic, partition: index } = match self.topics.resolve(name)? {
+            Some(named) => named,
+            None => Named { topic: self.creator.make(name, creates, None)?, partition: None },
+        };
+        if index.is_none() && partition_count(&topic) > 0 {
+            let message = format!("{name} has partitions: name one of them");
+            return Err(Refused::new(ServerError::NotAllowedError, message));
+        }
+        let (topic, stream) =
+            self.topics.stream_here(name, topic, index.unwrap_or(0).cast_signed())?;
+        let stream = &stream;
+        let partitions = self.by_stream.lock();
+        if let Some(known) = partitions.get(&stream.id())
+            && known.stream.is_same(stream)
+        {
+            return Ok(known.clone());
+        }
+        drop(partitions);
+        let cursors = match name.is_persistent {
+            true => Some(self.cursors.of(stream)?),
+            false => None,
+        };
+        let mut partitions = self.by_stream.lock();
+        // Fails if the shard has left. Under the lock, so that `let_go` sees the partition if it leaves later.
+        let made =
+            Partition::new(stream.clone(), &topic, name.clone(), index, cursors, &self.context)?;
+        let partition = partitions.entry(stream.id()).or_insert_with(|| made.clone());
+        // The stream was away, and others have written to it.
+        if !partition.stream.is_same(stream) {
+            std::mem::replace(partition, made).dismiss();
+        }
+        Ok(partition.clone())
+    }
+
+    /// The partition of this name, if it exists and this node still leads it.
+    pub(crate) fn confirmed(&self, name: &TopicName) -> Result<Arc<Partition>, Refused> {
+        let partition = self.open(name, false)?;
+        self.topics.confirm(&partition.stream)?;
+        Ok(partition)
+    }
+
+    /// The partition that a producer or consumer names, if it has the right to it; made if need be and allowed.
+    pub(crate) fn open_for(
+        &self,
+        attempt: Attempt<'_>,
+        name: &TopicName,
+        creates: bool,
+    ) -> Result<Arc<Partition>, Refused> {
+        let partition =
+            match creates && name.partition().is_none() && self.topics.get(name)?.is_none() {
+                true => create_for(attempt, name, || self.open(name, true))?,
+                false => self.open(name, false)?,
+            };
+        // The name may have got its meaning since the first check.
+        attempt.check(Resource::Topic, &partition.topic)?;
+        Ok(partition)
+    }
+
+    /// Forgets partitions that this node does not serve any more.
+    pub(crate) fn let_go(&self) {
+        let has_left =
+            |_: &StreamId, it: &mut Arc<Partition>| !self.topics.catalog.serves(&it.stream);
+        let left: Vec<_> = self.by_stream.lock().extract_if(.., has_left).collect();
+        left.iter().for_each(|(_, partition)| partition.dismiss());
+        let moved = left.iter().map(|(_, it)| &it.stream).filter(|it| it.has_left());
+        // The lock of the cursors is held while a log is loaded.
+        moved.for_each(|stream| block_in_place(|| self.cursors.forget(stream.part())));
+    }
+
+    /// Sends on the clients of each shard that this node cannot confirm. Blocks.
+    pub(crate) fn dismiss_unconfirmed(&self) {
+        let all = self.all();
+        let mut confirmed: BTreeMap<ShardId, bool> = BTreeMap::new();
+        for partition in all.iter().filter(|it| it.is_used()) {
+            let shard = partition.stream.part().shard();
+            let confirm =
+                || (0..FAILURES_MAX).any(|_| self.topics.catalog.confirm_shard(shard).is_ok());
+            if !*confirmed.entry(shard).or_insert_with(confirm) {
+                partition.dismiss();
+            }
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! What has policies, and under which keys they are in metadata.
+
+use thetis_meta::Key;
+
+/// What this server is called among the clusters.
+pub(crate) const CLUSTER: &str = "standalone";
+
+/// The key below which all policies are.
+pub(crate) fn all_policies_key() -> Key {
+    Key::of("pulsar").word("policies")
+}
+
+/// Whose policies they are.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Kind {
+    Broker,
+    Cluster,
+    Tenant,
+    Namespace,
+    Topic,
+}
+
+impl Kind {
+    pub(super) const ALL: [Kind; 5] =
+        [Kind::Broker, Kind::Cluster, Kind::Tenant, Kind::Namespace, Kind::Topic];
+
+    /// The key of the policies of this name.
+    pub(crate) fn key_of(self, name: &str) -> Key {
+        self.key().text(name)
+    }
+
+    pub(crate) fn key(self) -> Key {
+        all_policies_key().word(self.word())
+    }
+
+    pub(super) fn word(self) -> &'static str {
+        match self {
+            Kind::Broker => "broker",
+            Kind::Cluster => "cluster",
+            Kind::Tenant => "tenant",
+            Kind::Namespace => "namespace",
+            Kind::Topic => "topic",
+        }
+    }
+}

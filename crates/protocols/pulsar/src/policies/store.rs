@@ -1,0 +1,236 @@
+//! Reads and changes the records of policies in metadata.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::de::IgnoredAny;
+use serde_json::Value;
+use thetis_catalog::indexes_with_keys;
+use thetis_meta::record::RecordKind;
+use thetis_meta::{Component, Key, MetaStore};
+use thetis_types::account::Account;
+
+use super::kind::{Kind, all_policies_key};
+use super::memory::{Charges, bytes_of};
+use super::values::{Policies, merged, unconfirmed};
+use crate::bounds;
+use crate::error::Refused;
+use crate::names::{DEFAULT_NAMESPACE, TopicName};
+use crate::stored::Stored;
+use crate::topics::Topics;
+use crate::wire::ServerError;
+
+/// The envelope of such an object.
+const POLICIES: RecordKind = RecordKind { kind: 0x0a02, schema: 1 };
+
+/// Bytes of such an object as JSON. It is parsed whenever a client connects to one of its topics.
+const POLICIES_BYTES_MAX: usize = 256 << 10;
+
+fn json_bytes(policies: &Policies) -> usize {
+    serde_json::to_vec(policies).map_or(0, |json| json.len())
+}
+
+/// Refuses policies that have grown beyond the limit. Those of an earlier release may be larger, and can shrink.
+fn check_size(policies: &Policies, bytes_before: usize) -> Result<(), Refused> {
+    match json_bytes(policies) {
+        bytes if bytes <= bytes_before => Ok(()),
+        bytes => bounds::at_most("bytes of policies and properties", bytes, POLICIES_BYTES_MAX),
+    }
+}
+
+/// The policies of the cluster, and what they count as on this node.
+pub(crate) struct PolicyStore {
+    pub(crate) topics: Topics,
+    charges: Charges,
+}
+
+impl PolicyStore {
+    pub(crate) fn new(topics: Topics, account: Account) -> PolicyStore {
+        PolicyStore { topics, charges: Charges::new(account) }
+    }
+
+    pub(super) fn stored(&self) -> Stored<'_> {
+        Stored(&*self.topics.catalog.environment().meta, POLICIES)
+    }
+
+    /// The policies of this name; none if there is no such thing. Blocks.
+    pub(crate) fn get(&self, kind: Kind, name: &str) -> Result<Option<Policies>, Refused> {
+        self.stored().get(&kind.key_of(name))
+    }
+
+    /// Changes the policies of this name, made if there are none, also beside other changes. Blocks.
+    pub(crate) fn change(
+        &self,
+        kind: Kind,
+        name: &str,
+        change: impl Fn(&mut Policies),
+    ) -> Result<(), Refused> {
+        let key = kind.key_of(name);
+        let bytes = self.stored().change(&key, |policies: &mut Option<Policies>| {
+            let counted = policies.as_ref().map_or(0, bytes_of);
+            let policies = policies.get_or_insert_default();
+            let before = json_bytes(policies);
+            change(policies);
+            check_size(policies, before)?;
+            self.charges.check_room(policies, counted)?;
+            Ok(bytes_of(policies))
+        })?;
+        self.charges.count(key, Some(bytes));
+        Ok(())
+    }
+
+    /// Stores the first policies of this name; false if it has some. Blocks.
+    pub(crate) fn create(&self, kind: Kind, name: &str, first: &Policies) -> Result<bool, Refused> {
+        check_size(first, 0)?;
+        let is_new = self.stored().change(&kind.key_of(name), |policies| {
+            let is_new = policies.is_none();
+            if is_new {
+                self.charges.check_room(first, 0)?;
+                *policies = Some(first.clone());
+            }
+            Ok(is_new)
+        })?;
+        if is_new {
+            self.charges.count(kind.key_of(name), Some(bytes_of(first)));
+        }
+        Ok(is_new)
+    }
+
+    /// Forgets policies. Blocks.
+    pub(crate) fn forget(&self, kind: Kind, name: &str) -> Result<(), Refused> {
+        self.stored().delete(kind.key_of(name))?;
+        self.charges.count(kind.key_of(name), None);
+        Ok(())
+    }
+
+    /// The names of all of a kind. Blocks.
+    pub(crate) fn owners(&self, kind: Kind) -> Result<Vec<String>, Refused> {
+        let mut names = Vec::new();
+        self.stored().each(kind.key(), |key, _: IgnoredAny| {
+            if let Some(Component::Text(name)) = key.components().pop() {
+                names.push(name);
+            }
+            Ok(())
+        })?;
+        Ok(names)
+    }
+
+    /// All of a kind, by name. Blocks.
+    pub(crate) fn all(&self, kind: Kind) -> Result<BTreeMap<String, Policies>, Refused> {
+        let mut all = BTreeMap::new();
+        self.stored().each(kind.key(), |key, policies| {
+            if let Some(Component::Text(name)) = key.components().pop() {
+                all.insert(name, policies);
+            }
+            Ok(())
+        })?;
+        Ok(all)
+    }
+
+    /// Logs the policies that have no effect until they are set again. Blocks.
+    pub(crate) fn report_unconfirmed(&self) -> Result<(), Refused> {
+        for kind in [Kind::Namespace, Kind::Topic] {
+            for (of, policies) in self.all(kind)? {
+                for policy in unconfirmed(&policies) {
+                    tracing::warn!(
+                        of,
+                        policy,
+                        "an earlier release stored this policy; set it again to apply it"
+                    );
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The names of a topic's partitions that have policies of their own. Blocks.
+    pub(crate) fn partitions_with_policies(
+        &self,
+        topic: &TopicName,
+    ) -> Result<Vec<TopicName>, Refused> {
+        let meta = &*self.topics.catalog.environment().meta;
+        let indexes = indexes_with_keys(meta, Kind::Topic.key(), &topic.to_string())?;
+        Ok(indexes.into_iter().map(|index| topic.with_partition(index)).collect())
+    }
+
+    /// Refuses a topic whose namespace nobody has made.
+    pub(crate) fn check_namespace(&self, name: &TopicName) -> Result<(), Refused> {
+        let namespace = &name.namespace;
+        if namespace == DEFAULT_NAMESPACE || self.get(Kind::Namespace, namespace)?.is_some() {
+            return Ok(());
+        }
+        let message = format!("there is no namespace {namespace}: create it first");
+        Err(Refused::new(ServerError::TopicNotFound, message))
+    }
+
+    /// The policies that hold for a topic or partition. Blocks.
+    pub(crate) fn applied(&self, name: &TopicName) -> Result<Policies, Refused> {
+        let own = self.get(Kind::Topic, &self.topics.topic_of(name)?.to_string())?;
+        Ok(merged(own, self.get(Kind::Namespace, &name.namespace)?))
+    }
+
+    /// Counts the records that any node has changed, given by the keys of a watch; without keys, all. Blocks.
+    pub(crate) fn recount(&self, keys: Option<&BTreeSet<Key>>) -> Result<(), Refused> {
+        let Some(keys) = keys else {
+            let mut gone = self.charges.keys();
+            self.stored().each(all_policies_key(), |key, policies: Policies| {
+                gone.remove(key);
+                self.charges.count(key.clone(), Some(bytes_of(&policies)));
+                Ok(())
+            })?;
+            gone.into_iter().for_each(|key| self.charges.count(key, None));
+            return Ok(());
+        };
+        for key in keys {
+            if let [Component::Word(word), Component::Text(name)] = &key.components()[..]
+                && let Some(kind) = Kind::ALL.into_iter().find(|kind| kind.word() == &word[..])
+            {
+                let bytes = self.get(kind, name)?.as_ref().map(bytes_of);
+                self.charges.count(kind.key_of(name), bytes);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A mark among the policies of a topic or partition: a number that only rises. Blocks.
+pub(crate) fn mark(
+    meta: &dyn MetaStore,
+    owner: &TopicName,
+    name: &str,
+) -> Result<Option<u64>, Refused> {
+    let key = Kind::Topic.key_of(&owner.to_string());
+    let policies: Option<Policies> = Stored(meta, POLICIES).get(&key)?;
+    Ok(policies.and_then(|policies| policies.get(name)?.as_u64()))
+}
+
+/// Raises a [`mark`]. Only the partition's leader does, through its fenced `meta`. Blocks.
+pub(crate) fn raise_mark(
+    meta: &dyn MetaStore,
+    owner: &TopicName,
+    name: &str,
+    to: u64,
+) -> Result<(), Refused> {
+    let key = Kind::Topic.key_of(&owner.to_string());
+    Stored(meta, POLICIES).change(&key, |policies: &mut Option<Policies>| {
+        let mark = policies.get_or_insert_default().entry(name).or_insert(Value::Null);
+        *mark = mark.as_u64().unwrap_or(0).max(to).into();
+        Ok(())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    #[test]
+    fn the_record_is_the_golden_one() {
+        let golden: &[u8] = include_bytes!("../../golden/policies-v1.bin");
+        let policies: Policies =
+            [("deduplication".to_owned(), Value::Bool(true))].into_iter().collect();
+        assert_eq!(POLICIES.seal(&serde_json::to_vec(&policies).unwrap()), golden);
+        let (_, payload) = POLICIES.open(&Bytes::from_static(golden)).unwrap();
+        assert_eq!(serde_json::from_slice::<Policies>(&payload).unwrap(), policies);
+    }
+}

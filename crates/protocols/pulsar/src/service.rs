@@ -1,0 +1,86 @@
+//! What the node calls on the front: its start, its maintenance and its metrics.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use thetis_catalog::{Catalog, TopicHooks};
+use thetis_compaction::{Compactor, GoesOn};
+use thetis_isolation::Committed;
+use thetis_schema::topic::SchemaPolicies;
+use thetis_schema_records::Resolver;
+use thetis_types::measure::Samples;
+
+use crate::compaction;
+use crate::front::Front;
+use crate::leading;
+use crate::reload;
+use crate::report;
+use crate::settings::Settings;
+use crate::upkeep;
+
+impl Front {
+    /// The front over the topics of `catalog`. Needs tokio's runtime of several threads.
+    #[must_use]
+    pub fn new(
+        catalog: Arc<Catalog>,
+        settings: Settings,
+        committed: Arc<Committed>,
+        compactor: Arc<Compactor>,
+    ) -> Arc<Front> {
+        let front = Front::assemble(catalog, settings, committed, compactor);
+        front.compactor.register(front.this.clone());
+        tokio::task::block_in_place(|| {
+            front.catalog.register(front.this.clone());
+            let own: Arc<dyn TopicHooks> = front.clone();
+            front.catalog.finish_deletions_of(&[own]);
+        });
+        reload::follow_policies(&front);
+        if front.catalog.is_clustered() {
+            leading::follow_catalog(&front);
+            leading::confirm_at_intervals(&front);
+        }
+        front
+    }
+
+    /// Puts the settings `thetis.schema.*` into effect for this protocol. Only the first call counts.
+    pub fn set_resolver(&self, resolver: Arc<Resolver>) {
+        resolver.set_policies(Arc::downgrade(&self.schema_policies()));
+        self.schemas.shared.resolver.get_or_init(|| resolver);
+    }
+
+    /// The schemas of topics under Pulsar's policies, for the admin API and the registry.
+    #[must_use]
+    pub fn schema_policies(&self) -> Arc<dyn SchemaPolicies> {
+        self.schemas.clone()
+    }
+
+    /// Does the maintenance that is due at intervals. Blocks: it is for tokio's blocking threads.
+    pub fn keep_up(&self) {
+        upkeep::keep_up(self);
+    }
+
+    /// Extends the compacted views that are behind what an administrator or `compactionThreshold` asks for. Blocks, perhaps
+    /// for long.
+    pub fn extend_views(&self, goes_on: GoesOn<'_>) {
+        if let Err(refused) = compaction::extend_all(self, goes_on) {
+            tracing::warn!(why = refused.message, "compacted views are not extended for now");
+        }
+    }
+
+    /// Loads the cursors of all shards, so that [`Front::backlogs`] has those that no client has used yet. Blocks.
+    pub fn load_cursors(&self) {
+        report::load_cursors(self);
+    }
+
+    /// The unacknowledged messages in the partitions of this node, by topic and durable subscription. Reads no metadata.
+    #[must_use]
+    pub fn backlogs(&self) -> BTreeMap<(String, String), u64> {
+        report::backlogs(self)
+    }
+
+    /// Adds how near subscriptions are to their limit of ranges, and the open transactions.
+    pub fn measure(&self, samples: &mut Samples) {
+        self.cursors.measure(samples);
+        report::measure_transactions(self, samples);
+    }
+}
