@@ -230,7 +230,7 @@ pub(crate) mod tests {
     use thetis_meta::MemoryStore;
     use thetis_types::clock::{ManualClock, SeededEntropy};
 
-    use super::*;
+    use crate::cursor::*;
 
     const STREAM: StreamId = StreamId(3);
 
