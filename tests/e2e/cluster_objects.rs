@@ -151,11 +151,11 @@ fn a_cluster_is_restored_from_its_bucket_twice() {
     let force = format!("{make} --force");
     drop(run_round(test, 2, &url, |data| assert_done(&recover(&force, &url, data))));
 
-    // As a cluster of commit 3401737 leaves its bucket.
+    // As a cluster of 0.2.0 leaves its bucket.
     std::fs::remove_dir_all(home.path().join("objects/metadata")).unwrap();
     let refused = recover(&make, &url, &data);
     let said = String::from_utf8_lossy(&refused.stderr);
-    assert!(refused.status.code() == Some(1) && said.contains("3401737"), "{refused:?}");
+    assert!(refused.status.code() == Some(1) && said.contains("0.2.0"), "{refused:?}");
 }
 
 #[test]

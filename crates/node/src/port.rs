@@ -16,10 +16,10 @@ use crate::config::value::{Address, Advertised, Listen};
 use crate::reload::Reloads;
 use crate::socket::bind;
 
-/// The name under which a node publishes its port. A node of commit 3401737 has none.
+/// The name under which a node publishes its port. A node of 0.2.0 has none.
 pub(crate) const PUBLISHED_AS: &str = "peer://";
 
-/// The name under which a node says that it takes Pulsar's admin requests, and where nodes of commit 3401737 send them.
+/// The name under which a node says that it takes Pulsar's admin requests, and where nodes of 0.2.0 send them.
 pub(crate) const PULSAR_ADMIN: &str = "pulsar-nodes://";
 
 /// How far the port for other nodes is above that for Kafka clients, unless cluster.listen says something else.

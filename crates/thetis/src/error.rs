@@ -44,7 +44,7 @@ pub enum Error {
     /// The bucket has records, but nothing says which topics they belong to.
     #[error(
         "the bucket has records but does not say which topics they belong to, so nothing was recovered. A cluster of \
-         commit 3401737 writes no topics to its bucket: start it once with this release if one of its data directories \
+         0.2.0 writes no topics to its bucket: start it once with this release if one of its data directories \
          is left. Otherwise the objects under metadata/ and topics/ are lost, or all topics were deleted"
     )]
     NoTopics,

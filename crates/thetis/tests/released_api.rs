@@ -1,4 +1,4 @@
-//! A program against the library as it was released with commits 5b1f15f and 3401737: every public item of it, with its
+//! A program against the library as it was released with 0.1.0 and 0.2.0: every public item of it, with its
 //! signature, fields, variants and traits, and at the end two programs that run. What is not here was not
 //! promised (docs/compatibility.md).
 //!
@@ -544,7 +544,7 @@ fn a_program_with_walrus_runs() -> io::Result<()> {
     Ok(())
 }
 
-/// What commit 3401737 added.
+/// What 0.2.0 added.
 mod second_release {
     use thetis::PerhapsLost;
     use thetis_types::{Home, Profile, ProfileError};

@@ -53,7 +53,7 @@ impl Protocol {
     pub(crate) fn is_of(self, listener: &str) -> bool {
         match self {
             Protocol::Http => ["admin", "pulsar-http", "registry"].contains(&listener),
-            // Frames of Pulsar begin in the same way. Nodes of commit 3401737 send both to the port between nodes.
+            // Frames of Pulsar begin in the same way. Nodes of 0.2.0 send both to the port between nodes.
             Protocol::Kafka => {
                 listener.starts_with("kafka") || ["pulsar", "cluster"].contains(&listener)
             }

@@ -62,7 +62,7 @@ impl Request {
 }
 
 impl Catalog {
-    /// Whether nodes of commit 3401737 may lead shards. They confirm nothing.
+    /// Whether nodes of 0.2.0 may lead shards. They confirm nothing.
     pub(crate) fn may_have_released_leaders(&self) -> bool {
         self.view().level < Level::ONE_PORT
     }

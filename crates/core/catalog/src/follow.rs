@@ -16,7 +16,7 @@ use crate::topic::Topic;
 use crate::view::View;
 use crate::{Catalog, CatalogError, Defaults, set_profile, unless_left};
 
-/// How long a deletion waits for the other nodes to hear of it at level 0, where nodes of commit 3401737 may lead. Those
+/// How long a deletion waits for the other nodes to hear of it at level 0, where nodes of 0.2.0 may lead. Those
 /// confirm nothing. From [`Level::ONE_PORT`](crate::Level::ONE_PORT) on it waits for confirmations instead.
 pub const FOLLOWED_WITHIN: Duration = Duration::from_secs(1);
 

@@ -118,7 +118,7 @@ impl Catalog {
     /// # Errors
     /// Metadata failed or cannot be understood.
     pub fn resolve(&self, name: &str) -> Result<Option<Named>, CatalogError> {
-        // A node of a cluster knows all topics, and only commit 3401737 creates one that hides a partition. So a partition
+        // A node of a cluster knows all topics, and only 0.2.0 creates one that hides a partition. So a partition
         // that is known here costs no read of metadata.
         let knows_all = self.is_clustered() && !self.may_have_released_leaders();
         let is_known_partition = split_partition_name(name).is_some_and(|(topic, index)| {

@@ -37,7 +37,7 @@ impl TopicId {
         TopicId(Builder::from_random_bytes(bytes).into_uuid())
     }
 
-    /// The same id for a topic that no node of commit 3401737 serves. The mark is the version of its UUID, 8 instead of 4: a
+    /// The same id for a topic that no node of 0.2.0 serves. The mark is the version of its UUID, 8 instead of 4: a
     /// field of the topic's record would keep a node from going back to that release.
     pub(crate) fn of_level_one(self) -> TopicId {
         TopicId(Builder::from_custom_bytes(self.0.into_bytes()).into_uuid())

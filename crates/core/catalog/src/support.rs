@@ -7,7 +7,7 @@ use thetis_types::sync::RwLock;
 use crate::config::{KEYS, TABLE, TableMode};
 use crate::{Catalog, CatalogError, ConfigKey, Configs, Topic, is_internal};
 
-/// Prefixes of the keys that commit 3401737 does not know. It cannot read a topic that sets one.
+/// Prefixes of the keys that 0.2.0 does not know. It cannot read a topic that sets one.
 const OF_LEVEL_ONE: [&str; 2] = ["thetis.schema.", TABLE];
 
 /// Why settings are refused, by the prefix of their keys.

@@ -14,7 +14,7 @@ use crate::Places;
 pub struct Level(pub u32);
 
 impl Level {
-    /// Nodes greet each other at one port. Level 0 is commit 3401737, which had a port for each service.
+    /// Nodes greet each other at one port. Level 0 is release 0.2.0, which had a port for each service.
     pub const ONE_PORT: Level = Level(1);
     /// The highest level that this binary knows.
     pub const NEWEST: Level = Level::ONE_PORT;

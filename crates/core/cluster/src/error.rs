@@ -79,7 +79,7 @@ pub enum Error {
         /// Their numbers.
         nodes: Vec<u32>,
     },
-    /// Nodes of commit 3401737 could not follow.
+    /// Nodes of 0.2.0 could not follow.
     #[error(
         "partitions cannot move at level 0, where nodes may run an older release; once all run this one, run `thetis \
          cluster upgrade`"

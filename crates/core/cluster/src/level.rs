@@ -42,7 +42,7 @@ pub(crate) fn write(meta: &dyn MetaStore, state: &State) -> Result<bool, Error> 
     Ok(meta.write(write.only_if(condition))?.done().is_some())
 }
 
-/// Rewrites a node's record in the schema that commit 3401737 cannot read. That release ignores the level's own record.
+/// Rewrites a node's record in the schema that 0.2.0 cannot read. That release ignores the level's own record.
 fn bar_released(meta: &dyn MetaStore, node: u32) -> Result<(), Error> {
     let Some((mut record, version)) = records::read_node(meta, node)? else { return Ok(()) };
     if record.level >= Level::NEWEST && !record.bars_released {
@@ -73,7 +73,7 @@ mod tests {
     use crate::records::NodeRecord;
     use crate::register;
 
-    /// A node's record, as commit 3401737 reads and writes it.
+    /// A node's record, as 0.2.0 reads and writes it.
     const RELEASED: RecordKind = RecordKind { kind: 0x0801, schema: 1 };
 
     fn store() -> MemoryStore {

@@ -116,7 +116,7 @@ fn replica_state(
         _ if !state.alive.contains(&node) => Some("away: its node is".to_owned()),
         Some(follower) => Some(follower.to_string()),
         None if status.is_some() && state.leader(shard) == Some(node) => Some("serves".to_owned()),
-        // A leader of commit 3401737 reports nothing.
+        // A leader of 0.2.0 reports nothing.
         None if state.has_silent_leader(shard) => None,
         None => Some("waits for a leader".to_owned()),
     }

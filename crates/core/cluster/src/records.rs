@@ -18,7 +18,7 @@ use thetis_types::{ShardId, planted};
 use crate::Error;
 
 const NODE: RecordKind = RecordKind { kind: 0x0801, schema: 2 };
-/// The same fields, under the schema that commit 3401737 reads.
+/// The same fields, under the schema that 0.2.0 reads.
 const NODE_AT_LEVEL_0: RecordKind = RecordKind { schema: 1, ..NODE };
 const TERM: RecordKind = RecordKind { kind: 0x0802, schema: 1 };
 const COPIES: RecordKind = RecordKind { kind: 0x0803, schema: 1 };
@@ -96,7 +96,7 @@ pub(crate) struct NodeRecord {
     /// Why it should lead no shard, as a phrase for operators.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) hindrance: Option<String>,
-    /// Whether the record has the schema that keeps nodes of commit 3401737 out of the cluster.
+    /// Whether the record has the schema that keeps nodes of 0.2.0 out of the cluster.
     #[serde(skip)]
     pub(crate) bars_released: bool,
 }

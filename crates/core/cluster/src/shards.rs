@@ -32,7 +32,7 @@ pub(crate) fn bringer(shard: ShardId) -> u32 {
 }
 
 impl State {
-    /// Refuses what nodes of commit 3401737 would not understand.
+    /// Refuses what nodes of 0.2.0 would not understand.
     pub(crate) fn check_level(&self) -> Result<(), Error> {
         if self.level < Level::ONE_PORT { Err(Error::LowLevel) } else { Ok(()) }
     }

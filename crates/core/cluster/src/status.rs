@@ -38,7 +38,7 @@ impl State {
         self.statuses.get(&shard).filter(|status| is_led && status.epoch == term.epoch)
     }
 
-    /// Whether the shard's leader is of commit 3401737, and so reports nothing.
+    /// Whether the shard's leader is of 0.2.0, and so reports nothing.
     pub(crate) fn has_silent_leader(&self, shard: ShardId) -> bool {
         let record = self.leader(shard).and_then(|leader| self.nodes.get(&leader));
         record.is_some_and(|record| record.level < Level::ONE_PORT)

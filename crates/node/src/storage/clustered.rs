@@ -40,7 +40,7 @@ pub(crate) struct Endpoints {
     pub(crate) kafka: Address,
     /// The same for all other listeners, by name or scheme.
     pub(crate) listeners: BTreeMap<String, (String, u16)>,
-    /// Where nodes of commit 3401737 send Kafka requests.
+    /// Where nodes of 0.2.0 send Kafka requests.
     pub(crate) kafka_nodes: Option<Address>,
     /// Where they forward text requests to.
     pub(crate) text: Option<Address>,
@@ -52,7 +52,7 @@ impl Endpoints {
         Endpoints { kafka, listeners: BTreeMap::new(), kafka_nodes: None, text: None }
     }
 
-    /// Adds the port for other nodes, also in the places where nodes of commit 3401737 look for a port of each service.
+    /// Adds the port for other nodes, also in the places where nodes of 0.2.0 look for a port of each service.
     pub(crate) fn add_port(&mut self, port: &NodePort, text: Option<SocketAddr>, has_pulsar: bool) {
         self.add(PUBLISHED_AS, port.address.clone());
         self.kafka_nodes = Some(port.address.clone());

@@ -62,7 +62,7 @@ pub(crate) fn expire_subscriptions(
     partition: &Arc<Partition>,
     policies: &Policies,
 ) -> Result<(), Refused> {
-    // A leader of commit 3401737 would not note that a consumer came.
+    // A leader of 0.2.0 would not note that a consumer came.
     let after_ms = subscription_ms(policies).filter(|_| !front.topics.may_have_released_leaders());
     let Some(after_ms) = after_ms else { return Ok(()) };
     for name in partition.durable_names() {

@@ -81,7 +81,7 @@ fn creator_of(front: &Front, name: &TopicName) -> Option<Node> {
         let schemes = [(PLAIN, advertised), (ENCRYPTED, advertised_tls)];
         schemes.iter().all(|(scheme, own)| own.is_none() || node.listeners.contains_key(*scheme))
     };
-    // A node of commit 3401737 would create it anywhere.
+    // A node of 0.2.0 would create it anywhere.
     let view = Some(front.catalog.view()).filter(|_| !front.topics.may_have_released_leaders())?;
     view.node_for(&name.stored(), has_listeners).cloned()
 }

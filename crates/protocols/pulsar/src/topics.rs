@@ -200,7 +200,7 @@ impl Topics {
         Ok(())
     }
 
-    /// Whether a node of commit 3401737 may lead a partition. Such a node trims by the topic's settings without regard to
+    /// Whether a node of 0.2.0 may lead a partition. Such a node trims by the topic's settings without regard to
     /// subscriptions, so no limit may be put there.
     pub(crate) fn may_have_released_leaders(&self) -> bool {
         self.catalog.view().level < Level::ONE_PORT

@@ -59,7 +59,7 @@ impl Peer {
         if !peer.link.is_new {
             return Ok(peer);
         }
-        // A node of commit 3401737 takes these requests at its listener for clients.
+        // A node of 0.2.0 takes these requests at its listener for clients.
         let token = settings.token.as_ref();
         let login = token.filter(|_| peer.link.is_released()).map(|token| format!("AUTH {token}"));
         for request in login.into_iter().chain(["PEER".to_owned(), "HELLO".to_owned()]) {

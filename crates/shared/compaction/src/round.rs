@@ -128,7 +128,7 @@ impl Round<'_> {
             Ok(true)
         })?;
         let Some(last_epoch) = last_epoch else { return Ok(None) };
-        // No record is left at the end, because Pulsar has aborted it or commit 3401737 has removed it. librdkafka needs one.
+        // No record is left at the end, because Pulsar has aborted it or 0.2.0 has removed it. librdkafka needs one.
         let is_at_end = rewriting.left().count() > 0 && left.end == stream.committed_end();
         if is_at_end && !matches!(self.target, Target::View { .. }) {
             let last = Offset(left.end.0 - 1);

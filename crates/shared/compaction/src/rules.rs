@@ -30,7 +30,7 @@ pub(crate) const KEYS_MAX: usize = if cfg!(test) { 100 } else { 4_000_000 };
 pub(crate) enum Target {
     /// A partition of a topic.
     Topic,
-    /// One that a node of commit 3401737 may lead next. Such a node shows the removed messages of a Pulsar batch to Kafka
+    /// One that a node of 0.2.0 may lead next. Such a node shows the removed messages of a Pulsar batch to Kafka
     /// consumers, and tells them of aborts whose markers are gone.
     TopicAtLevel0,
     /// The view of a partition that begins at this offset.

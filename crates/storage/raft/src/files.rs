@@ -96,7 +96,7 @@ impl Found {
             card_damage = Some(format!("{CARD_FILE} is lost"));
         }
         if let (Ok((_, facts)), Some(card)) = (&log, &card) {
-            // Commit 3401737 writes no card and no generation, so it may have left another member's card behind.
+            // Release 0.2.0 writes no card and no generation, so it may have left another member's card behind.
             let is_older = match facts.identity == card.identity {
                 true => facts.generation < card.generation,
                 false => facts.generation > 0,

@@ -194,7 +194,7 @@ impl Member {
         self.change(MembersChange::Promote(member))
     }
 
-    /// Takes the vote of a member, which goes on getting the log. Members of commit 3401737 do not understand this.
+    /// Takes the vote of a member, which goes on getting the log. Members of 0.2.0 do not understand this.
     ///
     /// # Errors
     /// As [`Member::promote`].

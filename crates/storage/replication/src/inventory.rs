@@ -269,7 +269,7 @@ impl Inventory {
         Ok(())
     }
 
-    /// A leader of commit 3401737 may write the spare of a file that it has just removed.
+    /// A leader of 0.2.0 may write the spare of a file that it has just removed.
     fn was_reclaimed(&self, file: &SealedFile) -> bool {
         !self.open_list.files().contains(&file.sequence)
             && self.disk.open(&file.name()).is_err_and(|it| it.kind() == io::ErrorKind::NotFound)

@@ -46,7 +46,7 @@ type Idle = HashMap<(Endpoint, Service), Vec<(Instant, Connection)>>;
 pub enum Endpoint {
     /// Its one port, `host:port`.
     Port(String),
-    /// The port that a node of commit 3401737 has for this service.
+    /// The port that a node of 0.2.0 has for this service.
     Released(String),
 }
 
@@ -55,7 +55,7 @@ pub trait Directory: Send + Sync {
     /// Where a node has a service; `None` if the node is not there, or lacks the service.
     fn endpoint(&self, node: u32, service: Service) -> Option<Endpoint>;
 
-    /// Whether nodes of commit 3401737, which do not greet, may be among them.
+    /// Whether nodes of 0.2.0, which do not greet, may be among them.
     fn admits_released(&self) -> bool;
 }
 
@@ -104,7 +104,7 @@ pub struct Link {
 }
 
 impl Link {
-    /// Whether it leads to a node of commit 3401737.
+    /// Whether it leads to a node of 0.2.0.
     #[must_use]
     pub fn is_released(&self) -> bool {
         matches!(self.to.0, Endpoint::Released(_))

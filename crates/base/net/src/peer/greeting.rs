@@ -79,7 +79,7 @@ pub(super) struct Greeter<'a> {
 #[derive(PartialEq, Eq)]
 pub(super) enum Greeted {
     Agreed,
-    /// The other end closed the connection without a byte, as nodes of commit 3401737 do.
+    /// The other end closed the connection without a byte, as nodes of 0.2.0 do.
     HungUp,
 }
 

@@ -1,4 +1,4 @@
-//! Nodes of commit 3401737, which had a port for each service and send no greeting. A newer node names its one port for
+//! Nodes of 0.2.0, which had a port for each service and send no greeting. A newer node names its one port for
 //! all of them, and tells the service by the first bytes. Needed only while a cluster is at level 0.
 
 use super::Service;

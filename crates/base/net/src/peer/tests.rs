@@ -236,7 +236,7 @@ async fn a_connection_that_stays_idle_is_closed() {
     assert!(peers.connect(1, Service::Kafka).await.unwrap().is_new);
 }
 
-/// How the connections of commit 3401737 begin.
+/// How the connections of 0.2.0 begin.
 const WITHOUT_GREETING: [(Service, &[u8]); 6] = [
     (Service::Metadata, b"THMD\x01\0\x01\0"),
     (Service::Replication, b"\x04\0\0\0\0\x3a\x91\x07"),

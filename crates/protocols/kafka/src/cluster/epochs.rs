@@ -90,7 +90,7 @@ impl Terms {
 
     /// Refuses a client whose current leader epoch is that of another term.
     ///
-    /// The epoch of a stream passes. Nodes of commit 5b1f15f tell no epoch. Clients based on librdkafka then send that of
+    /// The epoch of a stream passes. Nodes of 0.1.0 tell no epoch. Clients based on librdkafka then send that of
     /// the record that they read last, and would be refused for ever once the partition has moved.
     pub(crate) fn check(&self, stream: &Stream, known: i32) -> Result<(), ErrorCode> {
         let Some(known) = term_of(known) else { return Ok(()) };

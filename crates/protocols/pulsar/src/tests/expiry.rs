@@ -15,7 +15,7 @@ fn set(cluster: &Cluster, policy: &str, value: &Value) {
     cluster.fronts[0].policies.change(Kind::Namespace, DEFAULT_NAMESPACE, change).unwrap();
 }
 
-/// Stores a policy as commit 3401737 does.
+/// Stores a policy as 0.2.0 does.
 fn set_as_released(cluster: &Cluster, kind: Kind, of: &str, policy: &str, value: &Value) {
     let change =
         |all: &mut crate::policies::Policies| drop(all.insert(policy.into(), value.clone()));

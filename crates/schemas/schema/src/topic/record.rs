@@ -12,7 +12,7 @@ use super::rules::Comparable;
 use super::{Schema, SchemaError, SchemaType};
 use crate::{DEFINITION_BYTES_MAX, Digest};
 
-/// The record that contains the schemas. Commit 3401737 reads no other.
+/// The record that contains the schemas. Release 0.2.0 reads no other.
 const INLINE: RecordKind = RecordKind { kind: 0x0a01, schema: 1 };
 /// The record that names them.
 const INDEX: RecordKind = RecordKind { schema: 2, ..INLINE };

@@ -93,7 +93,7 @@ impl Comparable {
         Comparable::nested(schema, false, 0)
     }
 
-    /// Commit 3401737 stored invalid definitions. Only their type counts, so that a valid schema can follow.
+    /// Release 0.2.0 stored invalid definitions. Only their type counts, so that a valid schema can follow.
     pub(super) fn of_stored(schema: &Schema) -> Comparable {
         Comparable::of_reader(schema)
             .unwrap_or(Comparable { r#type: schema.r#type, content: Content::Opaque })

@@ -188,7 +188,7 @@ impl Schema {
         if self.r#type != SchemaType::KEY_VALUE {
             return None;
         }
-        // Commit 3401737 stored uploads as they came.
+        // Release 0.2.0 stored uploads as they came.
         if self.definition.trim_ascii_start().starts_with(b"{") {
             return halves_of_json(&self.definition).ok();
         }

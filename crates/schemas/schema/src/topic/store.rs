@@ -35,7 +35,7 @@ pub struct Schemas<'a> {
     clock: &'a dyn Clock,
     entropy: &'a dyn Entropy,
     topic: [u8; 16],
-    /// Whether a node of commit 3401737 may read what is written.
+    /// Whether a node of 0.2.0 may read what is written.
     has_old_readers: bool,
     /// Whether Kafka's consumers depend on what the numbers in stored messages mean.
     is_shared: bool,
@@ -174,7 +174,7 @@ impl<'a> Schemas<'a> {
     pub fn register(&self, schema: &Schema, strategy: Strategy) -> Result<u64, SchemaError> {
         for _ in 0..ATTEMPTS_MAX {
             let (mut record, unchanged) = self.read()?;
-            // First, because commit 3401737 gave versions to invalid and to reformatted schemas.
+            // First, because 0.2.0 gave versions to invalid and to reformatted schemas.
             if let Some(version) = exact(record.live(), schema) {
                 return Ok(version);
             }

@@ -99,8 +99,8 @@ impl Position {
         self.kept.lock().notes.clone()
     }
 
-    /// Replaces its notes. The caller appends the records in the order of the calls, and calls this only if no node of commit
-    /// 3401737 can load the log.
+    /// Replaces its notes. The caller appends the records in the order of the calls, and calls this only if no node of
+    /// 0.2.0 can load the log.
     pub fn set_notes(&self, notes: Notes) -> Option<Append> {
         let mut kept = self.kept.lock();
         let before = std::mem::replace(&mut kept.notes, notes);
