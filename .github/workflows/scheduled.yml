@@ -23,10 +23,10 @@ jobs:
       matrix:
         command:
           - advisories
-          - experiment seeds --times 60
-          - experiment cluster-seeds --times 60
-          - experiment pulsar-seeds --times 60
-          - experiment table-seeds --times 60
+          - experiment seeds node --times 60
+          - experiment seeds cluster --times 60
+          - experiment seeds pulsar --times 60
+          - experiment seeds tables --times 60
           - experiment upgrade
           - conformance pulsar
     steps:

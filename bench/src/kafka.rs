@@ -1,22 +1,20 @@
-//! `bench kafka`: the server as a process, driven over the wire, beside the plain device and, where a
-//! class path is given, Apache Kafka. Owns which loads are compared.
+//! `bench kafka`: one node at full speed, beside the plain device and Apache Kafka.
+//! Owns which loads are compared.
 //!
 //! Ours is there twice: flushing before it answers (`disk`), as the device does, and answering when the operating
 //! system has the bytes (`os`), as Apache Kafka does by default. So one comparison is of what each does as it comes,
 //! the other of equal durability.
 
-pub(crate) mod broker;
-pub(crate) mod connection;
-pub(crate) mod load;
-pub(crate) mod overhead;
+mod connection;
+mod load;
 
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use clap::Args;
 
+use crate::brokers::{self, Broker, our_binary, start_ours};
 use crate::report::{Better, Line, Subject};
-use broker::Broker;
 use load::{Load, Measured};
 
 /// Arguments of `bench kafka`.
@@ -34,12 +32,11 @@ pub(crate) struct KafkaArgs {
     /// Run only the loads whose name contains this.
     #[arg(long, default_value = "", hide_default_value = true)]
     only: String,
-    /// Compare with Apache Kafka as well: a file that holds its class path, as Maven's
-    /// `dependency:build-classpath` writes it. Needs `java`.
-    #[arg(long, value_name = "FILE")]
-    kafka_classpath: Option<PathBuf>,
+    /// Do not start Apache Kafka.
+    #[arg(long)]
+    alone: bool,
     /// Compare with this other build of the server, and with nothing else.
-    #[arg(long, value_name = "BINARY", conflicts_with = "kafka_classpath")]
+    #[arg(long, value_name = "BINARY", conflicts_with = "alone")]
     before: Option<PathBuf>,
     /// Where to write; beside this program unless given. Its file system is what is measured.
     #[arg(long)]
@@ -47,19 +44,19 @@ pub(crate) struct KafkaArgs {
 }
 
 /// It answers when the operating system has the bytes, while ours has flushed them.
-pub(crate) const APACHE: &str = "apache-kafka(os)";
+const APACHE: &str = "apache-kafka(os)";
 /// Batches of one load at most; the small ones would take too long otherwise.
 const BATCHES_MAX: usize = 4_000;
 
 /// A figure of a load.
-pub(crate) struct View {
-    pub(crate) what: &'static str,
-    pub(crate) unit: &'static str,
-    pub(crate) better: Better,
-    pub(crate) figure: fn(&Measured) -> f64,
+struct View {
+    what: &'static str,
+    unit: &'static str,
+    better: Better,
+    figure: fn(&Measured) -> f64,
 }
 
-pub(crate) const VIEWS: [View; 5] = [
+const VIEWS: [View; 5] = [
     View {
         what: "produce",
         unit: "MB/s",
@@ -112,17 +109,11 @@ pub(crate) fn run(args: &KafkaArgs) -> Result<()> {
     let (our_dirs, their_dir, plain_dir) =
         ([temporary("disk-")?, temporary("os-")?], temporary("kafka-")?, temporary("plain-")?);
     let sides = our_dirs.iter().zip(["disk", "os"]).map(|(dir, durability)| {
-        let broker = broker::ours(dir.path(), &["--durability", durability])?;
+        let broker = start_ours(&our_binary()?, dir.path(), &["--durability", durability])?;
         anyhow::Ok(Ours { broker, durability, rounds: Vec::new() })
     });
     let mut sides = sides.collect::<Result<Vec<Ours>>>()?;
-    let apache = match &args.kafka_classpath {
-        Some(file) => Some(broker::apache(their_dir.path(), file)?),
-        None => {
-            eprintln!("without --kafka-classpath, Apache Kafka is not compared");
-            None
-        }
-    };
+    let apache = if args.alone { None } else { brokers::apache(their_dir.path(), 1)?.pop() };
     for load in loads {
         let batches = load.prepare()?;
         let (mut plain, mut their) = (Vec::new(), Vec::new());
@@ -131,13 +122,13 @@ pub(crate) fn run(args: &KafkaArgs) -> Result<()> {
             let Load { connections, batch_records, in_flight, .. } = load;
             let prefix = format!("c{connections}-b{batch_records}-f{in_flight}-r{round}");
             // What is left to write after producing must not take the processors of whoever is measured next.
-            let carry = |address| load.watched(address, &prefix, &batches, rustix::fs::sync);
+            let carry = |address: &str| load.watched(address, &prefix, &batches, rustix::fs::sync);
             for side in &mut sides {
-                side.rounds.push(carry(side.broker.address)?);
+                side.rounds.push(carry(&side.broker.address)?);
             }
             plain.push(load.device(plain_dir.path(), &batches)?);
             if let Some(apache) = &apache {
-                their.push(carry(apache.address)?);
+                their.push(carry(&apache.address)?);
             }
         }
         let rivals = [("device", &plain[1..]), (APACHE, their.get(1..).unwrap_or_default())];
@@ -148,7 +139,6 @@ pub(crate) fn run(args: &KafkaArgs) -> Result<()> {
     }
     for Ours { broker, durability, .. } in sides {
         memory(&broker, durability, apache.as_ref(), args.json)?;
-        broker.process.stop()?;
     }
     Ok(())
 }
@@ -160,15 +150,15 @@ fn beside_build(before: &Path, load: &Load, base: &Path, args: &KafkaArgs) -> Re
         let (our_dir, their_dir) = (tempfile::tempdir_in(base)?, tempfile::tempdir_in(base)?);
         let flags = ["--durability", durability];
         let brokers = [
-            broker::ours(our_dir.path(), &flags)?,
-            broker::build(before, their_dir.path(), &flags, &[])?,
+            start_ours(&our_binary()?, our_dir.path(), &flags)?,
+            start_ours(before, their_dir.path(), &flags)?,
         ];
         let mut sides = [Vec::new(), Vec::new()];
         for round in 0..=args.rounds {
             for side in [round % 2, 1 - round % 2] {
                 rustix::fs::sync();
                 sides[side].push(load.broker(
-                    brokers[side].address,
+                    &brokers[side].address,
                     &format!("r{round}"),
                     &batches,
                 )?);
@@ -211,7 +201,7 @@ fn memory(ours: &Broker, durability: &str, apache: Option<&Broker>, json: bool) 
     .print(json)
 }
 
-pub(crate) fn name(load: &Load) -> String {
+fn name(load: &Load) -> String {
     let Load { connections, batch_records, in_flight, .. } = load;
     let connections =
         if *connections == 1 { "1 client".to_owned() } else { format!("{connections} clients") };

@@ -2,20 +2,15 @@
 //! with everything that was written read back and compared. Owns the choice of the bench; nothing of
 //! the product depends on this crate. What was found is in `docs/benchmarks.md`.
 
-mod cluster;
+mod brokers;
 mod embedded;
-mod engines;
 mod kafka;
 mod object;
 mod plot;
 mod process;
-mod profiles;
-mod pulsar;
 mod recovery;
 mod report;
 mod steady;
-mod text;
-mod topics;
 
 use std::path::{Path, PathBuf};
 
@@ -36,27 +31,13 @@ struct Arguments {
 enum Bench {
     /// The library beside the plain device and other logs.
     Embedded(embedded::EmbeddedArgs),
-    /// The server over the wire, beside the plain device and Apache Kafka.
+    /// One node at full speed, beside the plain device and Apache Kafka.
     Kafka(kafka::KafkaArgs),
-    /// What transactions, authentication and rules cost a Kafka producer.
-    KafkaOverhead(kafka::overhead::OverheadArgs),
-    /// Three nodes over the wire, beside one node and three brokers of Apache Kafka.
-    Cluster(cluster::ClusterArgs),
-    /// The server in the Pulsar protocol, beside Apache Pulsar.
-    Pulsar(pulsar::PulsarArgs),
     /// Fixed rates with the Java clients, beside Apache Kafka and Apache Pulsar: CPU, memory and latency.
     Steady(steady::SteadyArgs),
-    /// The server in the text protocol, beside a Walrus node.
-    Text(text::TextArgs),
-    /// What many idle topics cost.
-    Topics(topics::TopicsArgs),
     /// Appending to objects and catching up from them, on an S3 server of several latencies.
     Object(object::ObjectArgs),
-    /// The five storage profiles over the wire, beside the plain device.
-    Profiles(profiles::ProfilesArgs),
-    /// The profiles on BookKeeper and on objects, with real bookies, etcd and an S3 server.
-    Engines(engines::EnginesArgs),
-    /// Draws what `bench embedded --json` printed.
+    /// Draws what `bench embedded --json` or `bench steady --json` printed.
     Plot(plot::PlotArgs),
     /// Opening again after a kill, and what idle streams cost.
     Recovery(recovery::RecoveryArgs),
@@ -74,15 +55,8 @@ fn main() -> Result<()> {
     match Arguments::parse().bench {
         Bench::Embedded(args) => embedded::run(&args),
         Bench::Kafka(args) => kafka::run(&args),
-        Bench::KafkaOverhead(args) => kafka::overhead::run(&args),
-        Bench::Cluster(args) => cluster::run(&args),
-        Bench::Pulsar(args) => pulsar::run(&args),
         Bench::Steady(args) => steady::run(&args),
-        Bench::Text(args) => text::run(&args),
-        Bench::Topics(args) => topics::run(&args),
         Bench::Object(args) => object::run(&args),
-        Bench::Profiles(args) => profiles::run(&args),
-        Bench::Engines(args) => engines::run(&args),
         Bench::Plot(args) => plot::run(&args),
         Bench::Recovery(args) => recovery::run(&args),
         Bench::Work { work, dir } => thetis_bench::work::run(&work, &dir, embedded::open),

@@ -1,5 +1,4 @@
-//! A server as a process: started, told to stop or killed, and what it costs by `/proc`. Owns no
-//! protocol.
+//! A server as a process: its start, and what it costs by `/proc`. Owns no protocol.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -8,16 +7,13 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use rustix::process::{Pid, Signal, kill_process};
 
 use crate::figures::Watch;
 
 /// How long a server may take until it is ready.
 const START_WAIT: Duration = Duration::from_secs(120);
-/// How long a server may take to stop when asked to.
-const STOP_WAIT: Duration = Duration::from_secs(60);
-/// How often it is looked whether it is ready or has stopped: the precision of a start.
-const LOOK: Duration = Duration::from_millis(1);
+/// The pause between two looks at whether it is ready.
+const LOOK: Duration = Duration::from_millis(100);
 /// Lines of the log that are shown when a server does not start.
 const LOG_LINES_SHOWN: usize = 20;
 /// Where the user and system time stand in `/proc/PID/stat`, counted after the name.
@@ -27,54 +23,27 @@ const STAT_TIMES: [usize; 2] = [11, 12];
 pub(crate) struct Process {
     child: Child,
     log: PathBuf,
-    /// From the start to readiness.
-    pub(crate) start: Duration,
 }
 
 impl Process {
-    /// Starts `command`, whose output goes to `log`, and asks `ready` until it gives something.
-    pub(crate) fn start<T>(
+    /// Starts `command`, whose output goes to `log`, and asks `is_ready` with that output until it is true.
+    pub(crate) fn start(
         command: &mut Command,
         log: &Path,
-        mut ready: impl FnMut(&str) -> Option<T>,
-    ) -> Result<(Process, T)> {
+        mut is_ready: impl FnMut(&str) -> bool,
+    ) -> Result<Process> {
         let watch = Watch::default();
         let output = File::create(log)?;
         command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
         let child = command.spawn().with_context(|| format!("could not start {command:?}"))?;
-        let mut process = Process { child, log: log.to_owned(), start: Duration::ZERO };
+        let mut process = Process { child, log: log.to_owned() };
         while watch.elapsed() < START_WAIT && process.child.try_wait()?.is_none() {
-            if let Some(found) = ready(&fs::read_to_string(log)?) {
-                process.start = watch.elapsed();
-                return Ok((process, found));
+            if is_ready(&fs::read_to_string(log)?) {
+                return Ok(process);
             }
             thread::sleep(LOOK);
         }
         bail!("{command:?} did not become ready:\n{}", process.log_tail())
-    }
-
-    /// Asks it to stop and waits until it has.
-    pub(crate) fn stop(mut self) -> Result<()> {
-        kill_process(self.pid()?, Signal::TERM)?;
-        let watch = Watch::default();
-        while watch.elapsed() < STOP_WAIT {
-            if let Some(status) = self.child.try_wait()? {
-                // A JVM that obeys says 143.
-                if status.success() || status.code() == Some(143) {
-                    return Ok(());
-                }
-                bail!("the server ended with {status}:\n{}", self.log_tail());
-            }
-            thread::sleep(LOOK);
-        }
-        bail!("the server does not stop:\n{}", self.log_tail())
-    }
-
-    /// Ends it as a crash would.
-    pub(crate) fn kill(mut self) -> Result<()> {
-        self.child.kill()?;
-        self.child.wait()?;
-        Ok(())
     }
 
     /// Memory it holds now, bytes.
@@ -110,11 +79,6 @@ impl Process {
 
     fn proc_file(&self, name: &str) -> Result<String> {
         Ok(fs::read_to_string(format!("/proc/{}/{name}", self.child.id()))?)
-    }
-
-    fn pid(&self) -> Result<Pid> {
-        let id = i32::try_from(self.child.id())?;
-        Pid::from_raw(id).context("a process has an id")
     }
 
     fn log_tail(&self) -> String {

@@ -11,7 +11,6 @@ use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
 
 use crate::figures::median;
-use crate::kafka::broker::our_binary;
 use crate::report::{Bar, Better, Line, Subject};
 use clients::{Clients, Program, Response};
 use servers::Servers;
@@ -136,9 +135,10 @@ struct Measured {
 pub(crate) fn run(args: &SteadyArgs) -> Result<()> {
     let base = crate::base_dir(args.dir.as_deref())?;
     let program = Program::compile(&base)?;
+    let binary = crate::brokers::our_binary()?;
     for &nodes in &args.nodes {
         for &protocol in &args.protocols {
-            let mut sides = vec![Servers::ours("thetis", &our_binary()?, &base, protocol, nodes)?];
+            let mut sides = vec![Servers::ours("thetis", &binary, &base, protocol, nodes)?];
             if let Some(before) = &args.before {
                 sides.push(Servers::ours("before", before, &base, protocol, nodes)?);
             } else if !args.alone {

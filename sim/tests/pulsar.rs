@@ -37,7 +37,7 @@ fn no_seed_breaks_a_promise_of_pulsar() {
     println!("{summary}");
     if let Some(seed) = summary.failures.keys().next() {
         panic!(
-            "THETIS_SIM_SEED={seed} cargo test -p thetis-sim one_pulsar_seed -- --ignored --nocapture"
+            "THETIS_SIM_KIND=pulsar THETIS_SIM_SEED={seed} cargo test -p thetis-sim one_seed -- --ignored --nocapture"
         );
     }
 }

@@ -27,14 +27,22 @@ const KEPT: [(u64, &str); 11] = [
     (200_133, "an object was named after it had been given back as abandoned"),
 ];
 
-/// A kind of history, and the test that shows one.
+/// A kind of history, and its name.
 type Kind = (fn(Setting) -> Outcome, &'static str);
-const NODE: Kind = (play, "one_seed");
-const CLUSTER: Kind = (cluster::play, "one_cluster_seed");
-const COORDINATORS: Kind = (cluster::play_coordinators, "one_coordinator_seed");
-const PULSAR: Kind = (cluster::play_pulsar, "one_pulsar_seed");
-const MOVES: Kind = (cluster::play_moves, "one_move_seed");
-const TABLES: Kind = (tables::play, "one_table_seed");
+const NODE: Kind = (play, "node");
+const CLUSTER: Kind = (cluster::play, "cluster");
+const COORDINATORS: Kind = (cluster::play_coordinators, "coordinators");
+const PULSAR: Kind = (cluster::play_pulsar, "pulsar");
+const MOVES: Kind = (cluster::play_moves, "moves");
+const TABLES: Kind = (tables::play, "tables");
+const KINDS: [Kind; 6] = [NODE, CLUSTER, COORDINATORS, PULSAR, MOVES, TABLES];
+
+/// The kind that `THETIS_SIM_KIND` names; one node without it.
+fn chosen_kind() -> Kind {
+    let Ok(name) = std::env::var("THETIS_SIM_KIND") else { return NODE };
+    let kind = KINDS.into_iter().find(|(_, known)| *known == name);
+    kind.unwrap_or_else(|| panic!("no kind {name}; choose from {:?}", KINDS.map(|(_, it)| it)))
+}
 
 fn number<T: FromStr>(name: &str) -> Option<T> {
     std::env::var(name).ok()?.parse().ok()
@@ -45,7 +53,7 @@ fn recorded(seed: u64) -> Setting {
 }
 
 /// Plays what `next` gives on all processors.
-fn play_all((play, one_seed): Kind, next: impl Fn() -> Option<u64> + Sync) {
+fn play_all((play, kind): Kind, next: impl Fn() -> Option<u64> + Sync) {
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let tell = |seed, outcome: &Outcome| {
         if let Some(failure) = &outcome.failure {
@@ -56,7 +64,7 @@ fn play_all((play, one_seed): Kind, next: impl Fn() -> Option<u64> + Sync) {
     println!("{summary}");
     if let Some(seed) = summary.failures.keys().next() {
         panic!(
-            "THETIS_SIM_SEED={seed} cargo test -p thetis-sim {one_seed} -- --ignored --nocapture"
+            "THETIS_SIM_KIND={kind} THETIS_SIM_SEED={seed} cargo test -p thetis-sim one_seed -- --ignored --nocapture"
         );
     }
 }
@@ -113,19 +121,10 @@ fn the_files_of_tables_stay_bounded_for_a_day() {
     assert_eq!(tables::play_day(Setting { seed, ..Setting::default() }).failure, None);
 }
 
-#[test]
-fn six_nodes_form_balance_and_lose_a_rack() {
-    play_racks(6);
-}
-
 /// `THETIS_SIM_NODES` says how many.
 #[test]
-#[ignore = "takes minutes: cargo xtask experiment many-nodes"]
-fn many_nodes_form_balance_and_lose_a_rack() {
-    play_racks(number("THETIS_SIM_NODES").unwrap_or(100));
-}
-
-fn play_racks(nodes: u32) {
+fn nodes_form_balance_and_lose_a_rack() {
+    let nodes: u32 = number("THETIS_SIM_NODES").unwrap_or(6);
     let seed = number("THETIS_SIM_SEED").unwrap_or(1);
     // Each node follows each other one. A hundred nodes take about 3 000 steps for each pair.
     let steps_max = Some(30_000 * u64::from(nodes).pow(2));
@@ -152,88 +151,21 @@ fn a_seed_gives_the_same_history_twice() {
 /// `THETIS_SIM_MINUTES` says for how long, `THETIS_SIM_FIRST` which seed is the first.
 #[test]
 #[ignore = "takes as long as it is told to: cargo xtask experiment seeds"]
-fn fresh_seeds() {
-    play_fresh(NODE);
-}
-
-#[test]
-#[ignore = "takes as long as it is told to: cargo xtask experiment cluster-seeds"]
-fn fresh_cluster_seeds() {
-    play_fresh(CLUSTER);
-}
-
-#[test]
-#[ignore = "takes as long as it is told to: see sim/README.md"]
-fn fresh_coordinator_seeds() {
-    play_fresh(COORDINATORS);
-}
-
-#[test]
-#[ignore = "takes as long as it is told to: cargo xtask experiment pulsar-seeds"]
-fn fresh_pulsar_seeds() {
-    play_fresh(PULSAR);
-}
-
-#[test]
-#[ignore = "takes as long as it is told to: cargo xtask experiment move-seeds"]
-fn fresh_move_seeds() {
-    play_fresh(MOVES);
-}
-
-#[test]
-#[ignore = "takes as long as it is told to: cargo xtask experiment table-seeds"]
-fn fresh_table_seeds() {
-    play_fresh(TABLES);
-}
-
 #[expect(clippy::disallowed_methods, reason = "how long to play is real time")]
-fn play_fresh(kind: Kind) {
+fn fresh_seeds() {
     let time = Duration::from_secs(60 * number::<u64>("THETIS_SIM_MINUTES").unwrap_or(1));
     // Far from those of every other run.
     let first = number("THETIS_SIM_FIRST").unwrap_or_else(|| RandomState::new().hash_one(0) >> 16);
     println!("from seed {first} on, for {} minutes", time.as_secs() / 60);
     let (began, next) = (Instant::now(), seeds(first, u64::MAX));
-    play_all(kind, || next().filter(|_| began.elapsed() < time));
+    play_all(chosen_kind(), || next().filter(|_| began.elapsed() < time));
 }
 
 /// `THETIS_SIM_SEED` says which; prints the last `THETIS_SIM_LINES` of its history.
 #[test]
 #[ignore = "shows the history of one seed"]
 fn one_seed() {
-    show(NODE);
-}
-
-#[test]
-#[ignore = "shows the history of one seed"]
-fn one_cluster_seed() {
-    show(CLUSTER);
-}
-
-#[test]
-#[ignore = "shows the history of one seed"]
-fn one_coordinator_seed() {
-    show(COORDINATORS);
-}
-
-#[test]
-#[ignore = "shows the history of one seed"]
-fn one_pulsar_seed() {
-    show(PULSAR);
-}
-
-#[test]
-#[ignore = "shows the history of one seed"]
-fn one_move_seed() {
-    show(MOVES);
-}
-
-#[test]
-#[ignore = "shows the history of one seed"]
-fn one_table_seed() {
-    show(TABLES);
-}
-
-fn show((play, _): Kind) {
+    let (play, _) = chosen_kind();
     // Only on request: the values of some log lines are read under locks, which gives the seed another history.
     if let Ok(level) = std::env::var("THETIS_SIM_LOG") {
         let level: LevelFilter = level.parse().expect("THETIS_SIM_LOG is a level, such as warn");

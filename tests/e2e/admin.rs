@@ -1,67 +1,33 @@
 //! What operators ask over HTTP, as raw bytes.
 
-use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::Command;
 
 use serde_json::{Value, json};
+use thetis_e2e::api::{figure, get};
+use thetis_e2e::builder::Listener::Admin;
 use thetis_e2e::driver::Driver;
 use thetis_e2e::server::{Server, Stop, free_address, serve};
+use thetis_e2e::wait::eventually;
 use thetis_e2e::wire::batch::{self, Codec, Producer, Record};
-use thetis_e2e::wire::requests::eventually;
 use thetis_e2e::wire::{Connection, code};
-use thetis_e2e::{reproduce, say};
-
-pub(crate) fn get(address: &str, path: &str) -> (u16, String) {
-    send_empty(address, "GET", path)
-}
-
-/// The status and the body of the response to a request without a body.
-pub(crate) fn send_empty(address: &str, method: &str, path: &str) -> (u16, String) {
-    let mut socket = TcpStream::connect(address).expect("the listener accepts");
-    let request =
-        format!("{method} {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n");
-    socket.write_all(request.as_bytes()).expect("a request can be sent");
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer).expect("the answer is text, and ends");
-    let (head, body) = answer.split_once("\r\n\r\n").expect("the head ends");
-    let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
-    (status.expect("a status is a number"), body.to_owned())
-}
-
-/// A figure of the node with this admin listener.
-pub(crate) fn metric(address: &str, name: &str) -> f64 {
-    figure(&get(address, "/metrics").1, name)
-}
-
-/// The value of a line of the metrics.
-fn figure(text: &str, name: &str) -> f64 {
-    let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    let line = line.unwrap_or_else(|| panic!("{name} is not in\n{text}"));
-    line.parse().expect("a figure is a number")
-}
 
 #[test]
 fn health_and_metrics_follow_what_happens() {
-    const TEST: &str = "admin::health_and_metrics_follow_what_happens";
-    reproduce(TEST);
-    let admin = free_address();
-    let flags = [format!("--admin={admin}")];
-    let Some(mut server) = Server::start_ours_with(TEST, &flags) else { return };
-    assert_eq!(get(&admin, "/health"), (200, r#"{"status":"ok","faults":[]}"#.to_owned()));
-    assert_eq!(get(&admin, "/nothing").0, 404);
-    let (status, before) = get(&admin, "/metrics");
+    let mut server = Server::builder().listen(&[Admin]).start();
+    assert_eq!(get(server.admin(), "/health"), (200, r#"{"status":"ok","faults":[]}"#.to_owned()));
+    assert_eq!(get(server.admin(), "/nothing").0, 404);
+    let (status, before) = get(server.admin(), "/metrics");
     assert_eq!(status, 200);
     assert!(before.ends_with("# EOF\n"), "{before}");
     let appended = "thetis_journal_appended_bytes_total";
-    let connection = Connection::open(server.bootstrap());
-    let mut connection = connection.expect("the server listens");
+    let mut connection = server.connect();
     connection.create_topic("seen", 1, &[]);
     let record = Record { timestamp: batch::now_ms(), key: None, value: Some(vec![b'x'; 10_000]) };
     let bytes = batch::encode(&[record], Codec::None, Producer::ANONYMOUS);
     let produced = connection.produce("seen", 0, &bytes).expect("Produce is answered");
     assert_eq!(produced.code, code::NONE);
-    let (_, after) = get(&admin, "/metrics");
+    let (_, after) = get(server.admin(), "/metrics");
     let grown = figure(&after, appended) - figure(&before, appended);
     assert!(grown >= 10_000.0, "{appended} grew by {grown}");
     assert!(figure(&after, "thetis_topics") > figure(&before, "thetis_topics"));
@@ -79,12 +45,8 @@ fn produce(connection: &mut Connection, topic: &str, bytes: usize) {
 
 #[test]
 fn prometheus_reads_the_metrics() {
-    const TEST: &str = "admin::prometheus_reads_the_metrics";
-    reproduce(TEST);
-    let admin = free_address();
-    let flags = [format!("--admin={admin}")];
-    let Some(server) = Server::start_ours_with(TEST, &flags) else { return };
-    let mut connection = Connection::open(server.bootstrap()).expect("the server listens");
+    let server = Server::builder().listen(&[Admin]).start();
+    let mut connection = server.connect();
     connection.create_topic("seen", 1, &[]);
     (0..5).for_each(|_| produce(&mut connection, "seen", 10));
     // Groups may have any name.
@@ -96,7 +58,7 @@ fn prometheus_reads_the_metrics() {
     )
     .finish();
 
-    let read = Driver::python("metrics.py", &[&admin]).finish_json();
+    let read = Driver::python("metrics.py", &[server.admin()]).finish_json();
     assert_eq!(read.len(), 2, "one line for each format");
     assert_eq!(read[0]["type"], "application/openmetrics-text; version=1.0.0; charset=utf-8");
     assert_eq!(read[1]["type"], "text/plain; version=0.0.4; charset=utf-8");
@@ -142,13 +104,9 @@ fn with_files(soft: u32, hard: u32, command: &Command) -> Command {
 /// Idle clients come until no more are let in. Storage goes on opening files, and operators get answers.
 #[test]
 fn clients_leave_descriptors_to_storage() {
-    const TEST: &str = "admin::clients_leave_descriptors_to_storage";
     const FILES_MAX: u32 = 160;
     const IDLE: usize = 400;
-    reproduce(TEST);
-    if std::env::var_os("THETIS_E2E_BOOTSTRAP").is_some() {
-        return say(&format!("SKIPPED {TEST}: an external broker has other limits"));
-    }
+
     let home = tempfile::tempdir().expect("a temporary directory can be made");
     let (log, admin, address) = (home.path().join("log"), free_address(), free_address());
     let mut command = serve(&home.path().join("data"), &address);

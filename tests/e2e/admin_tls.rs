@@ -4,9 +4,10 @@ use std::ffi::OsStr;
 use std::process::Output;
 
 use serde_json::Value;
-use thetis_e2e::reproduce;
+use thetis_e2e::builder::Builder;
+use thetis_e2e::builder::Listener::Admin;
 use thetis_e2e::server::{self, Server, free_address};
-use thetis_e2e::wire::requests::eventually;
+use thetis_e2e::wait::eventually;
 
 use crate::tls::Files;
 
@@ -17,14 +18,13 @@ fn files() -> Files {
     files
 }
 
-fn flags(files: &Files, admin: &str) -> Vec<String> {
-    vec![
-        format!("--admin={admin}"),
+fn guarded(files: &Files) -> Builder {
+    Server::builder().listen(&[Admin]).flags([
         format!("--admin-tls-certificate-file={}", files.path("certificate.pem")),
         format!("--admin-tls-key-file={}", files.path("key.pem")),
         format!("--access-admin-file={}", files.path("login")),
         "--admin-authenticate=true".to_owned(),
-    ]
+    ])
 }
 
 /// Runs a command, with a proxy in its environment at which nothing listens: its exit code, stdout and stderr.
@@ -43,11 +43,9 @@ fn run(words: &str, flags: &[impl AsRef<OsStr>]) -> (Option<i32>, String, String
 
 #[test]
 fn commands_use_https_and_say_why_they_cannot() {
-    const TEST: &str = "admin_tls::commands_use_https_and_say_why_they_cannot";
-    reproduce(TEST);
     let files = files();
-    let admin = free_address();
-    let Some(server) = Server::start_ours_with(TEST, &flags(&files, &admin)) else { return };
+    let server = guarded(&files).start();
+    let admin = server.admin();
     assert!(server.log().contains(&format!("https://{admin}/health")), "{}", server.log());
     assert!(!server.log().contains("without TLS"), "{}", server.log());
 
@@ -89,30 +87,23 @@ fn commands_use_https_and_say_why_they_cannot() {
 
 #[test]
 fn a_command_follows_a_redirect_under_tls_with_its_password() {
-    const TEST: &str = "admin_tls::a_command_follows_a_redirect_under_tls_with_its_password";
-    reproduce(TEST);
     let files = files();
-    let meeting = free_address();
-    let admins = [free_address(), free_address(), free_address()];
-    let mut nodes = Vec::new();
-    for (admin, flag) in admins.iter().zip(["--cluster", "--join", "--join"]) {
-        let flags = [flags(&files, admin), vec![format!("{flag}={meeting}")]].concat();
-        let Some(node) = Server::start_ours_with(TEST, &flags) else { return };
-        nodes.push(node);
-    }
+    // The waits of a cluster speak no TLS.
+    let mut nodes = guarded(&files).members(3, |_, node| node);
+    nodes.iter_mut().for_each(Server::start_again);
     let record = files.path("record");
     std::fs::write(&record, "a record\n").expect("a file can be written");
     let server = format!("--server={}", nodes[0].bootstrap());
     eventually("the topic exists", || {
         let (exit, _, stderr) = run("topic create orders --partitions=1", &[&server]);
-        (exit == Some(0) || stderr.contains("exists")).then_some(())
+        exit == Some(0) || stderr.contains("exists")
     });
     eventually("a record is written", || {
-        (run("produce orders", &[&server, "--file", &record]).0 == Some(0)).then_some(())
+        run("produce orders", &[&server, "--file", &record]).0 == Some(0)
     });
 
     // One node leads the partition, so the two others redirect.
-    for admin in &admins {
+    for admin in nodes.iter().map(Server::admin) {
         let flags = [
             format!("--admin=https://{admin}"),
             format!("--tls-ca={}", files.path("certificate.pem")),

@@ -13,9 +13,8 @@ use thetis_e2e::apache::{Apache, Java};
 use thetis_e2e::driver::Driver;
 use thetis_e2e::seed::{Dice, process_seed};
 use thetis_e2e::server::{Server, Stop, free_address};
-use thetis_e2e::wire::Connection;
-use thetis_e2e::wire::requests::eventually;
-use thetis_e2e::{reproduce, say};
+use thetis_e2e::wait::eventually;
+use thetis_e2e::{say, skip};
 
 const KILLS: usize = 2;
 /// When a kill comes, milliseconds after there was something to do.
@@ -23,17 +22,8 @@ const KILL_MS: std::ops::Range<u64> = 50..700;
 const READ_COMMITTED: &str = r#"{"isolation.level": "read_committed"}"#;
 
 /// Our programs in Java, or a word why they are left out.
-fn programs(test: &str) -> Option<Java> {
-    match Java::find() {
-        Ok(java) => {
-            java.compile();
-            Some(java)
-        }
-        Err(why) => {
-            say(&format!("SKIPPED {test}: {why}"));
-            None
-        }
-    }
+fn programs() -> Option<Java> {
+    Java::find().inspect(Java::compile).inspect_err(|why| skip(why)).ok()
 }
 
 fn records(server: &Server, act: &str, topic: &str, more: &[&str]) -> Driver {
@@ -50,13 +40,11 @@ fn kill_after_a_while(server: &mut Server, dice: &mut Dice) {
 #[test]
 #[ignore = "ci: java"]
 fn streams_count_each_word_once() {
-    const TEST: &str = "apache::streams_count_each_word_once";
     const LINES: usize = 100;
     const WORDS: [&str; 4] = ["stream", "table", "topic", "log"];
-    reproduce(TEST);
-    let Some(java) = programs(TEST) else { return };
-    let Some(mut server) = Server::start_ours(TEST) else { return };
-    let mut connection = Connection::open(server.bootstrap()).expect("the server listens");
+    let Some(java) = programs() else { return };
+    let mut server = Server::builder().start();
+    let mut connection = server.connect();
     connection.create_topic("lines", 2, &[]);
     connection.create_topic("counts", 1, &[]);
     let mut program = java.program("WordCount");
@@ -190,12 +178,10 @@ fn change_offsets(rest: &str, from: &Path, to: &Path) {
 #[test]
 #[ignore = "ci: java"]
 fn connect_copies_each_line_once() {
-    const TEST: &str = "apache::connect_copies_each_line_once";
     const LINES: usize = 200;
-    reproduce(TEST);
-    let Some(java) = programs(TEST) else { return };
-    let Some(mut server) = Server::start_ours(TEST) else { return };
-    let mut connection = Connection::open(server.bootstrap()).expect("the server listens");
+    let Some(java) = programs() else { return };
+    let mut server = Server::builder().start();
+    let mut connection = server.connect();
     connection.create_topic("lines", 1, &[]);
     let rest = free_address();
     let [settings, from, to] = ["worker.properties", "from", "to"].map(|it| java.home().join(it));
@@ -243,14 +229,11 @@ fn connect_copies_each_line_once() {
 #[test]
 #[ignore = "ci: java"]
 fn all_is_carried_both_ways() {
-    const TEST: &str = "apache::all_is_carried_both_ways";
-    reproduce(TEST);
     let apache = match Apache::start() {
         Ok(apache) => apache,
-        Err(why) => return say(&format!("SKIPPED {TEST}: {why}")),
+        Err(why) => return skip(&why),
     };
-    let servers = [(); 2].map(|()| Server::start_ours(TEST));
-    let [Some(from), Some(to)] = servers else { return };
+    let [from, to] = [(); 2].map(|()| Server::builder().start());
     let path = [from.bootstrap(), &apache.address, to.bootstrap()];
     let found = Driver::python("carry.py", &path).finish_json();
     assert_eq!(found.len(), path.len(), "a line for each server");

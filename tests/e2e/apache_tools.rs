@@ -5,10 +5,10 @@ use std::fs::{self, File};
 use kafka_protocol::messages::{ListPartitionReassignmentsRequest, MetadataRequest};
 use serde_json::json;
 use thetis_e2e::apache::Java;
-use thetis_e2e::server::{Server, free_address, run};
+use thetis_e2e::server::{Server, run};
+use thetis_e2e::skip;
+use thetis_e2e::wait::eventually;
 use thetis_e2e::wire::Connection;
-use thetis_e2e::wire::requests::eventually;
-use thetis_e2e::{reproduce, say};
 
 const GROUPS: &str = "consumer.group.ConsumerGroupCommand";
 const SHARES: &str = "consumer.group.ShareGroupCommand";
@@ -18,11 +18,9 @@ const REASSIGN: &str = "reassign.ReassignPartitionsCommand";
 #[test]
 #[ignore = "ci: java, alone"]
 fn every_tool_does_its_work() {
-    const TEST: &str = "apache_tools::every_tool_does_its_work";
-    reproduce(TEST);
     let java = match Java::find() {
         Ok(java) => java,
-        Err(why) => return say(&format!("SKIPPED {TEST}: {why}")),
+        Err(why) => return skip(&why),
     };
     java.log_only_errors();
     let flags = [
@@ -30,7 +28,7 @@ fn every_tool_does_its_work() {
         "--access-allow-without-rules=true",
         "--group-rebalance-delay=0s",
     ];
-    let Some(server) = Server::start_ours_with(TEST, &flags.map(str::to_owned)) else { return };
+    let server = Server::builder().flags(flags).start();
     let tools = Tools { java, address: server.bootstrap().to_owned() };
     tools.write("input", "one\ntwo\nthree\n");
     tools.run("TopicCommand", "@ --create --topic lines --partitions 1", &["Created topic lines"]);
@@ -47,18 +45,13 @@ fn every_tool_does_its_work() {
 #[test]
 #[ignore = "ci: java, alone"]
 fn a_reassignment_is_throttled_listed_cancelled_and_verified() {
-    const TEST: &str = "apache_tools::a_reassignment_is_throttled_listed_cancelled_and_verified";
-    reproduce(TEST);
     let java = match Java::find() {
         Ok(java) => java,
-        Err(why) => return say(&format!("SKIPPED {TEST}: {why}")),
+        Err(why) => return skip(&why),
     };
     java.log_only_errors();
-    let meeting = free_address();
-    let start = |flag: &str| Server::start_ours_with(TEST, &[flag.to_owned(), meeting.clone()]);
-    let nodes = ["--cluster", "--join", "--join", "--join"].map(start);
-    let Some(first) = &nodes[0] else { return };
-    let tools = Tools { java, address: first.bootstrap().to_owned() };
+    let nodes = Server::builder().cluster(4);
+    let tools = Tools { java, address: nodes[0].bootstrap().to_owned() };
     tools.await_in_sync(&[]);
     tools.write("input", &format!("{}\n", "x".repeat(1_000)).repeat(3_000));
     tools.run("TopicCommand", "@ --create --topic lines --replica-assignment 2:3:1", &["Created"]);

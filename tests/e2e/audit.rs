@@ -9,8 +9,8 @@ use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt as _;
 
 use serde_json::Value;
-use thetis_e2e::reproduce;
-use thetis_e2e::server::{Server, Stop, free_address};
+use thetis_e2e::builder::Listener::{Admin, Pulsar, PulsarHttp, Text};
+use thetis_e2e::server::{Server, Stop};
 
 use crate::tls::thetis;
 
@@ -77,8 +77,6 @@ fn assert_trail(log: &str, expected: &[&str]) {
 
 #[test]
 fn logins_denials_and_changes_are_recorded_without_secrets() {
-    const TEST: &str = "audit::logins_denials_and_changes_are_recorded_without_secrets";
-    reproduce(TEST);
     let home = tempfile::tempdir().unwrap();
     let file = |name: &str, text: &str| {
         fs::write(home.path().join(name), text).unwrap();
@@ -86,18 +84,15 @@ fn logins_denials_and_changes_are_recorded_without_secrets() {
     };
     let admin = file("admin", "admin:hush-admin\n");
     let (bob, mallory) = (file("bob", "bob:hush-bob\n"), file("mallory", "mallory:hush-guess\n"));
-    let (operators, pulsar) = (free_address(), free_address());
+
     let mut flags = vec![
         format!("--access-admin-file={admin}"),
-        format!("--admin={operators}"),
-        format!("--pulsar={}", free_address()),
-        format!("--pulsar-http={pulsar}"),
         "--access-enforce-acls=true".to_owned(),
         "--log-format=json".to_owned(),
     ];
     flags
         .extend(["kafka", "text", "admin", "pulsar"].map(|it| format!("--{it}-authenticate=true")));
-    let Some(server) = Server::start_with_text_and(TEST, &flags) else { return };
+    let server = Server::builder().listen(&[Text, Admin, Pulsar, PulsarHttp]).flags(flags).start();
 
     let kafka = |login: &str, command: &[&str]| {
         thetis(&[command, &["--server", server.bootstrap(), "--login", login]].concat(), "")
@@ -116,8 +111,8 @@ fn logins_denials_and_changes_are_recorded_without_secrets() {
         thetis(&["repl", "--addr", server.text(), "--login", login], input);
     }
     for user in [ADMIN, BOB, MALLORY] {
-        send(&operators, "POST /reclaim", user, "");
-        send(&pulsar, "PUT /admin/v2/tenants/shop", user, r#"{"secret":"hush"}"#);
+        send(server.admin(), "POST /reclaim", user, "");
+        send(server.pulsar_http(), "PUT /admin/v2/tenants/shop", user, r#"{"secret":"hush"}"#);
     }
 
     let log = server.log();
@@ -127,14 +122,11 @@ fn logins_denials_and_changes_are_recorded_without_secrets() {
 
 #[test]
 fn lines_that_are_left_out_are_counted_when_the_node_stops() {
-    const TEST: &str = "audit::lines_that_are_left_out_are_counted_when_the_node_stops";
     /// Lines a minute for the failed changes of one source.
     const LINES_MAX: usize = 100;
     // More than two windows take, in case one ends in between.
     const FAILURES: usize = 2 * LINES_MAX + 50;
-    reproduce(TEST);
-    let flags = ["--log-format=json".to_owned()];
-    let Some(mut server) = Server::start_with_text_and(TEST, &flags) else { return };
+    let mut server = Server::builder().listen(&[Text]).flags(["--log-format=json"]).start();
     let mut socket = TcpStream::connect(server.text()).unwrap();
     for _ in 0..FAILURES {
         socket.write_all(b"\x0c\0\0\0DROP missing").unwrap();
@@ -161,9 +153,7 @@ fn lines_that_are_left_out_are_counted_when_the_node_stops() {
 
 #[test]
 fn only_the_owner_reads_the_file_with_password_hashes() {
-    const TEST: &str = "audit::only_the_owner_reads_the_file_with_password_hashes";
-    reproduce(TEST);
-    let Some(mut server) = Server::start_ours(TEST) else { return };
+    let mut server = Server::builder().start();
     let path = server.data().unwrap().join("meta.redb");
     let mode = || fs::metadata(&path).unwrap().permissions().mode() & 0o777;
     assert_eq!(mode(), 0o600);

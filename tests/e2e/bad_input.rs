@@ -5,7 +5,6 @@ use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpStream};
 
 use thetis_e2e::driver::Driver;
-use thetis_e2e::reproduce;
 use thetis_e2e::seed::{Dice, process_seed, unique};
 use thetis_e2e::server::Server;
 use thetis_e2e::wire::batch::{self, Codec, Producer, Record};
@@ -15,7 +14,6 @@ use thetis_e2e::wire::{ANSWER_WAIT, Connection, api, code, frame};
 
 #[test]
 fn garbage() {
-    reproduce("bad_input::garbage");
     let server = Server::start();
     let mut dice = Dice::new(process_seed());
     for _ in 0..50 {
@@ -41,7 +39,6 @@ fn garbage() {
 
 #[test]
 fn absurd_lengths() {
-    reproduce("bad_input::absurd_lengths");
     let server = Server::start();
     for length in [i32::MAX, 1 << 30, -1, i32::MIN] {
         assert_closes(&server, &length.to_be_bytes());
@@ -61,9 +58,8 @@ fn absurd_lengths() {
 /// A request that is cut anywhere and then followed by nothing is not acted on.
 #[test]
 fn cut_requests() {
-    reproduce("bad_input::cut_requests");
     let server = Server::start();
-    let mut connection = open(&server);
+    let mut connection = server.connect();
     let topic = unique("cut");
     connection.create_topic(&topic, 1, &[]);
     let bytes = batch::encode(&[Record::new(1, b"value")], Codec::None, Producer::ANONYMOUS);
@@ -80,7 +76,6 @@ fn cut_requests() {
 
 #[test]
 fn unknown_api_and_version() {
-    reproduce("bad_input::unknown_api_and_version");
     let server = Server::start();
     for (key, version) in [(999, 0), (-1, 0), (api::METADATA, 99), (api::PRODUCE, -1)] {
         assert_closes(&server, &frame(key, version, 1, &Writer::new()));
@@ -92,9 +87,8 @@ fn unknown_api_and_version() {
 /// versions that do; the connection stays usable, so that the client can ask again.
 #[test]
 fn unknown_version_of_api_versions() {
-    reproduce("bad_input::unknown_version_of_api_versions");
     let server = Server::start();
-    let mut connection = open(&server);
+    let mut connection = server.connect();
     let mut answer = connection.api_versions(99).expect("it is answered");
     assert_eq!(answer.i16(), code::UNSUPPORTED_VERSION);
     let count = answer.count();
@@ -116,10 +110,8 @@ fn unknown_version_of_api_versions() {
 /// none of the bytes.
 #[test]
 fn a_request_over_the_limit() {
-    const TEST: &str = "bad_input::a_request_over_the_limit";
-    reproduce(TEST);
-    let Some(server) = Server::start_ours(TEST) else { return };
-    let mut connection = open(&server);
+    let server = Server::builder().start();
+    let mut connection = server.connect();
     let topic = unique("large");
     connection.create_topic(&topic, 1, &[]);
     let bytes = vec![0; 101 << 20];
@@ -135,9 +127,8 @@ fn a_request_over_the_limit() {
 /// stored; the batches around it are.
 #[test]
 fn damaged_batches() {
-    reproduce("bad_input::damaged_batches");
     let server = Server::start();
-    let mut connection = open(&server);
+    let mut connection = server.connect();
     let topic = unique("damaged");
     connection.create_topic(&topic, 1, &[]);
     let records = [Record::new(1, b"first"), Record::new(1, b"second")];
@@ -155,9 +146,9 @@ fn damaged_batches() {
     assert_eq!(connection.list_offset(&topic, 0, LATEST).offset, 4);
     let mut short = good.clone();
     short.truncate(good.len() - 3);
-    let refused = open(&server).produce(&topic, 0, &short);
+    let refused = server.connect().produce(&topic, 0, &short);
     assert!(refused.is_err() || refused.is_ok_and(|produced| produced.code != code::NONE));
-    assert_eq!(open(&server).list_offset(&topic, 0, LATEST).offset, 4);
+    assert_eq!(server.connect().list_offset(&topic, 0, LATEST).offset, 4);
     assert_unharmed(&server);
 }
 
@@ -185,7 +176,7 @@ fn rest_of(socket: &mut TcpStream) -> Vec<u8> {
 /// A client that knows nothing of all this makes a topic, sends and reads.
 fn assert_unharmed(server: &Server) {
     let topic = unique("unharmed");
-    open(server).create_topic(&topic, 1, &[]);
+    server.connect().create_topic(&topic, 1, &[]);
     let options = ["--bootstrap", server.bootstrap(), "--topic", &topic];
     let mut producer = Driver::python("records.py", &[&["produce"], &options[..]].concat());
     producer.send(r#"{"value": "76"}"#);
@@ -193,8 +184,4 @@ fn assert_unharmed(server: &Server) {
     let found = Driver::python("records.py", &[&["consume"], &options[..]].concat()).finish_json();
     assert_eq!(found.len(), 1);
     assert_eq!(found[0]["value"], "76");
-}
-
-fn open(server: &Server) -> Connection {
-    Connection::open(server.bootstrap()).expect("the server listens")
 }

@@ -3,13 +3,12 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use thetis_e2e::bookies::{Bookies, Setup};
-use thetis_e2e::reproduce;
-use thetis_e2e::server::{Server, Stop, free_address};
+use thetis_e2e::builder::Listener::Admin;
+use thetis_e2e::server::{Server, Stop};
+use thetis_e2e::wait::eventually;
 use thetis_e2e::wire::batch::{self, Codec, Producer, Record};
-use thetis_e2e::wire::requests::eventually;
-use thetis_e2e::wire::{Connection, code};
+use thetis_e2e::wire::code;
 
-use crate::cluster_drills::await_health;
 use crate::ledgers::{connect, existing};
 
 /// Ten records fill a ledger.
@@ -18,19 +17,14 @@ const VALUE_BYTES: usize = 100_000;
 const FULL: &str = "diskUsageThreshold=0.00002\ndiskUsageWarnThreshold=0.00001\ndiskUsageLwmThreshold=0.00001\n\
                     minUsableSizeForEntryLogCreation=1\nminUsableSizeForIndexFileCreation=1";
 
-fn node(test: &str, url: &str, admin: &str) -> Option<Server> {
+fn node(url: &str) -> Server {
     let flags = [
         &format!("--bookkeeper={url}"),
-        &format!("--admin={admin}"),
         "--topic-profile=BOOKKEEPER_WAL_ONLY",
         "--journal-file-bytes=1MiB",
         "--maintenance-interval=500ms",
     ];
-    Server::start_ours_with(test, &flags.map(str::to_owned))
-}
-
-fn open(node: &Server) -> Connection {
-    Connection::open(node.bootstrap()).expect("the server listens")
+    Server::builder().listen(&[Admin]).flags(flags).start()
 }
 
 fn value(number: usize) -> Vec<u8> {
@@ -41,17 +35,17 @@ fn value(number: usize) -> Vec<u8> {
 fn try_put(node: &Server, topic: &str, number: usize) -> Result<i64, i16> {
     let record = Record::new(batch::now_ms(), &value(number));
     let batch = batch::encode(&[record], Codec::None, Producer::ANONYMOUS);
-    let produced = open(node).produce(topic, 0, &batch).expect("it is answered");
+    let produced = node.connect().produce(topic, 0, &batch).expect("it is answered");
     if produced.code == code::NONE { Ok(produced.base_offset) } else { Err(produced.code) }
 }
 
 fn put(node: &Server, topic: &str, number: usize) -> i64 {
-    eventually("a record is taken", || try_put(node, topic, number).ok())
+    eventually("a record is taken", || try_put(node, topic, number))
 }
 
 /// The records with the numbers from 0 on are at these offsets.
 fn assert_kept(node: &Server, topic: &str, offsets: &[i64]) {
-    let mut connection = open(node);
+    let mut connection = node.connect();
     for (number, offset) in offsets.iter().enumerate() {
         let mut fetched = connection.fetch_now(topic, 0, *offset);
         assert_eq!(fetched.code, code::NONE);
@@ -62,13 +56,11 @@ fn assert_kept(node: &Server, topic: &str, offsets: &[i64]) {
 #[test]
 #[ignore = "ci: bookkeeper"]
 fn full_bookies_serve_reads_recovery_and_deletion() {
-    let test = "bookie_faults::full_bookies_serve_reads_recovery_and_deletion";
-    reproduce(test);
-    let (mut bookies, admin) = (Bookies::start(1), free_address());
+    let mut bookies = Bookies::start(1);
     let url = format!("{}?ensemble=1&timeout=60s", bookies.url());
-    let Some(mut node) = node(test, &url, &admin) else { return };
+    let mut node = node(&url);
     for topic in ["first", "second", "kept"] {
-        open(&node).create_topic(topic, 1, &[]);
+        node.connect().create_topic(topic, 1, &[]);
     }
     let fill = |topic| Vec::from_iter((0..35).map(|number| put(&node, topic, number)));
     fill("first");
@@ -78,17 +70,17 @@ fn full_bookies_serve_reads_recovery_and_deletion() {
     let client = connect(&url);
     let delete = |node: &Server, topic| {
         let before = existing(&client);
-        open(node).delete_topic(topic);
+        node.connect().delete_topic(topic);
         eventually("its ledgers are gone", || {
             let left = existing(&client);
-            (before.iter().filter(|id| !left.contains(id)).count() >= 2).then_some(())
+            before.iter().filter(|id| !left.contains(id)).count() >= 2
         });
     };
 
     // Not even requests of high priority are taken.
     let no_reserve = format!("{FULL}\nminUsableSizeForHighPriorityWrites={}", i64::MAX);
     bookies.restart_with(0, &no_reserve);
-    await_health(&admin, "BookKeeper is full");
+    node.await_health("BookKeeper is full");
     delete(&node, "first");
     assert_eq!(try_put(&node, "kept", 0), Err(code::KAFKA_STORAGE_ERROR));
     assert_kept(&node, "kept", &kept);
@@ -96,14 +88,14 @@ fn full_bookies_serve_reads_recovery_and_deletion() {
     node.stop(Stop::Kill);
     bookies.restart_with(0, &format!("{FULL}\nminUsableSizeForHighPriorityWrites=1"));
     node.start_again();
-    await_health(&admin, &format!("read-only, as full ones are: {}", bookies.names[0]));
+    node.await_health(&format!("read-only, as full ones are: {}", bookies.names[0]));
     assert_kept(&node, "kept", &kept);
     delete(&node, "second");
     assert_eq!(try_put(&node, "kept", 0), Err(code::KAFKA_STORAGE_ERROR));
 
     bookies.restart_with(0, "");
     kept.push(put(&node, "kept", kept.len()));
-    await_health(&admin, "\"ok\"");
+    node.await_health("\"ok\"");
     node.restart(Stop::Kill);
     assert_kept(&node, "kept", &kept);
 }
@@ -111,19 +103,15 @@ fn full_bookies_serve_reads_recovery_and_deletion() {
 #[test]
 #[ignore = "ci: bookkeeper"]
 fn an_ensemble_behind_a_chroot_loses_its_leader_under_load() {
-    let test = "bookie_faults::an_ensemble_behind_a_chroot_loses_its_leader_under_load";
-    reproduce(test);
     let setup = Setup { more_zookeepers: 2, chroot: "/pulsar".to_owned(), ..Setup::default() };
-    let (mut bookies, admin) = (Bookies::start_with(1, setup), free_address());
+    let mut bookies = Bookies::start_with(1, setup);
     let url = format!("{}?ensemble=1", bookies.url());
-    let Some(mut node) = node(test, &url, &admin) else { return };
-    open(&node).create_topic("load", 1, &[]);
+    let mut node = node(&url);
+    node.connect().create_topic("load", 1, &[]);
     let (mut offsets, count) = (Vec::new(), AtomicUsize::new(0));
     let await_ledgers = || {
         let enough = count.load(Ordering::SeqCst) + 50;
-        eventually("five ledgers are filled", || {
-            (count.load(Ordering::SeqCst) > enough).then_some(())
-        });
+        eventually("five ledgers are filled", || count.load(Ordering::SeqCst) > enough);
     };
     std::thread::scope(|scope| {
         let faults = scope.spawn(|| {
@@ -136,7 +124,7 @@ fn an_ensemble_behind_a_chroot_loses_its_leader_under_load() {
             count.store(offsets.len(), Ordering::SeqCst);
         }
     });
-    await_health(&admin, "\"ok\"");
+    node.await_health("\"ok\"");
     node.restart(Stop::Kill);
     assert_kept(&node, "load", &offsets);
 }

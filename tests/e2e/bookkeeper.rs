@@ -4,19 +4,20 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use thetis_e2e::bookies::Bookies;
+use thetis_e2e::builder::Builder;
+use thetis_e2e::builder::Listener::Admin;
 use thetis_e2e::driver::Driver;
 use thetis_e2e::etcd::Etcd;
 use thetis_e2e::s3::S3Server;
+use thetis_e2e::say;
 use thetis_e2e::seed::{Dice, process_seed};
-use thetis_e2e::server::{Server, Stop, free_address, serve};
+use thetis_e2e::server::{Server, Stop, serve};
+use thetis_e2e::wait::eventually;
 use thetis_e2e::wire::batch::{self, Codec, Producer, Record};
-use thetis_e2e::wire::requests::{FetchLimits, eventually, produce_body, read_produced};
+use thetis_e2e::wire::requests::{produce_body, read_produced};
 use thetis_e2e::wire::{Connection, api, code};
-use thetis_e2e::{reproduce, say};
 
-use crate::admin::metric;
-use crate::cluster::{Writer, seen};
-use crate::cluster_drills::await_health;
+use crate::cluster::Writer;
 use crate::ledgers::{connect, existing};
 use crate::writers;
 
@@ -31,22 +32,12 @@ const PROFILES: [(&str, bool, bool); 5] = [
 /// How long an answer that must not come is waited for, after those that must.
 const SILENCE: Duration = Duration::from_millis(300);
 
-fn node(
-    test: &str,
-    objects: &S3Server,
-    bookies: &Bookies,
-    admin: &str,
-    more: &[&str],
-) -> Option<Server> {
-    let url = bookies.url();
-    let mut flags = vec!["--bookkeeper", &url, "--topic-profile", PROFILES[0].0, "--admin", admin];
-    flags.extend(["--journal-file-bytes=1MiB", "--upkeep-interval=500ms"]);
-    let flags: Vec<String> = flags.iter().chain(more).map(ToString::to_string).collect();
-    Server::start_with_objects(test, objects, &flags)
-}
-
-fn open(server: &Server) -> Connection {
-    Connection::open(server.bootstrap()).expect("the server listens")
+fn node(objects: &S3Server, bookies: &Bookies) -> Builder {
+    Server::builder()
+        .listen(&[Admin])
+        .objects(objects)
+        .flags(["--bookkeeper", &bookies.url(), "--topic-profile", PROFILES[0].0])
+        .flags(["--journal-file-bytes=1MiB", "--upkeep-interval=500ms"])
 }
 
 fn set_running(process: u32, runs: bool) {
@@ -56,43 +47,28 @@ fn set_running(process: u32, runs: bool) {
 
 /// Waits until the first two partitions of each topic have taken more records at one of `nodes`.
 fn await_progress(nodes: &[&Server], writers: &[Writer]) {
-    for (writer, partition) in writers.iter().flat_map(|it| [(it, 0), (it, 1)]) {
-        let mut first = None;
-        eventually(&format!("partition {partition} of {} is written", writer.topic), || {
-            let limits = FetchLimits { bytes_max: 1, ..FetchLimits::NOW };
-            let fetch = |node: &&Server| {
-                open(node).fetch(&writer.topic, &[(partition, 0)], limits).ok()?.pop()
-            };
-            let end =
-                nodes.iter().filter_map(fetch).find(|it| it.code == code::NONE)?.high_watermark;
-            (end > *first.get_or_insert(end)).then_some(())
-        });
-    }
+    writers.iter().for_each(|writer| writer.await_progress(nodes, 2));
 }
 
 #[test]
 #[ignore = "ci: bookkeeper, etcd, s3"]
 fn five_profiles_outlast_a_bookie_a_node_and_etcd() {
-    let test = "bookkeeper::five_profiles_outlast_a_bookie_a_node_and_etcd";
-    reproduce(test);
     let (objects, mut etcd, mut bookies) = (S3Server::start(), Etcd::start(), Bookies::start(3));
-    let admins = [free_address(), free_address()];
-    let start =
-        |admin: &String| node(test, &objects, &bookies, admin, &["--metadata", &etcd.url()]);
-    let Some(mut first) = start(&admins[0]) else { return };
-    crate::tls::await_log(&first, "serving a shard");
+    let builder = node(&objects, &bookies).flags(["--metadata", &etcd.url()]);
+    let mut first = builder.start();
+    first.await_log("serving a shard");
     answers_wait_for_their_steps(&first, &objects, &bookies);
-    let Some(second) = start(&admins[1]) else { return };
+    let second = builder.start();
     eventually("both nodes have a copy of both shards", || {
-        let shards = &seen(&admins[0])["shards"];
-        (shards[0]["copies"][1].is_object() && shards[1]["copies"][1].is_object()).then_some(())
+        let shards = &first.status()["shards"];
+        shards[0]["copies"][1].is_object() && shards[1]["copies"][1].is_object()
     });
     let both = format!("{},{}", first.bootstrap(), second.bootstrap());
     let writers = PROFILES.map(|(profile, ..)| Writer::start(&both, profile));
     await_progress(&[&first, &second], &writers);
     say("  a bookie is killed");
     bookies.kill(0);
-    await_health(&admins[0], &format!("bookie {} is away", bookies.names[0]));
+    first.await_health(&format!("bookie {} is away", bookies.names[0]));
     await_progress(&[&first, &second], &writers);
     say("  a node is killed");
     first.stop(Stop::Kill);
@@ -102,12 +78,12 @@ fn five_profiles_outlast_a_bookie_a_node_and_etcd() {
     await_progress(&[&second], &writers);
     say("  the other node is taken over while it is stopped, and comes back");
     first.start_again();
-    set_running(second.process(), false);
+    second.signal("STOP");
     eventually("the first node serves all", || {
-        seen(&admins[0])["shards"].as_array()?.iter().all(|it| it["owner"] == 1).then_some(())
+        first.status()["shards"].as_array()?.iter().all(|it| it["owner"] == 1).then_some(())
     });
     await_progress(&[&first], &writers);
-    set_running(second.process(), true);
+    second.signal("CONT");
     // With both nodes, topics on their own disks can be written again.
     let local = [Writer::start(&both, "WAL_ONLY")];
     await_progress(&[&first, &second], &local);
@@ -121,7 +97,7 @@ fn answers_wait_for_their_steps(node: &Server, objects: &S3Server, bookies: &Boo
         batch::encode(&[Record::new(batch::now_ms(), b"one")], Codec::None, Producer::ANONYMOUS);
     for (profile, in_bookies, _) in PROFILES {
         let durability = if in_bookies { "memory" } else { "disk" };
-        open(node).create_topic(
+        node.connect().create_topic(
             profile,
             1,
             &[("thetis.profile", profile), ("thetis.durability", durability)],
@@ -138,7 +114,7 @@ fn answers_wait_for_their_steps(node: &Server, objects: &S3Server, bookies: &Boo
         };
         set_there(false);
         let sent = PROFILES.map(|(profile, in_bookies, in_objects)| {
-            let mut connection = open(node);
+            let mut connection = node.connect();
             connection
                 .send(api::PRODUCE, 7, &produce_body(profile, 0, 1, &record))
                 .expect("it is sent");
@@ -161,10 +137,9 @@ fn answers_wait_for_their_steps(node: &Server, objects: &S3Server, bookies: &Boo
 #[test]
 #[ignore = "ci: bookkeeper, s3"]
 fn one_node_is_killed_changes_profiles_and_gives_ledgers_back() {
-    let test = "bookkeeper::one_node_is_killed_changes_profiles_and_gives_ledgers_back";
-    reproduce(test);
-    let (objects, mut bookies, admin) = (S3Server::start(), Bookies::start(3), free_address());
-    let Some(mut node) = node(test, &objects, &bookies, &admin, &[]) else { return };
+    let objects = S3Server::start();
+    let mut bookies = Bookies::start(3);
+    let mut node = node(&objects, &bookies).start();
     let moving = [Writer::start(node.bootstrap(), "WAL_ONLY")];
     for profile in
         [PROFILES[0].0, PROFILES[3].0, PROFILES[2].0, "WAL_ASYNC_OBJECT", PROFILES[1].0, "WAL_ONLY"]
@@ -182,12 +157,12 @@ fn one_node_is_killed_changes_profiles_and_gives_ledgers_back() {
     let mut dice = Dice::new(process_seed());
     let bulk = writers::Writer::for_each(&node, "bulk", 2, &mut dice);
     let mut bulk: Vec<_> = bulk.into_iter().map(writers::Writer::in_bulk).collect();
-    let ledgers = || metric(&admin, "thetis_bookkeeper_ledgers");
+    let ledgers = |node: &Server| node.metric("thetis_bookkeeper_ledgers");
     let kills = std::env::var("THETIS_E2E_BOOKKEEPER_KILLS").map_or(3, |it| it.parse().unwrap());
     for _ in 0..kills {
-        let enough = ledgers() + dice.between(4, 8) as f64;
+        let enough = ledgers(&node) + dice.between(4, 8) as f64;
         writers::Writer::load_all(&mut bulk, &mut node, |node| {
-            eventually("several ledgers are filled", || (ledgers() >= enough).then_some(()));
+            eventually("several ledgers are filled", || ledgers(node) >= enough);
             node.stop(Stop::Kill);
         });
         node.start_again();
@@ -196,15 +171,13 @@ fn one_node_is_killed_changes_profiles_and_gives_ledgers_back() {
     node.restart(Stop::Term);
     bulk.iter().for_each(|writer| writer.check_all(&node));
     // The oldest ledger still has records of the other topic.
-    open(&node).delete_topic("bulk");
+    node.connect().delete_topic("bulk");
     let client = connect(&bookies.url());
-    eventually("the ledgers of the deleted topic are gone", || {
-        (existing(&client).len() <= 6).then_some(())
-    });
+    eventually("the ledgers of the deleted topic are gone", || existing(&client).len() <= 6);
     moved.check(&node);
 
     bookies.kill_zookeeper();
-    await_health(&admin, "ZooKeeper is away");
+    node.await_health("ZooKeeper is away");
     let elsewhere = tempfile::tempdir().unwrap();
     let refused = serve(elsewhere.path(), "127.0.0.1:0")
         .args(["--bookkeeper", &bookies.url()])
@@ -215,5 +188,5 @@ fn one_node_is_killed_changes_profiles_and_gives_ledgers_back() {
             .contains("bookkeeper.url: BookKeeper's ZooKeeper is away")
     );
     bookies.start_zookeeper();
-    await_health(&admin, "\"ok\"");
+    node.await_health("\"ok\"");
 }

@@ -7,9 +7,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use thetis_e2e::azurite::{self, Azurite};
 use thetis_e2e::gcs::{self, GcsMock};
-use thetis_e2e::reproduce;
 use thetis_e2e::server::{Server, Stop, run};
-use thetis_e2e::wire::Connection;
 use thetis_e2e::wire::batch::{Codec, Producer, Record, encode, now_ms};
 use thetis_object::conformance::{self, key};
 use thetis_object::{Cause, ObjectError, ObjectStore, Settings};
@@ -49,7 +47,7 @@ fn refusals(store: &dyn ObjectStore) -> [Cause; 4] {
 }
 
 fn produce(server: &Server, offset: i64) {
-    let mut connection = Connection::open(server.bootstrap()).expect("the server listens");
+    let mut connection = server.connect();
     let record = Record::new(now_ms(), offset.to_string().as_bytes());
     let batch = encode(&[record], Codec::None, Producer::ANONYMOUS);
     let produced = connection.produce(TOPIC, 0, &batch).expect("the server responds");
@@ -57,7 +55,7 @@ fn produce(server: &Server, offset: i64) {
 }
 
 fn read_back(server: &Server, end: i64) {
-    let mut connection = Connection::open(server.bootstrap()).expect("the server listens");
+    let mut connection = server.connect();
     for offset in 0..end {
         let fetched = connection.fetch_now(TOPIC, 0, offset);
         assert_eq!((fetched.code, fetched.high_watermark), (0, end));
@@ -76,14 +74,13 @@ impl Cloud<'_> {
         assert_eq!(refusals(&*open(&(self.url)("missing", "a"), self.secret)), [Cause::Unfit; 4]);
     }
 
-    fn serves_a_node(&self, test: &str) {
+    fn serves_a_node(&self) {
         let url = (self.url)(self.bucket, "node");
-        let flags = ["--objects-linger", "0ms"].map(str::to_owned);
-        let Some(mut server) = Server::start_with_store(test, &url, self.credentials, &flags)
-        else {
-            return;
-        };
-        let mut connection = Connection::open(server.bootstrap()).expect("the server listens");
+        let mut server = Server::builder()
+            .flags(["--objects", &url, "--objects-linger=0ms"])
+            .variables(self.credentials)
+            .start();
+        let mut connection = server.connect();
         connection.create_topic(TOPIC, 1, &[("thetis.profile", "OBJECT_WAL_SYNC_OBJECT")]);
         (0..RECORDS).for_each(|offset| produce(&server, offset));
         server.restart(Stop::Kill);
@@ -116,8 +113,6 @@ impl Cloud<'_> {
 #[test]
 #[ignore = "ci: azurite"]
 fn azure_keeps_the_contract_and_serves_a_node() {
-    let test = "clouds::azure_keeps_the_contract_and_serves_a_node";
-    reproduce(test);
     let emulator = Azurite::start();
     let cloud = Cloud {
         url: &|container, prefix| emulator.url(container, prefix),
@@ -134,13 +129,11 @@ fn azure_keeps_the_contract_and_serves_a_node() {
         matches!(missing, Err(ObjectError::Refused { cause: Cause::Unfit, .. })),
         "{missing:?}"
     );
-    cloud.serves_a_node(test);
+    cloud.serves_a_node();
 }
 
 #[test]
 fn google_keeps_the_contract_and_serves_a_node() {
-    let test = "clouds::google_keeps_the_contract_and_serves_a_node";
-    reproduce(test);
     let mock = GcsMock::start();
     let made = Command::new("openssl").args(["genpkey", "-algorithm", "RSA"]).output();
     let account = serde_json::json!({
@@ -161,5 +154,5 @@ fn google_keeps_the_contract_and_serves_a_node() {
     };
     cloud.keeps_the_contract();
     assert_eq!(refusals(&*open(&mock.url(gcs::BUCKET, "a"), "wrong")), [Cause::Expired; 4]);
-    cloud.serves_a_node(test);
+    cloud.serves_a_node();
 }

@@ -6,51 +6,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use serde_json::Value;
+use thetis_e2e::builder::Listener::Text;
+use thetis_e2e::cluster::Cluster;
 use thetis_e2e::driver::Driver;
-use thetis_e2e::reproduce;
 use thetis_e2e::seed::unique;
-use thetis_e2e::server::{Server, Stop, free_address, run};
-use thetis_e2e::wire::requests::eventually;
+use thetis_e2e::server::{Server, Stop};
+use thetis_e2e::wait::eventually;
+use thetis_e2e::wire::code;
+use thetis_e2e::wire::requests::FetchLimits;
 
-use crate::admin::metric;
-use crate::lost_nodes::TextWriter;
-
-/// What a node says of its cluster.
-pub(crate) fn seen(admin: &str) -> Value {
-    let output = std::process::Command::new(thetis_e2e::server::program())
-        .args(["cluster", "status", "--json", "--admin", admin])
-        .output()
-        .expect("the program runs");
-    serde_json::from_slice(&output.stdout).unwrap_or_default()
-}
-
-/// Waits until every shard has three copies that follow or serve, as far as the nodes asked can say.
-pub(crate) fn await_copies(admins: &[String]) {
-    eventually("each shard has three copies", || {
-        let shards: Vec<Value> = admins.iter().map(|admin| seen(admin)["shards"].clone()).collect();
-        let all: Vec<&Value> = shards.iter().flat_map(|it| it.as_array()).flatten().collect();
-        let is_whole = |shard: &&Value| {
-            let copies = shard["copies"].as_array().map_or(&[][..], Vec::as_slice);
-            let is_well = |copy: &Value| match copy["state"].as_str() {
-                None | Some("serves" | "follows") => true,
-                Some(_) => false,
-            };
-            copies.len() == 3 && copies.iter().all(is_well)
-        };
-        (all.len() == 3 * admins.len() && all.iter().all(is_whole)).then_some(())
-    });
-}
-
-/// [`await_copies`], and then no shard is about to move back to a node that was away.
-pub(crate) fn await_balance(admins: &[String]) {
-    await_copies(admins);
-    eventually("the cluster balances its shards", || {
-        let output =
-            run("cluster").args(["balance", "--leaders-only", "--admin", &admins[0]]).output();
-        output.expect("the program runs").status.success().then_some(())
-    });
-    await_copies(admins);
-}
+use crate::text_writer::TextWriter;
 
 /// Writes to a topic of its own until it is told to stop.
 pub(crate) struct Writer {
@@ -62,7 +27,6 @@ pub(crate) struct Writer {
 pub(crate) struct Written {
     pub(crate) topic: String,
     acknowledged: Value,
-    pauses_ms: Vec<u64>,
 }
 
 impl Writer {
@@ -86,6 +50,22 @@ impl Writer {
         Writer { topic, producer }
     }
 
+    /// Waits until each of the first partitions has taken more records at one of `nodes`.
+    pub(crate) fn await_progress(&self, nodes: &[&Server], partitions: i32) {
+        let limits = FetchLimits { bytes_max: 1, ..FetchLimits::NOW };
+        for partition in 0..partitions {
+            let fetch = |node: &&Server| {
+                node.connect().fetch(&self.topic, &[(partition, 0)], limits).ok()?.pop()
+            };
+            let mut first = None;
+            eventually(&format!("partition {partition} of {} is written", self.topic), || {
+                let end =
+                    nodes.iter().filter_map(fetch).find(|it| it.code == code::NONE)?.high_watermark;
+                (end > *first.get_or_insert(end)).then_some(())
+            });
+        }
+    }
+
     /// Everything must be acknowledged, however late.
     pub(crate) fn finish(mut self) -> Written {
         self.producer.send("enough");
@@ -94,18 +74,11 @@ impl Writer {
         self.producer.finish();
         let is_done = wrote["failures"] == serde_json::json!([]) && wrote["left"] == 0;
         assert!(is_done, "{}: {wrote}", self.topic);
-        let pauses_ms = wrote["pauses_ms"].as_array().into_iter().flatten();
-        let pauses_ms = pauses_ms.filter_map(Value::as_u64).collect();
-        Written { topic: self.topic, acknowledged: wrote["acknowledged"].clone(), pauses_ms }
+        Written { topic: self.topic, acknowledged: wrote["acknowledged"].clone() }
     }
 }
 
 impl Written {
-    /// How long partitions were without an answer, each time that it was at least this long.
-    pub(crate) fn pauses_ms(&self, at_least: u64) -> Vec<u64> {
-        self.pauses_ms.iter().copied().filter(|pause| *pause >= at_least).collect()
-    }
-
     /// Reads the topic through a node: every record is there once, in its order.
     pub(crate) fn check(&self, node: &Server) {
         let partitions = self.acknowledged.as_array().expect("a list").len().to_string();
@@ -121,77 +94,43 @@ impl Written {
     }
 }
 
-/// Waits until another node serves what node 2 did.
-pub(crate) fn await_takeover(admin: &str) {
-    await_takeover_of(2, admin);
-}
-
-/// The same for any node.
-pub(crate) fn await_takeover_of(lost: usize, admin: &str) {
-    eventually("the lost node's shards are served by others", || {
-        let seen = seen(admin);
-        let shards = seen["shards"].as_array().cloned().unwrap_or_default();
-        // A shard has its owner a moment before that has opened it.
-        let serves = |copy: &Value| copy["state"] == "serves" && copy["node"] != lost;
-        let is_served =
-            |it: &Value| it["copies"].as_array().is_some_and(|all| all.iter().any(serves));
-        (shards.len() == 3 && shards.iter().all(is_served)).then_some(())
-    });
-}
-
-/// Three nodes with three copies of everything, and their admin listeners.
-pub(crate) fn three(test: &str) -> Option<([Server; 3], [String; 3])> {
-    let (meeting, admins) = (free_address(), [free_address(), free_address(), free_address()]);
-    let start = |flag: &str, admin: &String| {
-        let flags = [flag, &meeting, "--admin", admin, "--upkeep-interval", "1s"];
-        Server::start_with_text_and(test, &flags.map(str::to_owned))
-    };
-    let first = start("--cluster", &admins[0])?;
-    let nodes = [first, start("--join", &admins[1])?, start("--join", &admins[2])?];
-    await_copies(&admins);
-    Some((nodes, admins))
-}
-
-pub(crate) fn bootstrap(nodes: &[Server; 3]) -> String {
-    nodes.each_ref().map(Server::bootstrap).join(",")
+/// Three nodes with text listeners, whose maintenance does not take long.
+pub(crate) fn three() -> Cluster {
+    Server::builder().listen(&[Text]).flags(["--upkeep-interval=1s"]).cluster(3)
 }
 
 #[test]
 fn no_acknowledged_record_is_lost_with_a_node() {
-    let test = "cluster::no_acknowledged_record_is_lost_with_a_node";
-    reproduce(test);
-    let Some((mut nodes, admins)) = three(test) else { return };
-    let writer = Writer::start(&bootstrap(&nodes), "WAL_ONLY");
-    let texts = nodes.each_ref().map(|node| node.text().to_owned());
+    let mut nodes = three();
+    let writer = Writer::start(&nodes.bootstrap(), "WAL_ONLY");
+    let texts = nodes.addresses(Text);
     let is_over = Arc::new(AtomicBool::new(false));
     let is_text_over = is_over.clone();
     let text = thread::spawn(move || TextWriter::run(&texts, "segment=50", &is_text_over));
-    let pause = || thread::sleep(std::time::Duration::from_secs(2));
-    pause();
+    writer.await_progress(&Vec::from_iter(nodes.iter()), 3);
     nodes[1].stop(Stop::Kill);
-    await_takeover(&admins[0]);
-    pause();
+    nodes.await_takeover(2, 0);
+    writer.await_progress(&[&nodes[0], &nodes[2]], 3);
     nodes[1].start_again();
-    await_copies(&admins);
+    nodes.await_replicas();
     nodes[2].stop(Stop::Term);
-    pause();
-    // Its disk is lost, and it starts again with an empty one.
-    let lacking = || {
-        let of = |admin: &String| metric(admin, "thetis_cluster_underreplicated_files");
-        admins[..2].iter().map(of).sum::<f64>()
+    writer.await_progress(&[&nodes[0], &nodes[1]], 3);
+    let lacking = |nodes: &[Server]| {
+        nodes[..2].iter().map(|it| it.metric("thetis_cluster_underreplicated_files")).sum::<f64>()
     };
-    assert!(lacking() > 0.0, "one copy of each file is away");
-    std::fs::remove_dir_all(nodes[2].data().expect("it has a directory")).expect("it is there");
+    eventually("one copy of each file is away", || lacking(&nodes) > 0.0);
+    // Its disk is lost, and it starts again with an empty one.
+    nodes[2].wipe();
     nodes[2].start_again();
     eventually("the shard of the lost node is retired", || {
-        (seen(&admins[0])["shards"][2]["shard"] == 3).then_some(())
+        nodes[0].status()["shards"][2]["shard"] == 3
     });
-    await_copies(&admins);
-    eventually("all copies are there again", || (lacking() == 0.0).then_some(()));
+    nodes.await_replicas();
+    eventually("all copies are there again", || lacking(&nodes) == 0.0);
     let written = writer.finish();
     is_over.store(true, Ordering::Relaxed);
     let text = text.join().expect("it writes to the end");
-    for node in &nodes {
+    for node in nodes.iter() {
         written.check(node);
     }
     text.check(nodes[0].text());
@@ -201,13 +140,11 @@ fn no_acknowledged_record_is_lost_with_a_node() {
 #[test]
 #[ignore = "ci: slow"]
 fn nodes_are_restarted_one_after_the_other_under_load() {
-    let test = "cluster::nodes_are_restarted_one_after_the_other_under_load";
-    reproduce(test);
-    let Some((mut nodes, admins)) = three(test) else { return };
-    let writer = Writer::start(&bootstrap(&nodes), "WAL_ONLY");
-    for node in &mut nodes {
-        node.restart(Stop::Term);
-        await_copies(&admins);
+    let mut nodes = three();
+    let writer = Writer::start(&nodes.bootstrap(), "WAL_ONLY");
+    for index in 0..3 {
+        nodes[index].restart(Stop::Term);
+        nodes.await_replicas();
     }
     let written = writer.finish();
     nodes.iter().for_each(|node| written.check(node));

@@ -4,11 +4,11 @@ use std::path::Path;
 use std::process::Command;
 
 use tempfile::TempDir;
-use thetis_e2e::server::{Server, Stop, free_address};
-use thetis_e2e::{repository, reproduce};
+use thetis_e2e::builder::Listener::{Peer, Text};
+use thetis_e2e::repository;
+use thetis_e2e::server::{Server, Stop};
 
-use crate::cluster::await_copies;
-use crate::tls::{Files, await_log, thetis};
+use crate::tls::{Files, thetis};
 
 /// An authority, and certificates for the nodes one, two and three.
 pub(crate) struct Authority(TempDir);
@@ -40,8 +40,9 @@ impl Authority {
     }
 }
 
-/// What a node says that is refused by the cluster at `meeting`.
-fn refused(meeting: &str, flags: &[String]) -> String {
+/// What a node says that is refused by the cluster of `member`.
+pub(crate) fn refused(member: &Server, flags: &[String]) -> String {
+    let meeting = member.address(Peer);
     let data = tempfile::tempdir().expect("a temporary directory can be made");
     let data = data.path().display().to_string();
     let mut arguments = vec!["serve", "--data", &data, "--kafka", "127.0.0.1:0", "--join", meeting];
@@ -53,25 +54,15 @@ fn refused(meeting: &str, flags: &[String]) -> String {
 
 #[test]
 fn nodes_prove_themselves() {
-    let test = "cluster_tls::nodes_prove_themselves";
-    reproduce(test);
     let (ours, others) = (Authority::new(), Authority::new());
     // Text clients use TLS as well, with a certificate that means nothing to nodes.
     let front = Files::naming(&["localhost"]);
-    let (meeting, admins) = (free_address(), [free_address(), free_address(), free_address()]);
-    let nodes = ["one", "two", "three"].iter().zip(&admins).map(|(node, admin)| {
-        let mut flags = ours.flags(node, &ours);
-        flags.push(format!("--admin={admin}"));
-        flags.push(format!("--text-tls-certificate-file={}", front.path("certificate.pem")));
-        flags.push(format!("--text-tls-key-file={}", front.path("key.pem")));
-        flags.push(match *node {
-            "one" => format!("--cluster={meeting}"),
-            _ => format!("--join={meeting}"),
-        });
-        Server::start_with_text_and(test, &flags)
-    });
-    let Some(mut nodes) = nodes.collect::<Option<Vec<Server>>>() else { return };
-    await_copies(&admins);
+    let node = Server::builder().listen(&[Text]).flags([
+        format!("--text-tls-certificate-file={}", front.path("certificate.pem")),
+        format!("--text-tls-key-file={}", front.path("key.pem")),
+    ]);
+    let names = ["one", "two", "three"];
+    let mut nodes = node.cluster_with(3, |index, node| node.flags(ours.flags(names[index], &ours)));
 
     // Topics on all nodes: each takes every command, and forwards most of them.
     let ask = |node: &Server, commands: &str| {
@@ -88,20 +79,20 @@ fn nodes_prove_themselves() {
         assert_eq!(ask(&nodes[2], &format!("get {topic}\n")), "OK y\n");
     }
 
-    let said = refused(&meeting, &others.flags("one", &others));
+    let said = refused(&nodes[0], &others.flags("one", &others));
     assert!(
         said.contains("certificate is signed by no authority in cluster.tls_ca_file"),
         "{said}"
     );
-    await_log(&nodes[0], "the other node refuses this node's certificate");
-    let said = refused(&meeting, &others.flags("one", &ours));
+    nodes[0].await_log("the other node refuses this node's certificate");
+    let said = refused(&nodes[0], &others.flags("one", &ours));
     assert!(
         said.contains("one.pem: it is signed by no authority in cluster.tls_ca_file"),
         "{said}"
     );
-    let said = refused(&meeting, &[]);
+    let said = refused(&nodes[0], &[]);
     assert!(said.contains("uses TLS between nodes") && said.contains("on all nodes"), "{said}");
-    await_log(&nodes[0], "the other node does not seem to use TLS between nodes");
+    nodes[0].await_log("the other node does not seem to use TLS between nodes");
 
     // A restart with a renewed certificate; here it is that of another node.
     nodes[1].stop(Stop::Term);
@@ -110,18 +101,14 @@ fn nodes_prove_themselves() {
     };
     renewed("three.pem").and(renewed("three.key")).expect("the files can be replaced");
     nodes[1].start_again();
-    await_copies(&admins);
+    nodes.await_replicas();
 }
 
 #[test]
 fn a_cluster_without_certificates_refuses_nodes_with_some() {
-    let test = "cluster_tls::a_cluster_without_certificates_refuses_nodes_with_some";
-    reproduce(test);
-    let (authority, meeting) = (Authority::new(), free_address());
-    let Some(node) = Server::start_ours_with(test, &[format!("--cluster={meeting}")]) else {
-        return;
-    };
-    let said = refused(&meeting, &authority.flags("one", &authority));
+    let authority = Authority::new();
+    let node = Server::builder().listen(&[Peer]).start();
+    let said = refused(&node, &authority.flags("one", &authority));
     assert!(said.contains("does not seem to use TLS") && said.contains("on all nodes"), "{said}");
-    await_log(&node, "the client speaks TLS, and this listener has no certificate");
+    node.await_log("the client speaks TLS, and this listener has no certificate");
 }

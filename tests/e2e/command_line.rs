@@ -75,18 +75,6 @@ impl Shell {
     }
 }
 
-/// Waits until `is_so`.
-#[track_caller]
-fn until(mut is_so: impl FnMut() -> bool) {
-    for _ in 0..1_800 {
-        if is_so() {
-            return;
-        }
-        std::thread::sleep(std::time::Duration::from_millis(100));
-    }
-    panic!("it did not happen within three minutes");
-}
-
 fn signal(process: impl ToString, name: &str) {
     let sent = Command::new("kill").args(["-s", name, &process.to_string()]).status();
     assert!(sent.expect("kill can be run").success());

@@ -2,10 +2,9 @@
 
 use serde_json::{Value, json};
 use thetis_e2e::driver::Driver;
-use thetis_e2e::reproduce;
 use thetis_e2e::server::{Server, run};
 use thetis_e2e::wire::batch::{self, Codec, Producer, Record};
-use thetis_e2e::wire::{Connection, code};
+use thetis_e2e::wire::code;
 
 /// Runs `thetis` against the server: its exit code, the lines of JSON it prints, and its messages.
 fn thetis(server: &Server, words: &[&str]) -> (Option<i32>, Vec<Value>, String) {
@@ -33,7 +32,7 @@ fn refused(server: &Server, words: &[&str], expected: i32, why: &str) {
 
 /// Appends records of these times to a partition.
 fn produce(server: &Server, topic: &str, partition: i32, times: std::ops::Range<i64>) {
-    let mut connection = Connection::open(server.bootstrap()).expect("the server listens");
+    let mut connection = server.connect();
     let records: Vec<Record> = times.map(|time| Record::new(time, b"value")).collect();
     let bytes = batch::encode(&records, Codec::None, Producer::ANONYMOUS);
     let produced = connection.produce(topic, partition, &bytes).expect("Produce is answered");
@@ -47,7 +46,6 @@ fn reset<'a>(more: &[&'a str]) -> Vec<&'a str> {
 
 #[test]
 fn topics_are_altered_and_trimmed() {
-    reproduce("commands::topics_are_altered_and_trimmed");
     let server = Server::start();
     done(&server, &["topic", "create", "orders", "-p", "2", "--set", "retention.ms=-1"]);
     refused(&server, &["topic", "create", "orders"], 1, "exists");
@@ -100,7 +98,6 @@ fn topics_are_altered_and_trimmed() {
 
 #[test]
 fn groups_are_listed_reset_and_deleted() {
-    reproduce("commands::groups_are_listed_reset_and_deleted");
     let server = Server::start();
     // The records are old.
     done(&server, &["topic", "create", "orders", "-p", "2", "--set", "retention.ms=-1"]);

@@ -4,27 +4,22 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use thetis_e2e::builder::Builder;
+use thetis_e2e::builder::Listener::{Pulsar, PulsarHttp};
 use thetis_e2e::driver::Driver;
-use thetis_e2e::reproduce;
 use thetis_e2e::seed::{Dice, process_seed, unique};
-use thetis_e2e::server::{Server, Stop, free_address};
-use thetis_e2e::wire::Connection;
-use thetis_e2e::wire::requests::eventually;
-
-use crate::cluster::{await_copies, await_takeover};
+use thetis_e2e::server::{Server, Stop};
+use thetis_e2e::wait::eventually;
 
 const KEYS: u64 = 100;
 const UPDATES: u64 = 5_000;
 
 #[test]
 fn the_last_value_of_every_key_stays() {
-    let test = "compaction::the_last_value_of_every_key_stays";
-    reproduce(test);
-    let flags = ["--upkeep-interval", "100ms"].map(str::to_owned);
-    let Some(mut server) = Server::start_ours_with(test, &flags) else { return };
+    let mut server = Server::builder().flags(["--upkeep-interval", "100ms"]).start();
     let topic = unique("settings");
     let configs = [("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0.1")];
-    let mut connection = Connection::open(server.bootstrap()).expect("the server listens");
+    let mut connection = server.connect();
     connection.create_topic(&topic, 1, &configs);
     let bootstrap = server.bootstrap().to_owned();
     let records = |act: &str, library: &str| {
@@ -58,52 +53,31 @@ fn the_last_value_of_every_key_stays() {
     assert!(left.len() >= last.len());
 }
 
-/// A server with listeners for Pulsar.
-struct Node {
-    server: Server,
-    pulsar: String,
-    http: String,
+fn with_pulsar() -> Builder {
+    Server::builder().listen(&[Pulsar, PulsarHttp]).flags(["--upkeep-interval=200ms"])
 }
 
-impl Node {
-    fn start(test: &str, flags: &[&str]) -> Option<Node> {
-        reproduce(test);
-        let pulsar = free_address();
-        let http = free_address();
-        let own = ["--pulsar", &pulsar, "--pulsar-http", &http, "--upkeep-interval=200ms"];
-        let flags: Vec<String> = own.iter().chain(flags).map(ToString::to_string).collect();
-        Some(Node { server: Server::start_ours_with(test, &flags)?, pulsar, http })
-    }
-
-    /// Runs a case of `compaction.py` on the topics of this name.
-    fn run(&self, case: &str, name: &str) {
-        let arguments = [case, name, &self.pulsar, &self.http, self.server.bootstrap()];
-        Driver::python("compaction.py", &arguments).finish();
-    }
+/// Runs a case of `compaction.py` on the topics of this name.
+fn run(node: &Server, case: &str, name: &str) {
+    let arguments = [case, name, node.pulsar(), node.pulsar_http(), node.bootstrap()];
+    Driver::python("compaction.py", &arguments).finish();
 }
 
 #[test]
 fn both_protocols_see_one_compaction() {
-    let test = "compaction::both_protocols_see_one_compaction";
-    let Some(mut node) = Node::start(test, &[]) else { return };
-    node.run("write", "one");
-    node.server.restart(Stop::Kill);
-    node.run("check", "one");
+    let mut node = with_pulsar().start();
+    run(&node, "write", "one");
+    node.restart(Stop::Kill);
+    run(&node, "check", "one");
 }
 
 #[test]
 #[ignore = "ci: slow"]
 fn compacted_topics_and_views_outlive_a_node() {
-    let test = "compaction::compacted_topics_and_views_outlive_a_node";
-    let meeting = free_address();
-    let admins = [free_address(), free_address(), free_address()];
-    let nodes = [("--cluster", 0), ("--join", 1), ("--join", 2)]
-        .map(|(flag, n)| Node::start(test, &[flag, &meeting, "--admin", &admins[n]]));
-    let [Some(first), Some(mut second), Some(third)] = nodes else { return };
-    await_copies(&admins);
+    let mut nodes = with_pulsar().cluster(3);
     let names = ["first", "second", "third"];
-    [&first, &second, &third].iter().zip(names).for_each(|(node, name)| node.run("write", name));
-    second.server.stop(Stop::Kill);
-    await_takeover(&admins[0]);
-    names.iter().for_each(|name| first.run("check", name));
+    nodes.iter().zip(names).for_each(|(node, name)| run(node, "write", name));
+    nodes[1].stop(Stop::Kill);
+    nodes.await_takeover(2, 0);
+    names.iter().for_each(|name| run(&nodes[0], "check", name));
 }

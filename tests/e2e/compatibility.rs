@@ -6,6 +6,7 @@
 //! A line of a list is `subject: item, item`. With `THETIS_E2E_RECORD` set, what the program under test has
 //! is added to the lists; that is for new releases.
 
+mod api;
 mod cluster;
 mod pulsar;
 
@@ -17,53 +18,81 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
+use tempfile::TempDir;
+use thetis_e2e::builder::Listener::{Admin, Text};
+use thetis_e2e::repository;
 use thetis_e2e::server::{self, Server, Stop, free_address};
-use thetis_e2e::wire::Connection;
-use thetis_e2e::{repository, reproduce};
+use thetis_e2e::wait::eventually;
 use thetis_text::wire::frame;
 
 use crate::text::Client;
 
-/// What a program has: items by subject.
+type Items = BTreeMap<String, BTreeSet<String>>;
+
+fn is_recording() -> bool {
+    std::env::var_os("THETIS_E2E_RECORD").is_some()
+}
+
+fn path_of(list: &str) -> PathBuf {
+    repository().join("tests/released").join(list)
+}
+
+/// What the releases had, by subject.
+fn recorded(list: &str) -> Items {
+    let text = match fs::read_to_string(path_of(list)) {
+        Err(_) if is_recording() => String::new(),
+        read => read.expect("the list can be read"),
+    };
+    assert!(is_recording() || !text.is_empty(), "{list} is empty");
+    let parse = |line: &str| {
+        let (subject, items) = line.split_once(": ").expect("a line is `subject: items`");
+        (subject.to_owned(), items.split(", ").map(str::to_owned).collect())
+    };
+    text.lines().map(parse).collect()
+}
+
+/// What a program has, by subject.
 #[derive(Default)]
-struct Found(BTreeMap<String, BTreeSet<String>>);
+struct Found(Items);
 
 impl Found {
     fn add(&mut self, subject: &str, items: impl IntoIterator<Item = String>) {
         self.0.entry(subject.to_owned()).or_default().extend(items);
     }
 
+    /// Adds weaker promises that follow from the items. They are not recorded.
+    fn imply(&mut self, subject: &str, items: impl IntoIterator<Item = String>) {
+        if !is_recording() {
+            self.add(subject, items);
+        }
+    }
+
+    fn retain(&mut self, keeps: impl Fn(&str) -> bool) {
+        self.0.retain(|subject, _| keeps(subject));
+    }
+
     /// Fails when something of the list is not there.
     fn keeps(&self, list: &str) {
-        let path = repository().join("tests/released").join(list);
-        let is_recording = std::env::var_os("THETIS_E2E_RECORD").is_some();
-        let recorded = match fs::read_to_string(&path) {
-            Err(_) if is_recording => String::new(),
-            read => read.expect("the list can be read"),
-        };
         let mut missing = Vec::new();
-        for line in recorded.lines() {
-            let (subject, items) = line.split_once(": ").expect("a line is `subject: items`");
-            let found = self.0.get(subject);
-            let is_missing = |item: &&str| !found.is_some_and(|found| found.contains(*item));
-            let gone: Vec<&str> = items.split(", ").filter(is_missing).collect();
+        for (subject, items) in recorded(list) {
+            let found = self.0.get(&subject).cloned().unwrap_or_default();
+            let gone = Vec::from_iter(items.difference(&found).map(String::as_str));
             if !gone.is_empty() {
                 missing.push(format!("{subject}: {}\n    found: {found:?}", gone.join(", ")));
             }
         }
-        assert!(is_recording || !recorded.is_empty(), "{list} is empty");
         assert!(
             missing.is_empty(),
             "released and gone or changed ({list}; docs/compatibility.md says what is promised):\n  {}",
             missing.join("\n  ")
         );
-        if is_recording {
+        if is_recording() {
             let line = |(subject, items): (&String, &BTreeSet<String>)| {
                 let items: Vec<&str> = items.iter().map(String::as_str).collect();
                 format!("{subject}: {}\n", items.join(", "))
             };
             let lines: String = self.0.iter().map(line).collect();
-            fs::write(&path, lines).expect("the list can be written");
+            fs::write(path_of(list), lines).expect("the list can be written");
         }
     }
 }
@@ -141,26 +170,20 @@ fn helped(command: &str, found: &mut Found) {
     found.add(format!("thetis {command}").trim_end(), items);
 }
 
-/// A node with objects and every listener, and one topic with records that are in objects already.
-struct Node {
-    server: Server,
-    admin: String,
-    objects: tempfile::TempDir,
-}
-
-fn node(test: &str) -> Option<Node> {
-    reproduce(test);
+/// A node, and the directory of its objects. The records of its topic `orders` are there already.
+fn node() -> (Server, TempDir) {
     let objects = tempfile::tempdir().expect("a temporary directory can be made");
-    let admin = free_address();
-    let url = format!("file://{}", objects.path().display());
-    let flags = ["--admin", &admin, "--objects", &url, "--objects-linger", "0s"];
-    let server = Server::start_with_text_and(test, &flags.map(str::to_owned))?;
-    let node = Node { server, admin, objects };
-    let at = node.server.bootstrap();
+    let flags = ["--objects", &url_of(&objects), "--objects-linger", "0s"];
+    let node = Server::builder().listen(&[Admin, Text]).flags(flags).start();
+    let at = node.bootstrap();
     let set = "--set thetis.profile=OBJECT_WAL_SYNC_OBJECT";
     assert_eq!(run(&format!("topic create orders --partitions 1 {set} --server {at}"), "").0, 0);
     assert_eq!(run(&format!("produce orders --key k --server {at}"), "a coffee\na tea\n").0, 0);
-    Some(node)
+    (node, objects)
+}
+
+fn url_of(objects: &TempDir) -> String {
+    format!("file://{}", objects.path().display())
 }
 
 /// The journal file of a stopped server that holds `record`: its sequence number, its path, and where the record is.
@@ -180,13 +203,14 @@ fn file_with(server: &Server, record: &[u8]) -> (u64, PathBuf, usize) {
 
 #[test]
 fn commands() {
-    const TEST: &str = "compatibility::commands";
-    let Some(mut node) = node(TEST) else { return };
+    let (mut node, objects) = node();
     let mut found = Found::default();
     helped("", &mut found);
-    let (at, admin, text) = (node.server.bootstrap(), &node.admin, node.server.text());
-    let data = node.server.data().expect("our own server has a directory").display().to_string();
-    let url = format!("file://{}", node.objects.path().display());
+    let at = node.bootstrap();
+    let admin = node.admin();
+    let text = node.text();
+    let data = node.data().expect("our own server has a directory").display().to_string();
+    let url = url_of(&objects);
     let mut json = |line: &str, rest: &str, input: &str| {
         let (code, said) = run(&format!("{line} {rest}"), input);
         assert_eq!(code, 0, "{line}: {said}");
@@ -216,9 +240,9 @@ fn commands() {
     json("gc --dry-run --json", &format!("--admin {admin}"), "");
     json("gc --json", &format!("--admin {admin}"), "");
     assert_eq!(run(&format!("produce kept --server {at}"), "a coffee\n").0, 0);
-    node.server.stop(Stop::Term);
+    node.stop(Stop::Term);
     json("inspect --json", &format!("--data {data}"), "");
-    let (sequence, ..) = file_with(&node.server, b"a coffee");
+    let (sequence, ..) = file_with(&node, b"a coffee");
     json("inspect --json --file", &format!("{sequence} --data {data}"), "");
     json("verify --json", &format!("--data {data} --objects {url}"), "");
     json("recover --json", &format!("--data {data}/new --from {url}"), "");
@@ -244,22 +268,21 @@ fn uncertain() -> String {
 
 #[test]
 fn exit_codes() {
-    const TEST: &str = "compatibility::exit_codes";
-    let Some(mut node) = node(TEST) else { return };
-    let at = node.server.bootstrap();
+    let (mut node, objects) = node();
+    let at = node.bootstrap();
     assert_eq!(run("version", "").0, 0);
     assert_eq!(run(&format!("topic describe unknown --server {at}"), "").0, 1);
     assert_eq!(run("topic create", "").0, 2);
     assert_eq!(run(&format!("topic list --server {}", free_address()), "").0, 4);
     assert_eq!(run(&format!("repl --addr {} PUT t one", uncertain()), "").0, 5);
     assert_eq!(run(&format!("produce kept --server {at}"), "a coffee\n").0, 0);
-    let data = node.server.data().expect("our own server has a directory");
-    node.server.stop(Stop::Term);
-    let (_, journal, coffee) = file_with(&node.server, b"a coffee");
+    let data = node.data().expect("our own server has a directory");
+    node.stop(Stop::Term);
+    let (_, journal, coffee) = file_with(&node, b"a coffee");
     let mut bytes = fs::read(&journal).expect("a journal file can be read");
     bytes[coffee] ^= 1;
     fs::write(&journal, bytes).expect("a journal file can be written");
-    let url = format!("file://{}", node.objects.path().display());
+    let url = url_of(&objects);
     assert_eq!(run(&format!("verify --data {} --objects {url}", data.display()), "").0, 3);
 }
 
@@ -267,7 +290,6 @@ fn exit_codes() {
 #[test]
 #[ignore = "ci: slow"]
 fn settings() {
-    reproduce("compatibility::settings");
     let mut found = Found::default();
     let explain = |command: &mut Command| -> Vec<Value> {
         let output = command.output().expect("the program can be started");
@@ -334,6 +356,36 @@ fn add_page(pages: &mut Found, admin: &str, request: &str, query: &str) {
     pages.add(&format!("{request} {status}"), fields_of(body).into_iter().chain([status]));
 }
 
+/// The lines of a file of requests: a method, a path and perhaps a body.
+fn requests(file: &str) -> Vec<String> {
+    let text = fs::read_to_string(path_of(file)).expect("the requests can be read");
+    let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    lines.map(str::to_owned).collect()
+}
+
+/// Sends each request as `fill` completes it, and adds the status and the fields of its response.
+fn add_responses(
+    found: &mut Found,
+    address: &str,
+    requests: &[String],
+    fill: impl Fn(&str) -> String,
+) {
+    for line in requests {
+        let filled = fill(line);
+        let (method, rest) = filled.split_once(' ').expect("a request has a method and a path");
+        let (path, body) = rest.split_once(' ').unwrap_or((rest, ""));
+        let (status, response) = ask(address, &format!("{method} {path}"), ACCEPTED[1], body);
+        // Messages and some single values are not JSON.
+        let json = serde_json::from_str::<Value>(&response).map(|json| json.to_string());
+        let fields = fields_of(&json.unwrap_or_default());
+        // A field that is null is not filled in yet.
+        let fields = fields.iter().filter(|field| !field.ends_with(" null"));
+        let fields = fields.map(|field| field.trim_start().to_owned());
+        let request = line.split(' ').take(2).collect::<Vec<_>>().join(" ");
+        found.add(&format!("{request} {status}"), fields.chain([status]));
+    }
+}
+
 /// Adds the metrics of a node with their types and labels.
 fn add_metrics(metrics: &mut Found, admin: &str) {
     let [text, plain] = ACCEPTED.map(|accepted| ask(admin, "GET /metrics", accepted, "").1);
@@ -348,8 +400,13 @@ fn add_metrics(metrics: &mut Found, admin: &str) {
             let labels = labels.filter(|label| !label.starts_with("le="));
             // Which other APIs the commands call is not promised.
             let labels = labels.filter(|it| !it.starts_with("api=") || *it == r#"api="Produce""#);
-            // Its value changes with each release.
-            let labels = labels.map(|it| if it.starts_with("version=") { "version" } else { it });
+            let labels = labels.filter(|it| !it.starts_with(r#"topic="__"#));
+            // The version changes with each release, and which clients come is not promised.
+            let has_any_value = name == "thetis_build_info" || name.starts_with("thetis_client_");
+            let labels = labels.map(|it| match it.split_once('=') {
+                Some((label, _)) if has_any_value => label,
+                _ => it,
+            });
             metrics.add(name, labels.map(str::to_owned).chain(["series".to_owned()]));
         }
     }
@@ -357,8 +414,7 @@ fn add_metrics(metrics: &mut Found, admin: &str) {
 
 #[test]
 fn pages_and_metrics() {
-    const TEST: &str = "compatibility::pages_and_metrics";
-    let Some(node) = node(TEST) else { return };
+    let (node, _objects) = node();
     let mut pages = Found::default();
     for (request, query) in [
         ("GET /health", ""),
@@ -372,23 +428,27 @@ fn pages_and_metrics() {
         ("GET /metrics", ""),
         ("GET /other", ""),
     ] {
-        add_page(&mut pages, &node.admin, request, query);
+        add_page(&mut pages, node.admin(), request, query);
     }
     pages.keeps("http.txt");
 
-    let at = node.server.bootstrap();
+    let at = node.bootstrap();
     assert_eq!(run(&format!("group reset billing --to 1 --topic orders --server {at}"), "").0, 0);
+    eventually("the traffic has been sampled", || {
+        let text = ask(node.admin(), "GET /metrics", ACCEPTED[1], "").1;
+        text.contains(r#"thetis_topic_in_bytes_total{topic="orders"}"#)
+            && text.contains("thetis_client_requests_total{")
+    });
     let mut metrics = Found::default();
-    add_metrics(&mut metrics, &node.admin);
+    add_metrics(&mut metrics, node.admin());
     metrics.keeps("metrics.txt");
 }
 
 /// Kafka's APIs in every version served, as ApiVersions tells them.
 #[test]
 fn kafka_versions() {
-    const TEST: &str = "compatibility::kafka_versions";
-    let Some(node) = node(TEST) else { return };
-    let mut connection = Connection::open(node.server.bootstrap()).expect("the server listens");
+    let (node, _objects) = node();
+    let mut connection = node.connect();
     let mut answer = connection.api_versions(0).expect("ApiVersions is answered");
     assert_eq!(answer.i16(), 0, "it has no error");
     let mut found = Found::default();
@@ -402,9 +462,8 @@ fn kafka_versions() {
 /// Each command of the text protocol, and its answer.
 #[test]
 fn text_commands() {
-    const TEST: &str = "compatibility::text_commands";
-    let Some(node) = node(TEST) else { return };
-    let mut client = Client::connect(&node.server);
+    let (node, _objects) = node();
+    let mut client = Client::connect(&node);
     let mut found = Found::default();
     let (mut attempt, mut session) = (String::new(), String::new());
     for request in REQUESTS {

@@ -3,10 +3,11 @@
 use serde_json::json;
 use tempfile::TempDir;
 use thetis_e2e::api::Api;
+use thetis_e2e::builder::Listener::Pulsar;
+use thetis_e2e::console;
 use thetis_e2e::driver::Driver;
-use thetis_e2e::server::{Server, Stop, free_address, program};
-use thetis_e2e::wire::requests::eventually;
-use thetis_e2e::{console, reproduce};
+use thetis_e2e::server::{Server, Stop, program};
+use thetis_e2e::wait::eventually;
 
 /// Special in HTML, in a URL and in a shell.
 const MARKUP: &str = "<b id=\"planted\">it's</b> &amp; 5%?#é";
@@ -24,33 +25,21 @@ fn has_settled(api: &Api) -> bool {
 #[test]
 #[ignore = "ci: browser"]
 fn an_operator_uses_every_page() {
-    const TEST: &str = "console::an_operator_uses_every_page";
-    reproduce(TEST);
     let files = TempDir::new().expect("there is room");
     let login = files.path().join("root");
     std::fs::write(&login, "root:secret\n").expect("there is room");
-    let meeting = free_address();
-    let admins = [(); 3].map(|()| free_address());
-    let pulsars = [(); 3].map(|()| free_address());
-    let start = |(index, role): (usize, &str)| {
-        let flags = [
-            format!("--{role}={meeting}"),
-            format!("--admin={}", admins[index]),
-            format!("--pulsar={}", pulsars[index]),
-            format!("--access-admin-file={}", login.display()),
-            format!("--table-location={}", files.path().join("tables").display()),
-            "--admin-authenticate=true".to_owned(),
-            "--access-enforce-acls=true".to_owned(),
-            // The clients that write the data.
-            "--access-super-users=User:ANONYMOUS".to_owned(),
-            "--cluster-balance=false".to_owned(),
-        ];
-        Server::start_ours_with(TEST, &flags)
-    };
-    let nodes = ["cluster", "join", "join"].into_iter().enumerate().map(start);
-    let Some(mut nodes) = nodes.collect::<Option<Vec<_>>>() else { return };
-    let api = Api::new(&admins[1]).login("root", "secret");
-    eventually("the cluster has settled", || has_settled(&api).then_some(()));
+    let node = Server::builder().listen(&[Pulsar]).login("root", "secret").flags([
+        &format!("--access-admin-file={}", login.display()),
+        &format!("--table-location={}", files.path().join("tables").display()),
+        "--admin-authenticate=true",
+        "--access-enforce-acls=true",
+        // The clients that write the data.
+        "--access-super-users=User:ANONYMOUS",
+        "--cluster-balance=false",
+    ]);
+    let mut nodes = node.cluster(3);
+    let api = nodes[1].api();
+    eventually("the cluster has settled", || has_settled(&api));
 
     for name in ["orders", "large", "payments"] {
         let mut settings = json!({ "max.message.bytes": "60000000" });
@@ -60,14 +49,15 @@ fn an_operator_uses_every_page() {
         }
         let topic = json!({ "name": name, "partitions": 1, "settings": settings });
         eventually("the topic exists", || {
-            matches!(api.send("POST", "/topics", Some(&topic)).0, 200 | 409).then_some(())
+            matches!(api.send("POST", "/topics", Some(&topic)).0, 200 | 409)
         });
     }
     let mut clients =
-        Driver::python("console_data.py", &[nodes[1].bootstrap(), &pulsars[1], MARKUP]);
+        Driver::python("console_data.py", &[nodes[1].bootstrap(), nodes[1].pulsar(), MARKUP]);
     clients.await_word("ready");
 
-    let mut tour = console::script("tour.js", &admins[1], &[MARKUP, &program().to_string_lossy()]);
+    let mut tour =
+        console::script("tour.js", nodes[1].admin(), &[MARKUP, &program().to_string_lossy()]);
     tour.await_word("kill node 3");
     nodes[2].stop(Stop::Kill);
     tour.finish();

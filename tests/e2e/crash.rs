@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use thetis_e2e::reproduce;
 use thetis_e2e::s3::S3Server;
 use thetis_e2e::say;
 use thetis_e2e::seed::{Dice, process_seed, unique};
@@ -21,9 +20,7 @@ const LOAD_MS: std::ops::Range<u64> = 5..400;
 #[test]
 #[ignore = "ci: slow"]
 fn killed_under_load() {
-    let test = "crash::killed_under_load";
-    reproduce(test);
-    let Some(mut server) = Server::start_ours(test) else { return };
+    let mut server = Server::builder().start();
     let rounds = std::env::var("THETIS_E2E_CRASH_ROUNDS")
         .map_or(ROUNDS, |text| text.parse().expect("THETIS_E2E_CRASH_ROUNDS is a number"));
     let mut dice = Dice::new(process_seed());
@@ -56,11 +53,9 @@ fn killed_under_load() {
 #[test]
 #[ignore = "ci: s3"]
 fn machine_lost_under_load() {
-    let test = "crash::machine_lost_under_load";
-    reproduce(test);
     let objects = S3Server::start();
-    let flags = ["--objects-linger", "5ms", "--upkeep-interval", "200ms"].map(str::to_owned);
-    let Some(mut server) = Server::start_with_objects(test, &objects, &flags) else { return };
+    let flags = ["--objects-linger", "5ms", "--upkeep-interval", "200ms"];
+    let mut server = Server::builder().objects(&objects).flags(flags).start();
     let mut dice = Dice::new(process_seed());
     let configs = [("thetis.profile", "OBJECT_WAL_ASYNC_OBJECT")];
     let mut writers =

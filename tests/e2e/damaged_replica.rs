@@ -6,16 +6,17 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use thetis_e2e::api::get;
 use thetis_e2e::bookies::Bookies;
-use thetis_e2e::reproduce;
+use thetis_e2e::builder::Builder;
+use thetis_e2e::builder::Listener::Admin;
+use thetis_e2e::cluster::Cluster;
 use thetis_e2e::s3::S3Server;
-use thetis_e2e::server::{Server, Stop, free_address, program};
+use thetis_e2e::server::{Server, Stop, program};
+use thetis_e2e::wait::eventually;
 use thetis_e2e::wire::batch::{self, Codec, Producer, Record};
-use thetis_e2e::wire::requests::{FetchLimits, eventually};
+use thetis_e2e::wire::requests::FetchLimits;
 use thetis_e2e::wire::{Connection, code};
-
-use crate::admin::{get, metric};
-use crate::cluster::await_copies;
 
 const TOPIC: &str = "orders";
 /// Together they fill more than five journal files.
@@ -52,18 +53,17 @@ fn values() -> Vec<Vec<u8>> {
     (1..=RECORDS).map(|byte| vec![byte; RECORD_BYTES]).collect()
 }
 
-fn start(test: &str, admin: &str, more: &[&str]) -> Option<Server> {
-    let flags = [&["--admin", admin, "--journal-file-bytes", "1MiB"], more].concat();
-    Server::start_ours_with(test, &Vec::from_iter(flags.into_iter().map(str::to_owned)))
+fn small_files() -> Builder {
+    Server::builder().listen(&[Admin]).flags(["--journal-file-bytes=1MiB"])
 }
 
 fn write_all(node: &Server) {
-    Connection::open(node.bootstrap()).expect("the node listens").create_topic(TOPIC, 1, &[]);
+    node.connect().create_topic(TOPIC, 1, &[]);
     write(node, &values());
 }
 
 fn write(node: &Server, values: &[Vec<u8>]) {
-    let mut connection = Connection::open(node.bootstrap()).expect("the node listens");
+    let mut connection = node.connect();
     for value in values {
         let records = [Record::new(batch::now_ms(), value)];
         let bytes = batch::encode(&records, Codec::None, Producer::ANONYMOUS);
@@ -91,19 +91,15 @@ fn await_sealed(nodes: &[Server]) -> Files {
     })
 }
 
-/// Three nodes that all have the records, their admin addresses, and files that they have sealed.
-fn three_with_records(test: &str) -> Option<(Vec<Server>, [String; 3], Files)> {
-    reproduce(test);
-    let meeting = free_address();
-    let admins = [free_address(), free_address(), free_address()];
+/// Three nodes that all have the records, and files that they have sealed.
+fn three_with_records() -> (Cluster, Files) {
+    let mut nodes = small_files().members(3, |_, node| node);
     // The first node is still alone, so the partition is in its shard.
-    let first = start(test, &admins[0], &["--cluster", &meeting])?;
-    write_all(&first);
-    let mut nodes = vec![first];
-    nodes.extend(admins[1..].iter().filter_map(|admin| start(test, admin, &["--join", &meeting])));
-    await_copies(&admins);
+    nodes[0].start_again();
+    write_all(&nodes[0]);
+    let nodes = Cluster::start(nodes);
     let files = await_sealed(&nodes);
-    Some((nodes, admins, files))
+    (nodes, files)
 }
 
 fn contents(node: &Server, files: &Files) -> [Option<Vec<u8>>; 3] {
@@ -124,36 +120,35 @@ fn verify(admin: &str) -> (Option<i32>, String) {
 
 #[test]
 fn different_blocks_are_damaged_on_all_nodes() {
-    let test = "damaged_replica::different_blocks_are_damaged_on_all_nodes";
-    let Some((mut nodes, admins, files)) = three_with_records(test) else { return };
+    let (mut nodes, files) = three_with_records();
     let sound = contents(&nodes[0], &files);
     // The next leader has no records in memory.
     nodes[0].restart(Stop::Term);
-    await_copies(&admins);
+    nodes.await_replicas();
     for (node, at) in nodes.iter().zip([10_000, 20_000, 300_000]) {
         change_bytes(node, &files[1], at);
     }
     assert!(read_all(&nodes) == values(), "the records differ from those that were written");
     eventually("every node has repaired its file", || {
-        let has_counted = |admin: &String| metric(admin, "thetis_replica_repairs_total") >= 1.0;
+        let has_counted = |node: &Server| node.metric("thetis_replica_repairs_total") >= 1.0;
         let are_sound = nodes.iter().all(|node| contents(node, &files) == sound);
-        (are_sound && admins.iter().all(has_counted)).then_some(())
+        are_sound && nodes.iter().all(has_counted)
     });
 
     change_bytes(&nodes[2], &files[0], 10_000);
-    let (code, output) = verify(&admins[0]);
+    let (code, output) = verify(nodes[0].admin());
     assert!(code == Some(0) && output.contains("node 3 sound"), "{output}");
     assert!(contents(&nodes[2], &files) == sound);
     // The node repairs its Raft log before it responds.
     let data = nodes[2].data().expect("it has a directory");
     fs::write(data.join("raft.redb"), "").expect("it can be written");
     eventually("the repair is complete", || {
-        let (code, _) = verify(&admins[0]);
-        assert!(metric(&admins[2], "thetis_cluster_metadata_damage_found_total") >= 1.0);
-        (code == Some(0)).then_some(())
+        let (code, _) = verify(nodes[0].admin());
+        assert!(nodes[2].metric("thetis_cluster_metadata_damage_found_total") >= 1.0);
+        code == Some(0)
     });
     nodes[2].stop(Stop::Kill);
-    let (code, output) = verify(&admins[0]);
+    let (code, output) = verify(nodes[0].admin());
     assert!(code == Some(1) && output.contains("node 3 NOT VERIFIED"), "{output}");
 
     // Without the node, its directory is read, whichever shard a journal belongs to.
@@ -174,42 +169,37 @@ fn different_blocks_are_damaged_on_all_nodes() {
 #[test]
 #[ignore = "ci: slow"]
 fn damage_that_no_replica_can_repair_is_reported() {
-    let test = "damaged_replica::damage_that_no_replica_can_repair_is_reported";
-    let Some((mut nodes, admins, files)) = three_with_records(test) else { return };
+    let (mut nodes, files) = three_with_records();
     let sound = contents(&nodes[0], &files);
     nodes[2].stop(Stop::Term);
     nodes[..2].iter().for_each(|node| change_bytes(node, &files[1], 10_000));
-    let (code, output) = verify(&admins[0]);
+    let (code, output) = verify(nodes[0].admin());
     assert!(code == Some(3) && output.contains(&files[1]), "{output}");
-    let (_, health) = get(&admins[1], "/health");
+    let (_, health) = get(nodes[1].admin(), "/health");
     assert!(health.contains("degraded") && health.contains(&files[1]), "{health}");
-    assert!(metric(&admins[1], "thetis_replica_damaged_files") >= 1.0);
+    assert!(nodes[1].metric("thetis_replica_damaged_files") >= 1.0);
     nodes[2].start_again();
     eventually("the third node has supplied the block", || {
-        nodes.iter().all(|node| contents(node, &files) == sound).then_some(())
+        nodes.iter().all(|node| contents(node, &files) == sound)
     });
 }
 
 #[test]
 fn a_node_that_runs_alone_is_verified_while_it_runs() {
-    let test = "damaged_replica::a_node_that_runs_alone_is_verified_while_it_runs";
-    reproduce(test);
-    let admin = free_address();
-    let Some(node) = start(test, &admin, &[]) else { return };
+    let node = small_files().start();
     write_all(&node);
     let files = await_sealed(std::slice::from_ref(&node));
-    let (code, output) = verify(&admin);
+    let (code, output) = verify(node.admin());
     assert!(code == Some(0) && output.starts_with("sound: "), "{output}");
     change_bytes(&node, &files[1], 10_000);
     fs::remove_file(journal_file(&node, &files[2])).expect("the file is there");
-    let (code, output) = verify(&admin);
+    let (code, output) = verify(node.admin());
     assert!(code == Some(3) && output.contains("2 damaged"), "{output}");
 }
 
 #[test]
 fn damaged_files_are_restored_from_other_replicas() {
-    let test = "damaged_replica::damaged_files_are_restored_from_other_replicas";
-    let Some((mut nodes, admins, files)) = three_with_records(test) else { return };
+    let (mut nodes, files) = three_with_records();
     let sound = contents(&nodes[0], &files);
 
     // Every node loses another file, so whichever leads next is damaged.
@@ -221,15 +211,15 @@ fn damaged_files_are_restored_from_other_replicas() {
     fs::remove_file(journal_file(&nodes[2], &files[2]).with_extension("spare"))
         .expect("it is sealed");
     nodes[0].restart(Stop::Term);
-    await_copies(&admins);
+    nodes.await_replicas();
     // A follower that was left equal at the handover is compared when it connects again.
     for follower in [1, 2] {
         nodes[follower].restart(Stop::Term);
-        await_copies(&admins);
+        nodes.await_replicas();
     }
 
     eventually("every replica has the sound files", || {
-        nodes.iter().all(|node| contents(node, &files) == sound).then_some(())
+        nodes.iter().all(|node| contents(node, &files) == sound)
     });
     assert!(read_all(&nodes) == values(), "the records differ from those that were written");
 }
@@ -249,30 +239,24 @@ fn change_record(path: &Path, byte: u8) -> usize {
 #[test]
 #[ignore = "ci: bookkeeper, s3"]
 fn ledgers_are_verified() {
-    let test = "damaged_replica::ledgers_are_verified";
-    reproduce(test);
     let objects = S3Server::start();
     let mut bookies = Bookies::start(3);
-    let admin = free_address();
-    let url = bookies.url();
-    let flags = ["--bookkeeper", &url, "--topic-profile", "BOOKKEEPER_WAL_ONLY", "--admin", &admin];
-    let flags = [&flags[..], &["--journal-file-bytes=1MiB"]].concat();
-    let flags = Vec::from_iter(flags.into_iter().map(str::to_owned));
-    let Some(mut node) = Server::start_with_objects(test, &objects, &flags) else { return };
+    let flags = ["--bookkeeper", &bookies.url(), "--topic-profile=BOOKKEEPER_WAL_ONLY"];
+    let mut node = small_files().objects(&objects).flags(flags).start();
     write_all(&node);
     // The slowest bookie may still be writing.
-    eventually("the ledgers are sound", || (verify(&admin).0 == Some(0)).then_some(()));
+    eventually("the ledgers are sound", || verify(node.admin()).0 == Some(0));
 
     // One bookie misses an entry, and has a changed one. Readers notice neither.
     bookies.kill(0);
     write(&node, &[b"late".to_vec()]);
-    let (code, output) = verify(&admin);
+    let (code, output) = verify(node.admin());
     let away = format!("cannot be read: bookie {} is away", bookies.names[0]);
     assert!(code == Some(3) && output.contains(&away), "{output}");
     assert!(change_record(&bookies.directory(0), 1) > 0);
     bookies.start_again();
     let (code, output) = eventually("the bookie responds", || {
-        Some(verify(&admin)).filter(|(_, output)| !output.contains("is away"))
+        Some(verify(node.admin())).filter(|(_, output)| !output.contains("is away"))
     });
     assert!(code == Some(3) && output.contains(" of ledger "), "{output}");
     for flaw in ["missing", "damaged"] {
@@ -282,6 +266,6 @@ fn ledgers_are_verified() {
     // Then it has no entries in memory.
     node.restart(Stop::Term);
     (0..3).for_each(|bookie| bookies.kill(bookie));
-    let (code, output) = verify(&admin);
+    let (code, output) = verify(node.admin());
     assert!(code == Some(1) && output.contains("ledger"), "{output}");
 }

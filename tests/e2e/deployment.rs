@@ -4,13 +4,14 @@
 use std::path::PathBuf;
 use std::process::Command;
 
+use thetis_e2e::api::get;
+use thetis_e2e::builder::Listener::Peer;
+use thetis_e2e::cluster::Cluster;
 use thetis_e2e::driver::Driver;
-use thetis_e2e::server::{Server, Stop, free_address, program};
-use thetis_e2e::wire::requests::eventually;
-use thetis_e2e::{repository, reproduce, say, tool};
+use thetis_e2e::server::{Server, Stop, program};
+use thetis_e2e::wait::eventually;
+use thetis_e2e::{repository, skip, tool};
 
-use crate::admin::get;
-use crate::cluster::{await_copies, await_takeover_of};
 use crate::tls::thetis;
 
 /// Whatever is started in these namespaces ends with their first process, and reaches no other network.
@@ -18,11 +19,10 @@ const NAMESPACES: [&str; 6] =
     ["--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
 
 /// Runs a program in namespaces of its own. Its arguments are a directory to work in, the server, and `tools`.
-fn run_apart(test: &str, script: &str, tools: &[PathBuf]) {
-    reproduce(test);
+fn run_apart(script: &str, tools: &[PathBuf]) {
     let trial = Command::new("unshare").args(NAMESPACES).arg("true").output();
     if !trial.is_ok_and(|trial| trial.status.success()) {
-        return say(&format!("SKIPPED {test}: needs root, to make namespaces"));
+        return skip("needs root, to make namespaces");
     }
     let home = tempfile::tempdir().expect("a temporary directory can be made");
     let mut command = Command::new("unshare");
@@ -38,28 +38,27 @@ fn kubernetes() -> PathBuf {
 #[test]
 #[ignore = "ci: root, etcd, kubernetes"]
 fn the_chart_installs_and_upgrades_under_load() {
-    const TEST: &str = "deployment::the_chart_installs_and_upgrades_under_load";
-    run_apart(TEST, "chart.py", &[kubernetes(), tool("etcd/usr/bin", "THETIS_E2E_ETCD")]);
+    run_apart("chart.py", &[kubernetes(), tool("etcd/usr/bin", "THETIS_E2E_ETCD")]);
 }
 
 #[test]
 #[ignore = "ci: root, kubernetes"]
 fn the_compose_file_forms_a_cluster() {
-    run_apart("deployment::the_compose_file_forms_a_cluster", "compose.py", &[kubernetes()]);
+    run_apart("compose.py", &[kubernetes()]);
 }
 
 #[test]
 #[ignore = "ci: root, prometheus"]
 fn every_alert_and_panel_has_data() {
     let prometheus = tool("prometheus/usr/bin", "THETIS_E2E_PROMETHEUS");
-    run_apart("deployment::every_alert_and_panel_has_data", "monitoring.py", &[prometheus]);
+    run_apart("monitoring.py", &[prometheus]);
 }
 
 fn await_caught_up(admin: &str) {
     eventually("the node has caught up", || {
         let (status, body) = get(admin, "/caught-up");
         assert!(status == 200 || (status == 503 && body.contains("waits_for")), "{status} {body}");
-        (status == 200).then_some(())
+        status == 200
     });
 }
 
@@ -77,44 +76,37 @@ fn stores(node: &Server, text: &str) -> bool {
 
 #[test]
 fn a_node_has_caught_up_only_when_it_stores_what_it_missed() {
-    const TEST: &str = "deployment::a_node_has_caught_up_only_when_it_stores_what_it_missed";
     const MISSED: &str = "written-while-away";
-    reproduce(TEST);
-    let peers = [free_address(), free_address(), free_address()];
-    let admins = [free_address(), free_address(), free_address()];
-    let start = |index: usize| {
-        let mut flags = vec!["--cluster", &peers[index], "--admin", &admins[index]];
-        flags.extend(["--join", &peers[0], "--maintenance-interval", "1s"]);
-        flags.extend(["--cluster-rebuild-rate", "10MiB", "--topic-partitions", "1"]);
-        flags.extend(["--cluster-balance", "false"]);
-        Server::start_ours_with(TEST, &Vec::from_iter(flags.into_iter().map(str::to_owned)))
-    };
-    let Some(first) = start(0) else { return };
+    let node = Server::builder()
+        .flags(["--maintenance-interval=1s", "--topic-partitions=1"])
+        .flags(["--cluster-rebuild-rate=10MiB", "--cluster-balance=false"]);
+    let mut nodes = node.members(3, |_, node| node);
+    // As in the chart, the founder has the same seed as the others.
+    let seed = format!("--join={}", nodes[0].address(Peer));
+    nodes[0].add_flags([seed]);
+    nodes[0].start_again();
     // So the topic is in the first node's shard, which is not retired when another node is replaced.
-    produce(&first, "first");
-    let mut nodes = [first, start(1).unwrap(), start(2).unwrap()];
-    await_copies(&admins);
+    produce(&nodes[0], "first");
+    let mut nodes = Cluster::start(nodes);
 
     nodes[2].stop(Stop::Term);
-    await_takeover_of(3, &admins[0]);
+    nodes.await_takeover(3, 0);
     let records = format!("{}\n", "x".repeat(10_000)).repeat(200) + &MISSED.repeat(2);
     produce(&nodes[0], &records);
     // It does not wait for the node that is away.
-    await_caught_up(&admins[0]);
+    await_caught_up(nodes[0].admin());
     nodes[2].start_again();
-    await_caught_up(&admins[2]);
+    await_caught_up(nodes[2].admin());
     assert!(stores(&nodes[2], MISSED), "after a restart");
 
     nodes[2].stop(Stop::Term);
-    std::fs::remove_dir_all(nodes[2].data().unwrap()).unwrap();
+    nodes[2].wipe();
     nodes[2].start_again();
-    await_caught_up(&admins[2]);
+    await_caught_up(nodes[2].admin());
     assert!(stores(&nodes[2], MISSED), "after the loss of its disk");
 
     nodes[1].stop(Stop::Kill);
     nodes[2].stop(Stop::Kill);
-    eventually("the last node misses the metadata", || {
-        get(&admins[0], "/health").1.contains("ONE-AUTHORITY").then_some(())
-    });
-    assert_eq!(get(&admins[0], "/caught-up").0, 200, "other nodes do not make it unready");
+    nodes[0].await_health("ONE-AUTHORITY");
+    assert_eq!(get(nodes[0].admin(), "/caught-up").0, 200, "other nodes do not make it unready");
 }

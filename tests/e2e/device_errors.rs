@@ -2,16 +2,15 @@
 //! for good: nothing is acknowledged over it, the server says so, and everything acknowledged is there once
 //! the device works again.
 
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::time::Duration;
 
+use thetis_e2e::api::get;
+use thetis_e2e::builder::Listener::Admin;
 use thetis_e2e::disk::Kind;
 use thetis_e2e::disk::volatile::Request;
-use thetis_e2e::reproduce;
 use thetis_e2e::say;
 use thetis_e2e::seed::{Dice, process_seed, unique};
-use thetis_e2e::server::{Server, free_address};
+use thetis_e2e::server::Server;
 use thetis_e2e::wire::batch::{self, Codec, Producer, Record};
 use thetis_e2e::wire::{Connection, code};
 
@@ -23,27 +22,25 @@ const NUMBERS: [u64; 4] = [0, 4, 15, 60];
 const LOAD: Duration = Duration::from_millis(400);
 /// How many flushes are made to fail until one was the journal's.
 const FAILURES_MAX: usize = 20;
-/// Without an answer in this time there will be none.
-const HEALTH_WAIT: Duration = Duration::from_secs(30);
 
 /// `THETIS_E2E_DEVICE_ERRORS` tries every request up to that number, and ends earlier where a whole load needs
 /// fewer.
 #[test]
 #[ignore = "ci: root, alone"]
 fn whatever_request_fails_nothing_acknowledged_is_lost() {
-    const TEST: &str = "device_errors::whatever_request_fails_nothing_acknowledged_is_lost";
-    reproduce(TEST);
     let numbers: Vec<u64> = std::env::var("THETIS_E2E_DEVICE_ERRORS").map_or_else(
         |_| NUMBERS.to_vec(),
         |text| (0..text.parse().expect("THETIS_E2E_DEVICE_ERRORS is a number")).collect(),
     );
-    let flags = ["--journal-file-bytes", "2MiB"].map(str::to_owned);
+    let flags = ["--journal-file-bytes", "2MiB"];
     let mut dice = Dice::new(process_seed());
     let cases = [Request::Write, Request::Flush]
         .into_iter()
         .flat_map(|one| [(one, false, false), (one, true, false), (one, false, true)]);
     for (request, sticky, in_bulk) in cases {
-        let Some(mut server) = Server::start_on_disk(TEST, Kind::Volatile, &flags) else { return };
+        let Some(mut server) = Server::builder().flags(flags).start_on_disk(Kind::Volatile) else {
+            return;
+        };
         let mut writers = Writer::for_each(&server, &unique("device"), 2, &mut dice);
         if in_bulk {
             writers = writers.into_iter().map(Writer::in_bulk).collect();
@@ -94,12 +91,10 @@ fn whatever_request_fails_nothing_acknowledged_is_lost() {
 #[test]
 #[ignore = "ci: root, alone"]
 fn a_failed_flush_is_said_and_never_acknowledged_over() {
-    const TEST: &str = "device_errors::a_failed_flush_is_said_and_never_acknowledged_over";
-    reproduce(TEST);
-    let admin = free_address();
-    let flags = ["--admin".to_owned(), admin.clone()];
-    let Some(mut server) = Server::start_on_disk(TEST, Kind::Volatile, &flags) else { return };
-    let mut connection = Connection::open(server.bootstrap()).expect("the server listens");
+    let Some(mut server) = Server::builder().listen(&[Admin]).start_on_disk(Kind::Volatile) else {
+        return;
+    };
+    let mut connection = server.connect();
     let topic = unique("flush");
     connection.create_topic(&topic, 1, &[]);
     let produce = |connection: &mut Connection| {
@@ -125,15 +120,12 @@ fn a_failed_flush_is_said_and_never_acknowledged_over() {
         assert_eq!(produce(&mut connection), code::KAFKA_STORAGE_ERROR);
     }
     assert_eq!(device.failures(), failures, "the device works again, and is not believed");
-    let health = health(&admin);
-    assert!(
-        health.starts_with("HTTP/1.1 503") && health.contains("the journal stopped"),
-        "{health}"
-    );
+    let (status, health) = get(server.admin(), "/health");
+    assert!(status == 503 && health.contains("the journal stopped"), "{health}");
 
     server.lose_power(&mut Dice::new(process_seed()));
     server.start_again();
-    let mut connection = Connection::open(server.bootstrap()).expect("the server listens");
+    let mut connection = server.connect();
     let mut found = 0;
     while found < 10 {
         let fetched = connection.fetch_now(&topic, 0, found);
@@ -141,14 +133,4 @@ fn a_failed_flush_is_said_and_never_acknowledged_over() {
         found = fetched.batches.last().expect("what was acknowledged is there").end_offset();
     }
     assert_eq!(produce(&mut connection), code::NONE);
-}
-
-pub(crate) fn health(address: &str) -> String {
-    let mut socket = TcpStream::connect(address).expect("the listener accepts");
-    socket.set_read_timeout(Some(HEALTH_WAIT)).expect("the time is not zero");
-    let request = format!("GET /health HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n");
-    socket.write_all(request.as_bytes()).expect("a request can be sent");
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer).expect("the answer is text, and ends");
-    answer
 }

@@ -4,20 +4,17 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use thetis_e2e::reproduce;
-use thetis_e2e::say;
 use thetis_e2e::seed::unique;
 use thetis_e2e::server::{Server, Stop, free_address, serve};
+use thetis_e2e::skip;
 use thetis_e2e::wire::batch::{self, Codec, Producer, Record};
-use thetis_e2e::wire::{Connection, code};
+use thetis_e2e::wire::code;
 
 /// A second server on the same directory ends with a failure that names the directory, and the first
 /// goes on undisturbed.
 #[test]
 fn in_use() {
-    let test = "directory::in_use";
-    reproduce(test);
-    let Some(server) = Server::start_ours(test) else { return };
+    let server = Server::builder().start();
     let data = server.data().expect("our own server has a directory");
     let (code, said) = run(&mut serve(&data, &free_address()));
     assert_ne!(code, Some(0), "a second server started:\n{said}");
@@ -25,7 +22,7 @@ fn in_use() {
     let lower = said.to_lowercase();
     assert!(lower.contains("in use") || lower.contains("lock"), "it must say why:\n{said}");
     assert!(!lower.contains("panicked"), "a refusal is no panic:\n{said}");
-    let mut connection = Connection::open(server.bootstrap()).expect("the first still listens");
+    let mut connection = server.connect();
     connection.create_topic(&unique("undisturbed"), 1, &[]);
 }
 
@@ -33,12 +30,10 @@ fn in_use() {
 /// say that it is too old, change nothing, and find its data again when the file is as it was.
 #[test]
 fn newer_format() {
-    let test = "directory::newer_format";
-    reproduce(test);
-    let Some(mut server) = Server::start_ours(test) else { return };
+    let mut server = Server::builder().start();
     let data = server.data().expect("our own server has a directory");
     let topic = unique("kept");
-    let mut connection = Connection::open(server.bootstrap()).expect("the server listens");
+    let mut connection = server.connect();
     connection.create_topic(&topic, 1, &[]);
     let record = Record::new(batch::now_ms(), b"value");
     let bytes = batch::encode(&[record], Codec::None, Producer::ANONYMOUS);
@@ -48,7 +43,7 @@ fn newer_format() {
     let mut journals = Vec::new();
     find_journals(&data, &mut journals);
     if journals.is_empty() && std::env::var_os("THETIS_E2E_BINARY").is_some() {
-        say(&format!("SKIPPED {test}: this server keeps no journal files"));
+        skip("this server keeps no journal files");
         return;
     }
     assert!(!journals.is_empty(), "no *.journal in {}", data.display());
@@ -67,7 +62,7 @@ fn newer_format() {
 
     write_all(&journals, &before);
     server.start_again();
-    let mut connection = Connection::open(server.bootstrap()).expect("the server listens");
+    let mut connection = server.connect();
     assert_eq!(connection.fetch_now(&topic, 0, 0).batches.len(), 1);
 }
 

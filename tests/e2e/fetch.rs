@@ -3,12 +3,12 @@
 use std::io::Write as _;
 
 use thetis_e2e::driver::Driver;
-use thetis_e2e::reproduce;
 use thetis_e2e::seed::unique;
 use thetis_e2e::server::{Server, Stop};
+use thetis_e2e::wait::eventually;
 use thetis_e2e::wire::batch::{self, Batch, Codec, Producer, Record};
 use thetis_e2e::wire::requests::{
-    EARLIEST, FetchLimits, Fetched, LATEST, eventually, fetch_body, produce_body, read_fetched,
+    EARLIEST, FetchLimits, Fetched, LATEST, fetch_body, produce_body, read_fetched,
 };
 use thetis_e2e::wire::{Connection, api, code, frame};
 
@@ -16,9 +16,8 @@ use thetis_e2e::wire::{Connection, api, code, frame};
 /// would make records unreachable. Reported of <https://github.com/nisshi-io/nisshi>.
 #[test]
 fn o26_from_inside_a_batch() {
-    reproduce("fetch::o26_from_inside_a_batch");
     let mut server = Server::start();
-    let mut connection = open(&server);
+    let mut connection = server.connect();
     let topics = [Codec::None, Codec::Zstd].map(|codec| {
         let topic = unique("inside");
         connection.create_topic(&topic, 1, &[]);
@@ -31,12 +30,12 @@ fn o26_from_inside_a_batch() {
     for restart in [false, true] {
         if restart {
             server.restart(Stop::Kill);
-            connection = open(&server);
+            connection = server.connect();
         }
         for topic in &topics {
             // Right after a SIGKILL Apache Kafka has to find its high watermark again.
             eventually("the end of the log is known", || {
-                (connection.list_offset(topic, 0, LATEST).offset == 108).then_some(())
+                connection.list_offset(topic, 0, LATEST).offset == 108
             });
             for offset in 0..108 {
                 let fetched = connection.fetch_now(topic, 0, offset);
@@ -64,9 +63,8 @@ fn o26_from_inside_a_batch() {
 /// may exceed them. <https://github.com/redpanda-data/redpanda/pull/1532>
 #[test]
 fn o03_limits_below_one_batch() {
-    reproduce("fetch::o03_limits_below_one_batch");
     let server = Server::start();
-    let mut connection = open(&server);
+    let mut connection = server.connect();
     let topic = unique("narrow");
     connection.create_topic(&topic, 3, &[]);
     let large = Record::new(1, &noise(900 * 1024));
@@ -101,9 +99,8 @@ fn o03_limits_below_one_batch() {
 /// Kafka promises: it writes the start down once a minute, unless it is told to do it more often.
 #[test]
 fn after_a_trim() {
-    reproduce("fetch::after_a_trim");
     let mut server = Server::start();
-    let mut connection = open(&server);
+    let mut connection = server.connect();
     let topic = unique("trimmed");
     connection.create_topic(&topic, 1, &[]);
     for _ in 0..10 {
@@ -116,7 +113,7 @@ fn after_a_trim() {
         Driver::python("records.py", &[&options[..], &more].concat()).finish();
         assert_trimmed(&mut connection, &topic, offset);
         server.restart(stop);
-        connection = open(server);
+        connection = server.connect();
         assert_trimmed(&mut connection, &topic, offset);
         let found = consume(server, &topic, offset, "{}");
         let first = found.first().and_then(|line| line["offset"].as_i64());
@@ -135,11 +132,8 @@ fn after_a_trim() {
 /// <https://github.com/redpanda-data/redpanda/issues/12549>
 #[test]
 fn o08_from_the_start_that_retention_left() {
-    const TEST: &str = "fetch::o08_from_the_start_that_retention_left";
-    reproduce(TEST);
-    let upkeep = ["--upkeep-interval", "100ms"].map(str::to_owned);
-    let Some(mut server) = Server::start_ours_with(TEST, &upkeep) else { return };
-    let mut connection = open(&server);
+    let mut server = Server::builder().flags(["--upkeep-interval", "100ms"]).start();
+    let mut connection = server.connect();
     let topic = unique("retained");
     connection.create_topic(&topic, 1, &[("retention.ms", "3600000"), ("segment.ms", "1000")]);
     let (now, hour) = (batch::now_ms(), 3_600_000);
@@ -148,7 +142,7 @@ fn o08_from_the_start_that_retention_left() {
         append(&mut connection, &topic, 0, &records, Codec::None);
     }
     eventually("retention has trimmed what is too old", || {
-        (connection.list_offset(&topic, 0, EARLIEST).offset == 20).then_some(())
+        connection.list_offset(&topic, 0, EARLIEST).offset == 20
     });
     // Records that were too old when they came are named, once for each partition.
     let said = server.log();
@@ -158,7 +152,7 @@ fn o08_from_the_start_that_retention_left() {
     for restart in [None, Some(Stop::Kill), Some(Stop::Term)] {
         if let Some(stop) = restart {
             server.restart(stop);
-            connection = open(&server);
+            connection = server.connect();
         }
         assert_trimmed(&mut connection, &topic, 20);
         // -2 is librdkafka's name of the start.
@@ -181,9 +175,8 @@ fn assert_trimmed(connection: &mut Connection, topic: &str, start: i64) {
 /// poll is longer than the test's patience, so only a wake-up can answer it.
 #[test]
 fn long_poll_at_the_end() {
-    reproduce("fetch::long_poll_at_the_end");
     let server = Server::start();
-    let (mut reader, mut writer) = (open(&server), open(&server));
+    let (mut reader, mut writer) = (server.connect(), server.connect());
     let topic = unique("poll");
     writer.create_topic(&topic, 1, &[]);
     append(&mut writer, &topic, 0, &[Record::new(1, b"before")], Codec::None);
@@ -200,10 +193,8 @@ fn long_poll_at_the_end() {
 
 #[test]
 fn a_stop_answers_a_fetch_that_waits() {
-    const TEST: &str = "fetch::a_stop_answers_a_fetch_that_waits";
-    reproduce(TEST);
-    let Some(mut server) = Server::start_ours(TEST) else { return };
-    let mut reader = open(&server);
+    let mut server = Server::builder().start();
+    let mut reader = server.connect();
     let topic = unique("stop");
     reader.create_topic(&topic, 1, &[]);
     let patient = FetchLimits { wait_ms: 300_000, bytes_min: 1, ..FetchLimits::NOW };
@@ -223,9 +214,8 @@ fn a_stop_answers_a_fetch_that_waits() {
 fn records_here_and_there_in_one_session() {
     const PARTITIONS: i32 = 200;
     const RECORDS: i32 = 20;
-    reproduce("fetch::records_here_and_there_in_one_session");
     let mut server = Server::start();
-    let mut connection = open(&server);
+    let mut connection = server.connect();
     let topic = unique("session");
     connection.create_topic(&topic, PARTITIONS, &[]);
     let options = ["follow", "--bootstrap", server.bootstrap(), "--topic", &topic];
@@ -234,7 +224,7 @@ fn records_here_and_there_in_one_session() {
     for number in 0..RECORDS {
         if number == RECORDS / 2 {
             server.restart(Stop::Kill);
-            connection = open(&server);
+            connection = server.connect();
         }
         let partition = number * 7 % 10 * PARTITIONS / 10;
         let record = Record::new(1, number.to_string().as_bytes());
@@ -257,9 +247,8 @@ fn records_here_and_there_in_one_session() {
 /// request, and the record is there all the same.
 #[test]
 fn acks_zero_is_not_answered() {
-    reproduce("fetch::acks_zero_is_not_answered");
     let server = Server::start();
-    let mut connection = open(&server);
+    let mut connection = server.connect();
     let topic = unique("acks-0");
     connection.create_topic(&topic, 1, &[]);
     for number in 0..3 {
@@ -277,7 +266,7 @@ fn acks_zero_is_not_answered() {
     let said = producer.finish_json();
     assert_eq!(said[0]["error"], serde_json::Value::Null);
     eventually("the record without acknowledgement is there", || {
-        (connection.list_offset(&topic, 0, LATEST).offset == 4).then_some(())
+        connection.list_offset(&topic, 0, LATEST).offset == 4
     });
     // One answer may end before the log does, such as at the end of a segment.
     let mut next = 0;
@@ -292,9 +281,8 @@ fn acks_zero_is_not_answered() {
 /// try again, and taken by a topic whose `max.message.bytes` is higher.
 #[test]
 fn twenty_megabytes() {
-    reproduce("fetch::twenty_megabytes");
     let server = Server::start();
-    let mut connection = open(&server);
+    let mut connection = server.connect();
     let (usual, wide) = (unique("usual"), unique("wide"));
     connection.create_topic(&usual, 1, &[]);
     connection.create_topic(&wide, 1, &[("max.message.bytes", "26214400")]);
@@ -361,22 +349,15 @@ fn append(
     assert_eq!(produced.code, code::NONE);
 }
 
-fn open(server: &Server) -> Connection {
-    Connection::open(server.bootstrap()).expect("the server listens")
-}
-
 /// Answers that readers leave lying hold no more memory than there is for clients; other readers go on, and each answer
 /// comes whole. Before, as many readers as these could end the server.
 #[test]
 fn slow_readers_share_what_memory_there_is() {
-    const TEST: &str = "fetch::slow_readers_share_what_memory_there_is";
     const READERS: usize = 30;
     const BATCHES: usize = 540;
     const MEMORY_MAX: u64 = 400 << 20;
-    reproduce(TEST);
-    let flags = ["--clients-memory", "64MiB"].map(str::to_owned);
-    let Some(mut server) = Server::start_ours_with(TEST, &flags) else { return };
-    let mut connection = open(&server);
+    let mut server = Server::builder().flags(["--clients-memory", "64MiB"]).start();
+    let mut connection = server.connect();
     let topic = unique("slow");
     connection.create_topic(&topic, 1, &[]);
     let record = Record::new(1, &noise(100 << 10));
@@ -385,9 +366,9 @@ fn slow_readers_share_what_memory_there_is() {
     }
     // What was just written is in memory once for all readers.
     server.restart(Stop::Term);
-    connection = open(&server);
+    connection = server.connect();
     let body = fetch_body(&topic, &[(0, 0)], FetchLimits::NOW);
-    let mut slow: Vec<Connection> = (0..READERS).map(|_| open(&server)).collect();
+    let mut slow: Vec<Connection> = (0..READERS).map(|_| server.connect()).collect();
     for reader in &mut slow {
         reader.send(api::FETCH, 11, &body).expect("a request can be sent");
     }

@@ -7,10 +7,8 @@ use std::process::Command;
 
 use thetis_e2e::corpus::{CORPUS_BYTES, corpus};
 use thetis_e2e::driver::Driver;
-use thetis_e2e::reproduce;
 use thetis_e2e::seed::unique;
 use thetis_e2e::server::{Server, Stop};
-use thetis_e2e::wire::Connection;
 
 const PARTITIONS: i32 = 8;
 /// Chunks into which the client programs cut the file: six sizes in turn, 433,221 bytes a round; 242
@@ -20,28 +18,24 @@ const CHUNKS: u64 = 1454;
 #[test]
 #[ignore = "ci: slow"]
 fn confluent_gzip() {
-    reproduce("files::confluent_gzip");
     confluent("gzip");
 }
 
 #[test]
 #[ignore = "ci: slow"]
 fn confluent_snappy() {
-    reproduce("files::confluent_snappy");
     confluent("snappy");
 }
 
 #[test]
 #[ignore = "ci: slow"]
 fn confluent_lz4() {
-    reproduce("files::confluent_lz4");
     confluent("lz4");
 }
 
 #[test]
 #[ignore = "ci: slow"]
 fn confluent_zstd() {
-    reproduce("files::confluent_zstd");
     confluent("zstd");
 }
 
@@ -72,14 +66,12 @@ fn confluent(codec: &str) {
 #[test]
 #[ignore = "ci: node"]
 fn kafkajs_uncompressed() {
-    reproduce("files::kafkajs_uncompressed");
     kafkajs("none");
 }
 
 #[test]
 #[ignore = "ci: node"]
 fn kafkajs_gzip() {
-    reproduce("files::kafkajs_gzip");
     kafkajs("gzip");
 }
 
@@ -115,7 +107,6 @@ fn carry(server: &mut Server, mut producer: Driver) {
 #[test]
 #[ignore = "ci: kcat"]
 fn kcat_zstd() {
-    reproduce("files::kcat_zstd");
     let mut server = Server::start();
     let topic = unique("file-kcat");
     create(&server, &topic);
@@ -191,7 +182,7 @@ fn position(partition: i32) -> usize {
 }
 
 fn create(server: &Server, topic: &str) {
-    let mut connection = Connection::open(server.bootstrap()).expect("the server listens");
+    let mut connection = server.connect();
     connection.create_topic(topic, PARTITIONS, &[]);
 }
 

@@ -1,14 +1,13 @@
 //! One flipped bit anywhere in a full store: journal, metadata, objects. What is read afterwards is right or
 //! an error; it is never wrong, and a log never ends early.
 //!
-//! `cargo xtask experiment flipped-bits` tries many more bits than the suite does.
+//! `cargo xtask experiment repeat flipped_bits::` tries many more bits than the suite does.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use thetis_e2e::reproduce;
 use thetis_e2e::say;
 use thetis_e2e::seed::{Dice, process_seed};
 use thetis_e2e::server::{Server, Stop, run};
@@ -52,13 +51,13 @@ enum Outcome {
 }
 
 impl Full {
-    fn fill(test: &str, topics: &[Topic], stop: Stop) -> Option<Full> {
+    fn fill(topics: &[Topic], stop: Stop) -> Full {
         let place = tempfile::tempdir().expect("a temporary directory can be made");
         let url = format!("file://{}", place.path().join("objects").display());
         let flags = ["--journal-file-bytes", "1MiB", "--objects-linger", "20ms", "--objects", &url];
-        let server = Server::start_ours_with(test, &flags.map(str::to_owned))?;
+        let server = Server::builder().flags(flags).start();
         let mut full = Full { server, place, expected: BTreeMap::new() };
-        let mut connection = open(&full.server);
+        let mut connection = full.server.connect();
         let mut dice = Dice::new(process_seed());
         for (topic, profile) in topics {
             connection.create_topic(topic, 1, &[("thetis.profile", profile)]);
@@ -69,7 +68,7 @@ impl Full {
         full.server.stop(stop);
         copy(&full.data(), &full.place.path().join("copy/data"));
         copy(&full.objects(), &full.place.path().join("copy/objects"));
-        Some(full)
+        full
     }
 
     /// Produces to all topics in turn, without waiting for each answer.
@@ -154,7 +153,7 @@ impl Full {
     }
 
     fn read_back(&self, context: &str) -> Outcome {
-        let mut connection = open(&self.server);
+        let mut connection = self.server.connect();
         let mut outcome = Outcome::Whole;
         for (topic, batches) in &self.expected {
             let context = format!("{topic}, {context}");
@@ -206,15 +205,13 @@ fn read_topic(
 #[test]
 #[ignore = "ci: slow"]
 fn nothing_wrong_is_served() {
-    const TEST: &str = "flipped_bits::nothing_wrong_is_served";
-    reproduce(TEST);
     let flips = std::env::var("THETIS_E2E_FLIPPED_BITS")
         .map_or(FLIPS, |text| text.parse().expect("THETIS_E2E_FLIPPED_BITS is a number"));
     let mut dice = Dice::new(process_seed());
     let mut counts: BTreeMap<_, u64> = BTreeMap::new();
     // An end in order leaves a sealed journal, a kill one that has to be recovered.
     for stop in [Stop::Term, Stop::Kill] {
-        let Some(mut full) = Full::fill(TEST, &EVERYWHERE, stop) else { return };
+        let mut full = Full::fill(&EVERYWHERE, stop);
         for (kind, path) in full.files() {
             let bytes = path.metadata().expect("the file is there").len();
             for number in 0..flips {
@@ -240,9 +237,7 @@ fn nothing_wrong_is_served() {
 /// lies behind it stays, and no offset is given twice. <https://github.com/apache/bookkeeper/issues/2908>
 #[test]
 fn o20_damage_is_no_end_of_the_log() {
-    const TEST: &str = "flipped_bits::o20_damage_is_no_end_of_the_log";
-    reproduce(TEST);
-    let Some(mut full) = Full::fill(TEST, &IN_JOURNAL, Stop::Term) else { return };
+    let mut full = Full::fill(&IN_JOURNAL, Stop::Term);
     let (first, records) = full.journal().remove(0);
     flip(&first, records[records.len() / 2] + 1000, 0);
     assert_eq!(full.try_out("the middle of the first journal file"), Outcome::Reported);
@@ -252,9 +247,7 @@ fn o20_damage_is_no_end_of_the_log() {
 /// from there over another restart. <https://github.com/apache/iggy/pull/3946>
 #[test]
 fn o22_a_torn_tail_stays_dead() {
-    const TEST: &str = "flipped_bits::o22_a_torn_tail_stays_dead";
-    reproduce(TEST);
-    let Some(mut full) = Full::fill(TEST, &IN_JOURNAL, Stop::Kill) else { return };
+    let mut full = Full::fill(&IN_JOURNAL, Stop::Kill);
     let (last, records) = full.journal().pop().expect("the journal has files");
     let [.., third, _, end] = records[..] else { panic!("the last file has few records") };
     for cut in (third..=end).step_by(397).chain([end]) {
@@ -263,7 +256,7 @@ fn o22_a_torn_tail_stays_dead() {
         full.server.start_again();
         let mut ends = Vec::new();
         for (topic, batches) in &full.expected {
-            let mut connection = open(&full.server);
+            let mut connection = full.server.connect();
             let end = connection.list_offset(topic, 0, LATEST).offset;
             let context = format!("{topic}, cut at {cut}");
             assert!((ENTRIES * 2 - 6..=ENTRIES * 2).contains(&end), "end {end} of {context}");
@@ -273,7 +266,7 @@ fn o22_a_torn_tail_stays_dead() {
         }
         full.server.restart(Stop::Kill);
         for (topic, end) in ends {
-            let fetched = open(&full.server).fetch_now(topic, 0, end);
+            let fetched = full.server.connect().fetch_now(topic, 0, end);
             let (_, record) = fetched.batches[0].records().remove(0);
             assert_eq!(record.value.as_deref(), Some(&b"behind"[..]), "{topic}, cut at {cut}");
         }
@@ -286,10 +279,8 @@ fn o22_a_torn_tail_stays_dead() {
 /// end.
 #[test]
 fn a_file_cut_between_records_is_noticed() {
-    const TEST: &str = "flipped_bits::a_file_cut_between_records_is_noticed";
-    reproduce(TEST);
     for stop in [Stop::Term, Stop::Kill] {
-        let Some(mut full) = Full::fill(TEST, &IN_JOURNAL, stop) else { return };
+        let mut full = Full::fill(&IN_JOURNAL, stop);
         let mut journal = full.journal();
         if stop == Stop::Kill {
             journal.pop();
@@ -352,8 +343,4 @@ fn copy(from: &Path, to: &Path) {
             fs::copy(entry.path(), to).expect("there is room for a copy");
         }
     }
-}
-
-fn open(server: &Server) -> Connection {
-    Connection::open(server.bootstrap()).expect("the server listens")
 }

@@ -7,16 +7,16 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use thetis_e2e::api::get;
+use thetis_e2e::builder::Listener::Admin;
 use thetis_e2e::disk::Kind;
-use thetis_e2e::reproduce;
-use thetis_e2e::say;
 use thetis_e2e::seed::unique;
-use thetis_e2e::server::{Server, Stop, free_address};
+use thetis_e2e::server::{Server, Stop};
+use thetis_e2e::wait::eventually;
 use thetis_e2e::wire::batch::{self, Codec, Producer, Record};
-use thetis_e2e::wire::requests::{LATEST, eventually};
+use thetis_e2e::wire::requests::LATEST;
 use thetis_e2e::wire::{Connection, code};
-
-use crate::device_errors::health;
+use thetis_e2e::{say, skip};
 
 /// Batches that a journal on btrfs takes after the disk is full, at most: the file system says so late.
 const TAKEN_WHILE_FULL_MAX: i64 = 5;
@@ -39,14 +39,14 @@ impl Mount {
     }
 
     /// Puts an empty file system in the place of the directory of `server`, which is stopped by this.
-    fn under(server: &mut Server, test: &str, size: &str) -> Option<Mount> {
+    fn under(server: &mut Server, size: &str) -> Option<Mount> {
         let data = server.data().expect("our own server has a directory");
         server.stop(Stop::Term);
-        fs::remove_dir_all(&data).expect("an empty server's directory can go");
+        server.wipe();
         fs::create_dir_all(&data).expect("the directory is made again");
         let mount = Mount::over(&data, size);
         if mount.is_none() {
-            say(&format!("SKIPPED {test}: a file system can be mounted by root only"));
+            skip("a file system can be mounted by root only");
         }
         mount
     }
@@ -64,19 +64,14 @@ impl Drop for Mount {
 #[test]
 #[ignore = "ci: root, alone"]
 fn o24_writes_come_back() {
-    let test = "full_disk::o24_writes_come_back";
-    reproduce(test);
-    let admin = free_address();
-    let Some(mut server) = Server::start_ours_with(test, &[format!("--admin={admin}")]) else {
-        return;
-    };
-    let Some(_mount) = Mount::under(&mut server, test, DISK) else { return };
+    let mut server = Server::builder().listen(&[Admin]).start();
+    let Some(_mount) = Mount::under(&mut server, DISK) else { return };
     let data = server.data().expect("our own server has a directory");
     let ballast = data.join("ballast");
     fs::write(&ballast, vec![1_u8; BALLAST_BYTES]).expect("the ballast fits");
     server.start_again();
 
-    let mut connection = Connection::open(server.bootstrap()).expect("the server listens");
+    let mut connection = server.connect();
     let (topic, other) = (unique("full"), unique("deleted"));
     connection.create_topic(&topic, 1, &[]);
     connection.create_topic(&other, 1, &[]);
@@ -85,20 +80,18 @@ fn o24_writes_come_back() {
     assert!(acknowledged > 10, "it was never empty");
     let is_told =
         |health: &str| health.contains("degraded") && health.contains("the disk has no room");
-    assert!(is_told(&health(&admin)), "{}", health(&admin));
+    assert!(is_told(&get(server.admin(), "/health").1), "{}", get(server.admin(), "/health").1);
     reads(&mut connection, &topic, acknowledged);
 
     server.restart(Stop::Kill);
-    let mut connection = Connection::open(server.bootstrap()).expect("it starts while full");
+    let mut connection = server.connect();
     reads(&mut connection, &topic, acknowledged);
     connection.delete_topic(&other);
 
     fs::remove_file(&ballast).expect("the ballast goes");
-    eventually("writes come back", || {
-        (produce(&mut connection, &topic) == code::NONE).then_some(())
-    });
+    eventually("writes come back", || produce(&mut connection, &topic) == code::NONE);
     reads(&mut connection, &topic, acknowledged + 1);
-    eventually("/health says so", || (!is_told(&health(&admin))).then_some(()));
+    eventually("/health says so", || !is_told(&get(server.admin(), "/health").1));
 }
 
 /// btrfs may have no room for what is allocated, and the journal stopped until a restart. Something else fills the disk
@@ -106,26 +99,23 @@ fn o24_writes_come_back() {
 #[test]
 #[ignore = "ci: root, alone"]
 fn a_full_disk_that_copies_on_write_is_like_any_other() {
-    fill_btrfs("full_disk::a_full_disk_that_copies_on_write_is_like_any_other", "disk");
+    fill_btrfs("disk");
 }
 
 /// Buffered writes went on there, but each one took the file system seconds: producers gave up waiting.
 #[test]
 #[ignore = "ci: root, alone"]
 fn a_full_disk_that_copies_on_write_refuses_buffered_appends_too() {
-    fill_btrfs("full_disk::a_full_disk_that_copies_on_write_refuses_buffered_appends_too", "os");
+    fill_btrfs("os");
 }
 
-fn fill_btrfs(test: &str, durability: &str) {
-    reproduce(test);
-    let admin = free_address();
-    let flags = [
-        format!("--admin={admin}"),
-        format!("--durability={durability}"),
-        "--journal-file-bytes=16MiB".to_owned(),
-    ];
-    let Some(server) = Server::start_on_disk(test, Kind::Btrfs, &flags) else { return };
-    let mut connection = Connection::open(server.bootstrap()).expect("the server listens");
+fn fill_btrfs(durability: &str) {
+    let flags = ["--durability", durability, "--journal-file-bytes=16MiB"];
+    let Some(server) = Server::builder().listen(&[Admin]).flags(flags).start_on_disk(Kind::Btrfs)
+    else {
+        return;
+    };
+    let mut connection = server.connect();
     let topic = unique("copied");
     connection.create_topic(&topic, 1, &[]);
     let mut acknowledged = 0;
@@ -141,18 +131,16 @@ fn fill_btrfs(test: &str, durability: &str) {
     let taken = fill(&mut connection, &topic);
     assert!(taken <= TAKEN_WHILE_FULL_MAX, "{taken} batches were taken on a full disk");
     acknowledged += taken;
-    let told = health(&admin);
+    let told = get(server.admin(), "/health").1;
     assert!(told.contains("degraded") && told.contains("no room"), "{told}");
     reads(&mut connection, &topic, acknowledged);
     fs::remove_file(&ballast).expect("the ballast goes");
     // Otherwise btrfs gives the space back at its next commit, up to 30 seconds later.
     let synced = Command::new("sync").arg("--file-system").arg(ballast.with_file_name("")).status();
     assert!(synced.is_ok_and(|status| status.success()), "a mounted file system can be synced");
-    eventually("writes come back", || {
-        (produce(&mut connection, &topic) == code::NONE).then_some(())
-    });
+    eventually("writes come back", || produce(&mut connection, &topic) == code::NONE);
     reads(&mut connection, &topic, acknowledged + 1);
-    eventually("/health says so", || (!health(&admin).contains("no room")).then_some(()));
+    eventually("/health says so", || !get(server.admin(), "/health").1.contains("no room"));
 }
 
 /// Bytes written to the busy topic, several times the disk, in batches at a pace of about 20 MB/s.
@@ -165,14 +153,12 @@ const PACE: Duration = Duration::from_millis(20);
 #[test]
 #[ignore = "ci: root, alone"]
 fn a_busy_topic_takes_no_more_than_it_keeps() {
-    let test = "full_disk::a_busy_topic_takes_no_more_than_it_keeps";
-    reproduce(test);
-    let flags = ["--journal-file-bytes", "4MiB", "--durability", "os"].map(str::to_owned);
-    let Some(mut server) = Server::start_ours_with(test, &flags) else { return };
-    let Some(_mount) = Mount::under(&mut server, test, "96m") else { return };
+    let flags = ["--journal-file-bytes", "4MiB", "--durability", "os"];
+    let mut server = Server::builder().flags(flags).start();
+    let Some(_mount) = Mount::under(&mut server, "96m") else { return };
     server.start_again();
 
-    let mut connection = Connection::open(server.bootstrap()).expect("the server listens");
+    let mut connection = server.connect();
     let (busy, kept) = (unique("busy"), unique("kept"));
     connection.create_topic(&busy, 1, &[("retention.bytes", "4000000")]);
     connection.create_topic(&kept, 1, &[]);

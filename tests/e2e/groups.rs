@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use thetis_e2e::driver::Driver;
-use thetis_e2e::reproduce;
 use thetis_e2e::seed::unique;
 use thetis_e2e::server::{Server, Stop};
+use thetis_e2e::wait::eventually;
 use thetis_e2e::wire::batch::{self, Codec, Producer, Record};
-use thetis_e2e::wire::requests::{LATEST, eventually};
+use thetis_e2e::wire::requests::LATEST;
 use thetis_e2e::wire::{Connection, code};
 
 const PARTITIONS: i32 = 6;
@@ -82,7 +82,6 @@ impl Member {
 
 #[test]
 fn confluent_members() {
-    reproduce("groups::confluent_members");
     let start = |bootstrap: &str, topic: &str, group: &str| {
         let options = ["--bootstrap", bootstrap, "--topic", topic, "--group", group];
         Driver::python("member.py", &options)
@@ -93,7 +92,6 @@ fn confluent_members() {
 /// The same in the protocol in which the server shares partitions out (KIP-848).
 #[test]
 fn members_of_the_consumer_protocol() {
-    reproduce("groups::members_of_the_consumer_protocol");
     life_of_a_group(|bootstrap: &str, topic: &str, group: &str| {
         let options = ["--bootstrap", bootstrap, "--topic", topic, "--group", group];
         Driver::python("member.py", &[&options[..], &["--protocol", "consumer"]].concat())
@@ -103,7 +101,6 @@ fn members_of_the_consumer_protocol() {
 #[test]
 #[ignore = "ci: node"]
 fn kafkajs_members() {
-    reproduce("groups::kafkajs_members");
     life_of_a_group(|bootstrap: &str, topic: &str, group: &str| {
         Driver::node("member.js", &[bootstrap, topic, group])
     });
@@ -113,11 +110,10 @@ fn kafkajs_members() {
 #[test]
 #[ignore = "ci: node"]
 fn members_of_both_protocols() {
-    reproduce("groups::members_of_both_protocols");
     let migrate = |assignor: &str| {
         let mut server = Server::start();
         let (topic, bootstrap) = (unique("both"), server.bootstrap().to_owned());
-        open(&server).create_topic(&topic, PARTITIONS, &[]);
+        server.connect().create_topic(&topic, PARTITIONS, &[]);
         let join = |protocol: &str| {
             let options = ["--bootstrap", &bootstrap, "--topic", &topic, "--group", &topic];
             let more = ["--protocol", protocol, "--assignor", assignor];
@@ -154,7 +150,7 @@ fn life_of_a_group(start: impl Fn(&str, &str, &str) -> Driver) {
     let mut server = Server::start();
     let topic = unique("group");
     let group = unique("members");
-    open(&server).create_topic(&topic, PARTITIONS, &[]);
+    server.connect().create_topic(&topic, PARTITIONS, &[]);
     let bootstrap = server.bootstrap().to_owned();
     let join = || Member::new(start(&bootstrap, &topic, &group));
     let mut committed = BTreeMap::new();
@@ -196,7 +192,7 @@ fn await_shares(members: &mut [Member], each: usize) {
         let all: BTreeSet<i32> =
             members.iter().flat_map(|member| member.assigned.iter().copied()).collect();
         let even = members.iter().all(|member| member.assigned.len() == each);
-        (even && all.len() == each * members.len()).then_some(())
+        even && all.len() == each * members.len()
     });
 }
 
@@ -205,7 +201,7 @@ fn await_shares(members: &mut [Member], each: usize) {
 fn round(server: &Server, topic: &str, members: &mut [Member], committed: &mut BTreeMap<i32, i64>) {
     let mut expected = BTreeSet::new();
     let mut ends = BTreeMap::new();
-    let mut connection = open(server);
+    let mut connection = server.connect();
     for partition in 0..PARTITIONS {
         for number in 0..RECORDS_A_ROUND {
             let record = Record::new(batch::now_ms(), format!("value-{number}").as_bytes());
@@ -248,11 +244,10 @@ fn round(server: &Server, topic: &str, members: &mut [Member], committed: &mut B
 /// <https://github.com/AutoMQ/automq/issues/163>
 #[test]
 fn o06_committed_offset_survives_restarts() {
-    reproduce("groups::o06_committed_offset_survives_restarts");
     let mut server = Server::start();
     let topic = unique("committed");
     let group = unique("reader");
-    let mut connection = open(&server);
+    let mut connection = server.connect();
     connection.create_topic(&topic, 1, &[]);
     let records: Vec<Record> = (0..1000).map(|time| Record::new(time, b"v")).collect();
     let bytes = batch::encode(&records, Codec::None, Producer::ANONYMOUS);
@@ -279,10 +274,9 @@ fn o06_committed_offset_survives_restarts() {
 /// where what was recovered meets what is new. <https://github.com/apache/iggy/pull/2958>
 #[test]
 fn o23_from_recovered_to_new_records() {
-    reproduce("groups::o23_from_recovered_to_new_records");
     let mut server = Server::start();
     let topic = unique("border");
-    let mut connection = open(&server);
+    let mut connection = server.connect();
     connection.create_topic(&topic, 1, &[]);
     let append = |connection: &mut Connection| {
         let record = Record::new(batch::now_ms(), b"value");
@@ -295,7 +289,7 @@ fn o23_from_recovered_to_new_records() {
         }
         let recovered = connection.list_offset(&topic, 0, LATEST).offset;
         server.restart(stop);
-        connection = open(&server);
+        connection = server.connect();
         let group = unique("border");
         let options = ["--bootstrap", server.bootstrap(), "--topic", &topic, "--group", &group];
         let mut member = Member::new(Driver::python("member.py", &options));
@@ -305,7 +299,7 @@ fn o23_from_recovered_to_new_records() {
         }
         eventually("every record was shown", || {
             member.listen();
-            (member.records.last().is_some_and(|(_, last)| *last + 1 == all)).then_some(())
+            member.records.last().is_some_and(|(_, last)| *last + 1 == all)
         });
         let offsets: Vec<i64> = member.records.iter().map(|(_, offset)| *offset).collect();
         assert_eq!(offsets, (0..all).collect::<Vec<i64>>(), "{stop:?}");
@@ -317,10 +311,9 @@ fn o23_from_recovered_to_new_records() {
 /// member would be thrown out while the second joins. <https://github.com/kafka4beam/brod/pull/465>
 #[test]
 fn o10_join_group_v0() {
-    reproduce("groups::o10_join_group_v0");
     let server = Server::start();
     let group = unique("v0");
-    let (mut first, mut second) = (open(&server), open(&server));
+    let (mut first, mut second) = (server.connect(), server.connect());
     first.find_coordinator(&group);
     let session_ms = 30_000;
     let sent = "JoinGroup is sent";
@@ -346,7 +339,7 @@ fn o10_join_group_v0() {
             heartbeat == code::NONE || heartbeat == code::REBALANCE_IN_PROGRESS,
             "the first member's heartbeat got {heartbeat}"
         );
-        (heartbeat == code::REBALANCE_IN_PROGRESS).then_some(())
+        heartbeat == code::REBALANCE_IN_PROGRESS
     });
     first.send_join_v0(&group, &alone.member, session_ms).expect(sent);
     let (led, followed) = (first.receive_join_v0(), second.receive_join_v0());
@@ -363,8 +356,4 @@ fn o10_join_group_v0() {
     assert_eq!(second.receive_sync_v0(), (code::NONE, b"two".to_vec()));
     assert_eq!(first.heartbeat(&group, &led), code::NONE);
     assert_eq!(second.heartbeat(&group, &followed), code::NONE);
-}
-
-fn open(server: &Server) -> Connection {
-    Connection::open(server.bootstrap()).expect("the server listens")
 }

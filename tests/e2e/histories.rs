@@ -1,98 +1,107 @@
 //! The nodes on which random histories are played, and their restarts and failovers between the phases of a history.
+//! `clients/python/histories.py` plays and judges them.
 
+use thetis_e2e::builder::Listener::{Admin, Pulsar, PulsarHttp};
+use thetis_e2e::cluster::Cluster;
 use thetis_e2e::driver::Driver;
+use thetis_e2e::pulsar::Broker;
 use thetis_e2e::say;
-use thetis_e2e::server::{Server, Stop, free_address};
+use thetis_e2e::seed::process_seed;
+use thetis_e2e::server::{Server, Stop};
 
-use crate::cluster::{await_balance, await_takeover_of};
+use crate::experiment::option;
 
-pub(crate) struct Node {
-    pub(crate) server: Server,
-    admin: String,
-    pub(crate) pulsar: String,
-    pub(crate) http: String,
+/// Histories with consecutive seeds.
+#[derive(Clone, Copy)]
+pub(crate) struct Histories {
+    pub(crate) nodes: usize,
+    pub(crate) seed: u64,
+    pub(crate) times: u64,
 }
 
-/// One node, or a cluster of which one node may be down.
-pub(crate) struct Thetis {
-    nodes: Vec<Node>,
-    down: Option<usize>,
-    failovers: usize,
+impl Histories {
+    /// Those that `cargo xtask experiment histories` asks for.
+    pub(crate) fn fresh(default_times: u64) -> Histories {
+        Histories {
+            nodes: option("nodes").unwrap_or(1),
+            seed: process_seed(),
+            times: option("times").unwrap_or(default_times),
+        }
+    }
+
+    /// Plays them on new nodes with these `flags`. `arguments` begin with the kind. Returns when they have passed.
+    pub(crate) fn play(self, flags: &[&str], arguments: &[&str]) {
+        let seed = format!("--seed={}", self.seed);
+        let times = format!("--times={}", self.times);
+        run("histories.py", &[arguments, &[&seed, &times]].concat(), self.nodes, flags);
+    }
 }
 
-impl Thetis {
-    pub(crate) fn start(test: &str, count: usize, more: &[&str]) -> Option<Thetis> {
-        assert!(matches!(count, 1 | 3), "histories run on 1 node or on 3, not on {count}");
-        let meeting = free_address();
-        let mut thetis = Thetis { nodes: Vec::new(), down: None, failovers: 0 };
-        for index in 0..count {
-            let [admin, pulsar, http] = [(); 3].map(|()| free_address());
-            let mut flags = vec![
-                format!("--admin={admin}"),
-                format!("--pulsar={pulsar}"),
-                format!("--pulsar-http={http}"),
-            ];
-            flags.extend(more.iter().map(ToString::to_string));
-            if count > 1 {
-                flags.push(format!("--{}={meeting}", if index == 0 { "cluster" } else { "join" }));
+/// Apache Pulsar with the settings for histories, and the argument that names it.
+pub(crate) fn apache_pulsar() -> (Broker, String) {
+    let broker = Broker::start(include_str!("../clients/pulsar/histories.conf"));
+    let argument = format!("--apache={},{},", broker.address, broker.http);
+    (broker, argument)
+}
+
+/// Runs a program on one new node or three. Between its phases, a single node is restarted, and a cluster loses a node.
+pub(crate) fn run(script: &str, arguments: &[&str], nodes: usize, flags: &[&str]) {
+    assert!(matches!(nodes, 1 | 3), "histories run on 1 node or on 3, not on {nodes}");
+    let builder = Server::builder().listen(&[Admin, Pulsar, PulsarHttp]).flags(flags);
+    let start = |nodes: &[Server]| {
+        Driver::python(script, &[arguments, &["--thetis", &addresses(nodes)]].concat())
+    };
+    if nodes == 1 {
+        let mut alone = [builder.start()];
+        serve(start(&alone), |stop| {
+            if let Some(stop) = stop {
+                alone[0].restart(stop);
             }
-            let server = Server::start_ours_with(test, &flags)?;
-            thetis.nodes.push(Node { server, admin, pulsar, http });
-        }
-        if count > 1 {
-            thetis.make_whole();
-        }
-        Some(thetis)
-    }
-
-    fn make_whole(&mut self) {
-        if let Some(down) = self.down.take() {
-            self.nodes[down].server.start_again();
-        }
-        await_balance(&self.nodes.iter().map(|it| it.admin.clone()).collect::<Vec<_>>());
-    }
-
-    /// Phase 0 has all nodes. Before each later one, a single node is restarted, and a cluster loses a node.
-    fn prepare(&mut self, phase: u32) {
-        let stop = match phase {
-            0 => None,
-            1 => Some(Stop::Kill),
-            _ => Some(Stop::Term),
-        };
-        match (self.nodes.as_mut_slice(), stop) {
-            ([_], None) => {}
-            ([node], Some(stop)) => node.server.restart(stop),
-            (_, None) => self.make_whole(),
-            (_, Some(stop)) => {
-                self.make_whole();
-                self.lose_node(stop);
+            addresses(&alone)
+        });
+    } else {
+        let mut cluster = builder.cluster(nodes);
+        cluster.await_balance();
+        let mut failovers = 0;
+        serve(start(&cluster), |stop| {
+            cluster.iter_mut().filter(|node| !node.is_running()).for_each(Server::start_again);
+            cluster.await_balance();
+            if let Some(stop) = stop {
+                lose_node(&mut cluster, failovers % nodes, stop);
+                failovers += 1;
             }
+            addresses(&cluster)
+        });
+    }
+}
+
+/// Tells `program` the addresses that `prepare` returns for each phase. Before phase 0 no node is stopped.
+fn serve(mut program: Driver, mut prepare: impl FnMut(Option<Stop>) -> String) {
+    while let Some(line) = program.next_line() {
+        if let Some(phase) = line.strip_prefix("prepare ") {
+            let stop = match phase.parse::<u32>().expect("a phase has a number") {
+                0 => None,
+                1 => Some(Stop::Kill),
+                _ => Some(Stop::Term),
+            };
+            program.send(&prepare(stop));
+        } else if line != "working" {
+            say(&line);
         }
     }
+    program.finish();
+}
 
-    fn lose_node(&mut self, stop: Stop) {
-        let lost = self.failovers % self.nodes.len();
-        self.failovers += 1;
-        self.nodes[lost].server.stop(stop);
-        self.down = Some(lost);
+fn lose_node(cluster: &mut Cluster, lost: usize, stop: Stop) {
+    cluster[lost].stop(stop);
+    for other in (0..cluster.len()).filter(|index| *index != lost) {
         // Nodes are numbered from 1, in the order in which they joined.
-        self.running().for_each(|node| await_takeover_of(lost + 1, &node.admin));
+        cluster.await_takeover(lost + 1, other);
     }
+}
 
-    pub(crate) fn running(&self) -> impl Iterator<Item = &Node> {
-        self.nodes.iter().enumerate().filter(|(at, _)| Some(*at) != self.down).map(|(_, it)| it)
-    }
-
-    /// Prepares each phase that `program` asks for, and tells it the `addresses` of the nodes that run. Returns when it has passed.
-    pub(crate) fn serve(mut self, mut program: Driver, addresses: impl Fn(&Thetis) -> String) {
-        while let Some(line) = program.next_line() {
-            if let Some(phase) = line.strip_prefix("prepare ") {
-                self.prepare(phase.parse().expect("a phase has a number"));
-                program.send(&addresses(&self));
-            } else if line != "working" {
-                say(&line);
-            }
-        }
-        program.finish();
-    }
+/// Those of the nodes that run, as `history_run.py` reads them.
+fn addresses(nodes: &[Server]) -> String {
+    let of = |node: &Server| [node.pulsar(), node.pulsar_http(), node.bootstrap()].join(",");
+    Vec::from_iter(nodes.iter().filter(|node| node.is_running()).map(of)).join(" ")
 }

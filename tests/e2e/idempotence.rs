@@ -1,7 +1,6 @@
 //! Acknowledged means kept, and sent twice means stored once.
 
 use thetis_e2e::driver::Driver;
-use thetis_e2e::reproduce;
 use thetis_e2e::seed::unique;
 use thetis_e2e::server::{Server, Stop};
 use thetis_e2e::wire::batch::{self, Codec, Producer, Record};
@@ -16,9 +15,8 @@ use thetis_e2e::wire::{Connection, code};
 /// OUT_OF_ORDER_SEQUENCE_NUMBER, which makes a client give up a batch that is stored. This asks for more.
 #[test]
 fn o05_repeated_batches() {
-    reproduce("idempotence::o05_repeated_batches");
     let mut server = Server::start();
-    let mut connection = open(&server);
+    let mut connection = server.connect();
     let topic = unique("repeat");
     connection.create_topic(&topic, 1, &[]);
     let (id, epoch) = connection.init_producer().expect("InitProducerId is answered");
@@ -36,7 +34,7 @@ fn o05_repeated_batches() {
     for restart in [None, Some(Stop::Kill), Some(Stop::Term)] {
         if let Some(stop) = restart {
             server.restart(stop);
-            connection = open(&server);
+            connection = server.connect();
         }
         for number in 1..6 {
             let again = send(&mut connection, number * 2);
@@ -58,10 +56,9 @@ fn o05_repeated_batches() {
 /// <https://github.com/AutoMQ/automq/issues/106>
 #[test]
 fn o07_acknowledged_survives_kill() {
-    reproduce("idempotence::o07_acknowledged_survives_kill");
     let mut server = Server::start();
     let topic = unique("kept");
-    open(&server).create_topic(&topic, 1, &[]);
+    server.connect().create_topic(&topic, 1, &[]);
     let bootstrap = server.bootstrap().to_owned();
     let options = ["--bootstrap", bootstrap.as_str(), "--topic", &topic];
     let mut producer = Driver::python("records.py", &[&["produce"], &options[..]].concat());
@@ -79,8 +76,4 @@ fn o07_acknowledged_survives_kill() {
         assert_eq!(record["offset"], offset);
         assert_eq!(record["value"], format!("{offset:08x}"));
     }
-}
-
-fn open(server: &Server) -> Connection {
-    Connection::open(server.bootstrap()).expect("the server listens")
 }

@@ -9,10 +9,10 @@ use kafka_protocol::messages::offset_for_leader_epoch_request::{
 use kafka_protocol::messages::{
     CreateTopicsRequest, MetadataRequest, OffsetForLeaderEpochRequest, TopicName,
 };
-use thetis_e2e::reproduce;
 use thetis_e2e::server::{Server, Stop};
+use thetis_e2e::wait::eventually;
 use thetis_e2e::wire::batch::{self, Codec, Producer, Record};
-use thetis_e2e::wire::requests::{eventually, produce_body, read_produced};
+use thetis_e2e::wire::requests::{produce_body, read_produced};
 use thetis_e2e::wire::{Connection, api, code};
 
 use crate::cluster::three;
@@ -41,7 +41,7 @@ fn create(node: &Server) {
         .with_replication_factor(3)
         .with_configs(vec![config]);
     let request = CreateTopicsRequest::default().with_topics(vec![wanted]);
-    let response = connect(node.bootstrap()).request(4, &request).expect("there is a response");
+    let response = node.connect().request(4, &request).expect("there is a response");
     assert_eq!(response.topics[0].error_code, code::NONE);
 }
 
@@ -50,7 +50,7 @@ fn await_in_sync(node: &Server, count: usize) -> (MetadataResponsePartition, Str
     let wanted = MetadataRequestTopic::default().with_name(Some(topic()));
     let request = MetadataRequest::default().with_topics(Some(vec![wanted]));
     eventually("the replicas are in sync", || {
-        let mut response = connect(node.bootstrap()).request(12, &request).ok()?;
+        let mut response = node.connect().request(12, &request).ok()?;
         let partition = response.topics.pop()?.partitions.pop()?;
         let leader = response.brokers.iter().find(|it| it.node_id == partition.leader_id)?;
         let address = format!("{}:{}", leader.host.as_str(), leader.port);
@@ -81,9 +81,7 @@ fn end_of(leader: &str, current_epoch: i32, epoch: i32) -> (i16, i64) {
 
 #[test]
 fn epochs_and_in_sync_replicas_are_true_after_a_failover() {
-    let test = "kafka_failover::epochs_and_in_sync_replicas_are_true_after_a_failover";
-    reproduce(test);
-    let Some((mut nodes, _admins)) = three(test) else { return };
+    let mut nodes = three();
     create(&nodes[0]);
     let (before, leader) = eventually("all replicas have the first record", || {
         let (partition, leader) = await_in_sync(&nodes[0], 3);

@@ -1,13 +1,9 @@
 //! Random histories give the same outcomes on Apache Kafka and on Thetis (`docs/conformance/kafka-histories.md`).
-//!
-//! The program in `clients/python/kafka_histories` plays and compares them. This file starts the servers.
 
 use thetis_e2e::apache::Apache;
-use thetis_e2e::driver::Driver;
-use thetis_e2e::seed::process_seed;
-use thetis_e2e::{reproduce, say};
+use thetis_e2e::skip;
 
-use crate::histories::Thetis;
+use crate::histories::Histories;
 
 /// Compaction, retention and timeouts come soon and cost little. Groups, sessions and producers never expire.
 ///
@@ -36,33 +32,23 @@ const THETIS_FLAGS: [&str; 4] = [
     "--group-consumer-session-timeout-max=30m",
 ];
 
-fn compare(test: &str, nodes: usize, arguments: &[&str]) {
+fn compare(histories: Histories, more: &[&str]) {
     let apache = match Apache::start_with(APACHE_SETTINGS) {
         Ok(apache) => apache,
-        Err(why) => return say(&format!("SKIPPED {test}: {why}")),
+        Err(why) => return skip(&why),
     };
-    let Some(thetis) = Thetis::start(test, nodes, &THETIS_FLAGS) else { return };
-    let addresses =
-        |it: &Thetis| it.running().map(|it| it.server.bootstrap()).collect::<Vec<_>>().join(",");
-    let servers = ["--apache", &apache.address, "--thetis", &addresses(&thetis)];
-    let program = Driver::python("kafka_histories", &[&servers[..], arguments].concat());
-    thetis.serve(program, addresses);
+    let addresses = format!("--apache=,,{}", apache.address);
+    histories.play(&THETIS_FLAGS, &[&["kafka", &addresses], more].concat());
 }
 
 #[test]
 #[ignore = "ci: java"]
 fn fixed_histories_agree_and_planted_faults_are_found() {
-    const TEST: &str = "kafka_histories::fixed_histories_agree_and_planted_faults_are_found";
-    reproduce(TEST);
-    compare(TEST, 1, &["--seed", "1", "--times", "12", "--planted"]);
+    compare(Histories { nodes: 1, seed: 1, times: 12 }, &["--planted"]);
 }
 
 #[test]
-#[ignore = "run by `cargo xtask experiment kafka-histories`"]
+#[ignore = "run by `cargo xtask experiment histories kafka`"]
 fn fresh_histories_agree() {
-    const TEST: &str = "kafka_histories::fresh_histories_agree";
-    let variable = |name: &str| std::env::var(name).unwrap_or_else(|_| "1".to_owned());
-    let times = variable("THETIS_E2E_KAFKA_HISTORIES");
-    let nodes = variable("THETIS_E2E_KAFKA_HISTORY_NODES").parse().expect("--nodes is a number");
-    compare(TEST, nodes, &["--seed", &process_seed().to_string(), "--times", &times]);
+    compare(Histories::fresh(1000), &[]);
 }

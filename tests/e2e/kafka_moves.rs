@@ -2,18 +2,15 @@
 
 use serde_json::json;
 use thetis_e2e::driver::Driver;
-use thetis_e2e::reproduce;
 use thetis_e2e::seed::unique;
 
-use crate::cluster::{bootstrap, three};
+use crate::cluster::three;
 
 #[test]
 fn transactions_are_read_once_while_everything_moves() {
-    let test = "kafka_moves::transactions_are_read_once_while_everything_moves";
-    reproduce(test);
-    let Some((nodes, _admins)) = three(test) else { return };
+    let nodes = three();
     // After three rounds each partition is back in its first shard.
-    let arguments = [&bootstrap(&nodes), &unique("moving"), "3"];
+    let arguments = [&nodes.bootstrap(), &unique("moving"), "3"];
     let seen = Driver::python("kafka_moves.py", &arguments).finish_json().pop().expect("it prints");
     let committed = &seen["committed"];
     assert_eq!(seen["moves"], 12, "{seen}");

@@ -3,23 +3,20 @@
 
 use serde_json::{Value, json};
 use thetis_e2e::driver::Driver;
-use thetis_e2e::reproduce;
 use thetis_e2e::seed::unique;
 
-use crate::cluster::{await_copies, three};
+use crate::cluster::three;
 
 #[test]
 #[ignore = "ci: slow"]
 fn a_frozen_coordinator_commits_no_later_transaction() {
-    let test = "late_markers::a_frozen_coordinator_commits_no_later_transaction";
-    reproduce(test);
-    let Some((nodes, admins)) = three(test) else { return };
+    let nodes = three();
     let topic = unique("late");
-    let nodes = nodes.each_ref().map(|node| format!("{}={}", node.bootstrap(), node.process()));
-    let mut producer =
-        Driver::python("late_markers.py", &[&topic, &nodes[0], &nodes[1], &nodes[2]]);
+    let [a, b, c] =
+        [0, 1, 2].map(|at| format!("{}={}", nodes[at].bootstrap(), nodes[at].process()));
+    let mut producer = Driver::python("late_markers.py", &[&topic, &a, &b, &c]);
     producer.await_word("resumed");
-    await_copies(&admins);
+    nodes.await_replicas();
     producer.send("abort");
     let seen = producer.finish().pop().expect("it prints what it has read");
     let seen: Value = serde_json::from_str(&seen).expect("it is JSON");

@@ -11,9 +11,9 @@ use thetis_e2e::bookies::{Bookies, Setup};
 use thetis_e2e::driver::Driver;
 use thetis_e2e::etcd::Etcd;
 use thetis_e2e::lossy::{Framing, relay};
+use thetis_e2e::repository;
 use thetis_e2e::server::free_address;
-use thetis_e2e::wire::requests::eventually;
-use thetis_e2e::{repository, reproduce};
+use thetis_e2e::wait::eventually;
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Guard, Key, MemoryStore, MetaStore, ScopedStore, Write};
 use thetis_types::{
@@ -58,7 +58,6 @@ pub(crate) fn existing(client: &Client) -> Vec<i64> {
 #[test]
 #[ignore = "ci: bookkeeper, etcd"]
 fn ledgers_outlast_bookies_and_writers() {
-    reproduce("ledgers::ledgers_outlast_bookies_and_writers");
     let mut bookies = Bookies::start(4);
     let client = connect(&bookies.url());
     a_former_owner_is_refused(&client);
@@ -131,7 +130,7 @@ fn a_silent_address_is_passed_over(bookies: &Bookies) {
     let first = silent.local_addr().expect("it is bound");
     let url = format!("zk://{first};{}/ledgers?timeout=600s", bookies.zookeeper());
     let connecting = std::thread::spawn(move || connect(&url));
-    eventually("the second address answers", || connecting.is_finished().then_some(()));
+    eventually("the second address answers", || connecting.is_finished());
     create(&connecting.join().expect("it has connected"), &[]);
 }
 
@@ -286,7 +285,6 @@ fn guarded(files: &Files, secure: &str) -> Bookies {
 #[test]
 #[ignore = "ci: bookkeeper"]
 fn certificates_and_passwords_are_shown_and_checked() {
-    reproduce("ledgers::certificates_and_passwords_are_shown_and_checked");
     let (files, stranger, secure) =
         (Files::naming(&["127.0.0.1"]), Files::naming(&["127.0.0.1"]), free_address());
     let bookies = guarded(&files, &secure);

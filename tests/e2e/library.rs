@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::Value;
-use thetis_e2e::{repository, reproduce, say, target};
+use thetis_e2e::{repository, say, target};
 
 /// Crates that the library may need without its default features, ours included.
 const CRATES_MAX: usize = 60;
@@ -15,7 +15,6 @@ const CRATES_MAX: usize = 60;
 #[test]
 #[ignore = "ci: packages"]
 fn packages_serve_a_lean_program() {
-    reproduce("library::packages_serve_a_lean_program");
     // Compiled dependencies are kept between runs.
     let home = target().join("lean");
     let packages = unpacked_packages(&home.join("packages"));

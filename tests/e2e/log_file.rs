@@ -1,16 +1,14 @@
 //! The file that log lines go to.
 
-use thetis_e2e::reproduce;
+use thetis_e2e::builder::Listener::Text;
 use thetis_e2e::server::{Server, Stop, free_address, serve};
 
 #[test]
 fn log_lines_are_appended_to_the_file() {
-    const TEST: &str = "log_file::log_lines_are_appended_to_the_file";
-    reproduce(TEST);
     let home = tempfile::tempdir().expect("a temporary directory can be made");
     let path = home.path().join("thetis.log");
-    let flags = [format!("--log-file={}", path.display()), "--log-format=json".to_owned()];
-    let Some(mut server) = Server::start_with_text_and(TEST, &flags) else { return };
+    let flags = [&format!("--log-file={}", path.display()), "--log-format=json"];
+    let mut server = Server::builder().listen(&[Text]).flags(flags).start();
     let stops = || {
         let text = std::fs::read_to_string(&path).expect("the file is there");
         text.lines().filter(|line| line.contains("\"message\":\"stopped\"")).count()
@@ -25,8 +23,6 @@ fn log_lines_are_appended_to_the_file() {
 
 #[test]
 fn a_log_file_without_its_directory_is_refused() {
-    const TEST: &str = "log_file::a_log_file_without_its_directory_is_refused";
-    reproduce(TEST);
     let home = tempfile::tempdir().expect("a temporary directory can be made");
     let data = home.path().join("data");
     let mut command = serve(&data, &free_address());

@@ -1,7 +1,6 @@
 //! Offsets by timestamp, and the ends of logs that are empty, short or trimmed.
 
 use thetis_e2e::driver::Driver;
-use thetis_e2e::reproduce;
 use thetis_e2e::seed::unique;
 use thetis_e2e::server::{Server, Stop};
 use thetis_e2e::wire::batch::{self, CRC_FROM, Codec, Producer, Record};
@@ -13,9 +12,8 @@ use thetis_e2e::wire::{Connection, code};
 /// there is none. <https://github.com/streamnative/kop/issues/334>
 #[test]
 fn o01_timestamp_inside_a_batch() {
-    reproduce("lookups::o01_timestamp_inside_a_batch");
     let mut server = Server::start();
-    let mut connection = open(&server);
+    let mut connection = server.connect();
     let codecs = [Codec::None, Codec::Gzip, Codec::SnappyXerial, Codec::Lz4, Codec::Zstd];
     let topics = codecs.map(|codec| {
         let topic = unique("times");
@@ -33,7 +31,7 @@ fn o01_timestamp_inside_a_batch() {
     for restart in [false, true] {
         if restart {
             server.restart(Stop::Kill);
-            connection = open(&server);
+            connection = server.connect();
         }
         for (topic, codec) in topics.iter().zip(codecs) {
             let context = format!("{codec:?}, restarted: {restart}");
@@ -48,9 +46,8 @@ fn o01_timestamp_inside_a_batch() {
 /// it, and so does retention, so the server puts it right, as Apache Kafka does.
 #[test]
 fn wrong_headers_do_not_hide_records() {
-    reproduce("lookups::wrong_headers_do_not_hide_records");
     let server = Server::start();
-    let mut connection = open(&server);
+    let mut connection = server.connect();
     let late = batch::now_ms() + 400 * 86_400_000;
     for (codec, wrong) in [
         (Codec::None, -1),
@@ -101,9 +98,8 @@ fn look_up_with_librdkafka(bootstrap: &str, topic: &str) {
 /// <https://github.com/redpanda-data/redpanda/issues/4308>
 #[test]
 fn o02_nothing_at_or_after_the_timestamp() {
-    reproduce("lookups::o02_nothing_at_or_after_the_timestamp");
     let server = Server::start();
-    let mut connection = open(&server);
+    let mut connection = server.connect();
     let topic = unique("no-times");
     connection.create_topic(&topic, 1, &[]);
     let nothing = Listed { code: code::NONE, timestamp: -1, offset: -1 };
@@ -119,9 +115,8 @@ fn o02_nothing_at_or_after_the_timestamp() {
 /// A trim inside a batch hides the records before it from the look-up by time too.
 #[test]
 fn by_timestamp_after_a_trim_inside_a_batch() {
-    reproduce("lookups::by_timestamp_after_a_trim_inside_a_batch");
     let server = Server::start();
-    let mut connection = open(&server);
+    let mut connection = server.connect();
     let topic = unique("trimmed-times");
     connection.create_topic(&topic, 1, &[]);
     append(&mut connection, &topic, &[10, 20, 30, 40], Codec::None);
@@ -136,9 +131,8 @@ fn by_timestamp_after_a_trim_inside_a_batch() {
 #[test]
 #[ignore = "ci: slow"]
 fn o11_ends_of_logs() {
-    reproduce("lookups::o11_ends_of_logs");
     let mut server = Server::start();
-    let mut connection = open(&server);
+    let mut connection = server.connect();
     let (empty, one, trimmed) = (unique("empty"), unique("one"), unique("trimmed"));
     for topic in [&empty, &one, &trimmed] {
         connection.create_topic(topic, 1, &[]);
@@ -149,7 +143,7 @@ fn o11_ends_of_logs() {
     for restart in [false, true] {
         if restart {
             server.restart(Stop::Kill);
-            connection = open(&server);
+            connection = server.connect();
         }
         for (topic, start, end) in [(&empty, 0, 0), (&one, 0, 1), (&trimmed, 7, 7)] {
             assert_eq!(connection.list_offset(topic, 0, EARLIEST).offset, start, "{topic}");
@@ -172,8 +166,4 @@ fn append(connection: &mut Connection, topic: &str, times: &[i64], codec: Codec)
     let bytes = batch::encode(&records, codec, Producer::ANONYMOUS);
     let produced = connection.produce(topic, 0, &bytes).expect("Produce is answered");
     assert_eq!(produced.code, code::NONE, "{codec:?}");
-}
-
-fn open(server: &Server) -> Connection {
-    Connection::open(server.bootstrap()).expect("the server listens")
 }

@@ -10,13 +10,14 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Buf as _;
+use thetis_e2e::builder::Listener::Pulsar;
+use thetis_e2e::say;
 use thetis_e2e::seed::Dice;
-use thetis_e2e::server::{Server, Stop, free_address};
-use thetis_e2e::{reproduce, say};
+use thetis_e2e::server::{Server, Stop};
 
+use crate::experiment::option;
 use crate::soak::memory_bytes;
 
-const TEST: &str = "many_delayed::millions_wait_in_little_memory_and_delay_no_other";
 const MIB: f64 = (1 << 20) as f64;
 const MEMORY_MIB_MAX: f64 = 200.0;
 const PATIENCE: Duration = Duration::from_secs(300);
@@ -43,18 +44,16 @@ const PONG: u64 = 19;
 #[test]
 #[ignore = "takes minutes: cargo xtask experiment many-delayed"]
 fn millions_wait_in_little_memory_and_delay_no_other() {
-    reproduce(TEST);
-    let count = std::env::var("THETIS_E2E_DELAYED").ok().and_then(|it| it.parse().ok());
-    let count: u32 = count.unwrap_or(5_000_000);
-    let address = free_address();
-    let start = || Server::start_ours_with(TEST, &[format!("--pulsar={address}")]);
+    let count: u32 = option("times").unwrap_or(5_000_000);
+    let start = || Server::builder().listen(&[Pulsar]).start();
     // The journal's buffers and indexes take most of the memory, whether messages are delayed or not.
-    let Some(control) = start() else { return };
-    let stored = write(&control, &mut Client::producer(&address), count, now_ms(), || ());
+    let control = start();
+    let stored = write(&control, &mut Client::producer(control.pulsar()), count, now_ms(), || ());
     report(&format!("{count} are stored without a subscription"), stored);
     drop(control);
 
-    let Some(mut server) = start() else { return };
+    let mut server = start();
+    let address = server.pulsar().to_owned();
     let first_due_ms = now_ms() + u64::try_from((LEAD_MIN + LEAD * count).as_millis()).unwrap();
     let (mut consumer, mut producer) = (Client::consumer(&address), Client::producer(&address));
     // The consumer reads no pings meanwhile.

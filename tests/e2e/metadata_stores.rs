@@ -3,27 +3,19 @@
 
 use std::path::Path;
 
-use serde_json::Value;
+use thetis_e2e::builder::Listener::{Admin, Peer};
+use thetis_e2e::cluster::Cluster;
 use thetis_e2e::etcd::Etcd;
 use thetis_e2e::lossy::{Framing, relay};
 use thetis_e2e::oxia::Oxia;
-use thetis_e2e::reproduce;
-use thetis_e2e::server::{Server, Stop, free_address, run, serve};
-use thetis_e2e::wire::requests::eventually;
+use thetis_e2e::server::{Server, Stop, serve};
+use thetis_e2e::wait::eventually;
 
-use crate::cluster::{Writer, await_copies, await_takeover, seen};
-use crate::cluster_drills::await_health;
+use crate::cluster::Writer;
+use crate::cluster_drills::ask;
 
-fn node(test: &str, url: &str, admin: &str) -> Option<Server> {
-    let flags = ["--metadata", url, "--admin", admin, "--upkeep-interval", "1s"];
-    Server::start_ours_with(test, &flags.map(str::to_owned))
-}
-
-/// What `thetis cluster` prints.
-fn command(admin: &str, arguments: &[&str]) -> String {
-    let output = run("cluster").args(arguments).args(["--admin", admin]).output().expect("it runs");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8_lossy(&output.stdout).into_owned()
+fn node(url: &str) -> Server {
+    Server::builder().listen(&[Admin]).flags(["--metadata", url, "--upkeep-interval=1s"]).start()
 }
 
 fn assert_refused(data: &Path, flags: &[&str], words: &str) {
@@ -34,49 +26,43 @@ fn assert_refused(data: &Path, flags: &[&str], words: &str) {
 
 /// Two nodes outlast an outage of the store. Then a third joins, and the second is lost and removed. `set_running` stops
 /// and starts the store.
-fn outlast(test: &str, url: &str, mut set_running: impl FnMut(bool)) -> Option<()> {
-    let admins = [free_address(), free_address(), free_address()];
-    let (first, mut second) = (node(test, url, &admins[0])?, node(test, url, &admins[1])?);
-    eventually("both shards have two copies", || {
-        let copies = |shard: &Value| shard["copies"].as_array().map(Vec::len);
-        seen(&admins[0])["shards"].as_array()?.iter().map(copies).eq([Some(2); 2]).then_some(())
-    });
-    let status = command(&admins[1], &["status"]);
+fn outlast(url: &str, mut set_running: impl FnMut(bool)) {
+    let mut nodes = Cluster::start(vec![node(url), node(url)]);
+    let status = ask(&nodes[1], "cluster status");
     assert!(status.contains(url) && !status.contains("vote"), "{status}");
-    let writer = Writer::start(first.bootstrap(), "WAL_ONLY");
+    let writer = Writer::start(nodes[0].bootstrap(), "WAL_ONLY");
     set_running(false);
-    await_health(&admins[0], &format!("the metadata store {url}"));
+    nodes[0].await_health(&format!("the metadata store {url}"));
     set_running(true);
-    admins[..2].iter().for_each(|admin| await_health(admin, "\"ok\""));
+    nodes.iter().for_each(|node| node.await_health("\"ok\""));
 
-    let third = node(test, url, &admins[2])?;
-    await_copies(&admins);
-    command(&admins[0], &["drain", "3"]);
-    command(&admins[0], &["add", "3"]);
-    second.stop(Stop::Kill);
-    await_takeover(&admins[0]);
-    writer.finish().check(&third);
-    command(&admins[0], &["remove", "2"]);
-    assert_refused(&second.data()?, &["--metadata", url], "was removed");
-    Some(())
+    nodes.push(node(url));
+    nodes.await_replicas();
+    ask(&nodes[0], "cluster drain 3");
+    ask(&nodes[0], "cluster add 3");
+    nodes[1].stop(Stop::Kill);
+    nodes.await_takeover(2, 0);
+    writer.finish().check(&nodes[2]);
+    ask(&nodes[0], "cluster remove 2");
+    assert_refused(
+        &nodes[1].data().expect("it has a directory"),
+        &["--metadata", url],
+        "was removed",
+    );
 }
 
 #[test]
 #[ignore = "ci: etcd"]
 fn nodes_outlast_etcd_and_each_other() {
-    let test = "metadata_stores::nodes_outlast_etcd_and_each_other";
-    reproduce(test);
     let mut etcd = Etcd::start();
-    outlast(test, &etcd.url(), |runs| if runs { etcd.start_again() } else { etcd.stop() });
+    outlast(&etcd.url(), |runs| if runs { etcd.start_again() } else { etcd.stop() });
 }
 
 #[test]
 #[ignore = "ci: etcd"]
 fn a_node_stops_without_a_store_that_hangs() {
-    let test = "metadata_stores::a_node_stops_without_a_store_that_hangs";
-    reproduce(test);
     let etcd = Etcd::start();
-    let Some(mut node) = node(test, &etcd.url(), &free_address()) else { return };
+    let mut node = node(&etcd.url());
     etcd.freeze();
     node.stop(Stop::Term);
     assert!(node.log().contains("stops without the cluster's metadata"), "{}", node.log());
@@ -85,35 +71,29 @@ fn a_node_stops_without_a_store_that_hangs() {
 #[test]
 #[ignore = "ci: etcd"]
 fn a_node_starts_although_answers_are_lost() {
-    let test = "metadata_stores::a_node_starts_although_answers_are_lost";
-    reproduce(test);
-    let (etcd, admin) = (Etcd::start(), free_address());
+    let etcd = Etcd::start();
     // The second answer is that to the node's first write after the marker.
     let relay = relay(etcd.address(), Framing::Grpc, |number| [1, 4, 8, 13, 19].contains(&number));
-    let Some(node) = node(test, &format!("etcd://{relay}/thetis"), &admin) else { return };
-    eventually("no more answers are lost", || (etcd.requests() > 30).then_some(()));
+    let node = node(&format!("etcd://{relay}/thetis"));
+    eventually("no more answers are lost", || etcd.requests() > 30);
     Writer::start(node.bootstrap(), "WAL_ONLY").finish().check(&node);
-    await_health(&admin, "\"ok\"");
+    node.await_health("\"ok\"");
 }
 
 #[test]
 #[ignore = "needs Oxia's server, which no package registry has"]
 fn nodes_outlast_oxia_and_each_other() {
-    let test = "metadata_stores::nodes_outlast_oxia_and_each_other";
-    reproduce(test);
     let mut oxia = Oxia::start().expect("THETIS_E2E_OXIA names the program");
     let url = format!("oxia://{}/thetis", oxia.address());
-    outlast(test, &url, |runs| if runs { oxia.start_again() } else { oxia.stop() });
+    outlast(&url, |runs| if runs { oxia.start_again() } else { oxia.stop() });
 }
 
 #[test]
 #[ignore = "ci: etcd"]
 fn other_metadata_is_refused_and_nothing_is_lost() {
-    let test = "metadata_stores::other_metadata_is_refused_and_nothing_is_lost";
-    reproduce(test);
-    let (mut etcd, admin) = (Etcd::start(), free_address());
+    let mut etcd = Etcd::start();
     let url = etcd.url();
-    let Some(mut node) = node(test, &url, &admin) else { return };
+    let mut node = node(&url);
     let written = Writer::start(node.bootstrap(), "WAL_ONLY").finish();
     let data = node.data().expect("it has a directory");
     assert_refused(&data, &["--metadata", &url], "in use");
@@ -122,14 +102,14 @@ fn other_metadata_is_refused_and_nothing_is_lost() {
     etcd.stop();
     std::fs::rename(etcd.data(), &kept).expect("the data can be moved");
     etcd.start_again();
-    await_health(&admin, "emptied");
+    node.await_health("emptied");
     node.stop(Stop::Term);
     assert_refused(&data, &["--metadata", &url], "emptied");
     assert_refused(&data, &[], "member of a cluster");
     assert_refused(&data, &["--cluster", "127.0.0.1:0"], &url);
-    assert_refused(&data, &["--metadata", &url, "--join", &admin], "both set");
-    for flags in [Vec::new(), vec!["--cluster".to_owned(), free_address()]] {
-        let mut other = Server::start_ours_with(test, &flags).expect("it is ours");
+    assert_refused(&data, &["--metadata", &url, "--join", node.admin()], "both set");
+    for listeners in [&[][..], &[Peer]] {
+        let mut other = Server::builder().listen(listeners).start();
         other.stop(Stop::Term);
         assert_refused(&other.data().expect("it has one"), &["--metadata", &url], "other metadata");
         other.start_again();

@@ -1,6 +1,6 @@
 //! A busy topic that keeps little, and beside it ten others of different kinds, for as long as one likes: the journal
 //! takes no more than three times what is kept and ten of its files, and no request is refused. A measurement and no
-//! test, so the suite leaves it out; `cargo xtask experiment neighbours` runs it.
+//! test, so the suite leaves it out; `cargo xtask experiment soak` runs it.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, Scope};
 use std::time::{Duration, Instant};
 
-use thetis_e2e::reproduce;
+use thetis_e2e::builder::Listener::Text;
 use thetis_e2e::say;
 use thetis_e2e::seed::unique;
 use thetis_e2e::server::Server;
@@ -19,14 +19,15 @@ use thetis_e2e::wire::codec::Writer;
 use thetis_e2e::wire::requests::{EARLIEST, FetchLimits, fetch_body, read_fetched};
 use thetis_e2e::wire::{Connection, api, code};
 
+use crate::experiment::option;
 use crate::text::Client;
 
-/// Minutes; `THETIS_E2E_NEIGHBOURS_MINUTES` overrides it.
-const MINUTES: u64 = 2;
+/// Without `--times`.
+const MINUTES: u64 = 60;
 /// The size of journal files by default.
-pub(crate) const FILE_BYTES: u64 = 64 << 20;
+const FILE_BYTES: u64 = 64 << 20;
 /// Of them, how many the journal may take besides three times what is kept.
-pub(crate) const FILES_MAX: u64 = 10;
+const FILES_MAX: u64 = 10;
 
 /// The busy topic: batches of so many bytes at this pace make 20 MB/s.
 const BUSY_BATCH_BYTES: usize = 400_000;
@@ -43,7 +44,7 @@ struct Load {
 
 impl Load {
     fn connect(&self) -> Connection {
-        Connection::open(self.server.bootstrap()).expect("the server listens")
+        self.server.connect()
     }
 
     /// Makes a topic that keeps everything, unless `configs` say otherwise.
@@ -223,15 +224,12 @@ fn short_lived(load: &Load) {
 }
 
 #[test]
-#[ignore = "a measurement: cargo xtask experiment neighbours"]
+#[ignore = "a measurement: cargo xtask experiment soak"]
 fn a_busy_topic_takes_what_it_keeps_beside_all_kinds_of_others() {
-    const TEST: &str = "neighbours::a_busy_topic_takes_what_it_keeps_beside_all_kinds_of_others";
-    reproduce(TEST);
-    let minutes = std::env::var("THETIS_E2E_NEIGHBOURS_MINUTES")
-        .map_or(MINUTES, |text| text.parse().expect("THETIS_E2E_NEIGHBOURS_MINUTES is a number"));
+    let minutes = option("times").unwrap_or(MINUTES);
     let objects = tempfile::tempdir().expect("a temporary directory can be made");
     let flags = [format!("--objects=file://{}", objects.path().display())];
-    let Some(server) = Server::start_with_text_and(TEST, &flags) else { return };
+    let server = Server::builder().listen(&[Text]).flags(flags).start();
     let journal = server.data().expect("our own server has a directory").join("journal");
     let load = Load { server, is_over: AtomicBool::new(false), kept_bytes: AtomicU64::new(0) };
     let neighbours = [

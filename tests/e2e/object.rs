@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
-use thetis_e2e::reproduce;
 use thetis_e2e::s3::{ACCESS_KEY, BUCKET, S3Server, SECRET_KEY};
-use thetis_e2e::wire::requests::eventually;
+use thetis_e2e::wait::eventually;
 use thetis_object::conformance::{self, key};
 use thetis_object::{Cause, ObjectError, ObjectStore, Settings};
 use thetis_types::clock::{Clock, ManualClock};
@@ -26,7 +25,6 @@ fn open(server: &str, prefix: &str) -> Arc<dyn ObjectStore> {
 #[test]
 #[ignore = "ci: s3"]
 fn the_s3_engine_keeps_the_contract() {
-    reproduce("object::the_s3_engine_keeps_the_contract");
     let server = S3Server::start();
     let next = AtomicU32::new(0);
     conformance::suite(&|| {
@@ -37,7 +35,6 @@ fn the_s3_engine_keeps_the_contract() {
 #[test]
 #[ignore = "ci: s3, alone"]
 fn a_large_object_goes_in_parts_and_is_created_once() {
-    reproduce("object::a_large_object_goes_in_parts_and_is_created_once");
     const MIB: u64 = 1 << 20;
     let server = S3Server::start();
     let store = open(server.address(), "large");
@@ -66,7 +63,6 @@ fn a_large_object_goes_in_parts_and_is_created_once() {
 #[test]
 #[ignore = "ci: s3"]
 fn a_lost_answer_and_a_server_that_is_away_are_told_apart() {
-    reproduce("object::a_lost_answer_and_a_server_that_is_away_are_told_apart");
     let mut server = S3Server::start();
     let store = open(server.address(), "trouble");
     let bytes = [Bytes::from_static(b"mine")];

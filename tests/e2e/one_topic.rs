@@ -4,23 +4,19 @@
 use std::time::Duration;
 
 use thetis::{Offset, Thetis};
+use thetis_e2e::builder::Listener::{Pulsar, Text};
 use thetis_e2e::driver::Driver;
-use thetis_e2e::reproduce;
-use thetis_e2e::server::{Server, Stop, free_address};
-use thetis_e2e::wire::Connection;
+use thetis_e2e::server::{Server, Stop};
 use thetis_text::client::Client;
 use thetis_text::command::From;
 use thetis_text::reply::{Records, records};
 
 /// A server, and a case of `one_topic.py` that runs once the server is prepared.
-fn start(test: &str, case: &str, prepare: impl FnOnce(&Server)) -> Option<(Server, Driver)> {
-    let test = format!("one_topic::{test}");
-    reproduce(&test);
-    let address = free_address();
-    let server = Server::start_with_text_and(&test, &[format!("--pulsar={address}")])?;
+fn start(case: &str, prepare: impl FnOnce(&Server)) -> (Server, Driver) {
+    let server = Server::builder().listen(&[Text, Pulsar]).start();
     prepare(&server);
-    let driver = Driver::python("one_topic.py", &[case, &address, server.bootstrap()]);
-    Some((server, driver))
+    let driver = Driver::python("one_topic.py", &[case, server.pulsar(), server.bootstrap()]);
+    (server, driver)
 }
 
 fn text(server: &Server) -> Client {
@@ -61,13 +57,11 @@ fn all_read_what_all_write() {
     const TOPICS: [&str; 3] = ["plain", "kafka", "pulsar"];
     let create = |server: &Server| {
         text(server).register("plain", None).unwrap();
-        let mut kafka = Connection::open(server.bootstrap()).unwrap();
+        let mut kafka = server.connect();
         kafka.create_topic("kafka", 1, &[]);
         kafka.create_topic("keys", 1, &[("cleanup.policy", "compact")]);
     };
-    let Some((mut server, mut clients)) = start("all_read_what_all_write", "codecs", create) else {
-        return;
-    };
+    let (mut server, mut clients) = start("codecs", create);
     clients.await_word("turn");
     let mut client = text(&server);
     for refused in ["APPEND keys 1\nx", "DROP kafka", "TRIM pulsar 1", "ACQUIRE kafka 1000"] {
@@ -99,8 +93,7 @@ fn all_read_what_all_write() {
 
 #[test]
 fn list_offsets_ends_at_transactions_of_pulsar() {
-    let started = start("list_offsets_ends_at_transactions_of_pulsar", "ends", |_| ());
-    let Some((mut server, mut clients)) = started else { return };
+    let (mut server, mut clients) = start("ends", |_| ());
     clients.await_word("turn");
     server.restart(Stop::Kill);
     clients.send("done");
@@ -109,8 +102,7 @@ fn list_offsets_ends_at_transactions_of_pulsar() {
 
 #[test]
 fn share_groups_respect_transactions_of_pulsar() {
-    let started = start("share_groups_respect_transactions_of_pulsar", "shares", |_| ());
-    let Some((_server, clients)) = started else { return };
+    let (_server, clients) = start("shares", |_| ());
     clients.finish();
 }
 
@@ -121,8 +113,7 @@ fn share_groups_respect_transactions_of_pulsar() {
 /// | 4, 7, 9 | none |
 #[test]
 fn plain_readers_see_only_what_is_committed() {
-    let started = start("plain_readers_see_only_what_is_committed", "transactions", |_| ());
-    let Some((mut server, mut clients)) = started else { return };
+    let (mut server, mut clients) = start("transactions", |_| ());
     let (mut client, mut follower) = (text(&server), text(&server));
     let queued =
         |client: &mut Client| Vec::from_iter(std::iter::from_fn(|| client.get("mixed").unwrap()));
@@ -162,7 +153,6 @@ fn a_full_subscription_gets_only_its_gaps() {
         }
         text.put("gaps", "new").unwrap();
     };
-    let started = start("a_full_subscription_gets_only_its_gaps", "ranges", fill);
-    let Some((_server, clients)) = started else { return };
+    let (_server, clients) = start("ranges", fill);
     clients.finish();
 }

@@ -8,7 +8,7 @@ use std::process::Command;
 use serde_json::Value;
 use tempfile::TempDir;
 use thetis_e2e::machine::run_apart;
-use thetis_e2e::{reproduce, say, target};
+use thetis_e2e::{skip, target};
 
 /// Functions for the scripts.
 const FUNCTIONS: &str = r#"
@@ -31,7 +31,6 @@ refuse() {
 #[test]
 #[ignore = "ci: packages, root, kcat, man"]
 fn debian_package() {
-    reproduce("packages::debian_package");
     let home = shared_directory();
     let notified = UnixDatagram::bind(home.path().join("notify")).expect("a socket can be made");
     std::fs::set_permissions(home.path().join("notify"), PermissionsExt::from_mode(0o777))
@@ -91,11 +90,11 @@ fn debian_package() {
         "#,
         package = package.display(),
     );
-    let Some(said) = run_apart("packages::debian_package", home.path(), &script) else { return };
+    let Some(said) = run_apart(home.path(), &script) else { return };
     assert!(said.contains("completed: topic top\n"), "{said}");
     assert!(said.contains("are kept"), "a purge says what it leaves: {said}");
     if said.contains("no systemd\n") {
-        say("SKIPPED packages::debian_package: the check of the systemd unit, without systemd");
+        skip("the check of the systemd unit, without systemd");
     }
     let mut message = [0; 64];
     let bytes = notified.recv(&mut message).expect("the server told that it is ready");
@@ -106,7 +105,6 @@ fn debian_package() {
 #[test]
 #[ignore = "ci: packages, root, kcat"]
 fn container_image() {
-    reproduce("packages::container_image");
     let home = shared_directory();
     let image = home.path().join("image");
     std::fs::create_dir(&image).expect("a directory can be made");
@@ -153,7 +151,7 @@ fn container_image() {
         program = words(&config["Entrypoint"]),
         arguments = words(&config["Cmd"]),
     );
-    let _said = run_apart("packages::container_image", home.path(), &script);
+    let _said = run_apart(home.path(), &script);
 }
 
 /// A directory that every user may enter.

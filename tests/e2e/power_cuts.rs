@@ -1,18 +1,17 @@
 //! Power cuts under load at level `disk`, many times: what was acknowledged is there afterwards.
 //!
-//! `cargo xtask experiment power-cuts` and `cluster-power-cuts` run many more of them than the suite does.
+//! `cargo xtask experiment repeat power_cuts::` runs many more of them than the suite does.
 
 use std::time::Duration;
 
+use thetis_e2e::cluster::Cluster;
 use thetis_e2e::disk::Kind;
-use thetis_e2e::reproduce;
 use thetis_e2e::say;
 use thetis_e2e::seed::{Dice, process_seed, unique};
-use thetis_e2e::server::{Server, free_address};
+use thetis_e2e::server::Server;
 use thetis_e2e::wire::batch::{self, Codec, Producer, Record};
-use thetis_e2e::wire::{Connection, code};
+use thetis_e2e::wire::code;
 
-use crate::cluster::await_copies;
 use crate::writers::Writer;
 
 /// Cuts, of all kinds together; `THETIS_E2E_POWER_CUTS` overrides it.
@@ -32,8 +31,6 @@ const FLAGS: [&str; 4] = ["--durability", "disk", "--journal-file-bytes", "2MiB"
 #[test]
 #[ignore = "ci: root, alone"]
 fn nothing_acknowledged_is_lost() {
-    const TEST: &str = "power_cuts::nothing_acknowledged_is_lost";
-    reproduce(TEST);
     let cuts = std::env::var("THETIS_E2E_POWER_CUTS")
         .map_or(CUTS, |text| text.parse().expect("THETIS_E2E_POWER_CUTS is a number"));
     let mut dice = Dice::new(process_seed());
@@ -43,7 +40,7 @@ fn nothing_acknowledged_is_lost() {
         if more == 0 {
             break;
         }
-        let Some(records) = life_of_a_disk(TEST, kind, more, false, &mut dice) else { return };
+        let Some(records) = life_of_a_disk(kind, more, false, &mut dice) else { return };
         done += more;
         acknowledged += records;
         say(&format!("  {done} power cuts, {acknowledged} records acknowledged, 0 of them lost"));
@@ -54,24 +51,16 @@ fn nothing_acknowledged_is_lost() {
 #[test]
 #[ignore = "ci: root, alone"]
 fn nothing_acknowledged_of_large_batches_is_lost() {
-    const TEST: &str = "power_cuts::nothing_acknowledged_of_large_batches_is_lost";
     const CUTS: u64 = 4;
-    reproduce(TEST);
     let mut dice = Dice::new(process_seed());
-    if let Some(records) = life_of_a_disk(TEST, Kind::Volatile, CUTS, true, &mut dice) {
+    if let Some(records) = life_of_a_disk(Kind::Volatile, CUTS, true, &mut dice) {
         say(&format!("  {CUTS} power cuts, {records} records acknowledged, 0 of them lost"));
     }
 }
 
 /// So many cuts under load, and after each a look at everything; the records that were acknowledged.
-fn life_of_a_disk(
-    test: &str,
-    kind: Kind,
-    cuts: u64,
-    in_bulk: bool,
-    dice: &mut Dice,
-) -> Option<i64> {
-    let mut server = Server::start_on_disk(test, kind, &FLAGS.map(str::to_owned))?;
+fn life_of_a_disk(kind: Kind, cuts: u64, in_bulk: bool, dice: &mut Dice) -> Option<i64> {
+    let mut server = Server::builder().flags(FLAGS).start_on_disk(kind)?;
     let mut writers = Writer::for_each(&server, &unique("power"), PRODUCERS, dice);
     if in_bulk {
         writers = writers.into_iter().map(Writer::in_bulk).collect();
@@ -97,8 +86,6 @@ fn life_of_a_disk(
 #[test]
 #[ignore = "ci: root, alone"]
 fn a_cluster_loses_nothing_acknowledged() {
-    const TEST: &str = "power_cuts::a_cluster_loses_nothing_acknowledged";
-    reproduce(TEST);
     let cuts = std::env::var("THETIS_E2E_CLUSTER_POWER_CUTS").map_or(CLUSTER_CUTS, |text| {
         text.parse().expect("THETIS_E2E_CLUSTER_POWER_CUTS is a number")
     });
@@ -107,7 +94,7 @@ fn a_cluster_loses_nothing_acknowledged() {
     let mut acknowledged = 0;
     while done < cuts {
         let more = (cuts - done).min(CUTS_A_DISK);
-        let Some(records) = life_of_a_cluster(TEST, more, &mut dice) else { return };
+        let Some(records) = life_of_a_cluster(more, &mut dice) else { return };
         done += more;
         acknowledged += records;
         say(&format!(
@@ -117,28 +104,19 @@ fn a_cluster_loses_nothing_acknowledged() {
 }
 
 /// Three nodes, each on another kind of disk.
-fn start_cluster(test: &str) -> Option<Vec<Server>> {
-    let peers = [(); 3].map(|()| free_address());
-    let admins = [(); 3].map(|()| free_address());
-    let mut nodes = Vec::new();
-    for (node, kind) in [Kind::Volatile, Kind::Ext4, Kind::Xfs].into_iter().enumerate() {
-        let mut flags =
-            [&FLAGS[..], &["--cluster", &peers[node], "--admin", &admins[node]]].concat();
-        if node > 0 {
-            flags.extend(["--join", &peers[0]]);
-        }
-        let flags: Vec<String> = flags.into_iter().map(str::to_owned).collect();
-        nodes.push(Server::start_on_disk(test, kind, &flags)?);
+fn start_cluster() -> Option<Cluster> {
+    let mut nodes = Server::builder().flags(FLAGS).members(3, |_, node| node);
+    for (node, kind) in nodes.iter_mut().zip([Kind::Volatile, Kind::Ext4, Kind::Xfs]) {
+        node.mount(kind)?;
     }
-    await_copies(&admins);
-    Some(nodes)
+    Some(Cluster::start(nodes))
 }
 
 /// As `life_of_a_disk`, for three nodes that lose power at the same moment.
-fn life_of_a_cluster(test: &str, cuts: u64, dice: &mut Dice) -> Option<i64> {
-    let mut nodes = start_cluster(test)?;
+fn life_of_a_cluster(cuts: u64, dice: &mut Dice) -> Option<i64> {
+    let mut nodes = start_cluster()?;
     let topic = unique("power");
-    let mut connection = open(&nodes[0]);
+    let mut connection = nodes[0].connect();
     connection.request_topic(&topic, PRODUCERS, &[]);
     let mut writers = Writer::for_existing(&mut connection, &topic, PRODUCERS, dice);
     for cut in 1..=cuts {
@@ -168,15 +146,14 @@ fn life_of_a_cluster(test: &str, cuts: u64, dice: &mut Dice) -> Option<i64> {
 #[test]
 #[ignore = "ci: root, alone"]
 fn o21_topics_and_their_records_survive_together() {
-    const TEST: &str = "power_cuts::o21_topics_and_their_records_survive_together";
     const TOPICS: usize = 10;
-    reproduce(TEST);
     let mut dice = Dice::new(process_seed());
-    let flags = FLAGS.map(str::to_owned);
-    let Some(mut server) = Server::start_on_disk(TEST, Kind::Volatile, &flags) else { return };
+    let Some(mut server) = Server::builder().flags(FLAGS).start_on_disk(Kind::Volatile) else {
+        return;
+    };
     let mut topics = Vec::new();
     for cut in 0..4 {
-        let mut connection = open(&server);
+        let mut connection = server.connect();
         for _ in 0..TOPICS {
             let topic = unique("together");
             connection.create_topic(&topic, 1, &[]);
@@ -188,7 +165,7 @@ fn o21_topics_and_their_records_survive_together() {
         }
         server.lose_power(&mut dice);
         server.start_again();
-        let mut connection = open(&server);
+        let mut connection = server.connect();
         for topic in &topics {
             let fetched = connection.fetch_now(topic, 0, 0);
             assert_eq!((fetched.code, fetched.batches.len()), (code::NONE, 1), "cut {cut}");
@@ -196,8 +173,4 @@ fn o21_topics_and_their_records_survive_together() {
             assert_eq!(record.value.as_deref(), Some(topic.as_bytes()), "cut {cut}");
         }
     }
-}
-
-fn open(server: &Server) -> Connection {
-    Connection::open(server.bootstrap()).expect("the server listens")
 }

@@ -3,70 +3,39 @@
 
 use std::fs;
 
-use serde_json::{Value, json};
+use serde_json::json;
 use thetis_e2e::apache::Apache;
+use thetis_e2e::builder::Listener::{Pulsar, PulsarHttp};
+use thetis_e2e::cluster::Cluster;
 use thetis_e2e::driver::Driver;
-use thetis_e2e::server::{self, Server, Stop, free_address};
+use thetis_e2e::server::{self, Server, Stop};
 use thetis_e2e::{say, target};
 
-use crate::cluster::await_copies;
-
-/// Three nodes with listeners for Kafka and Pulsar.
-struct Cluster {
-    nodes: Vec<Server>,
-    admins: Vec<String>,
-    /// Where each node listens, for the case.
-    addresses: Vec<Value>,
-}
-
-impl Cluster {
-    fn start(test: &str) -> Option<Cluster> {
-        let meeting = free_address();
-        let mut cluster = Cluster { nodes: Vec::new(), admins: Vec::new(), addresses: Vec::new() };
-        for role in ["--cluster", "--join", "--join"] {
-            let [admin, pulsar, http] = [free_address(), free_address(), free_address()];
-            let flags = [
-                format!("{role}={meeting}"),
-                format!("--admin={admin}"),
-                format!("--pulsar={pulsar}"),
-                format!("--pulsar-http={http}"),
-                "--maintenance-interval=1s".to_owned(),
-            ];
-            let node = Server::start_ours_with(test, &flags)?;
-            let addresses = json!({ "kafka": node.bootstrap(), "pulsar": pulsar, "http": http });
-            cluster.addresses.push(addresses);
-            cluster.nodes.push(node);
-            cluster.admins.push(admin);
+/// Does what a case asks for.
+fn obey(nodes: &mut Cluster, order: &str) {
+    let index = |node: &str| node.parse::<usize>().expect("a node is named by its index");
+    match order.split_once(' ') {
+        Some(("kill", node)) => nodes[index(node)].stop(Stop::Kill),
+        Some(("start", node)) => {
+            nodes[index(node)].start_again();
+            nodes.await_replicas();
         }
-        await_copies(&cluster.admins);
-        Some(cluster)
-    }
-
-    /// Does what a case asks for.
-    fn obey(&mut self, order: &str) {
-        let index = |node: &str| node.parse::<usize>().expect("a node is named by its index");
-        match order.split_once(' ') {
-            Some(("kill", node)) => self.nodes[index(node)].stop(Stop::Kill),
-            Some(("start", node)) => {
-                self.nodes[index(node)].start_again();
-                await_copies(&self.admins);
+        Some(("restart-with", flag)) => {
+            for node in 0..nodes.len() {
+                nodes[node].add_flags([flag]);
+                nodes[node].restart(Stop::Term);
+                nodes.await_replicas();
             }
-            Some(("restart-with", flag)) => {
-                for node in &mut self.nodes {
-                    node.stop(Stop::Term);
-                    node.add_flags(&[flag.to_owned()]);
-                    node.start_again();
-                    await_copies(&self.admins);
-                }
-            }
-            _ => panic!("unknown order {order:?}"),
         }
+        _ => panic!("unknown order {order:?}"),
     }
 }
 
 /// Runs a case on a new cluster, beside a broker of Apache Kafka if it needs one.
 fn run(case: &str, apache: Option<&Apache>) {
-    let Some(mut cluster) = Cluster::start(&format!("programs::{case}")) else { return };
+    let node = Server::builder().listen(&[Pulsar, PulsarHttp]).flags(["--maintenance-interval=1s"]);
+    let mut nodes = node.cluster(3);
+    let addresses = |it: &Server| json!({ "kafka": it.bootstrap(), "pulsar": it.pulsar(), "http": it.pulsar_http() });
     let directory = target().join("programs").join(case);
     if directory.exists() {
         fs::remove_dir_all(&directory).expect("the files of the last run can be removed");
@@ -74,7 +43,7 @@ fn run(case: &str, apache: Option<&Apache>) {
     fs::create_dir_all(&directory).expect("the directory can be made");
     say(&format!("the programs' logs are in {}", directory.display()));
     let setup = json!({
-        "nodes": cluster.addresses,
+        "nodes": Vec::from_iter(nodes.iter().map(addresses)),
         "thetis": server::program(),
         "apache": apache.map(|it| &it.address),
         "directory": directory,
@@ -83,7 +52,7 @@ fn run(case: &str, apache: Option<&Apache>) {
     while let Some(line) = driver.next_line() {
         say(&line);
         if let Some(order) = line.strip_prefix("nodes: ") {
-            cluster.obey(order);
+            obey(&mut nodes, order);
             driver.send("done");
         }
     }

@@ -4,11 +4,12 @@ use std::fs;
 use std::process::Command;
 
 use serde_json::{Value, json};
+use thetis_e2e::builder::Builder;
+use thetis_e2e::builder::Listener::{Admin, Pulsar, PulsarHttp, Text};
 use thetis_e2e::driver::Driver;
-use thetis_e2e::server::{Server, Stop, free_address};
-use thetis_e2e::{pulsar, repository, reproduce, say};
+use thetis_e2e::server::{Server, Stop};
+use thetis_e2e::{pulsar, repository, say};
 
-use crate::cluster::{await_copies, await_takeover};
 use crate::cluster_tls::Authority;
 use crate::soak::memory_bytes;
 
@@ -17,13 +18,8 @@ const BATCH: usize = 100;
 
 #[test]
 fn one_topic_for_both_protocols() {
-    const TEST: &str = "pulsar::one_topic_for_both_protocols";
-    reproduce(TEST);
-    let address = free_address();
-    let Some(mut server) = Server::start_ours_with(TEST, &[format!("--pulsar={address}")]) else {
-        return;
-    };
-    let url = format!("pulsar://{address}");
+    let mut server = Server::builder().listen(&[Pulsar]).start();
+    let url = format!("pulsar://{}", server.pulsar());
     let run = |server: &Server, act: &str| {
         Driver::python("pulsar_and_kafka.py", &[&url, server.bootstrap(), act]).finish_json()
     };
@@ -51,102 +47,63 @@ fn one_topic_for_both_protocols() {
 /// The reader waits at the end of the topic while each transaction is open.
 #[test]
 fn only_committed_records_of_kafka_are_seen() {
-    const TEST: &str = "pulsar::only_committed_records_of_kafka_are_seen";
-    reproduce(TEST);
-    let address = free_address();
-    let Some(server) = Server::start_ours_with(TEST, &[format!("--pulsar={address}")]) else {
-        return;
-    };
-    let url = format!("pulsar://{address}");
+    let server = Server::builder().listen(&[Pulsar]).start();
+    let url = format!("pulsar://{}", server.pulsar());
     let found = Driver::python("pulsar_committed.py", &[&url, server.bootstrap()]).finish_json();
     assert_eq!(found, [json!({ "read": ["first", "second"] }), json!({ "more": false })]);
 }
 
-/// A server with listeners for Pulsar's clients and tools.
-struct Node {
-    server: Server,
-    address: String,
-    http: String,
+/// A server with listeners for all protocols.
+pub(crate) fn node() -> Builder {
+    Server::builder().listen(&[Pulsar, PulsarHttp, Text]).flags(["--upkeep-interval=200ms"])
 }
 
-impl Node {
-    fn start(test: &str, flags: &[&str]) -> Option<Node> {
-        reproduce(test);
-        let (address, http) = (free_address(), free_address());
-        let own = ["--pulsar", &address, "--pulsar-http", &http, "--upkeep-interval=200ms"];
-        let flags: Vec<String> = own.iter().chain(flags).map(ToString::to_string).collect();
-        Some(Node { server: Server::start_with_text_and(test, &flags)?, address, http })
-    }
+/// Runs a case of `pulsar_cases.py`; kills and restarts the server whenever it asks for that.
+fn run(node: &mut Server, case: &str) {
+    start_case(node, case).finish_with_kills(|| node.restart(Stop::Kill));
+}
 
-    /// Runs a case of `pulsar_cases.py`; kills and restarts the server whenever it asks for that.
-    fn run(&mut self, case: &str) {
-        self.run_with(case, |server| server.restart(Stop::Kill));
-    }
-
-    fn run_with(&mut self, case: &str, mut kill: impl FnMut(&mut Server)) {
-        let mut driver = Driver::python(
-            "pulsar_cases.py",
-            &[case, &self.address, &self.http, self.server.bootstrap()],
-        );
-        while let Some(line) = driver.next_line() {
-            if line == "kill" {
-                kill(&mut self.server);
-                driver.send("done");
-            }
-        }
-        driver.finish();
-    }
+fn start_case(node: &Server, case: &str) -> Driver {
+    Driver::python("pulsar_cases.py", &[case, node.pulsar(), node.pulsar_http(), node.bootstrap()])
 }
 
 #[test]
 fn transactions_outlive_a_kill() {
-    let Some(mut node) = Node::start("pulsar::transactions_outlive_a_kill", &[]) else { return };
-    node.server.lead_everything();
-    node.run("transactions");
+    let mut node = node().start();
+    node.lead_everything();
+    run(&mut node, "transactions");
 }
 
 #[test]
 fn kafka_consumers_see_only_what_is_committed() {
-    let Some(mut node) = Node::start("pulsar::kafka_consumers_see_only_what_is_committed", &[])
-    else {
-        return;
-    };
-    node.run("transactions_for_kafka");
+    let mut node = node().start();
+    run(&mut node, "transactions_for_kafka");
 }
 
 #[test]
 #[ignore = "ci: slow"]
 fn kills_under_load_keep_acknowledgements_and_order() {
-    let Some(mut node) =
-        Node::start("pulsar::kills_under_load_keep_acknowledgements_and_order", &[])
-    else {
-        return;
-    };
-    node.server.lead_everything();
-    node.run("kills");
+    let mut node = node().start();
+    node.lead_everything();
+    run(&mut node, "kills");
 }
 
 #[test]
 fn policies_limit_backlogs() {
-    let Some(mut node) = Node::start("pulsar::policies_limit_backlogs", &[]) else { return };
-    node.run("limits");
+    let mut node = node().start();
+    run(&mut node, "limits");
 }
 
 #[test]
 fn any_node_administers_and_transactions_outlive_one() {
-    const TEST: &str = "pulsar::any_node_administers_and_transactions_outlive_one";
-    let (meeting, admins) = (free_address(), [free_address(), free_address(), free_address()]);
     let authority = Authority::new();
-    let nodes = [("--cluster", 0), ("--join", 1), ("--join", 2)].map(|(flag, n)| {
-        let tls = authority.flags(["one", "two", "three"][n], &authority);
-        Node::start(TEST, &[flag, &meeting, "--admin", &admins[n], &tls[0], &tls[1], &tls[2]])
+    let mut nodes = node().cluster_with(3, |index, node| {
+        node.flags(authority.flags(["one", "two", "three"][index], &authority))
     });
-    let [Some(mut first), Some(mut second), Some(_third)] = nodes else { return };
-    await_copies(&admins);
-    first.run("any_node");
-    first.run_with("transactions", |_| {
-        second.server.stop(Stop::Kill);
-        await_takeover(&admins[0]);
+    run(&mut nodes[0], "any_node");
+    start_case(&nodes[0], "transactions").finish_with_kills(|| {
+        nodes[1].stop(Stop::Kill);
+        nodes.await_takeover(2, 0);
     });
 }
 
@@ -154,18 +111,13 @@ fn any_node_administers_and_transactions_outlive_one() {
 #[ignore = "ci: slow"]
 fn forty_thousand_holes_take_little_memory() {
     const GROWTH_BYTES_MAX: f64 = 64e6;
-    let admin = free_address();
-    let Some(mut node) =
-        Node::start("pulsar::forty_thousand_holes_take_little_memory", &["--admin", &admin])
-    else {
-        return;
-    };
-    node.server.lead_everything();
-    let empty = memory_bytes(node.server.process());
-    node.run("holes");
-    let growth = memory_bytes(node.server.process()) - empty;
+    let mut node = node().listen(&[Admin]).start();
+    node.lead_everything();
+    let empty = memory_bytes(node.process());
+    run(&mut node, "holes");
+    let growth = memory_bytes(node.process()) - empty;
     assert!(growth < GROWTH_BYTES_MAX, "{growth} bytes more than an empty server");
-    assert_eq!(crate::admin::metric(&admin, "thetis_subscription_ranges"), 40_000.0);
+    assert_eq!(node.metric("thetis_subscription_ranges"), 40_000.0);
 }
 
 #[test]
@@ -177,10 +129,8 @@ fn tokens_are_signed_with_the_secret() {
         "--pulsar-token-secret-file",
         secret.path().to_str().unwrap(),
     ];
-    let Some(mut node) = Node::start("pulsar::tokens_are_signed_with_the_secret", &flags) else {
-        return;
-    };
-    node.run("tokens");
+    let mut node = node().flags(flags).start();
+    run(&mut node, "tokens");
 }
 
 #[test]
@@ -189,49 +139,43 @@ fn permissions_are_rules() {
     fs::write(&secret, [b's'; 32]).unwrap();
     let secret = format!("--pulsar-token-secret-file={}", secret.path().display());
     let flags = ["--access-obey-rules=true", "--access-super-users=User:root", &secret];
-    let Some(mut node) = Node::start("pulsar::permissions_are_rules", &flags) else { return };
-    node.run("permissions");
+    let mut node = node().flags(flags).start();
+    run(&mut node, "permissions");
 }
 
 #[test]
 fn dynamic_settings_take_effect() {
-    let Some(mut node) = Node::start("pulsar::dynamic_settings_take_effect", &[]) else { return };
-    node.run("configuration");
+    let mut node = node().start();
+    run(&mut node, "configuration");
 }
 
 #[test]
 fn positions_are_exact() {
-    let flags = ["--pulsar-message-size-max=64KiB"];
-    let Some(mut node) = Node::start("pulsar::positions_are_exact", &flags) else { return };
+    let mut node = node().flags(["--pulsar-message-size-max=64KiB"]).start();
     let mut stops = [Stop::Kill, Stop::Term].into_iter();
-    node.run_with("positions_after_reload", |server| server.restart(stops.next().unwrap()));
+    start_case(&node, "positions_after_reload")
+        .finish_with_kills(|| node.restart(stops.next().unwrap()));
     for case in ["skipping", "last_message", "unordered_times", "refused_chunks"] {
-        node.run(case);
+        run(&mut node, case);
     }
 }
 
 #[test]
 fn batches_in_parts_are_acknowledged() {
-    let flags = ["--pulsar-message-size-max=64KiB"];
-    let Some(node) = Node::start("pulsar::batches_in_parts_are_acknowledged", &flags) else {
-        return;
-    };
-    Driver::python("pulsar_parts.py", &[&node.address, &node.http, node.server.bootstrap()])
+    let node = node().flags(["--pulsar-message-size-max=64KiB"]).start();
+    Driver::python("pulsar_parts.py", &[node.pulsar(), node.pulsar_http(), node.bootstrap()])
         .finish();
 }
 
 #[test]
 fn a_plain_topic_is_read_through_three_protocols() {
-    let Some(mut node) = Node::start("pulsar::a_plain_topic_is_read_through_three_protocols", &[])
-    else {
-        return;
-    };
-    let (host, port) = node.server.text().split_once(':').unwrap();
+    let mut node = node().start();
+    let (host, port) = node.text().split_once(':').unwrap();
     let mut text = thetis_text::client::Client::connect(host, port.parse().unwrap(), None).unwrap();
     text.register("plain", None).unwrap();
     text.put("plain", "a").unwrap();
     text.append("plain", &["b", "c"]).unwrap();
-    node.run("plain");
+    run(&mut node, "plain");
     let read: Vec<_> = std::iter::from_fn(|| text.get("plain").unwrap()).collect();
     assert_eq!(read, ["a", "b", "c", "d", "e"]);
 }
@@ -250,12 +194,12 @@ fn check_answers(address: &str, http: &str, own: &str, other: &str) {
 
 #[test]
 fn answers_are_the_recorded_ones() {
-    let Some(node) = Node::start("pulsar::answers_are_the_recorded_ones", &[]) else { return };
-    check_answers(&node.address, &node.http, "Thetis: ", "Pulsar: ");
+    let node = node().start();
+    check_answers(node.pulsar(), node.pulsar_http(), "Thetis: ", "Pulsar: ");
 }
 
 #[test]
-#[ignore = "needs Apache Pulsar: cargo xtask experiment pulsar-answers"]
+#[ignore = "needs Apache Pulsar: cargo xtask experiment answers pulsar"]
 fn both_answer_alike() {
     answers_are_the_recorded_ones();
     let broker = pulsar::Broker::start("");
@@ -279,15 +223,16 @@ fn java(part: &str, program: &str, arguments: &[&str]) {
 #[test]
 #[ignore = "needs Pulsar's Java client: cargo xtask conformance pulsar"]
 fn the_java_client_works() {
-    let Some(node) = Node::start("pulsar::the_java_client_works", &[]) else { return };
-    check_with_java(&node.address);
+    let node = node().start();
+    check_with_java(node.pulsar());
 }
 
 #[test]
 #[ignore = "needs pulsar-admin: cargo xtask conformance pulsar"]
 fn pulsar_admin_works() {
     let flags = ["--access-obey-rules=true", "--access-super-users=User:ANONYMOUS"];
-    let Some(node) = Node::start("pulsar::pulsar_admin_works", &flags) else { return };
-    let (service, http) = (format!("pulsar://{}", node.address), format!("http://{}", node.http));
+    let node = node().flags(flags).start();
+    let (service, http) =
+        (format!("pulsar://{}", node.pulsar()), format!("http://{}", node.pulsar_http()));
     java("tools", "Admin", &[&service, &http, "tests/clients/pulsar/admin.txt"]);
 }

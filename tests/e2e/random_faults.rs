@@ -22,11 +22,12 @@ use thetis_e2e::network::Network;
 use thetis_e2e::seed::{Dice, process_seed};
 use thetis_e2e::{reproduce, say};
 
+use crate::experiment::option;
 use brokers::Brokers;
 use clients::{Clients, KAFKA_PROGRAMS, PROGRAMS};
 use damage::{Form, Target};
 use mover::Mover;
-use nodes::Nodes;
+use nodes::Supervisor;
 
 const DURATION_IN_CI: Duration = Duration::from_secs(30);
 /// The kinds of faults that Apache Kafka gets too.
@@ -92,68 +93,54 @@ fn a_cluster_outlasts_a_few_faults() {
 #[test]
 #[ignore = "an experiment: cargo xtask experiment random-faults"]
 fn a_cluster_outlasts_all_kinds_of_faults() {
-    let minutes = variable("THETIS_E2E_FAULT_MINUTES", "60");
-    let nodes = variable("THETIS_E2E_FAULT_NODES", "3");
-    let kinds = variable("THETIS_E2E_FAULTS", &KINDS.map(|(name, _)| name).join(","));
-    let clients = variable("THETIS_E2E_FAULT_CLIENTS", PROGRAMS);
+    let minutes: u64 = option("times").unwrap_or(60);
+    let nodes = option("nodes").unwrap_or(3);
+    assert!((3..=9).contains(&nodes), "the number of nodes is from 3 to 9");
+    let beside: Option<String> = option("beside");
+    let (possible_faults, possible_clients) = match beside.as_deref() {
+        None => (KINDS.map(|(name, _)| name).join(","), PROGRAMS),
+        Some("kafka") => (KINDS_BESIDE_KAFKA.to_owned(), KAFKA_PROGRAMS),
+        Some(other) => panic!("--beside takes only kafka, not {other}"),
+    };
+    assert!(beside.is_none() || nodes == 3, "Apache Kafka is compared with three nodes");
+    let faults = some_of("faults", &possible_faults);
+    let clients = some_of("clients", possible_clients);
     say(&format!(
         "to reproduce: cargo xtask experiment random-faults --seed {} --times {minutes} --nodes {nodes} \
-         --clients {clients} --faults {kinds}",
-        process_seed()
+         --clients {clients} --faults {faults}{}",
+        process_seed(),
+        if beside.is_some() { " --beside kafka" } else { "" }
     ));
-    let minutes: u64 = minutes.parse().expect("the minutes are a number");
-    let nodes = nodes.parse().ok().filter(|count| (3..=9).contains(count));
-    let nodes = nodes.expect("the number of nodes is from 3 to 9");
     let test = "random_faults::a_cluster_outlasts_all_kinds_of_faults";
-    let setup = Setup { nodes, clients: &clients, has_brokers: false };
-    run(test, setup, &parse_kinds(&kinds), End::After(Duration::from_secs(60 * minutes)));
+    let setup = Setup { nodes, clients: &clients, has_brokers: beside.is_some() };
+    run(test, setup, &parse_kinds(&faults), End::After(Duration::from_secs(60 * minutes)));
 }
 
 #[test]
 #[ignore = "an experiment: cargo xtask experiment moves"]
 fn nothing_is_lost_or_doubled_by_many_moves() {
-    let moves = variable("THETIS_E2E_FAULT_MOVES", "10000");
-    let kinds = variable("THETIS_E2E_FAULTS", "kill,pause");
-    let clients = variable("THETIS_E2E_FAULT_CLIENTS", PROGRAMS);
+    let moves = option("times").unwrap_or(10_000);
+    let faults = option("faults").unwrap_or_else(|| "kill,pause".to_owned());
+    let clients = some_of("clients", PROGRAMS);
     say(&format!(
         "to reproduce: cargo xtask experiment moves --seed {} --times {moves} --clients {clients} \
-         --faults {kinds}",
+         --faults {faults}",
         process_seed()
     ));
     let test = "random_faults::nothing_is_lost_or_doubled_by_many_moves";
     let setup = Setup { nodes: 3, clients: &clients, has_brokers: false };
-    run(
-        test,
-        setup,
-        &parse_kinds(&kinds),
-        End::Moves(moves.parse().expect("the moves are a number")),
-    );
+    run(test, setup, &parse_kinds(&faults), End::Moves(moves));
 }
 
-#[test]
-#[ignore = "an experiment: cargo xtask experiment faults-beside-kafka"]
-fn pauses_are_compared_with_apache_kafka() {
-    let minutes = variable("THETIS_E2E_FAULT_MINUTES", "30");
-    let kinds = variable("THETIS_E2E_FAULTS", KINDS_BESIDE_KAFKA);
-    say(&format!(
-        "to reproduce: cargo xtask experiment faults-beside-kafka --seed {} --times {minutes} \
-         --faults {kinds}",
-        process_seed()
-    ));
-    let kinds = parse_kinds(&kinds);
-    let possible = parse_kinds(KINDS_BESIDE_KAFKA);
+/// The list in the option `name`, or without it all that is `possible`. Both are separated by commas.
+fn some_of(name: &str, possible: &str) -> String {
+    let chosen = option(name).unwrap_or_else(|| possible.to_owned());
+    let is_possible = |word| possible.split(',').any(|it| it == word);
     assert!(
-        kinds.iter().all(|kind| possible.contains(kind)),
-        "Apache Kafka cannot get all of {kinds:?}; choose from {KINDS_BESIDE_KAFKA}"
+        chosen.split(',').all(is_possible),
+        "--{name} cannot be {chosen}; choose from {possible}"
     );
-    let minutes: u64 = minutes.parse().expect("the minutes are a number");
-    let test = "random_faults::pauses_are_compared_with_apache_kafka";
-    let setup = Setup { nodes: 3, clients: KAFKA_PROGRAMS, has_brokers: true };
-    run(test, setup, &kinds, End::After(Duration::from_secs(60 * minutes)));
-}
-
-fn variable(name: &str, default: &str) -> String {
-    std::env::var(name).unwrap_or(default.to_owned())
+    chosen
 }
 
 /// What takes part in a run.
@@ -175,11 +162,7 @@ enum End {
 
 fn run(test: &str, setup: Setup, kinds: &[Kind], end: End) {
     Network::run_in(|network| match network {
-        Ok(network) => {
-            if let Some(mut run) = Run::start(test, &network, setup) {
-                run.play(kinds, end);
-            }
-        }
+        Ok(network) => Run::start(&network, setup).play(kinds, end),
         Err(why) => say(&format!("SKIPPED {test}: needs root, to make a network: {why}")),
     });
 }
@@ -189,7 +172,7 @@ struct Run<'a> {
     clients: Clients,
     mover: Arc<Mover>,
     fault_ms: std::ops::Range<u64>,
-    nodes: Nodes,
+    nodes: Supervisor,
     brokers: Brokers,
     network: &'a Network,
     dice: Dice,
@@ -203,17 +186,17 @@ struct Run<'a> {
 }
 
 impl<'a> Run<'a> {
-    fn start(test: &str, network: &'a Network, setup: Setup) -> Option<Run<'a>> {
+    fn start(network: &'a Network, setup: Setup) -> Run<'a> {
         let name = format!("random-faults/{}-{}", process_seed(), std::process::id());
         let logs = thetis_e2e::target().join(name);
         fs::create_dir_all(&logs).expect("the directory for logs can be made");
-        let nodes = Nodes::start(test, network, setup.nodes)?;
+        let nodes = Supervisor::start(network, setup.nodes);
         let brokers = if setup.has_brokers {
             Brokers::start(network, setup.nodes, &logs)
         } else {
             Brokers::default()
         };
-        Some(Run {
+        Run {
             clients: Clients::start(&nodes, &brokers, setup.clients, &logs),
             mover: Mover::start(&nodes, &mut Dice::new(process_seed())),
             fault_ms: FAULT_MS,
@@ -225,7 +208,7 @@ impl<'a> Run<'a> {
             began: Instant::now(),
             faults: Vec::new(),
             damaged: None,
-        })
+        }
     }
 
     fn play(&mut self, kinds: &[Kind], end: End) {

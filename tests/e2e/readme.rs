@@ -7,7 +7,7 @@ use std::process::Command;
 
 use thetis_e2e::machine::run_apart;
 use thetis_e2e::server::program;
-use thetis_e2e::{repository, reproduce, target, tool};
+use thetis_e2e::{repository, target, tool};
 
 /// Ends a loop that waits in vain. The README's commands may include a whole build.
 const README_SECONDS_MAX: u32 = 3600;
@@ -18,8 +18,6 @@ const TUTORIAL_SECONDS_MAX: u32 = 600;
 #[test]
 #[ignore = "ci: packages, root"]
 fn every_command_works_as_pasted() {
-    const TEST: &str = "readme::every_command_works_as_pasted";
-    reproduce(TEST);
     let home = tempfile::tempdir().expect("a temporary directory can be made");
     let readme = fs::read_to_string(repository().join("README.md")).expect("there is one");
     // `.ci/run` begins with that command.
@@ -45,7 +43,7 @@ fn every_command_works_as_pasted() {
         repository = repository().display(),
         others = String::from_iter(blocks),
     );
-    let Some(printed) = paste(TEST, home.path(), &script, README_SECONDS_MAX) else { return };
+    let Some(printed) = paste(home.path(), &script, README_SECONDS_MAX) else { return };
     assert!(printed.contains("\nhello\n"), "{printed}");
 }
 
@@ -53,8 +51,6 @@ fn every_command_works_as_pasted() {
 #[test]
 #[ignore = "ci: tables, root"]
 fn the_tutorial_prints_what_it_shows() {
-    const TEST: &str = "readme::the_tutorial_prints_what_it_shows";
-    reproduce(TEST);
     let home = tempfile::tempdir().expect("a temporary directory can be made");
     fs::copy(program(), home.path().join("thetis")).expect("the program can be copied");
     // The copy has no network.
@@ -65,7 +61,7 @@ fn the_tutorial_prints_what_it_shows() {
         "export PATH=$PWD:$PATH PIP_NO_INDEX=1 PIP_FIND_LINKS=$PWD/wheels\n{}",
         String::from_iter(blocks(&tutorial, "sh"))
     );
-    let Some(printed) = paste(TEST, home.path(), &script, TUTORIAL_SECONDS_MAX) else { return };
+    let Some(printed) = paste(home.path(), &script, TUTORIAL_SECONDS_MAX) else { return };
     let shown = String::from_iter(blocks(&tutorial, "text"));
     assert!(!shown.is_empty(), "the tutorial shows no output");
     let mut lines = printed.lines();
@@ -75,13 +71,13 @@ fn the_tutorial_prints_what_it_shows() {
 }
 
 /// Runs commands in one shell with a new home directory, until one fails. Returns what they printed.
-fn paste(test: &str, home: &Path, commands: &str, seconds_max: u32) -> Option<String> {
+fn paste(home: &Path, commands: &str, seconds_max: u32) -> Option<String> {
     fs::write(home.join("pasted.sh"), commands).expect("the script can be written");
     let script = format!(
         "export RUSTUP_HOME=${{RUSTUP_HOME:-$HOME/.rustup}}
         HOME=$PWD no_proxy=127.0.0.1 timeout {seconds_max} bash -euo pipefail pasted.sh"
     );
-    run_apart(test, home, &script)
+    run_apart(home, &script)
 }
 
 /// A page's blocks of code in one language.

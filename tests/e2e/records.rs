@@ -3,11 +3,10 @@
 use serde_json::{Value, json};
 
 use thetis_e2e::driver::Driver;
-use thetis_e2e::reproduce;
 use thetis_e2e::seed::unique;
 use thetis_e2e::server::{Server, Stop};
+use thetis_e2e::wait::eventually;
 use thetis_e2e::wire::batch::{self, Codec, Producer, Record};
-use thetis_e2e::wire::requests::eventually;
 use thetis_e2e::wire::{Connection, code};
 
 /// The codecs by their names in clients' settings.
@@ -17,9 +16,8 @@ const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 /// doubles. <https://github.com/osodevops/kafka-backup/issues/155>
 #[test]
 fn o13_null_and_empty() {
-    reproduce("records::o13_null_and_empty");
     let mut server = Server::start();
-    let mut connection = open(&server);
+    let mut connection = server.connect();
     let headers = json!([["a", null], ["a", ""], ["a", "78"], ["", "79"], ["a", null]]);
     let topic = unique("null");
     connection.create_topic(&topic, 1, &[]);
@@ -53,15 +51,10 @@ fn o13_null_and_empty() {
 /// The same in batches that compaction has written anew, as it does with each that has a tombstone.
 #[test]
 fn o13_null_and_empty_after_compaction() {
-    let test = "records::o13_null_and_empty_after_compaction";
-    reproduce(test);
-    let Some(server) = Server::start_ours_with(test, &["--upkeep-interval=100ms".to_owned()])
-    else {
-        return;
-    };
+    let server = Server::builder().flags(["--upkeep-interval=100ms"]).start();
     let headers = json!([["a", null], ["a", ""], ["a", "78"], ["", "79"], ["a", null]]);
     let topic = unique("null");
-    open(&server).create_topic(
+    server.connect().create_topic(
         &topic,
         1,
         &[("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0")],
@@ -119,9 +112,8 @@ fn wire_headers(headers: &Value) -> Vec<[String; 2]> {
 #[test]
 #[ignore = "ci: node"]
 fn o09_codecs() {
-    reproduce("records::o09_codecs");
     let server = Server::start();
-    let mut connection = open(&server);
+    let mut connection = server.connect();
     for kind in ["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"] {
         let topic = unique("codec");
         connection.create_topic(&topic, 1, &[("compression.type", kind)]);
@@ -181,8 +173,4 @@ fn consume(server: &Server, topic: &str, library: &str) -> Vec<Value> {
     let options = ["consume", "--bootstrap", server.bootstrap(), "--topic", topic];
     let more = ["--library", library];
     Driver::python("records.py", &[&options[..], &more].concat()).finish_json()
-}
-
-fn open(server: &Server) -> Connection {
-    Connection::open(server.bootstrap()).expect("the server listens")
 }

@@ -7,17 +7,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
 
 use serde_json::Value;
-use thetis_e2e::reproduce;
+use thetis_e2e::builder::Builder;
 use thetis_e2e::s3::{CREDENTIALS, S3Server};
-use thetis_e2e::server::{Server, Stop, free_address, run};
-use thetis_e2e::wire::requests::eventually;
+use thetis_e2e::server::{Server, Stop, run};
+use thetis_e2e::wait::{eventually, such_that};
 
-use crate::cluster::await_balance;
-
-fn start(test: &str, bucket: &Path, flags: &str) -> Option<Server> {
+fn node(bucket: &Path, flags: &str) -> Builder {
     let url = format!("file://{}", bucket.display());
-    let flags = flags.split(' ').chain(["--objects", &url, "--objects-linger", "1ms"]);
-    Server::start_on(test, |_| flags.map(str::to_owned).collect())
+    Server::builder().flags(flags.split(' ')).flags(["--objects", &url, "--objects-linger=1ms"])
 }
 
 /// Runs a command that must succeed, and returns what it prints.
@@ -58,10 +55,6 @@ fn forecast_from(url: &str) -> Vec<String> {
     said.lines().filter_map(row).collect()
 }
 
-fn await_that(what: &str, is_so: impl Fn() -> bool) {
-    eventually(what, || is_so().then_some(()));
-}
-
 /// The objects with records under `path`.
 fn objects(path: &Path) -> BTreeSet<PathBuf> {
     let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
@@ -71,12 +64,10 @@ fn objects(path: &Path) -> BTreeSet<PathBuf> {
 
 #[test]
 fn replaced_segments_are_no_gaps_and_a_real_gap_names_its_topic() {
-    let test = "recovery::replaced_segments_are_no_gaps_and_a_real_gap_names_its_topic";
-    reproduce(test);
     let home = tempfile::tempdir().unwrap();
     let bucket = home.path().join("bucket");
     let flags = "--topic-profile OBJECT_WAL_SYNC_OBJECT --maintenance-interval 200ms";
-    let Some(mut server) = start(test, &bucket, flags) else { return };
+    let mut server = node(&bucket, flags).start();
     // Two segments of two records, each record in an object of its own.
     let [compacted, damaged, trimmed] = ["compacted", "damaged", "trimmed"].map(|topic| {
         thetis(&server, &format!("topic create {topic} -p 1"), "");
@@ -95,7 +86,7 @@ fn replaced_segments_are_no_gaps_and_a_real_gap_names_its_topic() {
     let compact = "--set cleanup.policy=compact --set max.compaction.lag.ms=1";
     thetis(&server, &format!("topic alter compacted {compact}"), "");
     let dead = || compacted.iter().chain(&trimmed[..3]);
-    await_that("dead objects are deleted", || !dead().any(|path| path.exists()));
+    eventually("dead objects are deleted", || !dead().any(|path| path.exists()));
     server.stop(Stop::Term);
     // An object stays if another topic has a slice in it.
     for (path, bytes) in kept {
@@ -114,10 +105,8 @@ fn replaced_segments_are_no_gaps_and_a_real_gap_names_its_topic() {
 
 #[test]
 fn a_trim_reaches_the_bucket_when_the_node_stops() {
-    let test = "recovery::a_trim_reaches_the_bucket_when_the_node_stops";
-    reproduce(test);
     let bucket = tempfile::tempdir().unwrap();
-    let Some(mut server) = start(test, bucket.path(), "--maintenance-interval 1h") else { return };
+    let mut server = node(bucket.path(), "--maintenance-interval 1h").start();
     let profiles = ["OBJECT_WAL_ASYNC_OBJECT", "WAL_ASYNC_OBJECT", "WAL_SYNC_OBJECT"];
     for name in profiles {
         thetis(&server, &format!("topic create {name} -p 1 --set thetis.profile={name}"), "");
@@ -136,17 +125,11 @@ fn a_trim_reaches_the_bucket_when_the_node_stops() {
 
 #[test]
 fn moved_partitions_keep_the_offsets_of_records_that_were_never_copied() {
-    let test = "recovery::moved_partitions_keep_the_offsets_of_records_that_were_never_copied";
-    reproduce(test);
     let home = tempfile::tempdir().unwrap();
     let bucket = home.path().join("bucket");
-    let (meeting, admins) = (free_address(), [(); 3].map(|()| free_address()));
-    let nodes = ["--cluster", "--join", "--join"].iter().zip(&admins).map(|(flag, admin)| {
-        let more = "--topic-profile WAL_ASYNC_OBJECT --maintenance-interval 300ms";
-        start(test, &bucket, &format!("{flag} {meeting} --admin {admin} {more}"))
-    });
-    let Some(nodes) = nodes.collect::<Option<Vec<_>>>() else { return };
-    await_balance(&admins);
+    let flags = "--topic-profile WAL_ASYNC_OBJECT --maintenance-interval 300ms";
+    let nodes = node(&bucket, flags).cluster(3);
+    nodes.await_balance();
     let command = |line: String| thetis(&nodes[0], &line, "");
     for (topic, setting, drain) in [
         ("expired", "retention.ms=500", " --drain"),
@@ -157,24 +140,23 @@ fn moved_partitions_keep_the_offsets_of_records_that_were_never_copied() {
         produce(&nodes[0], topic, 17);
         // One of the two is not its leader.
         for (node, drain) in [(1, ""), (2, drain)] {
-            let line = format!("move {topic} --to {node} --admin {}{drain}", admins[0]);
-            let moved = || run("cluster").args(line.split(' ')).output().unwrap();
-            await_that("the partition moves", || moved().status.success());
+            nodes[0].await_command(&format!("cluster move {topic} --to {node}{drain}"));
         }
         produce(&nodes[0], topic, 2);
     }
     command("topic trim partly --before 9".to_owned());
     command("topic trim trimmed --before end".to_owned());
     let expected = ["expired 19..19 []", "partly 9..19 []", "trimmed 19..19 []"];
-    await_that("the bucket has the trim offsets", || forecast(&bucket) == expected);
+    eventually("the bucket has the trim offsets", || {
+        such_that(forecast(&bucket), |it| *it == expected)
+    });
     drop(nodes);
 
-    let restored = Server::start_on(test, |home| {
-        let output = recover(&bucket, &home.join("data"), "--force");
-        assert!(output.status.success(), "{output:?}");
-        vec!["--objects".to_owned(), format!("file://{}", bucket.display())]
-    });
-    let restored = restored.expect("the others started");
+    let mut restored =
+        Server::builder().flags([format!("--objects=file://{}", bucket.display())]).build();
+    let output = recover(&bucket, &restored.data().unwrap(), "--force");
+    assert!(output.status.success(), "{output:?}");
+    restored.start_again();
     for (topic, first) in [("partly", 9), ("trimmed", 19)] {
         produce(&restored, topic, 1);
         let read = thetis(&restored, &format!("consume {topic} --count 1 --json"), "");
@@ -185,16 +167,10 @@ fn moved_partitions_keep_the_offsets_of_records_that_were_never_copied() {
 #[test]
 #[ignore = "ci: s3"]
 fn the_next_leader_copies_what_a_change_of_profile_left() {
-    let test = "recovery::the_next_leader_copies_what_a_change_of_profile_left";
-    reproduce(test);
     let objects = S3Server::start();
-    let (meeting, admins) = (free_address(), [(); 3].map(|()| free_address()));
-    let nodes = ["--cluster", "--join", "--join"].iter().zip(&admins).map(|(flag, admin)| {
-        let flags = [flag, &*meeting, "--admin", admin, "--maintenance-interval", "300ms"];
-        Server::start_with_objects(test, &objects, &flags.map(str::to_owned))
-    });
-    let Some(mut nodes) = nodes.collect::<Option<Vec<_>>>() else { return };
-    await_balance(&admins);
+    let mut nodes =
+        Server::builder().objects(&objects).flags(["--maintenance-interval=300ms"]).cluster(3);
+    nodes.await_balance();
     thetis(&nodes[0], "topic create orders -p 3 --set thetis.profile=WAL_ASYNC_OBJECT", "");
     objects.way().set_away(true);
     for partition in 0..3 {
@@ -204,5 +180,5 @@ fn the_next_leader_copies_what_a_change_of_profile_left() {
     nodes[1].stop(Stop::Kill);
     objects.way().set_away(false);
     let is_complete = || forecast_from(&objects.url("e2e")) == ["orders 0..2 []"; 3];
-    await_that("the bucket has the records of each partition", is_complete);
+    eventually("the bucket has the records of each partition", is_complete);
 }

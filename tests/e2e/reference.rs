@@ -6,12 +6,11 @@ mod routes;
 
 use std::fs;
 
+use thetis_e2e::repository;
 use thetis_e2e::server::run;
-use thetis_e2e::{repository, reproduce};
 
 #[test]
 fn the_commands_are_current() {
-    reproduce("reference::the_commands_are_current");
     let directory = tempfile::tempdir().expect("a temporary directory can be made");
     let status = run("manual").arg("--markdown").arg(directory.path()).status();
     assert!(status.expect("the program runs").success());

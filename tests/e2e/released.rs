@@ -1,5 +1,5 @@
 //! Data of earlier releases opens whole with the program and the library of today. Each archive in
-//! `tests/released/` was written by the release of its commit, which was killed in the middle; the README there
+//! `tests/released/` was written by the release that it is named after, which was killed in the middle; the README there
 //! says how.
 
 mod protocols;
@@ -10,14 +10,18 @@ use std::process::Command;
 use serde_json::Value;
 use thetis::walrus::{ReadConsistency, WalIndex, Walrus};
 use thetis::{AttemptId, Durability, Fate, Offset, OffsetRange, Options, Saves, Thetis};
+use thetis_e2e::builder::Listener::Text;
 use thetis_e2e::driver::Driver;
 use thetis_e2e::server::{self, Server, Stop};
+use thetis_e2e::wire::code;
 use thetis_e2e::wire::requests::{LATEST, Produced};
-use thetis_e2e::wire::{Connection, code};
-use thetis_e2e::{repository, reproduce, say};
+use thetis_e2e::{repository, say};
 
-/// The commits of the releases whose data is kept.
-const RELEASES: &[&str] = &["5b1f15f", "3401737"];
+/// The releases whose data is kept.
+const RELEASES: &[&str] = &["0.1.0", "0.2.0", "0.3.0"];
+
+/// The archives grow older than the default.
+const KEEP_OFFSETS: &str = "--group-offsets-retention=36500d";
 
 /// Topics that are named as their profile.
 const PROFILES: [&str; 5] = [
@@ -48,28 +52,22 @@ fn verify(data: &Path, objects: &str) {
 /// there, once and in order, and goes on, after a second opening and a kill too.
 #[test]
 fn a_node_opens_whole() {
-    const TEST: &str = "released::a_node_opens_whole";
-    reproduce(TEST);
     for release in RELEASES {
-        node(TEST, release);
+        node(release);
     }
 }
 
-fn node(test: &str, release: &str) {
-    let mut objects = String::new();
-    let fill = |home: &Path| {
-        unpack(release, home);
-        objects = format!("file://{}", home.join("objects").display());
-        verify(&home.join("data"), &objects);
-        let flags = ["--objects", &objects, "--topic-retention", "forever"];
-        [&flags[..], &["--upkeep-interval", "200ms", "--group-rebalance-delay", "0s"]]
-            .concat()
-            .into_iter()
-            .map(str::to_owned)
-            .collect()
-    };
-    let Some(mut server) = Server::start_on(test, fill) else { return };
+fn node(release: &str) {
+    let flags =
+        ["--upkeep-interval=200ms", "--group-rebalance-delay=0s", "--topic-retention=forever"];
+    let mut server = Server::builder().listen(&[Text]).flags(flags).flags([KEEP_OFFSETS]).build();
     let data = server.data().expect("our own server has a directory");
+    let home = data.parent().expect("the data directory is in another");
+    unpack(release, home);
+    let objects = format!("file://{}", home.join("objects").display());
+    verify(&data, &objects);
+    server.add_flags(["--objects", &objects]);
+    server.start_again();
     let acknowledged = data.with_file_name("acknowledged.json").display().to_string();
     for (round, stop) in [("0", Stop::Term), ("1", Stop::Kill), ("2", Stop::Term)] {
         for profile in PROFILES {
@@ -86,7 +84,7 @@ fn node(test: &str, release: &str) {
 
 /// A producer whose answer was lost sends its batch again: it is known, and not stored twice.
 fn repeat_last_batch(server: &Server, topic: &str) {
-    let mut connection = Connection::open(server.bootstrap()).expect("the server listens");
+    let mut connection = server.connect();
     let end = connection.list_offset(topic, 0, LATEST).offset;
     let fetched = connection.fetch_now(topic, 0, end - 1);
     let last = fetched.batches.last().expect("a topic has records");
@@ -101,7 +99,6 @@ fn repeat_last_batch(server: &Server, topic: &str) {
 /// The machine of the release is lost, and its bucket has all that was acknowledged in objects.
 #[test]
 fn a_bucket_recovers() {
-    reproduce("released::a_bucket_recovers");
     for release in RELEASES {
         let home = tempfile::tempdir().expect("a temporary directory can be made");
         unpack(release, home.path());
@@ -142,8 +139,6 @@ fn acknowledged(home: &Path) -> Value {
 /// The library's own directories: streams, readers, attempts, stores by key, and `thetis::walrus`.
 #[test]
 fn directories_of_programs_open_whole() {
-    const TEST: &str = "released::directories_of_programs_open_whole";
-    reproduce(TEST);
     for release in RELEASES {
         programs(release);
     }

@@ -1,10 +1,10 @@
 //! What a running node reads again: at SIGHUP, and when files change.
 
-use thetis_e2e::reproduce;
+use thetis_e2e::builder::Listener::Text;
 use thetis_e2e::server::{Server, Stop, free_address};
-use thetis_e2e::wire::requests::eventually;
+use thetis_e2e::wait::eventually;
 
-use crate::tls::{Files, await_log, thetis};
+use crate::tls::{Files, thetis};
 
 const CERTIFICATE: &str = "certificate.pem";
 const KEY: &str = "key.pem";
@@ -19,8 +19,6 @@ fn copy(name: &str, from: &Files, to: &Files) {
 
 #[test]
 fn renewed_files_are_taken_without_a_signal_and_bad_ones_never() {
-    const TEST: &str = "reload::renewed_files_are_taken_without_a_signal_and_bad_ones_never";
-    reproduce(TEST);
     let [live, old, new] = [(); 3].map(|()| Files::naming(&["127.0.0.1"]));
     copy(CERTIFICATE, &old, &live);
     copy(KEY, &old, &live);
@@ -35,7 +33,7 @@ fn renewed_files_are_taken_without_a_signal_and_bad_ones_never() {
         flags.push(format!("--{listener}-authenticate=true"));
     }
     flags.push("--access-enforce-acls=true".to_owned());
-    let Some(server) = Server::start_with_text_and(TEST, &flags) else { return };
+    let server = Server::builder().listen(&[Text]).flags(flags).start();
     // Whether each listener serves a client with the certificate of one set of files and the login of another.
     let served = |trusted: &Files, user: &Files| {
         let trust = format!("--tls-ca={}", trusted.path(CERTIFICATE));
@@ -49,22 +47,19 @@ fn renewed_files_are_taken_without_a_signal_and_bad_ones_never() {
 
     copy(CERTIFICATE, &new, &live);
     write(&live.path("login"), "# nobody\n");
-    await_log(&server, "the key belongs to another certificate");
-    await_log(&server, "did not reload access.admin_file");
+    server.await_log("the key belongs to another certificate");
+    server.await_log("did not reload access.admin_file");
     assert_eq!(served(&old, &old), [true; 2]);
 
     copy(KEY, &new, &live);
     copy("login", &new, &live);
-    eventually("the new files are in use", || (served(&new, &new) == [true; 2]).then_some(()));
+    eventually("the new files are in use", || served(&new, &new) == [true; 2]);
     assert_eq!(served(&old, &new), [false; 2]);
     assert_eq!(served(&new, &old), [false; 2]);
 }
 
 #[test]
 fn sighup_sets_the_level_reopens_the_log_and_names_what_needs_a_restart() {
-    const TEST: &str =
-        "reload::sighup_sets_the_level_reopens_the_log_and_names_what_needs_a_restart";
-    reproduce(TEST);
     let files = Files::naming(&["127.0.0.1"]);
     let (settings, log) = (files.path("thetis.toml"), files.path("thetis.log"));
     write(&settings, "log.level = \"error\"\n");
@@ -74,7 +69,7 @@ fn sighup_sets_the_level_reopens_the_log_and_names_what_needs_a_restart() {
         format!("--text-tls-certificate-file={}", files.path(CERTIFICATE)),
         format!("--text-tls-key-file={}", files.path(KEY)),
     ];
-    let Some(mut server) = Server::start_with_text_and(TEST, &flags) else { return };
+    let mut server = Server::builder().listen(&[Text]).flags(flags).start();
     let log_with = |words: &str| {
         eventually(words, || std::fs::read_to_string(&log).ok().filter(|log| log.contains(words)))
     };

@@ -1,23 +1,19 @@
 //! Every node shows the same nodes and replicas, and a cluster can be stopped to its last node.
 
-use thetis_e2e::reproduce;
+use serde_json::Value;
 use thetis_e2e::server::Stop;
-use thetis_e2e::wire::requests::eventually;
+use thetis_e2e::wait::eventually;
 
-use crate::admin::metric;
-use crate::cluster::{Writer, bootstrap, seen, three};
-use crate::cluster_drills::await_health;
+use crate::cluster::{Writer, three};
 
 #[test]
 fn all_nodes_show_a_lost_one_and_the_last_stops_without_a_quorum() {
-    let test = "replica_counts::all_nodes_show_a_lost_one_and_the_last_stops_without_a_quorum";
-    reproduce(test);
-    let Some((mut nodes, admins)) = three(test) else { return };
-    let written = Writer::start(&bootstrap(&nodes), "WAL_ONLY").finish();
+    let mut nodes = three();
+    let written = Writer::start(&nodes.bootstrap(), "WAL_ONLY").finish();
     nodes[2].stop(Stop::Kill);
-    for admin in &admins[..2] {
+    for node in &nodes[..2] {
         eventually("the node is listed, and its replicas are away", || {
-            let seen = seen(admin);
+            let seen: Value = node.command("cluster status --json").1.parse().ok()?;
             let mut replicas = seen["shards"]
                 .as_array()?
                 .iter()
@@ -33,9 +29,9 @@ fn all_nodes_show_a_lost_one_and_the_last_stops_without_a_quorum() {
             });
             (is_true && seen["nodes"][2]["away"] == true).then_some(())
         });
-        await_health(admin, "degraded");
+        node.await_health("degraded");
         eventually("all are counted", || {
-            (metric(admin, "thetis_cluster_shards_underreplicated") == 3.0).then_some(())
+            node.metric("thetis_cluster_shards_underreplicated") == 3.0
         });
     }
     nodes[1].stop(Stop::Term);
@@ -45,6 +41,6 @@ fn all_nodes_show_a_lost_one_and_the_last_stops_without_a_quorum() {
     std::thread::scope(|scope| {
         nodes.iter_mut().for_each(|node| drop(scope.spawn(|| node.start_again())))
     });
-    admins.iter().for_each(|admin| await_health(admin, "\"ok\""));
+    nodes.iter().for_each(|node| node.await_health("\"ok\""));
     written.check(&nodes[2]);
 }

@@ -1,16 +1,14 @@
 //! Users and rules on all listeners, with the clients that people have.
 
 use serde_json::json;
+use thetis_e2e::builder::Listener::Text;
 use thetis_e2e::driver::Driver;
-use thetis_e2e::reproduce;
 use thetis_e2e::server::Server;
 
 use crate::tls::thetis;
 
 #[test]
 fn users_may_do_what_rules_allow() {
-    const TEST: &str = "security::users_may_do_what_rules_allow";
-    reproduce(TEST);
     let home = tempfile::tempdir().expect("a temporary directory can be made");
     let file = |name: &str, text: &str| {
         let path = home.path().join(name);
@@ -19,12 +17,12 @@ fn users_may_do_what_rules_allow() {
     };
     let admin = file("admin", "admin:a secret\n");
     let flags = [
-        format!("--access-admin-file={admin}"),
-        "--access-obey-rules=true".to_owned(),
-        "--kafka-authenticate=true".to_owned(),
-        "--text-authenticate=true".to_owned(),
+        &format!("--access-admin-file={admin}"),
+        "--access-obey-rules=true",
+        "--kafka-authenticate=true",
+        "--text-authenticate=true",
     ];
-    let Some(server) = Server::start_with_text_and(TEST, &flags) else { return };
+    let server = Server::builder().listen(&[Text]).flags(flags).start();
 
     let bootstrap = server.bootstrap();
     let found = Driver::python("security.py", &[bootstrap, "admin", "a secret"]).finish_json();

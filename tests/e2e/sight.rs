@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
-use thetis_e2e::reproduce;
+use thetis_e2e::builder::Listener::Admin;
 use thetis_e2e::s3::{ACCESS_KEY, BUCKET, S3Server, SECRET_KEY};
-use thetis_e2e::server::{Server, Stop, free_address, run};
+use thetis_e2e::server::{Server, Stop, run};
+use thetis_e2e::wait::eventually;
 use thetis_e2e::wire::batch::{self, Codec, Producer, Record};
-use thetis_e2e::wire::requests::eventually;
-use thetis_e2e::wire::{Connection, code};
+use thetis_e2e::wire::code;
 
 /// Runs the program as an operator does; its exit code, and each line of JSON that it prints.
 fn thetis(act: &str, arguments: &[&str]) -> (Option<i32>, Vec<serde_json::Value>, String) {
@@ -22,8 +22,7 @@ fn thetis(act: &str, arguments: &[&str]) -> (Option<i32>, Vec<serde_json::Value>
 
 /// Produces batches of two records to a fresh topic of one partition.
 fn produce(server: &Server, topic: &str, profile: &str, batches: usize) {
-    let connection = Connection::open(server.bootstrap());
-    let mut connection = connection.expect("the server listens");
+    let mut connection = server.connect();
     connection.create_topic(topic, 1, &[("thetis.profile", profile)]);
     let record = || Record { timestamp: batch::now_ms(), key: None, value: Some(vec![b'x'; 500]) };
     for _ in 0..batches {
@@ -33,10 +32,8 @@ fn produce(server: &Server, topic: &str, profile: &str, batches: usize) {
     }
 }
 
-fn start(test: &str, objects: &S3Server) -> Option<(Server, String)> {
-    let admin = free_address();
-    let flags = ["--admin", &admin, "--objects-linger", "20ms"].map(str::to_owned);
-    Some((Server::start_with_objects(test, objects, &flags)?, admin))
+fn start(objects: &S3Server) -> Server {
+    Server::builder().listen(&[Admin]).objects(objects).flags(["--objects-linger=20ms"]).start()
 }
 
 /// The file in which the S3 server keeps the object of this name.
@@ -47,11 +44,9 @@ fn object_file(objects: &S3Server, name: &str) -> PathBuf {
 #[test]
 #[ignore = "ci: s3"]
 fn a_record_is_explained_wherever_it_lives() {
-    const TEST: &str = "sight::a_record_is_explained_wherever_it_lives";
-    reproduce(TEST);
     let objects = S3Server::start();
-    let Some((mut server, admin)) = start(TEST, &objects) else { return };
-    let explain = |record: &str| thetis("explain", &[record, "--admin", &admin]);
+    let mut server = start(&objects);
+    let explain = |record: &str| thetis("explain", &[record, "--admin", server.admin()]);
     produce(&server, "near", "WAL_ONLY", 3);
     produce(&server, "far", "OBJECT_WAL_SYNC_OBJECT", 3);
     produce(&server, "both", "WAL_SYNC_OBJECT", 3);
@@ -98,13 +93,11 @@ fn a_record_is_explained_wherever_it_lives() {
 #[test]
 #[ignore = "ci: s3"]
 fn a_flipped_byte_and_a_lost_object_are_found_and_named() {
-    const TEST: &str = "sight::a_flipped_byte_and_a_lost_object_are_found_and_named";
-    reproduce(TEST);
     let objects = S3Server::start();
-    let Some((mut server, admin)) = start(TEST, &objects) else { return };
+    let mut server = start(&objects);
     produce(&server, "far", "OBJECT_WAL_SYNC_OBJECT", 3);
     let form = |record: &str| {
-        let (_, found, _) = thetis("explain", &[record, "--admin", &admin]);
+        let (_, found, _) = thetis("explain", &[record, "--admin", server.admin()]);
         let form = &found[0]["forms"][0];
         let name = form["place"].as_str().expect("a name").to_owned();
         (name, form["at"].as_u64().expect("a number"))

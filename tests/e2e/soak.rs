@@ -8,15 +8,16 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use thetis_e2e::reproduce;
 use thetis_e2e::say;
 use thetis_e2e::seed::unique;
 use thetis_e2e::server::Server;
 use thetis_e2e::wire::batch::{self, Codec, Producer, Record};
 use thetis_e2e::wire::{Connection, code};
 
-/// Minutes; `THETIS_E2E_SOAK_MINUTES` overrides it. Two halves need two minutes behind the first.
-const MINUTES: usize = 3;
+use crate::experiment::option;
+
+/// Without `--times`. Two halves need two minutes behind the first.
+const MINUTES: usize = 60;
 const MINUTE: Duration = Duration::from_secs(60);
 /// One batch each time: 800 KB/s.
 const PACE: Duration = Duration::from_millis(5);
@@ -31,13 +32,10 @@ const GROWTH_MAX: [(&str, f64); 3] =
 #[test]
 #[ignore = "a measurement: cargo xtask experiment soak"]
 fn disk_memory_and_latency_stay_flat() {
-    const TEST: &str = "soak::disk_memory_and_latency_stay_flat";
-    reproduce(TEST);
-    let minutes = std::env::var("THETIS_E2E_SOAK_MINUTES")
-        .map_or(MINUTES, |text| text.parse().expect("THETIS_E2E_SOAK_MINUTES is a number"));
+    let minutes = option("times").unwrap_or(MINUTES);
     assert!(minutes >= 3, "the rule needs three minutes at least");
-    let Some(server) = Server::start_ours_with(TEST, &FLAGS.map(str::to_owned)) else { return };
-    let mut connection = Connection::open(server.bootstrap()).expect("the server listens");
+    let server = Server::builder().flags(FLAGS).start();
+    let mut connection = server.connect();
     let topic = unique("soak");
     let configs = [("retention.bytes", RETENTION_BYTES), ("segment.bytes", "1048576")];
     connection.create_topic(&topic, 1, &configs);
@@ -93,7 +91,7 @@ fn median<const N: usize>(figures: &[[f64; N]], index: usize) -> f64 {
 }
 
 /// Bytes that the files of a directory take on the disk.
-pub(crate) fn disk_bytes(directory: &Path) -> f64 {
+fn disk_bytes(directory: &Path) -> f64 {
     use std::os::unix::fs::MetadataExt as _;
     let entries = fs::read_dir(directory).expect("the data directory can be listed");
     let bytes = entries.flatten().map(|entry| match entry.metadata() {

@@ -7,8 +7,9 @@ use std::process::{Command, Output, Stdio};
 use std::thread;
 use std::time::Duration;
 
+use thetis_e2e::builder::Listener::Text;
+use thetis_e2e::repository;
 use thetis_e2e::server::{Server, Stop, program};
-use thetis_e2e::{repository, reproduce};
 use thetis_text::client::Error;
 use thetis_text::command::From;
 use thetis_text::wire::frame;
@@ -35,9 +36,7 @@ fn connect(server: &Server) -> Result<thetis_text::client::Client, Error> {
 
 #[test]
 fn answers_are_those_the_first_clients_know() {
-    const TEST: &str = "text::answers_are_those_the_first_clients_know";
-    reproduce(TEST);
-    let Some(server) = Server::start_with_text(TEST) else { return };
+    let server = Server::builder().listen(&[Text]).start();
     let script = repository().join("tests/clients/python/text_transcript.py");
     let nodes = server.node_count().to_string();
     let output = Command::new("python3").arg(script).args([server.text(), &nodes]).output();
@@ -50,9 +49,7 @@ fn answers_are_those_the_first_clients_know() {
 /// Without durable positions a kill would lose what was answered, or begin the queue again.
 #[test]
 fn what_was_answered_is_there_after_a_kill() {
-    const TEST: &str = "text::what_was_answered_is_there_after_a_kill";
-    reproduce(TEST);
-    let Some(mut server) = Server::start_with_text(TEST) else { return };
+    let mut server = Server::builder().listen(&[Text]).start();
     let mut written = 0;
     let mut acknowledged = 0;
     for round in 0..5 {
@@ -80,9 +77,7 @@ fn what_was_answered_is_there_after_a_kill() {
 /// again.
 #[test]
 fn the_queue_loses_nothing() {
-    const TEST: &str = "text::the_queue_loses_nothing";
-    reproduce(TEST);
-    let Some(mut server) = Server::start_with_text(TEST) else { return };
+    let mut server = Server::builder().listen(&[Text]).start();
     let mut client = Client::connect(&server);
     assert_eq!(client.ask("REGISTER t"), "OK");
     for number in 0..100 {
@@ -134,9 +129,7 @@ fn said(output: &Output) -> String {
 
 #[test]
 fn the_prompt_can_be_piped() {
-    const TEST: &str = "text::the_prompt_can_be_piped";
-    reproduce(TEST);
-    let Some(mut server) = Server::start_with_text(TEST) else { return };
+    let mut server = Server::builder().listen(&[Text]).start();
     let done =
         repl(&server, &[], "register t\n# a note\nput t one\nappend t two = 2\nREAD t 0\nget t\n");
     assert_eq!(said(&done), "OK\nOK\nOK 1 2 disk\n       0  one\n       1  two = 2\nOK one\n");
@@ -163,9 +156,7 @@ fn the_prompt_can_be_piped() {
 /// Each as a process of its own, as scripts for the Walrus node's program call it.
 #[test]
 fn a_command_can_be_given_as_arguments() {
-    const TEST: &str = "text::a_command_can_be_given_as_arguments";
-    reproduce(TEST);
-    let Some(mut server) = Server::start_with_text(TEST) else { return };
+    let mut server = Server::builder().listen(&[Text]).start();
     let done = |arguments: &[&str]| {
         // What stands on standard input is not looked at.
         let output = repl(&server, arguments, "put t never\n");
@@ -189,7 +180,6 @@ fn a_command_can_be_given_as_arguments() {
 /// Exit code 1 would say that it did not happen.
 #[test]
 fn an_uncertain_answer_has_an_exit_code_of_its_own() {
-    reproduce("text::an_uncertain_answer_has_an_exit_code_of_its_own");
     let listener = TcpListener::bind("127.0.0.1:0").expect("the kernel has a free port");
     let address = listener.local_addr().expect("a bound socket has an address").to_string();
     let server = thread::spawn(move || {
@@ -214,9 +204,7 @@ fn an_uncertain_answer_has_an_exit_code_of_its_own() {
 /// A program is told that it does not know, and finds out on a new connection.
 #[test]
 fn a_client_survives_a_kill_of_the_server() {
-    const TEST: &str = "text::a_client_survives_a_kill_of_the_server";
-    reproduce(TEST);
-    let Some(mut server) = Server::start_with_text(TEST) else { return };
+    let mut server = Server::builder().listen(&[Text]).start();
     let mut client = connect(&server).expect("the server listens");
     client.register("t", None).expect("there is none yet");
     let written = client.append("t", &["a", "b"]).expect("the topic is there");

@@ -6,9 +6,8 @@ use std::net::TcpStream;
 use std::thread;
 use std::time::Duration;
 
-use thetis_e2e::reproduce;
+use thetis_e2e::builder::Listener::Text;
 use thetis_e2e::server::{Server, Stop};
-use thetis_e2e::wire::Connection;
 use thetis_text::wire::{REQUEST_BYTES_MAX_FIRST, frame};
 
 use crate::text::Client;
@@ -20,9 +19,7 @@ const ANSWER_WAIT: Duration = Duration::from_secs(60);
 /// lie behind it are empty after a restart.
 #[test]
 fn a_refused_name_loses_no_other_topic() {
-    const TEST: &str = "text_losses::a_refused_name_loses_no_other_topic";
-    reproduce(TEST);
-    let Some(mut server) = Server::start_with_text(TEST) else { return };
+    let mut server = Server::builder().listen(&[Text]).start();
     let mut client = Client::connect(&server);
     let long = "n".repeat(300);
     let refused = client.ask(&format!("REGISTER {long}"));
@@ -48,10 +45,8 @@ fn a_refused_name_loses_no_other_topic() {
 /// pieces of metadata make each restart fatal.
 #[test]
 fn any_number_of_restarts_and_of_metadata_loses_nothing() {
-    const TEST: &str = "text_losses::any_number_of_restarts_and_of_metadata_loses_nothing";
-    reproduce(TEST);
-    let Some(mut server) = Server::start_with_text(TEST) else { return };
-    let mut connection = Connection::open(server.bootstrap()).expect("the server listens");
+    let mut server = Server::builder().listen(&[Text]).start();
+    let mut connection = server.connect();
     connection.create_topic("many", 5_200, &[]);
     let mut put = 0;
     let mut got = 0;
@@ -78,18 +73,16 @@ fn any_number_of_restarts_and_of_metadata_loses_nothing() {
         got += 1;
     }
     assert_eq!(client.ask("GET t"), "EMPTY");
-    let mut connection = Connection::open(server.bootstrap()).expect("the server listens");
+    let mut connection = server.connect();
     assert!(connection.topic_id("many").is_some());
 }
 
 /// There, 16 writers lose 105 of 919 messages to the consumer, and 48 lose 482 of 1 545.
 #[test]
 fn what_many_put_at_once_is_got_once() {
-    const TEST: &str = "text_losses::what_many_put_at_once_is_got_once";
     const WRITERS: usize = 48;
     const EACH: usize = 30;
-    reproduce(TEST);
-    let Some(server) = Server::start_with_text(TEST) else { return };
+    let server = Server::builder().listen(&[Text]).start();
     let mut client = Client::connect(&server);
     assert_eq!(client.ask("REGISTER t"), "OK");
     thread::scope(|scope| {
@@ -117,9 +110,7 @@ fn what_many_put_at_once_is_got_once() {
 /// There, the body of a frame that is too long is taken for frames, and so for commands.
 #[test]
 fn a_frame_that_is_too_long_smuggles_no_command() {
-    const TEST: &str = "text_losses::a_frame_that_is_too_long_smuggles_no_command";
-    reproduce(TEST);
-    let Some(server) = Server::start_with_text(TEST) else { return };
+    let server = Server::builder().listen(&[Text]).start();
     let mut socket = TcpStream::connect(server.text()).expect("the server listens");
     socket.set_read_timeout(Some(ANSWER_WAIT)).expect("a socket takes a timeout");
     let mut ask = |body: &[u8], answer: &[u8]| {

@@ -3,14 +3,9 @@
 use std::process::{Command, Output, Stdio};
 
 use tempfile::TempDir;
+use thetis_e2e::builder::Listener::Text;
+use thetis_e2e::say;
 use thetis_e2e::server::{Server, program};
-use thetis_e2e::wire::requests::eventually;
-use thetis_e2e::{reproduce, say};
-
-/// Waits until the log says so: a client may be done before the server has found out why.
-pub(crate) fn await_log(server: &Server, words: &str) {
-    eventually(&format!("the log says {words:?}"), || server.log().contains(words).then_some(()));
-}
 
 /// A certificate for this machine and its key, in files.
 pub(crate) struct Files(TempDir);
@@ -83,10 +78,8 @@ pub(crate) fn thetis(arguments: &[&str], input: &str) -> (Option<i32>, String, S
 
 #[test]
 fn the_text_front_under_tls() {
-    const TEST: &str = "tls::the_text_front_under_tls";
-    reproduce(TEST);
     let (files, others) = (Files::naming(&["localhost"]), Files::new());
-    let Some(server) = Server::start_with_text_and(TEST, &files.flags()) else { return };
+    let server = Server::builder().listen(&[Text]).flags(files.flags()).start();
     let address = &server.text().replace("127.0.0.1", "localhost");
     let trusted = files.path("certificate.pem");
     let repl = |address: &str, more: &[&str]| {
@@ -112,20 +105,18 @@ fn the_text_front_under_tls() {
     assert_eq!(code, Some(2), "{wrong}");
     assert!(wrong.contains("missing.pem"), "{wrong}");
 
-    let Some(plain) = Server::start_with_text(TEST) else { return };
+    let plain = Server::builder().listen(&[Text]).start();
     let (code, _, wrong) = repl(plain.text(), &["--tls-ca", &trusted]);
     assert_eq!(code, Some(4), "{wrong}");
     assert!(wrong.contains("TLS") && wrong.contains("leave --tls-ca out"), "{wrong}");
-    await_log(&plain, "the client speaks TLS, and this listener has no certificate");
+    plain.await_log("the client speaks TLS, and this listener has no certificate");
 }
 
 #[test]
 #[ignore = "ci: kcat"]
 fn the_kafka_front_under_tls() {
-    const TEST: &str = "tls::the_kafka_front_under_tls";
-    reproduce(TEST);
     let files = Files::new();
-    let Some(server) = Server::start_with_text_and(TEST, &files.flags()) else { return };
+    let server = Server::builder().listen(&[Text]).flags(files.flags()).start();
     let trusted = files.path("certificate.pem");
     let kcat = |arguments: &[&str], input: &str| {
         let mut command = Command::new("kcat");
@@ -146,7 +137,7 @@ fn the_kafka_front_under_tls() {
     let (code, _, wrong) = thetis(&list, "");
     assert_eq!(code, Some(1), "{wrong}");
     assert!(wrong.contains("accepts TLS alone") && wrong.contains("--tls-ca FILE"), "{wrong}");
-    await_log(&server, "the client does not speak TLS, and this listener accepts");
+    server.await_log("the client does not speak TLS, and this listener accepts");
 
     // A client that does not trust the certificate hears why, and so does the operator.
     let others = Files::new();
@@ -157,17 +148,15 @@ fn the_kafka_front_under_tls() {
         wrong.starts_with("thetis: no TLS with ") && wrong.contains("--tls-ca FILE"),
         "{wrong}"
     );
-    await_log(&server, "the client refuses this listener's certificate");
+    server.await_log("the client refuses this listener's certificate");
 }
 
 /// What the banner says to paste next is pasted.
 #[test]
 #[ignore = "ci: kcat"]
 fn the_commands_of_the_banner_work_as_printed() {
-    const TEST: &str = "tls::the_commands_of_the_banner_work_as_printed";
-    reproduce(TEST);
     let files = Files::new();
-    let Some(server) = Server::start_with_text_and(TEST, &files.flags()) else { return };
+    let server = Server::builder().listen(&[Text]).flags(files.flags()).start();
     let said = server.log();
     let paste = |line: &str, input: &str| run(Command::new("sh").args(["-c", line]), input);
     let lines: Vec<&str> = said.lines().filter(|line| line.contains("kcat ")).collect();
@@ -184,8 +173,6 @@ fn the_commands_of_the_banner_work_as_printed() {
 
 #[test]
 fn a_certificate_that_does_not_serve_is_named() {
-    const TEST: &str = "tls::a_certificate_that_does_not_serve_is_named";
-    reproduce(TEST);
     let (files, others) = (Files::new(), Files::new());
     let data = files.path("data");
     let (certificate, key) = (files.path("certificate.pem"), others.path("key.pem"));

@@ -4,67 +4,38 @@ use std::collections::BTreeSet;
 use std::process::Command;
 use std::sync::Arc;
 
+use thetis_e2e::cluster::Cluster;
 use thetis_e2e::driver::Driver;
-use thetis_e2e::reproduce;
-use thetis_e2e::server::{Server, Stop, free_address, program};
+use thetis_e2e::server::{Server, Stop, program};
 use thetis_meta::replica::Replica;
 use thetis_meta::{EmbeddedStore, Key, KeyRange, MetaStore as _, PAGE_ITEMS_MAX, Page};
 use thetis_types::clock::ManualClock;
 
-use crate::cluster::{await_copies, await_takeover};
+use crate::pulsar::node;
 
 /// Permissions can be granted, and everybody may do everything.
 const WITH_ACLS: [&str; 2] = ["--access-obey-rules=true", "--access-super-users=User:ANONYMOUS"];
 
-/// A server with listeners for all protocols.
-struct Node {
-    server: Server,
-    pulsar: String,
-    http: String,
+/// Runs a case of `topic_life.py`.
+fn run(node: &Server, case: &str) {
+    let arguments = [case, node.pulsar(), node.pulsar_http(), node.bootstrap(), node.text()];
+    Driver::python("topic_life.py", &arguments).finish();
 }
 
-impl Node {
-    fn start(test: &str, flags: &[&str]) -> Option<Node> {
-        reproduce(test);
-        let pulsar = free_address();
-        let http = free_address();
-        let own = ["--pulsar", &pulsar, "--pulsar-http", &http, "--upkeep-interval=200ms"];
-        let flags: Vec<String> = own.iter().chain(flags).map(ToString::to_string).collect();
-        Some(Node { server: Server::start_with_text_and(test, &flags)?, pulsar, http })
-    }
-
-    /// Runs a case of `topic_life.py`.
-    fn run(&self, case: &str) {
-        let Node { server, pulsar, http } = self;
-        let arguments = [case, pulsar, http, server.bootstrap(), server.text()];
-        Driver::python("topic_life.py", &arguments).finish();
-    }
-}
-
-/// A cluster, and its admin listeners.
-fn three(test: &str) -> Option<([Node; 3], [String; 3])> {
-    let meeting = free_address();
-    let admins = [free_address(), free_address(), free_address()];
-    let start = |flag, admin: &str| {
-        Node::start(test, &[flag, &meeting, "--admin", admin, WITH_ACLS[0], WITH_ACLS[1]])
-    };
-    let first = start("--cluster", &admins[0])?;
-    let nodes = [first, start("--join", &admins[1])?, start("--join", &admins[2])?];
-    await_copies(&admins);
-    Some((nodes, admins))
+fn three() -> Cluster {
+    node().flags(WITH_ACLS).cluster(3)
 }
 
 #[test]
 fn a_name_means_one_thing() {
-    let Some(node) = Node::start("topic_life::a_name_means_one_thing", &[]) else { return };
-    node.run("one_name");
+    let node = node().start();
+    run(&node, "one_name");
 }
 
 #[test]
 fn no_pulsar_client_is_stranded_by_new_partitions() {
-    let test = "topic_life::no_pulsar_client_is_stranded_by_new_partitions";
-    let Some((nodes, _)) = three(test) else { return };
-    nodes[1].run("first_partitions");
+    let nodes = three();
+    run(&nodes[1], "first_partitions");
 }
 
 #[test]
@@ -73,24 +44,21 @@ fn acls_are_those_of_the_resolved_topic() {
     std::fs::write(&secret, [b's'; 32]).unwrap();
     let secret = format!("--pulsar-token-secret-file={}", secret.path().display());
     let flags = ["--access-obey-rules=true", "--access-super-users=User:root", &secret];
-    let Some(node) = Node::start("topic_life::acls_are_those_of_the_resolved_topic", &flags) else {
-        return;
-    };
-    node.run("rights");
+    let node = node().flags(flags).start();
+    run(&node, "rights");
 }
 
 #[test]
 fn a_topic_has_one_retention() {
-    let flags = ["--topic-retention=1h"];
-    let Some(node) = Node::start("topic_life::a_topic_has_one_retention", &flags) else { return };
-    node.run("one_retention");
+    let node = node().flags(["--topic-retention=1h"]).start();
+    run(&node, "one_retention");
 }
 
 /// Runs the case `one_state`, and asks `thetis topic describe` about it.
-fn check_one_state(node: &Node) {
-    node.run("one_state");
+fn check_one_state(node: &Server) {
+    run(node, "one_state");
     let describe = |topic: &str| -> serde_json::Value {
-        let arguments = ["topic", "describe", topic, "--json", "--server", node.server.bootstrap()];
+        let arguments = ["topic", "describe", topic, "--json", "--server", node.bootstrap()];
         let output = Command::new(program()).args(arguments).output().expect("the program runs");
         serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"))
     };
@@ -103,26 +71,22 @@ fn check_one_state(node: &Node) {
 
 #[test]
 fn the_state_of_a_topic_holds_for_all_writers() {
-    let test = "topic_life::the_state_of_a_topic_holds_for_all_writers";
-    let Some(node) = Node::start(test, &[]) else { return };
+    let node = node().start();
     check_one_state(&node);
 }
 
 #[test]
 #[ignore = "ci: slow"]
 fn the_state_of_a_topic_holds_on_three_nodes() {
-    let Some((nodes, _)) = three("topic_life::the_state_of_a_topic_holds_on_three_nodes") else {
-        return;
-    };
+    let nodes = three();
     check_one_state(&nodes[1]);
-    nodes[2].run("non_persistent");
+    run(&nodes[2], "non_persistent");
 }
 
 #[test]
 fn a_non_persistent_topic_keeps_nothing() {
-    let test = "topic_life::a_non_persistent_topic_keeps_nothing";
-    let Some(node) = Node::start(test, &[]) else { return };
-    node.run("non_persistent");
+    let node = node().start();
+    run(&node, "non_persistent");
 }
 
 /// The keys that protocols keep for topics. Not among them are the records of streams, which stay until their space is reclaimed,
@@ -138,37 +102,36 @@ fn keys_of_topics(page: Page) -> BTreeSet<String> {
 
 #[test]
 fn every_protocol_leaves_nothing_on_one_node() {
-    let test = "topic_life::every_protocol_leaves_nothing_on_one_node";
-    let Some(mut node) = Node::start(test, &WITH_ACLS) else { return };
-    let stop_and_read = |node: &mut Node| {
-        node.server.stop(Stop::Kill);
+    let mut node = node().flags(WITH_ACLS).start();
+    let stop_and_read = |node: &mut Server| {
+        node.stop(Stop::Kill);
         let clock = Arc::new(ManualClock::default());
-        let meta = EmbeddedStore::look(&node.server.data().unwrap(), clock).unwrap();
+        let meta = EmbeddedStore::look(&node.data().unwrap(), clock).unwrap();
         keys_of_topics(meta.range(&KeyRange::under(Key::root()), PAGE_ITEMS_MAX).unwrap())
     };
-    node.run("bystander");
+    run(&node, "bystander");
     let before = stop_and_read(&mut node);
-    node.server.start_again();
-    node.run("growth");
-    node.run("deletions");
+    node.start_again();
+    run(&node, "growth");
+    run(&node, "deletions");
     assert_eq!(stop_and_read(&mut node), before);
 }
 
 #[test]
 #[ignore = "ci: slow"]
 fn every_protocol_leaves_nothing_on_three_nodes_although_one_is_killed() {
-    let test = "topic_life::every_protocol_leaves_nothing_on_three_nodes_although_one_is_killed";
-    let Some(([first, mut second, third], admins)) = three(test) else { return };
-    first.run("bystander");
-    second.run("growth");
-    third.run("deletions");
-    second.run("begin_deletion");
-    second.server.stop(Stop::Kill);
-    await_takeover(&admins[0]);
-    first.run("successor");
-    let [of_first, of_third] = [first, third].map(|mut node| {
-        node.server.stop(Stop::Term);
-        let meta = Replica::open(&node.server.data().unwrap()).unwrap();
+    let mut nodes = three();
+    run(&nodes[0], "bystander");
+    run(&nodes[1], "growth");
+    run(&nodes[2], "deletions");
+    run(&nodes[1], "begin_deletion");
+    nodes[1].stop(Stop::Kill);
+    nodes.await_takeover(2, 0);
+    run(&nodes[0], "successor");
+    let [of_first, of_third] = [0, 2].map(|index| {
+        let node = &mut nodes[index];
+        node.stop(Stop::Term);
+        let meta = Replica::open(&node.data().unwrap()).unwrap();
         keys_of_topics(meta.range(&KeyRange::under(Key::root()), PAGE_ITEMS_MAX).unwrap())
     });
     // One of the two may not have applied the last deletions.

@@ -1,20 +1,19 @@
 //! Topics are administered; one that is deleted and made again under the same name is another topic.
 
 use thetis_e2e::driver::Driver;
-use thetis_e2e::reproduce;
 use thetis_e2e::seed::unique;
 use thetis_e2e::server::{Server, Stop};
+use thetis_e2e::wait::eventually;
 use thetis_e2e::wire::batch::{self, Codec, Producer, Record};
-use thetis_e2e::wire::requests::{EARLIEST, LATEST, eventually};
+use thetis_e2e::wire::requests::{EARLIEST, LATEST};
 use thetis_e2e::wire::{Connection, code};
 
 /// New id, offsets from 0, nothing of the old one, and the group's commits for it are gone.
 /// <https://github.com/apache/kafka/pull/10952>
 #[test]
 fn o12_deleted_and_made_again() {
-    reproduce("topics::o12_deleted_and_made_again");
     let mut server = Server::start();
-    let mut connection = open(&server);
+    let mut connection = server.connect();
     let (topic, group) = (unique("again"), unique("reader"));
     connection.create_topic(&topic, 1, &[]);
     append(&mut connection, &topic, 100, b"old");
@@ -29,7 +28,7 @@ fn o12_deleted_and_made_again() {
     assert_eq!(connection.fetch_code_by_id(old_id, 0), code::NONE);
 
     connection.delete_topic(&topic);
-    eventually("the topic is gone", || connection.topic_id(&topic).is_none().then_some(()));
+    eventually("the topic is gone", || connection.topic_id(&topic).is_none());
     let gone = connection.fetch_now(&topic, 0, 0);
     assert_eq!((gone.code, gone.batches.len()), (code::UNKNOWN_TOPIC_OR_PARTITION, 0));
     connection.create_topic(&topic, 1, &[]);
@@ -41,7 +40,7 @@ fn o12_deleted_and_made_again() {
     for restart in [None, Some(Stop::Kill), Some(Stop::Term)] {
         if let Some(stop) = restart {
             server.restart(stop);
-            connection = open(&server);
+            connection = server.connect();
         }
         assert_eq!(connection.topic_id(&topic), Some(new_id), "{restart:?}");
         assert_eq!(connection.list_offset(&topic, 0, EARLIEST).offset, 0);
@@ -53,7 +52,7 @@ fn o12_deleted_and_made_again() {
         let values: Vec<&str> = found.iter().filter_map(|line| line["value"].as_str()).collect();
         assert_eq!(values, ["6e6577"; 5], "{restart:?}");
         eventually("the group's commit for the old topic is gone", || {
-            act("committed", &[])[0]["offset"].is_null().then_some(())
+            act("committed", &[])[0]["offset"].is_null()
         });
     }
 }
@@ -61,7 +60,6 @@ fn o12_deleted_and_made_again() {
 /// What scripts of platform engineers do all day, each answered as Apache Kafka answers.
 #[test]
 fn administered() {
-    reproduce("topics::administered");
     let server = Server::start();
     let (topic, group) = (unique("admin"), unique("admins"));
     let options = ["--bootstrap", server.bootstrap(), "--topic", &topic, "--group", &group];
@@ -114,10 +112,9 @@ fn administered() {
 /// Records of a topic that is only compacted are not deleted from its start either.
 #[test]
 fn some_topics_are_not_cut() {
-    reproduce("topics::some_topics_are_not_cut");
     const OFFSETS: &str = "__consumer_offsets";
     let mut server = Server::start();
-    let mut connection = open(&server);
+    let mut connection = server.connect();
     let (topic, group) = (unique("kept"), unique("keeper"));
     connection.create_topic(&topic, 1, &[("cleanup.policy", "compact")]);
     let records = [Record { key: Some(b"key".to_vec()), ..Record::new(1, b"value") }];
@@ -146,8 +143,4 @@ fn append(connection: &mut Connection, topic: &str, count: usize, value: &[u8]) 
     let bytes = batch::encode(&records, Codec::None, Producer::ANONYMOUS);
     let produced = connection.produce(topic, 0, &bytes).expect("Produce is answered");
     assert_eq!(produced.code, code::NONE);
-}
-
-fn open(server: &Server) -> Connection {
-    Connection::open(server.bootstrap()).expect("the server listens")
 }

@@ -4,11 +4,9 @@ use std::time::Duration;
 
 use serde_json::json;
 use thetis_e2e::driver::Driver;
-use thetis_e2e::reproduce;
 use thetis_e2e::s3::S3Server;
 use thetis_e2e::seed::{Dice, process_seed, unique};
 use thetis_e2e::server::{Server, Stop};
-use thetis_e2e::wire::Connection;
 
 use crate::profiles::PROFILES;
 
@@ -22,14 +20,11 @@ const KILL_MS: std::ops::Range<u64> = 200..1500;
 #[test]
 #[ignore = "ci: s3"]
 fn exactly_once_in_every_profile() {
-    let test = "transactions::exactly_once_in_every_profile";
-    reproduce(test);
     let objects = S3Server::start();
-    let flags = ["--objects-linger", "5ms"].map(str::to_owned);
-    let Some(mut server) = Server::start_with_objects(test, &objects, &flags) else { return };
+    let mut server = Server::builder().objects(&objects).flags(["--objects-linger", "5ms"]).start();
     let bootstrap = server.bootstrap().to_owned();
     let source = unique("source");
-    let mut connection = Connection::open(&bootstrap).expect("the server listens");
+    let mut connection = server.connect();
     connection.create_topic(&source, 1, &[]);
     let records = |act: &str, topic: &str, settings: &str| {
         let arguments = ["--bootstrap", &bootstrap, "--topic", topic, "--settings", settings];
@@ -71,10 +66,9 @@ fn exactly_once_in_every_profile() {
 
 #[test]
 fn o04_aborted_records_stay_hidden() {
-    reproduce("transactions::o04_aborted_records_stay_hidden");
     let server = Server::start();
     let topic = unique("aborts");
-    let mut connection = Connection::open(server.bootstrap()).expect("the server listens");
+    let mut connection = server.connect();
     connection.create_topic(&topic, 1, &[]);
     let read = Driver::python("aborts.py", &[server.bootstrap(), &topic]).finish_json();
     assert_eq!(read, [json!(["committed"])]);

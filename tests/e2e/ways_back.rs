@@ -7,42 +7,51 @@ use std::net::TcpStream;
 use std::process::Command;
 
 use thetis_e2e::apache::Java;
-use thetis_e2e::api::Api;
+use thetis_e2e::builder::Builder;
+use thetis_e2e::builder::Listener::{Admin, Peer};
+use thetis_e2e::cluster::Cluster;
 use thetis_e2e::driver::Driver;
 use thetis_e2e::server::{Server, Stop, free_address, run};
-use thetis_e2e::wire::requests::eventually;
-use thetis_e2e::{reproduce, say};
+use thetis_e2e::skip;
+use thetis_e2e::wait::eventually;
 
-use crate::cluster::{Written, seen};
-use crate::cluster_drills::await_health;
-use crate::drills::{Node, await_whole, cluster, command, start, step, write_to};
+use crate::cluster::Written;
+use crate::drills::{await_whole, journal, node, step, write_to};
 
-fn force_new(node: &Node, more: &[&str]) -> (bool, String) {
-    cluster(&[&["force-new", "--data", node.data().to_str().expect("it is text")], more].concat())
+/// Whether `thetis cluster force-new` succeeded, and all that it printed.
+fn force_new(node: &Server, more: &[&str]) -> (bool, String) {
+    let output = run("cluster").args(["force-new", "--data"]).args(node.data()).args(more).output();
+    let output = output.expect("it runs");
+    let said = [output.stdout, output.stderr].concat();
+    (output.status.success(), String::from_utf8_lossy(&said).into_owned())
 }
 
-/// Writes plain records and everything else, until all replicas have it. The clients know only the node at `survivor`.
-fn fill(nodes: &[Node], survivor: usize) -> (Written, Driver) {
-    let written = write_to(nodes).finish();
-    let Node { server, sasl, pulsar, .. } = &nodes[survivor];
-    let count = nodes.len().to_string();
-    let mut clients = Driver::python("ways_back.py", &[server.bootstrap(), sasl, pulsar, &count]);
+/// Starts a cluster, and writes plain records and everything else, until all replicas have it. The clients know only the node
+/// at `survivor`, where they also log in.
+fn fill(node: &Builder, count: usize, survivor: usize) -> (Cluster, Written, Driver) {
+    let sasl = Vec::from_iter((0..count).map(|_| free_address()));
+    let nodes = node.cluster_with(count, |index, node| {
+        node.flags([format!("--kafka-listeners=users=SASL_PLAINTEXT://{}", sasl[index])])
+    });
+    await_whole(&nodes);
+    let written = write_to(&nodes).finish();
+    let known = &nodes[survivor];
+    let arguments = [known.bootstrap(), &sasl[survivor], known.pulsar(), &count.to_string()];
+    let mut clients = Driver::python("ways_back.py", &arguments);
     step(&mut clients, "fill");
-    (written, clients)
+    (nodes, written, clients)
 }
 
 #[test]
 #[ignore = "ci: slow"]
 fn one_survivor_of_three_becomes_a_cluster_that_others_join() {
-    let test = "ways_back::one_survivor_of_three_becomes_a_cluster_that_others_join";
-    let Some(mut nodes) = start(test, 3, &[]) else { return };
-    let (written, mut clients) = fill(&nodes, 0);
+    let (mut nodes, written, mut clients) = fill(&node(), 3, 0);
     let (is_done, said) = force_new(&nodes[0], &["--force"]);
     assert!(!is_done && said.contains("nothing was changed"), "the node runs: {said}");
-    nodes[2].server.stop(Stop::Kill);
-    await_health(&nodes[0].admin, "node 3 is away");
-    nodes[1].server.stop(Stop::Kill);
-    nodes[0].server.stop(Stop::Term);
+    nodes[2].stop(Stop::Kill);
+    nodes[0].await_health("node 3 is away");
+    nodes[1].stop(Stop::Kill);
+    nodes[0].stop(Stop::Term);
 
     let (is_done, said) = force_new(&nodes[0], &[]);
     assert!(
@@ -53,30 +62,28 @@ fn one_survivor_of_three_becomes_a_cluster_that_others_join() {
         let (is_done, said) = force_new(&nodes[0], flags);
         assert!(is_done && said.contains("without nodes [2, 3]"), "{said}");
     }
-    nodes[0].server.start_again();
-    written.check(&nodes[0].server);
+    nodes[0].start_again();
+    written.check(&nodes[0]);
     for node in &mut nodes[1..] {
-        fs::remove_dir_all(node.data()).expect("it is there");
-        node.server.start_again();
+        node.wipe();
+        node.start_again();
     }
     await_whole(&nodes);
     step(&mut clients, "restart_producers");
     step(&mut clients, "check");
     clients.finish();
     let later = write_to(&nodes).finish();
-    nodes[0].server.stop(Stop::Kill);
-    await_health(&nodes[1].admin, "node 1 is away");
-    written.check(&nodes[1].server);
-    later.check(&nodes[2].server);
+    nodes[0].stop(Stop::Kill);
+    nodes[1].await_health("node 1 is away");
+    written.check(&nodes[1]);
+    later.check(&nodes[2]);
 }
 
 #[test]
 #[ignore = "ci: slow"]
 fn one_survivor_of_five_gets_the_other_shards_from_disks() {
-    let test = "ways_back::one_survivor_of_five_gets_the_other_shards_from_disks";
-    let Some(mut nodes) = start(test, 5, &[]) else { return };
-    let (written, mut clients) = fill(&nodes, 4);
-    nodes.iter_mut().for_each(|node| node.server.stop(Stop::Kill));
+    let (mut nodes, written, mut clients) = fill(&node(), 5, 4);
+    nodes.iter_mut().for_each(|node| node.stop(Stop::Kill));
     let mut survivor = nodes.pop().expect("there are five");
 
     let (is_done, said) = force_new(&survivor, &["--force"]);
@@ -86,36 +93,36 @@ fn one_survivor_of_five_gets_the_other_shards_from_disks() {
     assert!(missing.contains(&0), "{said}");
     for &shard in &missing {
         let mut copy = Command::new("cp");
-        copy.arg("-a").arg(nodes[shard].journal(shard)).arg(survivor.data());
+        copy.arg("-a").arg(journal(&nodes[shard], shard)).args(survivor.data());
         assert!(copy.status().expect("it runs").success());
     }
-    survivor.server.start_again();
-    await_health(&survivor.admin, "no node serves shard-0");
+    survivor.start_again();
+    survivor.await_health("no node serves shard-0");
     eventually("the plan names the directories", || {
-        let (is_done, said) = cluster(&["elect", "--admin", &survivor.admin]);
+        let (is_done, said) = survivor.command("cluster elect");
         assert!(!said.contains("no replica is left"), "{said}");
         let is_named = |shard| said.contains(&format!("shard {shard} would go on from node 5"));
-        (!is_done && missing.iter().all(is_named)).then_some(())
+        !is_done && missing.iter().all(is_named)
     });
-    command(&survivor, &["elect", "--force"]);
-    await_health(&survivor.admin, "\"ok\"");
-    written.check(&survivor.server);
+    survivor.await_command("cluster elect --force");
+    survivor.await_health("\"ok\"");
+    written.check(&survivor);
     step(&mut clients, "restart_producers");
     step(&mut clients, "check");
     clients.finish();
 }
 
 /// Runs Apache Kafka's `kafka-transactions`, and returns what it printed.
-fn kafka_transactions(java: &Java, node: &Node, arguments: &str) -> String {
+fn kafka_transactions(java: &Java, node: &Server, arguments: &str) -> String {
     let mut tool = java.program("org.apache.kafka.tools.TransactionsCommand");
-    tool.args(["--bootstrap-server", node.server.bootstrap()]).args(arguments.split(' '));
+    tool.args(["--bootstrap-server", node.bootstrap()]).args(arguments.split(' '));
     let output = tool.output().expect("java can be started");
     assert!(output.status.success(), "{arguments}: {output:?}");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 /// Finds the one hanging transaction of a topic, and aborts it.
-fn abort_hanging(java: &Java, node: &Node, topic: &str) {
+fn abort_hanging(java: &Java, node: &Server, topic: &str) {
     let find = format!("find-hanging --topic {topic} --max-transaction-timeout 0");
     let found = kafka_transactions(java, node, &find);
     let rows: Vec<&str> = found.lines().filter(|line| line.starts_with(topic)).collect();
@@ -126,8 +133,8 @@ fn abort_hanging(java: &Java, node: &Node, topic: &str) {
 }
 
 /// The same through the API.
-fn abort_orphan(node: &Node, topic: &str) {
-    let api = Api::new(&node.admin).login("operator", "secret");
+fn abort_orphan(node: &Server, topic: &str) {
+    let api = node.api().login("operator", "secret");
     let id = eventually("the transaction is orphaned", || {
         let page = api.send("GET", &format!("/transactions?topic={topic}"), None).1;
         let is_found = page["total"] == 1 && page["items"][0]["state"] == "orphaned";
@@ -138,56 +145,54 @@ fn abort_orphan(node: &Node, topic: &str) {
     eventually("it is aborted", || {
         let (status, body) = api.send("POST", &format!("/transactions/kafka/{id}/abort"), None);
         may_be_aborted |= body["outcome"] == "unknown";
-        (status == 200 || status == 404 && may_be_aborted).then_some(())
+        status == 200 || status == 404 && may_be_aborted
     });
 }
 
 #[test]
 #[ignore = "ci: java"]
 fn a_shard_that_lost_two_of_its_three_nodes_goes_on_by_force() {
-    let test = "ways_back::a_shard_that_lost_two_of_its_three_nodes_goes_on_by_force";
     let java = match Java::find() {
         Ok(java) => java,
-        Err(why) => return say(&format!("SKIPPED {test}: {why}")),
+        Err(why) => return skip(&why),
     };
     java.log_only_errors();
     let login = tempfile::NamedTempFile::new().expect("there is room");
     fs::write(&login, "operator:secret\n").expect("there is room");
     let login = format!("--access-admin-file={}", login.path().display());
-    let Some(mut nodes) = start(test, 5, &[&login]) else { return };
-    let (written, mut clients) = fill(&nodes, 3);
+    let (mut nodes, written, mut clients) = fill(&node().flags([login]), 5, 3);
 
     // The first shard has its replicas on the first three nodes. The last of them misses the end of two transactions.
-    nodes[2].server.stop(Stop::Kill);
-    await_health(&nodes[3].admin, "node 3 is away");
+    nodes[2].stop(Stop::Kill);
+    nodes[3].await_health("node 3 is away");
     step(&mut clients, "leave_behind");
-    nodes[1].server.stop(Stop::Kill);
-    nodes[0].server.stop(Stop::Kill);
-    nodes[2].server.start_again();
-    let admin = nodes[2].admin.as_str();
-    await_health(admin, "node 1 is away; start it: it has replicas that are needed");
-    await_health(admin, "node 2 is away; start it: it has replicas that are needed");
-    for flags in [&[][..], &["--dry-run"]] {
-        let (is_done, said) = cluster(&[&["remove", "1", "--admin", admin], flags].concat());
+    nodes[1].stop(Stop::Kill);
+    nodes[0].stop(Stop::Kill);
+    nodes[2].start_again();
+    let last = &nodes[2];
+    last.await_health("node 1 is away; start it: it has replicas that are needed");
+    last.await_health("node 2 is away; start it: it has replicas that are needed");
+    for words in ["cluster remove 1", "cluster remove 1 --dry-run"] {
+        let (is_done, said) = last.command(words);
         assert!(!is_done && said.contains("thetis cluster elect"), "{said}");
     }
     eventually("the plan names the last replica", || {
-        let (is_done, said) = cluster(&["elect", "--admin", admin]);
+        let (is_done, said) = last.command("cluster elect");
         let plan = "shard 0 would go on from node 3, without nodes [1, 2]: the replica was behind";
-        (!is_done && said.contains(plan)).then_some(())
+        !is_done && said.contains(plan)
     });
-    let (is_done, said) = cluster(&["elect", "--force", "--dry-run", "--admin", admin]);
+    let (is_done, said) = last.command("cluster elect --force --dry-run");
     assert!(is_done && said.contains("shard 0 would go on"), "{said}");
-    assert!(seen(admin)["shards"][0]["owner"].is_null());
+    assert!(last.status()["shards"][0]["owner"].is_null());
 
-    let (is_done, said) = cluster(&["elect", "--force", "--admin", admin]);
+    let (is_done, said) = last.command("cluster elect --force");
     assert!(is_done && said.contains("shard 0 goes on from node 3"), "{said}");
     // The removal below fails if the node is gone.
-    command(&nodes[2], &["remove", "1", "--dry-run"]);
-    command(&nodes[2], &["remove", "1"]);
-    command(&nodes[2], &["remove", "2"]);
+    nodes[2].await_command("cluster remove 1 --dry-run");
+    nodes[2].await_command("cluster remove 1");
+    nodes[2].await_command("cluster remove 2");
     await_whole(&nodes[2..]);
-    written.check(&nodes[4].server);
+    written.check(&nodes[4]);
 
     // One producer comes back, and its next transaction must not commit the one before. The other one stays away.
     step(&mut clients, "restart_producers");
@@ -214,29 +219,25 @@ fn elect_remove_and_verify_need_a_login_and_the_right() {
     const ADMIN: &str = "YWRtaW46YSBzZWNyZXQ="; // admin:a secret
     const BOB: &str = "Ym9iOmhpcyBzZWNyZXQ="; // bob:his secret
     const WRONG: &str = "Ym9iOmd1ZXNz"; // bob:guess
-    let test = "ways_back::elect_remove_and_verify_need_a_login_and_the_right";
-    reproduce(test);
     let home = tempfile::tempdir().expect("a temporary directory can be made");
     let file = |name: &str, text: &str| {
         let path = home.path().join(name);
         fs::write(&path, text).expect("the directory can be written to");
         path.display().to_string()
     };
-    let (login, admin) = (file("admin", "admin:a secret\n"), free_address());
+    let login = file("admin", "admin:a secret\n");
     let flags = [
-        format!("--admin={admin}"),
-        format!("--cluster={}", free_address()),
-        format!("--access-admin-file={login}"),
-        "--access-enforce-acls=true".to_owned(),
-        "--admin-authenticate=true".to_owned(),
-        "--kafka-authenticate=true".to_owned(),
+        &format!("--access-admin-file={login}"),
+        "--access-enforce-acls=true",
+        "--admin-authenticate=true",
+        "--kafka-authenticate=true",
     ];
-    let Some(server) = Server::start_ours_with(test, &flags) else { return };
+    let server = Server::builder().listen(&[Admin, Peer]).flags(flags).start();
     let mut add = run("user");
     add.args(["add", "bob", "--server", server.bootstrap(), "--login", &login]);
     let added = add.args(["--password-file", &file("bob", "his secret\n")]).output();
     assert!(added.as_ref().is_ok_and(|it| it.status.success()), "{added:?}");
-    eventually("the user is known", || (post(&admin, "/verify", Some(BOB)) != "401").then_some(()));
+    eventually("the user is known", || post(server.admin(), "/verify", Some(BOB)) != "401");
 
     for (path, allowed) in [
         ("/cluster/elect", "200"),
@@ -248,8 +249,9 @@ fn elect_remove_and_verify_need_a_login_and_the_right() {
         ("/cluster/decommission?node=1", "409"),
         ("/verify", "200"),
     ] {
-        let statuses = [None, Some(WRONG), Some(BOB)].map(|login| post(&admin, path, login));
+        let statuses =
+            [None, Some(WRONG), Some(BOB)].map(|login| post(server.admin(), path, login));
         assert_eq!(statuses, ["401", "401", "403"], "{path}");
-        eventually(path, || (post(&admin, path, Some(ADMIN)) == allowed).then_some(()));
+        eventually(path, || post(server.admin(), path, Some(ADMIN)) == allowed);
     }
 }

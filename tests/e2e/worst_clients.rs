@@ -4,15 +4,14 @@
 //! `THETIS_E2E_WORST_CASES` selects the cases whose names contain one of its words, separated by commas.
 
 use thetis_e2e::driver::Driver;
+use thetis_e2e::say;
 use thetis_e2e::server::{free_address, program};
-use thetis_e2e::{reproduce, say};
 
 const LISTENERS: [&str; 5] = ["kafka", "pulsar", "pulsar-http", "text", "admin"];
 
 #[test]
 #[ignore = "takes minutes: cargo xtask experiment worst-clients"]
 fn no_client_takes_the_node() {
-    reproduce("worst_clients::no_client_takes_the_node");
     let mut arguments = vec![format!("--binary={}", program().display())];
     arguments.extend(LISTENERS.map(|name| format!("--listener={name}={}", free_address())));
     let words = std::env::var("THETIS_E2E_WORST_CASES");

@@ -13,11 +13,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use thetis_e2e::seed::Dice;
 use thetis_e2e::server::Server;
+use thetis_e2e::wait::eventually;
 use thetis_e2e::wire::batch::{self, Batch, Codec, Producer, Record};
 use thetis_e2e::wire::codec::Reader;
-use thetis_e2e::wire::requests::{
-    FetchLimits, Fetched, LATEST, eventually, produce_body, read_produced,
-};
+use thetis_e2e::wire::requests::{FetchLimits, Fetched, LATEST, produce_body, read_produced};
 use thetis_e2e::wire::{Connection, api, code};
 
 /// Bytes of a small value and of a large one, at most. Batches of large ones are flushed in another way.
@@ -87,7 +86,7 @@ impl Writer {
         configs: &[(&str, &str)],
         dice: &mut Dice,
     ) -> Vec<Writer> {
-        let mut connection = open(server);
+        let mut connection = server.connect();
         connection.create_topic(topic, count, configs);
         Writer::for_existing(&mut connection, topic, count, dice)
     }
@@ -205,7 +204,7 @@ impl Writer {
 
     /// After a restart: every batch gets an answer, and the log holds what was answered since the last time.
     pub(crate) fn resolve_and_check(&mut self, server: &Server) {
-        let mut connection = open(server);
+        let mut connection = server.connect();
         // It also waits for the leader, which pipelined requests cannot.
         let found = connection.list_offset(&self.topic, self.partition, LATEST).offset;
         let acknowledged = self.acknowledged();
@@ -223,7 +222,7 @@ impl Writer {
 
     /// The log holds everything that was ever acknowledged.
     pub(crate) fn check_all(&self, server: &Server) {
-        self.check(&mut open(server), 0);
+        self.check(&mut server.connect(), 0);
     }
 
     /// How many records were acknowledged.
@@ -329,8 +328,4 @@ impl Writer {
         let records: Vec<Record> = stored.records().into_iter().map(|(_, one)| one).collect();
         assert!(records == sent.records(), "other records than were sent: {context}");
     }
-}
-
-fn open(server: &Server) -> Connection {
-    Connection::open(server.bootstrap()).expect("the server listens")
 }

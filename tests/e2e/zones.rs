@@ -14,63 +14,45 @@ use kafka_protocol::messages::{
     AlterClientQuotasRequest, CreateAclsRequest, CreateTopicsRequest, FetchRequest, FetchResponse,
     MetadataRequest, TopicName,
 };
+use thetis_e2e::builder::Listener::{Pulsar, Text};
+use thetis_e2e::cluster::Cluster;
 use thetis_e2e::driver::Driver;
-use thetis_e2e::reproduce;
-use thetis_e2e::server::{Server, Stop, free_address, run};
+use thetis_e2e::server::{Server, Stop};
+use thetis_e2e::wait::eventually;
 use thetis_e2e::wire::batch::{self, Codec, Producer, Record, now_ms};
 use thetis_e2e::wire::codec::Writer;
-use thetis_e2e::wire::requests::eventually;
 use thetis_e2e::wire::{Connection, api, code};
-
-use crate::admin::metric;
-use crate::cluster::{await_balance, bootstrap};
 
 const RACKS: [&str; 3] = ["a", "b", "c"];
 const TOPIC: &str = "orders";
 const FETCH_VERSION: i16 = 12;
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 
-/// The nodes 1 to 3, their admin listeners, and the Pulsar listener of the last.
-fn start(test: &str, more: &[&str]) -> Option<([Server; 3], [String; 3], String)> {
-    let meeting = free_address();
-    let [admins, pulsars] = [(); 2].map(|()| RACKS.map(|_| free_address()));
-    let start = |index: usize| {
-        let mut flags = vec![if index == 0 { "--cluster" } else { "--join" }, &meeting];
-        flags.extend(["--rack", RACKS[index], "--admin", &admins[index]]);
-        flags.extend(["--pulsar", &pulsars[index], "--upkeep-interval=500ms"]);
-        // The old records of a partition that has moved do cross racks.
-        flags.push("--cluster-balance=false");
-        flags.extend(more);
-        Server::start_with_text_and(test, &Vec::from_iter(flags.into_iter().map(str::to_owned)))
-    };
-    let nodes = [start(0)?, start(1)?, start(2)?];
-    await_balance(&admins);
-    Some((nodes, admins, pulsars[2].clone()))
+fn start(more: &[&str]) -> Cluster {
+    // The old records of a partition that has moved do cross racks.
+    let flags = ["--cluster-balance=false", "--upkeep-interval=500ms"];
+    let node = Server::builder().listen(&[Text, Pulsar]).flags(flags).flags(more);
+    let nodes = node.cluster_with(3, |index, node| node.flags(["--rack", RACKS[index]]));
+    nodes.await_balance();
+    nodes
 }
 
 #[test]
 #[ignore = "ci: slow"]
 fn no_record_crosses_racks() {
-    let test = "zones::no_record_crosses_racks";
-    reproduce(test);
     let objects = tempfile::tempdir().unwrap();
     let url = format!("--objects=file://{}", objects.path().display());
     let flags = [&url, "--objects-linger=10ms", "--kafka-internal-partitions=3"];
-    let Some((mut nodes, admins, pulsar)) = start(test, &flags) else { return };
-    let kafka = bootstrap(&nodes);
-    let mut arguments = vec![&*kafka, &pulsar, nodes[0].text()];
-    arguments.extend(admins.iter().map(String::as_str));
+    let mut nodes = start(&flags);
+    let kafka = nodes.bootstrap();
+    let mut arguments = vec![&*kafka, nodes[2].pulsar(), nodes[0].text()];
+    arguments.extend(nodes.iter().map(Server::admin));
     let mut clients = Driver::python("zones.py", &arguments);
     clients.await_word("move");
     for (partition, to) in
         [("journal/0", "1"), ("journal/1", "2"), ("objects/0", "1"), ("objects/1", "2")]
     {
-        eventually("a partition moves", || {
-            let moved = run("cluster")
-                .args(["move", partition, "--to", to, "--admin", &admins[0]])
-                .output();
-            moved.unwrap().status.success().then_some(())
-        });
+        nodes[0].await_command(&format!("cluster move {partition} --to {to}"));
     }
     clients.send("done");
     clients.await_word("kill");
@@ -79,7 +61,7 @@ fn no_record_crosses_racks() {
     clients.finish();
     eventually("the temporary objects are deleted", || {
         let left = fs::read_dir(objects.path().join("staging"));
-        left.map_or(true, |mut left| left.next().is_none()).then_some(())
+        left.map_or(true, |mut left| left.next().is_none())
     });
 }
 
@@ -140,11 +122,9 @@ fn damage(data: &Path, value: &[u8]) -> bool {
 
 #[test]
 fn a_replica_answers_fetches_as_its_leader_would() {
-    let test = "zones::a_replica_answers_fetches_as_its_leader_would";
-    reproduce(test);
     let flags = ["--access-enforce-acls=true", "--access-allow-without-acls=true"];
-    let Some((nodes, admins, _)) = start(test, &flags) else { return };
-    let connect = |index: usize| Connection::open(nodes[index].bootstrap()).unwrap();
+    let nodes = start(&flags);
+    let connect = |index: usize| nodes[index].connect();
     let leads = create(&mut connect(0));
     let follows = (leads + 1) % 3;
     let (mut leader, mut follower, rack) = (connect(leads), connect(follows), RACKS[follows]);
@@ -181,11 +161,11 @@ fn a_replica_answers_fetches_as_its_leader_would() {
 
     // What its own replica lacks comes from the leader.
     let from_leader = r#"thetis_kafka_relayed_bytes_total{direction="fetched",via="leader"}"#;
-    let before = metric(&admins[follows], from_leader);
+    let before = nodes[follows].metric(from_leader);
     let data = nodes[follows].data().unwrap();
-    eventually("a replica is damaged", || damage(&data, b"the first value").then_some(()));
+    eventually("a replica is damaged", || damage(&data, b"the first value"));
     assert_eq!(values(&ask(&mut follower, &fetch(rack, 0)))[0], b"the first value");
-    assert!(metric(&admins[follows], from_leader) > before);
+    assert!(nodes[follows].metric(from_leader) > before);
 
     assert_guarded(&mut follower, rack);
 }
@@ -203,7 +183,7 @@ fn assert_guarded(follower: &mut Connection, rack: &'static str) {
     assert_eq!(follower.request(1, &limit(false)).unwrap().entries[0].error_code, code::NONE);
     eventually("the consumer is throttled", || {
         let response = follower.request(FETCH_VERSION, &fetch(rack, 1)).unwrap();
-        (response.throttle_time_ms > 0).then_some(())
+        response.throttle_time_ms > 0
     });
     let mut other = Connection::open(&follower.socket().peer_addr().unwrap().to_string()).unwrap();
     assert_eq!(other.request(1, &limit(true)).unwrap().entries[0].error_code, code::NONE);

@@ -13,6 +13,7 @@ use tempfile::TempDir;
 use crate::network::Host;
 use crate::repository;
 use crate::server::free_address;
+use crate::slots::{self, Weight};
 use crate::wire::Connection;
 
 /// The cluster's id: 16 bytes in base 64.
@@ -42,6 +43,7 @@ auto.create.topics.enable=false
 pub struct Java {
     jars: PathBuf,
     home: TempDir,
+    _weight: Weight,
 }
 
 impl Java {
@@ -63,7 +65,7 @@ impl Java {
         }
         let home = tempfile::tempdir().expect("a temporary directory can be made");
         fs::write(home.path().join("log4j2.properties"), LOGGING).expect("it can be written to");
-        Ok(Java { jars, home })
+        Ok(Java { jars, home, _weight: slots::take(slots::JVM) })
     }
 
     /// The directory.

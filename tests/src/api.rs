@@ -1,14 +1,39 @@
-//! A client of the HTTP API, in raw bytes.
+//! A client of the admin listener and its HTTP API, in raw bytes.
 
-use std::io::{Read as _, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;
-use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
-const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(120);
+use crate::wait::deadline;
+
+/// The status and the body of the response to a request without a body, at any path of an admin listener.
+#[track_caller]
+pub fn send_empty(address: &str, method: &str, path: &str) -> (u16, String) {
+    Api::new(address).try_outside(method, path).expect("the node responds")
+}
+
+/// The same for `GET`.
+#[track_caller]
+pub fn get(address: &str, path: &str) -> (u16, String) {
+    send_empty(address, "GET", path)
+}
+
+/// The value of a line of the metrics of the node with this admin listener.
+#[must_use]
+pub fn metric(address: &str, name: &str) -> f64 {
+    figure(&get(address, "/metrics").1, name)
+}
+
+/// The value of a line in the text of the metrics.
+#[must_use]
+pub fn figure(text: &str, name: &str) -> f64 {
+    let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    let line = line.unwrap_or_else(|| panic!("{name} is not in\n{text}"));
+    line.parse().expect("a metric is a number")
+}
 
 /// The API of one node. Paths are without `/api/v1`. All methods panic if the node does not respond.
 #[derive(Clone)]
@@ -37,6 +62,30 @@ impl Api {
         Api { authorization: format!("authorization: Bearer {token}\r\n"), ..self.clone() }
     }
 
+    /// The status and the body of the response to a request without a body, at a path outside `/api/v1`.
+    ///
+    /// # Errors
+    /// When the node does not respond.
+    pub fn try_outside(&self, method: &str, path: &str) -> io::Result<(u16, String)> {
+        let Api { address, authorization } = self;
+        let mut socket = TcpStream::connect(address)?;
+        socket.set_read_timeout(Some(deadline()))?;
+        let headers = format!("host: {address}\r\n{authorization}connection: close\r\n");
+        socket.write_all(format!("{method} {path} HTTP/1.1\r\n{headers}\r\n").as_bytes())?;
+        let mut response = String::new();
+        socket.read_to_string(&mut response)?;
+        let (head, body) = response.split_once("\r\n\r\n").ok_or(io::ErrorKind::UnexpectedEof)?;
+        let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
+        Ok((status.ok_or(io::ErrorKind::InvalidData)?, body.to_owned()))
+    }
+
+    /// What the node says of its cluster; null if it does not respond.
+    #[must_use]
+    pub fn status(&self) -> Value {
+        let response = self.try_outside("GET", "/cluster");
+        response.ok().and_then(|(_, body)| serde_json::from_str(&body).ok()).unwrap_or_default()
+    }
+
     /// Sends a request. It is HTTP/1.0, so the response is not in chunks, and ends with the connection.
     #[must_use]
     pub fn open(&self, method: &str, path: &str, body: Option<&Value>) -> TcpStream {
@@ -48,7 +97,7 @@ impl Api {
             body.len()
         );
         let mut socket = TcpStream::connect(address).expect("the listener accepts");
-        socket.set_read_timeout(Some(RESPONSE_WAIT_MAX)).expect("it is not zero");
+        socket.set_read_timeout(Some(deadline())).expect("it is not zero");
         socket.write_all(request.as_bytes()).expect("a request can be sent");
         socket
     }

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use crate::server::free_address;
 use crate::tool;
-use crate::wire::requests::eventually;
+use crate::wait::eventually;
 
 /// The only storage account.
 pub const ACCOUNT: &str = "thetis";

@@ -12,12 +12,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use crate::server::free_address;
-use crate::wire::requests::eventually;
+use crate::slots::{self, Weight};
+use crate::wait::{eventually, such_that};
 use crate::{say, tool};
-
-/// How often a server is asked whether it is ready, and the pause between.
-const READY_TRIES: u32 = 1800;
-const READY_PAUSE: Duration = Duration::from_millis(100);
 
 const JAVA: &str = "-Xmx256m -XX:MaxDirectMemorySize=512m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Djava.net.preferIPv4Stack=true";
 const ZOOKEEPER: &str = "tickTime=500\nmaxSessionTimeout=60000\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\n\
@@ -52,6 +49,7 @@ pub struct Bookies {
     zookeepers: Vec<(String, Option<Process>)>,
     setup: Setup,
     home: TempDir,
+    _weight: Weight,
 }
 
 #[derive(Debug)]
@@ -81,7 +79,8 @@ impl Bookies {
             TempDir::with_prefix("thetis-bookies-").expect("a temporary directory can be made");
         let (names, bookies) = (0..count).map(|_| (free_address(), None)).unzip();
         let zookeepers = (0..=setup.more_zookeepers).map(|_| (free_address(), None)).collect();
-        let mut new = Bookies { names, bookies, zookeepers, setup, home };
+        let weight = slots::take((count + 1 + setup.more_zookeepers) * slots::JVM);
+        let mut new = Bookies { names, bookies, zookeepers, setup, home, _weight: weight };
         new.configure_zookeeper();
         (0..count).for_each(|bookie| new.configure(bookie, ""));
         new.start_zookeeper();
@@ -281,13 +280,9 @@ fn ask(address: &str, word: &str) -> io::Result<String> {
 }
 
 fn await_answer(address: &str, word: &str, is_right: impl Fn(&str) -> bool) {
-    for _ in 0..READY_TRIES {
-        if ask(address, word).is_ok_and(|answer| is_right(&answer)) {
-            return;
-        }
-        std::thread::sleep(READY_PAUSE);
-    }
-    panic!("BookKeeper is not ready; ZooKeeper says {:?}", ask(address, word));
+    eventually("BookKeeper is ready", || {
+        such_that(ask(address, word), |it| it.as_deref().is_ok_and(&is_right)).map(drop)
+    });
 }
 
 impl Drop for Bookies {

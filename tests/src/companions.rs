@@ -6,11 +6,13 @@
 use serde_json::Value;
 use tempfile::NamedTempFile;
 
+use crate::builder::value_of;
 use crate::server::{Server, free_address, run};
-use crate::wire::requests::eventually;
+use crate::slots;
+use crate::wait::eventually;
 
 /// The flags of which each node needs its own value.
-const LISTENERS: [&str; 4] = ["--pulsar", "--pulsar-http", "--admin", "--registry"];
+const LISTENERS: [&str; 5] = ["--text", "--pulsar", "--pulsar-http", "--admin", "--registry"];
 
 /// The other two nodes of a server.
 #[derive(Debug)]
@@ -38,19 +40,25 @@ fn words(flags: &[String]) -> Vec<String> {
 
 impl Companions {
     /// Makes the server with these flags the founder of a cluster, if that is asked for and the test has no cluster of its own.
-    pub(crate) fn of(flags: &mut Vec<String>) -> Option<Companions> {
+    pub(crate) fn of(
+        flags: &mut Vec<String>,
+        environment: &[(String, String)],
+    ) -> Option<Companions> {
         let is_member = |flag: &String| flag.starts_with("--cluster") || flag.starts_with("--join");
+        // The other nodes would lack the variables, such as those for a bucket.
         if !std::env::var("THETIS_E2E_NODES").is_ok_and(|it| it == "3")
             || flags.iter().any(is_member)
+            || !environment.is_empty()
         {
             return None;
         }
+        drop(slots::take(3 * slots::NODE));
         *flags = words(flags);
         let uses_admin = flags.iter().any(|flag| flag == "--admin");
         if !uses_admin {
             flags.extend(["--admin".to_owned(), free_address()]);
         }
-        let admin = flags.iter().skip_while(|flag| *flag != "--admin").nth(1)?.clone();
+        let admin = value_of(flags, "--admin")?.to_owned();
         let has_acls = flags.iter().any(|flag| flag.starts_with("--access-obey-rules"));
         let login = (has_acls && !uses_admin).then(|| {
             let login = NamedTempFile::new().expect("a temporary file can be made");
@@ -81,7 +89,7 @@ impl Companions {
                 }
             }
             flags.extend(["--join".to_owned(), self.meeting.clone()]);
-            self.nodes.push(Server::start_at(free_address(), Some(free_address()), flags));
+            self.nodes.push(Server::builder().flags(flags).start());
         }
         self.await_shards("have three replicas", |shard| {
             let is_well = |copy: &Value| copy["state"] == "serves" || copy["state"] == "follows";

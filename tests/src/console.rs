@@ -1,7 +1,6 @@
 //! The console in headless Chromium. Starts the scripts of `tests/console`; what they check is theirs.
 
 use std::process::Command;
-use std::time::Duration;
 
 use crate::driver::Driver;
 use crate::{repository, tool};
@@ -23,15 +22,4 @@ pub fn script(name: &str, admin_address: &str, arguments: &[&str]) -> Driver {
 pub fn shows(admin_address: &str, login: Option<(&str, &str)>, page: &str, texts: &[&str]) {
     let (user, password) = login.unwrap_or_default();
     script("shows.js", admin_address, &[&[user, password, page], texts].concat()).finish();
-}
-
-/// For each page, the time from following a link to it until it shows all its data.
-///
-/// # Panics
-/// When a page shows an error.
-#[must_use]
-pub fn load_times(admin_address: &str, pages: &[&str]) -> Vec<Duration> {
-    let lines = script("load-times.js", admin_address, pages).finish();
-    let time = |line: &String| Duration::from_millis(line.parse().expect("it prints milliseconds"));
-    lines.iter().map(time).collect()
 }

@@ -14,13 +14,11 @@ use std::process::Command;
 use tempfile::TempDir;
 
 use crate::seed::Dice;
+use crate::wait::eventually;
 use volatile::Device;
 
 /// Bytes of a disk; its image has holes. xfs makes none smaller than 300 MiB.
 const DISK_BYTES: u64 = 1 << 30;
-/// How often unmounting is tried again, and the pause between: a killed process lets go late.
-const UNMOUNT_TRIES: u32 = 1500;
-const UNMOUNT_PAUSE: std::time::Duration = std::time::Duration::from_millis(20);
 
 /// What the disk is, and how its power is cut.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -101,13 +99,7 @@ impl Disk {
     /// When it cannot be mounted again.
     pub fn power(&self, dice: &mut Dice) {
         let again = |what: &str, done: &dyn Fn() -> bool| {
-            let done = (0..UNMOUNT_TRIES).any(|_| {
-                done() || {
-                    std::thread::sleep(UNMOUNT_PAUSE);
-                    false
-                }
-            });
-            assert!(done, "{what} of {} is still in use", self.mount.display());
+            eventually(&format!("{what} of {} is free", self.mount.display()), done);
         };
         again("the file system", &|| run(Command::new("umount").arg(&self.mount)).is_ok());
         // Else the next mount might get this one, with what the kernel remembers of the disk, or lose it again.

@@ -5,15 +5,11 @@ use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _, Seek as _, Write as _};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
-use std::time::Duration;
 
 use serde_json::Value;
 
+use crate::wait::deadline;
 use crate::{repository, say, tool};
-
-/// How long a client program may be silent. The programs have shorter limits of their own, with
-/// better messages; this one is for a program that hangs.
-const SILENCE_MAX: Duration = Duration::from_secs(180);
 
 /// A running client program. Dropping it kills and reaps the process.
 #[derive(Debug)]
@@ -92,7 +88,7 @@ impl Driver {
 
     /// Waits for the next line, whatever it is; `None` at the end of the output.
     pub fn next_line(&mut self) -> Option<String> {
-        match self.lines.recv_timeout(SILENCE_MAX) {
+        match self.lines.recv_timeout(deadline()) {
             Ok(line) => {
                 self.seen.push(line.clone());
                 Some(line)
@@ -138,6 +134,17 @@ impl Driver {
             self.fail(&format!("ended with {status}"));
         }
         std::mem::take(&mut self.seen)
+    }
+
+    /// Like `finish`, for a program that prints `kill` when it wants `kill` to be called, and waits for `done`.
+    pub fn finish_with_kills(mut self, mut kill: impl FnMut()) {
+        while let Some(line) = self.next_line() {
+            if line == "kill" {
+                kill();
+                self.send("done");
+            }
+        }
+        self.finish();
     }
 
     /// Like `finish`; each line must be JSON.

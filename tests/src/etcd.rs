@@ -12,10 +12,8 @@ use tempfile::TempDir;
 
 use crate::server::free_address;
 use crate::tool;
+use crate::wait::eventually;
 
-/// How often the server is asked whether it is ready, and the pause between.
-const READY_TRIES: u32 = 1200;
-const READY_PAUSE: Duration = Duration::from_millis(50);
 /// How long its metrics may take.
 const METRICS_WAIT_MAX: Duration = Duration::from_secs(30);
 
@@ -174,14 +172,12 @@ impl Etcd {
     }
 
     fn await_ready(&self) {
-        for _ in 0..READY_TRIES {
-            if self.get("/health").is_ok_and(|answer| answer.contains(r#""health":"true""#)) {
-                return;
-            }
-            std::thread::sleep(READY_PAUSE);
-        }
-        let log = std::fs::read_to_string(self.home.path().join("log")).unwrap_or_default();
-        panic!("etcd is not ready on {}:\n{log}", self.address);
+        eventually(&format!("etcd is ready on {}", self.address), || {
+            let is_ready = self.get("/health").is_ok_and(|it| it.contains(r#""health":"true""#));
+            is_ready
+                .then_some(())
+                .ok_or_else(|| std::fs::read_to_string(self.home.path().join("log")))
+        });
     }
 
     fn get(&self, path: &str) -> io::Result<String> {

@@ -8,6 +8,8 @@ pub mod apache;
 pub mod api;
 pub mod azurite;
 pub mod bookies;
+pub mod builder;
+pub mod cluster;
 mod companions;
 pub mod console;
 pub mod corpus;
@@ -25,6 +27,8 @@ pub mod pulsar;
 pub mod s3;
 pub mod seed;
 pub mod server;
+pub mod slots;
+pub mod wait;
 pub mod wire;
 
 use std::io::Write as _;
@@ -76,7 +80,25 @@ pub fn tool(path: &str, variable: &str) -> std::path::PathBuf {
     path
 }
 
-/// The command that runs one test alone; every test prints it first.
+/// The name of the running test, which is that of its thread.
+fn test_name() -> Option<String> {
+    std::thread::current().name().filter(|name| *name != "main").map(str::to_owned)
+}
+
+/// Says that the running test cannot do all of its work.
+pub fn skip(why: &str) {
+    say(&format!("SKIPPED {}: {why}", test_name().unwrap_or_default()));
+}
+
+/// Prints the command that repeats the running test, once, before its first server.
+fn announce() {
+    thread_local!(static IS_SAID: std::cell::Cell<bool> = const { std::cell::Cell::new(false) });
+    if let Some(test) = test_name().filter(|_| !IS_SAID.replace(true)) {
+        reproduce(&test);
+    }
+}
+
+/// Prints the command that runs one test alone. A test with a [`server::Server`] need not call it.
 pub fn reproduce(test: &str) {
     let seed = seed::process_seed();
     let server = match std::env::var("THETIS_E2E_BINARY") {

@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use crate::{repository, say};
+use crate::{repository, skip};
 
 /// Makes the copy and runs the script. `$1` is an empty directory, `$2` the repository, `$3` the directory that both
 /// share, `$4` the script.
@@ -36,7 +36,7 @@ exec chroot . bash -c 'echo "the copy is there"; cd "$0"; eval "$1"' "$3" "$4"
 /// # Panics
 /// When the script fails: with all that it printed.
 #[must_use]
-pub fn run_apart(test: &str, home: &Path, script: &str) -> Option<String> {
+pub fn run_apart(home: &Path, script: &str) -> Option<String> {
     let place = tempfile::tempdir().expect("a temporary directory can be made");
     let mut command = Command::new("unshare");
     command.args(["--mount", "--net", "--ipc", "--uts", "--pid", "--fork", "--kill-child"]);
@@ -56,7 +56,7 @@ pub fn run_apart(test: &str, home: &Path, script: &str) -> Option<String> {
             Ok(output) => String::from_utf8_lossy(&output.stderr).trim().replace('\n', "; "),
             Err(error) => error.to_string(),
         };
-        say(&format!("SKIPPED {test}: needs root, to make a copy of this machine: {why}"));
+        skip(&format!(" needs root, to make a copy of this machine: {why}"));
         return None;
     };
     let status = output.expect("it said something").status;

@@ -63,7 +63,13 @@ pub struct Network(());
 impl Network {
     /// Runs `test` in a thread with a network of its own, or with the reason why it has none.
     pub fn run_in(test: impl FnOnce(Result<Network, String>) + Send) {
-        let outcome = thread::scope(|scope| scope.spawn(|| test(Network::enter())).join());
+        let named = thread::Builder::new().name(crate::test_name().unwrap_or_default());
+        let outcome = thread::scope(|scope| {
+            named
+                .spawn_scoped(scope, || test(Network::enter()))
+                .expect("a thread can be started")
+                .join()
+        });
         outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     }
 

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
 
 use crate::server::free_address;
-use crate::wire::requests::eventually;
+use crate::wait::eventually;
 
 /// A server and its data. Dropping it kills and reaps the process and deletes the data.
 #[derive(Debug)]

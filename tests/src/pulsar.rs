@@ -5,21 +5,19 @@ use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use tempfile::TempDir;
 
 use crate::driver::Driver;
 use crate::repository;
 use crate::server::free_address;
+use crate::slots::{self, Weight};
+use crate::wait::eventually;
 
 /// Packages of the JVM into which it reaches.
 const OPENED: &str = "java.base/java.io java.base/java.lang java.base/java.nio java.base/java.util \
     java.base/java.util.zip java.base/jdk.internal.misc java.base/jdk.internal.platform java.base/sun.net \
     java.management/sun.management jdk.management/com.sun.management.internal";
-
-/// Seconds that it may take to start: a JVM on a busy machine is slow.
-const START_SECONDS_MAX: usize = 600;
 
 /// A running broker. Dropping it kills the process.
 #[derive(Debug)]
@@ -30,6 +28,7 @@ pub struct Broker {
     pub http: String,
     _process: Driver,
     _home: TempDir,
+    _weight: Weight,
 }
 
 impl Broker {
@@ -39,6 +38,8 @@ impl Broker {
     /// When it does not start.
     #[must_use]
     pub fn start(settings: &str) -> Broker {
+        // ZooKeeper, a bookie and the broker.
+        let weight = slots::take(2 * slots::JVM);
         let home = tempfile::tempdir().expect("a temporary directory can be made");
         let (address, http) = (free_address(), free_address());
         let mut java = command(home.path(), &address, &http);
@@ -47,10 +48,8 @@ impl Broker {
         let file = fs::File::options().append(true).open(home.path().join("broker.conf"));
         file.and_then(|mut it| it.write_all(settings.as_bytes())).expect("it was just written");
         let process = Driver::spawn(&mut java);
-        let mut looks =
-            (0..START_SECONDS_MAX).inspect(|_| std::thread::sleep(Duration::from_secs(1)));
-        assert!(looks.any(|_| is_ready(&http)), "Apache Pulsar does not start");
-        Broker { address, http, _process: process, _home: home }
+        eventually("Apache Pulsar is ready", || is_ready(&http));
+        Broker { address, http, _process: process, _home: home, _weight: weight }
     }
 }
 

@@ -6,13 +6,13 @@ use std::fs::File;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use tempfile::TempDir;
 
 use crate::proxy::Proxy;
 use crate::server::free_address;
 use crate::tool;
+use crate::wait::eventually;
 
 /// The bucket that is there from the start.
 pub const BUCKET: &str = "thetis";
@@ -24,10 +24,6 @@ pub const SECRET_KEY: &str = "a-secret-of-tests";
 /// The same for a program, in its environment.
 pub const CREDENTIALS: [(&str, &str); 2] =
     [("AWS_ACCESS_KEY_ID", ACCESS_KEY), ("AWS_SECRET_ACCESS_KEY", SECRET_KEY)];
-
-/// How often the server is asked whether it listens, and the pause between.
-const READY_TRIES: u32 = 300;
-const READY_PAUSE: Duration = Duration::from_millis(100);
 
 /// A server and its data. Dropping it kills and reaps the process and deletes the data.
 #[derive(Debug)]
@@ -113,15 +109,11 @@ impl S3Server {
         command.args(["--access-key", ACCESS_KEY, "--secret-key", SECRET_KEY]).arg(self.data());
         command.stdin(Stdio::null()).stderr(log.try_clone().expect("a file handle can be cloned"));
         self.child = Some(command.stdout(log).spawn().expect("the S3 server can be started"));
-        for _ in 0..READY_TRIES {
-            if TcpStream::connect(&self.address).is_ok() {
-                self.way.set_away(false);
-                return;
-            }
-            std::thread::sleep(READY_PAUSE);
-        }
-        let log = std::fs::read_to_string(self.home.path().join("log")).unwrap_or_default();
-        panic!("the S3 server does not listen on {}:\n{log}", self.address);
+        eventually(&format!("the S3 server listens on {}", self.address), || {
+            TcpStream::connect(&self.address)
+                .map_err(|_| std::fs::read_to_string(self.home.path().join("log")))
+        });
+        self.way.set_away(false);
     }
 }
 

@@ -4,8 +4,10 @@
 //! Which server is decided by the environment:
 //! - `THETIS_E2E_BINARY`: a program that is called as `PROGRAM serve --data DIR --kafka ADDRESS` and
 //!   prints `ready` on a line of standard output. Default: the binary that was built with the tests.
-//! - `THETIS_E2E_BOOTSTRAP`: the address of a broker that somebody else runs. It can be neither
-//!   killed nor restarted; what needs that is skipped with a plain message.
+//! - `THETIS_E2E_BOOTSTRAP`: the address of a broker that somebody else runs. Only [`Server::start`] uses it. It
+//!   can be neither killed nor restarted.
+
+mod access;
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
@@ -14,20 +16,18 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
-use std::time::Duration;
 
 use tempfile::TempDir;
 
+use crate::builder::{Builder, value_of};
 use crate::companions::Companions;
 use crate::disk::{Disk, Kind};
-use crate::network::Host;
 pub use crate::ports::free_address;
-use crate::s3::{CREDENTIALS, S3Server};
-use crate::say;
 use crate::seed::Dice;
+use crate::slots::{self, Weight};
+use crate::wait::{deadline, eventually};
+use crate::{announce, say, skip};
 
-/// How long a server may take until it prints `ready`: a JVM on a busy two-core machine is slow.
-const READY_WAIT: Duration = Duration::from_secs(90);
 /// Lines of the server's log that a failing test prints.
 const LOG_LINES_SHOWN: usize = 60;
 
@@ -44,179 +44,64 @@ pub enum Stop {
 #[derive(Debug)]
 pub struct Server {
     address: String,
-    /// Where it listens for text clients, if it does.
-    text: Option<String>,
-    /// Further flags of `serve`.
-    flags: Vec<String>,
-    /// Variables of its environment.
-    environment: Vec<(String, String)>,
-    /// The user as whom it runs, if not as the test.
-    user: Option<u32>,
+    node: Builder,
     /// What the data directory lies on, if that is a disk of its own. Unmounted before `home` is deleted.
     disk: Option<Disk>,
     /// Nothing for an external broker.
     home: Option<TempDir>,
     child: Option<Child>,
+    /// Where the log of its last start begins.
+    log_start: usize,
     /// Whether its disk has power.
     is_powered: Arc<AtomicBool>,
     companions: Option<Companions>,
+    _weight: Weight,
 }
 
 impl Server {
-    /// The server under test on an empty directory, or the external broker.
+    /// Describes a node or a cluster.
+    pub fn builder() -> Builder {
+        Builder::default()
+    }
+
+    /// For a test that any Kafka broker can pass: the server under test without flags, or the external broker.
     #[must_use]
     pub fn start() -> Server {
-        if let Ok(address) = std::env::var("THETIS_E2E_BOOTSTRAP") {
-            return Server {
-                address,
-                text: None,
-                flags: Vec::new(),
-                environment: Vec::new(),
-                user: None,
-                disk: None,
-                home: None,
-                child: None,
-                is_powered: Arc::new(AtomicBool::new(true)),
-                companions: None,
-            };
-        }
-        Server::start_at(free_address(), None, Vec::new())
-    }
-
-    /// Like `start_ours`, with a listener for text clients.
-    #[must_use]
-    pub fn start_with_text(test: &str) -> Option<Server> {
-        Server::start_with_text_and(test, &[])
-    }
-
-    /// Like `start_with_text`, with further flags of `serve`.
-    #[must_use]
-    pub fn start_with_text_and(test: &str, flags: &[String]) -> Option<Server> {
-        if std::env::var_os("THETIS_E2E_BOOTSTRAP").is_some() {
-            say(&format!("SKIPPED {test}: an external broker has no text listener"));
-            return None;
-        }
-        Some(Server::start_at(free_address(), Some(free_address()), flags.to_vec()))
-    }
-
-    /// Like `start_ours`, with further flags of `serve`.
-    #[must_use]
-    pub fn start_ours_with(test: &str, flags: &[String]) -> Option<Server> {
-        if std::env::var_os("THETIS_E2E_BOOTSTRAP").is_some() {
-            say(&format!("SKIPPED {test}: an external broker has other flags"));
-            return None;
-        }
-        Some(Server::start_at(free_address(), None, flags.to_vec()))
-    }
-
-    /// Like `start_ours_with`, on this host.
-    #[must_use]
-    pub fn start_on_host(test: &str, host: &Host, flags: &[String]) -> Option<Server> {
-        if std::env::var_os("THETIS_E2E_BOOTSTRAP").is_some() {
-            say(&format!("SKIPPED {test}: an external broker has a host of its own"));
-            return None;
-        }
-        let mut server = Server::new(host.free_address(), None, flags.to_vec());
-        let home = server.home.as_ref().expect("our own server has a directory");
-        std::os::unix::fs::chown(home.path(), host.user, None).expect("it can be given away");
-        server.user = host.user;
-        server.launch();
-        Some(server)
-    }
-
-    /// Like `start_ours_with`, keeping objects in the bucket of `objects`.
-    #[must_use]
-    pub fn start_with_objects(test: &str, objects: &S3Server, flags: &[String]) -> Option<Server> {
-        Server::start_with_store(test, &objects.url("e2e"), &CREDENTIALS, flags)
-    }
-
-    /// The same for the object store at `url`, with `credentials` in its environment.
-    #[must_use]
-    pub fn start_with_store(
-        test: &str,
-        url: &str,
-        credentials: &[(&str, &str)],
-        flags: &[String],
-    ) -> Option<Server> {
-        if std::env::var_os("THETIS_E2E_BOOTSTRAP").is_some() {
-            say(&format!("SKIPPED {test}: an external broker has objects of its own, if any"));
-            return None;
-        }
-        let mut server = Server::new(free_address(), None, flags.to_vec());
-        server.flags.extend(["--objects".to_owned(), url.to_owned()]);
-        credentials.iter().for_each(|(name, value)| server.add_variable(name, value));
-        server.launch();
-        Some(server)
-    }
-
-    /// Like `start_ours_with`, on a disk of its own whose power can be cut; `None`, with a message, also where
-    /// that cannot be had.
-    #[must_use]
-    pub fn start_on_disk(test: &str, kind: Kind, flags: &[String]) -> Option<Server> {
-        if std::env::var_os("THETIS_E2E_BOOTSTRAP").is_some() {
-            say(&format!("SKIPPED {test}: an external broker has disks of its own"));
-            return None;
-        }
-        let mut server = Server::new(free_address(), None, flags.to_vec());
-        let data = server.data().expect("our own server has a directory");
-        std::fs::create_dir(&data).expect("the directory can be made");
-        match Disk::make(kind, &data) {
-            Ok(disk) => server.disk = Some(disk),
-            Err(why) => {
-                say(&format!("SKIPPED {test}: {why}"));
-                return None;
-            }
-        }
-        server.launch();
-        Some(server)
-    }
-
-    pub(crate) fn start_at(
-        address: String,
-        text: Option<String>,
-        mut flags: Vec<String>,
-    ) -> Server {
-        let companions = Companions::of(&mut flags);
-        let mut server = Server::new(address, text, flags);
-        server.companions = companions;
-        server.launch();
+        let Ok(address) = std::env::var("THETIS_E2E_BOOTSTRAP") else {
+            return Server::builder().start();
+        };
+        let mut server = Server::builder().build();
+        server.address = address;
+        server.home = None;
         server
     }
 
-    /// Like `start_with_text_and`, on what `fill` puts into the directory that it is given: the data
-    /// directory is `data` in it. `fill` returns further flags of `serve`.
-    #[must_use]
-    pub fn start_on(test: &str, fill: impl FnOnce(&Path) -> Vec<String>) -> Option<Server> {
-        if std::env::var_os("THETIS_E2E_BOOTSTRAP").is_some() {
-            say(&format!("SKIPPED {test}: an external broker has data of its own"));
-            return None;
-        }
-        let mut server = Server::new(free_address(), Some(free_address()), Vec::new());
-        server.flags = fill(server.home.as_ref().expect("our own server has a directory").path());
-        server.launch();
-        Some(server)
-    }
-
-    /// A server on an empty directory that was not started.
-    fn new(address: String, text: Option<String>, flags: Vec<String>) -> Server {
+    pub(crate) fn new(node: Builder, companions: Option<Companions>) -> Server {
+        announce();
+        let weight = slots::take(slots::NODE);
         let home = tempfile::Builder::new().prefix("thetis-e2e-").tempdir();
         let home = home.expect("a temporary directory can be made");
-        let environment = Vec::new();
-        let is_powered = Arc::new(AtomicBool::new(true));
-        let home = Some(home);
-        let (user, disk, child, companions) = (None, None, None, None);
+        std::os::unix::fs::chown(home.path(), node.host.user, None).expect("it can be given away");
         Server {
-            address,
-            text,
-            flags,
-            environment,
-            user,
-            disk,
-            home,
-            child,
-            is_powered,
+            address: node.host.free_address(),
+            node,
+            disk: None,
+            home: Some(home),
+            child: None,
+            log_start: 0,
+            is_powered: Arc::new(AtomicBool::new(true)),
             companions,
+            _weight: weight,
         }
+    }
+
+    /// Gives a server that has never run a disk of its own; `None`, with a message, where that cannot be had.
+    #[must_use]
+    pub fn mount(&mut self, kind: Kind) -> Option<()> {
+        let data = self.data().expect("our own server has a directory");
+        std::fs::create_dir(&data).expect("the directory can be made");
+        self.disk = Some(Disk::make(kind, &data).inspect_err(|why| skip(why)).ok()?);
+        Some(())
     }
 
     /// How many nodes a test that was written for one has (`THETIS_E2E_NODES`).
@@ -228,32 +113,6 @@ impl Server {
     /// On three nodes, lets this server lead all partitions, so that its kill hits them.
     pub fn lead_everything(&mut self) {
         self.companions.iter_mut().for_each(Companions::drain);
-    }
-
-    /// Like `start`, for tests that make no sense without a kill: `None`, with a message, when the
-    /// broker is external.
-    #[must_use]
-    pub fn start_ours(test: &str) -> Option<Server> {
-        if std::env::var_os("THETIS_E2E_BOOTSTRAP").is_some() {
-            say(&format!("SKIPPED {test}: an external broker cannot be killed"));
-            return None;
-        }
-        Some(Server::start())
-    }
-
-    /// `host:port` for clients.
-    #[must_use]
-    pub fn bootstrap(&self) -> &str {
-        &self.address
-    }
-
-    /// `host:port` for text clients.
-    ///
-    /// # Panics
-    /// When the server was started without.
-    #[must_use]
-    pub fn text(&self) -> &str {
-        self.text.as_deref().expect("the server was started with a text listener")
     }
 
     /// The data directory; `None` for an external broker.
@@ -274,13 +133,24 @@ impl Server {
     }
 
     /// Gives a stopped server further flags for its next start.
-    pub fn add_flags(&mut self, flags: &[String]) {
-        self.flags.extend_from_slice(flags);
+    pub fn add_flags(&mut self, flags: impl IntoIterator<Item: AsRef<str>>) {
+        self.node.flags.extend(flags.into_iter().map(|flag| flag.as_ref().to_owned()));
+    }
+
+    /// Replaces all its flags for its next start, also those of its listeners.
+    pub fn set_flags(&mut self, flags: impl IntoIterator<Item: AsRef<str>>) {
+        self.node.flags.clear();
+        self.add_flags(flags);
+    }
+
+    /// Gives a stopped server another program for its next start.
+    pub fn set_program(&mut self, program: &Path) {
+        self.node.program = Some(program.to_owned());
     }
 
     /// Gives a stopped server a variable of its environment for its next start.
     pub fn add_variable(&mut self, name: &str, value: &str) {
-        self.environment.push((name.to_owned(), value.to_owned()));
+        self.node.environment.push((name.to_owned(), value.to_owned()));
     }
 
     /// Ends the server and waits until it is gone.
@@ -288,15 +158,34 @@ impl Server {
     /// # Panics
     /// When the server was not running any more: it died by itself, which is a failure.
     pub fn stop(&mut self, stop: Stop) {
-        let mut child = self.child.take().expect("only a running server can be stopped");
+        let child = self.child.as_mut().expect("only a running server can be stopped");
         if let Some(status) = child.try_wait().expect("the server's state can be asked") {
             panic!("the server died by itself: {status}\n{}", self.log());
         }
-        signal(&mut child, stop);
-        let status = child.wait().expect("a child can be waited for");
+        match stop {
+            Stop::Kill => child.kill().expect("a running child can be killed"),
+            Stop::Term => self.signal("TERM"),
+        }
+        let status = self.await_exit();
         if stop == Stop::Term {
             assert_ended_in_order(status, &self.log());
         }
+    }
+
+    /// Waits until the process ends; then the server counts as stopped.
+    #[track_caller]
+    pub fn await_exit(&mut self) -> ExitStatus {
+        let child = self.child.as_mut().expect("the server runs here");
+        let status = eventually("the server ends", || child.try_wait().expect("it is a child"));
+        self.child = None;
+        status
+    }
+
+    /// A stopped server loses its directory.
+    pub fn wipe(&mut self) {
+        assert!(self.child.is_none(), "the server still runs");
+        let data = self.data().expect("an external broker is never wiped");
+        std::fs::remove_dir_all(data).expect("the directory can be removed");
     }
 
     /// A stopped server loses its machine: `thetis recover` makes its directory again from its bucket.
@@ -305,13 +194,11 @@ impl Server {
     /// # Panics
     /// When it fails, or says that something is missing.
     pub fn recover(&mut self) -> String {
-        assert!(self.child.is_none(), "the server still runs");
-        let data = self.data().expect("an external broker is never recovered");
-        std::fs::remove_dir_all(&data).expect("the directory can be removed");
-        let place = self.flags.iter().position(|flag| flag == "--objects").expect("it has objects");
+        self.wipe();
+        let objects = value_of(&self.node.flags, "--objects").expect("it has objects");
         let mut command = run("recover");
-        command.arg("--from").arg(&self.flags[place + 1]).arg("--data").arg(&data);
-        command.envs(self.environment.iter().cloned());
+        command.args(["--from", objects, "--data"]).args(self.data());
+        command.envs(self.node.environment.iter().cloned());
         let output = command.output().expect("the program can be started");
         let said = String::from_utf8_lossy(&output.stdout).into_owned();
         let errors = String::from_utf8_lossy(&output.stderr);
@@ -319,7 +206,7 @@ impl Server {
         said
     }
 
-    /// The disk that `start_on_disk` made.
+    /// The disk that `mount` made.
     ///
     /// # Panics
     /// When there is none.
@@ -373,7 +260,13 @@ impl Server {
         self.child.is_none()
     }
 
-    /// Starts a stopped server again.
+    /// Whether it was started and not stopped since.
+    #[must_use]
+    pub fn is_running(&self) -> bool {
+        self.child.is_some()
+    }
+
+    /// Starts a server that is stopped or has never run, and waits until it is ready.
     pub fn start_again(&mut self) {
         assert!(self.child.is_none(), "the server still runs");
         self.launch();
@@ -416,14 +309,20 @@ impl Server {
         })
     }
 
+    /// The same since its last start.
+    #[must_use]
+    pub fn latest_log(&self) -> String {
+        self.log().split_off(self.log_start)
+    }
+
     /// Starts a stopped server again, which may refuse: then all that it said since.
     ///
     /// # Errors
     /// As said.
     pub fn try_start_again(&mut self) -> Result<(), String> {
         assert!(self.child.is_none(), "the server still runs");
-        let said_before = self.log().len();
-        self.try_launch().map_err(|()| self.log().split_off(said_before))
+
+        self.try_launch().map_err(|()| self.latest_log())
     }
 
     fn launch(&mut self) {
@@ -434,15 +333,14 @@ impl Server {
     }
 
     /// Starts the process. The receiver gets a message when it is ready.
-    fn spawn(&self) -> (Child, mpsc::Receiver<()>) {
+    fn spawn(&mut self) -> (Child, mpsc::Receiver<()>) {
+        self.log_start = self.log().len();
         let home = self.home.as_ref().expect("an external broker is never started");
         let log = open_log(&home.path().join("log"));
-        let mut command = serve(&home.path().join("data"), &self.address);
-        if let Some(text) = &self.text {
-            command.arg("--text").arg(text);
-        }
-        command.args(&self.flags).envs(self.environment.iter().cloned());
-        if let Some(user) = self.user {
+        let mut command = run_with(&self.node.program.clone().unwrap_or_else(program), "serve");
+        command.arg("--data").arg(home.path().join("data")).arg("--kafka").arg(&self.address);
+        command.args(&self.node.flags).envs(self.node.environment.iter().cloned());
+        if let Some(user) = self.node.host.user {
             command.uid(user);
         }
         let mut child = command
@@ -456,7 +354,7 @@ impl Server {
 
     fn try_launch(&mut self) -> Result<(), ()> {
         let (mut child, ready) = self.spawn();
-        if ready.recv_timeout(READY_WAIT).is_ok() {
+        if ready.recv_timeout(deadline()).is_ok() {
             self.child = Some(child);
             return Ok(());
         }
@@ -492,7 +390,11 @@ pub fn serve(data: &Path, address: &str) -> Command {
 /// The command line of one act of the program under test.
 #[must_use]
 pub fn run(act: &str) -> Command {
-    let mut command = Command::new(program());
+    run_with(&program(), act)
+}
+
+fn run_with(program: &Path, act: &str) -> Command {
+    let mut command = Command::new(program);
     command.arg(act).stdin(Stdio::null());
     // A place without saved profiles.
     command.env("XDG_CONFIG_HOME", "/dev/null");
@@ -539,16 +441,6 @@ fn copy_output(child: &mut Child, mut log: File) -> mpsc::Receiver<()> {
         }
     });
     receiver
-}
-
-fn signal(child: &mut Child, stop: Stop) {
-    match stop {
-        Stop::Kill => child.kill().expect("a running child can be killed"),
-        Stop::Term => {
-            let status = Command::new("kill").arg("-TERM").arg(child.id().to_string()).status();
-            assert!(status.expect("kill can be run").success(), "SIGTERM could not be sent");
-        }
-    }
 }
 
 /// SIGTERM ends a server with success, or, where a runtime reports the signal in the shell's

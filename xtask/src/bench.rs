@@ -12,10 +12,6 @@ use crate::{command, compile, tools};
 /// The bench, and the server that it starts from its own directory.
 const BENCH: [&str; 2] = ["--package", "thetis-bench"];
 const SERVER: [&str; 2] = ["--package", "thetis-cli"];
-/// Benches that start no server.
-const WITHOUT_SERVER: [&str; 3] = ["embedded", "object", "plot"];
-/// Benches that keep objects on the S3 server of the tests.
-const WITH_S3: [&str; 3] = ["object", "profiles", "engines"];
 /// Asks for the rivals of long build. It is taken here and not handed on.
 const RIVALS: &str = "--rivals";
 /// A workspace of its own, so that nobody builds it who does not ask for it.
@@ -33,25 +29,25 @@ pub(crate) fn run(repository: &Path, arguments: &[&str]) -> Result<bool> {
     if let ["tables", arguments @ ..] = arguments {
         return run_tables(repository, arguments);
     }
-    let is_one_of = |benches: &[&str]| arguments.iter().any(|argument| benches.contains(argument));
-    if is_one_of(&WITH_S3) {
-        tools::s3_server(repository)?;
-    }
-    if is_one_of(&["engines"]) {
-        tools::etcd(repository)?;
-        tools::bookkeeper(repository)?;
-    }
-    if is_one_of(&["steady"]) {
-        tools::kafka(repository)?;
-        tools::pulsar(repository, "client")?;
-    }
-    if is_one_of(&["pulsar", "steady"]) && !is_one_of(&["--alone", "--help"]) {
-        tools::pulsar(repository, "broker")?;
-    }
     let mut build = cargo_build(repository);
     build.args(BENCH);
-    if !is_one_of(&WITHOUT_SERVER) {
-        build.args(SERVER);
+    match arguments.first() {
+        Some(&"object") => tools::s3_server(repository)?,
+        Some(&"kafka") => {
+            tools::kafka(repository)?;
+            build.args(SERVER);
+        }
+        Some(&"steady") => {
+            tools::kafka(repository)?;
+            tools::pulsar(repository, "client")?;
+            let needs_no_rival =
+                |it: &&str| matches!(*it, "--alone" | "--help") || it.starts_with("--before");
+            if !arguments.iter().any(needs_no_rival) {
+                tools::pulsar(repository, "broker")?;
+            }
+            build.args(SERVER);
+        }
+        _ => {}
     }
     command::run(&mut build)?;
     let target = compile::target_directory(repository)?;

@@ -33,19 +33,19 @@ usage: cargo xtask COMMAND
   package  make a release archive, a Debian package and a container image in target/dist
   tidy   check the project's rules that no compiler checks
   spec   check the specification of the cluster's protocol, and that each of its rules is needed
-  experiment  `kills`, `power-cuts`, `device-errors`, `flipped-bits`, `soak`, `seeds`: what the tests do
-         a little of, done much of; --times says how much, or how many minutes. `kafka-answers`: the same requests to
-         Apache Kafka and to Thetis. `spec`: large models of the specification. `upgrade`: a cluster of
-         the last release is upgraded under load. `random-faults` also takes --nodes, --clients and --faults;
-         those with real processes take --seed
+  experiment NAME  a long run; CONTRIBUTING.md has the options
+         seeds node|cluster|coordinators|pulsar|moves|tables  new seeds of the simulation
+         histories kafka|pulsar|mixed|schemas  new generated histories
+         answers kafka|pulsar  the same requests to Thetis and to Apache Kafka or Apache Pulsar
+         repeat FILTER...  tests of the suite, again and again with new seeds
+         random-faults, moves, table-faults  faults under load
+         upgrade [--from VERSION], worst-clients [WORD...], balancing, soak, many-delayed, three-nodes, spec
   conformance kafka [--nodes 1|3] [SUITE...]  run the test suites of Kafka's clients on one node and on a cluster, and
          write docs/conformance/kafka.md
-  conformance pulsar  run the tests with Pulsar's clients for Python and Java; `experiment pulsar-answers` and
-         `bench pulsar` compare with Apache Pulsar
+  conformance pulsar  run the tests with Pulsar's clients for Python and Java
   conformance programs [NAME...]  run real programs on three nodes: quix, table-view, flink-kafka, flink-pulsar,
          mirror-maker
-  bench  measure beside rivals: `bench embedded`, `bench kafka`, `bench cluster`, `bench text`,
-         `bench topics`, `bench recovery`, `bench object`, `bench profiles`, `bench engines`; each takes --help.
+  bench NAME  measure beside rivals: steady, kafka, embedded, object, recovery, move, tables; each takes --help.
          `bench plot FILE` draws what was measured. With --rivals, builds RocksDB and raft-engine too";
 
 fn main() -> ExitCode {

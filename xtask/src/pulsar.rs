@@ -1,4 +1,4 @@
-//! `cargo xtask conformance pulsar` and `experiment pulsar-answers`: end-to-end tests that need parts of Apache Pulsar from
+//! `cargo xtask conformance pulsar` and `experiment answers pulsar`: end-to-end tests that need parts of Apache Pulsar from
 //! Maven. Owns what is installed for each; the tests are in `tests/e2e/pulsar.rs`.
 
 use std::path::Path;

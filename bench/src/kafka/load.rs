@@ -4,7 +4,6 @@
 
 use std::collections::VecDeque;
 use std::fs::File;
-use std::net::SocketAddr;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::sync::Barrier;
@@ -21,17 +20,16 @@ use thetis_kafka::wire::{
 };
 use thetis_types::clock::Clock as _;
 
-use super::broker::metadata;
 use super::connection::Connection;
 use crate::content::Source;
 use crate::figures::{Watch, quantile};
 
 /// Versions that both brokers speak and that name topics.
-pub(crate) const PRODUCE_VERSION: i16 = 9;
+const PRODUCE_VERSION: i16 = 9;
 const FETCH_VERSION: i16 = 12;
 const CREATE_VERSION: i16 = 5;
 /// Bytes of a value.
-pub(super) const RECORD_BYTES: usize = 1024;
+const RECORD_BYTES: usize = 1024;
 /// All replicas have it: at our side, it is safe at the topic's durability.
 const ACKS_ALL: i16 = -1;
 const TIMEOUT_MS: i32 = 30_000;
@@ -104,7 +102,7 @@ impl Load {
     /// Produces to new topics named after `prefix`, then consumes and compares.
     pub(crate) fn broker(
         &self,
-        address: SocketAddr,
+        address: &str,
         prefix: &str,
         batches: &[Batches],
     ) -> Result<Measured> {
@@ -114,7 +112,7 @@ impl Load {
     /// The same, with a call of `look` before and after producing.
     pub(crate) fn watched(
         &self,
-        address: SocketAddr,
+        address: &str,
         prefix: &str,
         batches: &[Batches],
         mut look: impl FnMut(),
@@ -124,14 +122,14 @@ impl Load {
         look();
         let watch = Watch::default();
         let produced = together(self.connections, |connection, start| {
-            let mut client = open_leader(address, &topics[connection])?;
+            let mut client = Connection::open(address)?;
             await_topic(&mut client, &topics[connection])?;
             start.wait();
             produce(&mut client, &topics[connection], &batches[connection], self.in_flight, watch)
         })?;
         look();
         let consumed = together(self.connections, |connection, start| {
-            let mut client = open_leader(address, &topics[connection])?;
+            let mut client = Connection::open(address)?;
             start.wait();
             let began = watch.elapsed();
             consume(&mut client, &topics[connection], &batches[connection], 0)?;
@@ -218,11 +216,7 @@ impl Start<'_> {
 }
 
 /// Creates topics with as many copies as the broker gives them by itself.
-pub(crate) fn create_topics(
-    client: &mut Connection,
-    names: &[String],
-    partitions: i32,
-) -> Result<()> {
+fn create_topics(client: &mut Connection, names: &[String], partitions: i32) -> Result<()> {
     let topic = |name: &String| CreatableTopic {
         name: name.clone(),
         num_partitions: partitions,
@@ -242,7 +236,7 @@ pub(crate) fn create_topics(
 }
 
 /// A request that produces one batch to partition 0.
-pub(crate) fn produce_request(topic: &str, batch: Bytes) -> ProduceRequest {
+fn produce_request(topic: &str, batch: Bytes) -> ProduceRequest {
     ProduceRequest {
         acks: ACKS_ALL,
         timeout_ms: TIMEOUT_MS,
@@ -253,22 +247,6 @@ pub(crate) fn produce_request(topic: &str, batch: Bytes) -> ProduceRequest {
         }],
         ..ProduceRequest::default()
     }
-}
-
-/// A connection to the broker that leads a topic of one partition, which any broker of its cluster names.
-fn open_leader(any: SocketAddr, topic: &str) -> Result<Connection> {
-    let mut client = Connection::open(any)?;
-    for _ in 0..SETTLE_ATTEMPTS_MAX {
-        let told = metadata(&mut client, topic)?;
-        let partition = told.topics.first().and_then(|topic| topic.partitions.first());
-        let leader = partition.map(|partition| partition.leader_id);
-        if let Some(leader) = told.brokers.iter().find(|broker| Some(broker.node_id) == leader) {
-            let address = format!("{}:{}", leader.host, leader.port).parse()?;
-            return Connection::open(address);
-        }
-        thread::sleep(SETTLE_PAUSE);
-    }
-    bail!("{topic} gets no leader")
 }
 
 /// Waits until a topic that was just made can be used: it takes Apache Kafka a moment.
@@ -283,7 +261,7 @@ fn await_topic(client: &mut Connection, topic: &str) -> Result<()> {
 }
 
 /// Produces all batches, `in_flight` at a time; each must land where the one before ended.
-pub(crate) fn send_all(
+fn send_all(
     client: &mut Connection,
     topic: &str,
     batches: &[Bytes],
@@ -355,12 +333,7 @@ fn fetch(client: &mut Connection, topic: &str, offset: i64, wait_ms: i32) -> Res
 
 /// Reads all batches back. A broker sets the first bytes of a batch, its offset among them; all
 /// others must be as they were sent.
-pub(super) fn consume(
-    client: &mut Connection,
-    topic: &str,
-    batches: &[Bytes],
-    from: i64,
-) -> Result<()> {
+fn consume(client: &mut Connection, topic: &str, batches: &[Bytes], from: i64) -> Result<()> {
     let (mut offset, mut blob) = (from, Bytes::new());
     for batch in batches {
         if blob.len() < batch.len() {
@@ -409,7 +382,7 @@ fn read_plainly(file: &File, batches: &[Bytes], watch: Watch) -> Result<Side> {
     Ok(Side { began, ended: watch.elapsed(), ..Side::default() })
 }
 
-pub(super) fn accept(code: ErrorCode) -> Result<()> {
+fn accept(code: ErrorCode) -> Result<()> {
     if code != ErrorCode::None {
         bail!("the broker refused: {code}");
     }

@@ -41,7 +41,7 @@ pub(super) struct Response {
 /// The class path of a protocol's clients.
 pub(super) fn jars(protocol: Protocol) -> PathBuf {
     repository().join(match protocol {
-        Protocol::Kafka => ".tools/kafka/*",
+        Protocol::Kafka => crate::brokers::KAFKA_JARS,
         Protocol::Pulsar => ".tools/pulsar-client/*",
     })
 }

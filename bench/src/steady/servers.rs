@@ -12,8 +12,7 @@ use thetis_e2e::pulsar;
 use thetis_e2e::server::free_address;
 
 use super::Protocol;
-use super::clients::jars;
-use crate::kafka::broker::{self, Broker};
+use crate::brokers::{self, Broker};
 use crate::process::Process;
 
 /// The pause between two looks at whether Apache Pulsar is ready.
@@ -47,10 +46,7 @@ impl Servers {
             let [address, http] = &listeners[node];
             vec!["--pulsar", address, "--pulsar-http", http]
         };
-        let brokers = match nodes {
-            1 => vec![broker::build(binary, dir.path(), &flags(0), &[])?],
-            _ => broker::cluster_of(binary, dir.path(), nodes, &flags)?,
-        };
+        let brokers = brokers::ours(binary, dir.path(), nodes, &flags)?;
         let servers = Servers::of_kafka(name, brokers, dir);
         let [address, http] = listeners[0].clone();
         Ok(match protocol {
@@ -65,14 +61,12 @@ impl Servers {
         if protocol == Protocol::Pulsar {
             return Servers::apache_pulsar(dir, nodes);
         }
-        let class_path = dir.path().join("class-path");
-        fs::write(&class_path, jars(protocol).as_os_str().as_encoded_bytes())?;
-        let brokers = broker::apache_cluster(dir.path(), &class_path, nodes)?;
+        let brokers = brokers::apache(dir.path(), nodes)?;
         Ok(Servers::of_kafka("apache-kafka(os)", brokers, dir))
     }
 
     fn of_kafka(name: &'static str, brokers: Vec<Broker>, dir: TempDir) -> Servers {
-        let address = brokers[0].address.to_string();
+        let address = brokers[0].address.clone();
         let processes = brokers.into_iter().map(|broker| broker.process).collect();
         Servers { name, protocol: Protocol::Kafka, address, http: None, processes, dir }
     }
@@ -81,9 +75,9 @@ impl Servers {
     fn apache_pulsar(dir: TempDir, nodes: usize) -> Result<Servers> {
         let (address, http) = (free_address(), free_address());
         let mut java = pulsar::command_with_bookies(dir.path(), &address, &http, nodes);
-        let (process, ()) = Process::start(&mut java, &dir.path().join("log"), |_log| {
+        let process = Process::start(&mut java, &dir.path().join("log"), |_log| {
             std::thread::sleep(LOOK);
-            pulsar::is_ready(&http).then_some(())
+            pulsar::is_ready(&http)
         })?;
         let (name, protocol) = ("apache-pulsar", Protocol::Pulsar);
         Ok(Servers { name, protocol, address, http: Some(http), processes: vec![process], dir })

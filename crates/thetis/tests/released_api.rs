@@ -1,4 +1,4 @@
-//! A program against the library as it was released with 0.1.0 and 0.2.0: every public item of it, with its
+//! A program against the library as it was released with 0.1.0 to 0.3.0: every public item of it, with its
 //! signature, fields, variants and traits, and at the end two programs that run. What is not here was not
 //! promised (docs/compatibility.md).
 //!
@@ -612,5 +612,37 @@ mod second_release {
         assert_eq!(thetis.partition("orders", 1)?.map(|it| it.end()), Some(Offset(1)));
         assert!(thetis.partition("orders", 2)?.is_none());
         Ok(thetis.close()?)
+    }
+}
+
+/// What 0.3.0 added.
+mod third_release {
+    use thetis::{RECOVERED_CLUSTER_FILE, RecoveryPlan, check_vacant};
+    use thetis_types::ShardId;
+
+    use super::*;
+
+    #[test]
+    fn items_have_their_signatures() {
+        let _ = |objects: &dyn ObjectStore, dir: &Path| -> Result<Recovered, RecoverError> {
+            let defaults: BTreeMap<String, String> = BTreeMap::new();
+            let plan: RecoveryPlan<'_> =
+                RecoveryPlan::read(objects, defaults, |_: usize, _: u64| {})?;
+            given::<&Recovered>(plan.found());
+            given::<Result<(), RecoverError>>(plan.check_stopped());
+            plan.write(dir)
+        };
+        let _: fn(&Path) -> Result<(), RecoverError> = check_vacant;
+        assert_eq!(RECOVERED_CLUSTER_FILE, "recovered-cluster");
+        let Recovered { shards, metadata, cursor_logs, names, .. } = Recovered::default();
+        given::<Vec<ShardId>>(shards);
+        given::<BTreeMap<&'static str, usize>>(metadata);
+        given::<usize>(cursor_logs);
+        given::<BTreeMap<StreamId, String>>(names);
+        let _ = |error: Error| match error {
+            Error::RecoveredCluster { path } => given::<String>(path),
+            Error::NoTopics | Error::ClusterRuns | Error::NeedsValidation => {}
+            _ => {}
+        };
     }
 }

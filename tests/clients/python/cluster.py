@@ -11,7 +11,6 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 PATIENCE = 120
-PAUSE_MIN_MS = 500
 
 
 def produce(bootstrap: str, topic: str, partitions: int, profile: str, size: int) -> None:
@@ -30,20 +29,12 @@ def produce(bootstrap: str, topic: str, partitions: int, profile: str, size: int
     )
     acknowledged = [0] * partitions
     failures: list[str] = []
-    # Between two answers for a partition, all that took long.
-    pauses_ms: list[int] = []
-    last = [time.monotonic()] * partitions
 
     def delivered(error: object, message: object) -> None:
         if error is not None:
             failures.append(str(error))
             return
-        partition, now = message.partition(), time.monotonic()
-        acknowledged[partition] += 1
-        pause_ms = round(1000 * (now - last[partition]))
-        last[partition] = now
-        if pause_ms >= PAUSE_MIN_MS:
-            pauses_ms.append(pause_ms)
+        acknowledged[message.partition()] += 1
 
     over = threading.Event()
     threading.Thread(target=lambda: (sys.stdin.readline(), over.set()), daemon=True).start()
@@ -57,7 +48,7 @@ def produce(bootstrap: str, topic: str, partitions: int, profile: str, size: int
         producer.poll(0)
         time.sleep(0.1 if size else 0.01)
     left = producer.flush(PATIENCE)
-    wrote = {"acknowledged": acknowledged, "failures": failures[:5], "left": left, "pauses_ms": pauses_ms}
+    wrote = {"acknowledged": acknowledged, "failures": failures[:5], "left": left}
     print("wrote", json.dumps(wrote), flush=True)
 
 

@@ -1,5 +1,6 @@
 """Writes what the protocols keep besides plain records with a release, and checks it with a later one: transactions,
-compaction, offsets of groups, users and ACLs, Pulsar's subscriptions, schemas and policies, text topics with segments.
+compaction, offsets of groups, users and ACLs, Pulsar's subscriptions, schemas and policies, text topics with segments,
+quotas, the schema registry, tables, and a partition that has moved.
 
 `write --program THETIS --nodes N --out DIRECTORY` starts one node or a cluster of the release, writes, kills all nodes,
 and lists what was acknowledged in acknowledged.json; tests/released/README.md says how it is run.
@@ -10,17 +11,31 @@ import argparse
 import atexit
 import json
 import os
+import shutil
 import subprocess
-import sys
 
-from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka import KafkaException, Producer, TopicPartition
 from confluent_kafka import admin as kafka
 
 from released import Text, expect
-from released_common import OPEN_TIMEOUT_MS, PARTITIONS, WAIT_S, eventually
+from released_common import (
+    OPEN_TIMEOUT_MS,
+    OPERATOR,
+    PARTITIONS,
+    PASSWORD,
+    WAIT_S,
+    api,
+    eventually,
+    expect_part,
+    group_member,
+    kafka_settings,
+    read,
+    send,
+)
+from released_moves import check_moved, write_moved
 from released_pulsar import check_pulsar, check_pulsar_transactions, write_pulsar, write_pulsar_transactions
+from released_schemas import check_registry, check_tables, write_registry, write_tables
 
-PASSWORD = "a password of the tests"
 TEXT_TOKEN = "a-token-of-the-tests"
 # The nodes of a cluster store each other's addresses, so they get hosts that nothing else uses.
 HOSTS = ["127.84.72.1", "127.84.72.2", "127.84.72.3"]
@@ -38,7 +53,7 @@ FLAGS = [
     "--access-obey-rules",
     "true",
     "--access-super-users",
-    "User:ANONYMOUS",
+    f"User:ANONYMOUS;User:{OPERATOR}",
 ]
 
 
@@ -47,55 +62,6 @@ def results(futures):
 
 
 # Kafka
-
-
-def kafka_settings(node, **more):
-    return {"bootstrap.servers": node.kafka, "log_level": 0, **more}
-
-
-def group_member(node, group, level="read_committed"):
-    more = {
-        "group.id": group,
-        "enable.auto.commit": False,
-        "enable.partition.eof": True,
-        "check.crcs": True,
-        "fetch.wait.max.ms": 10,
-        "isolation.level": level,
-    }
-    return Consumer(kafka_settings(node, **more))
-
-
-def read(node, topic, partitions, level="read_committed"):
-    """Offset, key and value of all records that are visible, by partition."""
-    reader = group_member(node, "released", level)
-    reader.assign([TopicPartition(topic, partition, 0) for partition in partitions])
-    found, ended = [[] for _ in partitions], set()
-    while len(ended) < len(found):
-        message = reader.poll(WAIT_S)
-        if message is None or message.error() and message.error().code() != KafkaError._PARTITION_EOF:
-            sys.exit(f"{topic}: {message and message.error()}")
-        if message.error():
-            ended.add(message.partition())
-        else:
-            key, value = (part and part.decode() for part in (message.key(), message.value()))
-            found[message.partition()].append([message.offset(), key, value])
-    reader.close()
-    return found
-
-
-def send(producer, topic, records):
-    """Sends (partition, key, value), and returns (partition, [offset, key, value]) once all are acknowledged."""
-    acknowledged = []
-
-    def delivered(error, message):
-        expect(error, None, f"a record of {topic}")
-        key, value = (part and part.decode() for part in (message.key(), message.value()))
-        acknowledged.append((message.partition(), [message.offset(), key, value]))
-
-    for partition, key, value in records:
-        producer.produce(topic, value, key, partition, on_delivery=delivered)
-    expect(producer.flush(WAIT_S), 0, "records without acknowledgement")
-    return acknowledged
 
 
 def transactional(node, name):
@@ -190,7 +156,7 @@ def write_group(node):
     return group_offsets(node)
 
 
-# Users and ACLs
+# Users, ACLs and quotas
 
 
 def acls(admin):
@@ -217,14 +183,17 @@ def acls(admin):
     )
 
 
+def add_user(node, name):
+    admin = kafka.AdminClient(kafka_settings(node))
+    for mechanism in (kafka.ScramMechanism.SCRAM_SHA_256, kafka.ScramMechanism.SCRAM_SHA_512):
+        info = kafka.ScramCredentialInfo(mechanism, 4096)
+        results(admin.alter_user_scram_credentials([kafka.UserScramCredentialUpsertion(name, info, PASSWORD.encode())]))
+
+
 def write_access(node):
     admin = kafka.AdminClient(kafka_settings(node))
     results(admin.create_topics([kafka.NewTopic(name, 1) for name in ["alice-open", "alice-denied", "secret"]]))
-    for mechanism in (kafka.ScramMechanism.SCRAM_SHA_256, kafka.ScramMechanism.SCRAM_SHA_512):
-        info = kafka.ScramCredentialInfo(mechanism, 4096)
-        results(
-            admin.alter_user_scram_credentials([kafka.UserScramCredentialUpsertion("alice", info, PASSWORD.encode())])
-        )
+    add_user(node, "alice")
 
     def acl(name, pattern, permission):
         return kafka.AclBinding(
@@ -268,6 +237,12 @@ def check_access(node, wanted):
         producer.flush(WAIT_S)
         refused = "TOPIC_AUTHORIZATION_FAILED"
         expect(outcomes, {"alice-open": None, "alice-denied": refused, "secret": refused}, f"alice with {mechanism}")
+
+
+def write_quotas(node):
+    api(node, "PUT", "/quotas", {"user": "alice", "producer_byte_rate": 10_000_000, "request_percentage": 200})
+    api(node, "PUT", "/quotas", {"client_id": "report", "consumer_byte_rate": 5_000_000})
+    return api(node, "GET", "/quotas")["items"]
 
 
 # Text
@@ -315,6 +290,7 @@ def start(options, number):
         http=f"{host}:9383",
         text=f"{host}:9385",
         admin=f"{host}:9386",
+        registry=f"{host}:9387",
     )
     command = [
         options.program,
@@ -336,6 +312,10 @@ def start(options, number):
         f"{options.out}/token",
         "--admin",
         node.admin,
+        "--registry",
+        node.registry,
+        "--table-location",
+        options.tables,
     ]
     if options.nodes > 1:
         command += ["--cluster", f"{host}:{CLUSTER_PORT}"]
@@ -360,14 +340,23 @@ def is_replicated(options, nodes):
 
 def write(options):
     os.makedirs(options.out)
+    # Iceberg stores absolute paths, so the test puts the tables here again.
+    options.tables = f"/tmp/thetis-tables-{os.path.basename(options.out)}"
+    os.makedirs(options.tables)
     with open(f"{options.out}/token", "w") as file:
         print(TEXT_TOKEN, file=file)
     nodes = [start(options, number) for number in range(options.nodes)]
     if options.nodes > 1:
         eventually("each shard has all replicas", lambda: is_replicated(options, nodes))
     node = nodes[0]
+    add_user(node, OPERATOR)
     acknowledged = {
         "flags": FLAGS,
+        "table_location": options.tables,
+        "registry": write_registry(node),
+        "tables": write_tables(node),
+        "moved": write_moved(node),
+        "quotas": write_quotas(node),
         "compacted": write_compacted(node),
         "group": write_group(node),
         "text": write_text(node),
@@ -378,6 +367,9 @@ def write(options):
     }
     for node in nodes:
         node.process.kill()
+    for node in nodes:
+        node.process.wait()
+    shutil.move(options.tables, f"{options.out}/tables")
     with open(f"{options.out}/acknowledged.json", "w") as file:
         json.dump(acknowledged, file)
 
@@ -392,12 +384,19 @@ def check(options):
     check_text(options, wanted["text"], options.round)
     check_pulsar(options, wanted["pulsar"], options.round)
     check_pulsar_transactions(options, wanted["pulsar_transactions"])
+    # From 0.3.0 on.
+    if "registry" in wanted:
+        expect_part(api(options, "GET", "/quotas")["items"], wanted["quotas"], "quotas")
+        check_registry(options, wanted["registry"], options.round)
+        check_tables(options, wanted["tables"], options.round)
+        check_moved(options, wanted["moved"], options.round)
 
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser()
     parser.add_argument("act", choices=["write", "check"])
-    for option in ["--program", "--out", "--acknowledged", "--kafka", "--sasl", "--pulsar", "--http", "--text"]:
+    listeners = ["--kafka", "--sasl", "--pulsar", "--http", "--text", "--admin", "--registry"]
+    for option in ["--program", "--out", "--acknowledged", *listeners]:
         parser.add_argument(option)
     parser.add_argument("--nodes", type=int, choices=[1, len(HOSTS)], default=1)
     parser.add_argument("--round", type=int, default=0)

@@ -6,16 +6,7 @@ import pulsar
 
 import pulsar_wire as wire
 from released import expect
-from released_common import OPEN_TIMEOUT_MS, PARTITIONS, WAIT_S, eventually
-
-
-def expect_part(found, wanted, what):
-    """A later release may add fields to a JSON object."""
-    if isinstance(wanted, dict) and isinstance(found, dict):
-        for name, value in wanted.items():
-            expect_part(found.get(name), value, f"{what} {name}")
-    else:
-        expect(found, wanted, what)
+from released_common import OPEN_TIMEOUT_MS, PARTITIONS, WAIT_S, eventually, expect_part
 
 
 def avro(*fields):

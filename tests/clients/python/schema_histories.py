@@ -1,25 +1,20 @@
 """Plays generated histories of uploads, producers, consumers, policies and deletions on Thetis, and compares each answer
 with Apache Pulsar's (docs/conformance/pulsar-schemas.md).
 
-    schema_histories.py --thetis NODES --apache NODE --seed N --times N [--recorded FILE]    also writes FILE
-    schema_histories.py --thetis NODES --recorded FILE                                      needs no broker
+Without `--apache` it compares with the answers in the file `--recorded`. A history depends on its seed alone."""
 
-A node is ADDRESS,HTTP_ADDRESS. A history depends on its seed alone."""
-
-import argparse
 import itertools
 import json
 import socket
-import sys
 import time
 import zlib
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from random import Random
 
 import pulsar_schema_samples as samples
 import pulsar_wire as wire
+from history_run import Options, Server, say, say_working
 from pulsar_schema_samples import Schema
 from pulsar_wire import numbers
 
@@ -86,22 +81,23 @@ def shown(version: dict) -> list:
 class Player:
     """One history on one system, in a namespace of its own. Requests go to the nodes in turn."""
 
-    def __init__(self, nodes: str, seed: int, settle_s: float):
-        self.nodes, self.settle_s = itertools.cycle(it.split(",") for it in nodes.split()), settle_s
+    def __init__(self, server: Server, seed: int, settle_s: float):
+        self.nodes = itertools.cycle(server.nodes)
+        self.settle_s = settle_s
         self.namespace = f"public/schemas-{seed}-{time.time_ns()}"
         self.topic, self.open = f"{self.namespace}/t", []
         self.done("PUT", f"/namespaces/{self.namespace}", {"bundles": {"numBundles": 1}})
         is_partitioned = seed % 3 == 0
         self.done("PUT", f"/persistent/{self.topic}" + "/partitions" * is_partitioned, 2 if is_partitioned else None)
         self.names = [f"persistent://{self.topic}" + f"-partition-{it}" * is_partitioned for it in range(2)]
-        self.links = [wire.Connection(wire.owner(next(self.nodes)[0], it)) for it in self.names]
+        self.links = [wire.Connection(wire.owner(next(self.nodes).pulsar, it)) for it in self.names]
 
     def done(self, method: str, path: str, body: object) -> None:
-        status, _ = wire.admin(next(self.nodes)[1], method, path, body)
+        status, _ = wire.admin(next(self.nodes).http, method, path, body)
         assert status < 300, (method, path, status)
 
     def schemas(self, method: str, path: str, body: object = None) -> tuple:
-        return wire.admin(next(self.nodes)[1], method, f"/schemas/{self.topic}/{path}", body)
+        return wire.admin(next(self.nodes).http, method, f"/schemas/{self.topic}/{path}", body)
 
     def upload(self, schema: Schema) -> object:
         status, answer = self.schemas("POST", "schema", schema.body())
@@ -165,8 +161,8 @@ class Player:
             link.ask(kind, {1: number, 2: next(numbers)})
 
 
-def play(nodes: str, seed: int, settle_s: float = 0) -> list[str]:
-    player, answers = Player(nodes, seed, settle_s), []
+def play(server: Server, seed: int, settle_s: float = 0) -> list[str]:
+    player, answers = Player(server, seed, settle_s), []
     for step, *arguments in history(seed):
         try:
             answer = getattr(player, step)(*arguments)
@@ -193,31 +189,24 @@ def difference(seed: int, ours: list[str], theirs: list[str]) -> str | None:
     return None
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser()
-    for option, kind in [("thetis", str), ("apache", str), ("recorded", Path), ("seed", int), ("times", int)]:
-        parser.add_argument(f"--{option}", type=kind)
-    options = parser.parse_args()
+def run(options: Options) -> bool:
     lines = [] if options.apache else options.recorded.read_text().splitlines()
     theirs = {int(seed): answers for seed, *answers in map(str.split, lines)}
-    seeds = list(theirs or range(options.seed, options.seed + options.times))
+    seeds = list(theirs or options.seeds)
 
     def compare(seed: int) -> str | None:
-        print("working\n", end="", flush=True)
+        say_working()
         ours = play(options.thetis, seed)
         # A policy may have been late on a busy machine.
         for settle_s in [SETTLE_S, 4 * SETTLE_S] if options.apache else []:
             if seed not in theirs or difference(seed, ours, theirs[seed]):
                 theirs[seed] = play(options.apache, seed, settle_s)
-        return difference(seed, ours, theirs[seed])
+        found = difference(seed, ours, theirs[seed])
+        return found and f"{found}\n{options.to_repeat(seed)}"
 
     with ThreadPoolExecutor(8 if options.apache else 2) as pool:
         differences = list(filter(None, pool.map(compare, seeds)))
     if options.apache and options.recorded:
         options.recorded.write_text("".join(f"{it} {' '.join(map(short, theirs[it]))}\n" for it in seeds))
-    print(*differences, f"{len(differences)} of {len(seeds)} histories differ", sep="\n", file=sys.stderr)
-    sys.exit(bool(differences))
-
-
-if __name__ == "__main__":
-    main()
+    say("\n".join([*differences, f"{len(differences)} of {len(seeds)} histories differ"]))
+    return not differences

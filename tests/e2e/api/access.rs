@@ -5,53 +5,34 @@ use std::process::Output;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use thetis_e2e::api::Api;
-use thetis_e2e::reproduce;
-use thetis_e2e::server::{Server, Stop, free_address, run};
-use thetis_e2e::wire::requests::eventually;
+use thetis_e2e::cluster::Cluster;
+use thetis_e2e::server::{Server, Stop, run};
+use thetis_e2e::wait::eventually;
 
 /// Three nodes with ACLs, and a login file for each of `root` and `alice`. The password of both is `secret`.
 struct Guarded {
-    nodes: Vec<Server>,
-    admins: [String; 3],
+    nodes: Cluster,
     files: TempDir,
 }
 
 impl Guarded {
-    fn start(test: &str) -> Option<Guarded> {
-        reproduce(test);
+    fn start() -> Guarded {
         let files = TempDir::new().expect("there is room");
         for user in ["root", "alice"] {
             std::fs::write(files.path().join(user), format!("{user}:secret\n"))
                 .expect("there is room");
         }
-        let (meeting, admins) = (free_address(), [(); 3].map(|()| free_address()));
-        let start = |(role, admin): (&str, &String)| {
-            let flags = [
-                format!("--{role}={meeting}"),
-                format!("--admin={admin}"),
-                "--kafka-authenticate=true".to_owned(),
-                "--access-enforce-acls=true".to_owned(),
-                format!("--access-admin-file={}", files.path().join("root").display()),
-            ];
-            Server::start_ours_with(test, &flags)
-        };
-        let nodes = ["cluster", "join", "join"]
-            .into_iter()
-            .zip(&admins)
-            .map(start)
-            .collect::<Option<_>>()?;
-        let cluster = Guarded { nodes, admins, files };
-        let is_whole = |node| {
-            let health = cluster.api(node, "root").send("GET", "/health", None).1;
-            let shards = &cluster.api(node, "root").send("GET", "/cluster", None).1["shards"];
-            health["status"] == "ok" && (0..3).all(|shard| shards[shard]["copies"][2].is_object())
-        };
-        eventually("the cluster is whole", || (0..3).all(is_whole).then_some(()));
-        Some(cluster)
+        let nodes = Server::builder()
+            .flags(["--kafka-authenticate=true", "--access-enforce-acls=true"])
+            .flags([format!("--access-admin-file={}", files.path().join("root").display())])
+            .login("root", "secret")
+            .cluster(3);
+        nodes.iter().for_each(|node| node.await_health("\"ok\""));
+        Guarded { nodes, files }
     }
 
     fn api(&self, node: usize, user: &str) -> Api {
-        Api::new(&self.admins[node]).login(user, "secret")
+        self.nodes[node].api().login(user, "secret")
     }
 
     /// A command at the second node.
@@ -61,7 +42,7 @@ impl Guarded {
         command.args(words).arg("--login").arg(self.files.path().join(user));
         match line.starts_with("topic") {
             true => command.args(["--server", self.nodes[1].bootstrap()]),
-            false => command.args(["--admin", &self.admins[1]]),
+            false => command.args(["--admin", self.nodes[1].admin()]),
         };
         command.output().expect("the program runs")
     }
@@ -83,11 +64,10 @@ fn assert_refused((status, body): (u16, Value), expected: (u16, &str), words: &s
 
 #[test]
 fn any_node_manages_access_and_reports_on_the_others() {
-    const TEST: &str = "api::access::any_node_manages_access_and_reports_on_the_others";
-    let Some(mut cluster) = Guarded::start(TEST) else { return };
+    let mut cluster = Guarded::start();
     cluster.api(1, "root").ok("PUT", "/users/alice", Some(&json!({ "password": "secret" })));
     let knows_her = |node| cluster.api(node, "root").get("/users").to_string().contains("alice");
-    eventually("all nodes know the user", || (0..3).all(knows_her).then_some(()));
+    eventually("all nodes know the user", || (0..3).all(knows_her));
     no_route_is_open(&cluster);
     acls(&cluster);
     quotas(&cluster);
@@ -106,7 +86,7 @@ fn any_node_manages_access_and_reports_on_the_others() {
 }
 
 fn no_route_is_open(cluster: &Guarded) {
-    let nobody = Api::new(&cluster.admins[1]);
+    let nobody = Api::new(cluster.nodes[1].admin());
     for (path, methods) in nobody.get("/openapi.json")["paths"].as_object().expect("it has paths") {
         let segments = path.split('/').skip(3).map(|it| if it.starts_with('{') { "1" } else { it });
         let url = format!("/{}", Vec::from_iter(segments).join("/"));
@@ -128,9 +108,7 @@ fn no_route_is_open(cluster: &Guarded) {
 
 fn acls(cluster: &Guarded) {
     cluster.stdout("root", "topic create orders --partitions 1");
-    eventually("the topic is listed", || {
-        cluster.stdout("root", "topic list").contains("orders").then_some(())
-    });
+    eventually("the topic is listed", || cluster.stdout("root", "topic list").contains("orders"));
     let sees_orders = || cluster.stdout("alice", "topic list").contains("orders");
     assert!(!sees_orders());
     cluster.stdout(
@@ -191,9 +169,12 @@ fn quotas(cluster: &Guarded) {
 
 fn reports(cluster: &Guarded) {
     let setting = cluster.stdout("root", "config show admin.listen --node 3");
-    assert!(setting.contains(&cluster.admins[2]) && setting.contains("flag --admin"), "{setting}");
+    assert!(
+        setting.contains(cluster.nodes[2].admin()) && setting.contains("flag --admin"),
+        "{setting}"
+    );
     eventually("the removal is an event", || {
-        cluster.stdout("root", "events ACL:").contains("remove ACL: Allow User:alice").then_some(())
+        cluster.stdout("root", "events ACL:").contains("remove ACL: Allow User:alice")
     });
     cluster.stdout("root", "acl add --user alice --cluster --operation describe");
     assert_eq!(cluster.stdout("alice", "events ACL:"), "", "the audit trail needs Alter");
@@ -218,15 +199,14 @@ fn reports(cluster: &Guarded) {
 fn sessions(cluster: &Guarded) {
     let begin = |user| {
         let session = cluster.api(1, user).ok("POST", "/session", None);
-        Api::new(&cluster.admins[0]).bearer(session["token"].as_str().expect("it has a token"))
+        Api::new(cluster.nodes[0].admin())
+            .bearer(session["token"].as_str().expect("it has a token"))
     };
     let (root, alice) = (begin("root"), begin("alice"));
     assert_eq!(alice.get("/session")["user"], "alice", "another node takes the token");
     assert_refused(alice.send("POST", "/session", None), (403, "forbidden"), "password");
     root.ok("DELETE", "/users/alice", None);
-    eventually("the session ends with its user", || {
-        (alice.send("GET", "/session", None).0 == 401).then_some(())
-    });
+    eventually("the session ends with its user", || alice.send("GET", "/session", None).0 == 401);
     root.ok("DELETE", "/session", None);
     assert_eq!(root.send("GET", "/session", None).0, 401);
 }

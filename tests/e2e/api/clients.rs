@@ -1,14 +1,12 @@
 //! Connections, clients and nodes in the API, in the metrics and in `thetis top`.
 
 use serde_json::{Value, json};
-use thetis_e2e::api::Api;
+use thetis_e2e::builder::Listener::{Admin, Pulsar, Text};
 use thetis_e2e::driver::Driver;
-use thetis_e2e::reproduce;
-use thetis_e2e::server::{Server, free_address, run};
-use thetis_e2e::wire::requests::eventually;
+use thetis_e2e::server::{Server, run};
+use thetis_e2e::wait::eventually;
 
 use super::topics::column;
-use crate::admin::metric;
 use crate::text::Client;
 use crate::tls::Files;
 
@@ -21,17 +19,12 @@ pub(super) fn top(admin: &str, arguments: &[&str]) -> String {
 
 #[test]
 fn clients_of_all_protocols_are_counted_also_after_they_have_left() {
-    const TEST: &str =
-        "api::clients::clients_of_all_protocols_are_counted_also_after_they_have_left";
     const CLIENT_ID: &str = "a \"client\"\\\x1b[2J";
-    reproduce(TEST);
-    let (admin, pulsar) = (free_address(), free_address());
-    let flags = [format!("--admin={admin}"), format!("--pulsar={pulsar}")];
-    let Some(server) = Server::start_with_text_and(TEST, &flags) else { return };
-    let api = Api::new(&admin);
+    let server = Server::builder().listen(&[Text, Admin, Pulsar]).start();
+    let api = server.api();
     let mut hammers = [
         Driver::python("hammer.py", &[server.bootstrap(), "of-kafka", CLIENT_ID]),
-        Driver::python("hammer.py", &[&format!("pulsar://{pulsar}"), "of-pulsar"]),
+        Driver::python("hammer.py", &[&format!("pulsar://{}", server.pulsar()), "of-pulsar"]),
     ];
     for _ in 0..20 {
         let mut client = Client::connect(&server);
@@ -44,7 +37,7 @@ fn clients_of_all_protocols_are_counted_also_after_they_have_left() {
     let totals = json!({"connects": 20, "requests": 100, "bytes_in": sent, "bytes_out": received});
     eventually("the closed connections add up", || {
         let client = &api.get("/clients?search=text&by=host")["items"][0];
-        (client["totals"] == totals && client["connections"] == 0).then_some(())
+        client["totals"] == totals && client["connections"] == 0
     });
     assert_eq!(api.get("/connections?search=text")["total"], 0);
 
@@ -65,35 +58,32 @@ fn clients_of_all_protocols_are_counted_also_after_they_have_left() {
         }
     }
     let labels = json!({"protocol": "kafka", "user": "ANONYMOUS", "client_id": CLIENT_ID, "host": "127.0.0.1"});
-    for read in Driver::python("metrics.py", &[&admin]).finish_json() {
+    for read in Driver::python("metrics.py", &[server.admin()]).finish_json() {
         let is_its = |it: &Value| it[0] == "thetis_client_requests_total" && it[1] == labels;
         assert!(read["samples"].as_array().expect("a list").iter().any(is_its), "{read}");
     }
     for arguments in [&["-n", "99"][..], &["connections"]] {
-        let shown = top(&admin, arguments);
+        let shown = top(server.admin(), arguments);
         assert!(shown.contains("a \"client\"") && !shown.contains('\x1b'), "{shown}");
     }
-    let overview: Value = top(&admin, &["--json"]).parse().expect("it is JSON");
+    let overview: Value = top(server.admin(), &["--json"]).parse().expect("it is JSON");
     assert_eq!(column(&overview["nodes"], "/version"), json!([env!("CARGO_PKG_VERSION")]));
-    let wrong = run("top").args(["clients", "--sort=disk", "--admin", &admin]).output();
+    let wrong = run("top").args(["clients", "--sort=disk", "--admin", server.admin()]).output();
     assert_eq!(wrong.expect("it runs").status.code(), Some(2));
     hammers.into_iter().for_each(Driver::kill);
 }
 
 #[test]
 fn metrics_tell_the_free_space_and_follow_a_renewed_certificate() {
-    const TEST: &str = "api::clients::metrics_tell_the_free_space_and_follow_a_renewed_certificate";
-    reproduce(TEST);
-    let (admin, files) = (free_address(), Files::naming(&["127.0.0.1"]));
+    let files = Files::naming(&["127.0.0.1"]);
     let (certificate, key) = (files.path("certificate.pem"), files.path("key.pem"));
     let flags = [
-        format!("--admin={admin}"),
         format!("--text-tls-certificate-file={certificate}"),
         format!("--text-tls-key-file={key}"),
     ];
-    let Some(_server) = Server::start_with_text_and(TEST, &flags) else { return };
+    let server = Server::builder().listen(&[Text, Admin]).flags(flags).start();
     let [free, total] =
-        ["free", "total"].map(|it| metric(&admin, &format!("thetis_disk_{it}_bytes")));
+        ["free", "total"].map(|it| server.metric(&format!("thetis_disk_{it}_bytes")));
     assert!(0.0 < free && free < total, "{free} of {total}");
 
     let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).expect("a good name");
@@ -103,5 +93,5 @@ fn metrics_tell_the_free_space_and_follow_a_renewed_certificate() {
     std::fs::write(&certificate, params.self_signed(&pair).expect("it is valid").pem())
         .expect("there is room");
     let name = format!("thetis_tls_certificate_expiry_timestamp_seconds{{file=\"{certificate}\"}}");
-    eventually("the new expiry shows", || (metric(&admin, &name) == 4_102_444_800.0).then_some(()));
+    eventually("the new expiry shows", || server.metric(&name) == 4_102_444_800.0);
 }

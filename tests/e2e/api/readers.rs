@@ -2,62 +2,54 @@
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use thetis_e2e::api::Api;
+use thetis_e2e::api::{Api, get};
+use thetis_e2e::builder::Listener::{Pulsar, PulsarHttp, Text};
+use thetis_e2e::cluster::Cluster;
+use thetis_e2e::console;
 use thetis_e2e::driver::Driver;
-use thetis_e2e::server::{Server, Stop, free_address, run};
-use thetis_e2e::wire::requests::eventually;
-use thetis_e2e::{console, reproduce};
+use thetis_e2e::server::{Server, Stop};
+use thetis_e2e::wait::{eventually, such_that};
 
-use crate::cluster::{await_balance, await_takeover_of};
 use crate::text::Client;
 
 /// Three nodes with all protocols, and `stuck_readers.py`. Clients that do not log in may do everything.
 pub(super) struct Scene {
     clients: Driver,
-    nodes: Vec<Server>,
-    pub(super) admins: [String; 3],
+    pub(super) nodes: Cluster,
     pub(super) api: Api,
     _files: TempDir,
 }
 
 impl Scene {
     /// Creates `topics`, each with so many partitions. With `has_login`, the admin listener of the second node asks for one.
-    pub(super) fn start(test: &str, topics: &[(&str, u32)], has_login: bool) -> Option<Scene> {
-        reproduce(test);
+    pub(super) fn start(topics: &[(&str, u32)], has_login: bool) -> Scene {
         let files = TempDir::new().expect("there is room");
         std::fs::write(files.path().join("root"), "root:secret\n").expect("there is room");
-        let meeting = free_address();
-        let [admins, pulsars, https] = [(); 3].map(|()| [(); 3].map(|()| free_address()));
-        let start = |(at, role): (usize, &str)| {
-            let flags = [
-                format!("--{role}={meeting}"),
-                format!("--admin={}", admins[at]),
-                format!("--pulsar={}", pulsars[at]),
-                format!("--pulsar-http={}", https[at]),
-                format!("--admin-authenticate={}", has_login && at == 1),
-                format!("--access-admin-file={}", files.path().join("root").display()),
-            ];
-            let same = [
-                "--access-enforce-acls=true",
-                "--access-super-users=User:ANONYMOUS",
-                "--group-rebalance-delay=0s",
-                "--group-consumer-heartbeat-interval=200ms",
-                "--kafka-internal-partitions=3",
-                "--maintenance-interval=1s",
-            ];
-            Server::start_with_text_and(test, &[flags, same.map(str::to_owned)].concat())
-        };
-        let roles = ["cluster", "join", "join"].into_iter().enumerate();
-        let nodes: Vec<Server> = roles.map(start).collect::<Option<_>>()?;
-        let clients =
-            Driver::python("stuck_readers.py", &[nodes[0].bootstrap(), &pulsars[0], &https[0]]);
-        await_balance(&[admins[0].clone(), admins[2].clone()]);
-        let api = Api::new(&admins[0]);
+        let node = Server::builder().listen(&[Text, Pulsar, PulsarHttp]).flags([
+            &format!("--access-admin-file={}", files.path().join("root").display()),
+            "--access-enforce-acls=true",
+            "--access-super-users=User:ANONYMOUS",
+            "--group-rebalance-delay=0s",
+            "--group-consumer-heartbeat-interval=200ms",
+            "--kafka-internal-partitions=3",
+            "--maintenance-interval=1s",
+        ]);
+        let nodes = node.cluster_with(3, |index, node| match has_login && index == 1 {
+            true => node.flags(["--admin-authenticate=true"]).login("root", "secret"),
+            false => node.flags(["--admin-authenticate=false"]),
+        });
+        let first = &nodes[0];
+        let clients = Driver::python(
+            "stuck_readers.py",
+            &[first.bootstrap(), first.pulsar(), first.pulsar_http()],
+        );
+        nodes.await_balance();
+        let api = first.api();
         for (name, partitions) in topics {
             let topic = json!({ "name": name, "partitions": partitions, "settings": { "retention.ms": "-1" } });
             api.ok("POST", "/topics", Some(&topic));
         }
-        Some(Scene { clients, nodes, admins, api, _files: files })
+        Scene { clients, nodes, api, _files: files }
     }
 
     /// Has the clients take steps, separated by commas. Returns the result of the last.
@@ -72,11 +64,8 @@ impl Scene {
 
     /// Whether a command succeeds, and what it prints, with single spaces.
     fn try_command(&self, line: &str) -> (bool, String) {
-        let (name, rest) = line.split_once(' ').expect("it has a subcommand");
-        let output = run(name).args(rest.split(' ')).args(["--admin", &self.admins[0]]).output();
-        let output = output.expect("the program runs");
-        let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("it is text");
-        (output.status.success(), Vec::from_iter(text.split_whitespace()).join(" "))
+        let (is_done, text) = self.nodes[0].command(line);
+        (is_done, Vec::from_iter(text.split_whitespace()).join(" "))
     }
 
     /// A command that must succeed. It is repeated while it fails without effect because a leader is missing.
@@ -93,29 +82,25 @@ impl Scene {
 
     /// Repeats a command until it prints all `texts`.
     pub(super) fn await_output(&self, line: &str, texts: &[&str]) -> String {
-        let mut last = String::new();
         eventually(&format!("`{line}` prints {texts:?}"), || {
-            let (_, text) = self.try_command(line);
-            if text != last {
-                thetis_e2e::say(&format!("  {line}: {text}"));
-                last.clone_from(&text);
-            }
-            texts.iter().all(|it| text.contains(it)).then_some(text)
+            such_that(self.try_command(line).1, |text| texts.iter().all(|it| text.contains(it)))
         })
     }
 
     pub(super) fn console_shows(&self, page: &str, texts: &[&str]) {
-        console::shows(&self.admins[2], None, page, texts);
+        console::shows(self.nodes[2].admin(), None, page, texts);
     }
 
     /// Waits until a series has this sum over all nodes.
     pub(super) fn await_metric(&self, series: &str, sum: f64) {
-        let of_node = |admin: &String| {
-            let text = crate::admin::get(admin, "/metrics").1;
+        let of_node = |node: &Server| {
+            let text = get(node.admin(), "/metrics").1;
             text.lines().find_map(|it| it.strip_prefix(series)?.trim().parse::<f64>().ok())
         };
         eventually(&format!("{series} is {sum}"), || {
-            (self.admins.iter().filter_map(of_node).reduce(|a, b| a + b) == Some(sum)).then_some(())
+            such_that(self.nodes.iter().filter_map(of_node).reduce(|a, b| a + b), |it| {
+                *it == Some(sum)
+            })
         });
     }
 
@@ -129,8 +114,9 @@ fn await_lags(api: &Api, query: &str, expected: &str) {
     eventually(&format!("/readers{query} has {expected}"), || {
         let page = api.send("GET", &format!("/readers{query}"), None).1;
         let lag = |it: &Value| format!("{}={}", it["name"].as_str().unwrap_or_default(), it["lag"]);
-        (Vec::from_iter(page["items"].as_array()?.iter().map(lag)).join(" ") == expected)
-            .then_some(())
+        let lags =
+            page["items"].as_array().map(|all| Vec::from_iter(all.iter().map(lag)).join(" "));
+        such_that(lags, |it| it.as_deref() == Some(expected))
     });
 }
 
@@ -151,9 +137,8 @@ pub(super) fn assert_refused(
 
 #[test]
 fn readers_of_every_kind_are_listed_moved_and_deleted() {
-    const TEST: &str = "api::readers::readers_of_every_kind_are_listed_moved_and_deleted";
     let topics = [("orders", 3), ("jobs", 1), ("unread", 1)];
-    let Some(mut scene) = Scene::start(TEST, &topics, true) else { return };
+    let mut scene = Scene::start(&topics, true);
     fill(&mut scene);
     refusals(&scene);
     resets(&mut scene);
@@ -162,10 +147,10 @@ fn readers_of_every_kind_are_listed_moved_and_deleted() {
     scene.nodes[2].stop(Stop::Kill);
     // The list is served during the failover, too.
     scene.await_output("reader list", &["node 3", "audit"]);
-    await_takeover_of(3, &scene.admins[0]);
+    scene.nodes.await_takeover(3, 0);
     await_lags(&scene.api, "", "GET=4 audit=7 billing=6 mirror=3 workers=2");
     eventually("the lost node is named", || {
-        (scene.api.get("/readers")["unanswered"][0]["node"] == 3).then_some(())
+        scene.api.get("/readers")["unanswered"][0]["node"] == 3
     });
     // The clients go on where the operator has put them.
     assert_eq!(scene.step("join again billing orders consumer, read again 6"), "2 2 2 3 3 3");
@@ -200,8 +185,12 @@ fn fill(scene: &mut Scene) {
     (0..3).for_each(|at| assert_eq!(scene.text("GET log"), format!("OK {at}")));
     assert_eq!(scene.text("CURSOR log mirror 1"), "OK 1");
 
-    for admin in [&scene.admins[0], &scene.admins[2]] {
-        await_lags(&Api::new(admin), "?sort=lag", "mirror=4 audit=3 GET=2 billing=0 workers=0");
+    for index in [0, 2] {
+        await_lags(
+            &scene.nodes[index].api(),
+            "?sort=lag",
+            "mirror=4 audit=3 GET=2 billing=0 workers=0",
+        );
     }
     await_lags(&scene.api, "?topic=orders", "audit=3 billing=0");
     await_lags(&scene.api, "?kind=share_group", "workers=0");
@@ -266,13 +255,11 @@ fn resets(scene: &mut Scene) {
 fn rights(scene: &mut Scene) {
     scene.step("reserve audit bob, begin_kafka payer unread");
     let pulsar = scene.step("begin_pulsar unread");
-    let root = Api::new(&scene.admins[1]).login("root", "secret");
+    let root = scene.nodes[1].api();
     root.ok("PUT", "/users/alice", Some(&json!({ "password": "secret" })));
     let alice = root.login("alice", "secret");
     let await_total = |path: &str, total: u32| {
-        eventually(&format!("{path} has {total}"), || {
-            (alice.get(path)["total"] == total).then_some(())
-        });
+        eventually(&format!("{path} has {total}"), || alice.get(path)["total"] == total);
     };
     for list in ["/readers", "/producers", "/transactions"] {
         assert_eq!(alice.get(list)["total"], 0, "{list}");
@@ -302,13 +289,11 @@ fn rights(scene: &mut Scene) {
     scene.command("acl add --user alice --group billing --topic orders --operation read");
     await_total("/producers?topic=orders", 3);
     eventually("she may reset the group", || {
-        (alice.send("POST", "/readers/group/billing/reset?dry_run=true", Some(&latest)).0 == 200)
-            .then_some(())
+        alice.send("POST", "/readers/group/billing/reset?dry_run=true", Some(&latest)).0 == 200
     });
     assert_refused(&alice, "DELETE /readers/group/billing", None, 403, "Delete");
     eventually("her node knows that the subscription is reserved", || {
-        (alice.send("DELETE", "/readers/subscription/audit?dry_run=true", None).0 == 403)
-            .then_some(())
+        alice.send("DELETE", "/readers/subscription/audit?dry_run=true", None).0 == 403
     });
     assert_refused(&alice, "DELETE /readers/subscription/audit", None, 403, "may not use");
 }

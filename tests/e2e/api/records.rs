@@ -6,21 +6,17 @@ use std::net::TcpStream;
 
 use serde_json::{Value, json};
 use thetis_e2e::api::Api;
+use thetis_e2e::builder::Listener::{Admin, Pulsar, Text};
+use thetis_e2e::cluster::Cluster;
 use thetis_e2e::driver::Driver;
-use thetis_e2e::reproduce;
-use thetis_e2e::server::{Server, Stop, free_address, run};
+use thetis_e2e::server::{Server, Stop, run};
+use thetis_e2e::wait::eventually;
 use thetis_e2e::wire::batch::{self, Codec, Producer, Record};
-use thetis_e2e::wire::requests::{eventually, produce_body, read_produced};
-use thetis_e2e::wire::{ANSWER_WAIT, Connection, api, code};
-
-use crate::cluster::{await_balance, await_takeover_of};
+use thetis_e2e::wire::requests::{produce_body, read_produced};
+use thetis_e2e::wire::{ANSWER_WAIT, api, code};
 
 /// Lines of empty events after which a follower gives up: some minutes.
 const IDLE_LINES_MAX: usize = 120;
-
-fn kafka(node: &Server) -> Connection {
-    Connection::open(node.bootstrap()).expect("it listens")
-}
 
 fn try_append(api: &Api, topic: &str, records: impl IntoIterator<Item = Value>) -> (u16, Value) {
     let body = json!({ "records": Vec::from_iter(records) });
@@ -40,7 +36,7 @@ fn append(api: &Api, topic: &str, records: impl IntoIterator<Item = Value>) -> V
 
 fn await_leaders(api: &Api, topic: &str) {
     let status = || api.send("GET", &format!("/topics/{topic}/records"), None).0;
-    eventually("the node reaches all leaders", || (status() == 200).then_some(()));
+    eventually("the node reaches all leaders", || status() == 200);
 }
 
 fn list(array: &Value) -> Vec<Value> {
@@ -143,28 +139,19 @@ impl Follower {
 
 #[test]
 fn any_node_serves_the_records_of_all_protocols() {
-    const TEST: &str = "api::records::any_node_serves_the_records_of_all_protocols";
-    reproduce(TEST);
-    let meeting = free_address();
-    let [admins, pulsars] = [(); 2].map(|()| [(); 3].map(|()| free_address()));
-    let start = |(flag, at): (&str, usize)| {
-        let flags = [flag, &meeting, "--admin", &admins[at], "--pulsar", &pulsars[at]];
-        Server::start_with_text_and(TEST, &flags.map(str::to_owned))
-    };
-    let nodes = [("--cluster", 0), ("--join", 1), ("--join", 2)].into_iter().map(start);
-    let Some(mut nodes) = nodes.collect::<Option<Vec<_>>>() else { return };
-    await_balance(&admins);
-    let apis = admins.each_ref().map(|it| Api::new(it));
+    let mut nodes = Server::builder().listen(&[Text, Pulsar]).cluster(3);
+    nodes.await_balance();
+    let apis = [0, 1, 2].map(|index| nodes[index].api());
     for (topic, partitions) in [("mixed", 1), ("keyed", 6), ("paged", 6), ("large", 1)] {
-        kafka(&nodes[0]).request_topic(topic, partitions, &[("max.message.bytes", "60000000")]);
+        nodes[0].connect().request_topic(topic, partitions, &[("max.message.bytes", "60000000")]);
         for api in &apis {
             await_leaders(api, topic);
         }
     }
-    exchange_with_other_protocols(&nodes[0], &pulsars[0], &apis);
-    search(&apis[2], &admins[1]);
+    exchange_with_other_protocols(&nodes[0], &apis);
+    search(&apis[2], nodes[1].admin());
     page(&apis[1]);
-    follow_across_a_failover(&mut nodes, &admins);
+    follow_across_a_failover(&mut nodes);
     download_a_large_record(&nodes[..2], &apis);
 
     let follower = Follower::of(apis[1].open("GET", "/topics/large/follow", None));
@@ -172,7 +159,7 @@ fn any_node_serves_the_records_of_all_protocols() {
     assert_eq!(follower.end(), "not_found");
 }
 
-fn exchange_with_other_protocols(node: &Server, pulsar: &str, apis: &[Api; 3]) {
+fn exchange_with_other_protocols(node: &Server, apis: &[Api; 3]) {
     let headers = json!([{ "name": "h", "value": "v" }]);
     let number = json!({ "key": "k", "value": "9007199254740993", "headers": headers, "timestamp_ms": 1000 });
     append(&apis[1], "mixed", [number]);
@@ -195,7 +182,7 @@ fn exchange_with_other_protocols(node: &Server, pulsar: &str, apis: &[Api; 3]) {
     );
     text.put("mixed", "Täxt").expect("it takes the record");
 
-    let mut clients = Driver::python("api_records.py", &[node.bootstrap(), pulsar]);
+    let mut clients = Driver::python("api_records.py", &[node.bootstrap(), node.pulsar()]);
     clients.await_word("open");
     for api in apis {
         assert_refused(try_append(api, "large", [json!({})]), 409, "exclusive access");
@@ -278,31 +265,32 @@ fn page(api: &Api) {
     assert!(list(&api.get("/topics/paged/records?preview_bytes=65536")["items"]).len() < 80);
 }
 
-fn follow_across_a_failover(nodes: &mut [Server], admins: &[String; 3]) {
+fn follow_across_a_failover(nodes: &mut Cluster) {
+    let api = nodes[1].api();
     let write = |partitions| {
-        let one = |index| append(&Api::new(&admins[1]), "keyed", [json!({ "partition": index })]);
+        let one = |index| append(&api, "keyed", [json!({ "partition": index })]);
         places(&Vec::from_iter((0..partitions).flat_map(one)))
     };
     let follow =
-        |at: usize| Follower::of(Api::new(&admins[at]).open("GET", "/topics/keyed/follow", None));
+        |at: usize| Follower::of(nodes[at].api().open("GET", "/topics/keyed/follow", None));
     let [mut staying, mut lost] = [0, 2].map(follow);
     let before = write(6);
     assert_eq!(places(&staying.records(6)), before);
     assert_eq!(places(&lost.records(6)), before);
 
     nodes[2].stop(Stop::Kill);
-    admins[..2].iter().for_each(|admin| await_takeover_of(3, admin));
-    await_leaders(&Api::new(&admins[1]), "keyed");
+    (0..2).for_each(|asked| nodes.await_takeover(3, asked));
+    await_leaders(&api, "keyed");
     // The metadata may still be electing its leader. The writes below need the new partition.
     let growth = json!({ "partitions": 7 });
-    let grow = || Api::new(&admins[1]).send("POST", "/topics/keyed/partitions", Some(&growth)).0;
-    eventually("the topic grows", || (grow() != 503).then_some(()));
-    await_leaders(&Api::new(&admins[1]), "keyed");
+    let grow = || api.send("POST", "/topics/keyed/partitions", Some(&growth)).0;
+    eventually("the topic grows", || grow() != 503);
+    await_leaders(&api, "keyed");
     let after = write(7);
     assert_eq!(places(&staying.records(7)), after);
-    let mut socket = TcpStream::connect(&admins[1]).expect("it listens");
+    let mut socket = TcpStream::connect(nodes[1].admin()).expect("it listens");
     socket.set_read_timeout(Some(ANSWER_WAIT)).expect("it is not zero");
-    let headers = format!("host: {}\r\nlast-event-id: {}\r\n", admins[1], lost.id);
+    let headers = format!("host: {}\r\nlast-event-id: {}\r\n", nodes[1].admin(), lost.id);
     write!(socket, "GET /api/v1/topics/keyed/follow HTTP/1.0\r\n{headers}\r\n")
         .expect("a request can be sent");
     assert_eq!(places(&Follower::of(socket).records(7)), after);
@@ -313,8 +301,8 @@ fn download_a_large_record(nodes: &[Server], apis: &[Api; 3]) {
     let value = Vec::from_iter(0..251).repeat(200_000);
     let batch = batch::encode(&[Record::new(1, &value)], Codec::None, Producer::ANONYMOUS);
     let body = produce_body("large", 0, -1, &batch);
-    let takes = |node| {
-        let response = kafka(node).call(api::PRODUCE, 7, &body).expect("it responds");
+    let takes = |node: &Server| {
+        let response = node.connect().call(api::PRODUCE, 7, &body).expect("it responds");
         read_produced(response).code == code::NONE
     };
     let leader = eventually("a node takes the record", || nodes.iter().position(takes));
@@ -326,21 +314,18 @@ fn download_a_large_record(nodes: &[Server], apis: &[Api; 3]) {
 
 #[test]
 fn rules_rights_and_limits_hold() {
-    const TEST: &str = "api::records::rules_rights_and_limits_hold";
-    reproduce(TEST);
-    let (home, admin) = (tempfile::tempdir().unwrap(), free_address());
+    let home = tempfile::tempdir().unwrap();
     std::fs::write(home.path().join("login"), "admin:secret\n").unwrap();
-    let flags = format!(
-        "--admin={admin} --admin-authenticate=true --access-enforce-acls=true --upkeep-interval=100ms \
-         --access-super-users=User:ANONYMOUS"
-    );
-    let mut flags = Vec::from_iter(flags.split(' ').map(str::to_owned));
-    flags.push(format!("--access-admin-file={}", home.path().join("login").display()));
-    let Some(mut node) = Server::start_ours_with(TEST, &flags) else { return };
-    let api = Api::new(&admin).login("admin", "secret");
-    kafka(&node).create_topic("small", 2, &[("max.message.bytes", "1000")]);
+    let mut node = Server::builder()
+        .listen(&[Admin])
+        .flags(["--admin-authenticate=true", "--access-enforce-acls=true"])
+        .flags(["--upkeep-interval=100ms", "--access-super-users=User:ANONYMOUS"])
+        .flags([format!("--access-admin-file={}", home.path().join("login").display())])
+        .start();
+    let api = node.api().login("admin", "secret");
+    node.connect().create_topic("small", 2, &[("max.message.bytes", "1000")]);
     let compacts = [("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0")];
-    kafka(&node).create_topic("table", 1, &compacts);
+    node.connect().create_topic("table", 1, &compacts);
     refuse_bad_requests(&api);
     read_across_gaps(&node, &api);
     enforce_rights_and_quotas(&api);
@@ -348,7 +333,7 @@ fn rules_rights_and_limits_hold() {
     let follow = || Follower::of(api.open("GET", "/topics/small/follow", None));
     let followers = [(); 16].map(|()| follow());
     assert_refused(api.send("GET", "/topics/small/follow", None), 429, "16 followers");
-    assert_eq!(crate::admin::get(&admin, "/ready").0, 200);
+    assert_eq!(thetis_e2e::api::get(node.admin(), "/ready").0, 200);
     node.restart(Stop::Term);
     followers.into_iter().for_each(|it| assert_eq!(it.end(), "unavailable"));
     assert_eq!(values(&all(&api, "table/records?limit=1")), ["0", "999"]);
@@ -391,16 +376,14 @@ fn refuse_bad_requests(api: &Api) {
 fn read_across_gaps(node: &Server, api: &Api) {
     let update = |n: u32| json!({ "key": n.min(1).to_string(), "value": n.to_string() });
     append(api, "table", (0..1000).map(update));
-    eventually("the topic is compacted", || {
-        (all(api, "table/records?limit=1000").len() == 2).then_some(())
-    });
+    eventually("the topic is compacted", || all(api, "table/records?limit=1000").len() == 2);
     assert_eq!(numbers(&all(api, "table/records?limit=1&from=latest"), "offset"), [999, 0]);
     assert_eq!(numbers(&all(api, "table/records?offset=1"), "offset"), [999]);
 
     append(api, "small", vec![json!({ "partition": 1 }); 6]);
     let first = |from| api.get(&format!("/topics/small/records?partition=1&limit=1&from={from}"));
     let pages = [(first("earliest"), 1, vec![3, 4, 5]), (first("latest"), 0, vec![4, 3])];
-    assert_eq!(kafka(node).delete_records("small", 1, 3), (3, code::NONE));
+    assert_eq!(node.connect().delete_records("small", 1, 3), (3, code::NONE));
     for (page, skipped_from, offsets) in pages {
         let next = api.get(&format!(
             "/topics/small/records?cursor={}",

@@ -1,32 +1,18 @@
 //! The cost of a topic in objects after a move, and the API beside a node that hangs.
 
 use serde_json::{Value, json};
-use thetis_e2e::api::Api;
-use thetis_e2e::reproduce;
-use thetis_e2e::server::{Server, free_address, run};
-use thetis_e2e::wire::requests::eventually;
-
-use crate::cluster::await_balance;
+use thetis_e2e::server::{Server, run};
+use thetis_e2e::wait::eventually;
 
 const VALUE_BYTES: usize = 100_000;
 
 #[test]
 fn a_moved_topic_keeps_its_cost_and_a_paused_node_is_named() {
-    const TEST: &str = "api::storage::a_moved_topic_keeps_its_cost_and_a_paused_node_is_named";
-    reproduce(TEST);
     let bucket = tempfile::tempdir().unwrap();
-    let (meeting, admins) = (free_address(), [(); 3].map(|()| free_address()));
-    let start = |(role, admin): (&str, &String)| {
-        let objects = format!("--objects=file://{}", bucket.path().display());
-        Server::start_ours_with(
-            TEST,
-            &[format!("--{role}={meeting}"), format!("--admin={admin}"), objects],
-        )
-    };
-    let nodes = ["cluster", "join", "join"].into_iter().zip(&admins).map(start);
-    let Some(nodes) = nodes.collect::<Option<Vec<_>>>() else { return };
-    await_balance(&admins);
-    let api = Api::new(&admins[0]);
+    let objects = format!("--objects=file://{}", bucket.path().display());
+    let nodes = Server::builder().flags([objects]).cluster(3);
+    nodes.await_balance();
+    let api = nodes[0].api();
     let send = |method, path, body: Value| {
         eventually(path, || Some(api.send(method, path, Some(&body))).filter(|it| it.0 != 503))
     };
@@ -43,9 +29,9 @@ fn a_moved_topic_keeps_its_cost_and_a_paused_node_is_named() {
 
     for node in [2, 3] {
         let moved = || send("POST", "/cluster/moves", json!({ "topic": "t", "node": node })).1;
-        eventually("it has moved", || (moved()["pending"] == 0).then_some(()));
+        eventually("it has moved", || moved()["pending"] == 0);
     }
-    for admin in &admins {
+    for admin in nodes.iter().map(Server::admin) {
         eventually("the record has its cost", || {
             let output = run("cost").args(["t", "--json", "--admin", admin]).output().unwrap();
             let cost: Value = serde_json::from_slice(&output.stdout).ok()?;

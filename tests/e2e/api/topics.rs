@@ -3,15 +3,13 @@
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::{CreateTopicsRequest, TopicName};
 use serde_json::{Value, json};
-use thetis_e2e::api::Api;
-use thetis_e2e::reproduce;
-use thetis_e2e::server::{Server, Stop, free_address, run};
-use thetis_e2e::wire::Connection;
+use thetis_e2e::api::{Api, get};
+use thetis_e2e::builder::Listener::Admin;
+use thetis_e2e::server::{Server, Stop, run};
+use thetis_e2e::wait::{eventually, such_that};
 use thetis_e2e::wire::batch::{self, Codec, Producer, Record};
-use thetis_e2e::wire::requests::eventually;
 
-use crate::admin::{get, metric};
-use crate::cluster::{await_balance, three};
+use crate::cluster::three;
 
 /// Writes records of 1 000 bytes through Kafka's protocol, each as a batch of its own.
 pub(super) fn fill(node: &Server, topic: &str, partition: u32, records: usize) {
@@ -32,8 +30,9 @@ pub(super) fn column(list: &Value, pointer: &str) -> Value {
 
 fn await_column(api: &Api, path: &str, pointer: &str, expected: &Value) {
     eventually(&format!("{path} has {expected} at {pointer}"), || {
-        let (status, page) = api.send("GET", path, None);
-        (status == 200 && column(&page["items"], pointer) == *expected).then_some(())
+        such_that(api.send("GET", path, None), |(status, page)| {
+            *status == 200 && column(&page["items"], pointer) == *expected
+        })
     });
 }
 
@@ -61,12 +60,10 @@ fn setting(api: &Api, key: &str) -> Value {
 
 #[test]
 fn any_node_changes_and_measures_a_topic_also_after_a_failover() {
-    const TEST: &str = "api::topics::any_node_changes_and_measures_a_topic_also_after_a_failover";
     const PARTITIONS: &str = "/topics/orders/partitions";
-    reproduce(TEST);
-    let Some((mut nodes, admins)) = three(TEST) else { return };
-    await_balance(&admins);
-    let [one, two, last] = &admins.each_ref().map(|it| Api::new(it));
+    let mut nodes = three();
+    nodes.await_balance();
+    let [one, two, last] = &[0, 1, 2].map(|index| nodes[index].api());
     let orders = json!({"name": "orders", "partitions": 2, "settings": {"retention.ms": "1h"}});
     ok(one, "POST /topics?dry_run=true", &orders);
     ok(one, "POST /topics", &orders);
@@ -135,18 +132,14 @@ fn refuses_bad_requests(api: &Api) {
 
 #[test]
 fn sizes_and_metrics_follow_records_into_objects_and_series_are_limited() {
-    const TEST: &str =
-        "api::topics::sizes_and_metrics_follow_records_into_objects_and_series_are_limited";
-    reproduce(TEST);
-    let (admin, objects) = (free_address(), tempfile::tempdir().expect("there is room"));
+    let objects = tempfile::tempdir().expect("there is room");
     let flags = [
-        format!("--admin={admin}"),
-        format!("--objects=file://{}", objects.path().display()),
-        "--topic-profile=WAL_SYNC_OBJECT".to_owned(),
+        &format!("--objects=file://{}", objects.path().display()),
+        "--topic-profile=WAL_SYNC_OBJECT",
     ];
-    let Some(mut server) = Server::start_ours_with(TEST, &flags) else { return };
-    let api = &Api::new(&admin);
-    let mut kafka = Connection::open(server.bootstrap()).expect("the server listens");
+    let mut server = Server::builder().listen(&[Admin]).flags(flags).start();
+    let api = &server.api();
+    let mut kafka = server.connect();
     kafka.create_topic("orders", 1, &[]);
     assert_eq!(setting(api, "thetis.profile"), json!(["WAL_SYNC_OBJECT", "node"]));
     let [large, small] = [9_000, 10].map(|bytes| {
@@ -165,41 +158,38 @@ fn sizes_and_metrics_follow_records_into_objects_and_series_are_limited() {
     for size in ["/size/object_bytes", "/size/bytes"] {
         await_column(api, "/topics?search=orders", size, &json!([large + small]));
     }
-    let total = |name| metric(&admin, &format!("thetis_topic_{name}_total{{topic=\"orders\"}}"));
+    let total = |name| server.metric(&format!("thetis_topic_{name}_total{{topic=\"orders\"}}"));
     let totals = eventually("the read is sampled", || {
         let is_sampled = total("out_records") > 0.0 && total("out_bytes") > 0.0;
         is_sampled.then(|| ["in_records", "in_bytes", "out_records", "out_bytes"].map(total))
     });
     assert_eq!(totals, [4, large + small, 2, small].map(|it| it as f64));
-    assert_eq!(get(&admin, "/metrics").1.matches("topic_in_bytes_total{").count(), 500);
-    assert!(metric(&admin, "thetis_topics_omitted") >= 1.0);
+    assert_eq!(get(server.admin(), "/metrics").1.matches("topic_in_bytes_total{").count(), 500);
+    assert!(server.metric("thetis_topics_omitted") >= 1.0);
 
     ok(api, "POST /topics/orders/trim", &json!({"before": {"offset": 2}}));
     server.restart(Stop::Term);
     await_column(api, "/topics/orders/partitions", "/log/size/object_bytes", &json!([small]));
     let stored = "thetis_topic_stored_bytes{topic=\"orders\",place=\"objects\"}";
-    assert_eq!(metric(&admin, stored), small as f64);
+    assert_eq!(server.metric(stored), small as f64);
 }
 
 #[test]
 fn a_user_sees_and_changes_only_what_the_acls_allow() {
-    const TEST: &str = "api::topics::a_user_sees_and_changes_only_what_the_acls_allow";
-    reproduce(TEST);
-    let (admin, login) = (free_address(), tempfile::NamedTempFile::new().expect("there is room"));
+    let login = tempfile::NamedTempFile::new().expect("there is room");
     std::fs::write(&login, "root:secret\n").expect("there is room");
     let flags = [
-        format!("--admin={admin}"),
-        format!("--access-admin-file={}", login.path().display()),
-        "--admin-authenticate=true".to_owned(),
-        "--access-enforce-acls=true".to_owned(),
+        &format!("--access-admin-file={}", login.path().display()),
+        "--admin-authenticate=true",
+        "--access-enforce-acls=true",
     ];
-    let Some(_server) = Server::start_ours_with(TEST, &flags) else { return };
-    let [root, alice] = &["root", "alice"].map(|user| Api::new(&admin).login(user, "secret"));
+    let server = Server::builder().listen(&[Admin]).flags(flags).start();
+    let [root, alice] = &["root", "alice"].map(|user| server.api().login(user, "secret"));
     ok(root, "PUT /users/alice", &json!({"password": "secret"}));
     ok(root, "POST /topics", &json!({"name": "hidden"}));
     for operation in ["describe", "create"] {
         let mut acl = run("acl");
-        acl.args(["add", "--user=alice", "--topic=orders", "--admin", &admin]);
+        acl.args(["add", "--user=alice", "--topic=orders", "--admin", server.admin()]);
         acl.args(["--operation", operation, "--login"]).arg(login.path());
         let output = acl.output().expect("the program runs");
         assert!(output.status.success(), "{output:?}");

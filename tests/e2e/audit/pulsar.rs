@@ -4,8 +4,8 @@ use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use thetis_e2e::reproduce;
-use thetis_e2e::server::{Server, free_address};
+use thetis_e2e::builder::Listener::Pulsar;
+use thetis_e2e::server::Server;
 
 use super::assert_trail;
 use crate::tls::thetis;
@@ -84,35 +84,32 @@ impl Client {
 
 #[test]
 fn logins_denials_and_changes_are_recorded() {
-    const TEST: &str = "audit::pulsar::logins_denials_and_changes_are_recorded";
-    reproduce(TEST);
     let home = tempfile::tempdir().unwrap();
     let file = |name: &str, text: &str| {
         fs::write(home.path().join(name), text).unwrap();
         home.path().join(name).display().to_string()
     };
-    let (admin, address) = (file("admin", "admin:hush-admin\n"), free_address());
+    let admin = file("admin", "admin:hush-admin\n");
     let flags = [
-        format!("--access-admin-file={admin}"),
-        format!("--pulsar={address}"),
-        "--access-enforce-acls=true".to_owned(),
-        "--kafka-authenticate=true".to_owned(),
-        "--pulsar-authenticate=true".to_owned(),
-        "--log-format=json".to_owned(),
+        &format!("--access-admin-file={admin}"),
+        "--access-enforce-acls=true",
+        "--kafka-authenticate=true",
+        "--pulsar-authenticate=true",
+        "--log-format=json",
     ];
-    let Some(mut server) = Server::start_ours_with(TEST, &flags) else { return };
+    let mut server = Server::builder().listen(&[Pulsar]).flags(flags).start();
     server.lead_everything();
     let add = ["user", "add", "bob", "--password-file", &file("password", "hush-bob\n")];
     thetis(&[&add[..], &["--server", server.bootstrap(), "--login", &admin]].concat(), "");
 
-    let mut client = Client::connect(&address, "admin:hush-admin", CONNECTED);
+    let mut client = Client::connect(server.pulsar(), "admin:hush-admin", CONNECTED);
     assert_eq!([client.produce(), client.subscribe()], [PRODUCER_SUCCESS, SUCCESS]);
     assert_eq!(client.ask(SEEK, &[number(1, 1), number(2, 3), number(4, 0)]), SUCCESS);
     assert_eq!(client.subscribe(), SUCCESS);
     assert_eq!(client.ask(UNSUBSCRIBE, &[number(1, 1), number(2, 4)]), SUCCESS);
-    let mut client = Client::connect(&address, "bob:hush-bob", CONNECTED);
+    let mut client = Client::connect(server.pulsar(), "bob:hush-bob", CONNECTED);
     assert_eq!([client.produce(), client.subscribe()], [ERROR, ERROR]);
-    Client::connect(&address, "mallory:hush-guess", ERROR);
+    Client::connect(server.pulsar(), "mallory:hush-guess", ERROR);
 
     let log = server.log();
     assert_trail(&log, &EXPECTED);

@@ -5,6 +5,7 @@ use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;
 
 use serde_json::json;
+use thetis_e2e::builder::Listener::Admin;
 use thetis_e2e::server::{Server, free_address};
 
 use super::Shell;
@@ -29,10 +30,9 @@ fn responding(response: String) -> String {
 
 #[test]
 fn the_next_address_is_tried_but_no_change_is_sent_twice() {
-    const TEST: &str =
-        "command_line::connecting::the_next_address_is_tried_but_no_change_is_sent_twice";
-    let (admin, down, mute) = (free_address(), free_address(), responding(String::new()));
-    let Some(server) = Server::start_ours_with(TEST, &[format!("--admin={admin}")]) else { return };
+    let (down, mute) = (free_address(), responding(String::new()));
+    let server = Server::builder().listen(&[Admin]).start();
+    let admin = server.admin();
     let (kafka, shell) = (server.bootstrap(), Shell::new());
     shell.ok(&format!("topic create t --brokers {down},{mute},{kafka}"));
     shell.ok(&format!("topics rm t --bootstrap-server {kafka},{down}"));
@@ -60,18 +60,17 @@ fn the_next_address_is_tried_but_no_change_is_sent_twice() {
 
 #[test]
 fn a_profile_keeps_addresses_and_login_together() {
-    const TEST: &str = "command_line::connecting::a_profile_keeps_addresses_and_login_together";
-    let (admin, down, local, mut shell) =
-        (free_address(), free_address(), free_address(), Shell::new());
+    let [down, local] = [free_address(), free_address()];
+    let mut shell = Shell::new();
     shell.write("root.login", "root:a-long-password\n");
     shell.write("thetis.toml", &format!("kafka.listen = {local:?}\nadmin.listen = {local:?}\n"));
     let flags = [
-        format!("--admin={admin}"),
-        format!("--access-admin-file={}/root.login", shell.home.path().display()),
-        "--admin-authenticate=true".to_owned(),
-        "--kafka-authenticate=true".to_owned(),
+        &format!("--access-admin-file={}/root.login", shell.home.path().display()),
+        "--admin-authenticate=true",
+        "--kafka-authenticate=true",
     ];
-    let Some(server) = Server::start_ours_with(TEST, &flags) else { return };
+    let server = Server::builder().listen(&[Admin]).flags(flags).start();
+    let admin = server.admin();
     shell.fails("profile set prod --login missing", 2, "missing");
     shell.ok(&format!("profile create prod -b {down},{} --login root.login", server.bootstrap()));
     shell.ok("topic create t --profile prod");
@@ -106,7 +105,7 @@ fn a_profile_keeps_addresses_and_login_together() {
 
     shell.export("THETIS_PROFILE", "prod");
     shell.fails("topic ls", 2, "no saved profile");
-    shell.export("THETIS_ADMIN", &admin);
+    shell.export("THETIS_ADMIN", server.admin());
     shell.ok("gc --dry-run --login root.login");
     shell.write("thetis/profiles.toml", "[profiles.prod]\nsever = \"a:1\"\n");
     shell.fails("profile use --none", 2, "line 2: unknown field `sever`");

@@ -5,10 +5,12 @@ use std::path::Path;
 
 use serde_json::Value;
 use thetis_e2e::api::Api;
+use thetis_e2e::cluster::await_replicas;
 use thetis_e2e::driver::Driver;
+use thetis_e2e::slots;
+use thetis_e2e::wait::eventually;
 
-use super::{Shell, signal, until};
-use crate::cluster::await_copies;
+use super::{Shell, signal};
 
 fn start(shell: &Shell, flags: &str) -> (Driver, Value) {
     let mut demo = Driver::spawn(&mut shell.command(&format!("demo --free-ports --json {flags}")));
@@ -29,6 +31,7 @@ fn have_ended(ready: &Value) -> bool {
 
 #[test]
 fn the_demo_has_traffic_of_both_protocols_and_goes_on_with_its_data() {
+    let _weight = slots::take(slots::NODE);
     let mut shell = Shell::new();
     // The user's settings are not the demo's.
     shell.write("thetis.toml", "admin.authenticate = true\n");
@@ -42,7 +45,7 @@ fn the_demo_has_traffic_of_both_protocols_and_goes_on_with_its_data() {
         ["source=mobile-app", "source=web-shop"].into()
     );
     let api = Api::new(console.trim_end_matches('/'));
-    until(|| {
+    eventually("two readers keep up and one lags", || {
         let readers = api.get("/readers?topic=orders");
         let readers = readers["items"].as_array().unwrap();
         let lag = |name| readers.iter().find(|it| it["name"] == name)?["lag"].as_u64();
@@ -61,18 +64,20 @@ fn the_demo_has_traffic_of_both_protocols_and_goes_on_with_its_data() {
     assert_eq!(shell.ok(&format!("consume greetings -b {}", each(&ready, "kafka")[0])), "hello\n");
     assert!(!have_ended(&ready));
     demo.kill();
-    until(|| have_ended(&ready));
+    eventually("the nodes have ended", || have_ended(&ready));
 }
 
 #[test]
 fn a_demo_cluster_and_its_readers_outlast_a_node() {
+    let _weight = slots::take(3 * slots::NODE);
     let shell = Shell::new();
     let (demo, ready) = start(&shell, "--nodes 3");
-    await_copies(&each(&ready, "admin"));
+    let apis = Vec::from_iter(each(&ready, "admin").iter().map(|admin| Api::new(admin)));
+    await_replicas(&apis);
     // Each node knows the table, whichever leads its partition.
-    for admin in each(&ready, "admin") {
-        until(|| {
-            let table = Api::new(&admin).send("GET", "/tables/sales", None).1;
+    for api in apis {
+        eventually("the table has records, and no bad ones", || {
+            let table = api.send("GET", "/tables/sales", None).1;
             table["partitions"][0]["next_offset"].as_u64() > Some(0) && table["bad_records"] == 0
         });
     }

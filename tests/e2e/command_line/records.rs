@@ -3,22 +3,21 @@
 use serde_json::json;
 use thetis_e2e::driver::Driver;
 use thetis_e2e::server::Server;
+use thetis_e2e::wait::eventually;
 
-use super::{Shell, signal, until};
+use super::{Shell, signal};
 
-fn start(test: &str) -> Option<(Server, Shell)> {
-    let flags = ["--group-rebalance-delay=0ms", "--topic-partitions=1"].map(String::from);
-    let server = Server::start_ours_with(&format!("command_line::records::{test}"), &flags)?;
+fn start() -> (Server, Shell) {
+    let flags = ["--group-rebalance-delay=0ms", "--topic-partitions=1"];
+    let server = Server::builder().flags(flags).start();
     let mut shell = Shell::new();
     shell.export("THETIS_SERVER", server.bootstrap());
-    Some((server, shell))
+    (server, shell)
 }
 
 #[test]
 fn records_have_keys_headers_times_and_topics() {
-    let Some((_server, shell)) = start("records_have_keys_headers_times_and_topics") else {
-        return;
-    };
+    let (_server, shell) = start();
     shell.ok("topics add a -c retention.ms=-1");
     shell.pipe(
         "k:old\ngone:\n",
@@ -58,7 +57,7 @@ fn records_have_keys_headers_times_and_topics() {
 
 #[test]
 fn consume_shares_a_group_with_a_real_client() {
-    let Some((server, shell)) = start("consume_shares_a_group_with_a_real_client") else { return };
+    let (server, shell) = start();
     shell.ok("topic create t -p 2");
     let ours = || Driver::spawn(&mut shell.command("consume t -g g -f --client-id z"));
     let await_assigned = |other: &mut Driver, partitions: &str| {
@@ -89,10 +88,7 @@ fn consume_shares_a_group_with_a_real_client() {
 
 #[test]
 fn a_load_test_counts_what_it_wrote_and_leaves_no_topic() {
-    let Some((_server, shell)) = start("a_load_test_counts_what_it_wrote_and_leaves_no_topic")
-    else {
-        return;
-    };
+    let (_server, shell) = start();
     let report = shell.json("load -n 1001 --size 100 --batch-bytes 4KiB -p 3").remove(0);
     for phase in [&report["written"], &report["read"]] {
         assert_eq!([&phase["records"], &phase["bytes"]], [1001, 100_100], "{report}");
@@ -104,7 +100,7 @@ fn a_load_test_counts_what_it_wrote_and_leaves_no_topic() {
     assert_eq!(shell.json("topic ls").len(), 0);
 
     let endless = Driver::spawn(&mut shell.command("load --duration 1h --rate 10"));
-    until(|| shell.json("topic ls").len() == 1);
+    eventually("its topic exists", || shell.json("topic ls").len() == 1);
     signal(endless.process(), "TERM");
     assert!(endless.finish()[1].starts_with("latency  p50 "));
     assert_eq!(shell.json("topic ls").len(), 0);

@@ -1,29 +1,26 @@
 //! The commands, pages and metrics that only a cluster has.
 
-use thetis_e2e::reproduce;
-use thetis_e2e::server::Stop;
-use thetis_e2e::wire::requests::eventually;
+use thetis_e2e::server::{Server, Stop};
+use thetis_e2e::wait::eventually;
 
 use super::{Found, add_metrics, add_page, fields_of, run};
-use crate::cluster::{seen, three};
 
 #[test]
 #[ignore = "ci: slow"]
 fn commands_pages_and_metrics() {
-    const TEST: &str = "compatibility::cluster::commands_pages_and_metrics";
-    reproduce(TEST);
-    let Some((mut nodes, admins)) = three(TEST) else { return };
-    let admin = &admins[0];
+    let mut nodes = Server::builder().cluster(3);
+    let admin = &nodes[0].admin().to_owned();
     let mut metrics = Found::default();
     add_metrics(&mut metrics, admin);
-    metrics.0.retain(|name, _| name.starts_with("thetis_cluster_"));
+    metrics
+        .retain(|name| name.starts_with("thetis_cluster_") || name.starts_with("thetis_replica_"));
     metrics.keeps("cluster-metrics.txt");
 
     let mut found = Found::default();
     let (_, status) = run(&format!("cluster status --json --admin {admin}"), "");
     found.add("thetis cluster status --json", fields_of(&status));
     add_page(&mut found, admin, "GET /cluster", "");
-    // The release knew these only of the node's own shards. No program loses by getting them for all.
+    // Release 0.2.0 knew these only of the node's own shards. No program loses by getting them for all.
     for items in found.0.values_mut() {
         let unknown = ["shards[].copies[].state null", "shards[].underreplicated_files null"];
         items.extend(unknown.map(str::to_owned));
@@ -43,7 +40,7 @@ fn commands_pages_and_metrics() {
     }
     nodes[2].stop(Stop::Term);
     eventually("the node has left", || {
-        let nodes = seen(admin)["nodes"].take();
+        let nodes = nodes[0].status()["nodes"].take();
         nodes.as_array()?.iter().all(|node| node["node"] != 3 || node["away"] == true).then_some(())
     });
     add_page(&mut found, admin, "POST /cluster/remove", "?node=3");

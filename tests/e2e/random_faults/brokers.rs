@@ -1,12 +1,10 @@
 //! A cluster of Apache Kafka that gets the same faults as the nodes, at the same moments, so that pauses can be compared.
 
 use std::path::Path;
-use std::time::Instant;
 
 use thetis_e2e::apache::Broker;
 use thetis_e2e::network::Network;
-
-use super::{POLL_EVERY, RECOVERY_MAX};
+use thetis_e2e::wait::eventually;
 
 /// The brokers' hosts come after those of the nodes.
 const FIRST_HOST: u32 = 10;
@@ -21,16 +19,13 @@ impl Brokers {
         let hosts = (0..count).map(|number| network.host(FIRST_HOST + number)).collect();
         let brokers = Broker::start_cluster(hosts, logs).unwrap_or_else(|why| panic!("{why}"));
         let brokers = Brokers(brokers);
-        let began = Instant::now();
-        while let Some(defect) = brokers.defect() {
-            assert!(began.elapsed() < RECOVERY_MAX, "Apache Kafka did not start: {defect}");
-            std::thread::sleep(POLL_EVERY);
-        }
+        eventually("Apache Kafka has started", || brokers.defect().map_or(Ok(()), Err));
         brokers
     }
 
-    pub(super) fn addresses(&self) -> Vec<&str> {
-        self.0.iter().map(|broker| broker.address.as_str()).collect()
+    /// Their addresses, separated by commas.
+    pub(super) fn bootstrap(&self) -> String {
+        Vec::from_iter(self.0.iter().map(|broker| broker.address.as_str())).join(",")
     }
 
     pub(super) fn signal(&self, index: usize, name: &str) {

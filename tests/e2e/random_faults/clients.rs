@@ -9,13 +9,14 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use thetis_e2e::builder::Listener::{Pulsar, Text};
 use thetis_e2e::{repository, say, tool};
 
 use super::brokers::Brokers;
 use super::history::History;
-use super::nodes::Nodes;
+use super::nodes::Supervisor;
 use super::pauses;
-use crate::lost_nodes::TextWriter;
+use crate::text_writer::TextWriter;
 
 pub(super) const PROGRAMS: &str = "librdkafka,kafka-java,pulsar-java,compacted";
 pub(super) const KAFKA_PROGRAMS: &str = "librdkafka,kafka-java";
@@ -74,7 +75,7 @@ impl Drop for Program {
 }
 
 /// A client of Kafka's protocol connects to `bootstrap`, and any other to the nodes.
-fn command(program: &str, nodes: &Nodes, bootstrap: &[&str]) -> Command {
+fn command(program: &str, nodes: &Supervisor, bootstrap: &str) -> Command {
     let mut command = match program {
         "librdkafka" => python("tests/clients/python/random_faults.py"),
         "compacted" => python("tests/clients/python/random_faults_compacted.py"),
@@ -83,10 +84,10 @@ fn command(program: &str, nodes: &Nodes, bootstrap: &[&str]) -> Command {
         _ => panic!("{program:?} is no client; choose from {PROGRAMS}"),
     };
     if program == "pulsar-java" {
-        command.arg(nodes.addresses(|it| &it.pulsar).join(","));
-        command.arg(&nodes.addresses(|it| &it.pulsar_http)[0]);
+        command.arg(nodes.cluster.addresses(Pulsar).join(","));
+        command.arg(nodes.cluster[0].pulsar_http());
     } else {
-        command.arg(bootstrap.join(","));
+        command.arg(bootstrap);
     }
     command
 }
@@ -116,11 +117,18 @@ pub(super) struct Clients {
 impl Clients {
     /// Starts the programs with these names, once more for the brokers if there are any, and the text writer. Each topic has
     /// a partition for each node.
-    pub(super) fn start(nodes: &Nodes, brokers: &Brokers, names: &str, logs: &Path) -> Clients {
+    pub(super) fn start(
+        nodes: &Supervisor,
+        brokers: &Brokers,
+        names: &str,
+        logs: &Path,
+    ) -> Clients {
         let partitions = u32::try_from(nodes.count()).expect("there are few");
         let mut programs = Vec::new();
         for name in names.split(',') {
-            for (suffix, bootstrap) in [("", nodes.kafka()), ("-on-apache", brokers.addresses())] {
+            for (suffix, bootstrap) in
+                [("", nodes.cluster.bootstrap()), ("-on-apache", brokers.bootstrap())]
+            {
                 if !bootstrap.is_empty() {
                     let mut command = command(name, nodes, &bootstrap);
                     let name = format!("{name}{suffix}");
@@ -129,7 +137,7 @@ impl Clients {
             }
         }
         let is_over = Arc::new(AtomicBool::new(false));
-        let addresses = nodes.addresses(|it| &it.text);
+        let addresses = nodes.cluster.addresses(Text);
         let shared = Arc::clone(&is_over);
         let text = thread::spawn(move || TextWriter::run_paced(&addresses, "", PUT_EVERY, &shared));
         Clients { programs, is_over, text: Some(text) }
@@ -175,10 +183,10 @@ impl Clients {
     }
 
     /// Reads the text topic through every node, after `stop_writing`.
-    pub(super) fn check_text(&mut self, nodes: &Nodes) {
+    pub(super) fn check_text(&mut self, nodes: &Supervisor) {
         let writer =
             self.text.take().expect("it is checked once").join().expect("it writes to the end");
-        nodes.addresses(|it| &it.text).iter().for_each(|address| writer.check(address));
+        nodes.cluster.addresses(Text).iter().for_each(|address| writer.check(address));
         let longest = Duration::from_millis(writer.pauses_ms.into_iter().max().unwrap_or(0));
         say(&format!("  text: the longest pause {:.1} s", longest.as_secs_f64()));
     }

@@ -5,9 +5,10 @@ use std::sync::{Arc, Mutex, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use thetis_e2e::builder::Listener::{Admin, Pulsar, PulsarHttp};
 use thetis_e2e::seed::Dice;
 
-use super::nodes::{Nodes, request};
+use super::nodes::{Supervisor, request};
 
 /// Moves at a time. One that waits for a paused node does not stop the others.
 const THREADS: usize = 3;
@@ -32,11 +33,11 @@ pub(super) struct Mover {
 
 impl Mover {
     /// It moves nothing yet. Its threads end when it is dropped.
-    pub(super) fn start(nodes: &Nodes, dice: &mut Dice) -> Arc<Mover> {
+    pub(super) fn start(nodes: &Supervisor, dice: &mut Dice) -> Arc<Mover> {
         let mover = Arc::new(Mover {
-            brokers: nodes.addresses(|it| &it.pulsar),
-            webs: nodes.addresses(|it| &it.pulsar_http),
-            admins: nodes.addresses(|it| &it.admin),
+            brokers: nodes.cluster.addresses(Pulsar),
+            webs: nodes.cluster.addresses(PulsarHttp),
+            admins: nodes.cluster.addresses(Admin),
             until: Mutex::new(Instant::now()),
             done: AtomicU64::new(0),
             coordinators_done: AtomicU64::new(0),

@@ -5,14 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 use serde_json::json;
-use thetis_e2e::api::Api;
+use thetis_e2e::api::{get, send_empty};
 use thetis_e2e::bookies::Bookies;
-use thetis_e2e::reproduce;
-use thetis_e2e::server::{Server, free_address};
-use thetis_e2e::wire::requests::eventually;
+use thetis_e2e::builder::Listener::{Admin, Peer, Pulsar, PulsarHttp, Registry, Text};
+use thetis_e2e::server::Server;
+use thetis_e2e::wait::eventually;
 
 use super::{assert_current, cell};
-use crate::admin::{get, send_empty};
 use crate::tls::{Files, thetis};
 
 const HEAD: &str = "\
@@ -69,38 +68,31 @@ struct Families(BTreeMap<String, Family>);
 #[test]
 #[ignore = "ci: bookkeeper"]
 fn the_metrics_are_current() {
-    const TEST: &str = "reference::metrics::the_metrics_are_current";
-    reproduce(TEST);
     let bookies = Bookies::start(1);
     let objects = tempfile::tempdir().expect("a temporary directory can be made");
     let tls = Files::naming(&["localhost"]);
-    let [admin, pulsar_http] = [free_address(), free_address()];
     let flags = [
-        format!("--admin={admin}"),
-        format!("--cluster={}", free_address()),
-        "--rack=a".to_owned(),
-        format!("--pulsar={}", free_address()),
-        format!("--pulsar-http={pulsar_http}"),
-        format!("--registry={}", free_address()),
-        format!("--text-tls-certificate-file={}", tls.path("certificate.pem")),
-        format!("--text-tls-key-file={}", tls.path("key.pem")),
-        format!("--bookkeeper={}?ensemble=1&ack_quorum=1", bookies.url()),
-        format!("--objects=file://{}", objects.path().display()),
-        "--objects-disk-cache=16MiB".to_owned(),
+        "--rack=a",
+        &format!("--text-tls-certificate-file={}", tls.path("certificate.pem")),
+        &format!("--text-tls-key-file={}", tls.path("key.pem")),
+        &format!("--bookkeeper={}?ensemble=1&ack_quorum=1", bookies.url()),
+        &format!("--objects=file://{}", objects.path().display()),
+        "--objects-disk-cache=16MiB",
     ];
-    let Some(node) = Server::start_with_text_and(TEST, &flags) else { return };
+    let node = Server::builder()
+        .listen(&[Text, Admin, Peer, Pulsar, PulsarHttp, Registry])
+        .flags(flags)
+        .start();
     let command = |words: &str| {
         let line = format!("{words} --server={}", node.bootstrap());
-        eventually(words, || {
-            (thetis(&Vec::from_iter(line.split(' ')), "").0 == Some(0)).then_some(())
-        });
+        eventually(words, || thetis(&Vec::from_iter(line.split(' ')), "").0 == Some(0));
     };
     command("topic create orders -p 1 --if-not-exists --set thetis.profile=OBJECT_WAL_SYNC_OBJECT");
     command("topic create sales -p 1 --if-not-exists --set thetis.table=raw");
     command("group reset billing --topic orders --to beginning");
     let subscription = "/admin/v2/persistent/public/default/orders/subscription/shipping";
     eventually("the subscription exists", || {
-        matches!(send_empty(&pulsar_http, "PUT", subscription).0, 204 | 409).then_some(())
+        matches!(send_empty(node.pulsar_http(), "PUT", subscription).0, 204 | 409)
     });
 
     let mut families = Families::default();
@@ -108,11 +100,11 @@ fn the_metrics_are_current() {
     let obstacle = objects.path().join("log");
     fs::write(&obstacle, "").expect("there are no objects yet");
     let record = json!({ "records": [{ "value": "tea" }] });
-    let _append = Api::new(&admin).open("POST", "/topics/orders/records", Some(&record));
-    families.scrape_until(&admin, "thetis_object_failures");
+    let _append = node.api().open("POST", "/topics/orders/records", Some(&record));
+    families.scrape_until(node.admin(), "thetis_object_failures");
     fs::remove_file(&obstacle).expect("the file can be removed");
     for name in LATE {
-        families.scrape_until(&admin, name);
+        families.scrape_until(node.admin(), name);
     }
     assert_current("metrics.md", &families.page());
 }

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use thetis_e2e::reproduce;
-use thetis_e2e::server::{Server, free_address};
+use thetis_e2e::api::get;
+use thetis_e2e::builder::Listener::Admin;
+use thetis_e2e::server::Server;
 
 use super::{assert_current, cell};
-use crate::admin::get;
 
 const HEAD: &str = "\
 # Routes
@@ -25,11 +25,8 @@ const METHODS: [&str; 5] = ["get", "post", "put", "patch", "delete"];
 
 #[test]
 fn the_routes_are_current() {
-    const TEST: &str = "reference::routes::the_routes_are_current";
-    reproduce(TEST);
-    let admin = free_address();
-    let Some(_node) = Server::start_ours_with(TEST, &[format!("--admin={admin}")]) else { return };
-    let (status, document) = get(&admin, "/api/v1/openapi.json");
+    let node = Server::builder().listen(&[Admin]).start();
+    let (status, document) = get(node.admin(), "/api/v1/openapi.json");
     assert_eq!(status, 200, "{document}");
     assert_current("openapi.json", &document);
     assert_current("routes.md", &page(&serde_json::from_str(&document).expect("it is JSON")));

@@ -1,136 +1,162 @@
 //! What the protocols keep besides plain records, as one node and as a cluster of a release left it: transactions,
-//! compaction, users and ACLs, Pulsar's subscriptions, schemas and policies. `released_protocols.py` wrote it and checks it.
+//! compaction, users and ACLs, Pulsar's subscriptions, schemas and policies; from 0.3.0 on also the registry, tables and
+//! a partition that has moved. `released_protocols.py` wrote it and checks it.
 
+use std::fs;
 use std::io::ErrorKind;
 use std::net::TcpListener;
-use std::path::Path;
-use std::time::Duration;
-use std::{fs, thread};
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
+use tempfile::TempDir;
+use thetis_e2e::builder::Listener::{Admin, Pulsar, PulsarHttp, Registry, Text};
+use thetis_e2e::cluster::Cluster;
 use thetis_e2e::driver::Driver;
 use thetis_e2e::server::{Server, Stop, free_address};
-use thetis_e2e::{reproduce, say};
+use thetis_e2e::skip;
+use thetis_e2e::wait::{eventually, such_that};
 
-use super::{acknowledged, unpack};
-use crate::cluster::await_balance;
+use super::{KEEP_OFFSETS, acknowledged, unpack};
 
-/// The commits of the releases that have these protocols.
-const RELEASES: &[&str] = &["3401737"];
+/// The releases that have these protocols.
+const RELEASES: &[&str] = &["0.2.0", "0.3.0"];
 
 /// Where the nodes of the archived clusters reach each other. They have stored these addresses.
 const CLUSTER_ADDRESSES: [&str; 3] = ["127.84.72.1:9384", "127.84.72.2:9384", "127.84.72.3:9384"];
-/// The test that listens here may use `CLUSTER_ADDRESSES`; others on the machine wait.
-const LOCK_ADDRESS: &str = "127.84.72.1:9379";
-/// Ten minutes in all.
-const LOCK_ATTEMPTS_MAX: u32 = 600;
-const LOCK_BACKOFF: Duration = Duration::from_secs(1);
+/// The test that listens here may use the addresses and the table location of the archived clusters; others on the machine wait.
+const CLUSTER_LOCK: &str = "127.84.72.1:9379";
+/// The same for the table location of the archived single nodes.
+const NODE_LOCK: &str = "127.84.72.1:9378";
 
-/// A node on archived data, with a listener for each protocol.
-struct Node {
-    server: Server,
-    sasl: String,
-    pulsar: String,
-    http: String,
-    admin: String,
+/// Waits until no other test listens on `address`. `None` where only 127.0.0.1 is a loopback address.
+fn lock(address: &str) -> Option<TcpListener> {
+    let bound = eventually("no other test uses the archive", || match TcpListener::bind(address) {
+        Err(error) if error.kind() == ErrorKind::AddrInUse => None,
+        bound => Some(bound),
+    });
+    bound.inspect_err(|error| skip(&format!("cannot listen on {address}: {error}"))).ok()
 }
 
-impl Node {
-    /// Starts node `number` of the archive that is unpacked in `archive`.
-    fn start(test: &str, archive: &Path, number: usize, more: &[&str]) -> Option<Node> {
-        let [sasl, pulsar, http, admin] = std::array::from_fn(|_| free_address());
-        let fill = |home: &Path| {
-            let moved = fs::rename(archive.join(format!("node-{number}")), home.join("data"));
-            moved.expect("the archive has the node");
-            let written_with = acknowledged(archive)["flags"].take();
-            let mut flags: Vec<String> = serde_json::from_value(written_with).expect("a list");
-            let users = format!("users=SASL_PLAINTEXT://{sasl}");
-            let token = archive.join("token").display().to_string();
-            let listeners = [
-                ["--kafka-listeners", &users],
-                ["--pulsar", &pulsar],
-                ["--pulsar-http", &http],
-                ["--admin", &admin],
-                ["--text-token-file", &token],
-            ];
-            flags.extend(listeners.as_flattened().iter().chain(more).map(|&flag| flag.to_owned()));
-            flags
-        };
-        let server = Server::start_on(test, fill)?;
-        Some(Node { server, sasl, pulsar, http, admin })
+/// An archive that is unpacked.
+struct Archive {
+    directory: TempDir,
+    /// Iceberg stores absolute paths, so its tables are where the release wrote them, until it is dropped.
+    table_location: Option<PathBuf>,
+}
+
+impl Archive {
+    fn unpack(name: &str) -> Archive {
+        let directory = tempfile::tempdir().expect("a temporary directory can be made");
+        unpack(name, directory.path());
+        let table_location =
+            acknowledged(directory.path())["table_location"].as_str().map(PathBuf::from);
+        if let Some(location) = &table_location {
+            remove_tables(location);
+            // They may be on different file systems.
+            let moved =
+                Command::new("mv").arg(directory.path().join("tables")).arg(location).status();
+            assert!(moved.expect("mv is installed").success(), "the tables cannot be moved");
+        }
+        Archive { directory, table_location }
+    }
+
+    /// The node `number` with a listener for each protocol, not running yet, and the address where users log in.
+    fn node(&self, number: usize) -> (Server, String) {
+        let archive = self.directory.path();
+        let sasl = free_address();
+        let written_with = acknowledged(archive)["flags"].take();
+        let written_with: Vec<String> = serde_json::from_value(written_with).expect("a list");
+        let tables =
+            self.table_location.iter().map(|it| format!("--table-location={}", it.display()));
+        let node = Server::builder()
+            .listen(&[Admin, Pulsar, PulsarHttp, Registry, Text])
+            .flags(written_with)
+            .flags(tables)
+            .flags([KEEP_OFFSETS, &format!("--kafka-listeners=users=SASL_PLAINTEXT://{sasl}")])
+            .flags([format!("--text-token-file={}", archive.join("token").display())])
+            .build();
+        let data = node.data().expect("our own server has a directory");
+        fs::rename(archive.join(format!("node-{number}")), data).expect("the archive has the node");
+        (node, sasl)
     }
 
     /// Finds all that was acknowledged, and what `round` earlier checks have added.
-    fn check(&self, archive: &Path, round: usize) {
-        let acknowledged = archive.join("acknowledged.json").display().to_string();
+    fn check(&self, node: &Server, sasl: &str, round: usize) {
+        let acknowledged = self.directory.path().join("acknowledged.json").display().to_string();
         let round = round.to_string();
         let options = [
             ["--acknowledged", &acknowledged],
             ["--round", &round],
-            ["--kafka", self.server.bootstrap()],
-            ["--sasl", &self.sasl],
-            ["--pulsar", &self.pulsar],
-            ["--http", &self.http],
-            ["--text", self.server.text()],
+            ["--kafka", node.bootstrap()],
+            ["--sasl", sasl],
+            ["--pulsar", node.pulsar()],
+            ["--http", node.pulsar_http()],
+            ["--text", node.text()],
+            ["--admin", node.admin()],
+            ["--registry", node.address(Registry)],
         ];
         let arguments = [&["check"], options.as_flattened()].concat();
         Driver::python("released_protocols.py", &arguments).finish();
     }
 }
 
-#[test]
-fn a_node_opens_whole() {
-    const TEST: &str = "released::protocols::a_node_opens_whole";
-    reproduce(TEST);
-    for release in RELEASES {
-        let archive = tempfile::tempdir().expect("a temporary directory can be made");
-        unpack(&format!("{release}-node"), archive.path());
-        let Some(mut node) = Node::start(TEST, archive.path(), 1, &[]) else { return };
-        node.check(archive.path(), 0);
-        node.server.restart(Stop::Kill);
-        node.check(archive.path(), 1);
+impl Drop for Archive {
+    fn drop(&mut self) {
+        self.table_location.iter().for_each(|location| remove_tables(location));
     }
 }
 
-/// Waits until no other test uses `CLUSTER_ADDRESSES`. `None` where only 127.0.0.1 is a loopback address.
-fn lock_addresses(test: &str) -> Option<TcpListener> {
-    for _ in 0..LOCK_ATTEMPTS_MAX {
-        match TcpListener::bind(LOCK_ADDRESS) {
-            Ok(lock) => return Some(lock),
-            Err(error) if error.kind() == ErrorKind::AddrInUse => thread::sleep(LOCK_BACKOFF),
-            Err(error) => {
-                say(&format!("SKIPPED {test}: cannot listen on {LOCK_ADDRESS}: {error}"));
-                return None;
-            }
-        }
+/// A test that was killed has left them.
+fn remove_tables(location: &Path) {
+    if location.exists() {
+        fs::remove_dir_all(location).expect("the tables of a test can be removed");
     }
-    panic!("another program stays on {LOCK_ADDRESS}");
+}
+
+#[test]
+fn a_node_opens_whole() {
+    let Some(_lock) = lock(NODE_LOCK) else { return };
+    for release in RELEASES {
+        let archive = Archive::unpack(&format!("{release}-node"));
+        let (mut node, sasl) = archive.node(1);
+        node.start_again();
+        archive.check(&node, &sasl, 0);
+        node.restart(Stop::Kill);
+        archive.check(&node, &sasl, 1);
+    }
 }
 
 /// All three nodes were killed at once, and all start with this release. `upgrade.rs` has one after the other.
+fn cluster(release: &str) {
+    let Some(_lock) = lock(CLUSTER_LOCK) else { return };
+    let archive = Archive::unpack(&format!("{release}-cluster"));
+    let (mut nodes, sasl): (Vec<Server>, Vec<String>) = (1..=3).map(|it| archive.node(it)).unzip();
+    for (node, address) in nodes.iter_mut().zip(CLUSTER_ADDRESSES) {
+        node.add_flags(["--cluster", address]);
+        // No node is ready without a majority.
+        node.spawn_again();
+    }
+    for node in &nodes {
+        eventually("the node is ready", || {
+            such_that(node.api().try_outside("GET", "/ready"), |it| matches!(it, Ok((200, _))))
+                .map(drop)
+        });
+    }
+    let mut nodes = Cluster::start(nodes);
+    nodes.await_balance();
+    archive.check(&nodes[1], &sasl[1], 0);
+    nodes[0].restart(Stop::Kill);
+    nodes.await_balance();
+    archive.check(&nodes[2], &sasl[2], 1);
+}
+
+#[test]
+fn a_cluster_of_the_last_release_opens_whole() {
+    cluster(RELEASES[RELEASES.len() - 1]);
+}
+
 #[test]
 #[ignore = "ci: slow"]
-fn a_cluster_opens_whole() {
-    const TEST: &str = "released::protocols::a_cluster_opens_whole";
-    reproduce(TEST);
-    let Some(_lock) = lock_addresses(TEST) else { return };
-    for release in RELEASES {
-        let directory = tempfile::tempdir().expect("a temporary directory can be made");
-        let archive = directory.path();
-        unpack(&format!("{release}-cluster"), archive);
-        // No node is ready without a majority.
-        let nodes: Option<Vec<Node>> = thread::scope(|scope| {
-            let start = |(number, address)| {
-                scope.spawn(move || Node::start(TEST, archive, number, &["--cluster", address]))
-            };
-            let starting: Vec<_> = (1..).zip(CLUSTER_ADDRESSES).map(start).collect();
-            starting.into_iter().map(|node| node.join().expect("the node starts")).collect()
-        });
-        let Some(mut nodes) = nodes else { return };
-        let admins: Vec<String> = nodes.iter().map(|node| node.admin.clone()).collect();
-        await_balance(&admins);
-        nodes[1].check(archive, 0);
-        nodes[0].server.restart(Stop::Kill);
-        await_balance(&admins);
-        nodes[2].check(archive, 1);
-    }
+fn clusters_of_earlier_releases_open_whole() {
+    RELEASES[..RELEASES.len() - 1].iter().for_each(|release| cluster(release));
 }

@@ -2,9 +2,8 @@
 
 use serde_json::json;
 use tempfile::TempDir;
-use thetis_e2e::api::Api;
-use thetis_e2e::reproduce;
-use thetis_e2e::server::{Server, free_address, run};
+use thetis_e2e::builder::Listener::Admin;
+use thetis_e2e::server::{Server, run};
 
 const FILES: [(&str, &str); 7] = [
     ("root", "root:secret"),
@@ -85,25 +84,22 @@ const ALICE: &[Step] = &[
 
 #[test]
 fn subjects_and_topics_are_managed_within_the_users_rights() {
-    const TEST: &str = "schemas::commands::subjects_and_topics_are_managed_within_the_users_rights";
-    reproduce(TEST);
     let files = TempDir::new().expect("there is room");
     for (name, text) in FILES {
         std::fs::write(files.path().join(name), text).expect("there is room");
     }
-    let admin = free_address();
+
     let flags = [
-        format!("--admin={admin}"),
-        "--admin-authenticate=true".to_owned(),
-        "--access-enforce-acls=true".to_owned(),
-        format!("--access-admin-file={}", files.path().join("root").display()),
+        "--admin-authenticate=true",
+        "--access-enforce-acls=true",
+        &format!("--access-admin-file={}", files.path().join("root").display()),
     ];
-    let Some(_server) = Server::start_ours_with(TEST, &flags) else { return };
+    let server = Server::builder().listen(&[Admin]).flags(flags).start();
     let expect = |user: &str, name: &str, (line, code, part): Step| {
         let mut command = run(name);
         command
             .args(line.split(' '))
-            .args(["--admin", &admin, "--login", user])
+            .args(["--admin", server.admin(), "--login", user])
             .current_dir(&files);
         let output = command.output().expect("the program runs");
         let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("it is text");
@@ -113,7 +109,7 @@ fn subjects_and_topics_are_managed_within_the_users_rights() {
             output.status
         );
     };
-    let api = Api::new(&admin).login("root", "secret");
+    let api = server.api().login("root", "secret");
     for name in ["orders", "secret"] {
         api.ok("POST", "/topics", Some(&json!({ "name": name, "partitions": 2 })));
     }
@@ -126,7 +122,7 @@ fn subjects_and_topics_are_managed_within_the_users_rights() {
 
     SUBJECTS.iter().chain(TOPICS).for_each(|step| expect("root", "schema", *step));
     ALICE.iter().for_each(|step| expect("alice", "schema", *step));
-    let listed = Api::new(&admin).login("alice", "secret").get("/schemas");
+    let listed = server.api().login("alice", "secret").get("/schemas");
     let names = listed["items"].as_array().into_iter().flatten().map(|it| &it["name"]);
     assert_eq!(Vec::from_iter(names), ["orders", "orders-key", "orders-value"]);
 }

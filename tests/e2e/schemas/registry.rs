@@ -2,23 +2,23 @@
 
 use serde_json::{Value, json};
 use thetis_e2e::api::Api;
+use thetis_e2e::builder::Builder;
+use thetis_e2e::builder::Listener::{Admin, Registry};
 use thetis_e2e::driver::Driver;
-use thetis_e2e::reproduce;
-use thetis_e2e::server::{Server, Stop, free_address};
-use thetis_e2e::wire::requests::eventually;
+use thetis_e2e::server::{Server, Stop};
+use thetis_e2e::wait::eventually;
 
-use super::Cluster;
-use crate::admin::metric;
 use crate::tls::Files;
+
+fn url(scheme: &str, node: &Server) -> String {
+    format!("{scheme}://{}", node.address(Registry))
+}
 
 #[test]
 fn three_nodes_agree_through_races_failover_and_restart() {
-    const TEST: &str = "schemas::registry::three_nodes_agree_through_races_failover_and_restart";
-    reproduce(TEST);
-    let Some(Cluster { mut nodes, registries, .. }) = Cluster::start(TEST, &[]) else { return };
-    let bootstrap = Vec::from_iter(nodes.iter().map(Server::bootstrap)).join(",");
-    let mut clients =
-        Driver::python("registry/three_nodes.py", &[&bootstrap, &registries.join(",")]);
+    let mut nodes = Server::builder().listen(&[Registry]).cluster(3);
+    let urls = Vec::from_iter(nodes.iter().map(|node| url("http", node))).join(",");
+    let mut clients = Driver::python("registry/three_nodes.py", &[&nodes.bootstrap(), &urls]);
     clients.await_word("kill");
     nodes[0].stop(Stop::Kill);
     clients.send("done");
@@ -30,18 +30,12 @@ fn three_nodes_agree_through_races_failover_and_restart() {
 
 #[test]
 fn all_routes_work_and_their_schemas_are_imported_and_recovered() {
-    const TEST: &str =
-        "schemas::registry::all_routes_work_and_their_schemas_are_imported_and_recovered";
-    reproduce(TEST);
     let bucket = tempfile::tempdir().unwrap();
-    let [old, new, admin] = [(); 3].map(|()| free_address());
-    let objects = format!("file://{}", bucket.path().display());
-    let flags = ["--registry", &old, "--admin", &admin].map(str::to_owned);
-    let Some(_source) = Server::start_ours_with(TEST, &flags) else { return };
-    let flags = ["--registry", &new, "--objects", &objects].map(str::to_owned);
-    let Some(mut target) = Server::start_ours_with(TEST, &flags) else { return };
-    let [old, new] = [old, new].map(|it| format!("http://{it}"));
-    eventually("the log names the registry", || target.log().contains(&new).then_some(()));
+    let objects = format!("--objects=file://{}", bucket.path().display());
+    let source = Server::builder().listen(&[Registry, Admin]).start();
+    let mut target = Server::builder().listen(&[Registry]).flags([objects]).start();
+    let [old, new] = [&source, &target].map(|node| url("http", node));
+    target.await_log(&new);
 
     let mut clients = Driver::python("registry/routes.py", &[&old, &new]);
     clients.await_word("recover");
@@ -50,33 +44,20 @@ fn all_routes_work_and_their_schemas_are_imported_and_recovered() {
     target.start_again();
     clients.send("done");
     clients.finish();
-    assert!(metric(&admin, "thetis_registry_versions") > 0.0);
+    assert!(source.metric("thetis_registry_versions") > 0.0);
 }
 
-/// A node with ACLs whose registry has TLS.
-struct Guarded {
-    server: Server,
-    url: String,
-    root: Api,
-}
-
-/// Only Kafka's listener is told to authenticate.
-fn guarded(test: &str, files: &Files, more: &[String]) -> Option<Guarded> {
-    let [registry, admin] = [free_address(), free_address()];
-    let login = files.path(&format!("login-{admin}"));
+/// A node with ACLs whose registry has TLS. Only Kafka's listener is told to authenticate.
+fn guarded(files: &Files) -> Builder {
+    let login = files.path("login");
     std::fs::write(&login, "root:secret").expect("a file can be written");
-    let flags = [
-        format!("--registry={registry}"),
-        format!("--registry-tls-certificate-file={}", files.path("certificate.pem")),
-        format!("--registry-tls-key-file={}", files.path("key.pem")),
-        format!("--admin={admin}"),
-        format!("--access-admin-file={login}"),
-        "--access-enforce-acls=true".to_owned(),
-        "--kafka-authenticate=true".to_owned(),
-    ];
-    let server = Server::start_ours_with(test, &[&flags, more].concat())?;
-    let root = Api::new(&admin).login("root", "secret");
-    Some(Guarded { server, url: format!("https://{registry}"), root })
+    Server::builder().listen(&[Registry, Admin]).login("root", "secret").flags([
+        &format!("--registry-tls-certificate-file={}", files.path("certificate.pem")),
+        &format!("--registry-tls-key-file={}", files.path("key.pem")),
+        &format!("--access-admin-file={login}"),
+        "--access-enforce-acls=true",
+        "--kafka-authenticate=true",
+    ])
 }
 
 /// Sends a request again while metadata is unavailable, and returns the status.
@@ -100,8 +81,6 @@ fn add_users(root: &Api) {
 
 #[test]
 fn a_subject_is_guarded_as_its_topic_at_each_node() {
-    const TEST: &str = "schemas::registry::a_subject_is_guarded_as_its_topic_at_each_node";
-    reproduce(TEST);
     let files = Files::naming(&["127.0.0.1"]);
     let keys = files.path("keys.json");
     let mut clients =
@@ -113,25 +92,19 @@ fn a_subject_is_guarded_as_its_topic_at_each_node() {
         "--access-token-issuer=test",
         "--access-token-audience=thetis",
     ];
-    let meeting = free_address();
-    let mut nodes = Vec::new();
-    for role in ["--cluster", "--join", "--join"] {
-        let flags = Vec::from_iter(tokens.into_iter().chain([role, &meeting]).map(str::to_owned));
-        let Some(node) = guarded(TEST, &files, &flags) else { return };
-        nodes.push(node);
-    }
-    add_users(&nodes[0].root);
-    clients.send(&Vec::from_iter(nodes.iter().map(|it| it.url.as_str())).join(","));
+    let nodes = guarded(&files).flags(tokens).cluster(3);
+    add_users(&nodes[0].api());
+    clients.send(&Vec::from_iter(nodes.iter().map(|it| url("https", it))).join(","));
     clients.await_word("revoke");
     let import = json!({"schema": "\"int\"", "id": 80});
-    let writer = nodes[1].root.login("writer", "secret");
-    for (user, status) in [(&writer, 403), (&nodes[1].root, 200)] {
+    let writer = nodes[1].api().login("writer", "secret");
+    for (user, status) in [(&writer, 403), (&nodes[1].api(), 200)] {
         assert_eq!(
             status_of(user, "POST", "/subjects/:.moved:orders-key/versions", Some(&import)),
             status
         );
     }
-    status_of(&nodes[2].root, "DELETE", "/acls?principal=User:reader", None);
+    status_of(&nodes[2].api(), "DELETE", "/acls?principal=User:reader", None);
     clients.send("done");
     clients.finish();
     for words in [
@@ -142,7 +115,7 @@ fn a_subject_is_guarded_as_its_topic_at_each_node() {
             line.contains("protocol=\"registry\"") && words.iter().all(|it| line.contains(it))
         };
         eventually(&format!("the audit trail has {words:?}"), || {
-            nodes.iter().any(|it| it.server.log().lines().any(has_all)).then_some(())
+            nodes.iter().any(|it| it.log().lines().any(has_all))
         });
     }
 }
@@ -150,10 +123,8 @@ fn a_subject_is_guarded_as_its_topic_at_each_node() {
 #[test]
 #[ignore = "ci: node"]
 fn kafkajs_needs_only_the_rights_to_write_and_to_read() {
-    const TEST: &str = "schemas::registry::kafkajs_needs_only_the_rights_to_write_and_to_read";
-    reproduce(TEST);
     let files = Files::naming(&["127.0.0.1"]);
-    let Some(node) = guarded(TEST, &files, &[]) else { return };
-    add_users(&node.root);
-    Driver::node("registry.js", &[&node.url, &files.path("certificate.pem")]).finish();
+    let node = guarded(&files).start();
+    add_users(&node.api());
+    Driver::node("registry.js", &[&url("https", &node), &files.path("certificate.pem")]).finish();
 }

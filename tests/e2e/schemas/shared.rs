@@ -4,52 +4,43 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 use thetis_e2e::api::Api;
+use thetis_e2e::builder::Builder;
+use thetis_e2e::builder::Listener::{Admin, Pulsar, PulsarHttp, Registry, Text};
 use thetis_e2e::driver::Driver;
-use thetis_e2e::server::{Server, Stop, free_address, program, run};
-use thetis_e2e::{repository, reproduce};
+use thetis_e2e::repository;
+use thetis_e2e::server::{Server, Stop, program, run};
 
-use crate::cluster::await_balance;
-
-/// A node with all listeners, and their addresses.
-fn start(test: &str, admin: &str, more: &[&str]) -> Option<(Server, Value)> {
-    let [registry, pulsar, http] = [(); 3].map(|()| free_address());
-    let own =
-        ["--admin", admin, "--registry", &registry, "--pulsar", &pulsar, "--pulsar-http", &http];
-    let flags = Vec::from_iter(own.iter().chain(more).map(|it| (*it).to_owned()));
-    let node = Server::start_with_text_and(test, &flags)?;
-    let addresses = json!({
-        "kafka": node.bootstrap(), "text": node.text(), "admin": admin, "registry": registry, "pulsar": pulsar, "http": http,
-    });
-    Some((node, addresses))
+fn node() -> Builder {
+    Server::builder().listen(&[Admin, Registry, Pulsar, PulsarHttp, Text])
 }
 
-fn python(script: &str, nodes: &[Value]) -> Driver {
-    Driver::python(script, &[&json!(nodes).to_string(), &program().to_string_lossy()])
+fn python(script: &str, nodes: &[Server]) -> Driver {
+    let addresses = nodes.iter().map(|it| {
+        json!({
+            "kafka": it.bootstrap(), "text": it.text(), "admin": it.admin(), "registry": it.address(Registry),
+            "pulsar": it.pulsar(), "http": it.pulsar_http(),
+        })
+    });
+    Driver::python(
+        script,
+        &[&Value::from_iter(addresses).to_string(), &program().to_string_lossy()],
+    )
 }
 
 #[test]
 #[ignore = "ci: slow"]
 fn each_side_decodes_the_other_and_unfit_records_are_refused() {
-    const TEST: &str = "schemas::shared::each_side_decodes_the_other_and_unfit_records_are_refused";
-    reproduce(TEST);
-    let meeting = free_address();
-    let admins = [(); 3].map(|()| free_address());
-    let roles = [("--cluster", "a"), ("--join", "b"), ("--join", "c")];
-    let started = admins.iter().zip(roles).map(|(admin, (role, rack))| {
-        let quick = [
-            "--upkeep-interval=500ms",
-            "--kafka-internal-partitions=3",
-            "--pulsar-message-size-max=128KiB",
-        ];
+    let node = node().flags([
+        "--upkeep-interval=500ms",
+        "--kafka-internal-partitions=3",
+        "--pulsar-message-size-max=128KiB",
         // A move would deliver messages again.
-        let own = [role, &meeting, "--rack", rack, "--cluster-balance=false"];
-        start(TEST, admin, &[&own[..], &quick].concat())
-    });
-    let Some((mut nodes, addresses)) = started.collect::<Option<(Vec<_>, Vec<_>)>>() else {
-        return;
-    };
-    await_balance(&admins);
-    let mut clients = python("shared_schemas/three_nodes.py", &addresses);
+        "--cluster-balance=false",
+    ]);
+    let mut nodes =
+        node.cluster_with(3, |index, node| node.flags(["--rack", ["a", "b", "c"][index]]));
+    nodes.await_balance();
+    let mut clients = python("shared_schemas/three_nodes.py", &nodes);
     let leader: usize = clients.await_word("kill").parse().unwrap();
     nodes[leader].stop(Stop::Kill);
     clients.send("done");
@@ -59,11 +50,9 @@ fn each_side_decodes_the_other_and_unfit_records_are_refused() {
 #[test]
 #[ignore = "ci: pulsar"]
 fn java_consumes_automatically_and_with_keys() {
-    const TEST: &str = "schemas::shared::java_consumes_automatically_and_with_keys";
-    reproduce(TEST);
-    let Some((_node, addresses)) = start(TEST, &free_address(), &[]) else { return };
-    let url = format!("pulsar://{}", addresses["pulsar"].as_str().unwrap());
-    let mut kafka = python("shared_schemas/beside_java.py", &[addresses]);
+    let node = node().start();
+    let url = format!("pulsar://{}", node.pulsar());
+    let mut kafka = python("shared_schemas/beside_java.py", std::slice::from_ref(&node));
     kafka.await_word("java");
     let mut java = Command::new("java");
     java.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", ".tools/pulsar-client/*"]);
@@ -75,15 +64,13 @@ fn java_consumes_automatically_and_with_keys() {
 
 #[test]
 fn a_record_does_not_show_the_schema_of_another_topic() {
-    const TEST: &str = "schemas::shared::a_record_does_not_show_the_schema_of_another_topic";
-    reproduce(TEST);
-    let (admin, file) = (free_address(), tempfile::NamedTempFile::new().unwrap());
+    let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "root:secret").unwrap();
     let login = file.path().to_str().unwrap();
     let flags =
         ["--access-admin-file", login, "--access-enforce-acls=true", "--kafka-authenticate=true"];
-    let Some(_node) = start(TEST, &admin, &flags) else { return };
-    let [root, user] = ["root", "user"].map(|it| Api::new(&admin).login(it, "secret"));
+    let node = node().flags(flags).start();
+    let [root, user] = ["root", "user"].map(|it| node.api().login(it, "secret"));
     root.ok("PUT", "/users/user", Some(&json!({"password": "secret"})));
     let schema = r#"{"type":"record","name":"Pay","fields":[{"name":"salary","type":"int"}]}"#;
     root.ok("POST", "/subjects/pay-value/versions", Some(&json!({ "schema": schema })));
@@ -96,7 +83,13 @@ fn a_record_does_not_show_the_schema_of_another_topic() {
     for (operation, topic, is_shown) in [("read", "own", false), ("describe", "pay", true)] {
         let mut add = run("acl");
         add.args(["add", "--user", "user", "--operation", operation, "--topic", topic]);
-        assert!(add.args(["--admin", &admin, "--login", login]).output().unwrap().status.success());
+        assert!(
+            add.args(["--admin", node.admin(), "--login", login])
+                .output()
+                .unwrap()
+                .status
+                .success()
+        );
         for path in ["records", "search?query=salary", "partitions/0/records/0/value?decoded=true"]
         {
             let shows = |api: &Api| {

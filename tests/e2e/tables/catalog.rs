@@ -6,8 +6,10 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 use thetis_e2e::api::Api;
-use thetis_e2e::server::{Server, free_address, run};
-use thetis_e2e::wire::requests::eventually;
+use thetis_e2e::builder::Listener::Admin;
+use thetis_e2e::cluster::Cluster;
+use thetis_e2e::server::{Server, run};
+use thetis_e2e::wait::eventually;
 
 use super::life::{COMPACTED, expect};
 use super::readers::{Reader, Source};
@@ -36,30 +38,18 @@ fn send(admin: &str, token: &str, method: &str, path: &str) -> Value {
 }
 
 /// Three nodes, once they are one cluster. `home` gets their tables, and the login of `root`.
-fn start(test: &str, home: &Path, admins: &[String; 3]) -> Option<Vec<Server>> {
+fn start(home: &Path) -> Cluster {
     std::fs::write(home.join("login"), "root:secret\n").expect("there is room");
-    let meeting = free_address();
-    let start = |(role, admin): (&str, &String)| {
-        let flags = [
-            format!("--{role}={meeting}"),
-            format!("--admin={admin}"),
-            format!("--access-admin-file={}/login", home.display()),
-            format!("--table-location={}/our lake", home.display()),
-            "--admin-authenticate=true".to_owned(),
-            "--access-enforce-acls=true".to_owned(),
-            "--maintenance-interval=500ms".to_owned(),
-        ];
-        Server::start_ours_with(test, &flags)
-    };
-    let nodes =
-        ["cluster", "join", "join"].into_iter().zip(admins).map(start).collect::<Option<_>>()?;
-    let is_whole = |admin: &String| {
-        let get = |path| Api::new(admin).login("root", "secret").send("GET", path, None).1;
-        let shards = &get("/cluster")["shards"];
-        get("/health")["status"] == "ok" && (0..3).all(|it| shards[it]["copies"][2].is_object())
-    };
-    eventually("the cluster is whole", || admins.iter().all(is_whole).then_some(()));
-    Some(nodes)
+    let node = Server::builder().login("root", "secret").flags([
+        &format!("--access-admin-file={}/login", home.display()),
+        &format!("--table-location={}/our lake", home.display()),
+        "--admin-authenticate=true",
+        "--access-enforce-acls=true",
+        "--maintenance-interval=500ms",
+    ]);
+    let nodes = node.cluster(3);
+    nodes.iter().for_each(|node| node.await_health("\"ok\""));
+    nodes
 }
 
 /// Drains a partition under its table, and again while the table is off and has missed a tombstone.
@@ -77,13 +67,7 @@ fn check_drains(home: &Path, admin: &str, reader: &mut Reader) {
         eventually("the partition moves", || {
             let mut command = run("cluster");
             command.args(["move", "moved/0", "--drain", "--to", node, "--admin", admin, "--login"]);
-            command
-                .arg(home.join("login"))
-                .output()
-                .expect("it runs")
-                .status
-                .success()
-                .then_some(())
+            command.arg(home.join("login")).output().expect("it runs").status.success()
         });
     };
     let table = &Source::directory(home.join("our lake/thetis/moved"));
@@ -112,11 +96,10 @@ fn check_drains(home: &Path, admin: &str, reader: &mut Reader) {
 #[test]
 #[ignore = "ci: tables, iceberg"]
 fn readers_log_in_and_see_the_tables_of_topics_that_they_may_read() {
-    let test = "tables::catalog::readers_log_in_and_see_the_tables_of_topics_that_they_may_read";
     let directory = tempfile::tempdir().expect("a directory can be made");
-    let admins = [(); 3].map(|()| free_address());
-    let Some(_nodes) = start(test, directory.path(), &admins) else { return };
-    let root = Api::new(&admins[0]).login("root", "secret");
+    let nodes = start(directory.path());
+    let admins = nodes.addresses(Admin);
+    let root = nodes[0].api();
     root.ok("PUT", "/users/ann", Some(&json!({ "password": "a+b &c" })));
     let acl = json!({
         "resource": "topic", "pattern": "literal", "name": "shop.orders", "principal": "User:ann",
@@ -129,7 +112,7 @@ fn readers_log_in_and_see_the_tables_of_topics_that_they_may_read() {
     }
 
     let mut readers = [Reader::duckdb(), Reader::pyiceberg(), Reader::java()];
-    check_drains(directory.path(), &admins[0], &mut readers[0]);
+    check_drains(directory.path(), nodes[0].admin(), &mut readers[0]);
     for (mut reader, admin) in readers.into_iter().zip(&admins) {
         let source = |table| Source::catalog(&format!("http://{admin}/iceberg"), table);
         let rows = reader.wait_for(&source("shop.orders").with_credential("ann:a+b &c"), 1);
@@ -142,7 +125,7 @@ fn readers_log_in_and_see_the_tables_of_topics_that_they_may_read() {
         reader.wait_for(&Source::directory(directory.path().join("our lake/thetis/wages")), 1);
     }
 
-    let session = Api::new(&admins[1]).login("ann", "a+b &c").ok("POST", "/session", None);
+    let session = nodes[1].api().login("ann", "a+b &c").ok("POST", "/session", None);
     let ask =
         |admin, method, path| send(admin, session["token"].as_str().expect("text"), method, path);
     let listed = json!([{ "namespace": ["thetis"], "name": "shop.orders" }]);
@@ -159,8 +142,6 @@ fn readers_log_in_and_see_the_tables_of_topics_that_they_may_read() {
     }
     root.ok("DELETE", "/users/ann", None);
     for admin in &admins {
-        eventually("the token ends", || {
-            (ask(admin, "GET", "config")["error"]["code"] == 401).then_some(())
-        });
+        eventually("the token ends", || ask(admin, "GET", "config")["error"]["code"] == 401);
     }
 }

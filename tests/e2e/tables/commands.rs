@@ -1,38 +1,30 @@
 //! `thetis table` and the routes behind it, with logins and ACLs.
 
 use serde_json::json;
-use thetis_e2e::api::Api;
-use thetis_e2e::reproduce;
-use thetis_e2e::server::{Server, free_address};
-use thetis_e2e::wire::requests::eventually;
+use thetis_e2e::api::get;
+use thetis_e2e::builder::Listener::Admin;
+use thetis_e2e::server::Server;
+use thetis_e2e::wait::eventually;
 
 use crate::tls::thetis;
 
 #[test]
 fn a_table_is_shown_and_dropped_only_with_the_right() {
-    const TEST: &str = "tables::commands::a_table_is_shown_and_dropped_only_with_the_right";
-    reproduce(TEST);
-    let (admin, login) = (free_address(), tempfile::NamedTempFile::new().unwrap());
+    let login = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&login, "root:secret\n").unwrap();
     let login = login.path().to_str().unwrap();
-    let flags = [
-        "--admin",
-        &admin,
-        "--access-admin-file",
-        login,
-        "--admin-authenticate=true",
-        "--access-enforce-acls=true",
-    ];
-    let Some(node) = Server::start_ours_with(TEST, &flags.map(str::to_owned)) else { return };
+    let flags =
+        ["--access-admin-file", login, "--admin-authenticate=true", "--access-enforce-acls=true"];
+    let node = Server::builder().listen(&[Admin]).flags(flags).start();
     let prints = |line: &str, code: i32, text: &str| {
-        let words = line.split(' ').chain(["--admin", &admin, "--login", login]);
+        let words = line.split(' ').chain(["--admin", node.admin(), "--login", login]);
         let (exit, printed, errors) = thetis(&Vec::from_iter(words), "");
         let all = Vec::from_iter((printed + &errors).split_whitespace()).join(" ");
         assert!(exit == Some(code) && all.contains(text), "{line}: {exit:?} {all}");
     };
     prints("table list", 0, "no topic that you may see keeps a table");
 
-    let root = Api::new(&admin).login("root", "secret");
+    let root = node.api().login("root", "secret");
     let settings = json!({ "thetis.table": "schema", "thetis.table.interval.ms": "100" });
     root.ok(
         "POST",
@@ -46,7 +38,7 @@ fn a_table_is_shown_and_dropped_only_with_the_right() {
     }
     eventually("the table has both", || {
         let table = root.get("/tables/orders");
-        (table["bad_records"] == 2 && table["contents"]["rows"] == 2).then_some(())
+        table["bad_records"] == 2 && table["contents"]["rows"] == 2
     });
     prints("table list", 0, "orders running 2");
     prints("table show orders", 0, "bad 2 records");
@@ -67,9 +59,7 @@ fn a_table_is_shown_and_dropped_only_with_the_right() {
     // A file where the table's directory would be.
     std::fs::write(node.data().unwrap().join("tables/thetis/salaries"), "").unwrap();
     root.ok("POST", "/topics", Some(&json!({ "name": "salaries", "settings": settings })));
-    eventually("the API names the table", || {
-        root.get("/health").to_string().contains("salaries").then_some(())
-    });
-    let (_, probe) = crate::admin::get(&admin, "/health");
+    eventually("the API names the table", || root.get("/health").to_string().contains("salaries"));
+    let (_, probe) = get(node.admin(), "/health");
     assert!(probe.contains("a table has a fault") && !probe.contains("salaries"), "{probe}");
 }

@@ -6,18 +6,20 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use thetis_e2e::api::Api;
+use thetis_e2e::api::get;
+use thetis_e2e::builder::Listener::{Pulsar, Registry, Text};
+use thetis_e2e::cluster::Cluster;
 use thetis_e2e::driver::Driver;
 use thetis_e2e::s3::{CREDENTIALS, S3Server};
+use thetis_e2e::say;
 use thetis_e2e::seed::{Dice, process_seed};
-use thetis_e2e::server::{Server, Stop, free_address, run};
-use thetis_e2e::wire::requests::eventually;
-use thetis_e2e::{reproduce, say};
+use thetis_e2e::server::{Server, Stop};
+use thetis_e2e::wait::eventually;
 
 use super::expected::Expected;
 use super::foreign::RestCatalog;
 use super::readers::{Reader, Source};
-use crate::cluster::{await_balance, await_copies, await_takeover_of};
+use crate::experiment::{is_experiment, option};
 
 /// The topics and their partitions.
 const TOPICS: [(&str, u32); 6] =
@@ -26,8 +28,8 @@ const COMPACTED: &str = "latest";
 /// The tables that are also read during the run.
 const WATCHED: [&str; 2] = ["avro", COMPACTED];
 const FAULTS: [Fault; 3] = [Fault::Kill, Fault::Move, Fault::Pause];
-/// The number of faults in the experiment.
-const COUNT_VARIABLE: &str = "THETIS_E2E_TABLE_FAULTS";
+/// The number of faults in the experiment, without `--times`.
+const EXPERIMENT_FAULTS: usize = 60;
 /// Outside the experiment, a reader tries one of so many filters.
 const FILTERS_SHARE: u64 = 6;
 /// Short times, so that merges, expiry and the removal of orphans meet the faults.
@@ -49,21 +51,19 @@ enum Fault {
 #[test]
 #[ignore = "ci: tables"]
 fn with_the_built_in_catalog() {
-    let test = "tables::faults::with_the_built_in_catalog";
     let directory = tempfile::tempdir().expect("a directory can be made");
-    let Some(cluster) = Cluster::start(test, &[location(directory.path())]) else { return };
-    let catalog = Catalog { address: cluster.admins[1].clone(), path: "/iceberg", s3: None };
+    let run = Run::start(&[location(directory.path())]);
+    let catalog = Catalog { address: run.nodes[1].admin().to_owned(), path: "/iceberg", s3: None };
     let mut readers = vec![Reader::duckdb()];
     if is_experiment() {
         readers.extend([Reader::pyiceberg(), Reader::java()]);
     }
-    cluster.judge(&catalog, &mut readers, || true);
+    run.judge(&catalog, &mut readers, || true);
 }
 
 #[test]
 #[ignore = "ci: tables, iceberg"]
 fn with_a_foreign_catalog_whose_answers_are_lost() {
-    let test = "tables::faults::with_a_foreign_catalog_whose_answers_are_lost";
     let directory = tempfile::tempdir().expect("a directory can be made");
     let foreign = RestCatalog::start(directory.path(), None);
     let mut proxy = Driver::python("table_faults/proxy.py", &[&foreign.address]);
@@ -71,9 +71,9 @@ fn with_a_foreign_catalog_whose_answers_are_lost() {
         location(directory.path()),
         format!("--table-catalog=http://{}", proxy.await_word("ready")),
     ];
-    let Some(cluster) = Cluster::start(test, &flags) else { return };
+    let run = Run::start(&flags);
     let catalog = Catalog { address: foreign.address.clone(), path: "", s3: None };
-    cluster.judge(&catalog, &mut [Reader::duckdb(), Reader::pyiceberg(), Reader::java()], || {
+    run.judge(&catalog, &mut [Reader::duckdb(), Reader::pyiceberg(), Reader::java()], || {
         proxy.send("count");
         let spoiled = proxy.await_word("spoiled");
         say(&format!("  spoiled commits: {spoiled}"));
@@ -86,14 +86,11 @@ fn with_a_foreign_catalog_whose_answers_are_lost() {
 fn in_a_bucket() {
     let s3 = S3Server::start();
     let flags = [format!("--table-location={}", s3.url("tables"))];
-    let Some(cluster) = Cluster::start("tables::faults::in_a_bucket", &flags) else { return };
-    let catalog = Catalog { address: cluster.admins[1].clone(), path: "/iceberg", s3: Some(&s3) };
+    let run = Run::start(&flags);
+    let catalog =
+        Catalog { address: run.nodes[1].admin().to_owned(), path: "/iceberg", s3: Some(&s3) };
     s3.way().lose_answers("PUT", 5);
-    cluster.judge(&catalog, &mut [Reader::duckdb(), Reader::pyiceberg()], || true);
-}
-
-fn is_experiment() -> bool {
-    std::env::var_os(COUNT_VARIABLE).is_some()
+    run.judge(&catalog, &mut [Reader::duckdb(), Reader::pyiceberg()], || true);
 }
 
 fn seed() -> u64 {
@@ -120,7 +117,7 @@ impl Catalog<'_> {
     /// Whether the table has a snapshot that merged files, and has lost its first snapshot.
     fn shows_upkeep(&self, topic: &str) -> bool {
         let path = format!("{}/v1/namespaces/thetis/tables/{topic}", self.path);
-        let (_, body) = crate::admin::get(&self.address, &path);
+        let (_, body) = get(&self.address, &path);
         let table: Value = serde_json::from_str(&body).unwrap_or_default();
         table["metadata"]["snapshots"].as_array().is_some_and(|snapshots| {
             snapshots.iter().any(|it| it["summary"]["operation"] == "replace")
@@ -129,46 +126,21 @@ impl Catalog<'_> {
     }
 }
 
-struct Cluster {
-    nodes: Vec<Server>,
-    admins: [String; 3],
-    registries: [String; 3],
-    pulsars: [String; 3],
-    texts: [String; 3],
+/// The nodes, and the dice that choose their faults.
+struct Run {
+    nodes: Cluster,
     dice: Dice,
 }
 
-impl Cluster {
-    fn start(test: &str, more: &[String]) -> Option<Cluster> {
-        reproduce(test);
-        let addresses = || std::array::from_fn(|_| free_address());
-        let mut cluster = Cluster {
-            nodes: Vec::new(),
-            admins: addresses(),
-            registries: addresses(),
-            pulsars: addresses(),
-            texts: addresses(),
-            dice: Dice::new(seed()),
-        };
-        let meeting = free_address();
-        for (index, role) in ["--cluster", "--join", "--join"].into_iter().enumerate() {
-            let listeners = [
-                (role, &meeting),
-                ("--admin", &cluster.admins[index]),
-                ("--registry", &cluster.registries[index]),
-                ("--pulsar", &cluster.pulsars[index]),
-                ("--text", &cluster.texts[index]),
-            ];
-            let flags =
-                listeners.into_iter().flat_map(|(flag, address)| [flag, address]).chain(UPKEEP);
-            let flags: Vec<String> = flags.map(str::to_owned).chain(more.iter().cloned()).collect();
-            cluster.nodes.push(Server::start_with_store(test, "", &CREDENTIALS, &flags)?);
-        }
-        await_copies(&cluster.admins);
+impl Run {
+    fn start(flags: &[String]) -> Run {
+        let node = Server::builder().listen(&[Registry, Pulsar, Text]).variables(&CREDENTIALS);
+        let run =
+            Run { nodes: node.flags(UPKEEP).flags(flags).cluster(3), dice: Dice::new(seed()) };
         for (topic, partitions) in TOPICS {
-            cluster.create(topic, partitions);
+            run.create(topic, partitions);
         }
-        Some(cluster)
+        run
     }
 
     fn create(&self, topic: &str, partitions: u32) {
@@ -185,16 +157,17 @@ impl Cluster {
         }
         let body = json!({ "name": topic, "partitions": partitions, "settings": settings });
         eventually("the topic is created", || {
-            let (status, answer) = Api::new(&self.admins[0]).send("POST", "/topics", Some(&body));
+            let (status, answer) = self.nodes[0].api().send("POST", "/topics", Some(&body));
             assert!(status != 400, "{answer}");
-            matches!(status, 200 | 201 | 409).then_some(())
+            matches!(status, 200 | 201 | 409)
         });
     }
 
     fn start_load(&self, output: &Path) -> Driver {
         let kafka: Vec<_> = self.nodes.iter().map(Server::bootstrap).collect();
         let settings = json!({
-            "kafka": kafka, "registry": self.registries, "pulsar": self.pulsars, "text": self.texts,
+            "kafka": kafka, "registry": self.nodes.addresses(Registry),
+            "pulsar": self.nodes.addresses(Pulsar), "text": self.nodes.addresses(Text),
             "partitions": BTreeMap::from(TOPICS), "seed": seed(), "output": output,
         });
         let mut load = Driver::python("table_faults/load.py", &[&settings.to_string()]);
@@ -205,40 +178,35 @@ impl Cluster {
     /// Returns when the cluster is whole again.
     fn suffer(&mut self, fault: Fault) {
         let index = self.dice.index(self.nodes.len());
-        let other = &self.admins[(index + 1) % self.nodes.len()];
+        let other = (index + 1) % self.nodes.len();
         say(&format!("  {fault:?}, node {}", index + 1));
-        let node = &mut self.nodes[index];
         // Faults must meet all phases of a commit.
         let mut wait = || std::thread::sleep(Duration::from_millis(self.dice.between(0, 1500)));
         wait();
         match fault {
             Fault::Kill => {
-                node.stop(Stop::Kill);
-                await_takeover_of(index + 1, other);
-                node.start_again();
+                self.nodes[index].stop(Stop::Kill);
+                self.nodes.await_takeover(index + 1, other);
+                self.nodes[index].start_again();
             }
             Fault::Pause => {
-                node.signal("STOP");
-                await_takeover_of(index + 1, other);
+                self.nodes[index].signal("STOP");
+                self.nodes.await_takeover(index + 1, other);
                 wait();
-                node.signal("CONT");
+                self.nodes[index].signal("CONT");
             }
             Fault::Move => {
                 for (topic, partitions) in TOPICS {
                     let partition = format!("{topic}/{}", self.dice.index(partitions as usize));
-                    let target = (self.dice.index(self.admins.len()) + 1).to_string();
-                    let drain = (is_experiment() && self.dice.once_in(2)).then_some("--drain");
-                    eventually("the partition moves", || {
-                        let output = run("cluster")
-                            .args(["move", &partition, "--to", &target, "--admin", other])
-                            .args(drain)
-                            .output();
-                        output.expect("the program runs").status.success().then_some(())
-                    });
+                    let target = self.dice.index(self.nodes.len()) + 1;
+                    let drain =
+                        if is_experiment() && self.dice.once_in(2) { " --drain" } else { "" };
+                    self.nodes[other]
+                        .await_command(&format!("cluster move {partition} --to {target}{drain}"));
                 }
             }
         }
-        await_balance(&self.admins);
+        self.nodes.await_balance();
     }
 
     /// Runs the load until the faults are over, upkeep was seen and `is_enough`; then compares.
@@ -248,8 +216,11 @@ impl Cluster {
         readers: &mut [Reader],
         mut is_enough: impl FnMut() -> bool,
     ) {
-        let count = std::env::var(COUNT_VARIABLE)
-            .map_or(FAULTS.len(), |count| count.parse().expect("a number"));
+        let count = if is_experiment() {
+            option("times").unwrap_or(EXPERIMENT_FAULTS)
+        } else {
+            FAULTS.len()
+        };
         let output = tempfile::NamedTempFile::new().expect("a temporary file can be made");
         let mut load = self.start_load(output.path());
         let mut early_reads = Vec::new();
@@ -267,7 +238,7 @@ impl Cluster {
         eventually("files were merged, snapshots expired and commits spoiled", || {
             std::thread::sleep(Duration::from_millis(300));
             without_upkeep.retain(|topic| !catalog.shows_upkeep(topic));
-            (without_upkeep.is_empty() && is_enough()).then_some(())
+            without_upkeep.is_empty() && is_enough()
         });
         load.finish();
         let consumed = std::fs::read(output.path()).expect("the file is there");
@@ -285,7 +256,7 @@ impl Cluster {
                 expected.check(reader, &catalog.source(topic), &filters);
             }
         }
-        for node in &self.nodes {
+        for node in self.nodes.iter() {
             assert!(!node.log().contains("panicked"), "{}", node.log());
         }
     }

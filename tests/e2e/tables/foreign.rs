@@ -3,10 +3,11 @@
 use std::path::Path;
 use std::process::Command;
 
-use thetis_e2e::api::Api;
+use thetis_e2e::api::get;
+use thetis_e2e::builder::Listener::Admin;
 use thetis_e2e::driver::Driver;
 use thetis_e2e::server::{Server, Stop, free_address, run};
-use thetis_e2e::wire::requests::eventually;
+use thetis_e2e::wait::eventually;
 use thetis_e2e::{repository, tool};
 
 use super::catalog::{create, produce};
@@ -42,24 +43,23 @@ impl RestCatalog {
 #[test]
 #[ignore = "ci: tables, iceberg"]
 fn a_node_logs_in_and_goes_on_after_the_upkeep_of_others() {
-    let test = "tables::foreign::a_node_logs_in_and_goes_on_after_the_upkeep_of_others";
     let directory = tempfile::tempdir().expect("a directory can be made");
     let mut catalog = RestCatalog::start(directory.path(), Some("node:secret"));
-    let (admin, login) = (free_address(), directory.path().join("login"));
+
+    let login = directory.path().join("login");
     std::fs::write(&login, "node:outdated\n").expect("there is room");
     let flags = [
-        format!("--admin={admin}"),
-        format!("--table-catalog=http://{}", catalog.address),
-        format!("--table-catalog-credentials-file={}", login.display()),
-        "--table-catalog-warehouse=lake".to_owned(),
-        "--table-catalog-namespace=shop.streams".to_owned(),
+        &format!("--table-catalog=http://{}", catalog.address),
+        &format!("--table-catalog-credentials-file={}", login.display()),
+        "--table-catalog-warehouse=lake",
+        "--table-catalog-namespace=shop.streams",
     ];
-    let Some(mut server) = Server::start_ours_with(test, &flags) else { return };
-    let (api, mut reader) = (Api::new(&admin), Reader::duckdb());
+    let mut server = Server::builder().listen(&[Admin]).flags(flags).start();
+    let (api, mut reader) = (server.api(), Reader::duckdb());
     create(&api, "orders");
     produce(&api, "orders");
     eventually("the fault is shown", || {
-        api.send("GET", "/tables/orders", None).1.to_string().contains("wrong secret").then_some(())
+        api.send("GET", "/tables/orders", None).1.to_string().contains("wrong secret")
     });
     std::fs::write(&login, "node:secret\n").expect("there is room");
     let source = Source::directory(directory.path().join("shop/streams/orders"));
@@ -78,7 +78,7 @@ fn a_node_logs_in_and_goes_on_after_the_upkeep_of_others() {
     create(&api, "orders");
     produce(&api, "orders");
     reader.wait_for(&source, 1);
-    assert_eq!(crate::admin::get(&admin, "/iceberg/v1/config").0, 404);
+    assert_eq!(get(server.admin(), "/iceberg/v1/config").0, 404);
 }
 
 #[test]

@@ -6,16 +6,12 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use serde_json::{Value, json};
 use thetis_e2e::driver::Driver;
 use thetis_e2e::s3::{ACCESS_KEY, S3Server, SECRET_KEY};
-use thetis_e2e::{repository, say, tool};
-
-/// How often a table is read before a wait fails, and the pause in between.
-const READS_MAX: usize = 240;
-const READ_AGAIN_AFTER: Duration = Duration::from_millis(500);
+use thetis_e2e::wait::eventually;
+use thetis_e2e::{repository, tool};
 
 /// A column such as `_thetis.offset`, one of `=`, `<`, `<=`, `>` and `>=`, and a value.
 pub(crate) type Filter<'a> = (&'a str, &'a str, Value);
@@ -120,19 +116,11 @@ impl Reader {
         filters: &[Filter<'_>],
         check: impl Fn(&[Value]) -> Result<(), String>,
     ) -> Vec<Value> {
-        let mut reason = String::new();
-        for _ in 0..READS_MAX {
-            match self.rows(source, filters).and_then(|rows| check(&rows).map(|()| rows)) {
-                Ok(rows) => return rows,
-                Err(why) if why == reason => {}
-                Err(why) => {
-                    say(&format!("  {} waits: {why}", self.name));
-                    reason = why;
-                }
-            }
-            std::thread::sleep(READ_AGAIN_AFTER);
-        }
-        panic!("{} read {} with {filters:?} in vain: {reason}", self.name, source.0);
+        let what =
+            format!("{} reads the expected rows of {} with {filters:?}", self.name, source.0);
+        eventually(&what, || {
+            self.rows(source, filters).and_then(|rows| check(&rows).map(|()| rows))
+        })
     }
 
     pub(crate) fn name(&self) -> &str {

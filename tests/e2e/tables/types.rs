@@ -1,11 +1,10 @@
 //! Every type of column in all three readers. Each row begins in a file of its own, so a wrong bound loses it under a filter.
 
 use serde_json::{Value, json};
-use thetis_e2e::api::Api;
+use thetis_e2e::builder::Listener::{Admin, Registry};
 use thetis_e2e::driver::Driver;
-use thetis_e2e::reproduce;
-use thetis_e2e::server::{Server, free_address};
-use thetis_e2e::wire::requests::eventually;
+use thetis_e2e::server::Server;
+use thetis_e2e::wait::eventually;
 
 use super::readers::{Filter, Reader, Source};
 
@@ -91,13 +90,12 @@ fn check(reader: &mut Reader, source: &Source) {
 #[test]
 #[ignore = "ci: tables, iceberg"]
 fn all_readers_agree_on_every_type_before_and_after_a_merge() {
-    const TEST: &str = "tables::types::all_readers_agree_on_every_type_before_and_after_a_merge";
-    reproduce(TEST);
-    let (admin, registry) = (free_address(), free_address());
-    let flags = ["--admin", &admin, "--registry", &registry, "--table-upkeep-interval", "200ms"];
-    let Some(node) = Server::start_ours_with(TEST, &flags.map(str::to_owned)) else { return };
+    let node = Server::builder()
+        .listen(&[Admin, Registry])
+        .flags(["--table-upkeep-interval=200ms"])
+        .start();
     let mut readers = [Reader::duckdb(), Reader::pyiceberg(), Reader::java()];
-    let api = Api::new(&admin);
+    let api = node.api();
     let settings = json!({ "thetis.table": "schema", "thetis.table.interval.ms": "100", "thetis.table.upkeep": "false", "retention.ms": "-1" });
     api.ok(
         "POST",
@@ -106,16 +104,17 @@ fn all_readers_agree_on_every_type_before_and_after_a_merge() {
     );
     let await_files = |count: usize| {
         eventually("the table has its files", || {
-            (api.get("/tables/types")["contents"]["data_files"] == count).then_some(())
+            api.get("/tables/types")["contents"]["data_files"] == count
         });
     };
-    let mut producer = Driver::python("table_types.py", &[node.bootstrap(), &registry]);
+    let mut producer =
+        Driver::python("table_types.py", &[node.bootstrap(), node.address(Registry)]);
     for row in 0..ROWS {
         producer.send(&json!(record(row)).to_string());
         producer.await_word("sent");
         await_files(row + 1);
     }
-    let source = Source::catalog(&format!("http://{admin}/iceberg"), "types");
+    let source = Source::catalog(&format!("http://{}/iceberg", node.admin()), "types");
     readers.iter_mut().for_each(|reader| check(reader, &source));
 
     api.ok(

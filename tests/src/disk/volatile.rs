@@ -64,8 +64,6 @@ struct State {
     powered: bool,
     /// Flushes are not answered, nor anything that comes behind one.
     stalled: bool,
-    /// How long each flush takes, and all that comes behind it waits.
-    flush_takes: Duration,
     /// Requests that still go well before one fails, and whether all fail from there on.
     faults: BTreeMap<Request, (u64, bool)>,
     /// Requests that failed because they were to.
@@ -85,7 +83,6 @@ impl Device {
             cache: BTreeMap::new(),
             powered: true,
             stalled: false,
-            flush_takes: Duration::ZERO,
             faults: BTreeMap::new(),
             failures: 0,
         };
@@ -129,11 +126,6 @@ impl Device {
         Stall(self.clone())
     }
 
-    /// From now on each flush takes so long.
-    pub fn slow_down(&self, flush_takes: Duration) {
-        self.state().flush_takes = flush_takes;
-    }
-
     /// After `count` more requests of this kind one fails; with `sticky`, all that follow fail, too.
     pub fn fail_after(&self, request: Request, count: u64, sticky: bool) {
         self.state().faults.insert(request, (count, sticky));
@@ -155,8 +147,6 @@ impl Device {
         while let Ok(length) = channel.read(&mut request) {
             let request = &request[..length];
             if opcode::of(request) == opcode::FSYNC {
-                let flush_takes = self.state().flush_takes;
-                std::thread::sleep(flush_takes);
                 while self.state().stalled {
                     std::thread::sleep(STALL_PAUSE);
                 }

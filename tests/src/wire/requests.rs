@@ -1,7 +1,5 @@
 //! The requests that the tests send, each in one fixed version, and what the tests read of the responses.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::delete_records_request::{
@@ -25,11 +23,7 @@ use kafka_protocol::protocol::{Message as _, StrBytes};
 use super::batch::{self, Batch};
 use super::codec::{Reader, Writer};
 use super::{Connection, api, code};
-
-/// How often, and how long apart, a question is asked again that a broker may answer late, such as
-/// whether a new topic has a leader. Together one minute.
-const ASK_AGAIN: u32 = 600;
-const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
+use crate::wait::{eventually, such_that};
 
 /// Milliseconds that a broker may take for an administrative act or for acks=-1.
 const BROKER_TIMEOUT_MS: i32 = 30_000;
@@ -48,20 +42,6 @@ fn name<T: From<StrBytes>>(text: &str) -> T {
 fn only<T>(mut items: Vec<T>) -> T {
     assert_eq!(items.len(), 1, "the response has one item for each of the request");
     items.remove(0)
-}
-
-/// Asks until the answer is something.
-///
-/// # Panics
-/// When it never is.
-pub fn eventually<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
-    for _ in 0..ASK_AGAIN {
-        if let Some(answer) = ask() {
-            return answer;
-        }
-        std::thread::sleep(ASK_AGAIN_AFTER);
-    }
-    panic!("waited in vain until {what}");
 }
 
 /// A consumer's subscription to no topic: version 0, no topics, no user data. Apache Kafka looks into
@@ -346,17 +326,14 @@ impl Connection {
         let request = InitProducerIdRequest::default()
             .with_transactional_id(None)
             .with_transaction_timeout_ms(BROKER_TIMEOUT_MS);
-        for _ in 0..ASK_AGAIN {
-            let response = self.request(1, &request)?;
-            match response.error_code {
-                code::NONE => return Ok((response.producer_id.0, response.producer_epoch)),
-                code::COORDINATOR_LOAD_IN_PROGRESS | code::COORDINATOR_NOT_AVAILABLE => {
-                    std::thread::sleep(ASK_AGAIN_AFTER);
-                }
-                failure => panic!("InitProducerId failed with {failure}"),
-            }
-        }
-        panic!("InitProducerId was never ready")
+        let loading = [code::COORDINATOR_LOAD_IN_PROGRESS, code::COORDINATOR_NOT_AVAILABLE];
+        let response = eventually("the coordinator gives out producer ids", || {
+            such_that(self.request(1, &request), |it| {
+                !it.as_ref().is_ok_and(|it| loading.contains(&it.error_code))
+            })
+        })?;
+        assert_eq!(response.error_code, code::NONE, "InitProducerId failed");
+        Ok((response.producer_id.0, response.producer_epoch))
     }
 
     /// Waits until the coordinator of a group is there.

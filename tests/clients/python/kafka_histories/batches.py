@@ -5,9 +5,10 @@ import time
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from client import OK, Client
 from kafka.record.default_records import DefaultRecordBatch, DefaultRecordBatchBuilder
 from kafka.record.util import calc_crc32c
+
+from .client import OK, Client
 
 HOUR_MS = 3_600_000
 # A record's time is a small number. From 0 on it is within this retention, below 0 it is not.

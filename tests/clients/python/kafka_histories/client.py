@@ -6,7 +6,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from kafka.errors import for_code
-from wire import WAIT_SECONDS, Fields, Server
+
+from .wire import WAIT_SECONDS, Fields, Server
 
 # After these errors the request may have taken effect, or a coordinator may have lost what it had in memory.
 UNCERTAIN = {

@@ -2,9 +2,9 @@
 
 from dataclasses import dataclass
 
-from batches import NOW, Reading, Record, list_offset, moment_of, read, timestamp
-from client import OK, Client, Outcome
-from topics import LATEST, PROBE, Topic, partition_of, read_all
+from .batches import NOW, Reading, Record, list_offset, moment_of, read, timestamp
+from .client import OK, Client, Outcome
+from .topics import LATEST, PROBE, Topic, partition_of, read_all
 
 MAX_TIMESTAMP = -3
 

@@ -4,11 +4,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from client import OK, UNKNOWN_TOPIC, Client, Outcome
-from groups import CONSUMER, Commit, DeleteGroup, DeleteOffset
-from history import Step
-from producers import AS_BEFORE, OUTSIDE_TRANSACTION, CommitInTransaction, Init, Resend, Write
-from topics import partition_of
+from .client import OK, UNKNOWN_TOPIC, Client, Outcome
+from .groups import CONSUMER, Commit, DeleteGroup, DeleteOffset
+from .history import Step
+from .producers import AS_BEFORE, OUTSIDE_TRANSACTION, CommitInTransaction, Init, Resend, Write
+from .topics import partition_of
 
 OUT_OF_ORDER = "OUT_OF_ORDER_SEQUENCE_NUMBER"
 DUPLICATE = "DUPLICATE_SEQUENCE_NUMBER"

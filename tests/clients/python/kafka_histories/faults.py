@@ -6,15 +6,16 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from batches import Record, split
-from client import Call
-from consumers import LookUp, Read
-from groups import CLASSIC, CONSUMER, Commit, Committer, FetchOffsets, Join, Rejoin, Sync
-from history import History
 from kafka.record.default_records import DefaultRecordBatch
-from producers import CommitInTransaction, End, Init, Write
-from topics import Compact, Create, DeleteRecords, Expire
-from wire import Fields
+
+from .batches import Record, split
+from .client import Call
+from .consumers import LookUp, Read
+from .groups import CLASSIC, CONSUMER, Commit, Committer, FetchOffsets, Join, Rejoin, Sync
+from .history import History
+from .producers import CommitInTransaction, End, Init, Write
+from .topics import Compact, Create, DeleteRecords, Expire
+from .wire import Fields
 
 TOUR: History = (
     (

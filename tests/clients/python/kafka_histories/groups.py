@@ -6,10 +6,10 @@ import struct
 from dataclasses import dataclass, field
 from typing import Any
 
-from batches import first_partition
-from client import OK, RETRIED, Client, Outcome, attempts, error_name
-from topics import partition_of
-from wire import Connection
+from .batches import first_partition
+from .client import OK, RETRIED, Client, Outcome, attempts, error_name
+from .topics import partition_of
+from .wire import Connection
 
 CLASSIC = "classic"
 CONSUMER = "consumer"

@@ -6,10 +6,10 @@ import random
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from batches import CODECS, Record
-from client import Client, Outcome
-from consumers import LookUp, Read, Seek
-from groups import (
+from .batches import CODECS, Record
+from .client import Client, Outcome
+from .consumers import LookUp, Read, Seek
+from .groups import (
     CLASSIC,
     CONSUMER,
     GROUPS,
@@ -24,8 +24,8 @@ from groups import (
     Rejoin,
     Sync,
 )
-from producers import IDEMPOTENT, Abandon, CommitInTransaction, End, Init, Resend, Write
-from topics import AddPartition, Compact, Create, Delete, DeleteRecords, Expire
+from .producers import IDEMPOTENT, Abandon, CommitInTransaction, End, Init, Resend, Write
+from .topics import AddPartition, Compact, Create, Delete, DeleteRecords, Expire
 
 # Thetis is restarted between two phases.
 PHASES = 3

@@ -8,12 +8,12 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
-from client import Call, Client, Outcome, Stuck
-from differences import INTENDED, Difference, Intended
-from history import History, Step, show
-from producers import LONG_TIMEOUT_MS, await_timeouts
-from topics import Delete
-from wire import Server
+from .client import Call, Client, Outcome, Stuck
+from .differences import INTENDED, Difference, Intended
+from .history import History, Step, show
+from .producers import LONG_TIMEOUT_MS, await_timeouts
+from .topics import Delete
+from .wire import Server
 
 # Histories that advance at a time, and so share their waits for timeouts, compaction and retention.
 THREADS = 50

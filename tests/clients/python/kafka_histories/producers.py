@@ -5,10 +5,10 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
-from batches import Record, encode, first_partition, produce
-from client import OK, UNKNOWN_TOPIC, Client, Outcome, attempts
-from groups import Committer, offsets_of
-from topics import partition_of
+from .batches import Record, encode, first_partition, produce
+from .client import OK, UNKNOWN_TOPIC, Client, Outcome, attempts
+from .groups import Committer, offsets_of
+from .topics import partition_of
 
 # The producer without a transactional id.
 IDEMPOTENT = "i"

@@ -5,8 +5,8 @@ import time
 from dataclasses import dataclass, field
 from typing import Any
 
-from batches import NOW, RETENTION_MS, Reading, Record, encode, first_partition, list_offset, produce, read, timestamp
-from client import ANY, OK, UNKNOWN_TOPIC, Client, Outcome, attempts, error_name
+from .batches import NOW, RETENTION_MS, Reading, Record, encode, first_partition, list_offset, produce, read, timestamp
+from .client import ANY, OK, UNKNOWN_TOPIC, Client, Outcome, attempts, error_name
 
 EARLIEST = -2
 LATEST = -1

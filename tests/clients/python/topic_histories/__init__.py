@@ -1,1 +1,1 @@
-"""Seeded random histories of one topic each, for `pulsar_histories.py` and `mixed_histories.py`."""
+"""Seeded random histories of one topic each, for `histories.py pulsar` and `histories.py mixed`."""

@@ -1,16 +1,14 @@
 """What all histories have: phases, a transcript, and the ways in which they fail. Runs many of them side by side."""
 
-import argparse
 import random
-import sys
 import time
 import traceback
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor, as_completed
-from dataclasses import dataclass
 from queue import Empty
-from typing import ClassVar, NamedTuple, TypeVar
+from typing import ClassVar, TypeVar
 
+from history_run import Options, say_working
 from pulsar_wire import PATIENCE_S, Refused
 
 T = TypeVar("T")
@@ -123,30 +121,6 @@ class History:
             self.release()
 
 
-class Node(NamedTuple):
-    """The addresses of its listeners."""
-
-    pulsar: str
-    http: str
-    kafka: str = ""
-
-
-class Server:
-    """The nodes that run, written as `PULSAR,HTTP,KAFKA` with spaces between them."""
-
-    def __init__(self, addresses: str):
-        self.nodes = [Node(*it.split(",")) for it in addresses.split()]
-
-    def node(self, number: int) -> Callable[[], Node]:
-        """Where a client goes first."""
-        return lambda: self.nodes[number % len(self.nodes)]
-
-    def prepare(self, phase: int) -> None:
-        """The test that started this program restarts the node, or stops one of three, and names those that run."""
-        print(f"prepare {phase}", flush=True)
-        self.nodes = Server(input()).nodes
-
-
 def run_together(histories: list[History], prepare: Callable[[int], None] = lambda _: None) -> None:
     with ThreadPoolExecutor(THREADS) as pool:
         for phase in range(PHASES):
@@ -154,37 +128,7 @@ def run_together(histories: list[History], prepare: Callable[[int], None] = lamb
                 return
             prepare(phase)
             for _ in as_completed([pool.submit(it.run, phase) for it in histories]):
-                # The test takes a silent program for a hanging one.
-                print("working", flush=True)
-
-
-@dataclass
-class Options:
-    """The command line of both programs."""
-
-    seed: int
-    times: int
-    thetis: Server
-    apache: Server | None
-    without: list[str]
-    planted: bool
-    nodes: int
-
-    @staticmethod
-    def parse() -> "Options":
-        parser = argparse.ArgumentParser()
-        parser.add_argument("--seed", type=int, required=True, help="of the first history; the others follow it")
-        parser.add_argument("--times", type=int, required=True, help="the number of histories")
-        parser.add_argument("--thetis", type=Server, required=True, help=Server.__doc__)
-        parser.add_argument("--apache", type=Server, help="the same for Apache Pulsar")
-        parser.add_argument("--without", type=lambda it: it.split(","), default=[], help="steps that no history takes")
-        parser.add_argument("--planted", action="store_true", help="also check that planted faults are found")
-        arguments = parser.parse_args()
-        return Options(**vars(arguments), nodes=len(arguments.thetis.nodes))
-
-    @property
-    def seeds(self) -> list[int]:
-        return list(range(self.seed, self.seed + self.times))
+                say_working()
 
 
 def run_all(options: Options, run_wave: Callable[[list[int]], list[History]]) -> list[History]:
@@ -200,16 +144,16 @@ def run_all(options: Options, run_wave: Callable[[list[int]], list[History]]) ->
     return list(last.values())
 
 
-def report(options: Options, experiment: str, histories: list[History], missed: list[str]) -> None:
-    """Prints the shortest failures and the planted faults that were `missed`, and ends the program."""
+def report(options: Options, histories: list[History], missed: list[str]) -> bool:
+    """Prints the shortest failures and the planted faults that were `missed`. True if there are none."""
     failed = sorted((it for it in histories if it.failure), key=lambda it: len(it.lines))
     for history in failed[:FAILURES_SHOWN]:
         print(f"\nseed {history.seed}:", *history.lines, f"FAILED: {history.failure}", sep="\n  ")
-        print(f"  cargo xtask experiment {experiment} --seed {history.seed} --times 1 --nodes {options.nodes}")
+        print(f"  {options.to_repeat(history.seed)}")
     for history in failed[FAILURES_SHOWN:]:
         print(f"seed {history.seed}: {' '.join(str(history.failure).split()):.300}")
     for fault in missed:
         print(f"no history has found the planted fault: {fault}")
     lines = sum(len(it.lines) for it in histories)
     print(f"{len(histories)} histories with {lines} steps, {len(failed)} failed")
-    sys.exit(1 if failed or missed else 0)
+    return not failed and not missed

@@ -13,9 +13,10 @@ from kafka.protocol import admin, consumer, metadata, producer
 from kafka.record.default_records import DefaultRecordBatchBuilder
 from kafka.record.memory_records import MemoryRecords
 
+from history_run import Node
 from pulsar_wire import PATIENCE_S
 
-from .history import Difference, Interrupted, Node, eventually
+from .history import Difference, Interrupted, eventually
 from .pulsar_client import Message
 
 MESSAGES = vars(admin) | vars(consumer) | vars(metadata) | vars(producer)

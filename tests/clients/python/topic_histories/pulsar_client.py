@@ -12,9 +12,10 @@ import lz4.block
 import zstandard
 
 import pulsar_wire as wire
+from history_run import Node
 from pulsar_wire import Refused, decode, encode, numbers
 
-from .history import Difference, Interrupted, Node, eventually
+from .history import Difference, Interrupted, eventually
 
 T = TypeVar("T")
 Fields = dict[int, Any]

@@ -1,22 +1,19 @@
 //! Which topic fills the disk?
 
 use serde_json::json;
-use thetis_e2e::api::Api;
-use thetis_e2e::wire::requests::eventually;
-use thetis_e2e::{console, reproduce};
+use thetis_e2e::console;
+use thetis_e2e::wait::eventually;
 
 use crate::api::clients::top;
 use crate::api::topics::fill;
-use crate::cluster::{await_balance, three};
+use crate::cluster::three;
 
 #[test]
 #[ignore = "ci: browser"]
 fn the_topic_with_the_most_bytes_on_disk_is_named() {
-    const TEST: &str = "api::questions::disk::the_topic_with_the_most_bytes_on_disk_is_named";
-    reproduce(TEST);
-    let Some((nodes, admins)) = three(TEST) else { return };
-    await_balance(&admins);
-    let api = Api::new(&admins[0]);
+    let nodes = three();
+    nodes.await_balance();
+    let api = nodes[0].api();
     // Only the sum over the nodes makes `traces` the largest.
     for (name, partitions, records) in [("orders", 1, 80), ("traces", 3, 45)] {
         api.ok("POST", "/topics", Some(&json!({"name": name, "partitions": partitions})));
@@ -24,9 +21,9 @@ fn the_topic_with_the_most_bytes_on_disk_is_named() {
     }
 
     eventually("it is the first row", || {
-        let shown = top(&admins[2], &["topics", "--sort=disk"]);
+        let shown = top(nodes[2].admin(), &["topics", "--sort=disk"]);
         let first = shown.lines().nth(1)?;
         (first.starts_with("traces ") && first.contains("141 KiB")).then_some(())
     });
-    console::shows(&admins[1], None, "#/topics?sort=disk", &["traces", "141 KiB"]);
+    console::shows(nodes[1].admin(), None, "#/topics?sort=disk", &["traces", "141 KiB"]);
 }

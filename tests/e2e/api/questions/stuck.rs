@@ -1,16 +1,14 @@
 //! Why is this group stuck, and which transaction hangs? One cluster serves both, so that their waits overlap.
 
-use thetis_e2e::wire::requests::eventually;
+use thetis_e2e::wait::eventually;
 
 use crate::api::readers::{Scene, assert_refused};
 
 #[test]
 #[ignore = "ci: browser"]
 fn the_member_and_the_transaction_that_others_wait_for_are_named() {
-    const TEST: &str =
-        "api::questions::stuck::the_member_and_the_transaction_that_others_wait_for_are_named";
     let topics = [("payments", 1), ("refunds", 2), ("orders", 3), ("jobs", 1), ("mails", 1)];
-    let Some(mut scene) = Scene::start(TEST, &topics, false) else { return };
+    let mut scene = Scene::start(&topics, false);
     let pulsar = leave_transactions_open(&mut scene);
     stall_groups(&mut scene);
     stall_subscriptions(&mut scene);
@@ -63,7 +61,7 @@ fn stall_groups(scene: &mut Scene) {
     }
     eventually("none has been stuck for an hour", || {
         let page = scene.api.get("/readers?stuck=true&stuck_after_ms=3600000");
-        (page["total"] == 0 && page["unanswered"][0].is_null()).then_some(())
+        page["total"] == 0 && page["unanswered"][0].is_null()
     });
 }
 
@@ -96,9 +94,7 @@ fn abort(scene: &mut Scene, pulsar: &str) {
     scene.await_metric(r#"thetis_transactions_open{protocol="kafka"}"#, 2.0);
     scene.await_metric(r#"thetis_transactions_open{protocol="pulsar"}"#, 1.0);
     let age = r#"thetis_transaction_oldest_age_seconds{protocol="kafka"}"#;
-    eventually("the age is measured", || {
-        scene.admins.iter().any(|it| crate::admin::metric(it, age) >= 10.0).then_some(())
-    });
+    eventually("the age is measured", || scene.nodes.iter().any(|it| it.metric(age) >= 10.0));
 
     scene.command("transaction abort later --dry-run");
     let earlier = "POST /transactions/kafka/later/abort?started_ms=1";

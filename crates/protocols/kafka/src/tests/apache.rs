@@ -2,7 +2,7 @@
 //! docs/protocols/kafka.md lists as different. Requests are generated from a fixed seed, good and bad ones, for each version
 //! that both serve.
 //!
-//! `cargo xtask experiment kafka-answers` sends many more.
+//! `cargo xtask experiment answers kafka` sends many more.
 
 mod members;
 mod response;

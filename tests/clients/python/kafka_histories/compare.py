@@ -1,19 +1,18 @@
 """Plays random histories on Apache Kafka and on Thetis, and compares what clients observe.
 
-docs/conformance/kafka-histories.md describes the method. The caller owns the servers: after the line `prepare PHASE` it
-restarts Thetis, and responds with the addresses of the nodes that run. The line `working` only shows that this is alive.
+docs/conformance/kafka-histories.md describes the method.
 """
 
-import argparse
-import sys
 import threading
 import time
 from collections import Counter, defaultdict
 
-from faults import FAULTS, TOUR
-from history import generate
-from play import Play, Servers, play_all, shrink
-from wire import Server
+from history_run import Options, say, say_working
+
+from .faults import FAULTS, TOUR
+from .history import generate
+from .play import Play, Servers, play_all, shrink
+from .wire import Server
 
 WORKING_SECONDS = 30
 # Histories after which their differences are printed.
@@ -21,16 +20,10 @@ REPORT_EVERY = 100
 BROKER_LOGGER_RESOURCE = 8
 
 
-def say(text: str) -> None:
-    # One write, because two threads print.
-    sys.stdout.write(text + "\n")
-    sys.stdout.flush()
-
-
 def show_work() -> None:
     while True:
         time.sleep(WORKING_SECONDS)
-        say("working")
+        say_working()
 
 
 def silence(apache: Server) -> None:
@@ -40,17 +33,17 @@ def silence(apache: Server) -> None:
     apache.call(apache.addresses[0], "IncrementalAlterConfigs", 1, {"resources": [resource]})
 
 
-def connect(apache: str, addresses: list[str]) -> Servers:
-    thetis = Server(addresses, is_apache=False)
+def connect(options: Options) -> Servers:
+    thetis = Server([it.kafka for it in options.thetis.nodes], is_apache=False)
 
     def prepare(phase: int) -> None:
-        say(f"prepare {phase}")
-        thetis.restarted(sys.stdin.readline().strip().split(","))
+        options.thetis.prepare(phase)
+        thetis.restarted([it.kafka for it in options.thetis.nodes])
 
-    return Servers(Server([apache], is_apache=True), thetis, prepare)
+    return Servers(Server([options.apache.nodes[0].kafka], is_apache=True), thetis, prepare)
 
 
-def report_differences(plays: dict[int, Play], nodes: int) -> None:
+def report_differences(plays: dict[int, Play], options: Options) -> None:
     """Prints the shortest history for each kind of difference."""
     kinds = defaultdict(list)
     for seed, play in sorted(plays.items(), key=lambda it: len(it[1].played)):
@@ -58,16 +51,17 @@ def report_differences(plays: dict[int, Play], nodes: int) -> None:
             kinds[play.signature()].append(seed)
     for signature, seeds in kinds.items():
         say(f"\nDIFFERENT in {len(seeds)} histories: {signature}\nseeds: {seeds[:20]}\n{plays[seeds[0]].report()}")
-        say(f"to repeat: cargo xtask experiment kafka-histories --seed {seeds[0]} --times 1 --nodes {nodes}")
+        say(options.to_repeat(seeds[0]))
 
 
-def play_seeds(servers: Servers, seeds: range, nodes: int) -> dict[int, Play]:
+def play_seeds(servers: Servers, options: Options) -> dict[int, Play]:
+    seeds = options.seeds
     plays = {}
     for begin in range(0, len(seeds), REPORT_EVERY):
         some = seeds[begin : begin + REPORT_EVERY]
         played = dict(zip(some, play_all(servers, [generate(seed) for seed in some]), strict=True))
-        report_differences(played, nodes)
-        say(f"seeds {some.start} to {some.stop - 1}: {summary(list(played.values()))}")
+        report_differences(played, options)
+        say(f"seeds {some[0]} to {some[-1]}: {summary(list(played.values()))}")
         plays |= played
     return plays
 
@@ -100,28 +94,16 @@ def find_planted_faults(servers: Servers) -> bool:
     return not sound.is_over and not missed
 
 
-def main() -> bool:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--apache", required=True, help="host:port")
-    parser.add_argument("--thetis", required=True, help="host:port of each node, separated by commas")
-    parser.add_argument("--seed", type=int, required=True, help="of the first history; the others count up")
-    parser.add_argument("--times", type=int, required=True, help="how many histories")
-    parser.add_argument("--planted", action="store_true", help="also check that planted faults are found")
-    arguments = parser.parse_args()
+def run(options: Options) -> bool:
     threading.Thread(target=show_work, daemon=True).start()
-    addresses = arguments.thetis.split(",")
-    servers = connect(arguments.apache, addresses)
-    seeds = range(arguments.seed, arguments.seed + arguments.times)
-    say(f"seeds {seeds.start} to {seeds.stop - 1}")
+    servers = connect(options)
+    say(f"{options.times} histories from seed {options.seed} on")
     silence(servers.apache)
-    plays = play_seeds(servers, seeds, len(addresses))
+    plays = play_seeds(servers, options)
     report_counts(list(plays.values()))
     if different := [seed for seed, play in plays.items() if play.differences]:
         seed = min(different, key=lambda it: len(plays[it].played))
         say(f"\nshrinking the history of seed {seed}")
         say(shrink(servers, plays[seed]).report())
         return False
-    return not arguments.planted or find_planted_faults(servers)
-
-
-sys.exit(0 if main() else 1)
+    return not options.planted or find_planted_faults(servers)

@@ -1,15 +1,17 @@
 """Sends seeded random histories of Kafka's and Pulsar's clients to one topic of Thetis each, and checks them with a model.
 
-docs/conformance/pulsar-histories.md describes the method, `--help` the options."""
+docs/conformance/pulsar-histories.md describes the method."""
 
 import secrets
 from functools import partial
 
-from topic_histories import planted
-from topic_histories.history import History, Options, report, run_all, run_together
-from topic_histories.kafka_client import KafkaClient
-from topic_histories.mixed_steps import MixedSteps
-from topic_histories.pulsar_client import PulsarClient
+from history_run import Options
+
+from . import planted
+from .history import History, report, run_all, run_together
+from .kafka_client import KafkaClient
+from .mixed_steps import MixedSteps
+from .pulsar_client import PulsarClient
 
 
 def history(options: Options, seed: int, fault: type = object) -> History:
@@ -25,13 +27,8 @@ def run_wave(options: Options, seeds: list[int]) -> list[History]:
     return histories
 
 
-def main() -> None:
-    options = Options.parse()
+def run(options: Options) -> bool:
     histories = run_all(options, partial(run_wave, options))
     passed = [it for it in histories if not it.failure]
     missed = planted.missed(planted.BESIDE_MODEL, passed, partial(history, options)) if options.planted else []
-    report(options, "mixed-histories", histories, missed)
-
-
-if __name__ == "__main__":
-    main()
+    return report(options, histories, missed)

@@ -1,13 +1,15 @@
 """Sends the same seeded random histories to Apache Pulsar and to Thetis, and compares what their clients observe.
 
-docs/conformance/pulsar-histories.md describes the method, `--help` the options."""
+docs/conformance/pulsar-histories.md describes the method."""
 
-from topic_histories import planted
-from topic_histories.differences import APACHE, THETIS
-from topic_histories.history import ATTEMPTS, Difference, History, Options, report, run_all, run_together
-from topic_histories.pulsar_client import PulsarClient
-from topic_histories.pulsar_steps import PulsarSteps
-from topic_histories.pulsar_topic import NAMESPACE
+from history_run import Options
+
+from . import planted
+from .differences import APACHE, THETIS
+from .history import ATTEMPTS, Difference, History, report, run_all, run_together
+from .pulsar_client import PulsarClient
+from .pulsar_steps import PulsarSteps
+from .pulsar_topic import NAMESPACE
 
 # Of the histories, those that Apache Pulsar fails each time. More than this are a failure of the comparison.
 UNJUDGED_SHARE_MAX = 0.05
@@ -59,8 +61,7 @@ class Comparison:
         return [it for it in histories if it.seed not in again] + self.ask_thetis(again)
 
 
-def main() -> None:
-    options = Options.parse()
+def run(options: Options) -> bool:
     comparison = Comparison(options)
     histories = run_all(options, comparison.run_wave)
     unjudged = [it for it in histories if it is comparison.references[it.seed]]
@@ -70,8 +71,4 @@ def main() -> None:
         histories = [it for it in histories if it not in unjudged]
     passed = [it for it in histories if not it.failure]
     missed = planted.missed(planted.BESIDE_PULSAR, passed, comparison.for_thetis) if options.planted else []
-    report(options, "pulsar-histories", histories, missed)
-
-
-if __name__ == "__main__":
-    main()
+    return report(options, histories, missed)

@@ -1,0 +1,1 @@
+"""Seeded random histories of Kafka's requests, for `histories.py kafka`."""
