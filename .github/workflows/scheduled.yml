@@ -10,7 +10,7 @@ permissions:
   contents: read
 
 env:
-  CARGO_INCREMENTAL: "0"
+  CARGO_PROFILE_DEV_INCREMENTAL: "false"
   RUSTUP_TOOLCHAIN: "1.95"
 
 jobs:
@@ -48,8 +48,10 @@ jobs:
       matrix:
         command:
           - test
-          - ci e2e
+          - ci e2e packages
     env:
+      # The stages run on the binary of the packages, and `cargo install` optimises.
+      THETIS_PROFILE: full
       PROPTEST_RNG_SEED: ${{ github.run_id }}
       PROPTEST_CASES: "2000"
       THETIS_E2E_SEED: ${{ github.run_id }}

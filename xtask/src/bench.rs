@@ -51,7 +51,7 @@ pub(crate) fn run(repository: &Path, arguments: &[&str]) -> Result<bool> {
     }
     command::run(&mut build)?;
     let target = compile::target_directory(repository)?;
-    let bench = target.join("release/thetis-bench");
+    let bench = built(repository, "thetis-bench")?;
     let mut command = Command::new(&bench);
     if arguments.contains(&RIVALS) {
         command.env(RIVALS_ENV, build_rivals(repository, &target, arguments)?);
@@ -69,7 +69,7 @@ fn run_moves(repository: &Path, arguments: &[&str]) -> Result<bool> {
     command::run(cargo_build(repository).args(SERVER))?;
     let mut python = Command::new(repository.join(".tools/python/bin/python"));
     python.arg(repository.join("bench/moves.py"));
-    python.arg("--server").arg(compile::target_directory(repository)?.join("release/thetis"));
+    python.arg("--server").arg(built(repository, "thetis")?);
     python.arg("--jars").arg(repository.join(".tools/kafka"));
     Err(python.args(arguments).exec()).context("could not start bench/moves.py")
 }
@@ -85,7 +85,7 @@ fn run_tables(repository: &Path, arguments: &[&str]) -> Result<bool> {
     python.arg("-B").arg(repository.join("bench/tables.py"));
     if !arguments.iter().any(|it| it.starts_with("--server") || *it == "--help") {
         command::run(cargo_build(repository).args(SERVER))?;
-        python.arg("--server").arg(compile::target_directory(repository)?.join("release/thetis"));
+        python.arg("--server").arg(built(repository, "thetis")?);
     }
     Err(python.args(arguments).exec()).context("could not start bench/tables.py")
 }
@@ -94,8 +94,10 @@ fn run_tables(repository: &Path, arguments: &[&str]) -> Result<bool> {
 fn build_rivals(repository: &Path, target: &Path, arguments: &[&str]) -> Result<PathBuf> {
     // A directory of its own: what the two workspaces share has other features in each.
     let target = target.join("rivals");
-    let mut build = cargo_build(repository);
-    build.args(["--manifest-path", RIVALS_MANIFEST, "--target-dir"]).arg(&target);
+    let mut build = command::cargo(repository);
+    build
+        .args(["build", "--release", "--manifest-path", RIVALS_MANIFEST, "--target-dir"])
+        .arg(&target);
     let words = arguments.iter().flat_map(|argument| argument.split([',', '=']));
     let named: Vec<&str> = words.filter(|word| LONG_BUILT.contains(word)).collect();
     if !named.is_empty() {
@@ -107,6 +109,11 @@ fn build_rivals(repository: &Path, target: &Path, arguments: &[&str]) -> Result<
 
 fn cargo_build(repository: &Path) -> Command {
     let mut build = command::cargo(repository);
-    build.args(["build", "--release"]);
+    build.args(["build", "--profile", &compile::profile(compile::FULL)]);
     build
+}
+
+/// A program of [`cargo_build`].
+fn built(repository: &Path, program: &str) -> Result<PathBuf> {
+    Ok(compile::profile_directory(repository, &compile::profile(compile::FULL))?.join(program))
 }

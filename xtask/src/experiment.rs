@@ -181,7 +181,7 @@ impl Experiment {
 /// Plays new seeds of one kind in the simulation.
 fn seeds(repository: &Path, kind: &str, options: &[&str]) -> Result<bool> {
     let options = Options::parse(options, &["--times", "--seed"])?;
-    let mut cargo = tests(repository, &[BENCH], &["--test", "seeds"]);
+    let mut cargo = tests(repository, &[BENCH], &["--test", "sim"]);
     cargo.env("THETIS_SIM_KIND", kind);
     cargo.env("THETIS_SIM_MINUTES", options.get("--times").unwrap_or("120"));
     cargo.envs(options.get("--seed").map(|seed| ("THETIS_SIM_FIRST", seed)));
@@ -270,7 +270,7 @@ fn build_released(repository: &Path, commit: &str) -> Result<PathBuf> {
     Ok(home.join("target/debug/thetis"))
 }
 
-/// The end-to-end tests on the release binary, ready for filters.
+/// The end-to-end tests on an optimised server, ready for filters.
 pub(crate) fn end_to_end_tests(repository: &Path) -> Result<Command> {
     tools::python_clients(repository)?;
     let mut cargo = tests(repository, &[BENCH, SIMULATION], &["--test", END_TO_END]);
