@@ -150,7 +150,8 @@ fn registry() {
 
 /// A node whose topic `lake` has a table with a row.
 fn node_with_table() -> Server {
-    let server = Server::builder().listen(&[Admin]).start();
+    let acls = ["--access-enforce-acls=true", "--access-super-users=User:ANONYMOUS"];
+    let server = Server::builder().listen(&[Admin]).flags(acls).start();
     let api = server.api();
     let settings = json!({ "thetis.table": "raw", "thetis.table.interval.ms": "100" });
     let topic = json!({ "name": "lake", "partitions": 1, "settings": settings });
