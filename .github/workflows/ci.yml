@@ -14,7 +14,7 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 env:
-  CARGO_PROFILE_DEV_INCREMENTAL: "false"
+  CARGO_INCREMENTAL: "0"
   RUSTUP_TOOLCHAIN: "1.95"
 
 jobs:

@@ -10,7 +10,7 @@ permissions:
   contents: read
 
 env:
-  CARGO_PROFILE_DEV_INCREMENTAL: "false"
+  CARGO_INCREMENTAL: "0"
   RUSTUP_TOOLCHAIN: "1.95"
 
 jobs:
@@ -51,7 +51,7 @@ jobs:
           - ci e2e packages
     env:
       # The stages run on the binary of the packages, and `cargo install` optimises.
-      THETIS_PROFILE: full
+      XTASK_PROFILE: full
       PROPTEST_RNG_SEED: ${{ github.run_id }}
       PROPTEST_CASES: "2000"
       THETIS_E2E_SEED: ${{ github.run_id }}

@@ -10,6 +10,6 @@ fn main() {
         Some("debug") => "dev",
         name => name.unwrap_or("unknown"),
     };
-    println!("cargo::rustc-env=THETIS_BUILD_PROFILE={profile}");
+    println!("cargo::rustc-env=BUILD_PROFILE={profile}");
     println!("cargo::rerun-if-changed=build.rs");
 }

@@ -21,6 +21,9 @@ const FLIPS: u64 = 1;
 const ENTRIES: i64 = 300;
 /// Entries of a topic on their way at once, so that objects hold many of them.
 const IN_FLIGHT: i64 = 50;
+/// Where a frame of the journal has its kind, and the kind of an entry (docs/formats/journal.md).
+const KIND_AT: usize = 6;
+const ENTRY: u8 = 1;
 /// A topic and its profile.
 type Topic = (&'static str, &'static str);
 const EVERYWHERE: [Topic; 3] =
@@ -239,7 +242,12 @@ fn nothing_wrong_is_served() {
 fn o20_damage_is_no_end_of_the_log() {
     let mut full = Full::fill(&IN_JOURNAL, Stop::Term);
     let (first, records) = full.journal().remove(0);
-    flip(&first, records[records.len() / 2] + 1000, 0);
+    // Where a flush ends with a pad depends on timing, and damage there loses nothing.
+    let bytes = fs::read(&first).expect("a journal file can be read");
+    let is_entry =
+        |at: &&u64| bytes[usize::try_from(**at).expect("it was read") + KIND_AT] == ENTRY;
+    let entry = records[records.len() / 2..].iter().find(is_entry).expect("the file has entries");
+    flip(&first, entry + 1000, 0);
     assert_eq!(full.try_out("the middle of the first journal file"), Outcome::Reported);
 }
 

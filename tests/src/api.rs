@@ -82,7 +82,9 @@ impl Api {
     /// What the node says of its cluster; null if it does not respond.
     #[must_use]
     pub fn status(&self) -> Value {
-        let response = self.try_outside("GET", "/cluster");
+        // The older route, which all releases have, ignores a login unless the listener asks for one.
+        let path = if self.authorization.is_empty() { "/cluster" } else { "/api/v1/cluster" };
+        let response = self.try_outside("GET", path);
         response.ok().and_then(|(_, body)| serde_json::from_str(&body).ok()).unwrap_or_default()
     }
 

@@ -32,7 +32,7 @@ pub(crate) fn run(repository: &Path, arguments: &[&str]) -> Result<bool> {
     let mut build = cargo_build(repository);
     build.args(BENCH);
     match arguments.first() {
-        Some(&"object") => tools::s3_server(repository)?,
+        Some(&"object") => tools::fast_s3_server(repository)?,
         Some(&"kafka") => {
             tools::kafka(repository)?;
             build.args(SERVER);

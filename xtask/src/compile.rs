@@ -21,7 +21,7 @@ pub(crate) const END_TO_END: &str = "e2e";
 /// Names the server for these tests. Without it they start the one of `cargo run`.
 pub(crate) const SERVER_ENV: &str = "THETIS_E2E_BINARY";
 /// Names another profile for the server that a command builds.
-const PROFILE_ENV: &str = "THETIS_PROFILE";
+const PROFILE_ENV: &str = "XTASK_PROFILE";
 /// Set when cargo calls this program in place of the compiler. Its value is the user's own wrapper, or empty.
 pub(crate) const WRAPPING_ENV: &str = "XTASK_WRAPS_RUSTC";
 
@@ -84,7 +84,7 @@ fn wrapped_cargo(repository: &Path) -> Command {
     cargo
 }
 
-/// Runs the compiler as cargo asks, but never optimises a test binary. Unit tests compile their whole crate again, and a
+/// Runs the compiler as cargo asks, but never optimises unit tests. They compile their whole crate again, and a
 /// profile cannot give them another level than the library. Returns only on failure.
 pub(crate) fn wrap_rustc(users_wrapper: OsString) -> std::io::Error {
     let mut words = std::iter::once(users_wrapper)
@@ -92,7 +92,8 @@ pub(crate) fn wrap_rustc(users_wrapper: OsString) -> std::io::Error {
         .chain(std::env::args_os().skip(1));
     let mut rustc = Command::new(words.next().unwrap_or_default());
     rustc.args(words);
-    if rustc.get_args().any(|argument| argument == "--test") {
+    let has = |end: &str| rustc.get_args().any(|it| it.to_string_lossy().ends_with(end));
+    if has("--test") && has("src/lib.rs") {
         // In many units, so that a small change compiles few of them again.
         rustc.args(["-Copt-level=0", "-Ccodegen-units=256"]);
     }

@@ -1,12 +1,12 @@
 //! Lists the tests of test binaries and runs them, each in a process of its own and several at a time. Cargo would run one
 //! binary after the other, and count a test that skips itself as passed. The stages choose which tests run.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -115,17 +115,27 @@ pub(crate) fn run(tests: &[&Test<'_>], server: Option<&Path>, report: &Report) -
     alone.into_iter().for_each(run_and_count);
     // The long ones first, so that the run does not end with one of them beside idle processors.
     together.sort_by_key(|test| (test.needs.is_empty(), !test.is_end_to_end()));
-    let next = AtomicUsize::new(0);
+    let queue = Mutex::new(VecDeque::from(together));
+    let first = || lock(&queue).pop_front();
+    // End-to-end tests mostly wait. As long as some are left, short tests from the other end use the processors.
+    let last = || {
+        let mut queue = lock(&queue);
+        let has_room = queue.front()?.is_end_to_end() && queue.back()?.needs.is_empty();
+        if has_room { queue.pop_back_if(|test| !test.is_end_to_end()) } else { None }
+    };
     thread::scope(|scope| {
         for _ in 0..jobs {
-            scope.spawn(|| {
-                while let Some(test) = together.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    run_and_count(test);
-                }
-            });
+            scope.spawn(|| std::iter::from_fn(first).for_each(run_and_count));
+        }
+        for _ in 0..jobs / 2 {
+            scope.spawn(|| std::iter::from_fn(last).for_each(run_and_count));
         }
     });
     Ok(())
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// How many tests run at a time: more than there are processors, because most tests also wait.

@@ -31,7 +31,7 @@ pub(crate) fn run(args: &VersionArgs) -> Result<Exit, Failure> {
         os: std::env::consts::OS,
         arch: std::env::consts::ARCH,
         rust: env!("CARGO_PKG_RUST_VERSION"),
-        build: env!("THETIS_BUILD_PROFILE"),
+        build: env!("BUILD_PROFILE"),
     };
     if args.json {
         output::json([version])?;

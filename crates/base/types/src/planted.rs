@@ -4,6 +4,7 @@
 /// threads of a simulation that asks for this one.
 #[cfg(all(feature = "scheduled", debug_assertions))]
 #[must_use]
+#[inline]
 pub fn planted(fault: &str) -> bool {
     crate::schedule::is_planted(fault)
 }

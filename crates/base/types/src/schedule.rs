@@ -86,8 +86,18 @@ thread_local! {
     static HERE: RefCell<Option<Here>> = const { RefCell::new(None) };
 }
 
+/// Whether this process has run a simulation. The server of the `dev` build asks at every lock.
+static HAS_SIMULATED: AtomicBool = AtomicBool::new(false);
+
 /// The calling thread, if it belongs to a simulation.
+#[inline]
 pub(crate) fn here() -> Option<Here> {
+    // Relaxed, because a thread of a simulation has set it itself.
+    if HAS_SIMULATED.load(Ordering::Relaxed) { look_up_here() } else { None }
+}
+
+#[inline(never)]
+fn look_up_here() -> Option<Here> {
     HERE.try_with(|here| here.borrow().clone()).ok().flatten()
 }
 
@@ -202,6 +212,7 @@ impl Here {
         let turn = self.turn();
         let _ = turn.thread.set(std::thread::current());
         turn.take();
+        HAS_SIMULATED.store(true, Ordering::Relaxed);
         HERE.set(Some(self.clone()));
         let result = run();
         let mut state = self.state();

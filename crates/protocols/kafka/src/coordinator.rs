@@ -25,6 +25,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use self::machine::{Effect, Event, Now, Record};
 use self::memory::{CoordinatorMemory, Room};
 use crate::cluster::leadership::{Leadership, Moment, NotLeader, is_served};
+use crate::wire::ErrorCode;
 
 pub(crate) use running::{Running, Task};
 
@@ -94,6 +95,16 @@ pub(crate) enum Unreachable {
     /// Nobody answers for it now.
     #[error("the coordinator is not available; retry")]
     NotAvailable,
+}
+
+impl Unreachable {
+    /// What a client is told.
+    pub(crate) fn code(self) -> ErrorCode {
+        match self {
+            Unreachable::Elsewhere => ErrorCode::NotCoordinator,
+            Unreachable::NotAvailable => ErrorCode::CoordinatorNotAvailable,
+        }
+    }
 }
 
 impl From<NotLeader> for Unreachable {

@@ -6,7 +6,6 @@ use thetis_catalog::{CatalogError, Topic};
 use thetis_stream::{AppendError, ReadError, Stream, StreamError};
 use thetis_types::ErrorKind;
 
-use crate::coordinator::Unreachable;
 use crate::records::BatchError;
 use crate::wire::ErrorCode;
 
@@ -104,13 +103,5 @@ pub(crate) fn abortable(code: ErrorCode, knows: bool) -> ErrorCode {
     match code {
         ErrorCode::InvalidTxnState if knows => ErrorCode::TransactionAbortable,
         code => code,
-    }
-}
-
-/// What a client is told when the coordinator was not asked.
-pub(crate) fn of_unreachable(why: Unreachable) -> ErrorCode {
-    match why {
-        Unreachable::Elsewhere => ErrorCode::NotCoordinator,
-        Unreachable::NotAvailable => ErrorCode::CoordinatorNotAvailable,
     }
 }

@@ -53,6 +53,7 @@ use message::{Answer, Answered, Asked, Failure, error_response, number, query_of
 pub(crate) use topics::calls::{copy_subscriptions, has_consumers};
 
 /// Serves administrators and clients of `front` on a bound socket until told to stop; with `tls`, over HTTPS.
+#[inline] // Off the path of a record, so the node's crate compiles it, with less optimisation.
 pub fn serve_http(
     front: Arc<Front>,
     socket: TcpListener,

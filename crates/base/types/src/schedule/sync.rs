@@ -17,6 +17,7 @@ pub mod mpsc {
 }
 
 /// A place where another thread of a simulation may go on.
+#[inline]
 fn point(at: &'static Location<'static>) {
     if let Some(here) = here() {
         here.point(at);

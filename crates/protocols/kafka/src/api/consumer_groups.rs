@@ -12,7 +12,6 @@ use super::groups::wire;
 use super::metadata::operations;
 use crate::broker::Broker;
 use crate::cluster::wire_id;
-use crate::error_codes::of_unreachable;
 use crate::group::message::{ConsumerHeartbeat, Matches};
 use crate::group::{ASSIGNORS, Code, LEAVING, LEAVING_FOR_NOW, Request, Response, Share};
 use crate::wire::{
@@ -88,7 +87,7 @@ async fn heartbeat_or_fault(
             }
             Ok(Response::Consume(response)) => break response,
             Ok(_) => return Err((ErrorCode::UnknownServerError, "no response".to_owned())),
-            Err(why) => return Err((of_unreachable(why), why.to_string())),
+            Err(why) => return Err((why.code(), why.to_string())),
         }
     };
     let response = response.map_err(|code| (wire(code), refusal(code, &beat)))?;
@@ -259,7 +258,7 @@ pub(super) async fn describe_one(
             let why = format!("there is no group {group_id:?} of the type {kind}");
             return refused(ErrorCode::GroupIdNotFound, why);
         }
-        Err(why) => return refused(of_unreachable(why), why.to_string()),
+        Err(why) => return refused(why.code(), why.to_string()),
     };
     let assignment = |share: &Share| DescribedAssignment {
         topic_partitions: by_topic(share)

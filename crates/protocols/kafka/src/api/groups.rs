@@ -8,7 +8,7 @@ use super::Client;
 use super::metadata::operations;
 use crate::broker::Broker;
 use crate::coordinator::partition_of;
-use crate::error_codes::{abortable, of_unreachable};
+use crate::error_codes::abortable;
 use crate::group::OFFSETS_TOPIC;
 use crate::group::message::{
     Commit, CommitPartition, FetchOffsets, FetchedOffset, Heartbeat, InTransaction, Join, Leave,
@@ -49,7 +49,7 @@ macro_rules! asked {
                 tracing::error!(?other, "the coordinator responded to another kind of request");
                 Err(ErrorCode::UnknownServerError)
             }
-            Err(why) => Err(of_unreachable(why)),
+            Err(why) => Err(why.code()),
         }
     };
 }
@@ -289,7 +289,7 @@ async fn ask_to_commit(
         match broker.groups.ask(Request::Commit(commit.clone())).await {
             Ok(Response::Commit(codes)) => return Ok(codes),
             Ok(_) => {}
-            Err(why) => return Err(of_unreachable(why)),
+            Err(why) => return Err(why.code()),
         }
     }
 }
@@ -417,7 +417,7 @@ async fn fetch_group(
         Ok(Response::FetchOffsets(found)) => Ok(found),
         Ok(Response::NoOffsets(code)) => Err(wire(code)),
         Ok(_) => Err(ErrorCode::UnknownServerError),
-        Err(why) => Err(of_unreachable(why)),
+        Err(why) => Err(why.code()),
     };
     let (error_code, found) = match response {
         Ok(found) => (ErrorCode::None, found),
@@ -453,10 +453,7 @@ pub(super) async fn list(broker: &Broker, request: ListGroupsRequest) -> ListGro
     let responses = match broker.groups.ask_all(&Request::List).await {
         Ok(responses) => responses,
         Err(why) => {
-            return ListGroupsResponse {
-                error_code: of_unreachable(why),
-                ..ListGroupsResponse::default()
-            };
+            return ListGroupsResponse { error_code: why.code(), ..ListGroupsResponse::default() };
         }
     };
     let lowered =
@@ -573,7 +570,7 @@ pub(super) async fn delete_offsets(
             tracing::error!(?other, "the coordinator responded to another kind of request");
             return refused(ErrorCode::UnknownServerError);
         }
-        Err(why) => return refused(of_unreachable(why)),
+        Err(why) => return refused(why.code()),
     };
     // The coordinator answers in the order of what it was asked: the partitions that exist.
     for (topic, (_, codes)) in topics.iter_mut().zip(codes) {

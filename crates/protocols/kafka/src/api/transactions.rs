@@ -7,7 +7,6 @@ use super::blocking;
 use crate::broker::Broker;
 use crate::coordinator::partition_of;
 use crate::error_codes;
-use crate::error_codes::of_unreachable;
 use crate::group::OFFSETS_TOPIC;
 use crate::partition::{ActiveProducer as Active, End};
 use crate::transaction::{Partitions, Producer, Request, Response, State, Transaction};
@@ -81,7 +80,7 @@ async fn producer(broker: &Broker, request: InitProducerIdRequest) -> Result<Pro
     match broker.transactions.ask(&id, ask).await {
         Ok(Response::Producer(producer)) => producer,
         Ok(other) => Err(unexpected(&other)),
-        Err(why) => Err(of_unreachable(why)),
+        Err(why) => Err(why.code()),
     }
 }
 
@@ -228,7 +227,7 @@ async fn end_and_renew(
     match broker.transactions.ask(&id, ask).await {
         Ok(Response::Producer(producer)) => producer,
         Ok(other) => Err(unexpected(&other)),
-        Err(why) => Err(of_unreachable(why)),
+        Err(why) => Err(why.code()),
     }
 }
 
@@ -250,7 +249,7 @@ async fn done(broker: &Broker, id: &str, ask: Request, version: i16) -> ErrorCod
         }
         Ok(Response::Done(code)) => code,
         Ok(other) => unexpected(&other),
-        Err(why) => of_unreachable(why),
+        Err(why) => why.code(),
     }
 }
 
@@ -348,7 +347,7 @@ pub(super) async fn describe(
                 .map(|(_, transaction)| transaction)
                 .ok_or(ErrorCode::TransactionalIdNotFound),
             Ok(other) => Err(unexpected(&other)),
-            Err(why) => Err(of_unreachable(why)),
+            Err(why) => Err(why.code()),
         };
         transaction_states.push(match found {
             Ok(transaction) => described(id, transaction),
@@ -404,7 +403,7 @@ pub(super) async fn list(
     let responses = match broker.transactions.ask_all(&Request::List).await {
         Ok(responses) => responses,
         Err(why) => {
-            let error_code = of_unreachable(why);
+            let error_code = why.code();
             return ListTransactionsResponse { error_code, ..ListTransactionsResponse::default() };
         }
     };

@@ -125,6 +125,7 @@ macro_rules! apis {
             ///
             /// # Errors
             /// As that.
+            #[inline]
             pub fn encode(
                 &self,
                 version: i16,
@@ -151,6 +152,7 @@ macro_rules! apis {
             ///
             /// # Errors
             /// As that.
+            #[inline]
             pub fn decode(
                 api: ApiKey,
                 version: i16,

@@ -46,7 +46,9 @@ macro_rules! messages {
             }
         }
 
+        // `inline`, so that what only clients use is compiled in their crates, and what nobody uses nowhere.
         impl $crate::wire::Wire for $name {
+            #[inline]
             fn decode(
                 reader: &mut $crate::wire::Reader,
                 _nullable: bool,
@@ -78,6 +80,7 @@ macro_rules! messages {
                 Ok(message)
             }
 
+            #[inline]
             fn encode(&self, writer: &mut $crate::wire::Writer, _nullable: bool) {
                 let version = writer.version();
                 $(
@@ -104,6 +107,7 @@ macro_rules! messages {
                 }
             }
 
+            #[inline]
             fn bytes_min(version: i16, flexible: bool) -> usize {
                 let mut bytes = usize::from(flexible);
                 $(

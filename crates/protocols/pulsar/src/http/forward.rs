@@ -139,6 +139,7 @@ async fn is_lost(front: &Front, node: u32) {
 }
 
 /// Serves the admin requests that other nodes of the cluster forward, until told to stop.
+#[inline] // Off the path of a record, so the node's crate compiles it, with less optimisation.
 pub fn serve_nodes(front: Arc<Front>, incoming: Incoming, stop: watch::Receiver<bool>) -> Serving {
     let Settings { connections_max, clients, .. } = &front.settings;
     let options = thetis_net::Options::for_nodes("pulsar-nodes", *connections_max, clients.clone());

@@ -139,6 +139,7 @@ async fn is_lost(front: &Front, node: u32) {
 }
 
 /// Serves the WebSocket clients of other nodes on the partitions that this one leads, until told to stop.
+#[inline] // Off the path of a record, so the node's crate compiles it, with less optimisation.
 pub fn serve_gateways(
     front: Arc<Front>,
     incoming: Incoming,
