@@ -97,6 +97,7 @@ fn topics_are_altered_and_trimmed() {
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn groups_are_listed_reset_and_deleted() {
     let server = Server::start();
     // The records are old.

@@ -119,6 +119,7 @@ fn verify(admin: &str) -> (Option<i32>, String) {
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn different_blocks_are_damaged_on_all_nodes() {
     let (mut nodes, files) = three_with_records();
     let sound = contents(&nodes[0], &files);

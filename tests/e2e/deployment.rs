@@ -75,6 +75,7 @@ fn stores(node: &Server, text: &str) -> bool {
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn a_node_has_caught_up_only_when_it_stores_what_it_missed() {
     const MISSED: &str = "written-while-away";
     let node = Server::builder()

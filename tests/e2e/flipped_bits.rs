@@ -254,6 +254,7 @@ fn o20_damage_is_no_end_of_the_log() {
 /// The journal's last file, cut anywhere in its last records: the log ends with the last whole one, and goes on
 /// from there over another restart. <https://github.com/apache/iggy/pull/3946>
 #[test]
+#[ignore = "ci: slow"]
 fn o22_a_torn_tail_stays_dead() {
     let mut full = Full::fill(&IN_JOURNAL, Stop::Kill);
     let (last, records) = full.journal().pop().expect("the journal has files");

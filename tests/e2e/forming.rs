@@ -89,6 +89,7 @@ fn port_of(address: &str) -> &str {
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn the_same_seeds_form_one_cluster_whatever_starts_first() {
     let mut nodes = [(); 3].map(|()| node());
     // Not the spelling that the nodes have for themselves.

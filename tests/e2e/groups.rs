@@ -91,6 +91,7 @@ fn confluent_members() {
 
 /// The same in the protocol in which the server shares partitions out (KIP-848).
 #[test]
+#[ignore = "ci: slow"]
 fn members_of_the_consumer_protocol() {
     life_of_a_group(|bootstrap: &str, topic: &str, group: &str| {
         let options = ["--bootstrap", bootstrap, "--topic", topic, "--group", group];

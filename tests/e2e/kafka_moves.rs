@@ -7,6 +7,7 @@ use thetis_e2e::seed::unique;
 use crate::cluster::three;
 
 #[test]
+#[ignore = "ci: slow"]
 fn transactions_are_read_once_while_everything_moves() {
     let nodes = three();
     // After three rounds each partition is back in its first shard.

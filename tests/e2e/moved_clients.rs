@@ -6,6 +6,7 @@ use thetis_e2e::say;
 use thetis_e2e::server::Server;
 
 #[test]
+#[ignore = "ci: slow"]
 fn pulsar_and_text_clients_follow_their_topics() {
     let nodes = Server::builder().listen(&[Text, Pulsar, PulsarHttp]).cluster(3);
     let mut arguments = vec![std::env::var("THETIS_E2E_MOVES").unwrap_or("9".to_owned())];

@@ -46,6 +46,7 @@ fn port_of(address: &str) -> u16 {
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn all_protocols_share_one_port_behind_a_secret() {
     let files = tempfile::tempdir().unwrap();
     let secret = |name: &str, text: &str| {

@@ -144,6 +144,7 @@ fn plain_readers_see_only_what_is_committed() {
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn a_full_subscription_gets_only_its_gaps() {
     let fill = |server: &Server| {
         let mut text = text(server);

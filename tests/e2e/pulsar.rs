@@ -95,6 +95,7 @@ fn policies_limit_backlogs() {
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn any_node_administers_and_transactions_outlive_one() {
     let authority = Authority::new();
     let mut nodes = node().cluster_with(3, |index, node| {

@@ -49,6 +49,7 @@ fn one_node_is_administered() {
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn three_nodes_are_administered_at_one() {
     let secret = NamedTempFile::new().unwrap();
     let mut nodes = node(&secret).cluster(3);

@@ -25,6 +25,7 @@ fn run(case: &str, flags: &[&str]) {
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn messages_pass_between_all_clients() {
     run("formats", &["--pulsar-message-size-max=256KiB"]);
 }

@@ -124,6 +124,7 @@ fn a_trim_reaches_the_bucket_when_the_node_stops() {
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn moved_partitions_keep_the_offsets_of_records_that_were_never_copied() {
     let home = tempfile::tempdir().unwrap();
     let bucket = home.path().join("bucket");

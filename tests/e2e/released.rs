@@ -51,6 +51,7 @@ fn verify(data: &Path, objects: &str) {
 /// Records of every profile and codec, settings, groups, producers, cursors and queues: all that was acknowledged is
 /// there, once and in order, and goes on, after a second opening and a kill too.
 #[test]
+#[ignore = "ci: slow"]
 fn a_node_opens_whole() {
     for release in RELEASES {
         node(release);

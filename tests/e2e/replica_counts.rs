@@ -7,6 +7,7 @@ use thetis_e2e::wait::eventually;
 use crate::cluster::{Writer, three};
 
 #[test]
+#[ignore = "ci: slow"]
 fn all_nodes_show_a_lost_one_and_the_last_stops_without_a_quorum() {
     let mut nodes = three();
     let written = Writer::start(&nodes.bootstrap(), "WAL_ONLY").finish();

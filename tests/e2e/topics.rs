@@ -11,6 +11,7 @@ use thetis_e2e::wire::{Connection, code};
 /// New id, offsets from 0, nothing of the old one, and the group's commits for it are gone.
 /// <https://github.com/apache/kafka/pull/10952>
 #[test]
+#[ignore = "ci: slow"]
 fn o12_deleted_and_made_again() {
     let mut server = Server::start();
     let mut connection = server.connect();

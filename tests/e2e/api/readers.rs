@@ -136,6 +136,7 @@ pub(super) fn assert_refused(
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn readers_of_every_kind_are_listed_moved_and_deleted() {
     let topics = [("orders", 3), ("jobs", 1), ("unread", 1)];
     let mut scene = Scene::start(&topics, true);

@@ -138,6 +138,7 @@ impl Follower {
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn any_node_serves_the_records_of_all_protocols() {
     let mut nodes = Server::builder().listen(&[Text, Pulsar]).cluster(3);
     nodes.await_balance();

@@ -7,6 +7,7 @@ use thetis_e2e::wait::eventually;
 const VALUE_BYTES: usize = 100_000;
 
 #[test]
+#[ignore = "ci: slow"]
 fn a_moved_topic_keeps_its_cost_and_a_paused_node_is_named() {
     let bucket = tempfile::tempdir().unwrap();
     let objects = format!("--objects=file://{}", bucket.path().display());

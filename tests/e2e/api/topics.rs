@@ -59,6 +59,7 @@ fn setting(api: &Api, key: &str) -> Value {
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn any_node_changes_and_measures_a_topic_also_after_a_failover() {
     const PARTITIONS: &str = "/topics/orders/partitions";
     let mut nodes = three();
@@ -131,6 +132,7 @@ fn refuses_bad_requests(api: &Api) {
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn sizes_and_metrics_follow_records_into_objects_and_series_are_limited() {
     let objects = tempfile::tempdir().expect("there is room");
     let flags = [

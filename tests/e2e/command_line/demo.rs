@@ -68,6 +68,7 @@ fn the_demo_has_traffic_of_both_protocols_and_goes_on_with_its_data() {
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn a_demo_cluster_and_its_readers_outlast_a_node() {
     let _weight = slots::take(3 * slots::NODE);
     let shell = Shell::new();

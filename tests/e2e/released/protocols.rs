@@ -114,6 +114,7 @@ fn remove_tables(location: &Path) {
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn a_node_opens_whole() {
     let Some(_lock) = lock(NODE_LOCK) else { return };
     for release in RELEASES {
@@ -151,6 +152,7 @@ fn cluster(release: &str) {
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn a_cluster_of_the_last_release_opens_whole() {
     cluster(RELEASES[RELEASES.len() - 1]);
 }

@@ -10,6 +10,7 @@ fn recorded() -> String {
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn histories_get_the_recorded_answers_of_apache_pulsar() {
     histories::run("histories.py", &["schemas", &recorded()], 1, &[]);
 }

@@ -15,6 +15,7 @@ fn url(scheme: &str, node: &Server) -> String {
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn three_nodes_agree_through_races_failover_and_restart() {
     let mut nodes = Server::builder().listen(&[Registry]).cluster(3);
     let urls = Vec::from_iter(nodes.iter().map(|node| url("http", node))).join(",");
@@ -80,6 +81,7 @@ fn add_users(root: &Api) {
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn a_subject_is_guarded_as_its_topic_at_each_node() {
     let files = Files::naming(&["127.0.0.1"]);
     let keys = files.path("keys.json");

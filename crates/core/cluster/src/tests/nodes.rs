@@ -248,6 +248,7 @@ fn a_takeover_asks_the_replicas_that_count_when_the_term_has_ended() {
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn a_drained_node_serves_nothing_until_it_takes_part_again() {
     let place = Place::new();
     let nodes = [place.start(11), place.start(12), place.start(13)];

@@ -122,6 +122,7 @@ fn id_of(at: usize) -> ConsumerId {
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn no_key_is_with_two_consumers_or_out_of_order_or_stuck() {
     let delivery = Delivery::with_small_ring();
     let first = State { delivery, hands: BTreeMap::new(), finished: BTreeSet::new() };

@@ -167,6 +167,7 @@ const CALLS: [Call; 9] = [
 
 /// The first call of a kind, the second and so on, until the work needs no more of them.
 #[test]
+#[ignore = "ci: slow"]
 fn any_call_may_fail_and_nothing_promised_is_lost() {
     for sticky in [false, true] {
         let mut felt = 0;

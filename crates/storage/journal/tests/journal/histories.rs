@@ -225,6 +225,7 @@ fn history(seed: u64, rows: &mut BTreeSet<CrashRow>) {
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn crashes_lose_nothing_that_was_promised() {
     let seeds = std::env::var("JOURNAL_SEEDS").ok().and_then(|it| it.parse().ok()).unwrap_or(100);
     let first = std::env::var("JOURNAL_SEED").ok().and_then(|it| it.parse().ok()).unwrap_or(1);

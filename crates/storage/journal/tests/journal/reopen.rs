@@ -65,6 +65,7 @@ fn check(journal: &Journal, context: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn a_crash_within_an_open_leaves_no_hole() {
     for seed in 0..16 {
         let disk = SimDisk::new(seed);

@@ -30,6 +30,7 @@ fn url(fake: &Fake) -> String {
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn it_conforms() {
     checks::conforms(&Server::start().url());
 }

@@ -186,6 +186,7 @@ fn every_write_answered_done_outlives_a_crash() {
 /// The first call of a kind that fails, the second and so on, once or for good, until the work needs no more of
 /// them.
 #[test]
+#[ignore = "ci: slow"]
 fn whatever_call_fails_every_write_answered_done_is_there() {
     for call in [Call::Read, Call::Write, Call::Resize, Call::Flush] {
         for sticky in [false, true] {

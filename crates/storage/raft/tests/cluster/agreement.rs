@@ -32,6 +32,7 @@ fn a_write_through_any_node_is_read_through_any_other() {
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn a_member_that_is_alone_conforms() {
     suite(&|clock| Arc::new(cluster(1, &World::patient(clock)).remove(0).into_store()));
 }

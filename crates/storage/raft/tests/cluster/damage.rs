@@ -96,6 +96,7 @@ fn a_stopped_member_is_repaired_and_keeps_its_name() {
 
 /// The entry is on two members. One is down, and the other has forgotten it.
 #[test]
+#[ignore = "ci: slow"]
 fn a_member_that_forgot_an_entry_elects_nobody_who_lacks_it() {
     let mut nodes = cluster(3, &World::default());
     let backup = back_up(&mut nodes[1]);

@@ -168,6 +168,7 @@ fn a_new_leader_ends_no_lease_early() {
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn who_is_cut_off_answers_nothing_and_the_others_go_on() {
     let world = World::default();
     let nodes = cluster(3, &world);

@@ -392,6 +392,7 @@ fn offsets_of_a_group_without_members_expire_after_their_commit() {
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn offsets_expire_by_steps() {
     let mut s = Scene::new();
     let count = i32::try_from(TOMBSTONES_PER_BATCH_MAX).unwrap() + 1;

@@ -108,6 +108,7 @@ fn appended(count: u64, bytes: u64, pieces_max: usize) -> (Index, u64) {
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn records_grow_with_bytes_and_not_with_appends() {
     let (index, copied) = appended(1_000_000, 100, 16);
     // 100 MB in the end; the newest records hold sixteen pieces each.

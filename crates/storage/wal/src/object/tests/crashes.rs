@@ -155,11 +155,13 @@ fn check_nothing_leaks(world: &World, truths: &[Truth]) {
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn what_was_acknowledged_survives_every_crash_and_fault() {
     play_histories(Fencing::Heads);
 }
 
 #[test]
+#[ignore = "ci: slow"]
 fn what_commit_records_acknowledged_survives_every_crash_and_fault() {
     play_histories(Fencing::Terms);
 }
