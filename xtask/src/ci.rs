@@ -2,8 +2,8 @@
 //! beside what:
 //!
 //! ```text
-//! build, install     e2e, bench          packages
-//!                    lint, spec, sim
+//! build     install     e2e, bench     packages
+//!           sim         lint, spec
 //! ```
 //!
 //! The lower row only computes, at the lowest priority: it takes the processor time that the upper row leaves while it
@@ -90,11 +90,21 @@ impl Run<'_> {
         let build = || compile::static_server(self.repository, DEV);
         let server =
             self.starts_servers().then(|| self.report.step("build server", build)).flatten();
-        let binaries = self.build_and_install().unwrap_or_default();
+        let binaries = self.build_tests().unwrap_or_default();
         thread::scope(|scope| {
+            if self.has(Stage::Simulation) {
+                scope.spawn(|| {
+                    lower_priority();
+                    self.report.step("sim", || self.tests(Stage::Simulation, &binaries, None));
+                });
+            }
+            if !binaries.is_empty() {
+                self.install(&binaries);
+            }
+            // Not before: the linters install some of the same tools.
             scope.spawn(|| {
                 lower_priority();
-                self.computing_stages(&binaries);
+                self.lint_and_specification();
             });
             if let Some(server) = server.as_deref().filter(|_| self.has(Stage::EndToEnd)) {
                 self.report.step("e2e", || self.tests(Stage::EndToEnd, &binaries, Some(server)));
@@ -112,28 +122,30 @@ impl Run<'_> {
         }
     }
 
-    /// Builds the tests, if a stage has any, and installs what those of the chosen stages need.
-    fn build_and_install(&self) -> Option<Vec<TestBinary>> {
+    /// Builds the tests, if a stage has any.
+    fn build_tests(&self) -> Option<Vec<TestBinary>> {
         if self.stages.iter().all(|stage| matches!(stage, Stage::Lint | Stage::Specification)) {
             return None;
         }
         let cargo = compile::cargo_test(self.repository, &[]);
-        let binaries =
-            self.report.step("build tests", || compile::test_binaries(self.repository, cargo))?;
+        self.report.step("build tests", || compile::test_binaries(self.repository, cargo))
+    }
+
+    /// Installs what the tests of the chosen stages need.
+    fn install(&self, binaries: &[TestBinary]) {
         self.report.step("install", || {
             if self.starts_servers() {
                 tools::python_package()?;
                 tools::python_clients(self.repository)?;
             }
-            let tests = runner::list(&binaries)?;
+            let tests = runner::list(binaries)?;
             let is_chosen = |test: &&Test<'_>| stage_of(test).is_some_and(|stage| self.has(stage));
             let chosen: Vec<&Test<'_>> = tests.iter().filter(is_chosen).collect();
             needs::install(self.repository, &runner::needs_of(&chosen))
         });
-        Some(binaries)
     }
 
-    fn computing_stages(&self, binaries: &[TestBinary]) {
+    fn lint_and_specification(&self) {
         if self.has(Stage::Lint) {
             self.report.step("lint", || {
                 lint::run(self.repository, &self.report);
@@ -145,9 +157,6 @@ impl Run<'_> {
                 ensure!(spec::run(self.repository)?, "a model did not behave as expected");
                 Ok(())
             });
-        }
-        if self.has(Stage::Simulation) {
-            self.report.step("sim", || self.tests(Stage::Simulation, binaries, None));
         }
     }
 
