@@ -14,7 +14,7 @@ const README_SECONDS_MAX: u32 = 3600;
 const TUTORIAL_SECONDS_MAX: u32 = 600;
 
 /// The demo runs while the other commands are pasted. In the copy of the repository, cargo finds the build of the tests.
-/// `cargo install` is told to use that too, unless `XTASK_PROFILE` names another: an optimised one takes a quarter of an hour.
+/// `cargo install` is told to use that too, unless `XTASK_PROFILE` names another: an optimised one takes long to build.
 #[test]
 #[ignore = "ci: packages, root"]
 fn every_command_works_as_pasted() {
