@@ -133,7 +133,8 @@ fn a_second_cluster_on_a_lost_disk_stops_when_the_first_one_calls() {
     let secret = founder.data().unwrap().with_file_name("secret");
     fs::write(&secret, "0123456789abcdef").unwrap();
     let secret = format!("--cluster-secret-file={}", secret.display());
-    let join = [&secret, "--join", founder.address(Peer)];
+    let address = founder.address(Peer).to_owned();
+    let join = [&secret, "--join", &address];
     serve(&mut founder, &join);
     serve(&mut old, &join);
     await_voters(&old, &[1, 2]);
@@ -175,7 +176,8 @@ fn a_directory_that_is_half_there_founds_no_cluster() {
 #[ignore = "ci: slow"]
 fn a_member_that_moves_to_the_address_of_a_stopped_one_does_not_remove_it() {
     let mut nodes = [(); 3].map(|()| node());
-    let join = ["--join", nodes[0].address(Peer)];
+    let first = nodes[0].address(Peer).to_owned();
+    let join = ["--join", &first];
     nodes.iter_mut().for_each(|node| serve(node, &join));
     await_whole(&nodes.each_ref().map(Server::api));
     nodes.iter().for_each(await_established);
