@@ -49,6 +49,7 @@ jobs:
         command:
           - test
           - ci e2e packages
+          - ci nightly
     env:
       # The stages run on the binary of the packages, and `cargo install` optimises.
       XTASK_PROFILE: full

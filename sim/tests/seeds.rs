@@ -73,12 +73,19 @@ fn play_all((play, kind): Kind, next: impl Fn() -> Option<u64> + Sync) {
 fn no_seed_breaks_an_invariant() {
     let kept = KEPT.iter().map(|(seed, _)| *seed);
     kept.for_each(|seed| assert_eq!(play(recorded(seed)).failure, None, "seed {seed}"));
-    play_all(NODE, seeds(1, 61));
+    play_all(NODE, seeds(1, 16));
 }
 
 #[test]
 fn no_seed_breaks_an_invariant_in_a_cluster() {
-    play_all(CLUSTER, seeds(1, 31));
+    play_all(CLUSTER, seeds(1, 11));
+}
+
+#[test]
+#[ignore = "ci: nightly"]
+fn no_further_seed_breaks_an_invariant() {
+    play_all(NODE, seeds(16, 61));
+    play_all(CLUSTER, seeds(11, 31));
 }
 
 #[test]

@@ -43,7 +43,7 @@ fn every_tool_does_its_work() {
 
 /// The plan names a fourth node, so the records have to be copied, and the throttle keeps that from ending.
 #[test]
-#[ignore = "ci: java, alone"]
+#[ignore = "ci: java, alone, nightly"]
 fn a_reassignment_is_throttled_listed_cancelled_and_verified() {
     let java = match Java::find() {
         Ok(java) => java,

@@ -179,7 +179,7 @@ fn a_new_node_takes_load_and_a_decommissioned_one_leaves_nothing() {
 }
 
 #[test]
-#[ignore = "ci: slow"]
+#[ignore = "ci: nightly"]
 fn commands_move_partitions_and_a_replaced_node_leaves_no_objects() {
     let home = tempfile::tempdir().expect("a temporary directory can be made");
     let objects = format!("--objects=file://{}", home.path().display());

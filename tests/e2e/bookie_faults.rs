@@ -101,7 +101,7 @@ fn full_bookies_serve_reads_recovery_and_deletion() {
 }
 
 #[test]
-#[ignore = "ci: bookkeeper"]
+#[ignore = "ci: bookkeeper, nightly"]
 fn an_ensemble_behind_a_chroot_loses_its_leader_under_load() {
     let setup = Setup { more_zookeepers: 2, chroot: "/pulsar".to_owned(), ..Setup::default() };
     let mut bookies = Bookies::start_with(1, setup);

@@ -135,7 +135,7 @@ fn answers_wait_for_their_steps(node: &Server, objects: &S3Server, bookies: &Boo
 }
 
 #[test]
-#[ignore = "ci: bookkeeper, s3"]
+#[ignore = "ci: bookkeeper, s3, nightly"]
 fn one_node_is_killed_changes_profiles_and_gives_ledgers_back() {
     let objects = S3Server::start();
     let mut bookies = Bookies::start(3);

@@ -141,7 +141,7 @@ fn a_cluster_is_restored_from_its_bucket_twice() {
 }
 
 #[test]
-#[ignore = "ci: slow"]
+#[ignore = "ci: nightly"]
 fn a_cluster_is_restored_from_copies_of_its_directories() {
     let mut nodes = three();
     let restart = |nodes: &mut Cluster, meanwhile: &dyn Fn(&Path, &Path)| {

@@ -16,19 +16,19 @@ const PARTITIONS: i32 = 8;
 const CHUNKS: u64 = 1454;
 
 #[test]
-#[ignore = "ci: slow"]
+#[ignore = "ci: nightly"]
 fn confluent_gzip() {
     confluent("gzip");
 }
 
 #[test]
-#[ignore = "ci: slow"]
+#[ignore = "ci: nightly"]
 fn confluent_snappy() {
     confluent("snappy");
 }
 
 #[test]
-#[ignore = "ci: slow"]
+#[ignore = "ci: nightly"]
 fn confluent_lz4() {
     confluent("lz4");
 }
@@ -64,7 +64,7 @@ fn confluent(codec: &str) {
 }
 
 #[test]
-#[ignore = "ci: node"]
+#[ignore = "ci: node, nightly"]
 fn kafkajs_uncompressed() {
     kafkajs("none");
 }

@@ -104,7 +104,7 @@ fn a_full_disk_that_copies_on_write_is_like_any_other() {
 
 /// Buffered writes went on there, but each one took the file system seconds: producers gave up waiting.
 #[test]
-#[ignore = "ci: root, alone"]
+#[ignore = "ci: root, alone, nightly"]
 fn a_full_disk_that_copies_on_write_refuses_buffered_appends_too() {
     fill_btrfs("os");
 }
@@ -151,7 +151,7 @@ const PACE: Duration = Duration::from_millis(20);
 /// A topic that keeps little is written to, and beside it, now and then, one that keeps everything: its few records
 /// are spread over all journal files. With space given back only every `upkeep.interval` the disk filled up.
 #[test]
-#[ignore = "ci: root, alone"]
+#[ignore = "ci: root, alone, nightly"]
 fn a_busy_topic_takes_no_more_than_it_keeps() {
     let flags = ["--journal-file-bytes", "4MiB", "--durability", "os"];
     let mut server = Server::builder().flags(flags).start();

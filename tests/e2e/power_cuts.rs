@@ -49,7 +49,7 @@ fn nothing_acknowledged_is_lost() {
 
 /// Files for large flushes have no zeros written ahead, so that here each flush changes metadata of the file system.
 #[test]
-#[ignore = "ci: root, alone"]
+#[ignore = "ci: root, alone, nightly"]
 fn nothing_acknowledged_of_large_batches_is_lost() {
     const CUTS: u64 = 4;
     let mut dice = Dice::new(process_seed());
@@ -144,7 +144,7 @@ fn life_of_a_cluster(cuts: u64, dice: &mut Dice) -> Option<i64> {
 /// anything that was acknowledged, although each was flushed for itself.
 /// <https://github.com/apache/bookkeeper/pull/3329>
 #[test]
-#[ignore = "ci: root, alone"]
+#[ignore = "ci: root, alone, nightly"]
 fn o21_topics_and_their_records_survive_together() {
     const TOPICS: usize = 10;
     let mut dice = Dice::new(process_seed());

@@ -86,7 +86,7 @@ fn create(server: &Server, name: &str, profile: &str) -> String {
 /// One file through all profiles at once, with readers beside the writers, and SIGKILL at a random moment
 /// of each phase: while it is written, while it is copied to objects, while the journal gives it back.
 #[test]
-#[ignore = "ci: s3, alone"]
+#[ignore = "ci: s3, alone, nightly"]
 fn one_file_through_each() {
     let objects = S3Server::start();
     let mut node = quick(&objects).start();

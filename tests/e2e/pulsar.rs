@@ -109,7 +109,7 @@ fn any_node_administers_and_transactions_outlive_one() {
 }
 
 #[test]
-#[ignore = "ci: slow"]
+#[ignore = "ci: nightly"]
 fn forty_thousand_holes_take_little_memory() {
     const GROWTH_BYTES_MAX: f64 = 64e6;
     let mut node = node().listen(&[Admin]).start();

@@ -80,7 +80,7 @@ fn one_survivor_of_three_becomes_a_cluster_that_others_join() {
 }
 
 #[test]
-#[ignore = "ci: slow"]
+#[ignore = "ci: nightly"]
 fn one_survivor_of_five_gets_the_other_shards_from_disks() {
     let (mut nodes, written, mut clients) = fill(&node(), 5, 4);
     nodes.iter_mut().for_each(|node| node.stop(Stop::Kill));

@@ -30,20 +30,25 @@ enum Stage {
     Bench,
     Simulation,
     Specification,
+    /// Runs only if it is named.
+    Nightly,
 }
 
-const STAGES: [(&str, Stage); 6] = [
+const STAGES: [(&str, Stage); 7] = [
     ("lint", Stage::Lint),
     ("e2e", Stage::EndToEnd),
     ("packages", Stage::Packages),
     ("bench", Stage::Bench),
     ("sim", Stage::Simulation),
     ("spec", Stage::Specification),
+    ("nightly", Stage::Nightly),
 ];
 
 /// The stage that runs a test; `None` if `cargo xtask test` does.
 fn stage_of(test: &Test<'_>) -> Option<Stage> {
-    if test.needs.contains(&Need::Packages) {
+    if test.needs.contains(&Need::Nightly) {
+        Some(Stage::Nightly)
+    } else if test.needs.contains(&Need::Packages) {
         Some(Stage::Packages)
     } else if test.binary.package == SIMULATION {
         Some(Stage::Simulation)
@@ -54,7 +59,7 @@ fn stage_of(test: &Test<'_>) -> Option<Stage> {
     }
 }
 
-/// Runs the stages with these names, or all. It goes on after failures. True if they pass.
+/// Runs the stages with these names, or all but `nightly`. It goes on after failures. True if they pass.
 pub(crate) fn run(repository: &Path, names: &[&str]) -> Result<bool> {
     let stage = |name: &&str| {
         let found = STAGES.iter().find(|(known, _)| known == name).map(|(_, stage)| *stage);
@@ -62,7 +67,7 @@ pub(crate) fn run(repository: &Path, names: &[&str]) -> Result<bool> {
         found.with_context(|| format!("there is no stage {name}, only {known}"))
     };
     let stages = match names {
-        [] => STAGES.map(|(_, stage)| stage).to_vec(),
+        [] => STAGES.iter().map(|(_, stage)| *stage).filter(|it| *it != Stage::Nightly).collect(),
         _ => names.iter().map(stage).collect::<Result<_>>()?,
     };
     let run = Run { repository, stages, report: Report::new() };
@@ -82,7 +87,7 @@ impl Run<'_> {
     }
 
     fn starts_servers(&self) -> bool {
-        self.has(Stage::EndToEnd) || self.has(Stage::Packages)
+        self.has(Stage::EndToEnd) || self.has(Stage::Nightly) || self.has(Stage::Packages)
     }
 
     fn all(&self) {
@@ -106,8 +111,10 @@ impl Run<'_> {
                 lower_priority();
                 self.lint_and_specification();
             });
-            if let Some(server) = server.as_deref().filter(|_| self.has(Stage::EndToEnd)) {
-                self.report.step("e2e", || self.tests(Stage::EndToEnd, &binaries, Some(server)));
+            for (name, stage) in [("e2e", Stage::EndToEnd), ("nightly", Stage::Nightly)] {
+                if let Some(server) = server.as_deref().filter(|_| self.has(stage)) {
+                    self.report.step(name, || self.tests(stage, &binaries, Some(server)));
+                }
             }
             if self.has(Stage::Bench) {
                 self.report.step("bench", || self.tests(Stage::Bench, &binaries, None));

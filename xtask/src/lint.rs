@@ -53,7 +53,7 @@ pub(crate) fn advisories(repository: &Path) -> Result<()> {
 }
 
 fn deny(repository: &Path, checks: &[&str]) -> Result<()> {
-    let mut deny = Command::new(tools::cargo_deny(repository)?);
+    let mut deny = Command::new(tools::linter(repository, "cargo-deny")?);
     command::run(deny.args(["--workspace", "check"]).args(checks).current_dir(repository))
 }
 
@@ -68,7 +68,7 @@ fn rustdoc(repository: &Path) -> Result<()> {
 }
 
 fn python(repository: &Path) -> Result<()> {
-    let ruff = tools::ruff(repository)?;
+    let ruff = tools::linter(repository, "ruff")?;
     for arguments in [["check"].as_slice(), &["format", "--check", "--output-format=concise"]] {
         command::run(
             Command::new(&ruff).args(arguments).arg("--no-cache").current_dir(repository),
@@ -79,8 +79,8 @@ fn python(repository: &Path) -> Result<()> {
 
 /// Checks the benchmarks. Their client libraries are in other environments, and count as untyped.
 fn python_types(repository: &Path) -> Result<()> {
-    let mut mypy = Command::new(tools::mypy(repository)?);
-    mypy.args(["--strict", "--ignore-missing-imports", "--cache-dir=.tools/mypy/cache"]);
+    let mut mypy = Command::new(tools::linter(repository, "mypy")?);
+    mypy.args(["--strict", "--ignore-missing-imports", "--cache-dir=.tools/linters/cache"]);
     for directory in ["bench", "bench/tables"] {
         mypy.args(sources(&repository.join(directory), "py")?);
     }

@@ -15,6 +15,7 @@ const MARK: &str = "ci:";
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Need {
     Slow,
+    Nightly,
     Alone,
     Root,
     Packages,
@@ -38,8 +39,9 @@ pub(crate) enum Need {
     Iceberg,
 }
 
-const WORDS: [(&str, Need); 22] = [
+const WORDS: [(&str, Need); 23] = [
     ("slow", Need::Slow),
+    ("nightly", Need::Nightly),
     ("alone", Need::Alone),
     ("root", Need::Root),
     ("packages", Need::Packages),
@@ -79,7 +81,7 @@ pub(crate) fn parse(reason: &str) -> Result<Option<BTreeSet<Need>>> {
 /// Installs what is missing for these needs.
 pub(crate) fn install(repository: &Path, needs: &BTreeSet<Need>) -> Result<()> {
     needs.iter().try_for_each(|need| match need {
-        Need::Slow | Need::Alone => Ok(()),
+        Need::Slow | Need::Nightly | Need::Alone => Ok(()),
         Need::Root => tools::for_root(),
         Need::Packages => tools::programs(&[("systemd-analyze", "systemd")]),
         Need::Faketime => tools::programs(&[("faketime", "faketime")]),
@@ -107,9 +109,7 @@ pub(crate) fn install(repository: &Path, needs: &BTreeSet<Need>) -> Result<()> {
 pub(crate) fn install_all(repository: &Path) -> Result<()> {
     tools::python_package()?;
     tools::python_clients(repository)?;
-    tools::ruff(repository)?;
-    tools::mypy(repository)?;
-    tools::cargo_deny(repository)?;
+    tools::linter(repository, "ruff")?;
     tools::tlc(repository)?;
     install(repository, &WORDS.map(|(_, need)| need).into())
 }
