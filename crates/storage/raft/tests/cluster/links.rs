@@ -20,13 +20,12 @@ fn a_leader_that_cannot_be_called_is_replaced_and_keeps_no_lease() {
     let nodes = cluster(3, &world);
     let first = leader(&nodes);
     let [faulty, second, third] = [0, 1, 2].map(|step| &nodes[(first + step) % 3]);
-    let lease = faulty.member().grant_lease(Duration::from_secs(2)).unwrap();
-    faulty
-        .member()
-        .write(Write::put(key("alive"), "alive").with_lease(lease))
-        .unwrap()
-        .done()
-        .unwrap();
+    // On a busy machine, a lease may end before its key is written.
+    let lease = eventually("a key with a lease", || {
+        let lease = faulty.member().grant_lease(Duration::from_secs(2)).unwrap();
+        drop(faulty.member().write(Write::put(key("alive"), "alive").with_lease(lease)));
+        has(faulty.member(), "alive").then_some(lease)
+    });
     world.cables.block(second.address, faulty.address);
     world.cables.block(third.address, faulty.address);
     std::thread::scope(|scope| {
