@@ -2,7 +2,7 @@
 //! byte ends the schema.
 
 use thetis_schema_formats::avro::JsonCodec;
-use thetis_schema_formats::{Codec, Format, Parsed, Policy};
+use thetis_schema_formats::{Budget, Codec, Format, Parsed, Policy};
 
 const FORMATS: [Format; 3] = [Format::Avro, Format::Protobuf, Format::Json];
 
@@ -17,9 +17,10 @@ const EXAMPLES: [(&str, &str); 3] = [
         r#"{"sum":"1.50","tags":{"k":"A"},"next":[{"sum":2,"tags":{},"next":0.5}]}"#,
     ),
     (
-        r#"syntax = "proto3"; package a; enum E { A = 0; B = 1; }
-           message R { repeated sint64 n = 1; map<string, E> tags = 2; oneof o { R next = 3; bytes b = 4; } }"#,
-        r#"{"n":[1,-2],"tags":{"k":"B"},"next":{"b":"AAE="}}"#,
+        r#"syntax = "proto3"; package a; import "google/protobuf/struct.proto"; enum E { A = 0; B = 1; }
+           message R { repeated sint64 n = 1; map<string, E> tags = 2; oneof o { R next = 3; bytes b = 4; }
+                       google.protobuf.Value free = 5; }"#,
+        r#"{"n":[1,-2],"tags":{"k":"B"},"next":{"b":"AAE="},"free":{"a":[1,"b"]}}"#,
     ),
     (
         r##"{"type":"object","required":["n"],"patternProperties":{"^x\\d{1,3}":{"enum":[1,"a"]}},
@@ -70,14 +71,21 @@ pub fn schema_values(data: &[u8]) {
 }
 
 fn check(codec: &dyn Codec, payload: &[u8]) {
-    drop(codec.validate(payload));
-    let shown = codec.decode(payload).map(|it| it.to_json(codec.shape(), codec.shape().root));
+    let budget = &mut Budget::default();
+    drop(codec.validate(payload, budget));
+    if let Ok(shown) = codec.to_json(payload, budget) {
+        serde_json::from_str::<serde::de::IgnoredAny>(&shown).expect("a payload is shown as JSON");
+    }
+    // Running out of memory at any point is an error like another.
+    drop(codec.decode(payload, &mut Budget::new(4 * payload.len(), None)));
+    let shape = codec.shape();
+    let shown = codec.decode(payload, budget).and_then(|it| it.to_json(shape, shape.root, budget));
     if let Ok(shown) = &shown {
         serde_json::from_str::<serde::de::IgnoredAny>(shown).expect("a value is shown as JSON");
     }
     let json = serde_json::from_slice(shown.as_ref().map_or(payload, String::as_bytes));
-    if let Some(encoded) = json.ok().and_then(|json| codec.encode(&json).ok()) {
-        codec.validate(&encoded).expect("an encoded value is valid");
+    if let Some(encoded) = json.ok().and_then(|json| codec.encode(&json, budget).ok()) {
+        codec.validate(&encoded, &mut Budget::default()).expect("an encoded value is valid");
     }
 }
 
@@ -87,7 +95,9 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     for (language, (schema, value)) in (0..).zip(EXAMPLES) {
         let start = [&[language], schema.as_bytes(), &[0]].concat();
         let codec = split(&start).expect("a valid schema").0.codec(&[]).expect("a message");
-        let payload = codec.encode(&value.parse().expect("JSON")).expect("a valid value");
+        let payload = codec
+            .encode(&value.parse().expect("JSON"), &mut Budget::default())
+            .expect("a valid value");
         seeds.extend(
             [schema.as_bytes(), value.as_bytes(), &payload].map(|it| [&start, it].concat()),
         );

@@ -7,7 +7,7 @@ use thetis_e2e::driver::Driver;
 use thetis_e2e::say;
 use thetis_e2e::server::{free_address, program};
 
-const LISTENERS: [&str; 5] = ["kafka", "pulsar", "pulsar-http", "text", "admin"];
+const LISTENERS: [&str; 6] = ["kafka", "pulsar", "pulsar-http", "text", "admin", "registry"];
 
 #[test]
 #[ignore = "takes minutes: cargo xtask experiment worst-clients"]

@@ -157,7 +157,12 @@ impl Node {
         let compactor = Arc::new(Compactor::new(storage.catalog().clone(), committed.clone()));
         let registry = schema_registry(storage, &clients);
         let has_acls = settings.access_enforce_acls;
-        let resolver = Resolver::new(storage.catalog().clone(), registry.clone(), has_acls);
+        let resolver = Resolver::new(
+            storage.catalog().clone(),
+            registry.clone(),
+            has_acls,
+            clients.account.clone(),
+        );
         let context = Context {
             settings,
             storage,

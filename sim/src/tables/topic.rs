@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use serde_json::json;
-use thetis_schema_formats::{Codec, Format, Parsed};
+use thetis_schema_formats::{Budget, Codec, Format, Parsed};
 use thetis_table::{Batch, Encoding, Error, Origin, Position, Record, Source};
 use thetis_types::clock::Clock as _;
 
@@ -55,7 +55,9 @@ impl Topic {
             let offset = records.last().map_or(0, |last| last.offset + 1) + u64::from(once_in(8));
             let version = usize::try_from(below(offset / OFFSETS_PER_VERSION + 1)).expect("small");
             let codec = &self.codecs[version % VERSIONS.len()];
-            let value = bytes::Bytes::from(codec.encode(&json!({})).expect("it has a default"));
+            let value = bytes::Bytes::from(
+                codec.encode(&json!({}), &mut Budget::default()).expect("it has a default"),
+            );
             let (value, encoding) = match below(10) {
                 0 => (None, Encoding::Raw),
                 1 => (Some(value), Encoding::Bad("it has no schema".to_owned())),

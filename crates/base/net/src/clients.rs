@@ -8,10 +8,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use thetis_types::account::{Account, Charge, Full, Purpose};
-use tokio::sync::Notify;
+use thetis_types::share::{self, Share};
+use tokio::sync::{Notify, Semaphore};
 
 use crate::memory::{Memory, SMALL_BYTES, USUAL_REQUEST_BYTES_MAX};
 use crate::newcomer::LOGINS_MAX;
+use crate::presence::Presence;
 use crate::turns::Turns;
 use crate::usage::Usage;
 
@@ -21,6 +23,15 @@ const DESCRIPTORS_RESERVED_MAX: usize = 512;
 
 /// Bytes that a connection counts as: it may always have a small request and a small answer.
 const CONNECTION_BYTES: usize = 2 * SMALL_BYTES;
+
+/// Steps in the usual share of decoding: for any work, for each of its bytes, and at most. A million take some 10 ms.
+const USUAL_STEPS_FREE: usize = 50_000;
+const USUAL_STEPS_PER_BYTE: usize = 8;
+const USUAL_STEPS_MAX: usize = 1_000_000;
+
+/// About the memory to parse a byte of a schema, and the most that is counted: versions are compared one at a time.
+const PARSED_PER_BYTE: usize = 64;
+const PARSED_BYTES_MAX: usize = 64 << 20;
 
 /// Counts the clients of all listeners that share it, and limits them.
 #[derive(Clone, Debug)]
@@ -47,6 +58,8 @@ struct Shared {
     /// Connections so far that may wait for appends, and the one that did last.
     numbers: AtomicU64,
     last_to_wait: AtomicU64,
+    /// Held by the one request that parses large schemas.
+    parser: Semaphore,
 }
 
 /// What a listener counts.
@@ -99,6 +112,7 @@ impl Clients {
             places: AtomicU64::new(0),
             numbers: AtomicU64::new(0),
             last_to_wait: AtomicU64::new(0),
+            parser: Semaphore::new(1),
         };
         Clients {
             shared: Arc::new(shared),
@@ -136,6 +150,36 @@ impl Clients {
             true => self.turns.long(work).await,
             false => self.turns.read(work).await,
         }
+    }
+
+    /// [`Clients::work`] that decodes `bytes` of records, within a [`share`]. Work that exceeds the usual one is called again,
+    /// as large work, which ends if its client leaves.
+    pub async fn decode<T>(&self, bytes: usize, mut work: impl FnMut() -> T) -> T {
+        if bytes <= USUAL_REQUEST_BYTES_MAX {
+            let usual = Share::Usual(
+                (USUAL_STEPS_FREE + USUAL_STEPS_PER_BYTE * bytes).min(USUAL_STEPS_MAX),
+            );
+            if let (outcome, false) = self.work(bytes, || share::within(usual, &mut work)).await {
+                return outcome;
+            }
+        }
+        let large = Share::Large(|| Presence::current().is_connected());
+        self.work(bytes.max(2 * USUAL_REQUEST_BYTES_MAX), || share::within(large, work).0).await
+    }
+
+    /// Parses and compares `bytes` of schemas, one request at a time. A turn alone would end at the first read of metadata.
+    pub async fn parse_schemas<T>(&self, bytes: usize, work: impl FnOnce() -> T) -> T {
+        let _parser = self.shared.parser.acquire().await;
+        let _charge =
+            self.account.count(Purpose::Decoding, (bytes * PARSED_PER_BYTE).min(PARSED_BYTES_MAX));
+        let work = || {
+            let outcome = work();
+            if bytes > SMALL_BYTES {
+                thetis_types::heap::trim();
+            }
+            outcome
+        };
+        self.turns.long(work).await
     }
 
     /// What one more connection tells others by.

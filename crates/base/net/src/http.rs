@@ -2,12 +2,13 @@
 //! [`Authenticator`] decides who a client is, and a handler makes the responses.
 //!
 //! ```text
-//! listener -> head -> sites -> Authenticator -> body -> handler -> perhaps another protocol (`upgrade`)
+//! listener -> head -> sites -> Authenticator -> body -> handler -> outbox -> perhaps another protocol (`upgrade`)
 //! ```
 
 mod body;
 mod credentials;
 mod deadline;
+mod outbox;
 mod sites;
 mod upgrade;
 
@@ -36,6 +37,8 @@ use crate::{Clients, Connection, Newcomer, Serving, told_to_stop};
 pub use body::BODY_BYTES_MAX;
 pub use credentials::{Authorization, Credentials};
 use deadline::{Deadline, Phase, Watched};
+use outbox::{Outbox, Unsent};
+pub use outbox::{Unrepeatable, charged};
 use sites::Exposure;
 pub use sites::{ANY_SITE, Sites};
 use upgrade::Agreed;
@@ -170,8 +173,9 @@ fn listen(
     server: Arc<dyn Responder>,
     stop: watch::Receiver<bool>,
 ) -> Serving {
+    let outbox = Arc::new(Outbox::new(options.clients.memory.clone()));
     let session = move |connection, peer, stop, newcomer| {
-        serve_connection(server.clone(), timeouts, connection, peer, stop, newcomer)
+        serve_connection(server.clone(), outbox.clone(), timeouts, connection, peer, stop, newcomer)
     };
     // The head and the body have their own timeouts, whose responses say more.
     let first_request_max = 2 * (timeouts.head + timeouts.body);
@@ -190,6 +194,11 @@ enum Closed {
     Http(#[from] hyper::Error),
     #[error("the head of a request did not arrive within {0:?}")]
     SlowHead(Duration),
+    #[error(
+        "others wait for memory (clients.memory), and the client has read nothing for {:?}",
+        outbox::STALL_MAX
+    )]
+    Stalled,
 }
 
 struct Server<A, H> {
@@ -220,6 +229,7 @@ impl Place {
 
 async fn serve_connection(
     server: Arc<dyn Responder>,
+    outbox: Arc<Outbox>,
     timeouts: Timeouts,
     connection: Connection,
     peer: SocketAddr,
@@ -230,6 +240,8 @@ async fn serve_connection(
     let subject = connection.subject();
     let deadline = Deadline::new(timeouts);
     let agreed = &Agreed::default();
+    let outbox = &*outbox;
+    let unsent = &Unsent::default();
     let service = service_fn(|mut request: Request<Incoming>| {
         let credentials = Credentials::read(request.headers(), peer, subject.clone());
         let server = server.clone();
@@ -237,7 +249,9 @@ async fn serve_connection(
         async move {
             deadline.enter(Phase::Handling);
             let asked = hyper::upgrade::on(&mut request);
-            let mut response = server.respond(credentials, request, place).await;
+            let response = server.clone().respond(credentials, request, place).await;
+            let mut response =
+                outbox.charge(response, unsent).await.unwrap_or_else(|| server.no_room());
             keep_inert(&mut response);
             agreed.note(asked, &mut response);
             deadline.enter(Phase::Idle);
@@ -250,7 +264,9 @@ async fn serve_connection(
     let served = builder.serve_connection(connection, service).with_upgrades();
     let mut served = std::pin::pin!(served);
     tokio::select! {
+        biased;
         ended = served.as_mut() => ended?,
+        () = outbox.stalled(unsent, &deadline) => return Err(Closed::Stalled),
         phase = deadline.passed() => return match phase {
             Phase::Head => Err(Closed::SlowHead(timeouts.head)),
             Phase::Handling | Phase::Idle => Ok(()),
@@ -274,6 +290,8 @@ trait Responder: Send + Sync {
         request: Request<Incoming>,
         place: &'a Place,
     ) -> Responding<'a>;
+
+    fn no_room(&self) -> Response;
 }
 
 impl<A, H, F> Responder for Server<A, H>
@@ -289,6 +307,11 @@ where
         place: &'a Place,
     ) -> Responding<'a> {
         Box::pin(self.handle(credentials, request, place))
+    }
+
+    fn no_room(&self) -> Response {
+        ([(CONNECTION, "close")], (self.error)(StatusCode::SERVICE_UNAVAILABLE, outbox::NO_ROOM))
+            .into_response()
     }
 }
 

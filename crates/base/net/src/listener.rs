@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use crate::clients::{Kind, Place};
 use crate::peer::Incoming;
+use crate::presence::Presence;
 use crate::repoll::repolled;
 use crate::tls::{HANDSHAKE_START, NodeFault, READY, Tls, TlsFault};
 use crate::{Clients, Connection, FIRST_BYTES, Newcomer, Protocol};
@@ -376,7 +377,7 @@ async fn one(
         () = told_to_stop(&mut stop) => return,
         begun = begun => begun,
     };
-    let connection = match begun {
+    let mut connection = match begun {
         Ok(connection) => connection,
         Err(error) => {
             if said.is_news(peer.ip(), error.to_string()) {
@@ -385,7 +386,7 @@ async fn one(
             return;
         }
     };
-    match session(connection, peer, stop).await {
+    match Presence::of(&mut connection).scope(session(connection, peer, stop)).await {
         Ok(()) => tracing::debug!(protocol, %peer, "connection ended"),
         Err(error) if options.limits_error_log && !said.is_news(peer.ip(), error.clone()) => {}
         Err(error) => tracing::info!(protocol, %peer, %error, "connection closed"),

@@ -1,7 +1,7 @@
 //! The memory that clients make a node keep, whatever their protocol: one account with one limit. Owns whether there is room;
 //! the keeper of each thing estimates its size. Nobody waits for this memory, because it may never come back.
 //!
-//! Each [`Purpose`] has a reserve, so that none can shut out another. The rest is shared. What outlives its clients gets only
+//! Each [`Purpose`] but decoding has a reserve, so that none can shut out another. The rest is shared. What outlives its clients gets only
 //! three quarters of the shared part, so that clients can still work when nothing more can be created. An eighth is set aside
 //! for connections, without which nobody could free anything.
 //!
@@ -33,11 +33,13 @@ pub enum Purpose {
     Subscriptions,
     /// Pulsar's tenants, namespaces and policies.
     Policies,
+    /// Records and schemas while they are decoded. That work can be repeated, so it needs no reserve.
+    Decoding,
 }
 
 impl Purpose {
     /// All of them.
-    pub const ALL: [Purpose; 8] = [
+    pub const ALL: [Purpose; 9] = [
         Purpose::Connections,
         Purpose::Endpoints,
         Purpose::Producers,
@@ -46,6 +48,7 @@ impl Purpose {
         Purpose::Topics,
         Purpose::Subscriptions,
         Purpose::Policies,
+        Purpose::Decoding,
     ];
 
     /// Its name in metrics and messages.
@@ -60,6 +63,7 @@ impl Purpose {
             Purpose::Topics => "topics",
             Purpose::Subscriptions => "subscriptions",
             Purpose::Policies => "policies",
+            Purpose::Decoding => "decoding",
         }
     }
 
@@ -73,6 +77,7 @@ impl Purpose {
             Purpose::Topics => "delete topics",
             Purpose::Subscriptions => "delete subscriptions or cursors",
             Purpose::Policies => "delete tenants, namespaces or properties",
+            Purpose::Decoding => "try again",
         }
     }
 
@@ -148,10 +153,11 @@ impl Account {
     pub fn free_bytes(&self, purpose: Purpose) -> usize {
         let Some(sums) = &self.0 else { return usize::MAX };
         let reserve = sums.bytes_max / RESERVE_DIVISOR;
-        let shared = sums.bytes_max - Purpose::ALL.len() * reserve;
+        let reserve_of = |purpose| if purpose == Purpose::Decoding { 0 } else { reserve };
+        let shared = sums.bytes_max - Purpose::ALL.map(reserve_of).iter().sum::<usize>();
         let beyond_reserves = |outlives: bool| -> usize {
             let purposes = Purpose::ALL.into_iter().filter(|it| it.outlives_clients() == outlives);
-            purposes.map(|it| self.used_bytes(it).saturating_sub(reserve)).sum()
+            purposes.map(|it| self.used_bytes(it).saturating_sub(reserve_of(it))).sum()
         };
         let lasting_max = shared / 4 * 3;
         // More than that may have been loaded from disk, and its clients must be able to use it.
@@ -165,7 +171,7 @@ impl Account {
         if purpose.outlives_clients() {
             free = free.min(lasting_max - lasting);
         }
-        free + reserve.saturating_sub(self.used_bytes(purpose))
+        free + reserve_of(purpose).saturating_sub(self.used_bytes(purpose))
     }
 
     /// Whether `bytes` more would fit. Takes nothing, so callers that ask at the same moment may pass the limit together.
@@ -249,9 +255,9 @@ mod tests {
 
     #[test]
     fn in_any_order_each_purpose_gets_its_reserve_and_all_stay_within_the_limit() {
-        for first in 0..Purpose::ALL.len() {
+        for first in 0..8 {
             let account = Account::new(BYTES_MAX);
-            let mut order = Purpose::ALL;
+            let [mut order @ .., _decoding] = Purpose::ALL;
             order.rotate_left(first);
             let bytes = order.map(|it| fill(&account, it)).map(|it| it.bytes());
             assert!(bytes.iter().all(|it| *it >= 100), "{bytes:?}");

@@ -17,6 +17,7 @@ mod durability;
 mod entry;
 mod error;
 mod head;
+pub mod heap;
 mod ids;
 pub mod limits;
 pub mod measure;
@@ -27,6 +28,7 @@ pub mod recent;
 mod records;
 #[cfg(feature = "scheduled")]
 pub mod schedule;
+pub mod share;
 pub mod spelling;
 pub mod sync;
 #[doc(hidden)]

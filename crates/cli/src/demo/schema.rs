@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use thetis_schema_formats::{Codec, Format, Parsed, ValueError};
+use thetis_schema_formats::{Budget, Codec, Format, Parsed, ValueError};
 
 pub(super) struct Serializer {
     id: u32,
@@ -41,6 +41,7 @@ impl Serializer {
     }
 
     pub(super) fn serialize(&self, value: &Value) -> Result<Vec<u8>, ValueError> {
-        Ok([&[0][..], &self.id.to_be_bytes(), &self.codec.encode(value)?].concat())
+        Ok([&[0][..], &self.id.to_be_bytes(), &self.codec.encode(value, &mut Budget::default())?]
+            .concat())
     }
 }

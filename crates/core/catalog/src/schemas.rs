@@ -28,7 +28,7 @@ pub enum ValidationError {
     )]
     Invalid(Vec<InvalidRecord>),
     /// It could not be checked.
-    #[error("nothing was stored, because the topic's schemas cannot be read now: {0}; try again")]
+    #[error("nothing was stored, because the records cannot be checked now: {0}; try again")]
     Unavailable(String),
 }
 

@@ -17,6 +17,7 @@ use thetis_access::Resource;
 use thetis_access::rights::iceberg::{TABLE, TABLES};
 use thetis_iceberg::{NAMESPACE, Pointer, Warehouse, table_name};
 use thetis_net::http::{Authorization, Credentials};
+use tokio::sync::Semaphore;
 
 use crate::Backend;
 use crate::api::framework::dispatch::Sender;
@@ -29,6 +30,9 @@ pub(crate) const PREFIX: &str = "/iceberg/";
 
 /// How long a client with a wrong secret waits, as with a wrong password in a header.
 const DENIAL_DELAY: Duration = Duration::from_millis(100);
+
+/// Requests that are served at a time. Each has the metadata of a table in memory, twice as a tree.
+static READS: Semaphore = Semaphore::const_new(2);
 
 /// Clients that know this list try nothing else.
 const ENDPOINTS: [&str; 6] = [
@@ -115,15 +119,17 @@ pub(crate) fn unauthorized() -> Response {
 }
 
 pub(crate) async fn respond(client: Client, request: Request<Bytes>) -> Response {
-    let response = blocking(move || match client {
+    let turn = if matches!(client, Client::Known(_)) { READS.acquire().await.ok() } else { None };
+    let respond = move || match client {
         Client::Early(unready) => Refusal::unavailable(unready).into_response(),
         Client::New { backend, host, basic } => token(&backend, &host, basic, &request),
         Client::Known(sender) => match read(&sender, &request) {
             Ok(_) if request.method() == Method::HEAD => StatusCode::NO_CONTENT.into_response(),
             result => result.map(Json).into_response(),
         },
-    });
-    let response = response.await;
+    };
+    // The turn goes with the work, which outlasts a client that leaves.
+    let response = blocking(move || (respond(), turn).0).await;
     if response.status() == StatusCode::UNAUTHORIZED {
         tokio::time::sleep(DENIAL_DELAY).await;
     }

@@ -32,6 +32,7 @@ mod unload;
 use std::sync::Arc;
 
 use axum::body::Bytes;
+use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderName, HeaderValue, Request, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use percent_encoding::percent_decode_str;
@@ -70,7 +71,11 @@ pub fn serve_http(
         sites,
         requires_login: front.settings.authenticates,
         timeouts: http::Timeouts::default(),
-        error: error_response,
+        error: |status, why| match status {
+            // As Pulsar says that it lacks memory.
+            StatusCode::SERVICE_UNAVAILABLE => error_response(StatusCode::TOO_MANY_REQUESTS, why),
+            _ => error_response(status, why),
+        },
     };
     front.inflow.start_sampling();
     let authenticator = Logins(front);
@@ -137,16 +142,15 @@ async fn dispatch(client: Client, request: Request<Bytes>) -> Response {
 }
 
 async fn administer(client: Client, request: Request<Bytes>) -> Response {
-    let sending = &client.front.allowances.sending;
     match act(&client.front, client.caller(), request).await {
         Ok(Answer::Done) => StatusCode::NO_CONTENT.into_response(),
         Ok(Answer::Set) => StatusCode::OK.into_response(),
         Ok(Answer::Is(value)) => {
-            body::charged(sending, "application/json", value.to_string().into())
+            ([(CONTENT_TYPE, "application/json")], value.to_string()).into_response()
         }
         Ok(Answer::Text(text)) => text.into_response(),
         Ok(Answer::Message(said, payload)) => {
-            let mut response = body::charged(sending, "application/octet-stream", payload);
+            let mut response = payload.into_response();
             // What no header can say is left out.
             let said = said.into_iter().filter_map(|(name, value)| {
                 Some((HeaderName::try_from(name).ok()?, HeaderValue::try_from(value).ok()?))

@@ -154,7 +154,7 @@ impl TopicSchemas {
     /// Does `work` on so many `bytes` of definitions, without holding up other clients.
     pub(crate) async fn work<T>(&self, bytes: usize, work: impl FnOnce() -> T) -> T {
         match bytes > QUICK_BYTES_MAX {
-            true => self.clients.turns.long(work).await,
+            true => self.clients.parse_schemas(bytes, work).await,
             false => block_in_place(work),
         }
     }

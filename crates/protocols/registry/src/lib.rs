@@ -29,7 +29,7 @@ use thetis_access::{Access, Caller};
 use thetis_net::Clients;
 use thetis_net::Serving;
 use thetis_net::http::{self, Sites};
-use thetis_net::memory::{Held, SMALL_BYTES};
+use thetis_net::memory::SMALL_BYTES;
 use thetis_net::tls::Tls;
 use thetis_schema::registry::Registry;
 use thetis_types::measure::{Figure, Samples};
@@ -50,11 +50,8 @@ const CONNECTIONS_MAX: usize = 4096;
 /// Requests of each kind that are served at a time; others wait without a thread.
 const REQUESTS_MAX: usize = 4;
 
-/// Memory that a request is charged besides that for its body.
+/// Memory that a request with a small body is charged.
 const WORK_BYTES: usize = 1 << 20;
-
-/// Memory that parsing takes for each byte of a body.
-const WORK_PER_BYTE: usize = 48;
 
 /// How the listener behaves.
 pub struct Options {
@@ -158,28 +155,11 @@ impl Server {
         };
         let _place = places.acquire().await;
         let view = block_in_place(|| self.registry.view())?;
-        let bytes = WORK_BYTES + WORK_PER_BYTE * request.body().len();
-        let body = self.clients.work(bytes, || matched.serve(view, caller, request.body())).await?;
-        if body.len() <= SMALL_BYTES {
-            return Ok(response::with(StatusCode::OK, media_type, body.into()));
-        }
-        let held = self.clients.memory.try_whole_answer(body.len()).ok_or_else(|| {
-            let why = "the request was served, but the node has no memory for the response now; send it again";
-            Refusal::http(StatusCode::SERVICE_UNAVAILABLE, why)
-        })?;
-        let body = Bytes::from_owner(Charged { body, _held: held });
-        Ok(response::with(StatusCode::OK, media_type, body))
-    }
-}
-
-/// A large body, which counts in the node's budget until it is sent.
-struct Charged {
-    body: String,
-    _held: Held,
-}
-
-impl AsRef<[u8]> for Charged {
-    fn as_ref(&self) -> &[u8] {
-        self.body.as_bytes()
+        let serve = || matched.serve(view, caller, request.body());
+        let body = match request.body().len() {
+            ..=SMALL_BYTES => self.clients.work(WORK_BYTES, serve).await?,
+            bytes => self.clients.parse_schemas(bytes, serve).await?,
+        };
+        Ok(response::with(StatusCode::OK, media_type, body.into()))
     }
 }

@@ -126,7 +126,7 @@ async fn place(
     topic.check_size(entry.payload.len())?;
     if topic.validates() {
         let check = || front.catalog.validate(&topic, &entry);
-        Box::pin(front.settings.clients.work(entry.payload.len(), check)).await?;
+        Box::pin(front.settings.clients.decode(entry.payload.len(), check)).await?;
     }
     let (expected, session, attempt) = (append.expected, append.session, append.attempt);
     let append = thetis_stream::Append { entry, expected, session, attempt };

@@ -20,13 +20,16 @@ mod parse;
 mod print;
 mod resolution;
 
+use std::collections::HashMap;
+use std::sync::OnceLock;
+
 pub use json_codec::JsonCodec;
 
-use crate::limits::{Budget, STEPS_MAX};
+use crate::limits::{BYTES_PER_STEP, STEPS_MAX, Steps};
 use crate::shape::{Shape, TypeId};
-use crate::tree::{Json, Members};
+use crate::tree::{Input, Json, Members};
 use crate::value::Value;
-use crate::{Codec, Dependency, Incompatibility, ParseError, ValueError};
+use crate::{Budget, Codec, Dependency, Incompatibility, ParseError, ValueError};
 
 /// A parsed schema. Its types have the same ids in its [`Shape`], which uses `T` in place of `["null", T]`.
 #[derive(Debug)]
@@ -112,6 +115,9 @@ struct Node {
     null_branch: Option<usize>,
     /// What a record's fields count for against the limit of a value's parts.
     parts: usize,
+    /// Of a record, once it is read from JSON: the place of each field, and the text of each default.
+    places: OnceLock<HashMap<String, usize>>,
+    defaults: OnceLock<Vec<Option<String>>>,
 }
 
 impl Schema {
@@ -199,7 +205,7 @@ impl Schema {
     /// # Errors
     /// It does not fit the schema.
     pub fn decode_next<'a>(&'a self, input: &mut &'a [u8]) -> Result<Value<'a>, ValueError> {
-        decode::next(self, input, decode::Purpose::Read)
+        decode::next(self, input, &mut Budget::default())
     }
 }
 
@@ -208,17 +214,28 @@ impl Codec for Schema {
         &self.shape
     }
 
-    fn decode<'a>(&'a self, payload: &'a [u8]) -> Result<Value<'a>, ValueError> {
-        decode::all(self, payload, decode::Purpose::Read)
+    fn memory_bytes(&self) -> usize {
+        let nodes = self.nodes.iter().map(Node::text_bytes).sum::<usize>();
+        2 * self.canonical.len() + self.shape.codec_bytes() + nodes
     }
 
-    fn validate(&self, payload: &[u8]) -> Result<(), ValueError> {
-        decode::all(self, payload, decode::Purpose::Validate).map(drop)
+    fn decode<'a>(
+        &'a self,
+        payload: &'a [u8],
+        budget: &mut Budget,
+    ) -> Result<Value<'a>, ValueError> {
+        decode::all(self, payload, budget)
     }
 
-    fn encode(&self, json: &serde_json::Value) -> Result<Vec<u8>, ValueError> {
-        let mut reader = from_json::Reader::new(self, Budget::new(STEPS_MAX));
-        let value = reader.value(self.root(), &json.into(), from_json::Dialect::Shown)?;
+    fn encode(&self, json: &serde_json::Value, budget: &mut Budget) -> Result<Vec<u8>, ValueError> {
+        let text = budget.print(json)?;
+        let steps_before = budget.steps();
+        let value = Input::read_all(text.as_bytes(), budget, |input| {
+            input.budget.allow(Steps::new(STEPS_MAX));
+            from_json::Reader::new(self, input).value(self.root(), from_json::Dialect::Shown)
+        })?;
+        // Each part of the payload was a step to read, and the buffer doubles.
+        budget.allocate(2 * BYTES_PER_STEP * (budget.steps() - steps_before))?;
         let mut payload = Vec::new();
         encode::write(self, self.root(), &value, &mut payload)?;
         Ok(payload)
@@ -286,6 +303,24 @@ impl Kind {
 }
 
 impl Node {
+    /// About the memory of its names, symbols, properties and defaults.
+    fn text_bytes(&self) -> usize {
+        const PART_BYTES: usize = 96;
+        let text = |it: &String| PART_BYTES + it.len();
+        let json = |it: &Json<'_>| PART_BYTES * it.steps();
+        let members = |it: &Members<'_>| {
+            it.iter().map(|it| PART_BYTES + it.0.len() + json(&it.1)).sum::<usize>()
+        };
+        let field = |it: &Field| members(&it.properties) + it.default.as_ref().map_or(0, json);
+        let inner = match &self.kind {
+            Kind::Enum { symbols, .. } => symbols.iter().map(text).sum(),
+            Kind::Record(fields) => fields.iter().map(field).sum(),
+            _ => 0,
+        };
+        let names = self.name.iter().chain(&self.aliases).chain(&self.doc);
+        inner + members(&self.properties) + names.map(text).sum::<usize>()
+    }
+
     /// Its full name, or else its keyword. Unique in a union.
     fn label(&self) -> &str {
         self.name.as_deref().unwrap_or(self.kind.keyword())

@@ -5,7 +5,7 @@ use std::fmt;
 use std::hash::Hash;
 
 use crate::Incompatibility;
-use crate::limits::{Budget, REASONS_MAX, STEPS_MAX, excerpt, steps_of};
+use crate::limits::{REASONS_MAX, STEPS_MAX, Steps, excerpt, steps_of};
 
 /// Pairs of types that are compared inside each other.
 pub(crate) const DEPTH_MAX: usize = 400;
@@ -22,7 +22,7 @@ pub(crate) type Pair = (usize, usize);
 pub(crate) struct Comparison<'s, P = Pair> {
     pub(crate) path: Vec<&'s str>,
     pub(crate) reasons: Vec<Incompatibility>,
-    pub(crate) budget: Budget,
+    pub(crate) budget: Steps,
     verdicts: HashMap<P, bool>,
     depth: usize,
 }
@@ -32,7 +32,7 @@ impl<'s, P: Eq + Hash> Comparison<'s, P> {
         Comparison {
             path: root.into_iter().collect(),
             reasons: Vec::new(),
-            budget: Budget::new(STEPS_MAX),
+            budget: Steps::new(STEPS_MAX),
             verdicts: HashMap::new(),
             depth: 0,
         }

@@ -6,11 +6,12 @@
 //! | `link`, `keywords`, `pattern` | from text to the graph |
 //! | `compatibility` | whether one schema accepts the values of another |
 //! | `layout` | the shape of values, and decoding |
-//! | `cost`, `validator` | validation within limits |
+//! | `instance`, `cost`, `validator` | validation within limits |
 
 mod compatibility;
 mod cost;
 mod graph;
+mod instance;
 mod keywords;
 mod layout;
 mod link;
@@ -19,14 +20,22 @@ mod validator;
 
 use std::sync::OnceLock;
 
-use crate::limits::{self, Budget};
+pub(crate) use self::instance::copy_bytes;
+pub use self::instance::tree_bytes;
+use crate::limits;
 use crate::shape::Shape;
-use crate::tree::Json;
+use crate::tree::{Input, Json};
 use crate::value::Value;
-use crate::{Codec, Dependency, Incompatibility, ParseError, Policy, ValueError};
+use crate::{Budget, Codec, Dependency, Incompatibility, ParseError, Policy, ValueError};
 
 /// Steps of a validation up to which its error names the field. The validator keeps every reason in memory for that.
 const EXPLAINED_STEPS_MAX: usize = 200_000;
+
+/// Memory of those reasons, for each step.
+const REASON_BYTES: usize = 640;
+
+/// Memory of a subschema, with its part of the validator.
+const SUBSCHEMA_BYTES: usize = 6 << 10;
 
 /// A parsed schema with all that it refers to.
 pub struct Schema {
@@ -34,6 +43,8 @@ pub struct Schema {
     normalized: String,
     graph: graph::Graph,
     layout: layout::Layout,
+    title: Option<String>,
+    memory_bytes: usize,
     /// Compiled for the first value that is validated.
     validator: OnceLock<Result<validator::Compiled, ValueError>>,
 }
@@ -51,8 +62,13 @@ impl Schema {
         let graph = link::graph(&json, &documents)?;
         let layout = layout::Layout::new(&graph)?;
         let canonical = json.to_string();
+        let memory_bytes = 2 * canonical.len()
+            + layout.shape.codec_bytes()
+            + graph.nodes.iter().map(memory_bytes).sum::<usize>();
         json.sort();
         Ok(Schema {
+            title: json.get("title").and_then(Json::as_str).map(str::to_owned),
+            memory_bytes,
             canonical,
             normalized: json.to_string(),
             graph,
@@ -73,6 +89,12 @@ impl Schema {
         self.normalized.clone()
     }
 
+    /// What serializers take as the name of its records.
+    #[must_use]
+    pub fn title(&self) -> Option<&str> {
+        self.title.as_deref()
+    }
+
     /// Why this schema may refuse a value that `writer` allows.
     #[must_use]
     pub fn reads(&self, writer: &Schema, policy: Policy) -> Vec<Incompatibility> {
@@ -85,39 +107,61 @@ impl Codec for Schema {
         &self.layout.shape
     }
 
-    fn decode<'a>(&'a self, payload: &'a [u8]) -> Result<Value<'a>, ValueError> {
-        let json = Json::of_payload(payload)?;
-        Ok(self.layout.decode(self.shape().root, json, &mut Budget::for_payload(payload.len()))?)
+    fn memory_bytes(&self) -> usize {
+        self.memory_bytes
     }
 
-    fn validate(&self, payload: &[u8]) -> Result<(), ValueError> {
-        let value = keywords::to_value(&Json::of_payload(payload)?);
-        let value = value
-            .ok_or_else(|| ValueError("a number is beyond 1e308: write it as a string".into()))?;
-        let steps = cost::steps(&self.graph, &value, payload.len())?;
+    fn decode<'a>(
+        &'a self,
+        payload: &'a [u8],
+        budget: &mut Budget,
+    ) -> Result<Value<'a>, ValueError> {
+        Input::read_all(payload, budget, |input| self.layout.decode(self.shape().root, input))
+    }
+
+    fn validate(&self, payload: &[u8], budget: &mut Budget) -> Result<(), ValueError> {
+        let mark = budget.mark();
+        let root = Some(self.graph.root);
+        let value = Input::read_all(payload, budget, |it| instance::read(&self.graph, root, it))?;
+        let steps = cost::steps(&self.graph, &value, payload.len(), budget)?;
         let validator = self.validator.get_or_init(|| validator::Compiled::of(&self.graph));
         let validator = validator.as_ref().map_err(ValueError::clone)?;
-        if steps <= EXPLAINED_STEPS_MAX {
-            return Ok(validator.check(&value)?);
+        let is_valid = validator.accepts(&value);
+        if !is_valid && steps <= EXPLAINED_STEPS_MAX {
+            budget.take(steps * REASON_BYTES)?;
+            validator.check(&value)?;
         }
-        if validator.accepts(&value) {
+        drop(value);
+        budget.rewind(mark);
+        if is_valid {
             return Ok(());
         }
-        self.decode(payload)?;
+        budget.discarding(|budget| self.decode(payload, budget))?;
         Err(ValueError(
             "the value breaks a rule of its schema: send a smaller one to learn which".into(),
         ))
     }
 
-    fn to_json(&self, payload: &[u8]) -> Result<String, ValueError> {
+    fn to_json(&self, payload: &[u8], budget: &mut Budget) -> Result<String, ValueError> {
         // A valid value may lack a shape, such as an integer of more than 64 bits.
-        self.decode(payload).map(drop).or_else(|_| self.validate(payload))?;
-        Ok(Json::of_payload(payload)?.to_string())
+        let shaped = budget.discarding(|budget| self.decode(payload, budget));
+        shaped.or_else(|_| self.validate(payload, budget))?;
+        Input::read_all(payload, budget, Input::text)
     }
 
-    fn encode(&self, json: &serde_json::Value) -> Result<Vec<u8>, ValueError> {
-        let payload = json.to_string().into_bytes();
-        self.validate(&payload)?;
+    fn encode(&self, json: &serde_json::Value, budget: &mut Budget) -> Result<Vec<u8>, ValueError> {
+        let payload = budget.print(json)?.into_bytes();
+        self.validate(&payload, budget)?;
         Ok(payload)
     }
+}
+
+fn memory_bytes(node: &graph::Node) -> usize {
+    let patterns = node.pattern.iter().chain(node.pattern_properties.iter().map(|it| &it.0));
+    // The graph and the validator each have the values and the names.
+    let values = node.values.iter().flat_map(|it| it.values()).map(copy_bytes).sum::<usize>();
+    let names = 4 * size_of::<String>() * (node.steps + node.properties.len());
+    SUBSCHEMA_BYTES
+        + 2 * (values + names)
+        + patterns.map(pattern::Pattern::memory_bytes).sum::<usize>()
 }

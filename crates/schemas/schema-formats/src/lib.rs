@@ -7,8 +7,10 @@
 //! | [`shape`] | what values look like, in the same terms for all languages |
 //! | [`value`] | a decoded value |
 //! | [`limits`] | what schemas and values may cost |
+//! | `budget` | the memory and the work that decoding takes |
 
 pub mod avro;
+mod budget;
 mod calendar;
 mod comparison;
 pub mod json;
@@ -28,6 +30,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::budget::{Budget, Supply};
 use crate::shape::Shape;
 use crate::value::Value;
 
@@ -78,6 +81,12 @@ pub enum ParseError {
 #[error("{0}")]
 pub struct ValueError(pub String);
 
+impl From<ValueError> for String {
+    fn from(error: ValueError) -> String {
+        error.0
+    }
+}
+
 /// A reason why a reader's schema cannot read what was written with a writer's.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{kind} at {path}: {message}")]
@@ -100,39 +109,46 @@ pub enum Policy {
     Lenient,
 }
 
-/// Reads and writes the values of one schema. Its time and memory are bounded by the size of the value.
+/// Reads and writes the values of one schema. It charges a [`Budget`], and fails if that has no room.
 pub trait Codec: Send + Sync {
     /// What its values look like.
     fn shape(&self) -> &Shape;
+
+    /// About the memory that it takes itself.
+    fn memory_bytes(&self) -> usize;
 
     /// Decodes all of `payload`, which has no prefix. The value has the [`Codec::shape`].
     ///
     /// # Errors
     /// It does not fit the schema.
-    fn decode<'a>(&'a self, payload: &'a [u8]) -> Result<Value<'a>, ValueError>;
+    fn decode<'a>(
+        &'a self,
+        payload: &'a [u8],
+        budget: &mut Budget,
+    ) -> Result<Value<'a>, ValueError>;
 
     /// Checks `payload`, also against rules that decoding does not need, such as JSON Schema's bounds.
     ///
     /// # Errors
     /// It does not fit the schema.
-    fn validate(&self, payload: &[u8]) -> Result<(), ValueError> {
-        self.decode(payload).map(drop)
+    fn validate(&self, payload: &[u8], budget: &mut Budget) -> Result<(), ValueError> {
+        budget.discarding(|budget| self.decode(payload, budget))
     }
 
     /// `payload` as JSON for people.
     ///
     /// # Errors
     /// It does not fit the schema.
-    fn to_json(&self, payload: &[u8]) -> Result<String, ValueError> {
+    fn to_json(&self, payload: &[u8], budget: &mut Budget) -> Result<String, ValueError> {
         let shape = self.shape();
-        Ok(self.decode(payload)?.to_json(shape, shape.root))
+        self.decode(payload, budget)?.to_json(shape, shape.root, budget)
     }
 
     /// The payload for a value that is written as [`Codec::to_json`] does.
     ///
     /// # Errors
     /// It does not fit the schema.
-    fn encode(&self, json: &serde_json::Value) -> Result<Vec<u8>, ValueError>;
+    fn encode(&self, json: &serde_json::Value, budget: &mut Budget) -> Result<Vec<u8>, ValueError>;
 }
 
 /// A parsed schema with all that it refers to. Cheap to clone.
@@ -172,6 +188,26 @@ impl Parsed {
             Parsed::Avro(_) => Format::Avro,
             Parsed::Protobuf(_) => Format::Protobuf,
             Parsed::Json(_) => Format::Json,
+        }
+    }
+
+    /// About the memory that it takes.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        match self {
+            Parsed::Avro(schema) => schema.memory_bytes(),
+            Parsed::Protobuf(schema) => schema.memory_bytes,
+            Parsed::Json(schema) => schema.memory_bytes(),
+        }
+    }
+
+    /// Whether a serializer may name a subject after one of its records so: a full name, or a JSON Schema's title.
+    #[must_use]
+    pub fn has_record_name(&self, name: &str) -> bool {
+        match self {
+            Parsed::Avro(schema) => schema.name(schema.root()) == Some(name),
+            Parsed::Protobuf(file) => file.message_path(name).is_some(),
+            Parsed::Json(schema) => schema.title() == Some(name),
         }
     }
 

@@ -23,6 +23,9 @@ pub const VALUE_DEPTH_MAX: usize = 100;
 /// Fields and elements of a value.
 pub const VALUE_PARTS_MAX: usize = 4_000_000;
 
+/// Bytes of memory that decoding one value may take on any node.
+pub const VALUE_MEMORY_BYTES_MAX: usize = 256 << 20;
+
 /// Fields and elements for each byte of a payload. Nulls and empty records take no bytes.
 const PARTS_PER_BYTE: usize = 16;
 
@@ -30,23 +33,23 @@ const PARTS_PER_BYTE: usize = 16;
 const PARTS_FREE: usize = 16_384;
 
 /// Bytes of a text that count as one more step or part.
-const BYTES_PER_STEP: usize = 32;
+pub(crate) const BYTES_PER_STEP: usize = 32;
 
 /// Characters of a value that an error repeats.
 const EXCERPT_CHARS: usize = 200;
 
 /// The steps that a piece of work has left.
-pub(crate) struct Budget(Option<usize>);
+pub(crate) struct Steps(Option<usize>);
 
-impl Budget {
-    pub(crate) fn new(steps: usize) -> Budget {
-        Budget(Some(steps))
+impl Steps {
+    pub(crate) fn new(steps: usize) -> Steps {
+        Steps(Some(steps))
     }
 
     /// The parts that a payload of this size may decode to.
-    pub(crate) fn for_payload(bytes: usize) -> Budget {
+    pub(crate) fn for_payload(bytes: usize) -> Steps {
         let parts = bytes.saturating_mul(PARTS_PER_BYTE).saturating_add(PARTS_FREE);
-        Budget::new(parts.min(VALUE_PARTS_MAX))
+        Steps::new(parts.min(VALUE_PARTS_MAX))
     }
 
     /// Whether that many were left. After one failure, all calls fail.

@@ -27,10 +27,6 @@ impl Mismatch {
         Mismatch::new(format!("the value has more than {VALUE_DEPTH_MAX} levels: flatten it"))
     }
 
-    pub(crate) fn too_many_parts() -> Mismatch {
-        Mismatch::new("the value has too many fields and elements for its size: split it")
-    }
-
     #[cold]
     pub(crate) fn in_field(mut self, name: &str) -> Mismatch {
         self.0.path.push(format!(".{}", excerpt(name)));

@@ -26,6 +26,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use prost::Message as _;
 use prost_reflect::{FieldDescriptor, FileDescriptor, MessageDescriptor};
 
 use self::layout::Layout;
@@ -34,7 +35,7 @@ use self::print::{Order, print};
 use crate::limits::SCHEMA_BYTES_MAX;
 use crate::shape::Shape;
 use crate::value::Value;
-use crate::{Codec, Dependency, Incompatibility, ParseError, ValueError};
+use crate::{Budget, Codec, Dependency, Incompatibility, ParseError, ValueError};
 
 /// The file name of a registered schema, which has none of its own.
 const DEFAULT_NAME: &str = "default";
@@ -43,6 +44,7 @@ const DEFAULT_NAME: &str = "default";
 #[derive(Debug)]
 pub struct Schema {
     file: FileDescriptor,
+    pub(crate) memory_bytes: usize,
 }
 
 /// One file of a schema, as it is registered.
@@ -101,7 +103,7 @@ impl Schema {
         // prost-reflect panics at some input that protoc never writes, such as a broken escape in a default.
         let linked = std::panic::catch_unwind(|| link::link(root, sources));
         let file = linked.map_err(|_| guard::no_descriptor("it cannot be compiled"))??;
-        Ok(Schema { file })
+        Ok(Schema { memory_bytes: memory_bytes(&file), file })
     }
 
     /// Its `.proto` text without comments, the same for text and descriptor.
@@ -163,7 +165,7 @@ impl Schema {
     pub fn codec(&self, path: &[u32]) -> Result<Arc<dyn Codec>, ValueError> {
         let shown = &path[..path.len().min(guard::DEPTH_MAX)];
         let missing = || ValueError(format!("the schema has no message at the indexes {shown:?}"));
-        Ok(Arc::new(Layout::new(&self.message(path).ok_or_else(missing)?)))
+        Ok(Arc::new(Layout::new(&self.message(path).ok_or_else(missing)?, self.memory_bytes)))
     }
 
     /// The full name of the message at a path of indexes.
@@ -193,6 +195,20 @@ impl Schema {
     }
 }
 
+/// About the memory of a file with its imports.
+fn memory_bytes(file: &FileDescriptor) -> usize {
+    /// For a message, a field or a symbol, besides the copies of its full name.
+    const PART_BYTES: usize = 2 << 10;
+    let pool = file.parent_pool();
+    let scope = |name: &str, parts: usize| (1 + parts) * (PART_BYTES + 3 * name.len());
+    let messages = pool.all_messages().map(|it| scope(it.full_name(), it.fields().len()));
+    let enums = pool.all_enums().map(|it| scope(it.full_name(), it.values().len()));
+    let services = pool.services().map(|it| scope(it.full_name(), it.methods().len()));
+    let extensions = pool.all_extensions().map(|it| scope(it.full_name(), 0));
+    let texts = pool.file_descriptor_protos().map(|it| 8 * it.encoded_len());
+    messages.chain(enums).chain(services).chain(extensions).chain(texts).sum()
+}
+
 fn check_size(bytes: usize) -> Result<(), ParseError> {
     guard::limit(bytes, SCHEMA_BYTES_MAX, "bytes, with its imports")
 }
@@ -214,11 +230,20 @@ impl Codec for Layout {
         &self.shape
     }
 
-    fn decode<'a>(&'a self, payload: &'a [u8]) -> Result<Value<'a>, ValueError> {
-        decode::decode(self, payload).map_err(|misfit| self.error(misfit))
+    fn memory_bytes(&self) -> usize {
+        self.file_bytes + self.shape.codec_bytes()
     }
 
-    fn encode(&self, json: &serde_json::Value) -> Result<Vec<u8>, ValueError> {
-        encode::message(self, &self.messages[0], json, 0).map_err(|misfit| self.error(misfit))
+    fn decode<'a>(
+        &'a self,
+        payload: &'a [u8],
+        budget: &mut Budget,
+    ) -> Result<Value<'a>, ValueError> {
+        decode::decode(self, payload, budget).map_err(|misfit| self.error(misfit))
+    }
+
+    fn encode(&self, json: &serde_json::Value, budget: &mut Budget) -> Result<Vec<u8>, ValueError> {
+        encode::message(self, &self.messages[0], json, 0, budget)
+            .map_err(|misfit| self.error(misfit))
     }
 }

@@ -10,9 +10,14 @@ use crate::shape::Type;
 use crate::tree::Json;
 use crate::value::Value;
 
-/// The inverse of [`Value::to_json`] for a type without parts.
+/// The inverse of [`Value::to_json`] for a type that is written as a number or a string.
 pub(crate) fn from_json<'a>(r#type: &Type, json: &'a serde_json::Value) -> Option<Value<'a>> {
-    read(r#type, &json.into())
+    let json = match json {
+        serde_json::Value::Number(number) => Json::Number(number.to_string().into()),
+        serde_json::Value::String(text) => Json::text(text),
+        _ => return None,
+    };
+    read(r#type, &json)
 }
 
 pub(crate) fn read<'a>(r#type: &Type, json: &Json<'a>) -> Option<Value<'a>> {
@@ -39,7 +44,6 @@ pub(crate) fn read<'a>(r#type: &Type, json: &Json<'a>) -> Option<Value<'a>> {
         (Type::Time, Json::String(text)) => Value::Long(calendar::parse_time(text)?),
         (Type::Timestamp, Json::String(text)) => Value::Long(calendar::parse_timestamp(text)?),
         (Type::LocalTimestamp, Json::String(text)) => Value::Long(calendar::parse_local(text)?),
-        (Type::Json, _) => Value::String(json.to_string().into()),
         _ => return None,
     })
 }

@@ -16,6 +16,22 @@ pub struct Shape {
     pub message: String,
 }
 
+impl Shape {
+    /// About the memory of a codec that has these types: each name is also in the schema, and in an index.
+    pub(crate) fn codec_bytes(&self) -> usize {
+        const PART_BYTES: usize = 512;
+        let field = |it: &Field| {
+            let texts = it.aliases.iter().chain(&it.doc).chain([&it.name]);
+            PART_BYTES + texts.map(|text| 3 * (2 * size_of::<String>() + text.len())).sum::<usize>()
+        };
+        let types = self.types.iter().map(|it| match it {
+            Type::Struct(fields) | Type::Union(fields) => fields.iter().map(field).sum(),
+            _ => 0,
+        });
+        self.types.len() * PART_BYTES + types.sum::<usize>()
+    }
+}
+
 /// A type. Each allows null; otherwise its values are the [`Value`](crate::value::Value) of the same name, or the one named.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Type {

@@ -3,13 +3,15 @@
 mod read;
 
 use std::borrow::Cow;
+use std::cmp::Ordering;
 use std::collections::HashMap;
 use std::fmt::{self, Write as _};
-use std::hash::Hash;
 
+pub(crate) use self::read::{Input, Place};
 use crate::limits::{excerpt, steps_of};
+use crate::{Budget, ValueError};
 
-/// Entries up to which comparing all pairs of keys is faster than hashing.
+/// Entries up to which comparing all pairs of keys is faster than sorting.
 const FEW_ENTRIES: usize = 16;
 
 /// The members of an object; each key once.
@@ -127,22 +129,6 @@ pub(crate) fn sort_members(members: &mut Members<'_>) {
     members.iter_mut().for_each(|(_, value)| value.sort());
 }
 
-impl<'a> From<&'a serde_json::Value> for Json<'a> {
-    fn from(value: &'a serde_json::Value) -> Json<'a> {
-        use serde_json::Value;
-        match value {
-            Value::Null => Json::Null,
-            Value::Bool(value) => Json::Bool(*value),
-            Value::Number(number) => Json::Number(number.to_string().into()),
-            Value::String(text) => Json::text(text),
-            Value::Array(items) => Json::Array(items.iter().map(Json::from).collect()),
-            Value::Object(members) => {
-                Json::Object(members.iter().map(|(key, it)| (key.into(), it.into())).collect())
-            }
-        }
-    }
-}
-
 impl fmt::Display for Json<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -185,16 +171,22 @@ pub(crate) fn quote(f: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
         if byte >= b' ' && byte != b'"' && byte != b'\\' {
             continue;
         }
-        f.write_str(&text[written..at])?;
+        if written < at {
+            f.write_str(&text[written..at])?;
+        }
         written = at + 1;
         match byte {
-            b'"' | b'\\' => write!(f, "\\{}", char::from(byte)),
+            b'"' => f.write_str("\\\""),
+            b'\\' => f.write_str("\\\\"),
             b'\n' => f.write_str("\\n"),
             b'\r' => f.write_str("\\r"),
             b'\t' => f.write_str("\\t"),
             0x08 => f.write_str("\\b"),
             0x0c => f.write_str("\\f"),
-            _ => write!(f, "\\u{byte:04X}"),
+            _ => {
+                f.write_str(if byte < 0x10 { "\\u000" } else { "\\u001" })?;
+                f.write_str(&"0123456789ABCDEF"[usize::from(byte % 0x10)..][..1])
+            }
         }?;
     }
     f.write_str(&text[written..])?;
@@ -202,19 +194,30 @@ pub(crate) fn quote(f: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
 }
 
 /// Leaves each key once: at its first place, with its last value.
-pub(crate) fn merge_duplicates<K: Clone + Eq + Hash, V>(entries: Vec<(K, V)>) -> Vec<(K, V)> {
-    let is_new = |at: usize| entries[..at].iter().all(|it| it.0 != entries[at].0);
+pub(crate) fn merge_duplicates<K, V>(
+    entries: &mut Vec<(K, V)>,
+    order: impl Fn(&K, &K) -> Ordering,
+    budget: &mut Budget,
+) -> Result<(), ValueError> {
+    let is_new = |at: usize| entries[..at].iter().all(|it| order(&it.0, &entries[at].0).is_ne());
     if entries.len() <= FEW_ENTRIES && (1..entries.len()).all(is_new) {
-        return entries;
+        return Ok(());
     }
-    let mut places = HashMap::with_capacity(entries.len());
-    let mut merged: Vec<(K, V)> = Vec::with_capacity(entries.len());
-    for (key, value) in entries {
-        let place = *places.entry(key.clone()).or_insert(merged.len());
-        match merged.get_mut(place) {
-            Some(earlier) => earlier.1 = value,
-            None => merged.push((key, value)),
+    let mark = budget.mark();
+    budget.work(entries.len() * entries.len().ilog2() as usize / 4)?;
+    budget.allocate(entries.len() * (size_of::<usize>() + size_of::<bool>()))?;
+    let mut places = Vec::from_iter(0..entries.len());
+    places.sort_unstable_by(|a, b| order(&entries[*a].0, &entries[*b].0).then(b.cmp(a)));
+    let mut is_kept = vec![true; entries.len()];
+    // Equal keys are sorted from the last to the first, so the last value moves forward.
+    for pair in places.windows(2) {
+        if order(&entries[pair[0]].0, &entries[pair[1]].0).is_eq() {
+            entries.swap(pair[0], pair[1]);
+            is_kept[pair[0]] = false;
         }
     }
-    merged
+    let mut is_kept = is_kept.into_iter();
+    entries.retain(|_| is_kept.next() == Some(true));
+    budget.rewind(mark);
+    Ok(())
 }

@@ -1,16 +1,17 @@
 //! A decoded value. Names and meanings are in its [`Shape`].
 
 use std::borrow::Cow;
+use std::cmp::Ordering;
 use std::fmt;
 
-use base64::Engine as _;
+use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use uuid::Uuid;
 
-use crate::calendar;
 use crate::number::{decimal_text, special_text};
 use crate::shape::{Shape, Type, TypeId};
-use crate::tree::{Json, Members, quote, sequence};
+use crate::tree::{merge_duplicates, quote, sequence};
+use crate::{Budget, ValueError, calendar};
 
 /// A value, which borrows from its payload where it can.
 #[derive(Clone, PartialEq, Debug)]
@@ -45,20 +46,61 @@ pub enum Value<'a> {
     Union(usize, Box<Value<'a>>),
 }
 
+/// Properties of a JSON object that its schema does not declare, each with its value as text.
+pub(crate) type Undeclared<'a> = Vec<(Cow<'a, str>, String)>;
+
 impl Value<'_> {
     /// JSON for people, with the fields in their order. Bytes are in base64, times as in RFC 3339, decimals are strings,
     /// and a union is the value of its branch. A part that does not have its type is shown as null.
-    #[must_use]
-    pub fn to_json(&self, shape: &Shape, type_id: TypeId) -> String {
-        fmt::from_fn(|f| self.write(f, shape, type_id)).to_string()
+    ///
+    /// # Errors
+    /// The budget has no room for the text.
+    pub fn to_json(
+        &self,
+        shape: &Shape,
+        type_id: TypeId,
+        budget: &mut Budget,
+    ) -> Result<String, ValueError> {
+        budget.print(&fmt::from_fn(|f| self.write(f, shape, type_id)))
     }
 
     /// The value of the field that keeps the undeclared properties of a JSON object.
-    pub(crate) fn undeclared(members: Members<'_>) -> Value<'static> {
+    pub(crate) fn undeclared(
+        mut members: Undeclared<'_>,
+        budget: &mut Budget,
+    ) -> Result<Value<'static>, ValueError> {
         if members.is_empty() {
-            return Value::Null;
+            return Ok(Value::Null);
         }
-        Value::String(Json::Object(members).to_string().into())
+        merge_duplicates(&mut members, Ord::cmp, budget)?;
+        let object = fmt::from_fn(|f| {
+            sequence(f, ['{', '}'], &members, |f, (key, json)| {
+                quote(f, key)?;
+                write!(f, ":{json}")
+            })
+        });
+        Ok(Value::String(budget.print(&object)?.into()))
+    }
+
+    /// A map with the last value of each key.
+    pub(crate) fn map(
+        mut entries: Vec<(Self, Self)>,
+        budget: &mut Budget,
+    ) -> Result<Self, ValueError> {
+        merge_duplicates(&mut entries, Value::key_order, budget)?;
+        Ok(Value::Map(entries))
+    }
+
+    /// The keys of a map all have one of these types.
+    fn key_order(&self, other: &Self) -> Ordering {
+        match (self, other) {
+            (Value::String(a), Value::String(b)) => (a.len(), a).cmp(&(b.len(), b)),
+            (Value::Boolean(a), Value::Boolean(b)) => a.cmp(b),
+            (Value::Int(a), Value::Int(b)) => a.cmp(b),
+            (Value::Long(a), Value::Long(b)) => a.cmp(b),
+            (Value::Decimal(a), Value::Decimal(b)) => a.cmp(b),
+            _ => Ordering::Equal,
+        }
     }
 
     fn write(&self, f: &mut fmt::Formatter<'_>, shape: &Shape, type_id: TypeId) -> fmt::Result {
@@ -68,8 +110,11 @@ impl Value<'_> {
             }
             (Value::Map(entries), Type::Map(key_type, value_type)) => {
                 sequence(f, ['{', '}'], entries, |f, (key, value)| {
-                    let key = key.to_json(shape, *key_type);
-                    if key.starts_with('"') { f.write_str(&key) } else { quote(f, &key) }?;
+                    let shown = fmt::from_fn(|f| key.write(f, shape, *key_type));
+                    match key {
+                        Value::String(_) | Value::Decimal(_) => write!(f, "{shown}")?,
+                        _ => write!(f, "\"{shown}\"")?,
+                    }
                     f.write_str(":")?;
                     value.write(f, shape, *value_type)
                 })
@@ -106,7 +151,7 @@ impl Value<'_> {
             }
             (Value::String(json), Type::Json) => f.write_str(json),
             (Value::String(text), _) => quote(f, text),
-            (Value::Bytes(bytes), _) => quote(f, &BASE64.encode(bytes)),
+            (Value::Bytes(bytes), _) => write!(f, "\"{}\"", Base64Display::new(bytes, &BASE64)),
             (Value::Uuid(bytes), _) => write!(f, "\"{}\"", Uuid::from_bytes(*bytes)),
             _ => f.write_str("null"),
         }

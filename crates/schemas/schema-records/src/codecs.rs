@@ -6,14 +6,10 @@ use thetis_records::convert::schemas::KeyPlace;
 use thetis_schema::Digest;
 use thetis_schema::registry::Version;
 use thetis_schema::topic::{self, Registered, SchemaType};
-use thetis_schema_formats::shape::Type;
-use thetis_schema_formats::{Codec, Parsed, avro};
+use thetis_schema_formats::{Budget, Codec, Parsed, avro};
 
 use crate::Resolver;
 use crate::primitive::Primitive;
-
-/// About the memory of a codec for each of its types and fields.
-const TYPE_BYTES: usize = 512;
 
 /// The same on every node and at all times for equal schemas of one kind, and never the same for different ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -78,7 +74,7 @@ pub(crate) struct Codecs {
 
 impl Codecs {
     pub(crate) fn bytes(&self) -> usize {
-        self.key.iter().chain(&self.value).map(|it| bytes_of(&*it.codec)).sum()
+        self.key.iter().chain(&self.value).map(|it| it.codec.memory_bytes()).sum()
     }
 }
 
@@ -119,7 +115,9 @@ impl Resolver {
             Ok(Arc::new(Schema { identity, codec, name, origin: None, is_pulsar_json }))
         });
         let is_empty_null = key_place == KeyPlace::Inline
-            || value.as_ref().is_ok_and(|it| it.codec.decode(&[]).is_err());
+            || value
+                .as_ref()
+                .is_ok_and(|it| it.codec.validate(&[], &mut Budget::default()).is_err());
         Codecs { version, key, value, key_place, is_empty_null }
     }
 
@@ -132,7 +130,7 @@ impl Resolver {
             return Ok(codec.clone());
         }
         let codec = make()?;
-        self.codecs.lock().put(identity, codec.clone(), bytes_of(&*codec));
+        self.codecs.lock().put(identity, codec.clone(), cached_bytes(codec.memory_bytes()));
         Ok(codec)
     }
 }
@@ -170,10 +168,6 @@ fn pulsar_codec(kind: SchemaType, schema: &topic::Schema) -> Result<Arc<dyn Code
 }
 
 /// At most what a cache still keeps: a large schema is the one that must not be parsed for each batch.
-fn bytes_of(codec: &dyn Codec) -> usize {
-    let parts = codec.shape().types.iter().map(|it| match it {
-        Type::Struct(fields) | Type::Union(fields) => 1 + fields.len(),
-        _ => 1,
-    });
-    (TYPE_BYTES * parts.sum::<usize>()).min(crate::CACHE_BYTES_MAX / 5)
+pub(crate) fn cached_bytes(bytes: usize) -> usize {
+    bytes.min(crate::CACHE_BYTES_MAX / 3)
 }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use thetis_catalog::Topic;
 use thetis_schema::registry::{Subject, Which};
-use thetis_schema_formats::Parsed;
+use thetis_schema_formats::json::tree_bytes;
+use thetis_schema_formats::{Budget, Parsed};
 
 use crate::framing::prefix;
 use crate::{Resolver, Schema, Side, Unavailable};
@@ -60,10 +61,12 @@ impl Encoder {
     ///
     /// # Errors
     /// What is wrong with `json`, as the rest of a sentence about it.
-    pub fn encode(&self, json: &[u8]) -> Result<Vec<u8>, String> {
+    pub fn encode(&self, json: &[u8], budget: &mut Budget) -> Result<Vec<u8>, String> {
         let Schema { codec, name, .. } = &*self.schema;
+        budget.take(tree_bytes(json)).map_err(|why| format!("is too large: {why}"))?;
         let json = serde_json::from_slice(json).map_err(|why| format!("is not JSON: {why}"))?;
-        let payload = codec.encode(&json).map_err(|why| format!("does not fit {name}: {why}"))?;
+        let payload =
+            codec.encode(&json, budget).map_err(|why| format!("does not fit {name}: {why}"))?;
         Ok([&self.prefix[..], &payload].concat())
     }
 }

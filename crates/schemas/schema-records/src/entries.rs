@@ -5,13 +5,14 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use thetis_records::convert::{ConvertError, Visited, visit_readable};
 use thetis_records::kafka::Header;
-use thetis_records::limits::NEW_EXPANDED_BYTES_MAX;
+use thetis_records::limits::{NEW_EXPANDED_BYTES_MAX, USUAL_BYTES_MAX};
 use thetis_records::pulsar::chunks::{Assembly, Chunk};
-use thetis_records::pulsar::{parse, schema_version};
+use thetis_records::pulsar::{metadata_of, parse, schema_version};
 use thetis_stream::{Read, Stream};
-use thetis_types::{EntryFormat, Offset, StoredEntry};
+use thetis_types::{EntryFormat, Offset, StoredEntry, share};
 
 use crate::Unavailable;
+use crate::supply::over_share;
 
 /// Entries of other producers that may lie between two chunks of a message.
 const ENTRIES_BETWEEN_CHUNKS_MAX: usize = 10_000;
@@ -70,6 +71,20 @@ pub fn visit<B>(
         let rest = entry.range().contains(next).then(|| faulty(entry, next, why))?;
         each(rest).break_value()
     }))
+}
+
+/// What `visit` makes of an entry, unless that is more than the thread's [`share`].
+///
+/// # Errors
+/// It is more.
+pub fn within_share<T>(entry: &StoredEntry, visit: impl FnOnce() -> T) -> Result<T, Unavailable> {
+    // A batch of Kafka shows its size only while it is expanded.
+    let metadata = message_of(entry).and_then(|it| metadata_of(it).ok());
+    let is_large = metadata.is_some_and(|it| {
+        it.uncompressed_size() as usize > USUAL_BYTES_MAX || it.num_chunks_from_msg() > 1
+    });
+    let outcome = (!is_large || share::allows_large()).then(visit);
+    outcome.filter(|_| !share::is_exceeded()).ok_or_else(over_share)
 }
 
 /// [`visit`] for an entry that is no chunk.

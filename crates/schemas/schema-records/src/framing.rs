@@ -106,7 +106,7 @@ impl<'a> Frame<'a> {
 
 /// What the bytes of a key or value say about its schema. Two with the same framing have the same schema, whatever the registry
 /// holds, unless both are malformed.
-#[derive(PartialEq)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Framing {
     Null,
     Plain,

@@ -7,6 +7,7 @@
 //! | `framing` | how a registry's serializer names a schema |
 //! | `reader` | which schema a key or value has |
 //! | `codecs`, `primitive` | the codec of a schema of either kind |
+//! | `supply` | the memory and the time that decoding gets |
 //! | `validate` | the setting `thetis.schema.validation` |
 //! | `shared` | the setting `thetis.schema.shared` |
 //! | `encode` | from JSON to a framed value |
@@ -18,6 +19,7 @@ mod framing;
 mod primitive;
 mod reader;
 mod shared;
+mod supply;
 #[cfg(test)]
 mod tests;
 mod validate;
@@ -31,21 +33,22 @@ use parking_lot::Mutex;
 use thetis_catalog::{Catalog, RecordSchemas, Topic, TopicId, ValidationError};
 use thetis_schema::registry::{self, Registry};
 use thetis_schema::topic::{SchemaError, SchemaPolicies, Schemas};
-use thetis_schema_formats::Codec;
+use thetis_schema_formats::{Budget, Codec};
+use thetis_types::account::Account;
 use thetis_types::recent::Recent;
 use thetis_types::{Entry, Offset, StoredEntry, StreamId, turn};
 
 use codecs::Codecs;
 pub use codecs::{Identity, Schema};
 pub use encode::Encoder;
-pub use entries::{Record, visit};
+pub use entries::{Record, visit, within_share};
 pub use framing::Side;
 pub use reader::{Field, Reader};
 use shared::Links;
 pub use shared::unlisted_id;
 
 /// Bytes of each of the resolver's caches of schemas, and of each of the others.
-const CACHE_BYTES_MAX: usize = 16 << 20;
+const CACHE_BYTES_MAX: usize = 32 << 20;
 const NOTES_BYTES_MAX: usize = 256 << 10;
 
 /// How long producers and consumers go by what was read about a topic's versions. Only a deletion can make that wrong.
@@ -89,6 +92,7 @@ pub struct Resolver {
     registry: Arc<Registry>,
     /// Whether the schemas of one topic are hidden from the users of another.
     has_acls: bool,
+    account: Account,
     policies: OnceLock<Weak<dyn SchemaPolicies>>,
     codecs: Mutex<Recent<Identity, Arc<dyn Codec>>>,
     /// By the number of a Pulsar version; none for the latest.
@@ -103,7 +107,12 @@ pub struct Resolver {
 impl Resolver {
     /// Puts the settings `thetis.schema.*` into effect, for as long as it exists. Reads nothing yet.
     #[must_use]
-    pub fn new(catalog: Arc<Catalog>, registry: Arc<Registry>, has_acls: bool) -> Arc<Resolver> {
+    pub fn new(
+        catalog: Arc<Catalog>,
+        registry: Arc<Registry>,
+        has_acls: bool,
+        account: Account,
+    ) -> Arc<Resolver> {
         Arc::new_cyclic(|this: &Weak<Resolver>| {
             catalog.set_record_schemas(this.clone());
             registry.set_guard(this.clone());
@@ -111,6 +120,7 @@ impl Resolver {
                 catalog,
                 registry,
                 has_acls,
+                account,
                 policies: OnceLock::new(),
                 codecs: Mutex::new(Recent::new(CACHE_BYTES_MAX)),
                 versions: Mutex::new(Recent::new(CACHE_BYTES_MAX)),
@@ -124,6 +134,12 @@ impl Resolver {
     /// Names who knows Pulsar's strategies. Only the first call counts. Does not block.
     pub fn set_policies(&self, policies: Weak<dyn SchemaPolicies>) {
         self.policies.get_or_init(|| policies);
+    }
+
+    /// What all decoding of records on this node is charged to. Take one for each batch or request. Does not block.
+    #[must_use]
+    pub fn budget(&self) -> Budget {
+        supply::budget(&self.account)
     }
 
     fn now(&self) -> Duration {

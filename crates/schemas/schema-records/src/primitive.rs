@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use thetis_schema::topic::SchemaType;
 use thetis_schema_formats::shape::{Shape, Type};
 use thetis_schema_formats::value::Value;
-use thetis_schema_formats::{Codec, ValueError};
+use thetis_schema_formats::{Budget, Codec, ValueError};
 
 const MICROS_PER_MILLI: i64 = 1_000;
 const NANOS_PER_MICRO: i64 = 1_000;
@@ -82,15 +82,20 @@ impl Codec for Primitive {
         &self.shape
     }
 
-    fn decode<'a>(&'a self, payload: &'a [u8]) -> Result<Value<'a>, ValueError> {
+    fn memory_bytes(&self) -> usize {
+        size_of::<Primitive>()
+    }
+
+    fn decode<'a>(&'a self, payload: &'a [u8], _: &mut Budget) -> Result<Value<'a>, ValueError> {
         (self.decode)(payload).ok_or_else(|| {
             ValueError(format!("its {} bytes are no {}", payload.len(), self.kind.name()))
         })
     }
 
     /// Only for bytes: the registry has no other primitive, and JSON is encoded with its schemas.
-    fn encode(&self, json: &serde_json::Value) -> Result<Vec<u8>, ValueError> {
+    fn encode(&self, json: &serde_json::Value, budget: &mut Budget) -> Result<Vec<u8>, ValueError> {
         let text = json.as_str().filter(|_| self.kind == SchemaType::NONE);
+        budget.take(text.map_or(0, str::len))?;
         let bytes = text.and_then(|it| STANDARD.decode(it).ok());
         bytes.ok_or_else(|| ValueError("expected bytes, as a string in base64".to_owned()))
     }
@@ -113,8 +118,8 @@ mod tests {
             ("STRING", "é".as_bytes(), Value::String("é".into())),
         ] {
             let codec = Primitive::of(SchemaType::of(name).unwrap()).unwrap();
-            assert_eq!(codec.decode(bytes).unwrap(), value);
-            assert!(codec.decode(&bytes[1..]).is_err(), "{name}");
+            assert_eq!(codec.decode(bytes, &mut Budget::default()).unwrap(), value);
+            assert!(codec.decode(&bytes[1..], &mut Budget::default()).is_err(), "{name}");
         }
     }
 }

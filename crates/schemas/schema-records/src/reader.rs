@@ -9,12 +9,15 @@ use thetis_records::convert::schemas::{KeyPlace, split_inline};
 use thetis_schema::registry::{Error, Subject, Version, View, Which};
 use thetis_schema_formats::{Format, Parsed};
 
-use crate::codecs::Codecs;
+use crate::codecs::{Codecs, cached_bytes};
 use crate::framing::{Frame, Name};
 use crate::{Record, Resolver, Schema, Side, Unavailable};
 
-/// Schemas of each kind that a reader keeps, and messages of one Protobuf schema. It starts over beyond that.
+/// Schemas that a reader keeps, and messages of one Protobuf schema. It starts over beyond that.
 const KEPT_MAX: usize = 256;
+
+/// The same for their memory, unless there are only those of one key and one value.
+const KEPT_BYTES_MAX: usize = 32 << 20;
 
 /// A key or a value.
 pub enum Field<'a> {
@@ -54,6 +57,9 @@ pub struct Reader<'a> {
     /// Without a name: the latest of the subject.
     known: BTreeMap<(Side, Option<Name>), Result<Known, String>>,
     versions: BTreeMap<Option<u64>, Option<Codecs>>,
+    kept_bytes: usize,
+    /// The memory of all schemas that it has dropped to make room. They may have to be parsed again.
+    pub(crate) dropped_bytes: usize,
     /// What the last field of a payload with an inline key borrows.
     inline: Option<Bytes>,
 }
@@ -72,6 +78,8 @@ impl Resolver {
             may_describe: None,
             known: BTreeMap::new(),
             versions: BTreeMap::new(),
+            kept_bytes: 0,
+            dropped_bytes: 0,
             inline: None,
         }
     }
@@ -85,7 +93,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Finds the schemas that the registry shows to a user who may describe these topics. Without a user, a node with ACLs
-    /// finds none that only other topics have: anybody can write any id into a record.
+    /// finds those of a user who may describe only this topic: any producer can write any id into a record.
     #[must_use]
     pub fn for_user(self, may_describe: &'a (dyn Fn(&str) -> bool + Sync)) -> Reader<'a> {
         Reader { may_describe: Some(may_describe), ..self }
@@ -123,22 +131,26 @@ impl<'a> Reader<'a> {
             }
         }
         let Some(bytes) = side.of(&record.key, &record.value) else { return Ok(Field::Null) };
-        let resolver = self.resolver;
-        match Frame::of(record, side) {
-            Some(frame) => Ok(match self.known(side, Some(frame.name))? {
-                Ok(known) => known.field(resolver, &frame).unwrap_or_else(Field::Bad),
-                Err(why) => Field::Bad(why.clone()),
-            }),
-            None if self.assumes_latest && side == Side::Value => {
-                Ok(match self.known(side, None)? {
-                    Ok(known) => known
-                        .field(resolver, &Frame::bare(known.version.id, bytes))
-                        .unwrap_or_else(Field::Bad),
-                    Err(_) => Field::Plain(bytes),
-                })
-            }
-            None => Ok(Field::Plain(bytes)),
+        let frame = Frame::of(record, side);
+        if frame.is_none() && !(self.assumes_latest && side == Side::Value) {
+            return Ok(Field::Plain(bytes));
         }
+        let name = frame.as_ref().map(|it| it.name);
+        if !self.known.contains_key(&(side, name)) {
+            let found = self.load(side, name)?;
+            self.make_room(found.as_ref().map_or(0, |it| it.parsed.memory_bytes()));
+            self.known.insert((side, name), found);
+        }
+        Ok(match (self.known.get_mut(&(side, name)).expect("it was inserted above"), frame) {
+            (Ok(known), frame) => {
+                let frame = frame.unwrap_or_else(|| Frame::bare(known.version.id, bytes));
+                known
+                    .field(self.resolver, &frame, &mut self.dropped_bytes)
+                    .unwrap_or_else(Field::Bad)
+            }
+            (Err(why), Some(_)) => Field::Bad(why.clone()),
+            (Err(_), None) => Field::Plain(bytes),
+        })
     }
 
     /// Moves the key of a Pulsar message that has it in its payload to [`Record::key`].
@@ -187,9 +199,7 @@ impl<'a> Reader<'a> {
     pub(crate) fn codecs(&mut self, version: Option<u64>) -> Result<Option<&Codecs>, Unavailable> {
         if !self.versions.contains_key(&version) {
             let codecs = self.load_codecs(version)?;
-            if self.versions.len() >= KEPT_MAX {
-                self.versions.clear();
-            }
+            self.make_room(codecs.as_ref().map_or(0, Codecs::bytes));
             self.versions.insert(version, codecs);
         }
         Ok(self.versions[&version].as_ref())
@@ -205,22 +215,19 @@ impl<'a> Reader<'a> {
         let (now, schemas) = (resolver.now(), resolver.pulsar(self.topic));
         let found = version.map_or_else(|| schemas.latest(), |it| schemas.written_with(it))?;
         let codecs = found.map(|it| resolver.pulsar_codecs(&it));
-        Ok(codecs.inspect(|it| resolver.versions.lock().put(key, (it.clone(), now), it.bytes())))
+        Ok(codecs.inspect(|it| {
+            resolver.versions.lock().put(key, (it.clone(), now), cached_bytes(it.bytes()))
+        }))
     }
 
-    fn known(
-        &mut self,
-        side: Side,
-        name: Option<Name>,
-    ) -> Result<&mut Result<Known, String>, Unavailable> {
-        if !self.known.contains_key(&(side, name)) {
-            let found = self.load(side, name)?;
-            if self.known.len() >= KEPT_MAX {
-                self.known.clear();
-            }
-            self.known.insert((side, name), found);
+    fn make_room(&mut self, bytes: usize) {
+        let kept = self.known.len() + self.versions.len();
+        if kept >= KEPT_MAX || kept >= 2 && self.kept_bytes + bytes > KEPT_BYTES_MAX {
+            self.known.clear();
+            self.versions.clear();
+            self.dropped_bytes += std::mem::take(&mut self.kept_bytes);
         }
-        Ok(self.known.get_mut(&(side, name)).expect("it was inserted above"))
+        self.kept_bytes += bytes;
     }
 
     fn load(
@@ -229,19 +236,16 @@ impl<'a> Reader<'a> {
         name: Option<Name>,
     ) -> Result<Result<Known, String>, Unavailable> {
         let subject = self.subjects[side.of(0, 1)].clone();
-        let (may_describe, has_acls) = (self.may_describe, self.resolver.has_acls);
-        let is_open =
-            |it: &Version| [subject.topic(), it.subject.name()].contains(&it.subject.topic());
+        let has_acls = self.resolver.has_acls;
+        let only_own = |topic: &str| !has_acls || topic == subject.topic();
+        let may_describe = self.may_describe.unwrap_or(&only_own);
         let find = |view: View<'a>| {
-            let view = may_describe.map_or(view, |it| view.restricted(it));
+            let view = view.restricted(may_describe);
             let version = match name {
                 Some(Name::Id(id)) => view.by_id(id, &subject),
                 Some(Name::Guid(guid)) => view.by_guid(guid, &subject),
                 None => view.version(&subject, Which::Latest, false),
             }?;
-            if has_acls && may_describe.is_none() && !view.holders(&version).iter().any(is_open) {
-                return Err(Error::Denied(String::new()));
-            }
             view.parsed(&version).map(|parsed| Known { version, parsed, messages: Vec::new() })
         };
         // The subject may have got this id a moment ago in another context, which would then come first.
@@ -281,6 +285,7 @@ impl Known {
         &'r mut self,
         resolver: &Resolver,
         frame: &Frame<'r>,
+        dropped_bytes: &mut usize,
     ) -> Result<Field<'r>, String> {
         // No path is the beginning of another: each begins with its count.
         let found = self.messages.iter().position(|(path, _)| frame.rest.starts_with(path));
@@ -292,7 +297,10 @@ impl Known {
                 Format::Avro | Format::Json => Default::default(),
             };
             let schema = resolver.registry_schema(&self.version, &self.parsed, path)?;
-            self.messages.truncate(KEPT_MAX - 1);
+            // The codec of each message may be as large as the file.
+            let room = (KEPT_BYTES_MAX / schema.codec.memory_bytes()).clamp(1, KEPT_MAX);
+            let dropped = self.messages.drain(self.messages.len().min(room - 1)..);
+            *dropped_bytes += dropped.map(|it| it.1.codec.memory_bytes()).sum::<usize>();
             self.messages.push((bytes.to_vec(), schema));
         }
         let (path, schema) = &self.messages[found.unwrap_or(self.messages.len() - 1)];

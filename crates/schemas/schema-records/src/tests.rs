@@ -11,15 +11,20 @@ use thetis_records::pulsar::{self, Metadata, SingleMetadata};
 use thetis_schema::registry::{Draft, Subject};
 use thetis_schema::topic::{self, SchemaType, Strategy};
 use thetis_schema_formats::Format;
+use thetis_schema_formats::avro::binary::write_long;
 use thetis_stream::{Engines, Limits, Store};
 use thetis_types::EntryFormat;
+use thetis_types::account::Purpose;
 use thetis_types::clock::{ManualClock, SeededEntropy};
+use thetis_types::share::{self, Share};
 use thetis_wal::memory::MemoryWal;
 
 use super::*;
 use crate::validate::stored_at;
 
 const DOWN: FaultRates = FaultRates { refuse: 1_000, lose_answer: 0, lose_request: 0, delay: 0 };
+
+const ACCOUNT_BYTES: usize = 96 << 20;
 
 struct Defaulted;
 
@@ -68,7 +73,8 @@ impl Node {
         let topic =
             catalog.create(TopicSpec { name: "t".into(), partitions: 1, format, configs }).unwrap();
         let registry = Registry::new(meta.clone(), clock.clone(), entropy.clone());
-        let resolver = Resolver::new(catalog, Arc::new(registry), true);
+        let resolver =
+            Resolver::new(catalog, Arc::new(registry), true, Account::new(ACCOUNT_BYTES));
         let policies: Arc<dyn SchemaPolicies> = Arc::new(Defaulted);
         resolver.set_policies(Arc::downgrade(&policies));
         Node {
@@ -122,8 +128,16 @@ fn a_reader_asks_once_and_no_verdict_rests_on_a_stale_or_failed_read() {
     let is_shared =
         || node.resolver.versions(&node.topic, &records).unwrap()[0].at(Offset(0)).is_some();
     assert!(!is_shared());
-    node.register("One", named);
-    assert!(is_shared());
+    let is_in_registry = || {
+        let view = node.other.view().unwrap().restricted(&|topic| topic == "t");
+        view.by_id(id + 1, &Subject::default()).is_ok()
+    };
+    for foreign in ["One", "other-One", "t-other-One", "t-Two", "t-One-value"] {
+        node.register(foreign, named);
+        assert!(!is_shared() && !is_in_registry(), "{foreign}");
+    }
+    node.register("t-key", named);
+    assert!(is_shared() && is_in_registry());
     assert!(refusal().contains("not in the subject t-value"));
     node.register("t-One", named);
     node.validate(framed(id + 1, &[2])).unwrap();
@@ -182,4 +196,49 @@ fn failing_metadata_delays_conversions_and_never_changes_them() {
         assert_eq!(pulsar::parse(message).unwrap().payload[..], [2]);
         assert_eq!(resolver.pulsar(topic.id).latest().unwrap().unwrap().schema, text);
     }
+}
+
+#[test]
+fn a_subject_that_is_named_after_the_topic_and_its_record_belongs_to_the_topic() {
+    let node = Node::new(1);
+    let id = node.register("t-a.One", r#"{"type":"fixed","name":"a.One","size":1}"#);
+    node.validate(framed(id, &[2])).unwrap();
+    for (topic, is_shown) in [("t", true), ("other", false)] {
+        let rights = |it: &str| it == topic;
+        let view = node.other.view().unwrap().restricted(&rights);
+        assert_eq!(view.by_id(id, &Subject::default()).is_ok(), is_shown);
+    }
+}
+
+#[test]
+fn the_work_of_a_whole_batch_counts_and_ends_with_its_share() {
+    let node = Node::new(1);
+    let id = node.register("t-value", r#"{"type":"array","items":"null"}"#);
+    let mut nulls = Vec::new();
+    [16_000, 0].into_iter().for_each(|count| write_long(&mut nulls, count));
+    let check = |records, share| {
+        let batch = Entry::of_records(vec![framed(id, &nulls); records], 0).unwrap();
+        share::within(share, || node.resolver.validate(&node.topic, &batch))
+    };
+    assert_eq!(check(2, Share::Usual(100_000)), (Ok(()), false));
+    assert_eq!(check(10, Share::Large(|| true)), (Ok(()), false));
+    for share in [Share::Usual(100_000), Share::Large(|| false)] {
+        assert!(matches!(check(10, share), (Err(ValidationError::Unavailable(_)), true)));
+    }
+}
+
+#[test]
+fn a_value_over_its_limit_is_at_fault_and_one_without_room_only_waits() {
+    let node = Node::new(1);
+    let account = &node.resolver.account;
+    let mut budget = node.resolver.budget();
+    budget.take(20 << 20).unwrap();
+    assert_eq!(account.used_bytes(Purpose::Decoding), 20 << 20);
+    assert!(budget.take(20 << 20).unwrap_err().0.contains("32 MiB"));
+    assert_eq!((budget.end_value(), account.used_bytes(Purpose::Decoding)), (Ok(()), 0));
+
+    let _full = account.count(Purpose::Groups, ACCOUNT_BYTES);
+    budget.take(1 << 20).unwrap();
+    budget.take(20 << 20).unwrap_err();
+    assert!(budget.end_value().unwrap_err().contains("delete groups"));
 }

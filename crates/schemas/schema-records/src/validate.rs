@@ -8,16 +8,22 @@ use thetis_catalog::config::Validation;
 use thetis_catalog::{InvalidRecord, Topic, ValidationError};
 use thetis_records::pulsar::{schema_version, with_schema_version};
 use thetis_schema::registry::{Subject, Version, View};
-use thetis_schema_formats::{Codec as _, Parsed};
+use thetis_schema_formats::{Budget, Codec as _, Parsed};
 use thetis_stream::Stream;
-use thetis_types::{AttemptId, Entry, Epoch, HeadVersion, Offset, StoredEntry};
+use thetis_types::{AttemptId, Entry, Epoch, HeadVersion, Offset, StoredEntry, share};
 
-use crate::entries::{chunk_of, joined, unreadable, visit_whole};
+use crate::entries::{chunk_of, joined, unreadable, visit_whole, within_share};
 use crate::shared::exact_json;
 use crate::{Field, Identity, Reader, Record, Resolver, Side, Unavailable};
 
 /// Records of one batch that a refusal names.
 const NAMED_RECORDS_MAX: usize = 100;
+
+/// Steps to check one batch.
+const BATCH_STEPS_MAX: usize = 32_000_000;
+
+/// Bytes of a parsed schema that count as a step, if a batch names more schemas than a reader keeps.
+const SCHEMA_BYTES_PER_STEP: usize = 16;
 
 impl From<Unavailable> for ValidationError {
     fn from(Unavailable(why): Unavailable) -> ValidationError {
@@ -48,7 +54,8 @@ impl Resolver {
                 return Err(unchecked(0, "it is both a batch and a chunk"));
             }
             Some(chunk) if chunk.is_last() => {
-                joined(stream, &entry, check)?.map_err(|why| unchecked(0, &why))??
+                within_share(&entry, || joined(stream, &entry, check))??
+                    .map_err(|why| unchecked(0, &why))??
             }
             Some(_) => None,
         };
@@ -94,6 +101,7 @@ impl Resolver {
             attempt(&mut Check {
                 topic,
                 reader,
+                budget: self.budget(),
                 belonging: BTreeMap::new(),
                 exact_json: BTreeMap::new(),
             })
@@ -108,7 +116,7 @@ impl Resolver {
 
     /// Many clients show only the code of an error.
     fn log(&self, topic: &Topic, error: &ValidationError) {
-        if self.trusted(&self.logged, &topic.id).is_none() {
+        if !share::is_exceeded() && self.trusted(&self.logged, &topic.id).is_none() {
             self.logged.lock().put(topic.id, ((), self.now()), 0);
             tracing::warn!(topic = topic.name, why = error.to_string(), "a batch is refused");
         }
@@ -138,6 +146,7 @@ fn unchecked(index: u32, why: &str) -> ValidationError {
 struct Check<'a> {
     topic: &'a Topic,
     reader: Reader<'a>,
+    budget: Budget,
     /// Whether schemas of the registry are the topic's, by their ids.
     belonging: BTreeMap<(Side, u32, Identity), bool>,
     /// The JSON Schemas that Pulsar's messages must also fit, once they were looked up.
@@ -149,18 +158,26 @@ impl Check<'_> {
     fn entry(&mut self, entry: &StoredEntry, assumed: Option<u64>) -> Result<(), ValidationError> {
         let mut invalid = Vec::new();
         let mut index = 0;
-        let visited = visit_whole(entry, |mut record| {
+        let each = |mut record: Record| {
             record.version = record.version.or(assumed);
             match self.record(&record) {
                 Ok(why) => invalid.extend(why.map(|why| InvalidRecord { index, why })),
                 Err(unavailable) => return ControlFlow::Break(Some(unavailable)),
+            }
+            if self.budget.steps() > BATCH_STEPS_MAX {
+                let why = format!(
+                    "checking the batch takes more than {BATCH_STEPS_MAX} steps; send smaller batches"
+                );
+                invalid.push(InvalidRecord { index, why });
+                return ControlFlow::Break(None);
             }
             index += 1;
             match invalid.len() < NAMED_RECORDS_MAX {
                 true => ControlFlow::Continue(()),
                 false => ControlFlow::Break(None),
             }
-        });
+        };
+        let visited = within_share(entry, || visit_whole(entry, each))?;
         let last = index.min(entry.record_count.saturating_sub(1));
         match visited.map(Option::flatten) {
             _ if !invalid.is_empty() => Err(ValidationError::Invalid(invalid)),
@@ -182,6 +199,14 @@ impl Check<'_> {
     }
 
     fn field(&mut self, record: &Record, side: Side) -> Result<Option<String>, Unavailable> {
+        let objection = self.objection(record, side);
+        let steps = 1 + std::mem::take(&mut self.reader.dropped_bytes) / SCHEMA_BYTES_PER_STEP;
+        let _told_at_the_end = self.budget.work(steps);
+        self.budget.end_value().map_err(Unavailable)?;
+        objection
+    }
+
+    fn objection(&mut self, record: &Record, side: Side) -> Result<Option<String>, Unavailable> {
         let topic = &self.topic.name;
         let remedy = || {
             let kind = side.of("KeyValue schema", "schema");
@@ -206,13 +231,13 @@ impl Check<'_> {
         };
         if schema.is_pulsar_json
             && let Some(Some(Parsed::Json(exact))) = self.exact_json.get(&side)
-            && let Err(why) = exact.validate(payload)
+            && let Err(why) = exact.validate(payload, &mut self.budget)
         {
             return Ok(Some(format!(
                 "its {side} does not fit the latest schema of {topic}-{side}: {why}; correct the {side}"
             )));
         }
-        let (name, fit) = (&schema.name, schema.codec.validate(payload));
+        let (name, fit) = (&schema.name, schema.codec.validate(payload, &mut self.budget));
         // First, because the other refusal would show the fields of a schema that the producer may not read.
         if let Some((version, path)) = &schema.origin {
             let key = (side, version.id, schema.identity);
@@ -250,11 +275,7 @@ fn belongs(
     let record_name = match view.parsed(version)? {
         Parsed::Avro(schema) => schema.name(schema.root()).map(str::to_owned),
         Parsed::Protobuf(file) => file.message_name(path),
-        Parsed::Json(schema) => {
-            let json: serde_json::Value =
-                serde_json::from_str(&schema.canonical()).unwrap_or_default();
-            json["title"].as_str().map(str::to_owned)
-        }
+        Parsed::Json(schema) => schema.title().map(str::to_owned),
     };
     Ok(record_name.is_some_and(|name| is_in(&format!("{topic}-{name}"))))
 }

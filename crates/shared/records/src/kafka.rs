@@ -457,10 +457,10 @@ impl Batch {
     /// for as long as it has slices of these.
     ///
     /// # Errors
-    /// As [`Batch::records`].
+    /// As [`Batch::records`]. In a [usual share](thetis_types::share), a large batch is too large.
     pub fn stored_records(&self) -> Result<(RecordReader, Option<Large>), BatchError> {
         match self.records(USUAL_BYTES_MAX) {
-            Err(BatchError::TooLarge { .. }) => {
+            Err(BatchError::TooLarge { .. }) if thetis_types::share::allows_large() => {
                 let large = Large::for_bytes(EXPANDED_BYTES_MAX);
                 Ok((self.records(EXPANDED_BYTES_MAX)?, large))
             }

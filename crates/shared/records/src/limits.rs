@@ -22,8 +22,8 @@ pub const HEADERS_MAX: usize = 1 << 16;
 /// Reentrant, because compaction reads an entry again while it has it expanded.
 static LARGE: ReentrantMutex<()> = ReentrantMutex::new(());
 
-/// The right to have more than [`USUAL_BYTES_MAX`] of stored records expanded. One thread of the process has it at a time,
-/// whichever protocol, library call or compaction it serves.
+/// The right to have more than [`USUAL_BYTES_MAX`] of stored records expanded or decoded. One thread of the process has it at
+/// a time, whichever protocol, library call or compaction it serves.
 #[derive(Debug)]
 pub struct Large {
     _guard: ReentrantMutexGuard<'static, ()>,
@@ -31,7 +31,8 @@ pub struct Large {
 
 impl Large {
     /// Blocks until the right is free, if `bytes` need it.
-    pub(crate) fn for_bytes(bytes: usize) -> Option<Large> {
+    #[must_use]
+    pub fn for_bytes(bytes: usize) -> Option<Large> {
         (bytes > USUAL_BYTES_MAX).then(|| {
             // Usual readers do not wait for this one.
             turn::end_if(|| true);

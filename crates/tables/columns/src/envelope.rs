@@ -1,5 +1,7 @@
 //! The column `_thetis`, which has everything of a record but its decoded value: its type, its values, and reading it back.
 
+use std::borrow::Cow;
+
 use parquet::data_type::{ByteArrayType, Int32Type, Int64Type};
 use thetis_iceberg::{Field, Schema, Type};
 use thetis_schema_formats::value::Value;
@@ -34,9 +36,10 @@ pub(crate) fn field() -> Field {
 /// The value of [`field`] for a row.
 pub(crate) fn value<'a>(row: &Row<'a>) -> Value<'a> {
     let binary = |bytes: Option<&'a [u8]>| bytes.map_or(Value::Null, |it| Value::Bytes(it.into()));
-    let headers = row.headers.iter().map(|&(key, value)| {
-        Value::Struct(vec![Value::String(String::from_utf8_lossy(key)), binary(value)])
-    });
+    let headers = row
+        .headers
+        .iter()
+        .map(|&(key, value)| Value::Struct(vec![Value::String(header_name(key)), binary(value)]));
     let (error, raw) = match row.content {
         Content::Bad { reason, bytes } => (Value::String(reason.into()), Some(bytes)),
         _ => (Value::Null, None),
@@ -50,6 +53,15 @@ pub(crate) fn value<'a>(row: &Row<'a>) -> Value<'a> {
         error,
         binary(raw),
     ])
+}
+
+/// The usual sign for a byte that is not UTF-8 takes three bytes, so a long name gets `?`.
+fn header_name(name: &[u8]) -> Cow<'_, str> {
+    const LONG_BYTES: usize = 256;
+    if name.len() <= LONG_BYTES || str::from_utf8(name).is_ok() {
+        return String::from_utf8_lossy(name);
+    }
+    name.utf8_chunks().flat_map(|it| [it.valid(), &"???"[..it.invalid().len()]]).collect()
 }
 
 /// How a [`value`] goes into the table's column, whose members another program may have renamed, reordered or added to.

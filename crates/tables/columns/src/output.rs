@@ -85,7 +85,7 @@ impl Output {
         self.leaves.iter_mut().for_each(|leaf| leaf.truncate(self.open_rows));
     }
 
-    fn end_row_group(&mut self) -> Result<(), Error> {
+    pub(crate) fn end_row_group(&mut self) -> Result<(), Error> {
         let mut group = self.file.next_row_group()?;
         for leaf in &mut self.leaves {
             let mut column = group.next_column()?.expect("each leaf was made for a column");

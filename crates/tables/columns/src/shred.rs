@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use thetis_iceberg::Field;
+use thetis_schema_formats::Budget;
 use thetis_schema_formats::shape::{Shape, TypeId};
 use thetis_schema_formats::value::Value;
 
@@ -13,6 +14,8 @@ use crate::leaf::{Leaf, Levels};
 pub(crate) const ROW_BYTES_MAX: usize = 64 << 20;
 /// What each value and each null counts besides its bytes.
 const CELL_BYTES: usize = 8;
+/// Copies of a value that exist while it is encoded: in its column, in a page, compressed, and as a bound.
+const COPIES: usize = 4;
 
 /// What a column takes from a value.
 #[derive(Clone, Debug)]
@@ -58,6 +61,7 @@ pub(crate) struct Shredder<'a> {
     /// Needed for [`Source::Json`].
     pub(crate) shape: Option<&'a Shape>,
     pub(crate) room_bytes: usize,
+    pub(crate) budget: &'a mut Budget,
 }
 
 impl Shredder<'_> {
@@ -85,7 +89,8 @@ impl Shredder<'_> {
             },
             (Source::Scalar, ..) => self.scalar(node, value, at),
             (Source::Json(id), _, Some(shape)) => {
-                self.scalar(node, &Value::String(value.to_json(shape, *id).into()), at)
+                let json = value.to_json(shape, *id, self.budget)?;
+                self.scalar(node, &Value::String(json.into()), at)
             }
             (Source::Nested(sources), ..) => self.nested(node, sources, value, at, lists),
             _ => Err(format!("the value for the column {:?} has another type", node.name)),
@@ -147,6 +152,7 @@ impl Shredder<'_> {
         self.room_bytes = self.room_bytes.checked_sub(bytes).ok_or_else(|| {
             format!("the value takes more than {} MiB in columns", ROW_BYTES_MAX >> 20)
         })?;
-        Ok(())
+        self.budget.work(1 + bytes / (8 * CELL_BYTES))?;
+        Ok(self.budget.take_for_output(COPIES * bytes)?)
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use parquet::file::reader::{FileReader as _, SerializedFileReader};
 use serde_json::{Value as Json, json};
-use thetis_schema_formats::{Codec, Format, Parsed};
+use thetis_schema_formats::{Budget, Codec, Format, Parsed};
 
 use crate::{Columns, Content, Error, File, Row, Writer};
 
@@ -55,9 +55,10 @@ fn push(
 ) -> Result<(), Error> {
     let plan = columns.plan(Some(codec.shape())).unwrap();
     values.into_iter().try_for_each(|(offset, json)| {
-        let payload = codec.encode(&json).unwrap();
-        let value = codec.decode(&payload).unwrap();
-        writer.push(&row(offset, Content::Value(&plan, codec.shape(), &value)))
+        let budget = &mut Budget::default();
+        let payload = codec.encode(&json, budget).unwrap();
+        let value = codec.decode(&payload, budget).unwrap();
+        writer.push(&row(offset, Content::Value(&plan, codec.shape(), &value)), budget)
     })
 }
 

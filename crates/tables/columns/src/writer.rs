@@ -1,5 +1,6 @@
 //! The writer of a data file. Rows keep the order in which they come.
 
+use thetis_schema_formats::Budget;
 use thetis_schema_formats::shape::Shape;
 use thetis_schema_formats::value::Value;
 
@@ -10,6 +11,9 @@ use crate::{Columns, Error, File, Input, Plan, envelope, merge};
 
 /// Bytes of the bound of a string or binary column.
 const BOUND_BYTES_MAX: usize = 32;
+
+/// Memory of a row from which on it ends its row group, and so is encoded while it is still charged.
+const LARGE_ROW_BYTES: usize = 16 << 20;
 
 /// A record.
 #[derive(Clone, Copy, Debug)]
@@ -88,12 +92,16 @@ impl Writer {
     ///
     /// # Errors
     /// After [`Error::Row`], it can be added as [`Content::Bad`].
-    pub fn push(&mut self, row: &Row<'_>) -> Result<(), Error> {
-        self.shred(row).inspect_err(|_| self.output.roll_back())?;
-        self.output.accept(1)
+    pub fn push(&mut self, row: &Row<'_>, budget: &mut Budget) -> Result<(), Error> {
+        self.shred(row, budget).inspect_err(|_| self.output.roll_back())?;
+        self.output.accept(1)?;
+        if budget.output_bytes() >= LARGE_ROW_BYTES && self.output.open_rows > 0 {
+            self.output.end_row_group()?;
+        }
+        Ok(())
     }
 
-    fn shred(&mut self, row: &Row<'_>) -> Result<(), Error> {
+    fn shred(&mut self, row: &Row<'_>, budget: &mut Budget) -> Result<(), Error> {
         let (plan, shape, value) = match row.content {
             Content::Value(plan, shape, value) => (Some(plan), Some(shape), value),
             Content::Raw(plan, bytes) => (Some(plan), None, &Value::Bytes(bytes.into())),
@@ -103,13 +111,18 @@ impl Writer {
             return Err(Error::Schema("a row was planned for other columns".to_owned()));
         }
         let room_bytes = if shape.is_some() { ROW_BYTES_MAX } else { usize::MAX };
-        let mut shredder = Shredder { leaves: &mut self.output.leaves, shape, room_bytes };
+        let mut shredder = Shredder { leaves: &mut self.output.leaves, shape, room_bytes, budget };
         let top = Levels::default();
         for (index, node) in self.nodes.iter().enumerate() {
             if node.id == envelope::ID {
-                Shredder { leaves: shredder.leaves, shape: None, room_bytes: usize::MAX }
-                    .write(node, &self.envelope, &envelope::value(row), top, 0)
-                    .map_err(Error::Schema)?;
+                Shredder {
+                    leaves: shredder.leaves,
+                    shape: None,
+                    room_bytes: usize::MAX,
+                    budget: shredder.budget,
+                }
+                .write(node, &self.envelope, &envelope::value(row), top, 0)
+                .map_err(Error::Schema)?;
             } else {
                 let source = plan.map_or(&Source::Absent, |it| &it.sources[index]);
                 shredder.write(node, source, value, top, 0).map_err(Error::Row)?;

@@ -15,6 +15,9 @@ use crate::index::{Index, Search};
 use crate::progress::Progress;
 use crate::{Batch, Context, Error, Position, Source};
 
+/// Steps of a record above which operators are told if the table falls behind. An ordinary one takes some hundred.
+const COSTLY_STEPS: usize = 10_000;
+
 /// What a step has left to do.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Step {
@@ -36,6 +39,10 @@ pub struct Appender {
     index: Index,
     /// Which fraction of a whole batch the next one is.
     divisor: usize,
+    /// What converting a record of the last batch took.
+    steps_per_record: usize,
+    /// Whether the last step left records behind because they are costly.
+    pub(crate) is_slowed: bool,
     /// The partition that the next batch begins with.
     turn: u32,
 }
@@ -61,6 +68,8 @@ impl Appender {
             loss: None,
             index,
             divisor: FIRST_BATCH_DIVISOR,
+            steps_per_record: 0,
+            is_slowed: false,
             turn: 0,
         }
     }
@@ -91,11 +100,13 @@ impl Appender {
         }
         let Some(progress) = progress else { return Ok(Step::Done) };
         let divisor = self.divisor;
-        let mut batch = Batch::new(self.context.settings.batch_bytes, divisor);
+        let mut batch =
+            Batch::new(self.context.settings.batch_bytes, divisor, self.steps_per_record);
         let mut reading = self.resume(source, &progress);
         let starts = reading.positions.clone();
         self.read(source, &mut reading, &mut batch)?;
         let is_behind = batch.is_full();
+        self.is_slowed = batch.is_full_of_work() && self.steps_per_record > COSTLY_STEPS;
         let Reading { mut positions, error } = reading;
         positions.retain(|partition, it| self.positions.get(partition) != Some(it));
         // SUBTLE: again after the read. Compaction may have dropped tombstones meanwhile, and the commit would hide that.
@@ -181,7 +192,8 @@ impl Appender {
         Ok(())
     }
 
-    /// Commits a batch that was read at `read_at` and ends at `moved`. False if the table has moved on.
+    /// Commits a batch that was read at `read_at` and ends at `moved`. False if the table has moved on, or the batch is
+    /// too much work.
     fn commit(
         &mut self,
         draft: &mut Draft<'_>,
@@ -207,7 +219,11 @@ impl Appender {
         let mut search = Search::new(&self.context, &mut self.index, keys);
         // It may take long, and files that are written already would become orphans meanwhile.
         search.update(draft)?;
-        let converted = batch.convert(&columns, draft)?;
+        let converted = batch.convert(&columns, draft, &mut source.budget())?;
+        self.steps_per_record = converted.steps_per_record;
+        if converted.is_abandoned {
+            return Ok(false);
+        }
         for (partition, count) in &converted.bad {
             // The rows of all segments of a text topic have partition 0. They count for the first one that has moved.
             if let Some((_, position)) = moved.range_mut(partition.cast_unsigned()..).next() {

@@ -129,7 +129,10 @@ impl Tables {
             if *appends < APPENDS_MAX && *slow_appends + slow <= SLOW_APPENDS_MAX {
                 *appends += 1;
                 *slow_appends += slow;
+                slot.queued_since = None;
                 jobs.push(self.clone().append(slot, slow));
+            } else {
+                slot.queued_since.get_or_insert(now);
             }
         }
         let kept = slots.values_mut().filter(|it| !*is_in_upkeep && it.does_upkeep());
@@ -188,7 +191,8 @@ impl Tables {
             let Some(slot) = state.ended(&topic, serial, &(begun..self.now()), table) else {
                 return;
             };
-            if let Some(Appender { positions, loss, .. }) = &mut appender {
+            if let Some(Appender { positions, loss, is_slowed, .. }) = &mut appender {
+                slot.is_slowed = *is_slowed;
                 slot.advance(&spans, std::mem::take(positions), &self.topics.catalog);
                 slot.loss = loss.take().map(|it| (self.now(), it)).or(slot.loss.take());
             }

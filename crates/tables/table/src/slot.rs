@@ -22,6 +22,8 @@ const BACKOFF_MIN: Duration = Duration::from_millis(200);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// A failure is reported once it has lasted so long. Shorter ones come with every change of leaders.
 const FAULT_AFTER: Duration = Duration::from_secs(2);
+/// A wait for the steps of other tables is reported once it has lasted so long.
+const QUEUED_SHOWN_AFTER: Duration = Duration::from_secs(30);
 /// How long a loss of records is a warning.
 const LOSS_SHOWN: Duration = Duration::from_secs(3_600);
 
@@ -35,6 +37,10 @@ pub(crate) struct Slot {
     pub(crate) seen: Seen,
     /// The last loss of records, and when it was found.
     pub(crate) loss: Option<(Duration, String)>,
+    /// Whether it is behind because its records are costly.
+    pub(crate) is_slowed: bool,
+    /// Since when a step is due, and other tables have all the turns.
+    pub(crate) queued_since: Option<Duration>,
 }
 
 /// What the table is known to contain.
@@ -187,7 +193,17 @@ impl Lane {
 impl Slot {
     pub(crate) fn new(serial: u64, topic: Arc<Topic>) -> Slot {
         let (lanes, append, upkeep) = Default::default();
-        Slot { serial, topic, lanes, append, upkeep, seen: Seen::default(), loss: None }
+        Slot {
+            serial,
+            topic,
+            lanes,
+            append,
+            upkeep,
+            seen: Seen::default(),
+            loss: None,
+            is_slowed: false,
+            queued_since: None,
+        }
     }
 
     /// Takes the topic as it is now, with the partitions that have come and gone.
@@ -324,7 +340,13 @@ impl Slot {
         let trimmed: u64 = self.lanes.values().map(Lane::trimmed).sum();
         let recent = self.loss.as_ref().filter(|it| now < it.0 + LOSS_SHOWN).map(|it| it.1.clone());
         let loss = crate::append::loss(trimmed, 0).or(recent);
-        let all = self.faults().map(|it| it.1).chain(loss);
+        let slowed = self.is_slowed.then(|| {
+            "it is behind, because its records take long to decode; write smaller values, or set thetis.table=raw".to_owned()
+        });
+        let queued = self.queued_since.filter(|since| now >= *since + QUEUED_SHOWN_AFTER).map(|since| {
+            format!("it has waited {} s for the commits of other tables; `thetis table list` shows which are behind", (now - since).as_secs())
+        });
+        let all = self.faults().map(|it| it.1).chain(loss).chain(slowed).chain(queued);
         all.map(|what| format!("the table of topic {:?}: {what}", self.topic.name))
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use thetis_schema_formats::Codec;
+use thetis_schema_formats::{Budget, Codec};
 
 use crate::{Batch, Error, Origin, Position};
 
@@ -58,6 +58,11 @@ pub trait Source {
         position: &mut Position,
         batch: &mut Batch,
     ) -> Result<bool, Error>;
+
+    /// What decoding one batch is charged to.
+    fn budget(&self) -> Budget {
+        Budget::default()
+    }
 
     /// Whether the topic still asks for a table of this origin, whatever other nodes have done.
     ///

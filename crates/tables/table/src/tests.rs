@@ -367,3 +367,24 @@ fn a_slow_step_does_not_set_the_shown_rows_back() {
         assert_eq!(seen.contents.as_ref().map(|it| it.rows), Some(rows));
     }
 }
+
+#[test]
+fn costly_records_are_committed_a_few_at_a_time() {
+    use thetis_schema_formats::{Format, Parsed};
+    let (lake, mut log) = (Lake::new(0), Log::default());
+    let schema = Parsed::parse(Format::Avro, r#"{"type":"array","items":"long"}"#, &[]).unwrap();
+    (0..1_200).for_each(|key| log.push(key, true, 0));
+    // It announces 150 000 elements, which count as work, and then ends.
+    let costly = Bytes::from([&[0xe0, 0xa7, 0x12][..], &[0xff; 10_000]].concat());
+    for record in log.partitions.iter_mut().flatten() {
+        record.encoding = Encoding::Typed(schema.codec(&[]).unwrap(), costly.clone());
+    }
+    let mut appender = lake.appender();
+    while !appender.is_slowed {
+        assert_eq!(appender.step(&log).unwrap(), Step::More);
+    }
+    assert!((1..100).contains(&lake.table().totals().rows));
+    catch_up(&mut appender, &log);
+    lake.check(&log);
+    assert!(!appender.is_slowed);
+}

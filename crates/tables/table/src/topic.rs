@@ -11,6 +11,7 @@ use thetis_compaction::Compactor;
 use thetis_isolation::Committed;
 use thetis_records::kafka::empty;
 use thetis_records::pulsar::metadata_of;
+use thetis_schema_formats::Budget;
 use thetis_schema_records::{Field, Reader, Record as Found, Resolver, Unavailable, visit};
 use thetis_stream::{Read, Stream};
 use thetis_types::{EntryFormat, Epoch, Offset, StoredEntry};
@@ -122,6 +123,10 @@ impl Source for TopicSource<'_> {
             batch.charge(stored_bytes.saturating_sub(entry.payload.len()));
         }
         Ok(undecided.is_none() && !entries.is_empty() && position.next < end)
+    }
+
+    fn budget(&self) -> Budget {
+        self.topics.resolver.budget()
     }
 
     fn is_current(&self) -> Result<bool, Error> {

@@ -2,8 +2,8 @@
 
 Each module of `cases` has the cases of one protocol: functions whose names begin with `case_`. A case gets a fresh node
 with logins, and raises if the node accepts what it should refuse, or refuses what it should accept. It also fails if the
-node dies or passes its cap. Latency is only reported. The cases of `together` tell the node of its cap; the others show
-that each limit holds by itself.
+node dies, passes its cap, or does not start again. Latency is only reported. The cases of the modules in TOLD tell the
+node of its cap; the others show that each limit holds by itself.
 """
 
 import argparse
@@ -20,9 +20,11 @@ from pathlib import Path
 import cases
 from bystander import Bystander
 from node import MEMORY_MIB_MAX, Node, Setup
+from web import await_tables
 
 Case = Callable[[Node], None]
 PREFIX = "case_"
+TOLD = ("together.", "decoding.", "routes.")
 
 
 def all_cases() -> dict[str, Case]:
@@ -48,6 +50,12 @@ def run(name: str, case: Case, setup: Setup) -> bool:
         waits = bystander.finish()
         if waits.fault:
             faults.append(f"the other client failed: {waits.fault}")
+        if node.is_running():
+            try:
+                node.restart()
+                await_tables(node)
+            except (OSError, RuntimeError, AssertionError) as error:
+                faults.append(f"after a restart: {error!r}")
         if node.peak_mib() >= node.memory_mib:
             faults.append(f"the node passed {node.memory_mib} MiB")
         elif not node.is_running():
@@ -62,7 +70,7 @@ def main() -> int:
     parser.add_argument("--binary", type=Path, required=True)
     parser.add_argument("--listener", action="append", required=True, metavar="NAME=ADDRESS")
     parser.add_argument("--cases", default="", help="words in the names of cases, separated by commas")
-    parser.add_argument("--memory-mib", type=int, default=MEMORY_MIB_MAX, help="the cap in the cases of `together`")
+    parser.add_argument("--memory-mib", type=int, default=MEMORY_MIB_MAX, help="the cap of a node that is told of it")
     arguments = parser.parse_args()
     setup = Setup(arguments.binary, dict(it.split("=") for it in arguments.listener))
     told = dataclasses.replace(setup, told_mib=arguments.memory_mib)
@@ -73,7 +81,7 @@ def main() -> int:
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     print(f"{'case':<52} {'peak MiB':>8} {'p99 ms':>8} {'max ms':>8} {'requests':>8} {'seconds':>8}")
-    passed = [run(name, case, told if name.startswith("together.") else setup) for name, case in chosen.items()]
+    passed = [run(name, case, told if name.startswith(TOLD) else setup) for name, case in chosen.items()]
     print(f"{sum(passed)} of {len(passed)} cases passed")
     return 0 if all(passed) else 1
 

@@ -27,7 +27,7 @@ Address = tuple[str, int]
 @dataclass(frozen=True)
 class Setup:
     binary: Path
-    # Addresses by the flag of the listener: kafka, pulsar, pulsar-http, text, admin.
+    # Addresses by the flag of the listener: kafka, pulsar, pulsar-http, text, admin, registry.
     listeners: dict[str, str]
     # The cap, if the node is told of it.
     told_mib: int | None = None
@@ -43,6 +43,17 @@ class Node:
         self.memory_mib = setup.told_mib or MEMORY_MIB_MAX
 
     def __enter__(self) -> Self:
+        self._start()
+        return self
+
+    def restart(self) -> None:
+        """Kills it, and starts it on the same data."""
+        self.peak_mib()
+        self._process.kill()
+        self._process.communicate()
+        self._start()
+
+    def _start(self) -> None:
         home = Path(self._home.name)
         (home / "admin").touch(0o600)
         (home / "admin").write_text(f"{USER}:{PASSWORD}\n")
@@ -52,12 +63,11 @@ class Node:
         command += [f"--{name}-authenticate=true" for name in ("kafka", "pulsar", "text", "admin")]
         command += [f"--node-memory={self._setup.told_mib or UNTOLD_MIB}MiB"]
         environment = {name: value for name, value in os.environ.items() if not name.startswith("THETIS_")}
-        with (home / "log").open("w") as log:
+        with (home / "log").open("a") as log:
             self._process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, env=environment)
         if not any(b"ready" in line for line in self._process.stdout or []):
             raise RuntimeError(f"the node did not start:\n{self.log()}")
         threading.Thread(target=self._watch, daemon=True).start()
-        return self
 
     def __exit__(self, *_: object) -> None:
         self._process.kill()
@@ -89,6 +99,10 @@ class Node:
         peaks = [int(line.split()[1]) for line in lines if line.startswith("VmHWM:")]
         self._peak_kib = max([self._peak_kib, *peaks])
         return self._peak_kib // KIB
+
+    def cpu_seconds(self) -> float:
+        fields = Path(f"/proc/{self._process.pid}/stat").read_text().rsplit(")", 1)[1].split()
+        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
     def log(self) -> str:
         return Path(self._home.name, "log").read_text(errors="replace")

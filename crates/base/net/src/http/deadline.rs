@@ -1,7 +1,7 @@
 //! When an HTTP connection that makes no progress is closed. hyper's own timeout cannot tell an idle connection from a
 //! slow head, and does not notice a client that stops reading.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -44,6 +44,11 @@ impl Deadline {
         if is_idle {
             self.enter(phase);
         }
+    }
+
+    /// How long the client has taken no byte of a response.
+    pub(super) fn stalled_for(&self) -> std::time::Duration {
+        self.state.borrow().1.elapsed()
     }
 
     /// Waits until a phase has taken too long, and says which.
@@ -92,11 +97,24 @@ impl AsyncRead for Watched {
 
 impl AsyncWrite for Watched {
     fn poll_write(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.connection).poll_write(context, bytes);
+        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
+    }
+
+    /// Otherwise hyper copies each body into a buffer of its own, and drops the charge with the original.
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.connection).poll_write_vectored(context, slices);
         if matches!(written, Poll::Ready(Ok(1..))) {
             self.deadline.enter_if_idle(Phase::Idle);
         }

@@ -17,6 +17,9 @@ const PATIENT: Timeouts = Timeouts { head: LONG, body: LONG, idle: LONG };
 /// Only so that a broken test ends.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
+/// More than half of a listener's share.
+const LARGE_BYTES: usize = 40 << 20;
+
 const GET: &str = "GET /open HTTP/1.1\r\nhost: a\r\n\r\n";
 
 /// Knows alice's password, one token, and every certificate; `/open` is for everybody.
@@ -48,6 +51,7 @@ struct Running {
     served: JoinHandle<()>,
     entered: Arc<Notify>,
     released: Arc<Notify>,
+    memory: Memory,
 }
 
 impl Running {
@@ -65,6 +69,7 @@ impl Running {
             timeouts,
             error: |status, why| (status, why.to_owned()).into_response(),
         };
+        let memory = options.clients.memory.clone();
         let entered = Arc::new(Notify::new());
         let released = Arc::new(Notify::new());
         let events = (entered.clone(), released.clone());
@@ -75,12 +80,15 @@ impl Running {
                     entered.notify_one();
                     released.notified().await;
                 }
+                if request.uri().path() == "/open/large" {
+                    return vec![0_u8; LARGE_BYTES].into_response();
+                }
                 format!("{caller} sent {:?}", request.body()).into_response()
             }
         };
         let stop = watch::Sender::new(false);
         let served = tokio::spawn(serve(socket, options, Users, handler, stop.subscribe()));
-        Running { address, stop, served, entered, released }
+        Running { address, stop, served, entered, released, memory }
     }
 
     async fn send(&self, request: &str) -> TcpStream {
@@ -258,4 +266,26 @@ async fn heads_and_bodies_over_their_limits_are_refused_before_they_end() {
     assert!(until_closed(server.send(&announced).await).await.contains("limit of 1048576 bytes"));
     let head = format!("{start}long: {}", "a".repeat(HEAD_BYTES_MAX - start.len() - 6));
     assert!(until_closed(server.send(&head).await).await.contains("431"));
+}
+
+#[tokio::test]
+async fn a_response_is_charged_until_it_is_sent_and_few_others_wait() {
+    async fn status(client: &mut TcpStream) -> String {
+        let mut line = [0; "HTTP/1.1 200".len()];
+        client.read_exact(&mut line).await.unwrap();
+        String::from_utf8_lossy(&line).replace("HTTP/1.1 ", "")
+    }
+    let server = Running::start(PATIENT, None).await;
+    let request = "GET /open/large HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n";
+    let mut slow = server.send(request).await;
+    assert_eq!(status(&mut slow).await, "200");
+    assert_eq!(status(&mut server.send(GET).await).await, "200");
+    assert_eq!(server.memory.held_bytes(), LARGE_BYTES - crate::memory::SMALL_BYTES);
+
+    // One of them waits until the slow client is disconnected.
+    let (mut second, mut third) = (server.send(request).await, server.send(request).await);
+    let mut statuses = [status(&mut second).await, status(&mut third).await];
+    statuses.sort();
+    assert_eq!(statuses, ["200", "503"]);
+    assert!(until_closed(slow).await.len() < LARGE_BYTES);
 }

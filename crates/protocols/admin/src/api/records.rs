@@ -20,6 +20,7 @@ mod download;
 mod encode;
 mod follow;
 mod found;
+mod kept;
 mod leaders;
 mod pace;
 mod preview;

@@ -58,8 +58,9 @@ fn summary(kind: SchemaOwner, name: String, all: &[SchemaVersion]) -> Option<Sch
 }
 
 /// Parses and compares schemas, which may take long.
-fn in_turn<T>(request: &Request, work: impl FnOnce() -> T) -> T {
-    tokio::runtime::Handle::current().block_on(request.backend.clients.turns.long(work))
+fn in_turn<T>(request: &Request, text_bytes: usize, work: impl FnOnce() -> T) -> T {
+    tokio::runtime::Handle::current()
+        .block_on(request.backend.clients.parse_schemas(text_bytes, work))
 }
 
 /// The value of a setting; `None` for [`INHERIT`].

@@ -231,7 +231,7 @@ async fn place_one(
     enough.map_err(|error| Refused::from_replicas(&error, ErrorCode::NotEnoughReplicas))?;
     let mut kept = broker.partitions.of(stream);
     if topic.validates() {
-        Box::pin(schemas::validate(broker, topic, &kept, &header, &entry)).await?;
+        Box::pin(schemas::validate(broker, topic, &kept, &header, &entry, before.acks)).await?;
     }
     let mut verified = None;
     let append = Append::of(entry);

@@ -1,13 +1,8 @@
-//! The memory for the bodies of requests and responses. JSON is checked before it is parsed: eight bytes may become an object
-//! of 600.
+//! The memory for the bodies of requests. JSON is checked before it is parsed: eight bytes may become an object of 600.
 
-use axum::body::Bytes;
-use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse as _, Response};
-use thetis_net::memory::SMALL_BYTES;
+use axum::http::StatusCode;
 
-use super::message::{Failure, error_response};
-use crate::allowance::{Allowance, Charge};
+use super::message::Failure;
 
 /// Values in the body of a request.
 const VALUES_MAX: usize = 20_000;
@@ -26,29 +21,6 @@ pub(super) fn check(body: &[u8]) -> Result<(), Failure> {
     }
     let reason = format!("{count} values in the JSON of a request; the limit is {VALUES_MAX}");
     Err(Failure::new(StatusCode::PAYLOAD_TOO_LARGE, reason))
-}
-
-/// A body that is charged until it is sent.
-struct Charged {
-    body: Vec<u8>,
-    _charge: Option<Charge>,
-}
-
-impl AsRef<[u8]> for Charged {
-    fn as_ref(&self) -> &[u8] {
-        &self.body
-    }
-}
-
-/// The response with this body; a refusal if it is large and the node has no room for it.
-pub(super) fn charged(sending: &Allowance, content_type: &'static str, body: Vec<u8>) -> Response {
-    match (body.len() > SMALL_BYTES).then(|| sending.charge(body.len())).transpose() {
-        Ok(charge) => {
-            let body = Bytes::from_owner(Charged { body, _charge: charge });
-            ([(header::CONTENT_TYPE, content_type)], body).into_response()
-        }
-        Err(refused) => error_response(StatusCode::TOO_MANY_REQUESTS, &refused.message),
-    }
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ impl Session {
         &self,
         topic: &Topic,
         partition: &Partition,
-        mut entry: Entry,
+        entry: Entry,
         metadata: &Metadata,
     ) -> Result<Entry, Refused> {
         let resolver = self.front.schemas.shared.resolver.get().ok_or_else(Refused::elsewhere)?;
@@ -34,13 +34,14 @@ impl Session {
         }
         let bytes = entry.payload.len().max(metadata.uncompressed_size() as usize);
         let check = || {
+            let mut entry = entry.clone();
             if topic.validates() {
                 let versioned = resolver.validate_message(topic, &partition.stream, &entry)?;
                 entry.payload = versioned.unwrap_or(entry.payload);
             }
             if partition.is_plain { as_plain(resolver, topic, &entry) } else { Ok(entry) }
         };
-        self.front.settings.clients.work(bytes, check).await
+        self.front.settings.clients.decode(bytes, check).await
     }
 
     /// Receipts are sent in order, each when its message is committed.

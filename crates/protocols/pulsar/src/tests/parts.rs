@@ -230,7 +230,12 @@ async fn no_part_grows_when_schemas_are_shared_or_no_longer() {
     for front in &cluster.fronts {
         let Environment { meta, clock, entropy, .. } = front.catalog.environment().clone();
         let registry = Arc::new(Registry::new(meta, clock, entropy));
-        front.set_resolver(Resolver::new(front.catalog.clone(), registry, false));
+        front.set_resolver(Resolver::new(
+            front.catalog.clone(),
+            registry,
+            false,
+            Default::default(),
+        ));
     }
     let (partition, kind) = (cluster.partition(0), SubscriptionType::Exclusive);
     let definition = br#""string""#.into();

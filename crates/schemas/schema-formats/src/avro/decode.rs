@@ -4,26 +4,18 @@ use uuid::Uuid;
 
 use super::binary::{read_array, read_bytes, read_fixed, read_long};
 use super::{Field, Kind, Node, Schema, logical};
-use crate::ValueError;
-use crate::limits::{Budget, VALUE_DEPTH_MAX, excerpt, steps_of};
+use crate::limits::{VALUE_DEPTH_MAX, excerpt, steps_of};
 use crate::mismatch::Mismatch;
 use crate::shape::{Type, TypeId};
-use crate::tree::merge_duplicates;
 use crate::value::Value;
-
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Purpose {
-    Read,
-    /// The value is dropped, so a timestamp need not fit into microseconds.
-    Validate,
-}
+use crate::{Budget, ValueError};
 
 pub(super) fn all<'a>(
     schema: &'a Schema,
     mut payload: &'a [u8],
-    purpose: Purpose,
+    budget: &mut Budget,
 ) -> Result<Value<'a>, ValueError> {
-    let value = next(schema, &mut payload, purpose)?;
+    let value = next(schema, &mut payload, budget)?;
     if !payload.is_empty() {
         return Err(ValueError(format!(
             "{} bytes follow the value: was it written with another schema?",
@@ -36,22 +28,22 @@ pub(super) fn all<'a>(
 pub(super) fn next<'a>(
     schema: &'a Schema,
     input: &mut &'a [u8],
-    purpose: Purpose,
+    budget: &mut Budget,
 ) -> Result<Value<'a>, ValueError> {
-    let mut decoder = Decoder { schema, input, parts: Budget::for_payload(input.len()), purpose };
+    budget.begin(input)?;
+    let mut decoder = Decoder { schema, input, budget };
     let value = decoder.value(schema.root, 0)?;
     *input = decoder.input;
     Ok(value)
 }
 
-struct Decoder<'a> {
+struct Decoder<'a, 'b> {
     schema: &'a Schema,
     input: &'a [u8],
-    parts: Budget,
-    purpose: Purpose,
+    budget: &'b mut Budget,
 }
 
-impl<'a> Decoder<'a> {
+impl<'a> Decoder<'a, '_> {
     fn value(&mut self, id: TypeId, depth: usize) -> Result<Value<'a>, Mismatch> {
         if depth > VALUE_DEPTH_MAX {
             return Err(Mismatch::too_deep());
@@ -70,24 +62,21 @@ impl<'a> Decoder<'a> {
             Kind::String => Ok(Value::String(self.string()?.into())),
             Kind::Enum { symbols, .. } => {
                 let symbol = &symbols[self.index(symbols.len(), "symbols of the enum")?];
-                self.spend(steps_of(symbol) - 1)?;
+                self.budget.spend(steps_of(symbol) - 1)?;
                 Ok(Value::String(symbol.into()))
             }
             Kind::Union(branches) => {
                 let index = self.index(branches.len(), "branches of the union")?;
-                Ok(logical::branch(node, r#type, index, self.value(branches[index], depth)?))
+                let value = self.value(branches[index], depth)?;
+                logical::branch(node, r#type, index, value, self.budget)
             }
             Kind::Record(fields) => {
-                self.spend(node.parts)?;
+                self.budget.spend(node.parts)?;
                 self.record(fields, depth + 1)
             }
             Kind::Array(item) => self.array(*item, depth + 1),
             Kind::Map(value) => self.map(*value, depth + 1),
         }
-    }
-
-    fn spend(&mut self, parts: usize) -> Result<(), Mismatch> {
-        if self.parts.spend(parts) { Ok(()) } else { Err(Mismatch::too_many_parts()) }
     }
 
     fn boolean(&mut self) -> Result<Value<'a>, Mismatch> {
@@ -100,8 +89,9 @@ impl<'a> Decoder<'a> {
 
     fn integer(&mut self, node: &Node, r#type: &Type) -> Result<Value<'a>, Mismatch> {
         let value = read_long(&mut self.input)?;
-        match (self.purpose, r#type) {
-            (Purpose::Validate, Type::Timestamp | Type::LocalTimestamp) => Ok(Value::Null),
+        match r#type {
+            // A value that is dropped need not fit into microseconds.
+            Type::Timestamp | Type::LocalTimestamp if self.budget.discards() => Ok(Value::Null),
             _ => logical::integer(node, r#type, value),
         }
     }
@@ -126,47 +116,53 @@ impl<'a> Decoder<'a> {
     }
 
     fn record(&mut self, fields: &[Field], depth: usize) -> Result<Value<'a>, Mismatch> {
-        let mut values = Vec::with_capacity(fields.len());
+        let mut values = self.budget.with_capacity(fields.len())?;
         for field in fields {
             values.push(self.value(field.r#type, depth).map_err(|it| it.in_field(&field.name))?);
         }
         Ok(Value::Struct(values))
     }
 
-    /// The count of the next block of an array or a map; 0 at the end.
-    fn block(&mut self) -> Result<usize, Mismatch> {
+    /// The count of the next block of an array or a map, for which `all` gets room; 0 at the end.
+    fn block<T>(&mut self, all: &mut Vec<T>) -> Result<usize, Mismatch> {
         let count = read_long(&mut self.input)?;
         if count < 0 {
             // The block's size in bytes, for readers that skip it.
             read_long(&mut self.input)?;
         }
         let count = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
-        self.spend(count)?;
+        self.budget.spend(count)?;
+        if !self.budget.discards() {
+            self.budget.reserve(all, count.min(self.input.len()))?;
+        }
         Ok(count)
     }
 
     fn array(&mut self, item: TypeId, depth: usize) -> Result<Value<'a>, Mismatch> {
         let mut items = Vec::new();
-        while let count @ 1.. = self.block()? {
-            items.reserve(count.min(self.input.len()));
-            for _ in 0..count {
-                items.push(self.value(item, depth).map_err(|it| it.in_item(items.len()))?);
+        let mark = self.budget.mark();
+        let mut first = 0;
+        while let count @ 1.. = self.block(&mut items)? {
+            for index in first..first + count {
+                let value = self.value(item, depth).map_err(|it| it.in_item(index))?;
+                self.budget.add(&mut items, value, mark)?;
             }
+            first += count;
         }
         Ok(Value::List(items))
     }
 
     fn map(&mut self, value: TypeId, depth: usize) -> Result<Value<'a>, Mismatch> {
         let mut entries = Vec::new();
-        while let count @ 1.. = self.block()? {
-            entries.reserve(count.min(self.input.len()));
+        let mark = self.budget.mark();
+        while let count @ 1.. = self.block(&mut entries)? {
             for _ in 0..count {
                 let key = self.string()?;
-                entries.push((key, self.value(value, depth).map_err(|it| it.in_field(key))?));
+                let value = self.value(value, depth).map_err(|it| it.in_field(key))?;
+                self.budget.add(&mut entries, (Value::String(key.into()), value), mark)?;
             }
         }
-        let entries = merge_duplicates(entries).into_iter();
-        Ok(Value::Map(entries.map(|(key, value)| (Value::String(key.into()), value)).collect()))
+        Ok(Value::map(entries, self.budget)?)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Whether a field's default fits its type. Java's Avro has one test for parsing, and another for resolving two schemas.
 
 use super::{Field, Kind, Node};
-use crate::limits::{Budget, SCHEMA_DEPTH_MAX, steps_of};
+use crate::limits::{SCHEMA_DEPTH_MAX, Steps, steps_of};
 use crate::number::is_special;
 use crate::shape::TypeId;
 use crate::tree::Json;
@@ -16,13 +16,13 @@ pub(super) enum Test {
 
 pub(super) struct Defaults<'s> {
     nodes: &'s [Node],
-    budget: &'s mut Budget,
+    budget: &'s mut Steps,
     test: Test,
     depth: usize,
 }
 
 impl<'s> Defaults<'s> {
-    pub(super) fn new(nodes: &'s [Node], budget: &'s mut Budget, test: Test) -> Defaults<'s> {
+    pub(super) fn new(nodes: &'s [Node], budget: &'s mut Steps, test: Test) -> Defaults<'s> {
         Defaults { nodes, budget, test, depth: 0 }
     }
 

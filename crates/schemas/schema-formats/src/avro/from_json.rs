@@ -1,16 +1,17 @@
 //! Reads a value of an Avro type from JSON.
 
 use std::borrow::Cow;
+use std::fmt::{self, Write as _};
 
-use super::{Field, Kind, Schema, logical, short_name};
+use super::{Field, Kind, Node, Schema, logical, short_name};
 use crate::calendar::{self, MICROS_SCALE};
-use crate::limits::{Budget, VALUE_DEPTH_MAX, steps_of};
+use crate::limits::{BYTES_PER_STEP, excerpt, steps_of};
 use crate::mismatch::Mismatch;
 use crate::number::unscaled;
 use crate::scalar;
 use crate::shape::{Type, TypeId};
-use crate::tree::{Json, Members};
-use crate::value::Value;
+use crate::tree::{Input, Json, Place};
+use crate::value::{Undeclared, Value};
 
 /// Symbols of an enum that are compared in one step.
 const SYMBOLS_PER_STEP: usize = 64;
@@ -26,145 +27,225 @@ pub(super) enum Dialect {
     Pulsar,
 }
 
-pub(super) struct Reader<'s, 'a> {
-    schema: &'s Schema,
-    parts: Budget,
-    depth: usize,
-    /// The properties that no field took, by their paths as JSON pointers without the first slash.
-    pub(super) undeclared: Members<'a>,
+pub(super) struct Reader<'a, 'b, 'i> {
+    schema: &'a Schema,
+    input: &'i mut Input<'a, 'b>,
+    /// The properties that no field took, by their paths as JSON pointers without the first slash. Only the first, if the
+    /// value is only checked.
+    pub(super) undeclared: Undeclared<'a>,
 }
 
 type Read<'a> = Result<Value<'a>, Mismatch>;
 
-impl<'s, 'a> Reader<'s, 'a> {
-    pub(super) fn new(schema: &'s Schema, parts: Budget) -> Reader<'s, 'a> {
-        Reader { schema, parts, depth: 0, undeclared: Vec::new() }
+impl<'a, 'b, 'i> Reader<'a, 'b, 'i> {
+    pub(super) fn new(schema: &'a Schema, input: &'i mut Input<'a, 'b>) -> Self {
+        Reader { schema, input, undeclared: Vec::new() }
     }
 
-    pub(super) fn value(&mut self, id: TypeId, json: &Json<'a>, dialect: Dialect) -> Read<'a> {
-        self.spend(json.as_str().map_or(1, steps_of))?;
-        match (self.schema.kind(id), json) {
-            (Kind::Union(branches), _) => self.union(id, branches, json, dialect),
-            (Kind::Record(fields), Json::Object(_)) => {
-                self.spend(self.schema.nodes[id].parts - fields.len())?;
-                self.record(fields, json, dialect)
-            }
-            (Kind::Array(item), Json::Array(items)) => {
-                let mut values = Vec::new();
-                for (index, json) in items.iter().enumerate() {
-                    let value = self.part(&index, *item, json, dialect);
-                    values.push(value.map_err(|it| it.in_item(index))?);
-                }
-                Ok(Value::List(values))
-            }
-            (Kind::Map(item), Json::Object(members)) => {
-                let mut entries = Vec::new();
-                for (key, json) in members {
-                    self.spend(steps_of(key))?;
-                    let value =
-                        self.part(key, *item, json, dialect).map_err(|it| it.in_field(key))?;
-                    entries.push((Value::String(key.clone()), value));
-                }
-                Ok(Value::Map(entries))
-            }
-            (Kind::Enum { symbols, .. }, _) => self.symbol(symbols, json, dialect),
-            _ => self.scalar(id, json, dialect),
+    pub(super) fn value(&mut self, id: TypeId, dialect: Dialect) -> Read<'a> {
+        let node = &self.schema.nodes[id];
+        self.spend(1)?;
+        if let Kind::Union(branches) = &node.kind {
+            return self.union(id, branches, dialect);
         }
+        let json = self.token(id)?;
+        match (&node.kind, json) {
+            (Kind::Record(fields), Json::Object(_)) => self.record(node, fields, dialect),
+            (Kind::Array(item), Json::Array(_)) => self.array(*item, dialect),
+            (Kind::Map(item), Json::Object(_)) => self.map(*item, dialect),
+            (Kind::Enum { symbols, .. }, json) => self.symbol(symbols, &json, dialect),
+            (_, json) => self.scalar(id, &json, dialect),
+        }
+    }
+
+    /// Also charges the copy that a value may make of a string.
+    fn token(&mut self, id: TypeId) -> Result<Json<'a>, Mismatch> {
+        let r#type = &self.schema.shape.types[id];
+        let json = match r#type {
+            // Java's client writes these as arrays.
+            Type::Date | Type::Time | Type::LocalTimestamp => self.input.tree()?,
+            _ => self.input.token()?,
+        };
+        if let Json::String(text) = &json {
+            self.spend(steps_of(text) - 1)?;
+            if matches!(text, Cow::Owned(_)) || *r#type == Type::Bytes {
+                self.input.budget.allocate(text.len())?;
+            }
+        }
+        // A decimal is padded to this size when it is encoded.
+        if let Kind::Fixed(size) = self.schema.kind(id) {
+            self.spend(size / BYTES_PER_STEP)?;
+        }
+        Ok(json)
     }
 
     fn spend(&mut self, parts: usize) -> Result<(), Mismatch> {
-        if self.parts.spend(parts) { Ok(()) } else { Err(Mismatch::too_many_parts()) }
+        Ok(self.input.budget.spend(parts)?)
+    }
+
+    fn array(&mut self, item: TypeId, dialect: Dialect) -> Read<'a> {
+        let mark = self.input.budget.mark();
+        let mut values = Vec::new();
+        let mut index = 0;
+        while self.input.has_item()? {
+            let value = self.part(&index, item, dialect).map_err(|it| it.in_item(index))?;
+            self.input.budget.add(&mut values, value, mark)?;
+            index += 1;
+        }
+        Ok(Value::List(values))
+    }
+
+    fn map(&mut self, item: TypeId, dialect: Dialect) -> Read<'a> {
+        let mark = self.input.budget.mark();
+        let mut entries = Vec::new();
+        while let Some(key) = self.input.key()? {
+            self.spend(steps_of(&key))?;
+            let value = self.part(&escape(&key), item, dialect).map_err(|it| it.in_field(&key))?;
+            self.input.budget.add(&mut entries, (Value::String(key), value), mark)?;
+        }
+        Ok(Value::map(entries, self.input.budget)?)
     }
 
     /// Reads the field, element or entry `key`.
-    fn part(
+    fn part(&mut self, key: &dyn fmt::Display, id: TypeId, dialect: Dialect) -> Read<'a> {
+        let known = self.undeclared.len();
+        let value = self.value(id, dialect)?;
+        for (path, _) in &mut self.undeclared[known..] {
+            *path = self.input.budget.print(&format_args!("{key}/{path}"))?.into();
+            self.input.budget.spend(steps_of(path))?;
+        }
+        Ok(value)
+    }
+
+    fn record(&mut self, node: &'a Node, fields: &[Field], dialect: Dialect) -> Read<'a> {
+        self.spend(node.parts - fields.len())?;
+        // A union may try many wide records in vain.
+        self.spend(fields.len() / SYMBOLS_PER_STEP)?;
+        let places =
+            node.places.get_or_init(|| fields.iter().map(|it| it.name.clone()).zip(0..).collect());
+        let mut values = self.input.budget.with_capacity(fields.len())?;
+        values.resize_with(fields.len(), || None);
+        let mut own = Undeclared::new();
+        while let Some(key) = self.input.key()? {
+            self.spend(steps_of(&key))?;
+            let read = match places.get(&*key) {
+                Some(&at) => self
+                    .part(&escape(&key), fields[at].r#type, dialect)
+                    .map(|it| values[at] = Some(it)),
+                None => self.undeclared(&key, dialect, &mut own),
+            };
+            read.map_err(|it| it.in_field(&key))?;
+        }
+        self.input.budget.reserve(&mut self.undeclared, own.len())?;
+        self.undeclared.extend(own);
+        for (at, value) in values.iter_mut().enumerate().filter(|it| it.1.is_none()) {
+            let absent = self.absent(node, fields, at, dialect);
+            *value = Some(absent.map_err(|it| it.in_field(&fields[at].name))?);
+        }
+        // This reuses the allocation.
+        Ok(Value::Struct(values.into_iter().map(|it| it.unwrap_or(Value::Null)).collect()))
+    }
+
+    fn absent(
         &mut self,
-        key: &dyn ToString,
-        id: TypeId,
-        json: &Json<'a>,
+        node: &'a Node,
+        fields: &[Field],
+        at: usize,
         dialect: Dialect,
     ) -> Read<'a> {
-        if self.depth == VALUE_DEPTH_MAX {
-            return Err(Mismatch::too_deep());
+        let Field { r#type, default, .. } = &fields[at];
+        let is_optional = self.schema.nodes[*r#type].null_branch.is_some();
+        // Java's client leaves out what is null.
+        if is_optional && (default.is_none() || dialect == Dialect::Pulsar) {
+            return self.spend(1).map(|()| Value::Null);
         }
-        let known = self.undeclared.len();
-        self.depth += 1;
-        let value = self.value(id, json, dialect);
-        self.depth -= 1;
-        for index in known..self.undeclared.len() {
-            let path = format!("{}/{}", escape(&key.to_string()), self.undeclared[index].0);
-            self.spend(steps_of(&path))?;
-            self.undeclared[index].0 = path.into();
-        }
+        let texts = || fields.iter().map(|it| it.default.as_ref().map(Json::to_string)).collect();
+        let Some(text) = &node.defaults.get_or_init(texts)[at] else {
+            return Err(Mismatch::new("it is missing and has no default: add it"));
+        };
+        self.spend(steps_of(text) - 1)?;
+        let outer = self.input.place;
+        self.input.place = Place::start_of(text, outer.depth + 1);
+        let value = self.value(*r#type, Dialect::Default);
+        self.input.place = outer;
         value
     }
 
-    fn record(&mut self, fields: &[Field], json: &Json<'a>, dialect: Dialect) -> Read<'a> {
-        self.spend(json.members().iter().map(|it| steps_of(&it.0)).sum())?;
-        let mut given = json.by_key();
-        let mut values = Vec::new();
-        for Field { name, r#type, default, .. } in fields {
-            let is_optional = self.schema.nodes[*r#type].null_branch.is_some();
-            let value = match (given.remove(name.as_str()), default) {
-                (Some(json), _) => self.part(name, *r#type, json, dialect),
-                // Java's client leaves out what is null.
-                (None, _) if is_optional && (default.is_none() || dialect == Dialect::Pulsar) => {
-                    self.spend(1).map(|()| Value::Null)
-                }
-                (None, Some(default)) => self.part(name, *r#type, default, Dialect::Default),
-                (None, None) => Err(Mismatch::new("it is missing and has no default: add it")),
-            };
-            values.push(value.map_err(|it| it.in_field(name))?);
-        }
-        for (key, json) in json.members().iter().filter(|it| given.contains_key(&*it.0)) {
-            match dialect {
-                Dialect::Shown => {
-                    return Err(Mismatch::new("the schema lacks it: remove it").in_field(key));
-                }
-                Dialect::Pulsar => {
-                    self.spend(json.steps())?;
-                    self.undeclared.push((escape(key).into(), json.clone()));
-                }
-                Dialect::Default => {}
+    fn undeclared(
+        &mut self,
+        key: &str,
+        dialect: Dialect,
+        own: &mut Undeclared<'a>,
+    ) -> Result<(), Mismatch> {
+        let member = match (dialect, self.input.budget.discards()) {
+            (Dialect::Shown, _) => return Err(Mismatch::new("the schema lacks it: remove it")),
+            (Dialect::Pulsar, false) => {
+                (self.input.budget.print(&escape(key))?.into(), self.input.text()?)
             }
-        }
-        Ok(Value::Struct(values))
+            (Dialect::Pulsar, true) if own.is_empty() && self.undeclared.is_empty() => {
+                (excerpt(key).into(), self.input.text()?)
+            }
+            _ => return self.input.skip(),
+        };
+        Ok(self.input.budget.push(own, member)?)
     }
 
     /// Takes the first branch that fits. If none does, reports the one that fitted furthest.
-    fn union(
-        &mut self,
-        id: TypeId,
-        branches: &[TypeId],
-        json: &Json<'a>,
-        dialect: Dialect,
-    ) -> Read<'a> {
+    fn union(&mut self, id: TypeId, branches: &[TypeId], dialect: Dialect) -> Read<'a> {
         let Schema { nodes, shape, .. } = self.schema;
         let null_branch = nodes[id].null_branch;
-        if matches!(json, Json::Null) && null_branch.is_some() {
+        if null_branch.is_some() && self.input.null()? {
             return Ok(Value::Null);
         }
-        let plain = (0..branches.len()).filter(|it| Some(*it) != null_branch).map(|it| (it, json));
-        let selected = (0..branches.len()).filter_map(|index| {
-            let [(key, inner)] = json.members() else { return None };
-            let label = nodes[branches[index]].label();
-            (key == label || key == short_name(label)).then_some((index, inner))
-        });
+        let plain = (0..branches.len()).filter(|it| Some(*it) != null_branch).map(|it| (it, false));
+        let start = self.input.place;
         let known = self.undeclared.len();
         let mut best: Option<Mismatch> = None;
-        for (index, json) in plain.chain(selected) {
-            match self.value(branches[index], json, dialect) {
-                Ok(value) => {
-                    return Ok(logical::branch(&nodes[id], &shape.types[id], index, value));
+        for (index, is_selected) in plain.chain((0..branches.len()).map(|it| (it, true))) {
+            let mark = self.input.budget.mark();
+            let capacity = self.undeclared.capacity();
+            let value = match is_selected {
+                false => self.value(branches[index], dialect).map(Some),
+                true => self.selected(branches[index], dialect),
+            };
+            match value {
+                Ok(Some(value)) => {
+                    return logical::branch(
+                        &nodes[id],
+                        &shape.types[id],
+                        index,
+                        value,
+                        self.input.budget,
+                    );
                 }
-                Err(error) if self.parts.is_exhausted() => return Err(error),
+                Ok(None) => {}
+                Err(error) if self.input.budget.is_exhausted() => return Err(error),
                 Err(error) => best = best.filter(|it| it.depth() >= error.depth()).or(Some(error)),
             }
             self.undeclared.truncate(known);
+            // If that list has grown, it stays charged.
+            if self.undeclared.capacity() == capacity {
+                self.input.budget.rewind(mark);
+            }
+            self.input.return_to(start)?;
         }
         let has_choice = matches!(shape.types[id], Type::Union(_));
-        let best = best.filter(|it| it.depth() > 0 || !has_choice);
-        Err(best.unwrap_or_else(|| Mismatch::expected("a branch of the union", json)))
+        match best.filter(|it| it.depth() > 0 || !has_choice) {
+            Some(best) => Err(best),
+            None => Err(Mismatch::expected("a branch of the union", &self.input.token()?)),
+        }
+    }
+
+    /// The value in `{"TYPE": value}`; none if the JSON has another form, or names another type.
+    fn selected(&mut self, id: TypeId, dialect: Dialect) -> Result<Option<Value<'a>>, Mismatch> {
+        let label = self.schema.nodes[id].label();
+        if !matches!(self.input.token()?, Json::Object(_))
+            || self.input.key()?.is_none_or(|key| key != label && key != short_name(label))
+        {
+            return Ok(None);
+        }
+        let value = self.value(id, dialect)?;
+        Ok(self.input.key()?.is_none().then_some(value))
     }
 
     fn symbol(&mut self, symbols: &[String], json: &Json<'a>, dialect: Dialect) -> Read<'a> {
@@ -207,8 +288,15 @@ impl<'s, 'a> Reader<'s, 'a> {
     }
 }
 
-fn escape(key: &str) -> String {
-    key.replace('~', "~0").replace('/', "~1")
+/// A key as a part of a JSON pointer.
+fn escape(key: &str) -> impl fmt::Display {
+    fmt::from_fn(move |f| {
+        key.chars().try_for_each(|it| match it {
+            '~' => f.write_str("~0"),
+            '/' => f.write_str("~1"),
+            _ => f.write_char(it),
+        })
+    })
 }
 
 /// Bytes as Python's client writes them, and times as Java's does.

@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use super::Schema;
 use super::from_json::{Dialect, Reader};
-use crate::limits::Budget;
 use crate::shape::{Field, Shape, Type};
-use crate::tree::Json;
+use crate::tree::Input;
 use crate::value::Value;
-use crate::{Codec, ValueError};
+use crate::{Budget, Codec, ValueError};
 
 /// Reads JSON payloads by an Avro schema. The root record gets a last field `_other` for the properties that the schema does
 /// not declare, at any level.
@@ -38,12 +37,24 @@ impl Codec for JsonCodec {
         &self.shape
     }
 
-    fn decode<'a>(&'a self, payload: &'a [u8]) -> Result<Value<'a>, ValueError> {
-        let json = Json::of_payload(payload)?;
-        let mut reader = Reader::new(&self.schema, Budget::for_payload(payload.len()));
-        let mut value = reader.value(self.schema.root, &json, Dialect::Pulsar)?;
-        match (&mut value, reader.undeclared.first()) {
-            (Value::Struct(values), _) => values.push(Value::undeclared(reader.undeclared)),
+    fn memory_bytes(&self) -> usize {
+        self.schema.memory_bytes() + self.shape.codec_bytes()
+    }
+
+    fn decode<'a>(
+        &'a self,
+        payload: &'a [u8],
+        budget: &mut Budget,
+    ) -> Result<Value<'a>, ValueError> {
+        let (mut value, undeclared) = Input::read_all(payload, budget, |input| {
+            let mut reader = Reader::new(&self.schema, input);
+            Ok((reader.value(self.schema.root, Dialect::Pulsar)?, reader.undeclared))
+        })?;
+        match (&mut value, undeclared.first()) {
+            (Value::Struct(values), _) => {
+                let other = Value::undeclared(undeclared, budget)?;
+                budget.push(values, other)?;
+            }
             (_, Some((path, _))) => {
                 let path = crate::limits::excerpt(path);
                 return Err(ValueError(format!("field {path}: the schema lacks it: remove it")));
@@ -53,14 +64,14 @@ impl Codec for JsonCodec {
         Ok(value)
     }
 
-    fn to_json(&self, payload: &[u8]) -> Result<String, ValueError> {
-        self.validate(payload)?;
-        Ok(Json::of_payload(payload)?.to_string())
+    fn to_json(&self, payload: &[u8], budget: &mut Budget) -> Result<String, ValueError> {
+        self.validate(payload, budget)?;
+        Input::read_all(payload, budget, Input::text)
     }
 
-    fn encode(&self, json: &serde_json::Value) -> Result<Vec<u8>, ValueError> {
-        let payload = json.to_string().into_bytes();
-        self.validate(&payload)?;
+    fn encode(&self, json: &serde_json::Value, budget: &mut Budget) -> Result<Vec<u8>, ValueError> {
+        let payload = budget.print(json)?.into_bytes();
+        self.validate(&payload, budget)?;
         Ok(payload)
     }
 }

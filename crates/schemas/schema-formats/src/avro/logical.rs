@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 
 use super::{Kind, Node, property, short_name};
+use crate::Budget;
 use crate::calendar::DAY_MICROS;
 use crate::mismatch::Mismatch;
 use crate::scalar;
@@ -106,12 +107,19 @@ fn union_type(nodes: &[Node], branches: &[TypeId]) -> Type {
 
 /// The value of a union whose branch `index` holds `value`.
 #[inline]
-pub(super) fn branch<'a>(node: &Node, r#type: &Type, index: usize, value: Value<'a>) -> Value<'a> {
+pub(super) fn branch<'a>(
+    node: &Node,
+    r#type: &Type,
+    index: usize,
+    value: Value<'a>,
+    budget: &mut Budget,
+) -> Result<Value<'a>, Mismatch> {
     if !matches!(r#type, Type::Union(_)) || node.null_branch == Some(index) {
-        return value;
+        return Ok(value);
     }
+    budget.allocate(size_of::<Value<'_>>())?;
     let nulls_before = usize::from(node.null_branch.is_some_and(|null| null < index));
-    Value::Union(index - nulls_before, Box::new(value))
+    Ok(Value::Union(index - nulls_before, Box::new(value)))
 }
 
 /// The value of an `int` or a `long`.

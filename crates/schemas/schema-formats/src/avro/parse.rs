@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 
 use super::defaults::{Defaults, Test};
 use super::{Field, Kind, Node, Schema, logical, namespace, print, short_name};
-use crate::limits::{self, Budget, STEPS_MAX, excerpt, steps_of};
+use crate::limits::{self, STEPS_MAX, Steps, excerpt, steps_of};
 use crate::number::is_special;
 use crate::shape::TypeId;
 use crate::tree::{Json, Members, sort_members};
@@ -46,7 +46,7 @@ pub(super) fn schema(text: &str, dependencies: &[Dependency<'_>], rules: Rules) 
         ids: HashMap::new(),
         undefined: HashSet::new(),
         path: Vec::new(),
-        budget: Budget::new(STEPS_MAX),
+        budget: Steps::new(STEPS_MAX),
     };
     for dependency in dependencies {
         parser.path = vec![excerpt(dependency.name)];
@@ -71,7 +71,7 @@ struct Parser {
     undefined: HashSet<TypeId>,
     /// The fields around the current type.
     path: Vec<String>,
-    budget: Budget,
+    budget: Steps,
 }
 
 impl Parser {

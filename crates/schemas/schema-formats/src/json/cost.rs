@@ -8,6 +8,7 @@ use serde_json::{Map, Value};
 
 use super::graph::{Graph, Id, Node, Types};
 use super::pattern::Pattern;
+use crate::Budget;
 use crate::limits::{excerpt, steps_of};
 use crate::mismatch::Mismatch;
 
@@ -26,16 +27,25 @@ const DEPTH_MAX: usize = 64;
 /// Values of an enum, required names, or levels of an error's path that take one step.
 const ENTRIES_PER_STEP: usize = 8;
 
-/// The steps to validate `value`, which was `bytes` long.
-pub(super) fn steps(graph: &Graph, value: &Value, bytes: usize) -> Result<usize, Mismatch> {
+/// Memory for each part of a value in a hash table that has just grown.
+const LISTED_PART_BYTES: usize = 64;
+
+/// The steps to validate `value`, which was `bytes` long. Charges them, and the most memory that the validator takes.
+pub(super) fn steps(
+    graph: &Graph,
+    value: &Value,
+    bytes: usize,
+    budget: &mut Budget,
+) -> Result<usize, Mismatch> {
     let allowed = bytes.saturating_mul(STEPS_PER_BYTE).saturating_add(STEPS_FREE).min(STEPS_MAX);
-    let mut counter = Counter { graph, spent: 0, allowed };
+    let mut counter = Counter { graph, budget, spent: 0, allowed };
     counter.apply(graph.root, value, 0)?;
     Ok(counter.spent)
 }
 
 struct Counter<'g> {
     graph: &'g Graph,
+    budget: &'g mut Budget,
     spent: usize,
     allowed: usize,
 }
@@ -50,7 +60,7 @@ impl Counter<'_> {
                 self.allowed
             )));
         }
-        Ok(())
+        Ok(self.budget.work(steps)?)
     }
 
     fn apply(&mut self, id: Id, value: &Value, depth: usize) -> Result<(), Mismatch> {
@@ -63,9 +73,15 @@ impl Counter<'_> {
         // The validator may list the parts of a value before it looks at its type.
         let parts = value.as_array().map(Vec::len).or(value.as_object().map(Map::len)).unwrap_or(0);
         self.spend(1 + (depth + parts) / ENTRIES_PER_STEP)?;
-        if !node.types.contains(Types::of(value)) {
-            return Ok(());
+        self.budget.take(parts * LISTED_PART_BYTES)?;
+        if node.types.contains(Types::of(value)) {
+            self.rules(node, value, depth)?;
         }
+        self.budget.free(parts * LISTED_PART_BYTES);
+        Ok(())
+    }
+
+    fn rules(&mut self, node: &Node, value: &Value, depth: usize) -> Result<(), Mismatch> {
         self.spend(node.steps / ENTRIES_PER_STEP)?;
         match value {
             Value::String(text) => {
@@ -107,7 +123,9 @@ impl Counter<'_> {
     ) -> Result<(), Mismatch> {
         self.spend(steps_of(key))?;
         if let Some(id) = node.single("propertyNames") {
+            self.budget.take(key.len())?;
             self.apply(id, &key.into(), depth)?;
+            self.budget.free(key.len());
         }
         for (pattern, id) in &node.pattern_properties {
             self.search(pattern, key)?;

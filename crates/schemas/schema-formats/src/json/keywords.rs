@@ -244,7 +244,7 @@ fn members<'j>(place: Option<Place<'j>>) -> Result<impl Iterator<Item = (&'j str
 }
 
 /// Gives `1` and `1.0` the same form.
-fn to_number(json: &Json<'_>) -> Option<Number> {
+pub(super) fn to_number(json: &Json<'_>) -> Option<Number> {
     let Json::Number(digits) = json else { return None };
     let integer = unscaled(digits, 0).and_then(Number::from_i128);
     integer.or_else(|| Number::from_f64(digits.parse().ok()?))

@@ -4,11 +4,11 @@
 use std::collections::{HashMap, HashSet};
 
 use super::graph::{ANYTHING, Graph, Id, NOTHING, Node, Types};
-use crate::limits::{Budget, STEPS_MAX, steps_of};
+use crate::limits::{STEPS_MAX, Steps, steps_of};
 use crate::mismatch::Mismatch;
 use crate::shape::{Field, Shape, Type, TypeId};
-use crate::tree::{Json, Members};
-use crate::value::Value;
+use crate::tree::{Input, Json};
+use crate::value::{Undeclared, Value};
 use crate::{ParseError, scalar};
 
 /// The steps that a field counts for, by its memory. `allOf` copies fields.
@@ -23,7 +23,7 @@ pub(super) struct Layout {
 
 impl Layout {
     pub(super) fn new(graph: &Graph) -> Result<Layout, ParseError> {
-        let mut builder = Builder { graph, budget: Budget::new(STEPS_MAX) };
+        let mut builder = Builder { graph, budget: Steps::new(STEPS_MAX) };
         let mut types = Vec::new();
         let mut places = vec![HashMap::new(); graph.nodes.len()];
         for (id, places) in places.iter_mut().enumerate() {
@@ -43,28 +43,38 @@ impl Layout {
     pub(super) fn decode<'a>(
         &self,
         id: TypeId,
-        json: Json<'a>,
-        parts: &mut Budget,
+        input: &mut Input<'a, '_>,
     ) -> Result<Value<'a>, Mismatch> {
-        match (&self.shape.types[id], json) {
+        let r#type = &self.shape.types[id];
+        if matches!(r#type, Type::Json) {
+            return Ok(if input.null()? {
+                Value::Null
+            } else {
+                Value::String(input.text()?.into())
+            });
+        }
+        let mark = input.budget.mark();
+        match (r#type, input.token()?) {
             (_, Json::Null) => Ok(Value::Null),
-            (Type::Struct(fields), Json::Object(members)) => {
-                self.object(id, fields, members, parts)
-            }
-            (Type::List(item), Json::Array(items)) => {
-                let mut values = Vec::with_capacity(items.len());
-                for (index, json) in items.into_iter().enumerate() {
-                    values.push(self.decode(*item, json, parts).map_err(|it| it.in_item(index))?);
+            (Type::String, Json::String(text)) => Ok(Value::String(text)),
+            (Type::Struct(fields), Json::Object(_)) => self.object(id, fields, input),
+            (Type::List(item), Json::Array(_)) => {
+                let mut values = Vec::new();
+                let mut index = 0;
+                while input.has_item()? {
+                    let value = self.decode(*item, input).map_err(|it| it.in_item(index))?;
+                    input.budget.add(&mut values, value, mark)?;
+                    index += 1;
                 }
                 Ok(Value::List(values))
             }
-            (Type::Map(_, item), Json::Object(members)) => {
-                let mut entries = Vec::with_capacity(members.len());
-                for (key, json) in members {
-                    let value = self.decode(*item, json, parts).map_err(|it| it.in_field(&key))?;
-                    entries.push((Value::String(key), value));
+            (Type::Map(_, item), Json::Object(_)) => {
+                let mut entries = Vec::new();
+                while let Some(key) = input.key()? {
+                    let value = self.decode(*item, input).map_err(|it| it.in_field(&key))?;
+                    input.budget.add(&mut entries, (Value::String(key), value), mark)?;
                 }
-                Ok(Value::Map(entries))
+                Ok(Value::map(entries, input.budget)?)
             }
             (r#type, json) => scalar::read(r#type, &json)
                 .ok_or_else(|| Mismatch::expected(&scalar::describe(r#type), &json)),
@@ -75,28 +85,30 @@ impl Layout {
         &self,
         id: TypeId,
         fields: &[Field],
-        members: Members<'a>,
-        parts: &mut Budget,
+        input: &mut Input<'a, '_>,
     ) -> Result<Value<'a>, Mismatch> {
-        if !parts.spend(fields.iter().map(|field| steps_of(&field.name)).sum()) {
-            return Err(Mismatch::too_many_parts());
-        }
+        input.budget.spend(fields.iter().map(|field| steps_of(&field.name)).sum())?;
         let places = &self.places[id];
         let is_open = fields.len() > places.len();
-        let mut values = vec![Value::Null; fields.len()];
-        let mut undeclared = Members::new();
-        for (key, json) in members {
+        let mut values = input.budget.with_capacity(fields.len())?;
+        values.resize_with(fields.len(), || Value::Null);
+        let mut undeclared = Undeclared::new();
+        while let Some(key) = input.key()? {
             match places.get(&*key) {
                 Some(&at) => {
-                    let value = self.decode(fields[at].r#type, json, parts);
+                    let value = self.decode(fields[at].r#type, input);
                     values[at] = value.map_err(|it| it.in_field(&key))?;
                 }
-                None if is_open => undeclared.push((key, json)),
+                None if is_open => {
+                    let mark = input.budget.mark();
+                    let json = input.text()?;
+                    input.budget.add(&mut undeclared, (key, json), mark)?;
+                }
                 None => return Err(Mismatch::new("the schema lacks it: remove it").in_field(&key)),
             }
         }
         if is_open {
-            values[places.len()] = Value::undeclared(undeclared);
+            values[places.len()] = Value::undeclared(undeclared, input.budget)?;
         }
         Ok(Value::Struct(values))
     }
@@ -104,7 +116,7 @@ impl Layout {
 
 struct Builder<'g> {
     graph: &'g Graph,
-    budget: Budget,
+    budget: Steps,
 }
 
 impl<'g> Builder<'g> {

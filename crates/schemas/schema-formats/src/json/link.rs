@@ -10,7 +10,7 @@ use percent_encoding::percent_decode_str;
 use super::graph::{ANYTHING, Graph, Id, NOTHING, Node, Types};
 use super::{keywords, pattern};
 use crate::ParseError;
-use crate::limits::{self, Budget, excerpt};
+use crate::limits::{self, Steps, excerpt};
 use crate::tree::Json;
 
 /// Subschemas in a schema and its references. The validator's compile time grows with their square.
@@ -73,7 +73,7 @@ pub(super) struct Linker<'j> {
     named: HashMap<String, Place<'j>>,
     /// The members of the objects that pointers have led through.
     members: HashMap<*const Json<'j>, HashMap<&'j str, &'j Json<'j>>>,
-    pub(super) patterns: Budget,
+    pub(super) patterns: Steps,
 }
 
 pub(super) fn graph<'j>(
@@ -87,7 +87,7 @@ pub(super) fn graph<'j>(
         unresolved: Vec::new(),
         named: HashMap::new(),
         members: HashMap::new(),
-        patterns: Budget::new(pattern::SCHEMA_STATES_MAX),
+        patterns: Steps::new(pattern::SCHEMA_STATES_MAX),
     };
     let draft = declared_draft(root).unwrap_or(Draft::V7);
     let root = linker.document("", root, draft)?;

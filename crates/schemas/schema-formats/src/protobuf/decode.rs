@@ -1,38 +1,38 @@
 //! Decodes a Protobuf payload straight into a [`Value`]. Fields that the message does not declare are skipped.
 
-use std::collections::{BTreeMap, HashSet};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use prost::encoding::WireType;
 use prost_reflect::Kind;
 
 use super::layout::{Field, Form, Layout, Message, Misfit};
 use super::wire::{self, Raw};
-use crate::limits::{Budget, VALUE_DEPTH_MAX, steps_of};
+use crate::Budget;
+use crate::limits::{BYTES_PER_STEP, VALUE_DEPTH_MAX, steps_of};
 use crate::value::Value;
 
+/// What a field takes in the B-trees of a message while that is decoded, at most.
+const NOTED_FIELD_BYTES: usize = 512;
+
 /// The root message of the layout.
-pub(super) fn decode<'a>(layout: &'a Layout, payload: &'a [u8]) -> Result<Value<'a>, Misfit> {
-    let mut decoder = Decoder { layout, depth: 0, budget: Budget::for_payload(payload.len()) };
+pub(super) fn decode<'a>(
+    layout: &'a Layout,
+    payload: &'a [u8],
+    budget: &mut Budget,
+) -> Result<Value<'a>, Misfit> {
+    budget.begin(payload)?;
+    let mut decoder = Decoder { layout, depth: 0, budget };
     decoder.message(&layout.messages[0], &[payload]).map(Value::Struct)
 }
 
-struct Decoder<'a> {
+struct Decoder<'a, 'b> {
     layout: &'a Layout,
     depth: usize,
-    /// Absent fields count too: two bytes are a message of any width.
-    budget: Budget,
+    budget: &'b mut Budget,
 }
 
-impl<'a> Decoder<'a> {
-    fn count(&mut self, values: usize) -> Result<(), Misfit> {
-        if !self.budget.spend(values) {
-            return Err(
-                "the record has too many values for its size, absent fields included".into()
-            );
-        }
-        Ok(())
-    }
-
+impl<'a> Decoder<'a, '_> {
     /// The fields of a message. One that occurs several times has several `parts`, which are merged.
     fn message(
         &mut self,
@@ -43,13 +43,20 @@ impl<'a> Decoder<'a> {
         if self.depth > VALUE_DEPTH_MAX {
             return Err(format!("it is nested more than {VALUE_DEPTH_MAX} levels deep").into());
         }
-        self.count(message.fields.len())?;
+        self.budget.spend(message.fields.len())?;
+        self.budget.allocate(message.fields.len() * size_of::<Value<'_>>())?;
         let mut values: Vec<Value<'a>> = message.fields.iter().map(absent).collect();
         let mut inner_parts: BTreeMap<usize, Vec<&[u8]>> = BTreeMap::new();
         let mut chosen = BTreeMap::new();
+        let mut noted_bytes = 0;
         for mut rest in parts.iter().copied() {
             while !rest.is_empty() {
                 let (number, raw) = wire::read_field(&mut rest)?;
+                self.budget.work(1)?;
+                if raw.wire_type == WireType::StartGroup {
+                    // Each level around a group reads it to find its end.
+                    self.budget.spend(raw.bytes.len() / BYTES_PER_STEP)?;
+                }
                 let Some(&index) = message.indexes.get(&number) else { continue };
                 let field = &message.fields[index];
                 if let Form::Oneof(oneof) = field.form
@@ -61,8 +68,14 @@ impl<'a> Decoder<'a> {
                 let is_merged = matches!(field.kind, Kind::Message(_))
                     && !matches!(field.form, Form::List | Form::Map);
                 if is_merged && raw.wire_type == field.wire_type {
-                    self.count(1)?;
-                    inner_parts.entry(index).or_default().push(raw.bytes);
+                    self.budget.spend(1)?;
+                    let mark = self.budget.mark();
+                    let parts = inner_parts.entry(index).or_default();
+                    if parts.is_empty() {
+                        self.budget.take(NOTED_FIELD_BYTES)?;
+                    }
+                    self.budget.push(parts, raw.bytes)?;
+                    noted_bytes += self.budget.mark() - mark;
                 } else {
                     self.add(field, raw, &mut values[index])
                         .map_err(|misfit| misfit.within(field))?;
@@ -73,6 +86,7 @@ impl<'a> Decoder<'a> {
             self.finish(field, inner_parts.get(&index), value)
                 .map_err(|misfit| misfit.within(field))?;
         }
+        self.budget.free(noted_bytes);
         self.depth -= 1;
         Ok(values)
     }
@@ -85,13 +99,14 @@ impl<'a> Decoder<'a> {
         value: &mut Value<'a>,
     ) -> Result<(), Misfit> {
         let is_number = !matches!(field.kind, Kind::String | Kind::Bytes | Kind::Message(_));
+        let mark = self.budget.mark();
         match value {
             Value::List(list) if is_number && raw.wire_type == WireType::LengthDelimited => {
                 while !raw.bytes.is_empty() {
-                    self.count(1)?;
-                    list.push(
-                        self.single(field, wire::read_value(&mut raw.bytes, field.wire_type)?)?,
-                    );
+                    self.budget.spend(1)?;
+                    let element =
+                        self.single(field, wire::read_value(&mut raw.bytes, field.wire_type)?)?;
+                    self.budget.add(list, element, mark)?;
                 }
             }
             _ if raw.wire_type != field.wire_type => {
@@ -102,13 +117,17 @@ impl<'a> Decoder<'a> {
                 .into());
             }
             Value::List(list) => {
-                self.count(1)?;
-                list.push(self.single(field, raw)?);
+                self.budget.spend(1)?;
+                let element = self.single(field, raw)?;
+                self.budget.add(list, element, mark)?;
             }
             Value::Map(map) => {
                 let mut entry =
                     self.message(&self.layout.messages[field.target], &[raw.bytes])?.into_iter();
-                map.extend(entry.next().zip(entry.next()));
+                if let Some(entry) = entry.next().zip(entry.next()) {
+                    self.budget.free(size_of_val(&entry));
+                    self.budget.add(map, entry, mark)?;
+                }
             }
             _ => *value = self.single(field, raw)?,
         }
@@ -129,18 +148,25 @@ impl<'a> Decoder<'a> {
                 *value =
                     self.single(field, Raw { wire_type: field.wire_type, bits: 0, bytes: &[] })?;
             }
-            (_, _, Value::Map(entries)) if entries.len() > 1 => keep_last_of_each_key(entries),
+            (_, _, Value::Map(entries)) if entries.len() > 1 => {
+                *value = Value::map(std::mem::take(entries), self.budget)?;
+            }
             _ => {}
         }
         Ok(())
     }
 
     fn inner(&mut self, field: &'a Field, parts: &[&'a [u8]]) -> Result<Value<'a>, Misfit> {
+        let mark = self.budget.mark();
         let fields = self.message(&self.layout.messages[field.target], parts)?;
-        match field.well_known {
-            Some(known) => known.value(fields),
-            None => Ok(Value::Struct(fields)),
+        let Some(known) = field.well_known else { return Ok(Value::Struct(fields)) };
+        let value = known.value(fields, self.budget)?;
+        // Only a text is left of the fields.
+        self.budget.rewind(mark);
+        if let Value::String(Cow::Owned(text)) = &value {
+            self.budget.allocate(text.capacity())?;
         }
+        Ok(value)
     }
 
     fn single(&mut self, field: &'a Field, raw: Raw<'a>) -> Result<Value<'a>, Misfit> {
@@ -164,10 +190,10 @@ impl<'a> Decoder<'a> {
             ),
             Kind::Enum(_) => match self.layout.enums[field.target].get(&low.cast_signed()) {
                 Some(symbol) => {
-                    self.count(steps_of(symbol))?;
+                    self.budget.spend(steps_of(symbol))?;
                     Value::String(symbol.into())
                 }
-                None => Value::String(low.cast_signed().to_string().into()),
+                None => Value::String(self.budget.print(&low.cast_signed())?.into()),
             },
             Kind::Message(_) => self.inner(field, &[raw.bytes])?,
         })
@@ -180,14 +206,4 @@ fn absent<'a>(field: &Field) -> Value<'a> {
         Form::Map => Value::Map(Vec::new()),
         _ => Value::Null,
     }
-}
-
-fn keep_last_of_each_key(entries: &mut Vec<(Value<'_>, Value<'_>)>) {
-    let mut seen = HashSet::new();
-    entries.reverse();
-    entries.retain(|(key, _)| match key {
-        Value::String(text) => seen.insert(text.clone()),
-        number => seen.insert(format!("{number:?}").into()),
-    });
-    entries.reverse();
 }

@@ -9,9 +9,13 @@ use serde_json::{Value as Json, json};
 use super::layout::{Field, Form, Layout, Message, Misfit};
 use super::well_known::{WellKnown, text_of};
 use super::wire;
+use crate::json::copy_bytes;
 use crate::limits::VALUE_DEPTH_MAX;
-use crate::scalar;
 use crate::value::Value;
+use crate::{Budget, scalar};
+
+/// The most that the tags and the length around a value take.
+const FRAMING_BYTES: usize = 15;
 
 /// The payload of a message.
 pub(super) fn message(
@@ -19,10 +23,12 @@ pub(super) fn message(
     message: &Message,
     json: &Json,
     depth: usize,
+    budget: &mut Budget,
 ) -> Result<Vec<u8>, Misfit> {
     if depth >= VALUE_DEPTH_MAX {
         return Err(format!("it is nested more than {VALUE_DEPTH_MAX} levels deep").into());
     }
+    budget.work(message.fields.len())?;
     let mut given = BTreeMap::new();
     let mut chosen = HashMap::new();
     for (name, value) in json.as_object().ok_or_else(|| expected("an object", json))? {
@@ -49,7 +55,7 @@ pub(super) fn message(
     if let Some(field) = required.find(|field| !given.contains_key(&field.descriptor.number())) {
         return Err(Misfit::from("this required field is missing").within(field));
     }
-    let mut encoder = Encoder { layout, depth, output: Vec::new() };
+    let mut encoder = Encoder { layout, depth, budget, output: Vec::new() };
     for (field, value) in given.into_values() {
         encoder.field(field, value).map_err(|misfit| misfit.within(field))?;
     }
@@ -65,6 +71,7 @@ pub(super) fn expected(what: &str, json: &Json) -> Misfit {
 struct Encoder<'a> {
     layout: &'a Layout,
     depth: usize,
+    budget: &'a mut Budget,
     output: Vec<u8>,
 }
 
@@ -76,8 +83,11 @@ impl Encoder<'_> {
             {
                 let mut packed = Vec::new();
                 for element in elements {
-                    packed.extend(self.content(field, element)?);
+                    let content = self.content(field, element)?;
+                    self.budget.reserve(&mut packed, content.len())?;
+                    packed.extend(content);
                 }
+                self.budget.reserve(&mut self.output, FRAMING_BYTES + packed.len())?;
                 wire::write_bytes(&mut self.output, field.descriptor.number(), &packed);
                 Ok(())
             }
@@ -87,18 +97,34 @@ impl Encoder<'_> {
             (Form::List, _) => Err(expected("an array", json)),
             (Form::Map, Json::Object(entries)) => entries.iter().try_for_each(|(key, value)| {
                 let entry = &self.layout.messages[field.target].fields;
+                let copied = self.charge_copy(value)?;
                 self.single(
                     field,
                     &json!({ entry[0].descriptor.name(): key, entry[1].descriptor.name(): value }),
-                )
+                )?;
+                self.budget.free(copied);
+                Ok(())
             }),
             (Form::Map, _) => Err(expected("an object", json)),
             _ => self.single(field, json),
         }
     }
 
+    /// Returns the bytes to free once the copy is dropped.
+    fn charge_copy(&mut self, json: &Json) -> Result<usize, Misfit> {
+        let bytes = copy_bytes(json);
+        self.budget.work(bytes / size_of::<Json>() / 8)?;
+        self.budget.take(bytes)?;
+        Ok(bytes)
+    }
+
     fn single(&mut self, field: &Field, json: &Json) -> Result<(), Misfit> {
+        let mark = self.budget.mark();
+        self.budget.allocate(json.as_str().map_or(0, str::len))?;
         let content = self.content(field, json)?;
+        let content_bytes = self.budget.mark() - mark;
+        self.budget.reserve(&mut self.output, FRAMING_BYTES + content.len())?;
+        self.budget.free(content_bytes);
         let number = field.descriptor.number();
         let has_length = field.wire_type == WireType::LengthDelimited;
         let is_zero =
@@ -123,10 +149,13 @@ impl Encoder<'_> {
     }
 
     /// One value, without tag and length.
-    fn content(&self, field: &Field, json: &Json) -> Result<Vec<u8>, Misfit> {
+    fn content(&mut self, field: &Field, json: &Json) -> Result<Vec<u8>, Misfit> {
         let misfit = || expected(&format!("{:?}", field.kind), json);
         match &field.kind {
             Kind::Message(_) => {
+                if field.well_known.is_some() {
+                    self.charge_copy(json)?;
+                }
                 let fields = field
                     .well_known
                     .map(|known| known.fields(json).ok_or_else(misfit))
@@ -136,6 +165,7 @@ impl Encoder<'_> {
                     &self.layout.messages[field.target],
                     fields.as_ref().unwrap_or(json),
                     self.depth + 1,
+                    self.budget,
                 )
             }
             Kind::Float | Kind::Double | Kind::String | Kind::Bytes => {

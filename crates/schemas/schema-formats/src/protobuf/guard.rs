@@ -62,6 +62,7 @@ impl Guard {
         let mut clean = String::with_capacity(text.len());
         let mut nesting = Nesting::default();
         let mut rest = text.trim_start_matches('\u{feff}');
+        let mut is_in_import = false;
         while !rest.is_empty() {
             let (token, is_blank) = first_token(rest)?;
             rest = &rest[token.len()..];
@@ -71,6 +72,10 @@ impl Guard {
             }
             self.count_token()?;
             nesting.follow(token)?;
+            if is_in_import && token.starts_with(['"', '\'']) {
+                check_import(&token[1..token.len() - 1])?;
+            }
+            is_in_import = token == "import" || is_in_import && matches!(token, "public" | "weak");
             for byte in token.bytes() {
                 if byte.is_ascii() {
                     clean.push(char::from(byte));
@@ -154,6 +159,17 @@ pub(super) fn no_descriptor(reason: impl std::fmt::Display) -> ParseError {
     ParseError::Invalid(format!(
         "the schema is not a valid Protobuf descriptor ({reason}): send the text of a .proto file, or what protoc makes of it"
     ))
+}
+
+/// The parser refuses the same paths, but its error is about groups.
+fn check_import(path: &str) -> Result<(), ParseError> {
+    if path.split('/').any(|part| matches!(part, "" | "." | "..") || part.contains(r"\\")) {
+        return Err(ParseError::Invalid(format!(
+            "the import \"{path:.200}\" is not a relative path such as \"shop/order.proto\": register the file, and \
+             import it by the name of its reference"
+        )));
+    }
+    Ok(())
 }
 
 fn disjoint_ranges(message: &DescriptorProto) -> Result<(), ParseError> {

@@ -20,6 +20,8 @@ pub(super) struct Layout {
     /// The symbols of each enum.
     pub(super) enums: Vec<BTreeMap<i32, String>>,
     pub(super) shape: Shape,
+    /// The memory of the file, which its descriptors keep alive.
+    pub(super) file_bytes: usize,
 }
 
 pub(super) struct Message {
@@ -78,9 +80,9 @@ impl Form {
 
 impl Layout {
     /// Walks the messages without recursion: a chain of them can be as long as the schema.
-    pub(super) fn new(root: &MessageDescriptor) -> Layout {
+    pub(super) fn new(root: &MessageDescriptor, file_bytes: usize) -> Layout {
         let shape = Shape { types: Vec::new(), root: 0, message: root.full_name().to_owned() };
-        let layout = Layout { messages: Vec::new(), enums: Vec::new(), shape };
+        let layout = Layout { messages: Vec::new(), enums: Vec::new(), shape, file_bytes };
         let mut builder = Builder { layout, targets: HashMap::new() };
         builder.target(&Kind::Message(root.clone()));
         let mut next = 0;
@@ -131,7 +133,7 @@ impl Builder {
 
     /// The index of a message or enum, which is added if it is new.
     fn target(&mut self, kind: &Kind) -> usize {
-        let Layout { messages, enums, shape } = &mut self.layout;
+        let Layout { messages, enums, shape, .. } = &mut self.layout;
         match kind {
             Kind::Message(message) => {
                 *self.targets.entry(message.full_name().to_owned()).or_insert_with(|| {

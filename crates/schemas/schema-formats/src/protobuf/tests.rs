@@ -7,6 +7,7 @@ use prost_reflect::prost_types::{FieldOptions, FileDescriptorProto};
 use serde_json::json;
 
 use super::*;
+use crate::tests::Alone as _;
 
 const PROTO3: &str = r#"syntax = "proto3";
 package shop.v1;
@@ -195,7 +196,7 @@ fn written(schema: &Schema, text: &str) -> Vec<u8> {
 }
 
 fn decoded(schema: &Schema, payload: &[u8]) -> serde_json::Value {
-    serde_json::from_str(&schema.codec(&[]).unwrap().to_json(payload).unwrap()).unwrap()
+    serde_json::from_str(&schema.codec(&[]).unwrap().shown(payload).unwrap()).unwrap()
 }
 
 #[test]
@@ -215,14 +216,14 @@ fn records_are_read_and_written_as_by_another_library() {
         "parent": null, "other": null, "card": null, "cash": 0.0,
     });
     assert_eq!(decoded(&schema, &payload), expected);
-    assert_eq!(schema.codec(&[]).unwrap().encode(&expected).unwrap(), payload);
+    assert_eq!(schema.codec(&[]).unwrap().encoded(&expected).unwrap(), payload);
 
     let old = parse(PROTO2);
     let payload = written(&old, "key: '' Part { sizes: [1, 2] } Part {}");
     let expected =
         json!({ "key": "", "limit": null, "part": [{ "sizes": [1, 2] }, { "sizes": [] }] });
     assert_eq!(decoded(&old, &payload), expected);
-    assert_eq!(old.codec(&[]).unwrap().encode(&expected).unwrap(), payload);
+    assert_eq!(old.codec(&[]).unwrap().encoded(&expected).unwrap(), payload);
 }
 
 #[test]
@@ -251,19 +252,19 @@ fn a_record_that_does_not_fit_is_refused_with_its_field() {
     let schema = parse(PROTO3);
     let codec = schema.codec(&[]).unwrap();
     let price = written(&schema, "parent { price { value: '\\001' scale: 3 } }");
-    assert_refused(codec.decode(&price), "Order.parent.price: 0.001 does not fit decimal(5, 2)");
-    assert_refused(codec.decode(&price[..4]), "in the middle of a field");
-    assert_refused(codec.decode(&nested(2, 1)), "Order.id: expected uint64");
-    assert_refused(codec.decode(&nested(11, 5000)), "levels deep");
-    assert_refused(codec.decode(&vec![15 << 3 | 3; 100_000]), "no valid tag");
-    assert_refused(codec.encode(&json!({ "ID": -1 })), "Order.id: expected uint64, found -1");
-    assert_refused(codec.encode(&json!({ "card": "", "cash": 1 })), "one oneof");
-    assert_refused(codec.encode(&json!({ "typo": 1 })), "no field \"typo\"");
-    assert_refused(parse(PROTO2).codec(&[]).unwrap().decode(&[]), "Old.key: this required field");
+    assert_refused(codec.decoded(&price), "Order.parent.price: 0.001 does not fit decimal(5, 2)");
+    assert_refused(codec.decoded(&price[..4]), "in the middle of a field");
+    assert_refused(codec.decoded(&nested(2, 1)), "Order.id: expected uint64");
+    assert_refused(codec.decoded(&nested(11, 5000)), "levels deep");
+    assert_refused(codec.decoded(&vec![15 << 3 | 3; 100_000]), "no valid tag");
+    assert_refused(codec.encoded(&json!({ "ID": -1 })), "Order.id: expected uint64, found -1");
+    assert_refused(codec.encoded(&json!({ "card": "", "cash": 1 })), "one oneof");
+    assert_refused(codec.encoded(&json!({ "typo": 1 })), "no field \"typo\"");
+    assert_refused(parse(PROTO2).codec(&[]).unwrap().decoded(&[]), "Old.key: this required field");
 
     let fields = repeated(1000, |n| format!("repeated M f{n} = {n};"));
     let wide = parse(&format!("message M {{ {fields} }}")).codec(&[]).unwrap();
-    assert_refused(wide.decode(&nested(1, 1).repeat(10_000)), "values");
+    assert_refused(wide.decoded(&nested(1, 1).repeat(10_000)), "too many fields");
 }
 
 #[test]
@@ -332,4 +333,16 @@ fn what_is_within_the_limits_fits_the_stack() {
     let mut file = parse(tree).file.encode_to_vec();
     wire::write_bytes(&mut file, 8, &options);
     assert_refused(Schema::parse(&STANDARD.encode(file), &[]), "levels of nesting");
+}
+
+#[test]
+fn a_refused_import_is_named() {
+    for path in
+        ["http://example.invalid/x.proto", "/x.proto", "../x.proto", r"a\\b.proto", "x.proto"]
+    {
+        for kind in ["", "public", "weak"] {
+            let text = format!("syntax = 'proto3'; import {kind} '{path}'; message A {{}}");
+            assert_refused(Schema::parse(&text, &[]), &format!("\"{path}\""));
+        }
+    }
 }

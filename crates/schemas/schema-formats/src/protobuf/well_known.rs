@@ -1,14 +1,17 @@
 //! The messages that stand for a single value: timestamps, wrappers, free-form JSON and decimals.
 
+use std::fmt;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use prost_reflect::{FieldDescriptor, Kind, MapKey, MessageDescriptor};
 use serde_json::{Value as Json, json};
 
 use super::layout::{Misfit, scalar_type};
-use crate::scalar;
 use crate::shape::Type;
+use crate::tree::{quote, sequence};
 use crate::value::Value;
+use crate::{Budget, scalar};
 
 const MICROS_PER_SECOND: i64 = 1_000_000;
 const NANOS_PER_MICRO: i64 = 1000;
@@ -64,7 +67,11 @@ impl WellKnown {
     }
 
     /// The value for the decoded fields of the message.
-    pub(super) fn value(self, mut fields: Vec<Value<'_>>) -> Result<Value<'_>, Misfit> {
+    pub(super) fn value<'a>(
+        self,
+        mut fields: Vec<Value<'a>>,
+        budget: &mut Budget,
+    ) -> Result<Value<'a>, Misfit> {
         let text = match (self, fields.as_slice()) {
             (WellKnown::Wrapper, [_]) => return Ok(fields.remove(0)),
             (WellKnown::Timestamp, [Value::Long(seconds), Value::Int(nanos)]) => {
@@ -81,7 +88,7 @@ impl WellKnown {
                 WellKnown::Decimal { precision, scale },
                 [Value::Bytes(bytes), _, Value::Int(written_scale)],
             ) => {
-                let digits = digits(bytes)?;
+                let digits = digits(bytes, budget)?;
                 let rescaled = rescale(&digits, i32::from(scale).saturating_sub(*written_scale));
                 let fitting =
                     rescaled.filter(|number| number.unsigned_abs() < 10_u128.pow(precision.into()));
@@ -94,23 +101,25 @@ impl WellKnown {
                 return Ok(Value::Decimal(fitting.ok_or_else(misfit)?));
             }
             (WellKnown::DecimalText, [Value::Bytes(bytes), _, Value::Int(scale)]) => {
-                with_point(&digits(bytes)?, *scale)
+                with_point(&digits(bytes, budget)?, *scale)
             }
-            (WellKnown::JsonObject, [Value::Map(entries)]) => {
-                let members = entries
-                    .iter()
-                    .map(|(key, value)| format!("{}:{}", json!(string(key)), string(value)));
-                format!("{{{}}}", members.collect::<Vec<_>>().join(","))
-            }
-            (WellKnown::JsonArray, [Value::List(values)]) => {
-                format!("[{}]", values.iter().map(string).collect::<Vec<_>>().join(","))
-            }
+            (WellKnown::JsonObject, [Value::Map(entries)]) => budget.print(&fmt::from_fn(|f| {
+                sequence(f, ['{', '}'], entries, |f, (key, value)| {
+                    quote(f, string(key))?;
+                    write!(f, ":{}", string(value))
+                })
+            }))?,
+            (WellKnown::JsonArray, [Value::List(values)]) => budget.print(&fmt::from_fn(|f| {
+                sequence(f, ['[', ']'], values, |f, value| f.write_str(string(value)))
+            }))?,
             // The oneof of null, number, string, bool, object and array.
             (WellKnown::JsonValue, [_, Value::Double(number), ..]) => json!(number).to_string(),
-            (WellKnown::JsonValue, [_, _, Value::String(text), ..]) => json!(text).to_string(),
+            (WellKnown::JsonValue, [_, _, Value::String(text), ..]) => {
+                budget.print(&fmt::from_fn(|f| quote(f, text)))?
+            }
             (WellKnown::JsonValue, [_, _, _, Value::Boolean(truth), ..]) => truth.to_string(),
             (WellKnown::JsonValue, [.., Value::String(json), _] | [.., Value::String(json)]) => {
-                json.to_string()
+                budget.print(json)?
             }
             (WellKnown::JsonValue, _) => "null".to_owned(),
             _ => return Err("its message lacks the usual fields".into()),
@@ -192,10 +201,11 @@ fn declared_decimal(field: &FieldDescriptor) -> Option<WellKnown> {
 }
 
 /// The sign and digits of a big-endian number in two's complement.
-fn digits(bytes: &[u8]) -> Result<String, Misfit> {
+fn digits(bytes: &[u8], budget: &mut Budget) -> Result<String, Misfit> {
     if bytes.len() > DECIMAL_BYTES_MAX {
         return Err(format!("the decimal has more than {DECIMAL_BYTES_MAX} bytes").into());
     }
+    budget.spend(bytes.len().pow(2) / 16)?;
     let is_negative = bytes.first().is_some_and(|first| first.cast_signed() < 0);
     let mut lowest_first = vec![0_u32];
     let mut multiply_and_add = |factor: u32, mut carry: u32| {

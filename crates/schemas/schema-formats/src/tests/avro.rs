@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::fails;
 use crate::avro::{JsonCodec, Schema};
+use crate::tests::Alone as _;
 use crate::{Codec as _, Dependency, calendar};
 
 pub(super) fn schema(json: &Value) -> Schema {
@@ -52,14 +53,14 @@ fn values_have_their_bytes_and_their_json() {
     ];
     for (definition, shown, payload) in cases {
         let codec = schema(&definition);
-        assert_eq!(codec.to_json(payload).unwrap(), shown);
-        assert_eq!(codec.encode(&shown.parse().unwrap()).unwrap(), payload, "{shown}");
-        fails(codec.decode(&payload[..payload.len() - 1]), "ends too early");
-        fails(codec.decode(&[payload, b"\0"].concat()), "follow the value");
+        assert_eq!(codec.shown(payload).unwrap(), shown);
+        assert_eq!(codec.encoded(&shown.parse().unwrap()).unwrap(), payload, "{shown}");
+        fails(codec.decoded(&payload[..payload.len() - 1]), "ends too early");
+        fails(codec.decoded(&[payload, b"\0"].concat()), "follow the value");
     }
     let map = schema(&json!({"type": "map", "values": "int"}));
-    assert_eq!(map.to_json(b"\x04\x02k\x02\x02k\x04\0").unwrap(), r#"{"k":2}"#);
-    assert_eq!(schema(&json!(["int", "long"])).encode(&json!({"long": 1})).unwrap(), [2, 2]);
+    assert_eq!(map.shown(b"\x04\x02k\x02\x02k\x04\0").unwrap(), r#"{"k":2}"#);
+    assert_eq!(schema(&json!(["int", "long"])).encoded(&json!({"long": 1})).unwrap(), [2, 2]);
 }
 
 #[test]
@@ -83,13 +84,13 @@ fn errors_name_the_field() {
         record("shop.Order", &[("lines", lines)])
     };
     let codec = schema(&order(logical("bytes", "decimal")));
-    fails(codec.decode(b"\x04\0\x02\x04\x7f\xff\0"), "lines[1].price: it is not a decimal of 4");
+    fails(codec.decoded(b"\x04\0\x02\x04\x7f\xff\0"), "lines[1].price: it is not a decimal of 4");
     fails(
-        codec.encode(&json!({"lines": [{"price": 0.001}]})),
+        codec.encoded(&json!({"lines": [{"price": 0.001}]})),
         "lines[0].price: expected a decimal",
     );
-    fails(codec.encode(&json!({"lines": [{}]})), "lines[0].price: it is missing");
-    fails(codec.encode(&json!({"lines": [], "line": 1})), "line: the schema lacks it");
+    fails(codec.encoded(&json!({"lines": [{}]})), "lines[0].price: it is missing");
+    fails(codec.encoded(&json!({"lines": [], "line": 1})), "line: the schema lacks it");
     fails(Schema::parse(&order(json!(["int", "int"])).to_string(), &[]), "field lines.price:");
     let writer = schema(&order(json!("int")));
     for reasons in [codec.reads(&writer), codec.resolves(&writer)] {
@@ -107,7 +108,7 @@ fn referenced_types_are_printed_by_name() {
     let start = r#"{"type":"record","name":"R","namespace":"a","fields":[{"name":"id","type":"Id","default":"ÿ"}]"#;
     assert_eq!(parsed.canonical(), format!(r#"{start},"z":1,"b":2}}"#));
     assert_eq!(parsed.normalized(), format!(r#"{start},"b":2,"z":1}}"#));
-    assert_eq!(parsed.encode(&json!({})).unwrap(), [0xff]);
+    assert_eq!(parsed.encoded(&json!({})).unwrap(), [0xff]);
     assert_eq!(Schema::parse(id.text, &[id]).unwrap().canonical(), r#""a.Id""#);
     fails(Schema::parse(&id.text.replace('1', "2"), &[id]), "two different definitions");
 }
@@ -120,10 +121,10 @@ fn pulsars_json_is_read_by_a_lenient_schema() {
         {"name":"next","type":["null",{"type":"Outer$R"}]}]}"#;
     fails(Schema::parse(text, &[]), "not a valid name");
     let codec = JsonCodec::new(Arc::new(Schema::parse_lenient(text).unwrap()));
-    let value = codec.decode(br#"{"x":1.10,"n":1,"at":1.5,"next":{"n":2,"y":[]}}"#).unwrap();
+    let value = codec.decoded(br#"{"x":1.10,"n":1,"at":1.5,"next":{"n":2,"y":[]}}"#).unwrap();
     assert_eq!(
-        value.to_json(codec.shape(), codec.shape().root),
+        value.to_json(codec.shape(), codec.shape().root, &mut crate::Budget::default()).unwrap(),
         r#"{"n":1,"at":"1970-01-01T00:00:01.500Z","next":{"n":2,"at":null,"next":null},"_other":{"next/y":[],"x":1.10}}"#
     );
-    fails(codec.validate(br#"{"n":1,"next":{"n":"2"}}"#), "next.n: expected an integer");
+    fails(codec.validated(br#"{"n":1,"next":{"n":"2"}}"#), "next.n: expected an integer");
 }

@@ -7,8 +7,8 @@ use std::process::{Command, Stdio};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
-use crate::Codec as _;
 use crate::avro::Schema;
+use crate::tests::Alone as _;
 
 const PAIRS: usize = 10_000;
 
@@ -66,9 +66,9 @@ fn compare(line: &str, count: &mut dyn FnMut(&'static str)) -> Result<(), String
     }
     if let Ok(payload) = BASE64.decode(value) {
         count("values");
-        let again = writer.to_json(&payload).and_then(|json| writer.encode(&json.parse().unwrap()));
+        let again = writer.shown(&payload).and_then(|json| writer.encoded(&json.parse().unwrap()));
         again
-            .and_then(|it| writer.validate(&it))
+            .and_then(|it| writer.validated(&it))
             .map_err(|it| format!("{written}\n{value}: {it}"))?;
     }
     Ok(())

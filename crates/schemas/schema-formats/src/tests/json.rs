@@ -2,6 +2,7 @@
 
 use super::fails;
 use crate::json::Schema;
+use crate::tests::Alone as _;
 use crate::{Codec as _, Dependency, Policy};
 
 fn schema(text: &str) -> Schema {
@@ -62,8 +63,8 @@ fn values_are_validated_by_their_draft() {
     "##;
     for [text, good, bad, reason] in rows(table) {
         let codec = schema(text);
-        assert_eq!(codec.validate(good.as_bytes()), Ok(()), "{text}");
-        fails(codec.validate(bad.as_bytes()), reason);
+        assert_eq!(codec.validated(good.as_bytes()), Ok(()), "{text}");
+        fails(codec.validated(bad.as_bytes()), reason);
     }
 }
 
@@ -92,7 +93,7 @@ fn an_address_is_only_the_name_of_a_dependency() {
     fails(Schema::parse(&text, &[]), "nothing is fetched");
     for name in ["../c", &format!("{base}/c")] {
         let dependency = Dependency { name, text: r#"{"n":{"type":"null"}}"# };
-        fails(Schema::parse(&text, &[dependency]).unwrap().validate(b"[null,1]"), "field [1]");
+        fails(Schema::parse(&text, &[dependency]).unwrap().validated(b"[null,1]"), "field [1]");
     }
     assert_eq!(server.accept().unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
 }
@@ -108,15 +109,19 @@ fn decoding_keeps_order_and_undeclared_properties() {
     let payload =
         br#"{"big":123456789012345678901234567890,"m":{"k":1},"z":2e1,"next":{"_other":[1.10]}}"#;
     assert_eq!(
-        codec.decode(payload).unwrap().to_json(codec.shape(), codec.shape().root),
+        codec
+            .decoded(payload)
+            .unwrap()
+            .to_json(codec.shape(), codec.shape().root, &mut crate::Budget::default())
+            .unwrap(),
         concat!(
             r#"{"z":20,"next":{"z":null,"next":null,"m":null,"_other":[1.10],"_other_":null},"#,
             r#""m":{"k":1.0},"_other":null,"_other_":{"big":123456789012345678901234567890}}"#
         )
     );
-    fails(codec.decode(br#"{"next":{"z":1.5}}"#), "next.z: expected an integer");
+    fails(codec.decoded(br#"{"next":{"z":1.5}}"#), "next.z: expected an integer");
     let closed = schema(r#"{ "properties": {"b": {}, "a": {}}, "additionalProperties": false }"#);
-    fails(closed.decode(br#"{"c":1}"#), "field c");
+    fails(closed.decoded(br#"{"c":1}"#), "field c");
     assert_eq!(
         closed.canonical(),
         r#"{"properties":{"b":{},"a":{}},"additionalProperties":false}"#
@@ -125,4 +130,14 @@ fn decoding_keeps_order_and_undeclared_properties() {
         closed.normalized(),
         r#"{"additionalProperties":false,"properties":{"a":{},"b":{}}}"#
     );
+}
+
+#[test]
+fn a_key_that_comes_twice_has_its_first_place_and_its_last_value() {
+    let codec = Schema::parse("{}", &[]).unwrap();
+    for count in [1, 40] {
+        let others = String::from_iter((0..count).map(|it| format!(r#","k{it}":[]"#)));
+        let payload = format!(r#"[ {{"a":1{others}, "a":2, "\u0061":3}} ]"#);
+        assert_eq!(codec.shown(payload.as_bytes()).unwrap(), format!(r#"[{{"a":3{others}}}]"#));
+    }
 }

@@ -6,7 +6,8 @@ use super::avro::{record, schema as avro};
 use super::fails;
 use crate::avro::binary::write_long;
 use crate::limits::{SCHEMA_BYTES_MAX, SCHEMA_DEPTH_MAX, VALUE_DEPTH_MAX};
-use crate::{Codec as _, Format, ParseError, Parsed, Policy};
+use crate::tests::Alone as _;
+use crate::{Format, ParseError, Parsed, Policy};
 
 fn nested(open: &str, inner: &str, close: &str, levels: usize) -> String {
     [&open.repeat(levels), inner, &close.repeat(levels)].concat()
@@ -55,21 +56,18 @@ fn the_deepest_schemas_and_values_fit_the_stack() {
             let codec = deepest.codec(&[]).unwrap();
             let value = |levels| nested("[", "", "]", levels);
             let levels = if format == Format::Json { 64 } else { VALUE_DEPTH_MAX };
-            let payload = codec.encode(&value(levels).parse().unwrap()).unwrap();
-            assert_eq!(codec.to_json(&payload).unwrap(), value(levels));
-            fails(codec.encode(&value(levels + 2).parse().unwrap()), "levels");
+            let payload = codec.encoded(&value(levels).parse().unwrap()).unwrap();
+            assert_eq!(codec.shown(&payload).unwrap(), value(levels));
+            fails(codec.encoded(&value(levels + 2).parse().unwrap()), "levels");
         }
         let objects = nested(r#"{"a":"#, "null", "}", VALUE_DEPTH_MAX);
         let list = avro(&record("R", &[("a", json!(["null", "R"]))]));
-        assert_eq!(
-            list.to_json(&list.encode(&objects.parse().unwrap()).unwrap()).unwrap(),
-            objects
-        );
+        assert_eq!(list.shown(&list.encoded(&objects.parse().unwrap()).unwrap()).unwrap(), objects);
         let list = json_schema(&json!({"type": "object", "properties": {"a": {"$ref": "#"}}}));
-        list.decode(objects.as_bytes()).unwrap();
-        fails(list.validate(nested(r#"{"a":"#, "1", "}", 64).as_bytes()), "want object");
+        list.decoded(objects.as_bytes()).unwrap();
+        fails(list.validated(nested(r#"{"a":"#, "1", "}", 64).as_bytes()), "want object");
         let groups = json_schema(&json!({"pattern": nested("(", "a", ")", 39)}));
-        fails(groups.validate(br#""b""#), "does not match");
+        fails(groups.validated(br#""b""#), "does not match");
     });
 }
 
@@ -81,7 +79,7 @@ fn long_chains_and_cycles_fit_the_stack() {
         assert_eq!(forward.reads(&forward), []);
         assert_eq!(forward.resolves(&forward), []);
         let mut cycle = record("Cycle", &[("a", json!("Cycle"))]);
-        fails(avro(&cycle).decode(b""), "levels");
+        fails(avro(&cycle).decoded(b""), "levels");
         let holder =
             |all: &str| avro(&record("R", &[(all, json!(links)), ("last", json!("T2000"))]));
         assert_eq!(holder("x").reads(&holder("y"))[0].kind, "SCHEMA_TOO_COMPLEX");
@@ -107,15 +105,15 @@ fn graphs_that_double_are_not_walked_as_trees() {
     assert_eq!(doubling.resolves(&doubling), []);
     let mut last_branch = Vec::new();
     write_long(&mut last_branch, 60);
-    fails(doubling.to_json(&last_branch), "too many fields");
+    fails(doubling.shown(&last_branch), "too many fields");
 
     let doubling = json_schema(&definitions(30, |next| json!({"allOf": [next, next, next]})));
     assert_eq!(doubling.reads(&doubling, Policy::Strict), []);
-    fails(doubling.validate(b"1"), "steps");
+    fails(doubling.validated(b"1"), "steps");
     let branch = json!({"type": "array", "items": {"$ref": "#"}});
     let recursive = json_schema(&json!({"anyOf": [branch, branch]}));
-    recursive.validate(b"[[[]]]").unwrap();
-    fails(recursive.validate(nested("[", "1", "]", 31).as_bytes()), "steps");
+    recursive.validated(b"[[[]]]").unwrap();
+    fails(recursive.validated(nested("[", "1", "]", 31).as_bytes()), "steps");
 }
 
 #[test]
@@ -139,7 +137,7 @@ fn small_payloads_cannot_cost_much() {
     for count in [10_000, 5_000_000_000, i64::MIN] {
         let mut block = Vec::new();
         write_long(&mut block, count);
-        fails(nulls.decode(&block.repeat(1000)), "too many fields");
+        fails(nulls.decoded(&block.repeat(1000)), "too many fields");
     }
     let text = json!("a".repeat(50_000) + "!").to_string();
     let patterns = [
@@ -148,12 +146,12 @@ fn small_payloads_cannot_cost_much() {
         ("((a{999}){999}){999}", "cannot be checked"),
     ];
     for (pattern, reason) in patterns {
-        fails(json_schema(&json!({"pattern": pattern})).validate(text.as_bytes()), reason);
+        fails(json_schema(&json!({"pattern": pattern})).validated(text.as_bytes()), reason);
     }
     // These differ only in their brackets, so the validator gives them all the same hash.
     let brackets = |n: u32| {
         (0..11).map(|bit| if n >> bit & 1 == 0 { json!([]) } else { json!([[]]) }).collect()
     };
     let alike: Vec<Value> = (0..2048).map(brackets).collect();
-    fails(json_schema(&json!({"uniqueItems": true})).encode(&json!(alike)), "steps");
+    fails(json_schema(&json!({"uniqueItems": true})).encoded(&json!(alike)), "steps");
 }

@@ -1,175 +1,332 @@
-//! Reads JSON text, to a limited depth.
+//! Reads JSON text as a stream, to a limited depth. The caller decides what is built of it.
 
 use std::borrow::Cow;
+use std::fmt;
 
-use super::{Json, merge_duplicates};
-use crate::limits::{self, SCHEMA_DEPTH_MAX, VALUE_DEPTH_MAX, VALUE_PARTS_MAX};
+use super::{Json, merge_duplicates, quote};
+use crate::limits::{self, SCHEMA_DEPTH_MAX, VALUE_DEPTH_MAX};
 use crate::mismatch::Mismatch;
-use crate::{ParseError, ValueError};
+use crate::{Budget, ParseError, ValueError};
 
 /// Bytes of a number, as in Java's Jackson.
 const NUMBER_BYTES_MAX: usize = 1000;
 
-enum Error {
-    Expected(&'static str),
-    TooDeep,
-    TooManyParts,
-}
+/// Bytes that count as one part of a value when they are read again.
+const REREAD_BYTES_PER_PART: usize = 16;
+
+type Result<T, E = Mismatch> = std::result::Result<T, E>;
 
 impl<'a> Json<'a> {
     /// Reads a schema. It may have comments, which Java's Avro allows.
     pub(crate) fn of_schema(text: &'a str) -> Result<Json<'a>, ParseError> {
-        let mut reader = Reader { text, at: 0, parts: 0, allows_comments: true };
-        reader.document(SCHEMA_DEPTH_MAX).map_err(|error| match error {
-            Error::Expected(what) => ParseError::Invalid(format!(
-                "the schema is not JSON: expected {what} at byte {}",
-                reader.at
-            )),
-            Error::TooDeep => limits::too_deep(),
-            Error::TooManyParts => ParseError::TooLarge("the schema is too long: split it".into()),
+        let budget = &mut Budget::default();
+        let mut input = Input { place: Place::start_of(text, 0), is_schema: true, budget };
+        let json = input.tree().and_then(|json| input.end().map(|()| json));
+        json.map_err(|error| {
+            if input.place.depth > SCHEMA_DEPTH_MAX {
+                limits::too_deep()
+            } else if input.budget.is_exhausted() {
+                ParseError::TooLarge("the schema is too long: split it".into())
+            } else {
+                ParseError::Invalid(ValueError::from(error).0)
+            }
         })
     }
+}
 
-    pub(crate) fn of_payload(payload: &'a [u8]) -> Result<Json<'a>, ValueError> {
+/// A position in a text.
+#[derive(Clone, Copy)]
+pub(crate) struct Place<'a> {
+    text: &'a str,
+    at: usize,
+    /// The arrays and objects that are open.
+    pub(crate) depth: usize,
+    /// Whether the innermost of them has had no element yet.
+    is_first: bool,
+}
+
+impl<'a> Place<'a> {
+    pub(crate) fn start_of(text: &'a str, depth: usize) -> Place<'a> {
+        Place { text, at: 0, depth, is_first: false }
+    }
+}
+
+pub(crate) struct Input<'a, 'b> {
+    pub(crate) place: Place<'a>,
+    pub(crate) budget: &'b mut Budget,
+    is_schema: bool,
+}
+
+impl<'a, 'b> Input<'a, 'b> {
+    /// What `read` makes of a payload, which must be one value.
+    pub(crate) fn read_all<T>(
+        payload: &'a [u8],
+        budget: &'b mut Budget,
+        read: impl FnOnce(&mut Input<'a, 'b>) -> Result<T>,
+    ) -> Result<T, ValueError> {
+        budget.begin(payload)?;
         let text = str::from_utf8(payload)
             .map_err(|error| ValueError(format!("the value is not JSON: {error}")))?;
-        let mut reader = Reader { text, at: 0, parts: 0, allows_comments: false };
-        reader.document(VALUE_DEPTH_MAX).map_err(|error| match error {
-            Error::Expected(what) => {
-                ValueError(format!("the value is not JSON: expected {what} at byte {}", reader.at))
-            }
-            Error::TooDeep => Mismatch::too_deep().into(),
-            Error::TooManyParts => Mismatch::too_many_parts().into(),
-        })
+        let mut input = Input { place: Place::start_of(text, 0), is_schema: false, budget };
+        let value = read(&mut input)?;
+        input.end()?;
+        Ok(value)
     }
-}
 
-struct Reader<'a> {
-    text: &'a str,
-    /// Always at the start of a character.
-    at: usize,
-    parts: usize,
-    allows_comments: bool,
-}
-
-impl<'a> Reader<'a> {
-    fn document(&mut self, levels: usize) -> Result<Json<'a>, Error> {
-        let value = self.value(levels)?;
+    /// The next value. An array or an object comes empty, and its content follows: see [`Input::has_item`] and [`Input::key`].
+    #[inline]
+    pub(crate) fn token(&mut self) -> Result<Json<'a>> {
+        self.budget.work(1)?;
         self.skip_space();
-        if self.at < self.text.len() { Err(Error::Expected("the end")) } else { Ok(value) }
+        match self.peek() {
+            Some(b'[') => self.open().map(|()| Json::Array(Vec::new())),
+            Some(b'{') => self.open().map(|()| Json::Object(Vec::new())),
+            Some(b'"') => self.string().map(Json::String),
+            Some(b'-' | b'0'..=b'9') => self.number(),
+            Some(b't') => self.word("true").map(|()| Json::Bool(true)),
+            Some(b'f') => self.word("false").map(|()| Json::Bool(false)),
+            _ => self.word("null").map(|()| Json::Null),
+        }
+    }
+
+    /// Reads the next value if it is null.
+    pub(crate) fn null(&mut self) -> Result<bool> {
+        self.skip_space();
+        if self.peek() == Some(b'n') { self.token().map(|_| true) } else { Ok(false) }
+    }
+
+    /// Whether the open array goes on. Otherwise it is closed.
+    pub(crate) fn has_item(&mut self) -> Result<bool> {
+        self.goes_on(b']', "',' or ']'")
+    }
+
+    /// The next key of the open object. Without one, the object is closed.
+    #[inline]
+    pub(crate) fn key(&mut self) -> Result<Option<Cow<'a, str>>> {
+        if !self.goes_on(b'}', "',' or '}'")? {
+            return Ok(None);
+        }
+        let key = self.string()?;
+        if self.sign(b':') { Ok(Some(key)) } else { Err(self.expected("':'")) }
+    }
+
+    /// Goes back, to read the same text in another way.
+    pub(crate) fn return_to(&mut self, place: Place<'a>) -> Result<()> {
+        let bytes = std::mem::replace(&mut self.place, place).at - place.at;
+        Ok(self.budget.spend(bytes / REREAD_BYTES_PER_PART)?)
+    }
+
+    /// Checks the next value, and builds nothing.
+    pub(crate) fn skip(&mut self) -> Result<()> {
+        let mark = self.budget.mark();
+        match self.token()? {
+            Json::Array(_) => {
+                while self.has_item()? {
+                    self.skip()?;
+                }
+            }
+            Json::Object(_) => {
+                while self.key()?.is_some() {
+                    self.budget.rewind(mark);
+                    self.skip()?;
+                }
+            }
+            _ => {}
+        }
+        self.budget.rewind(mark);
+        Ok(())
+    }
+
+    /// The next value as a tree.
+    pub(crate) fn tree(&mut self) -> Result<Json<'a>> {
+        let mut json = self.token()?;
+        match &mut json {
+            Json::Array(items) => {
+                while self.has_item()? {
+                    let item = self.tree()?;
+                    self.budget.push(items, item)?;
+                }
+            }
+            Json::Object(members) => {
+                while let Some(key) = self.key()? {
+                    let value = self.tree()?;
+                    self.budget.push(members, (key, value))?;
+                }
+                merge_duplicates(members, Ord::cmp, self.budget)?;
+            }
+            _ => {}
+        }
+        Ok(json)
+    }
+
+    /// The next value as text, without white space and with each key once. Empty if the value is only checked.
+    pub(crate) fn text(&mut self) -> Result<String> {
+        let mut text = String::new();
+        if self.budget.discards() {
+            return self.skip().map(|()| text);
+        }
+        let start = self.place;
+        if !self.copy(&mut text, &mut Vec::new())? {
+            self.place = start;
+            text.clear();
+            let tree = self.tree()?;
+            self.budget.write(&mut text, &tree)?;
+        }
+        Ok(text)
+    }
+
+    /// False if an object may have a key twice, which only a tree can resolve. `keys` has hashes for the open objects.
+    fn copy(&mut self, text: &mut String, keys: &mut Vec<u64>) -> Result<bool> {
+        let mut separator = "";
+        let close = match self.token()? {
+            Json::Array(_) => {
+                self.budget.append(text, "[")?;
+                while self.has_item()? {
+                    self.budget.append(text, std::mem::replace(&mut separator, ","))?;
+                    if !self.copy(text, keys)? {
+                        return Ok(false);
+                    }
+                }
+                "]"
+            }
+            Json::Object(_) => {
+                self.budget.append(text, "{")?;
+                let outer = keys.len();
+                while let Some(key) = self.key()? {
+                    self.budget.push(keys, hash(&key))?;
+                    self.budget.append(text, std::mem::replace(&mut separator, ","))?;
+                    self.budget.write(text, &fmt::from_fn(|f| quote(f, &key)))?;
+                    self.budget.append(text, ":")?;
+                    if !self.copy(text, keys)? {
+                        return Ok(false);
+                    }
+                }
+                keys[outer..].sort_unstable();
+                if keys[outer..].windows(2).any(|pair| pair[0] == pair[1]) {
+                    return Ok(false);
+                }
+                keys.truncate(outer);
+                "}"
+            }
+            scalar => return Ok(self.budget.write(text, &scalar).map(|()| true)?),
+        };
+        self.budget.append(text, close)?;
+        Ok(true)
+    }
+
+    #[cold]
+    fn expected(&self, what: &str) -> Mismatch {
+        let subject = if self.is_schema { "schema" } else { "value" };
+        Mismatch::new(format!(
+            "the {subject} is not JSON: expected {what} at byte {}",
+            self.place.at
+        ))
+    }
+
+    fn end(&mut self) -> Result<()> {
+        self.skip_space();
+        if self.peek().is_some() { Err(self.expected("the end")) } else { Ok(()) }
+    }
+
+    fn open(&mut self) -> Result<()> {
+        self.place.at += 1;
+        self.place.depth += 1;
+        self.place.is_first = true;
+        let depth_max = if self.is_schema { SCHEMA_DEPTH_MAX } else { VALUE_DEPTH_MAX };
+        if self.place.depth > depth_max { Err(Mismatch::too_deep()) } else { Ok(()) }
+    }
+
+    #[inline]
+    fn goes_on(&mut self, close: u8, expected: &str) -> Result<bool> {
+        let is_first = std::mem::take(&mut self.place.is_first);
+        if self.sign(close) {
+            self.place.depth -= 1;
+            return Ok(false);
+        }
+        if is_first || self.take(b',') { Ok(true) } else { Err(self.expected(expected)) }
+    }
+
+    fn rest(&self) -> &'a str {
+        &self.place.text[self.place.at..]
     }
 
     fn peek(&self) -> Option<u8> {
-        self.text.as_bytes().get(self.at).copied()
+        self.place.text.as_bytes().get(self.place.at).copied()
     }
 
     fn take(&mut self, byte: u8) -> bool {
         let is_next = self.peek() == Some(byte);
-        self.at += usize::from(is_next);
+        self.place.at += usize::from(is_next);
         is_next
     }
 
-    fn token(&mut self, byte: u8) -> bool {
+    fn sign(&mut self, byte: u8) -> bool {
         self.skip_space();
         self.take(byte)
     }
 
+    #[inline]
     fn skip_space(&mut self) {
         loop {
             let bytes = match self.peek() {
                 Some(b' ' | b'\n' | b'\r' | b'\t') => Some(1),
-                Some(b'/') if self.allows_comments => comment_bytes(&self.text[self.at..]),
+                Some(b'/') if self.is_schema => comment_bytes(self.rest()),
                 _ => None,
             };
             let Some(bytes) = bytes else { return };
-            self.at += bytes;
+            self.place.at += bytes;
         }
     }
 
-    fn value(&mut self, levels: usize) -> Result<Json<'a>, Error> {
-        self.parts += 1;
-        if self.parts > VALUE_PARTS_MAX {
-            return Err(Error::TooManyParts);
+    fn word(&mut self, word: &str) -> Result<()> {
+        if !self.rest().starts_with(word) {
+            return Err(self.expected("a value"));
         }
-        self.skip_space();
-        match self.peek() {
-            Some(b'[' | b'{') if levels == 0 => Err(Error::TooDeep),
-            Some(b'[') => self.array(levels - 1),
-            Some(b'{') => self.object(levels - 1),
-            Some(b'"') => self.string().map(Json::String),
-            Some(b'-' | b'0'..=b'9') => self.number(),
-            Some(b't') => self.word("true", Json::Bool(true)),
-            Some(b'f') => self.word("false", Json::Bool(false)),
-            _ => self.word("null", Json::Null),
-        }
+        self.place.at += word.len();
+        Ok(())
     }
 
-    fn word(&mut self, word: &str, value: Json<'a>) -> Result<Json<'a>, Error> {
-        if !self.text[self.at..].starts_with(word) {
-            return Err(Error::Expected("a value"));
+    /// Moves on also if it fails, so that [`Input::return_to`] counts the work.
+    fn string(&mut self) -> Result<Cow<'a, str>> {
+        if !self.sign(b'"') {
+            return Err(self.expected("a string"));
         }
-        self.at += word.len();
-        Ok(value)
-    }
-
-    fn array(&mut self, levels: usize) -> Result<Json<'a>, Error> {
-        self.at += 1;
-        let mut items = Vec::new();
-        while !self.token(b']') {
-            if !items.is_empty() && !self.take(b',') {
-                return Err(Error::Expected("',' or ']'"));
-            }
-            items.push(self.value(levels)?);
-        }
-        Ok(Json::Array(items))
-    }
-
-    fn object(&mut self, levels: usize) -> Result<Json<'a>, Error> {
-        self.at += 1;
-        let mut members = Vec::new();
-        while !self.token(b'}') {
-            if !members.is_empty() && !self.take(b',') {
-                return Err(Error::Expected("',' or '}'"));
-            }
-            let key = self.string()?;
-            if !self.token(b':') {
-                return Err(Error::Expected("':'"));
-            }
-            members.push((key, self.value(levels)?));
-        }
-        Ok(Json::Object(merge_duplicates(members)))
-    }
-
-    fn string(&mut self) -> Result<Cow<'a, str>, Error> {
-        if !self.token(b'"') {
-            return Err(Error::Expected("a string"));
-        }
-        let bytes = self.text.as_bytes();
-        let mut end = self.at;
+        let Place { text, at: start, .. } = self.place;
+        let mut end = start;
         let mut has_escapes = false;
         loop {
-            match bytes.get(end) {
+            match text.as_bytes().get(end) {
                 Some(b'"') => break,
                 Some(b'\\') => {
                     has_escapes = true;
                     end += 2;
                 }
                 Some(b' '..) => end += 1,
-                _ => return Err(Error::Expected("a closed string without control characters")),
+                _ => {
+                    self.place.at = end.min(text.len());
+                    return Err(self.expected("a closed string without control characters"));
+                }
             }
         }
-        let text = if has_escapes {
-            let text = serde_json::from_str(&self.text[self.at - 1..=end]);
-            Cow::Owned(text.map_err(|_| Error::Expected("a string with valid escapes"))?)
+        self.place.at = end + 1;
+        if has_escapes {
+            self.unescape(&text[start - 1..=end])
         } else {
-            Cow::Borrowed(&self.text[self.at..end])
-        };
-        self.at = end + 1;
-        Ok(text)
+            Ok(text[start..end].into())
+        }
     }
 
-    fn number(&mut self) -> Result<Json<'a>, Error> {
-        let start = self.at;
+    fn unescape(&mut self, quoted: &str) -> Result<Cow<'a, str>> {
+        // The library copies the string from a buffer that doubles.
+        self.budget.allocate(3 * quoted.len())?;
+        self.budget.work(quoted.len() / 8)?;
+        let text = serde_json::from_str(quoted);
+        self.budget.free(2 * quoted.len());
+        text.map(Cow::Owned).map_err(|_| self.expected("a string with valid escapes"))
+    }
+
+    fn number(&mut self) -> Result<Json<'a>> {
+        let start = self.place.at;
         self.take(b'-');
         if !self.take(b'0') {
             self.digits()?;
@@ -183,19 +340,25 @@ impl<'a> Reader<'a> {
             }
             self.digits()?;
         }
-        if self.at - start > NUMBER_BYTES_MAX {
-            return Err(Error::Expected("a shorter number"));
+        if self.place.at - start > NUMBER_BYTES_MAX {
+            return Err(self.expected("a shorter number"));
         }
-        Ok(Json::Number(self.text[start..self.at].into()))
+        Ok(Json::Number(self.place.text[start..self.place.at].into()))
     }
 
-    fn digits(&mut self) -> Result<(), Error> {
-        let start = self.at;
+    fn digits(&mut self) -> Result<()> {
+        let start = self.place.at;
         while matches!(self.peek(), Some(b'0'..=b'9')) {
-            self.at += 1;
+            self.place.at += 1;
         }
-        if self.at == start { Err(Error::Expected("a digit")) } else { Ok(()) }
+        if self.place.at == start { Err(self.expected("a digit")) } else { Ok(()) }
     }
+}
+
+/// FNV-1a. A collision costs only time.
+fn hash(key: &str) -> u64 {
+    let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+    key.bytes().fold(0xcbf2_9ce4_8422_2325, mix)
 }
 
 /// The length of the comment at the start of `text`.

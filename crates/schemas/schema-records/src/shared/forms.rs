@@ -132,6 +132,9 @@ mod tests {
             Schema { r#type: SchemaType::AVRO, definition: text.into(), ..Schema::default() };
         let strict = Export::of(&schema).unwrap().parsed;
         assert_eq!(strict.canonical().matches("default").count(), 1);
-        assert_eq!(strict.codec(&[]).unwrap().to_json(&[2, 0]).unwrap(), r#"{"n":1,"s":null}"#);
+        assert_eq!(
+            strict.codec(&[]).unwrap().to_json(&[2, 0], &mut Default::default()).unwrap(),
+            r#"{"n":1,"s":null}"#
+        );
     }
 }

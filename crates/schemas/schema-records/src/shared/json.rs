@@ -135,8 +135,10 @@ mod tests {
         let text = json_schema(&avro::Schema::parse_lenient(&record.to_string()).unwrap());
         assert!(is_derived(&text) && !is_derived(r#"{"$comment":"mine"}"#));
         let codec = Parsed::parse(Format::Json, &text, &[]).unwrap().codec(&[]).unwrap();
-        codec.validate(br#"{"id": 1, "tags": null, "next": {"id": 2}}"#).unwrap();
-        codec.validate(br#"{"id": 1, "tags": [1]}"#).unwrap_err();
+        codec
+            .validate(br#"{"id": 1, "tags": null, "next": {"id": 2}}"#, &mut Default::default())
+            .unwrap();
+        codec.validate(br#"{"id": 1, "tags": [1]}"#, &mut Default::default()).unwrap_err();
         let back = avro::Schema::parse(&avro_schema(codec.shape()), &[]).unwrap();
         assert!(matches!(back.kind(back.root()), Kind::Record(fields) if fields.len() == 3));
     }

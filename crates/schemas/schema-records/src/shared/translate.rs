@@ -184,12 +184,19 @@ fn runs(
     mut version: impl FnMut(&Record) -> Result<Option<Versioned>, Unavailable>,
 ) -> Result<Versions, Unavailable> {
     let (mut versions, mut last) = (Versions::default(), None);
+    // Records may alternate between more schemas than a reader keeps.
+    let mut known = BTreeMap::new();
     let visited = visit_whole(entry, |record| {
         let framings = Some([Side::Key, Side::Value].map(|side| Framing::of(&record, side)));
         if framings != last {
             last = framings;
-            match version(&record) {
-                Ok(versioned) => versions.push(record.offset, versioned),
+            match known.get(&last).copied().map_or_else(|| version(&record), Ok) {
+                Ok(versioned) => {
+                    if known.len() < COMBINATIONS_MAX {
+                        known.insert(last.clone(), versioned);
+                    }
+                    versions.push(record.offset, versioned);
+                }
                 Err(unavailable) => return ControlFlow::Break(unavailable),
             }
         }

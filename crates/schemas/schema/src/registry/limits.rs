@@ -26,7 +26,7 @@ pub(super) const CHECK_TIME_MAX: Duration = Duration::from_secs(10);
 /// Time for which a change waits for other changes.
 pub(super) const CHANGE_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// Memory of the cached parsed schemas, as it is estimated from their texts.
+/// Memory of the cached parsed schemas, by their estimates.
 pub(super) const CACHED_BYTES_MAX: usize = 64 << 20;
 
 /// Bytes of a schema with its references above which only one is parsed at a time.

@@ -13,14 +13,8 @@ use super::{Definition, Error, Reference, Subject, Version, View, Which, parser}
 use crate::Digest;
 use crate::definitions::damaged;
 
-/// What a cached schema counts besides its text.
+/// What a cached schema counts besides its own estimate.
 const CACHE_ENTRY_BYTES: usize = 64 << 10;
-
-/// Memory of a parsed schema for each byte of its text.
-const PARSED_PER_BYTE: usize = 32;
-
-/// The same for Protobuf, where a field takes few bytes of text and has a large descriptor.
-const PARSED_PROTOBUF_PER_BYTE: usize = 128;
 
 /// Parsed schemas by their identity, so none is ever stale. The oldest goes first.
 #[derive(Default)]
@@ -113,15 +107,10 @@ impl View<'_> {
         let text = self.definition(version)?.text;
         let dependencies = self.dependencies(version)?;
         let (parsed, _) = parse(version.format, &text, &dependencies)?;
-        let bytes = text_bytes(&text, &dependencies);
-        let per_byte = match version.format {
-            Format::Protobuf => PARSED_PROTOBUF_PER_BYTE,
-            Format::Avro | Format::Json => PARSED_PER_BYTE,
-        };
         self.registry.cache.lock().insert(
             version.identity,
             parsed.clone(),
-            CACHE_ENTRY_BYTES + per_byte * bytes,
+            CACHE_ENTRY_BYTES + parsed.memory_bytes(),
         );
         Ok(parsed)
     }

@@ -193,7 +193,9 @@ fn a_node_that_missed_few_or_many_changes_forgets_what_was_replaced() {
                 .unwrap()
                 .codec(&[])
                 .unwrap();
-            codec.validate(&[&[2], &vec![7; size][..], &[0]].concat()).unwrap();
+            codec
+                .validate(&[&[2], &vec![7; size][..], &[0]].concat(), &mut Default::default())
+                .unwrap();
         };
         add(&writer, "base", &fixed(1)).unwrap();
         add(&writer, "a", &array_of("base")).unwrap();

@@ -20,7 +20,8 @@ impl<'a> View<'a> {
     }
 
     /// The view of a client that may describe only some topics. It reads the subjects that those [guard](Subject::topic), and
-    /// the versions that these refer to. The caller checks the rights for changes and for settings.
+    /// the versions that these refer to. By id or GUID it also finds the schemas of `TOPIC-RECORD_NAME`. The caller checks the
+    /// rights for changes and for settings.
     #[must_use]
     pub fn restricted(self, may_describe: &'a (dyn Fn(&str) -> bool + Sync)) -> View<'a> {
         View { may_describe, ..self }
@@ -68,7 +69,7 @@ impl<'a> View<'a> {
     }
 
     /// A version that has the schema with this id in the context of `hint`. If that is the default context and `hint`
-    /// lacks the id, a subject of the same name in another context comes first.
+    /// lacks the id, a subject of the same name in another context comes first. Blocks before a denial.
     ///
     /// # Errors
     /// There is none, or it is denied.
@@ -77,18 +78,24 @@ impl<'a> View<'a> {
         let namesake = index.find(By::Id(id)).find(|it| it.subject.name() == hint.name());
         let scope = namesake.filter(|_| hint.context().is_empty()).map_or(hint, |it| &it.subject);
         let holders = index.find(By::Id(id)).filter(|it| it.subject.context() == scope.context());
-        self.choose(&index, holders.collect(), hint)?
+        let chosen = self.choose(&index, holders.collect(), hint);
+        drop(index);
+        chosen
+            .or_else(|denied| self.named_after_record(denied))?
             .ok_or_else(|| Error::NoSchema(Some(id.to_string())))
     }
 
-    /// A version that has the schema with this GUID; one of `hint` if there is one.
+    /// A version that has the schema with this GUID; one of `hint` if there is one. Blocks before a denial.
     ///
     /// # Errors
     /// There is none, or it is denied.
     pub fn by_guid(&self, guid: Guid, hint: &Subject) -> Result<Version, Error> {
         let index = self.registry.index.read();
-        let chosen = self.choose(&index, index.find(By::Guid(guid)).collect(), hint)?;
-        chosen.ok_or_else(|| Error::NoSchema(Some(guid.to_string())))
+        let chosen = self.choose(&index, index.find(By::Guid(guid)).collect(), hint);
+        drop(index);
+        chosen
+            .or_else(|denied| self.named_after_record(denied))?
+            .ok_or_else(|| Error::NoSchema(Some(guid.to_string())))
     }
 
     /// All versions with the same id in the same context, also soft-deleted ones.
@@ -204,22 +211,36 @@ impl<'a> View<'a> {
         })
     }
 
+    /// The best of `holders` that is readable. The error has them all, if none is.
     fn choose(
         &self,
         index: &Index,
         mut holders: Vec<&Version>,
         hint: &Subject,
-    ) -> Result<Option<Version>, Error> {
+    ) -> Result<Option<Version>, Vec<Version>> {
         holders.sort_by_key(|it| {
             (it.subject != *hint, it.subject.context() != hint.context(), it.is_deleted)
         });
         match self.first_readable_in(index, holders.iter().copied()) {
-            // The error must not name a topic that the client may not know of.
-            None if !holders.is_empty() => {
-                Err(Error::Denied("(any that has this schema)".to_owned()))
-            }
+            None if !holders.is_empty() => Err(holders.into_iter().cloned().collect()),
             chosen => Ok(chosen.cloned()),
         }
+    }
+
+    /// One of `holders` whose subject is the name of a topic that may be described, a hyphen, and the name of its own record.
+    fn named_after_record(&self, holders: Vec<Version>) -> Result<Option<Version>, Error> {
+        for version in holders.iter().filter(|it| it.subject.topic() == it.subject.name()) {
+            let name = version.subject.name();
+            for (at, _) in name.match_indices('-') {
+                if (self.may_describe)(&name[..at])
+                    && self.parsed(version)?.has_record_name(&name[at + 1..])
+                {
+                    return Ok(Some(version.clone()));
+                }
+            }
+        }
+        // The error must not name a topic that the client may not know of.
+        Err(Error::Denied("(any that has this schema)".to_owned()))
     }
 
     fn list(&self, by: By, is_wanted: impl Fn(&Version) -> bool) -> Vec<Version> {

@@ -123,7 +123,8 @@ fn a_failed_row_leaves_no_trace() {
     for (text, digits) in [("z".to_owned(), 1000), ("z".repeat(33 << 20), 1)] {
         let texts = Value::List(vec![Value::String(text.as_str().into()); 2]);
         let value = Value::Struct(vec![texts, Value::Int(9), Value::Decimal(digits)]);
-        let outcome = writer.push(&row(9, Content::Value(&plan, codec.shape(), &value)));
+        let outcome = writer
+            .push(&row(9, Content::Value(&plan, codec.shape(), &value)), &mut Default::default());
         assert!(matches!(outcome, Err(Error::Row(_))));
     }
     push(&mut writer, &columns, &codec, [(1, good.clone())]).unwrap();

@@ -12,6 +12,10 @@ use percent_encoding::percent_decode_str;
 use serde_json::Value;
 use thetis_access::rights::{Effect, Right};
 use thetis_access::{CLUSTER, Caller, Resource};
+use thetis_net::Presence;
+use thetis_net::http::Unrepeatable;
+use thetis_net::memory::USUAL_REQUEST_BYTES_MAX;
+use thetis_schema_formats::json::tree_bytes;
 
 use super::error::{Code, Error};
 use super::input;
@@ -46,8 +50,22 @@ impl Routes {
             let error = Error::new(Code::MethodNotAllowed, format!("use {allowed}"));
             return ([(ALLOW, allowed)], error).into_response();
         };
-        let handled = tokio::task::spawn_blocking(move || route.handle(sender, request)).await;
-        let mut response = handled.map_err(Error::ended_badly).into_response();
+        // The body as a tree, and what the handler makes of that.
+        let bytes = tree_bytes(request.body());
+        let held = sender.backend.clients.memory.decoded(bytes).await;
+        let client = Presence::current();
+        let handled = tokio::task::spawn_blocking(move || {
+            let response = client.during(|| route.handle(sender, request));
+            if bytes > 4 * USUAL_REQUEST_BYTES_MAX {
+                thetis_types::heap::trim();
+            }
+            drop(held);
+            response
+        });
+        let mut response = handled.await.map_err(Error::ended_badly).into_response();
+        if route.row.effect == Effect::Changes {
+            response.extensions_mut().insert(Unrepeatable);
+        }
         response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         response
     }

@@ -129,6 +129,7 @@ pub(crate) fn refusal(status: StatusCode, why: &str) -> Response {
     let code = match status {
         StatusCode::FORBIDDEN => Code::Forbidden,
         StatusCode::INTERNAL_SERVER_ERROR => Code::Internal,
+        StatusCode::SERVICE_UNAVAILABLE => Code::Unavailable,
         _ => Code::Malformed,
     };
     (status, Json(Error::new(code, why))).into_response()

@@ -84,15 +84,16 @@ pub(super) fn hold(backend: &Backend, bytes: usize) -> Result<Held, Error> {
     wait(MEMORY_WAIT_MAX, backend.clients.memory.whole_answer(bytes)).ok_or_else(no_memory)
 }
 
-/// Does `work` in a turn, with memory to read and take apart the entries of one step from `at` on.
+/// Does `work` in a turn, with memory to read and take apart the entries of one step from `at` on. Costly work is
+/// called twice, as [`thetis_net::Clients::decode`] says.
 pub(super) fn reading<T>(
     backend: &Backend,
     stream: &Stream,
     at: u64,
-    work: impl FnOnce() -> Result<T, Error>,
+    work: impl FnMut() -> Result<T, Error>,
 ) -> Result<T, Error> {
     let bytes = stored_bytes(stream, at, at.saturating_add(1)).max(STEP_BYTES).saturating_mul(2);
-    working(backend, bytes, work)
+    wait(MEMORY_WAIT_MAX, backend.clients.decode(bytes, work)).ok_or_else(no_memory)?
 }
 
 /// Does `work` in a turn, with `bytes` of memory.

@@ -4,10 +4,12 @@ use std::ops::ControlFlow;
 
 use serde::{Deserialize, Serialize};
 use thetis_access::{Caller, Operation, Resource};
+use thetis_catalog::Topic;
 use thetis_records::convert::{ConvertError, visit_records};
 use thetis_records::pulsar::chunks::Chunk;
 use thetis_records::pulsar::schema_version;
-use thetis_schema_records::{Field, Reader, Record, Side, Unavailable};
+use thetis_schema_formats::Budget;
+use thetis_schema_records::{Field, Reader, Record, Side, Unavailable, within_share};
 use thetis_stream::Stream;
 use thetis_types::{EntryFormat, StoredEntry};
 
@@ -51,26 +53,51 @@ pub(super) fn visit<B>(
     let is_message = entry.format == EntryFormat::PulsarMessage;
     let version = is_message.then(|| schema_version(&entry.payload)).flatten();
     if version.is_some() && Chunk::of(&entry.payload).is_some() {
-        return Ok(Ok(thetis_schema_records::visit(stream, entry, each)?));
+        return Ok(Ok(within_share(entry, || thetis_schema_records::visit(stream, entry, each))??));
     }
-    Ok(visit_records(entry, |record| each(Record::of(record, version))))
+    Ok(within_share(entry, || visit_records(entry, |record| each(Record::of(record, version))))?)
 }
 
-/// A whole key or value, or why it cannot be decoded; none if it has no schema.
-pub(super) fn decoded(
-    schemas: &mut Reader<'_>,
-    record: &Record,
-    side: Side,
-) -> Result<Option<Result<Decoded, String>>, Error> {
-    Ok(match schemas.field(record, side)? {
-        Field::Null | Field::Plain(_) => None,
-        Field::Bad(why) => Some(Err(why)),
-        Field::Typed(_, payload) if payload.len() > DECODED_BYTES_MAX => {
-            Some(Err(format!("it has more than {DECODED_BYTES_MAX} bytes")))
-        }
-        Field::Typed(schema, payload) => Some(match schema.codec.to_json(payload) {
-            Ok(json) => Ok(Decoded { schema: schema.name.clone(), json, is_cut: false }),
-            Err(why) => Err(format!("it does not fit {}: {why}", schema.name)),
-        }),
-    })
+/// Decodes the records of one request.
+pub(super) struct Decoder<'a> {
+    pub(super) schemas: Reader<'a>,
+    budget: Budget,
+}
+
+impl<'a> Decoder<'a> {
+    pub(super) fn new(
+        backend: &'a Backend,
+        topic: &Topic,
+        rights: &'a (dyn Fn(&str) -> bool + Sync),
+    ) -> Decoder<'a> {
+        let resolver = &backend.resolver;
+        Decoder { schemas: resolver.reader(topic).for_user(rights), budget: resolver.budget() }
+    }
+
+    /// What `take` makes of a whole key or value, or why that cannot be decoded; none if it has no schema. The JSON is charged
+    /// only until `take` returns.
+    pub(super) fn decode<T>(
+        &mut self,
+        record: &Record,
+        side: Side,
+        take: impl FnOnce(Decoded) -> T,
+    ) -> Result<Option<Result<T, String>>, Error> {
+        let taken = match self.schemas.field(record, side)? {
+            Field::Null | Field::Plain(_) => return Ok(None),
+            Field::Bad(why) => Err(why),
+            Field::Typed(_, payload) if payload.len() > DECODED_BYTES_MAX => {
+                Err(format!("it has more than {DECODED_BYTES_MAX} bytes"))
+            }
+            Field::Typed(schema, payload) => {
+                match schema.codec.to_json(payload, &mut self.budget) {
+                    Ok(json) => {
+                        Ok(take(Decoded { schema: schema.name.clone(), json, is_cut: false }))
+                    }
+                    Err(why) => Err(format!("it does not fit {}: {why}", schema.name)),
+                }
+            }
+        };
+        self.budget.end_value().map_err(Unavailable)?;
+        Ok(Some(taken))
+    }
 }

@@ -1,5 +1,4 @@
-//! The route that sends a value as it is. The leader reads the entry again for each piece, so a slow client holds the memory
-//! of a piece and not of the record.
+//! The route that sends a value in pieces. Any leader can make any piece, so a download outlasts a failover.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -11,15 +10,15 @@ use futures_util::TryStreamExt as _;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thetis_access::Limit;
-use thetis_net::memory::Held;
+use thetis_net::http::charged;
 use thetis_schema_records::{Record, Side};
 use thetis_stream::{Read, Stream};
 
-use super::budget;
-use super::decode::{self, Viewer};
+use super::decode::{self, Decoder, Viewer};
 use super::leaders::{self, Binary, TopicRef};
 use super::scan::{REPLY_WAIT_MAX, read_committed};
 use super::streamed::{self, Next, Source};
+use super::{Decoded, budget, kept};
 use crate::Backend;
 use crate::api::{Call, Code, Error, Request};
 
@@ -56,6 +55,8 @@ pub(super) struct Position {
     byte: usize,
     is_decoded: bool,
     viewer: Viewer,
+    /// A random number, under which the leader may keep the value. None from a node of 0.3.0.
+    download: Option<u64>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -70,8 +71,16 @@ pub(super) fn download(request: &Request, params: ValueParams) -> Result<Respons
     let slot = budget::DOWNLOADS.take()?;
     budget::await_quota(request, Limit::Consumed)?;
     let viewer = Viewer::of(&request.caller);
-    let next =
-        Position { topic: TopicRef::of(&topic), partition, offset, byte: 0, is_decoded, viewer };
+    let download = Some(request.backend.catalog.environment().entropy.next_u64());
+    let next = Position {
+        topic: TopicRef::of(&topic),
+        partition,
+        offset,
+        byte: 0,
+        is_decoded,
+        viewer,
+        download,
+    };
     let mut download = Download { next, value_bytes: 0, first: None };
     let first = leaders::with_retries(request, &topic, |_| download.fetch(&request.backend))?;
     download.first = Some(first);
@@ -103,7 +112,7 @@ impl Download {
         held.keep(data.len());
         self.next.byte += PIECE_BYTES;
         self.value_bytes = value_bytes;
-        Ok(Bytes::from_owner(Charged { data, _held: held }))
+        Ok(charged(data, held))
     }
 }
 
@@ -121,25 +130,32 @@ impl Source for Download {
     }
 }
 
-/// Bytes that count in the memory for clients until they are sent.
-struct Charged {
-    data: Bytes,
-    _held: Held,
-}
+impl Position {
+    /// A copy: a slice would keep the whole value.
+    fn piece_of(&self, value: &[u8]) -> Piece {
+        let rest = value.get(self.byte..).unwrap_or_default();
+        let data = Binary(Bytes::copy_from_slice(&rest[..rest.len().min(PIECE_BYTES)]));
+        Piece { data, value_bytes: value.len() }
+    }
 
-impl AsRef<[u8]> for Charged {
-    fn as_ref(&self) -> &[u8] {
-        &self.data
+    /// Keeps a value of `bytes` if further pieces follow.
+    fn keep(&self, backend: &Backend, bytes: usize, value: impl FnOnce() -> Bytes) {
+        if let Some(download) = self.download.filter(|_| bytes > self.byte + PIECE_BYTES) {
+            kept::keep(download, &backend.clients.account, bytes, value);
+        }
     }
 }
 
 fn piece(backend: &Backend, at: Position) -> Result<Piece, Error> {
     let stream = at.topic.stream(backend, at.partition)?;
+    if let Some(value) = at.download.and_then(|it| kept::get(it, at.byte + PIECE_BYTES)) {
+        return Ok(at.piece_of(&value));
+    }
     budget::reading(backend, &stream, at.offset, || read_piece(backend, &stream, &at))
 }
 
 fn read_piece(backend: &Backend, stream: &Stream, at: &Position) -> Result<Piece, Error> {
-    let Position { partition, offset, byte, .. } = *at;
+    let Position { partition, offset, .. } = *at;
     let none = |why: &str| {
         Error::not_found(format!("partition {partition} has no value at offset {offset}: {why}"))
     };
@@ -150,14 +166,8 @@ fn read_piece(backend: &Backend, stream: &Stream, at: &Position) -> Result<Piece
             return Err(none(&format!("the records before {} were trimmed", start.0)));
         }
     };
-    // A copy: a slice would keep the whole entry.
-    let piece_of = |value: Bytes| {
-        let rest = value.get(byte..).unwrap_or_default();
-        let data = Binary(Bytes::copy_from_slice(&rest[..rest.len().min(PIECE_BYTES)]));
-        Piece { data, value_bytes: value.len() }
-    };
     let found = decode::visit(stream, &entry, |record| match record.offset.0 == offset {
-        true => ControlFlow::Break(value_of(backend, at, record).map(|it| it.map(piece_of))),
+        true => ControlFlow::Break(piece_of_record(backend, at, record)),
         false => ControlFlow::Continue(()),
     });
     match found? {
@@ -167,16 +177,27 @@ fn read_piece(backend: &Backend, stream: &Stream, at: &Position) -> Result<Piece
     }
 }
 
-fn value_of(backend: &Backend, at: &Position, mut record: Record) -> Result<Option<Bytes>, Error> {
+fn piece_of_record(
+    backend: &Backend,
+    at: &Position,
+    mut record: Record,
+) -> Result<Option<Piece>, Error> {
     let topic = at.topic.find(backend)?;
     let rights = at.viewer.rights(backend);
-    let mut schemas = backend.resolver.reader(&topic).for_user(&rights);
-    schemas.split(&mut record)?;
-    if !at.is_decoded || record.value.is_none() {
-        return Ok(record.value);
+    let mut decoder = Decoder::new(backend, &topic, &rights);
+    decoder.schemas.split(&mut record)?;
+    let Some(value) = &record.value else { return Ok(None) };
+    if !at.is_decoded {
+        at.keep(backend, value.len(), || Bytes::copy_from_slice(value));
+        return Ok(Some(at.piece_of(value)));
     }
-    let why = match decode::decoded(&mut schemas, &record, Side::Value)? {
-        Some(Ok(decoded)) => return Ok(Some(decoded.json.into())),
+    let cut = |Decoded { json, .. }| {
+        let piece = at.piece_of(json.as_bytes());
+        at.keep(backend, json.len(), || json.into());
+        piece
+    };
+    let why = match decoder.decode(&record, Side::Value, cut)? {
+        Some(Ok(piece)) => return Ok(Some(piece)),
         Some(Err(why)) => why,
         None => "it names no schema".to_owned(),
     };

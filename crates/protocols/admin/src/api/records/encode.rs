@@ -5,7 +5,8 @@ use base64::engine::general_purpose::STANDARD;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use thetis_catalog::Topic;
-use thetis_schema_records::{Encoder, Side};
+use thetis_schema_formats::Budget;
+use thetis_schema_records::{Encoder, Side, Unavailable};
 
 use super::{Encode, EncodedRecords, JsonRecords, KeyAndValue, budget};
 use crate::Backend;
@@ -13,6 +14,9 @@ use crate::api::{Error, Request};
 
 /// Bytes that the keys and values of one request may have once they are encoded. Defaults can make them far larger than the JSON.
 const ENCODED_BYTES_MAX: usize = 16 << 20;
+
+/// Steps to encode them.
+const STEPS_MAX: usize = 16_000_000;
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct EncodeParams {
@@ -25,6 +29,7 @@ pub(super) struct Encoders {
     key: Option<Encoder>,
     value: Option<Encoder>,
     bytes: usize,
+    budget: Budget,
 }
 
 impl Encoders {
@@ -39,7 +44,7 @@ impl Encoders {
         };
         let value = how.map(|it| encoder(Side::Value, it.message.as_deref())).transpose()?;
         let key = how.filter(|it| it.key).map(|_| encoder(Side::Key, None)).transpose()?;
-        Ok(Encoders { key, value, bytes: 0 })
+        Ok(Encoders { key, value, bytes: 0, budget: backend.resolver.budget() })
     }
 
     pub(super) fn encode(
@@ -50,13 +55,14 @@ impl Encoders {
     ) -> Result<Option<Vec<u8>>, Error> {
         let encoder = if side == Side::Key { &self.key } else { &self.value };
         let (Some(encoder), Some(text)) = (encoder, &json) else { return Ok(json) };
-        let encoded = encoder
-            .encode(text)
+        let encoded = encoder.encode(text, &mut self.budget);
+        self.budget.end_value().map_err(Unavailable)?;
+        let encoded = encoded
             .map_err(|why| Error::invalid(format!("the {side} of records[{index}] {why}")))?;
         self.bytes += encoded.len();
-        if self.bytes > ENCODED_BYTES_MAX {
+        if self.bytes > ENCODED_BYTES_MAX || self.budget.steps() > STEPS_MAX {
             return Err(Error::invalid(format!(
-                "the encoded records have more than {ENCODED_BYTES_MAX} bytes; send fewer at a time"
+                "the encoded records have more than {ENCODED_BYTES_MAX} bytes, or take more than {STEPS_MAX} steps; send fewer at a time"
             )));
         }
         Ok(Some(encoded))

@@ -92,7 +92,9 @@ impl Source for Follower {
         self.event_due = now(backend) + SILENCE_MAX;
         self.was_waiting = is_waiting;
         self.has_caught_up = self.cursor.offsets_left() == 0;
-        Ok(Next::Send(event(&format!("event: records\nid: {}", self.cursor.text()), &data)))
+        let event = event(&format!("event: records\nid: {}", self.cursor.text()), &data);
+        let held = budget::hold(backend, event.len())?;
+        Ok(Next::Send(thetis_net::http::charged(event, held)))
     }
 }
 

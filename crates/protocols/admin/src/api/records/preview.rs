@@ -3,9 +3,9 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use thetis_records::kafka::Header;
-use thetis_schema_records::{Reader, Side};
+use thetis_schema_records::Side;
 
-use super::decode::decoded;
+use super::decode::Decoder;
 use super::{Decoded, Encoding, Preview, Record, RecordHeader};
 use crate::api::Error;
 
@@ -24,11 +24,15 @@ impl Record {
     pub(super) fn of(
         partition: u32,
         record: &thetis_schema_records::Record,
-        schemas: &mut Reader<'_>,
+        decoder: &mut Decoder<'_>,
         bytes_max: usize,
     ) -> Result<Record, Error> {
-        let key = decoded(schemas, record, Side::Key)?;
-        let value = decoded(schemas, record, Side::Value)?;
+        let cut = |Decoded { schema, json, .. }| {
+            let end = json.floor_char_boundary(bytes_max);
+            Decoded { schema, json: json[..end].to_owned(), is_cut: end < json.len() }
+        };
+        let key = decoder.decode(record, Side::Key, cut)?;
+        let value = decoder.decode(record, Side::Value, cut)?;
         let header = |Header { key, value }: &Header| RecordHeader {
             name: match key.len() > HEADER_BYTES_MAX {
                 true => format!("{}…", String::from_utf8_lossy(&key[..HEADER_BYTES_MAX])),
@@ -40,8 +44,8 @@ impl Record {
             partition,
             offset: record.offset.0,
             timestamp_ms: record.timestamp,
-            key: record.key.as_ref().map(|it| preview(it, bytes_max).with(key, bytes_max)),
-            value: record.value.as_ref().map(|it| preview(it, bytes_max).with(value, bytes_max)),
+            key: record.key.as_ref().map(|it| preview(it, bytes_max).with(key)),
+            value: record.value.as_ref().map(|it| preview(it, bytes_max).with(value)),
             headers: record.headers.iter().take(HEADERS_MAX).map(header).collect(),
             headers_omitted: record.headers.len().saturating_sub(HEADERS_MAX),
         })
@@ -57,17 +61,11 @@ impl Record {
 }
 
 impl Preview {
-    fn with(self, whole: Option<Result<Decoded, String>>, bytes_max: usize) -> Preview {
-        match whole {
+    fn with(self, decoded: Option<Result<Decoded, String>>) -> Preview {
+        match decoded {
             None => self,
             Some(Err(why)) => Preview { decode_error: Some(why), ..self },
-            Some(Ok(Decoded { schema, json, .. })) => {
-                let mut ends = 0..=bytes_max.min(json.len());
-                let end = ends.rfind(|it| json.is_char_boundary(*it)).unwrap_or(0);
-                let decoded =
-                    Decoded { schema, json: json[..end].to_owned(), is_cut: end < json.len() };
-                Preview { decoded: Some(decoded), ..self }
-            }
+            Some(Ok(decoded)) => Preview { decoded: Some(decoded), ..self },
         }
     }
 

@@ -6,17 +6,18 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thetis_catalog::Topic;
+use thetis_net::Presence;
 use thetis_pattern::{Finder, PatternError};
-use thetis_schema_records::{Reader as Schemas, Record as Visited, Side};
+use thetis_schema_records::{Record as Visited, Side};
 use thetis_stream::{Read, Stream};
 use thetis_types::{Offset, StoredEntry};
 
 use super::budget::{self, STEP_BYTES, now, stored_bytes};
-use super::decode::{self, Viewer};
+use super::decode::{self, Decoder, Viewer};
 use super::found::{Found, PAGE_BYTES_MAX, Shape};
 use super::leaders::{self, ByPartition, Reply, TopicRef};
 use super::pace::Pace;
-use super::{Record, SearchField, SkippedOffsets};
+use super::{Decoded, Record, SearchField, SkippedOffsets};
 use crate::Backend;
 use crate::api::{Call, Error};
 
@@ -25,6 +26,9 @@ pub(super) static SCAN: Call<Scan, Found> = Call::new("records.scan", scan).wait
 /// How long one request searches, and how long one reads. A read needs that long only to pass aborted records.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(1);
 const READ_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// How long one step looks at records. It takes at least one, so that a request always gets further.
+const STEP_TIME_MAX: Duration = Duration::from_millis(100);
 
 /// How long a leader may take, with its waits for a turn, for memory and for the last step.
 pub(super) const REPLY_WAIT_MAX: Duration = Duration::from_secs(30);
@@ -65,14 +69,15 @@ pub(super) struct Matcher {
 }
 
 impl Matcher {
-    fn matches(&mut self, record: &Visited, schemas: &mut Schemas<'_>) -> Result<bool, Error> {
+    fn matches(&mut self, record: &Visited, decoder: &mut Decoder<'_>) -> Result<bool, Error> {
         if self.matches_bytes(record).map_err(Error::invalid)? {
             return Ok(true);
         }
         for (field, side) in [(SearchField::Key, Side::Key), (SearchField::Value, Side::Value)] {
+            let search = |it: Decoded| self.finder.is_in(it.json.as_bytes());
             if [SearchField::All, field].contains(&self.field)
-                && let Some(Ok(decoded)) = decode::decoded(schemas, record, side)?
-                && self.finder.is_in(decoded.json.as_bytes()).map_err(Error::invalid)?
+                && let Some(Ok(is_found)) = decoder.decode(record, side, search)?
+                && is_found.map_err(Error::invalid)?
             {
                 return Ok(true);
             }
@@ -146,16 +151,25 @@ fn scan(backend: &Backend, Scan { topic, offsets, wanted }: Scan) -> Result<Foun
     let deadline = now(backend) + time_max;
     let found_topic = topic.find(backend)?;
     // The offsets were committed before the request, so their schemas are older than this.
-    let schemas = &mut backend.resolver.reader(&found_topic).for_user(&rights);
+    let decoder = &mut Decoder::new(backend, &found_topic, &rights);
+    let goes_on = || now(backend) < deadline && Presence::current().is_connected();
     for (partition, left) in offsets {
         let stream = &topic.stream(backend, partition)?;
         let width = shape.limit as u64;
         let matcher = matcher.as_mut();
-        let mut reader =
-            Reader { backend, stream, partition, shape, preview_bytes, matcher, schemas, width };
+        let mut reader = Reader {
+            backend,
+            stream,
+            partition,
+            shape,
+            preview_bytes,
+            matcher,
+            decoder,
+            width,
+            spent: Duration::ZERO,
+        };
         let mut found = Found::new([(partition, left)].into());
-        while !found.left[&partition].is_empty() && !found.is_full(shape) && now(backend) < deadline
-        {
+        while !found.left[&partition].is_empty() && !found.is_full(shape) && goes_on() {
             let left = found.left[&partition].clone();
             let step = match &mut pace {
                 Some(pace) => pace.step(backend, || reader.step(left)),
@@ -202,14 +216,17 @@ struct Reader<'a, 'b> {
     shape: Shape,
     preview_bytes: usize,
     matcher: Option<&'a mut Matcher>,
-    schemas: &'a mut Schemas<'b>,
+    decoder: &'a mut Decoder<'b>,
     /// Offsets of the next step backward.
     width: u64,
+    /// The time that this step has taken for records.
+    spent: Duration,
 }
 
 impl Reader<'_, '_> {
     /// Reads some offsets at one end of those that are `left`.
     fn step(&mut self, left: Range<u64>) -> Result<Found, Error> {
+        self.spent = Duration::ZERO;
         if self.shape.is_backward { self.step_backward(left) } else { self.step_forward(left) }
     }
 
@@ -223,7 +240,7 @@ impl Reader<'_, '_> {
     }
 
     /// Streams are read only forward, so this reads a window of offsets whole, and keeps its last records. Windows grow
-    /// to pass gaps, and shrink to about the bytes of a step.
+    /// to pass gaps, and shrink to about the bytes and the time of a step.
     fn step_backward(&mut self, left: Range<u64>) -> Result<Found, Error> {
         let start_of = |width| left.end.saturating_sub(width).max(left.start);
         let bytes_of = |width| stored_bytes(self.stream, start_of(width), left.end);
@@ -235,10 +252,17 @@ impl Reader<'_, '_> {
         if at < self.stream.trim_offset().0 {
             at = left.start;
         }
-        self.width = self.width.saturating_mul(2);
+        let start = start_of(self.width);
         let mut found = Found::new([(self.partition, left.start..at)].into());
         while at < left.end {
+            if self.spent >= STEP_TIME_MAX && self.width > 1 {
+                self.width = (at.saturating_sub(start).min(self.width) / 4).max(1);
+                return self.step(left);
+            }
             at = self.read(at..left.end, &mut found)?.unwrap_or(left.end);
+        }
+        if 2 * self.spent < STEP_TIME_MAX {
+            self.width = self.width.saturating_mul(2);
         }
         Ok(found)
     }
@@ -256,11 +280,10 @@ impl Reader<'_, '_> {
                     return Ok(Some(next));
                 }
             };
-            // A few stored bytes may expand to very many.
-            let deadline = now(self.backend) + SEARCH_TIME_MAX;
             for entry in &entries {
-                at = self.take(entry, at..entry.range().end.0.min(end), found)?;
-                if at == end || self.has_enough(found) || now(self.backend) > deadline {
+                // If this fails, a second call goes on at `at`.
+                self.take(entry, &mut at, entry.range().end.0.min(end), found)?;
+                if at == end || self.has_enough(found) || self.spent >= STEP_TIME_MAX {
                     break;
                 }
             }
@@ -268,51 +291,61 @@ impl Reader<'_, '_> {
         })
     }
 
-    /// Takes the wanted records among `offsets` of an entry. Returns where to go on.
+    /// Takes the wanted records of an entry from `at` to `end`, and moves `at` past those that it has looked at.
     fn take(
         &mut self,
         entry: &StoredEntry,
-        offsets: Range<u64>,
+        at: &mut u64,
+        end: u64,
         found: &mut Found,
-    ) -> Result<u64, Error> {
-        found.scanned_bytes += entry.payload.len() as u64;
-        let mut next = offsets.start;
+    ) -> Result<(), Error> {
+        let began = now(self.backend);
+        // From the first record on: reaching that in a large entry may take longer than a step.
+        let mut deadline = None;
         let stopped = decode::visit(self.stream, entry, |record| {
-            if !offsets.contains(&record.offset.0) {
+            let offset = record.offset.0;
+            if offset < *at {
                 return ControlFlow::Continue(());
             }
-            next = record.offset.0 + 1;
+            *at = offset.min(end);
+            let now = now(self.backend);
+            if offset >= end || now >= *deadline.get_or_insert(now + STEP_TIME_MAX) {
+                return ControlFlow::Break(Ok(()));
+            }
             match self.shown(record) {
                 Ok(Some(record)) => found.push(record, self.shape),
-                Ok(None) => return ControlFlow::Continue(()),
+                Ok(None) => {}
                 Err(error) => return ControlFlow::Break(Err(error)),
             }
+            *at += 1;
             if self.has_enough(found) {
-                ControlFlow::Break(Ok(next))
+                ControlFlow::Break(Ok(()))
             } else {
                 ControlFlow::Continue(())
             }
-        });
-        match stopped? {
+        })?;
+        self.spent += now(self.backend) - began;
+        found.scanned_bytes += entry.payload.len() as u64;
+        match stopped {
             Ok(Some(result)) => return result,
-            Err(error) if next < offsets.end => {
-                let why = format!("they are malformed: {error}");
-                found.skipped.push(self.skipped(next..offsets.end, why));
+            Err(error) if *at < end => {
+                found.skipped.push(self.skipped(*at..end, format!("they are malformed: {error}")));
             }
             Ok(None) | Err(_) => {}
         }
-        Ok(offsets.end)
+        *at = end;
+        Ok(())
     }
 
     /// None if it is not what is searched for.
     fn shown(&mut self, mut record: Visited) -> Result<Option<Record>, Error> {
-        self.schemas.split(&mut record)?;
+        self.decoder.schemas.split(&mut record)?;
         if let Some(matcher) = &mut self.matcher
-            && !matcher.matches(&record, self.schemas)?
+            && !matcher.matches(&record, self.decoder)?
         {
             return Ok(None);
         }
-        Record::of(self.partition, &record, self.schemas, self.preview_bytes).map(Some)
+        Record::of(self.partition, &record, self.decoder, self.preview_bytes).map(Some)
     }
 
     fn has_enough(&self, found: &Found) -> bool {

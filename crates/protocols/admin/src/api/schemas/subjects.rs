@@ -250,7 +250,7 @@ fn register(request: &Request, Name { subject }: Name, new: New) -> Result<Schem
     request.audit(Resource::Topic, subject.topic(), &subject);
     viewing(request, |view| {
         let draft = new.draft(view, &subject)?;
-        Ok(shown(&in_turn(request, || view.register(&subject, &draft))?))
+        Ok(shown(&in_turn(request, draft.text.len(), || view.register(&subject, &draft))?))
     })
 }
 
@@ -258,10 +258,12 @@ fn check(request: &Request, Name { subject }: Name, new: New) -> Result<SchemaCh
     let subject = permitted(request, &subject)?;
     viewing(request, |view| {
         let draft = new.draft(view, &subject)?;
-        let (version, reasons) = match in_turn(request, || view.look_up(&subject, &draft, false)) {
+        let (version, reasons) = match in_turn(request, draft.text.len(), || {
+            view.look_up(&subject, &draft, false)
+        }) {
             Ok(known) => (Some(known.number.into()), Vec::new()),
             Err(error) if error.is_not_found() => {
-                (None, in_turn(request, || view.check(&subject, &draft, None))?)
+                (None, in_turn(request, draft.text.len(), || view.check(&subject, &draft, None))?)
             }
             Err(error) => return Err(error.into()),
         };

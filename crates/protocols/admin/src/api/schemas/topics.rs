@@ -185,8 +185,10 @@ impl New {
 
 fn register(request: &Request, Name { topic }: Name, new: New) -> Result<SchemaVersion, Error> {
     let schema = new.schema(&schemas(request, &topic)?)?;
-    let version = in_turn(request, || request.backend.schema_policies.upload(&topic, &schema))
-        .map_err(failed_change)?;
+    let version = in_turn(request, schema.definition.len(), || {
+        request.backend.schema_policies.upload(&topic, &schema)
+    })
+    .map_err(failed_change)?;
     Ok(detail(request, Numbered { topic, version })
         .map_err(|it| it.with_outcome(Outcome::Done))?
         .version)
@@ -199,7 +201,7 @@ fn check(request: &Request, Name { topic }: Name, new: New) -> Result<SchemaChec
         None => request.backend.schema_policies.check(&topic, &schema).map(|()| None),
         known => Ok(known),
     };
-    match in_turn(request, check) {
+    match in_turn(request, schema.definition.len(), check) {
         Err(SchemaError::Incompatible(why)) => {
             Ok(SchemaCheck { compatible: false, reasons: vec![why], version: None })
         }

@@ -1,6 +1,7 @@
 //! The refusal of batches whose records do not fit the schemas of their topic.
 
 use thetis_catalog::{InvalidRecord, Topic, ValidationError};
+use thetis_net::Presence;
 use thetis_types::Entry;
 
 use super::Refused;
@@ -16,9 +17,13 @@ pub(super) async fn validate(
     partition: &Partition,
     header: &BatchHeader,
     entry: &Entry,
+    acks: i16,
 ) -> Result<(), Refused> {
     let check = || broker.catalog.validate(topic, entry);
-    let Err(error) = broker.settings.clients.work(entry.payload.len(), check).await else {
+    // A producer that wants no response may close its connection at once.
+    let client = if acks == 0 { Presence::default() } else { Presence::current() };
+    let checked = client.scope(broker.settings.clients.decode(entry.payload.len(), check));
+    let Err(error) = checked.await else {
         return Ok(());
     };
     let is_repeat = partition.is_repeat(header, entry.max_timestamp);

@@ -8,7 +8,7 @@ use super::Checker;
 use crate::Policy;
 use crate::comparison::{ITEMS, VALUES};
 use crate::json::graph::{ANYTHING, BOUNDS, Bound, Id, NOTHING, Node, Types};
-use crate::limits::{Budget, excerpt, steps_of};
+use crate::limits::{Steps, excerpt, steps_of};
 use crate::number::unscaled;
 
 impl<'s> Checker<'s> {
@@ -285,7 +285,7 @@ fn unevaluated(node: &Node, keyword: &str) -> Id {
 }
 
 /// The subschemas of a property that `node` does not declare by name.
-fn undeclared(node: &Node, name: &str, budget: &mut Budget) -> Vec<Id> {
+fn undeclared(node: &Node, name: &str, budget: &mut Steps) -> Vec<Id> {
     let matching =
         node.pattern_properties.iter().filter(|it| it.0.matches(name, budget) == Some(true));
     let ids: Vec<Id> = matching.map(|(_, id)| *id).collect();

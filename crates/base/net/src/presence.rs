@@ -1,0 +1,75 @@
+//! Whether the client of a session is still connected. Long work asks this, because its session reads nothing meanwhile.
+
+use std::net::SocketAddr;
+use std::os::fd::{AsRawFd as _, BorrowedFd, RawFd};
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+
+use crate::Connection;
+
+tokio::task_local! {
+    static CLIENT: Presence;
+}
+
+/// The client that a task works for. The default is none, and never leaves.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Presence(Option<(RawFd, SocketAddr)>);
+
+impl Presence {
+    pub(crate) fn of(connection: &mut Connection) -> Presence {
+        let socket = connection.socket();
+        Presence(socket.peer_addr().ok().map(|peer| (socket.as_raw_fd(), peer)))
+    }
+
+    /// That of this task.
+    #[must_use]
+    pub fn current() -> Presence {
+        CLIENT.try_with(|it| *it).unwrap_or_default()
+    }
+
+    /// Runs `work` for this client.
+    pub fn scope<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
+        CLIENT.scope(self, work)
+    }
+
+    /// The same for work that blocks.
+    pub fn during<T>(self, work: impl FnOnce() -> T) -> T {
+        CLIENT.sync_scope(self, work)
+    }
+
+    /// False once either side has closed the connection.
+    #[must_use]
+    #[expect(unsafe_code, reason = "a second descriptor would halve the connections of a node")]
+    pub fn is_connected(self) -> bool {
+        let Some((descriptor, peer)) = self.0 else { return true };
+        // SAFETY: the number is not -1. It may be closed or used again by now, but the two calls below change nothing about
+        // any file, and the address tells whether it is still this connection.
+        let socket = unsafe { BorrowedFd::borrow_raw(descriptor) };
+        let ended = poll(&mut [PollFd::new(&socket, PollFlags::RDHUP)], Some(&Timespec::default()));
+        ended != Ok(1) && rustix::net::getpeername(socket) == Ok(Some(peer.into()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncWriteExt as _;
+    use tokio::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_client_has_left_although_its_requests_are_unread() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let mut connection = Connection::Plain(listener.accept().await.unwrap().0);
+        let presence = Presence::of(&mut connection);
+        client.write_all(b"unread").await.unwrap();
+        assert!(presence.is_connected());
+        drop(client);
+        thetis_types::testing::eventually("it has left", || {
+            !presence.during(Presence::current).is_connected()
+        });
+        drop(connection);
+        assert!(!presence.is_connected() && Presence::current().is_connected());
+    }
+}
