@@ -148,7 +148,7 @@ impl Budget {
         if bytes > self.bytes_max {
             self.parts.exhaust();
             return Err(ValueError(format!(
-                "decoding the value takes more than {} MiB of memory: split it",
+                "decoding the value takes more than {} MiB of memory, the limit that follows from node.memory: split it",
                 self.bytes_max >> 20
             )));
         }

@@ -261,7 +261,8 @@ impl<'a> Reader<'a> {
                 Ok(Err(format!("it names {name}, which is not in the registry")))
             }
             (Err(Error::Denied(_)), Some(name)) => Ok(Err(format!(
-                "it names {name}, which the ACLs of other topics guard; register it in {subject}"
+                "it names {name}, which the ACLs of other topics guard; register it in {subject} or {}-RECORD_NAME",
+                subject.topic()
             ))),
             (found, _) => Ok(found.map_err(|why| format!("its schema cannot be used: {why}"))),
         }

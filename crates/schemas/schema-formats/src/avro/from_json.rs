@@ -100,8 +100,14 @@ impl<'a, 'b, 'i> Reader<'a, 'b, 'i> {
         let mut entries = Vec::new();
         while let Some(key) = self.input.key()? {
             self.spend(steps_of(&key))?;
-            let value = self.part(&escape(&key), item, dialect).map_err(|it| it.in_field(&key))?;
-            self.input.budget.add(&mut entries, (Value::String(key), value), mark)?;
+            let start = self.input.place;
+            let value = self.part(&escape(&key), item, dialect);
+            match value {
+                Ok(value) => {
+                    self.input.budget.add(&mut entries, (Value::String(key), value), mark)?
+                }
+                Err(error) => self.input.skip_if_replaced(start, &key, error)?,
+            }
         }
         Ok(Value::map(entries, self.input.budget)?)
     }
@@ -109,7 +115,7 @@ impl<'a, 'b, 'i> Reader<'a, 'b, 'i> {
     /// Reads the field, element or entry `key`.
     fn part(&mut self, key: &dyn fmt::Display, id: TypeId, dialect: Dialect) -> Read<'a> {
         let known = self.undeclared.len();
-        let value = self.value(id, dialect)?;
+        let value = self.value(id, dialect).inspect_err(|_| self.undeclared.truncate(known))?;
         for (path, _) in &mut self.undeclared[known..] {
             *path = self.input.budget.print(&format_args!("{key}/{path}"))?.into();
             self.input.budget.spend(steps_of(path))?;
@@ -128,13 +134,14 @@ impl<'a, 'b, 'i> Reader<'a, 'b, 'i> {
         let mut own = Undeclared::new();
         while let Some(key) = self.input.key()? {
             self.spend(steps_of(&key))?;
+            let start = self.input.place;
             let read = match places.get(&*key) {
                 Some(&at) => self
                     .part(&escape(&key), fields[at].r#type, dialect)
                     .map(|it| values[at] = Some(it)),
                 None => self.undeclared(&key, dialect, &mut own),
             };
-            read.map_err(|it| it.in_field(&key))?;
+            read.or_else(|error| self.input.skip_if_replaced(start, &key, error))?;
         }
         self.input.budget.reserve(&mut self.undeclared, own.len())?;
         self.undeclared.extend(own);

@@ -71,8 +71,13 @@ impl Layout {
             (Type::Map(_, item), Json::Object(_)) => {
                 let mut entries = Vec::new();
                 while let Some(key) = input.key()? {
-                    let value = self.decode(*item, input).map_err(|it| it.in_field(&key))?;
-                    input.budget.add(&mut entries, (Value::String(key), value), mark)?;
+                    let start = input.place;
+                    match self.decode(*item, input) {
+                        Ok(value) => {
+                            input.budget.add(&mut entries, (Value::String(key), value), mark)?
+                        }
+                        Err(error) => input.skip_if_replaced(start, &key, error)?,
+                    }
                 }
                 Ok(Value::map(entries, input.budget)?)
             }
@@ -96,8 +101,11 @@ impl Layout {
         while let Some(key) = input.key()? {
             match places.get(&*key) {
                 Some(&at) => {
-                    let value = self.decode(fields[at].r#type, input);
-                    values[at] = value.map_err(|it| it.in_field(&key))?;
+                    let start = input.place;
+                    match self.decode(fields[at].r#type, input) {
+                        Ok(value) => values[at] = value,
+                        Err(error) => input.skip_if_replaced(start, &key, error)?,
+                    }
                 }
                 None if is_open => {
                     let mark = input.budget.mark();

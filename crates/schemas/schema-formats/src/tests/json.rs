@@ -141,3 +141,24 @@ fn a_key_that_comes_twice_has_its_first_place_and_its_last_value() {
         assert_eq!(codec.shown(payload.as_bytes()).unwrap(), format!(r#"[{{"a":3{others}}}]"#));
     }
 }
+
+#[test]
+fn only_the_last_value_of_a_key_has_to_fit() {
+    let of_json = [
+        r#"{"properties":{"n":{"type":"integer"}}}"#,
+        r#"{"additionalProperties":{"type":"integer"}}"#,
+    ];
+    let of_avro = [
+        super::avro::record("R", &[("n", "long".into())]),
+        serde_json::json!({"type": "map", "values": "long"}),
+    ];
+    let [a, b] = of_json.map(|it| Schema::parse(it, &[]).unwrap());
+    let [c, d] = of_avro.map(|it| crate::avro::JsonCodec::new(super::avro::schema(&it).into()));
+    for codec in [&a as &dyn crate::Codec, &b, &c, &d] {
+        assert_eq!(
+            codec.decoded(br#"{"n":["a"],"n":3}"#).unwrap(),
+            codec.decoded(br#"{"n":3}"#).unwrap()
+        );
+        fails(codec.decoded(br#"{"n":3,"n":["a"]}"#), "field n: expected an integer");
+    }
+}

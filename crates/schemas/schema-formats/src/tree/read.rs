@@ -116,6 +116,29 @@ impl<'a, 'b> Input<'a, 'b> {
         Ok(self.budget.spend(bytes / REREAD_BYTES_PER_PART)?)
     }
 
+    /// For the value of `key` at `start`, which does not fit: skips it if the key comes again, as only its last value counts.
+    #[cold]
+    pub(crate) fn skip_if_replaced(
+        &mut self,
+        start: Place<'a>,
+        key: &str,
+        error: Mismatch,
+    ) -> Result<()> {
+        let mut is_replaced = || -> Result<bool> {
+            self.return_to(start)?;
+            self.skip()?;
+            let after = self.place;
+            while let Some(later) = self.key()? {
+                if later == key {
+                    return self.return_to(after).map(|()| true);
+                }
+                self.skip()?;
+            }
+            Ok(false)
+        };
+        if matches!(is_replaced(), Ok(true)) { Ok(()) } else { Err(error.in_field(key)) }
+    }
+
     /// Checks the next value, and builds nothing.
     pub(crate) fn skip(&mut self) -> Result<()> {
         let mark = self.budget.mark();
