@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
-use axum::body::Bytes;
+use axum::body::{Bytes, HttpBody as _};
 use axum::extract::Query;
 use axum::http::header::{CACHE_CONTROL, WWW_AUTHENTICATE};
 use axum::http::{Method, Request, StatusCode, Uri};
@@ -33,6 +33,9 @@ const DENIAL_DELAY: Duration = Duration::from_millis(100);
 
 /// Requests that are served at a time. Each has the metadata of a table in memory, twice as a tree.
 static READS: Semaphore = Semaphore::const_new(2);
+
+/// Bytes of a response above which the heap is trimmed: those trees are ten times as large.
+const TRIMMED_BYTES_MIN: u64 = 1 << 20;
 
 /// Clients that know this list try nothing else.
 const ENDPOINTS: [&str; 6] = [
@@ -125,7 +128,13 @@ pub(crate) async fn respond(client: Client, request: Request<Bytes>) -> Response
         Client::New { backend, host, basic } => token(&backend, &host, basic, &request),
         Client::Known(sender) => match read(&sender, &request) {
             Ok(_) if request.method() == Method::HEAD => StatusCode::NO_CONTENT.into_response(),
-            result => result.map(Json).into_response(),
+            result => {
+                let response = result.map(Json).into_response();
+                if response.body().size_hint().lower() > TRIMMED_BYTES_MIN {
+                    thetis_types::heap::trim();
+                }
+                response
+            }
         },
     };
     // The turn goes with the work, which outlasts a client that leaves.
