@@ -291,12 +291,18 @@ impl Budget {
     pub(crate) fn append(&mut self, text: &mut String, more: &str) -> Result<(), ValueError> {
         let needed = text.len() + more.len();
         if needed > text.capacity() {
-            let capacity = self.grow(text.capacity(), needed.max(ALLOCATION_BYTES), 1)?;
-            // Most pieces are a few bytes, so a byte is more work than in a copy.
-            self.work((capacity - text.capacity()) / 8)?;
-            text.reserve_exact(capacity - text.len());
+            self.grow_text(text, needed)?;
         }
         text.push_str(more);
+        Ok(())
+    }
+
+    #[cold]
+    fn grow_text(&mut self, text: &mut String, needed: usize) -> Result<(), ValueError> {
+        let capacity = self.grow(text.capacity(), needed.max(ALLOCATION_BYTES), 1)?;
+        // Most pieces are a few bytes, so a byte is more work than in a copy.
+        self.work((capacity - text.capacity()) / 8)?;
+        text.reserve_exact(capacity - text.len());
         Ok(())
     }
 
@@ -323,6 +329,14 @@ struct Output<'a> {
 }
 
 impl fmt::Write for Output<'_> {
+    fn write_char(&mut self, sign: char) -> fmt::Result {
+        if self.text.capacity() - self.text.len() < sign.len_utf8() {
+            return self.write_str(sign.encode_utf8(&mut [0; 4]));
+        }
+        self.text.push(sign);
+        Ok(())
+    }
+
     fn write_str(&mut self, more: &str) -> fmt::Result {
         self.budget.append(self.text, more).map_err(|error| {
             self.outcome = Err(error);

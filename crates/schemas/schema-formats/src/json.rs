@@ -31,7 +31,10 @@ use crate::{Budget, Codec, Dependency, Incompatibility, ParseError, Policy, Valu
 /// Steps of a validation up to which its error names the field. The validator keeps every reason in memory for that.
 const EXPLAINED_STEPS_MAX: usize = 200_000;
 
-/// Memory of those reasons, for each step.
+/// Bytes of a value up to which building all of it is faster than finding the parts that no rule looks at.
+const WHOLE_BYTES_MAX: usize = 4 << 10;
+
+/// Memory of the validator's reasons, for each step.
 const REASON_BYTES: usize = 640;
 
 /// Memory of a subschema, with its part of the validator.
@@ -121,7 +124,7 @@ impl Codec for Schema {
 
     fn validate(&self, payload: &[u8], budget: &mut Budget) -> Result<(), ValueError> {
         let mark = budget.mark();
-        let root = Some(self.graph.root);
+        let root = (payload.len() > WHOLE_BYTES_MAX).then_some(self.graph.root);
         let value = Input::read_all(payload, budget, |it| instance::read(&self.graph, root, it))?;
         let steps = cost::steps(&self.graph, &value, payload.len(), budget)?;
         let validator = self.validator.get_or_init(|| validator::Compiled::of(&self.graph));
