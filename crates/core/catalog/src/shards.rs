@@ -166,7 +166,7 @@ impl Shards {
     ) -> Result<Vec<Planned>, MetaError> {
         let mut shards = match self.alone {
             Some(_) => vec![ShardId(0)],
-            None => self.view().open_shards(),
+            None => self.view().shards_for_new(),
         };
         if placement == Placement::Local {
             let stores = self.stores.read();

@@ -128,6 +128,16 @@ impl View {
             false => staying,
         }
     }
+
+    /// The shards for a new topic or partition. While none is served, as in a failover, its next leader finds the stream in
+    /// metadata: few clients repeat the creation of a topic, but all wait for a leader.
+    pub(crate) fn shards_for_new(&self) -> Vec<ShardId> {
+        let open = self.open_shards();
+        if !open.is_empty() {
+            return open;
+        }
+        self.shards.iter().filter(|(_, it)| !it.is_closed).map(|(shard, _)| *shard).collect()
+    }
 }
 
 #[cfg(test)]

@@ -66,6 +66,18 @@ fn partitions_are_spread_and_follow_their_shard() {
 }
 
 #[test]
+fn a_topic_is_created_and_grown_while_no_shard_has_a_leader() {
+    let (nodes, mut shards) = cluster();
+    shards.leave(0);
+    shards.leave(1);
+    nodes[0].create(spec("orders", 2)).unwrap();
+    nodes[0].add_partitions("orders", 4).unwrap();
+    shards.serve(0, 1);
+    shards.serve(1, 1);
+    assert_eq!([0, 1, 2, 3].map(|index| append(&nodes[1], index)), [Offset(0); 4]);
+}
+
+#[test]
 fn a_large_topic_of_another_node_is_loaded_with_few_looks_into_metadata() {
     let rig = Rig::new();
     let (nodes, _shards) = cluster_over(Environment { meta: rig.meta.clone(), ..environment() });
