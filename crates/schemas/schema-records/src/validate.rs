@@ -98,20 +98,24 @@ impl Resolver {
         attempt: impl Fn(&mut Check<'_>) -> Result<T, ValidationError>,
     ) -> Result<T, ValidationError> {
         let with = |reader| {
-            attempt(&mut Check {
+            let mut check = Check {
                 topic,
                 reader,
                 budget: self.budget(),
                 belonging: BTreeMap::new(),
                 exact_json: BTreeMap::new(),
-            })
+            };
+            (attempt(&mut check), check.budget.steps())
         };
-        match with(self.reader(topic).trusting()) {
-            Err(ValidationError::Invalid(_)) => {
-                with(self.reader(topic)).inspect_err(|error| self.log(topic, error))
-            }
-            outcome => outcome,
+        let outcome = match with(self.reader(topic).trusting()) {
+            // A batch that is refused for its cost would only cost as much again.
+            (Err(ValidationError::Invalid(_)), ..=BATCH_STEPS_MAX) => with(self.reader(topic)).0,
+            (outcome, _) => outcome,
+        };
+        if let Err(error @ ValidationError::Invalid(_)) = &outcome {
+            self.log(topic, error);
         }
+        outcome
     }
 
     /// Many clients show only the code of an error.
