@@ -100,7 +100,9 @@ class Client:
         while True:
             data = receive(self.socket, struct.unpack(">I", receive(self.socket, 4))[0])
             command = decode(data[4 : 4 + struct.unpack_from(">I", data)[0]])
-            if command[1] not in (PING, ACTIVE_CONSUMER_CHANGE):
+            if command[1] == PING:
+                self.socket.sendall(frame(PONG))
+            elif command[1] != ACTIVE_CONSUMER_CHANGE:
                 return command[1], decode(command.get(command[1], b""))
 
     def call(self, request: bytes) -> Response:

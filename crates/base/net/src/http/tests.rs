@@ -92,8 +92,13 @@ impl Running {
     }
 
     async fn send(&self, request: &str) -> TcpStream {
-        let mut client = TcpStream::connect(self.address).await.unwrap();
-        client.write_all(request.as_bytes()).await.unwrap();
+        // The server runs on this thread, so no short timeout begins before the first bytes are there.
+        let mut client = std::net::TcpStream::connect(self.address).unwrap();
+        let (first, rest) = request.as_bytes().split_at(request.len().min(1_024));
+        std::io::Write::write_all(&mut client, first).unwrap();
+        client.set_nonblocking(true).unwrap();
+        let mut client = TcpStream::from_std(client).unwrap();
+        client.write_all(rest).await.unwrap();
         client
     }
 }

@@ -22,6 +22,8 @@ fn founders(nodes: &[(Standing, &[usize])]) -> Vec<usize> {
         let seeds = Vec::from_iter(seeds.iter().map(|at| addresses[*at].clone()));
         let directory = directory();
         let forming = Forming::decide(&options, &seeds, *standing, &|_| true).unwrap();
+        // With the short silence, a busy machine would have one election after the other.
+        let options = Options { silence: World::default().silence, ..options };
         let member = match forming.clone() {
             Forming::Found => Member::found(directory.path(), options),
             Forming::Join { cluster, members } => {
