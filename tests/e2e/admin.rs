@@ -121,19 +121,25 @@ fn clients_leave_descriptors_to_storage() {
     // A dozen new files of the journal.
     (0..24).for_each(|_| produce(&mut producer, "busy", 500_000));
     let kafka = "{protocol=\"kafka\"}";
-    let metrics = eventually("every client is let in or refused", || {
+    let max = f64::from(FILES_MAX / 2);
+    let (metrics, refused) = eventually("every client is let in or refused", || {
         let (status, metrics) = get(&admin, "/metrics");
         assert_eq!(status, 200);
         let all = |name: &str| figure(&metrics, &format!("thetis_connections_{name}_total{kafka}"));
-        (all("accepted") + all("refused") > IDLE as f64).then_some(metrics)
+        let refused = all("refused");
+        let is_full = figure(&metrics, &format!("thetis_connections{kafka}")) == max;
+        (is_full && all("accepted") + refused > IDLE as f64).then_some((metrics, refused))
     });
-    let max = f64::from(FILES_MAX / 2);
     assert_eq!(figure(&metrics, "process_max_fds"), f64::from(FILES_MAX), "the limit is raised");
     assert_eq!(figure(&metrics, "thetis_connections_max"), max);
-    assert_eq!(figure(&metrics, &format!("thetis_connections{kafka}")), max);
     assert_eq!(get(&admin, "/health").0, 200);
-    let log = std::fs::read_to_string(log).expect("the log can be read");
-    let lines = log.lines().filter(|line| line.contains("clients were turned away")).count();
+    // A new client is turned away only if it comes before an idle one has made room for the last.
+    let words = ["clients were turned away", "too many connections"];
+    let log = eventually("the log tells of it", || {
+        let log = std::fs::read_to_string(&log).expect("the log can be read");
+        log.contains(words[usize::from(refused == 0.0)]).then_some(log)
+    });
+    let lines = log.lines().filter(|line| words.iter().any(|it| line.contains(it))).count();
     assert!((1..20).contains(&lines), "{lines} lines for {IDLE} clients:\n{log}");
 
     drop(idle);
