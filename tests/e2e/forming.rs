@@ -174,6 +174,18 @@ fn a_directory_that_is_half_there_founds_no_cluster() {
 
 #[test]
 #[ignore = "ci: slow"]
+fn a_node_that_was_removed_while_it_was_down_says_so() {
+    let mut nodes = Server::builder().cluster(3);
+    nodes[2].stop(Stop::Kill);
+    nodes.await_takeover(3, 0);
+    nodes[0].await_command("cluster remove 3");
+    nodes[2].spawn_again();
+    assert_exits(&mut nodes[2], 1, "this node was removed from the cluster");
+    assert!(nodes[2].latest_log().contains("empty its data directory"));
+}
+
+#[test]
+#[ignore = "ci: slow"]
 fn a_member_that_moves_to_the_address_of_a_stopped_one_does_not_remove_it() {
     let mut nodes = [(); 3].map(|()| node());
     let first = nodes[0].address(Peer).to_owned();

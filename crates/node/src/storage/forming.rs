@@ -228,5 +228,10 @@ pub(super) fn check_running(member: &Member) -> Result<(), Error> {
 }
 
 pub(super) fn not_kept(why: impl Display) -> Error {
+    if why.to_string() == thetis_raft::REMOVED {
+        let remedy =
+            "do not start it again; to have it join as a new node, empty its data directory";
+        return Error::failed(thetis_raft::REMOVED.to_owned()).hint(remedy);
+    }
     Error::failed(format!("the cluster's metadata cannot be kept on this node: {why}"))
 }

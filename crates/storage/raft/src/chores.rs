@@ -1,4 +1,5 @@
-//! What a member does by itself once a second: it ends leases, flushes, compacts its log, and scrubs its files.
+//! What a member does by itself once a second: it ends leases, flushes, compacts its log, scrubs its files, and
+//! notices that it was removed.
 
 use std::io;
 use std::path::Path;
@@ -12,6 +13,7 @@ use crate::card::{CARD_FILE, Card};
 use crate::log::LOG_FILE;
 use crate::message::Call;
 use crate::repair::Findings;
+use crate::router::Router;
 use crate::run::Run;
 
 const CHORES: Duration = Duration::from_secs(1);
@@ -31,6 +33,19 @@ pub(crate) async fn sweep(run: &Run) {
         sleep(CHORES).await;
         if run.leads() {
             let _ = run.leader.answer(Call::Sweep).await;
+        }
+    }
+}
+
+/// Returns once the cluster has removed this member, which no leader tells it unasked.
+pub(crate) async fn until_removed(run: &Run, router: &Router, address: &str) {
+    loop {
+        sleep(CHORES).await;
+        // One without entries may not have been added yet.
+        let has_joined = *run.leader.applied.index.borrow() > 0;
+        let is_forgotten = has_joined && !run.leads() && run.reach.is_uncalled();
+        if is_forgotten && router.is_removed(run.member, address).await {
+            return;
         }
     }
 }

@@ -24,7 +24,7 @@ use tokio::task::block_in_place;
 use tokio::time::{sleep, timeout};
 
 use crate::machine::Applied;
-use crate::message::{Call, Failure, MembersChange, Reply};
+use crate::message::{Call, Failure, MembersChange, REMOVED, Reply};
 use crate::types::{LeaderId, Library, MemberId, Types};
 
 /// How long the leader works on a call before it gives up on a quorum.
@@ -200,10 +200,16 @@ impl Leader {
         let changed = loop {
             self.lead()?;
             if let MembersChange::Move(member, address) = &change {
+                // A deposed leader may not know a new member.
+                self.confirm().await?;
                 let members = self.raft.metrics().borrow_watched().membership_config.clone();
                 // A move is reported several times, and does not bring back a member that was removed.
-                if members.get_node(&member.0).is_none_or(|node| node.addr == *address) {
-                    return Ok(Reply::Ready(members.log_id().map_or(0, |id| id.index())));
+                match members.get_node(&member.0) {
+                    None => return Err(Failure::Refused(REMOVED.to_owned())),
+                    Some(node) if node.addr == *address => {
+                        return Ok(Reply::Ready(members.log_id().map_or(0, |id| id.index())));
+                    }
+                    Some(_) => {}
                 }
             }
             let changed = self.change_once(change.clone()).await;

@@ -55,5 +55,6 @@ pub use frame::inquiry::Standing;
 pub use link::{Dialing, Network, Stream, Tcp};
 pub use log::LOG_FILE;
 pub use member::{Member, Options, Peer, Status};
+pub use message::REMOVED;
 pub use types::{ClusterId, MemberId};
 pub use verify::{FileDamage, Scrubbed, verify};

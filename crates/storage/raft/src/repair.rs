@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use crate::addresses::search::{report, search};
 use crate::chores;
 use crate::files::{Before, FORCE_ADVICE, Files, set_aside};
+use crate::message::REMOVED;
 use crate::reach::probing;
 use crate::router::Router;
 use crate::run::Run;
@@ -133,6 +134,11 @@ impl Supervisor {
             let mut tasks = self.spawn_tasks(&run);
             let trouble = tokio::select! {
                 () = told_to_stop(&mut stop) => None,
+                () = chores::until_removed(&run, &self.router, &self.address) => {
+                    self.findings.failure.send_replace(Some(REMOVED.to_owned()));
+                    self.router.stop();
+                    None
+                }
                 why = run.ended() => Some(why),
                 why = first_failure(&mut tasks) => Some(why),
             };

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::leader::WORK_MAX;
 use crate::link::Links;
-use crate::message::{Call, Failure, Reply, Request};
+use crate::message::{Call, Failure, MembersChange, REMOVED, Reply, Request};
 use crate::run::Run;
 use crate::session::Host;
 use crate::types::{MemberId, unavailable};
@@ -77,6 +77,12 @@ impl Router {
             }),
             reply = self.call_leader(call) => reply,
         }
+    }
+
+    /// Asks the leader once whether it has removed `member`. One of 0.3.0 does not tell.
+    pub(crate) async fn is_removed(&self, member: MemberId, address: &str) -> bool {
+        let asked = Call::Members(MembersChange::Move(member, address.to_owned()));
+        matches!(self.ask(&asked).await, Err(Failure::Refused(why)) if why == REMOVED)
     }
 
     async fn call_leader(&self, call: Call) -> Result<Reply, MetaError> {
