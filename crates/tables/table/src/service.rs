@@ -23,8 +23,6 @@ const APPENDS_MAX: usize = 3;
 const SLOW_APPENDS_MAX: usize = 2;
 /// Files and snapshots of all tables whose metadata stays in memory between steps.
 const CACHED_ITEMS_MAX: u64 = 20_000;
-/// Warnings that a node reports.
-const WARNINGS_MAX: usize = 20;
 
 /// One step. It blocks, and must be run: until then its table waits.
 pub type Job = Box<dyn FnOnce() + Send>;
@@ -274,13 +272,7 @@ impl thetis_report::Tables for Tables {
 
     fn warnings(&self) -> Vec<String> {
         let now = self.now();
-        self.state
-            .lock()
-            .slots
-            .values()
-            .flat_map(|it| it.warnings(now))
-            .take(WARNINGS_MAX)
-            .collect()
+        crate::slot::worst_warnings(self.state.lock().slots.values(), now)
     }
 
     fn drop_table(&self, name: &str, is_dry_run: bool) -> Result<Option<String>, Failure> {

@@ -26,6 +26,8 @@ const FAULT_AFTER: Duration = Duration::from_secs(2);
 const QUEUED_SHOWN_AFTER: Duration = Duration::from_secs(30);
 /// How long a loss of records is a warning.
 const LOSS_SHOWN: Duration = Duration::from_secs(3_600);
+/// Warnings that a node reports.
+const WARNINGS_MAX: usize = 20;
 
 pub(crate) struct Slot {
     /// Tells it from an earlier slot of the same topic, whose step may still run.
@@ -336,7 +338,8 @@ impl Slot {
         }
     }
 
-    pub(crate) fn warnings(&self, now: Duration) -> impl Iterator<Item = String> {
+    /// Each with whether it tells of a fault or a loss, and not only of a delay.
+    fn warnings(&self, now: Duration) -> impl Iterator<Item = (bool, String)> {
         let trimmed: u64 = self.lanes.values().map(Lane::trimmed).sum();
         let recent = self.loss.as_ref().filter(|it| now < it.0 + LOSS_SHOWN).map(|it| it.1.clone());
         let loss = crate::append::loss(trimmed, 0).or(recent);
@@ -346,7 +349,23 @@ impl Slot {
         let queued = self.queued_since.filter(|since| now >= *since + QUEUED_SHOWN_AFTER).map(|since| {
             format!("it has waited {} s for the commits of other tables; `thetis table list` shows which are behind", (now - since).as_secs())
         });
-        let all = self.faults().map(|it| it.1).chain(loss).chain(slowed).chain(queued);
-        all.map(|what| format!("the table of topic {:?}: {what}", self.topic.name))
+        let grave = self.faults().map(|it| it.1).chain(loss).map(|it| (true, it));
+        let all = grave.chain(slowed.into_iter().chain(queued).map(|it| (false, it)));
+        all.map(|(is_grave, what)| {
+            (is_grave, format!("the table of topic {:?}: {what}", self.topic.name))
+        })
     }
+}
+
+/// The warnings of these tables, faults and losses first, and how many more there are.
+pub(crate) fn worst_warnings<'a>(
+    slots: impl Iterator<Item = &'a Slot>,
+    now: Duration,
+) -> Vec<String> {
+    let mut all = Vec::from_iter(slots.flat_map(|it| it.warnings(now)));
+    all.sort_by_key(|(is_grave, _)| !is_grave);
+    let more = all.len().saturating_sub(WARNINGS_MAX);
+    let more =
+        (more > 0).then(|| format!("tables have {more} more warnings; see `thetis table list`"));
+    all.into_iter().take(WARNINGS_MAX).map(|(_, what)| what).chain(more).collect()
 }

@@ -388,3 +388,29 @@ fn costly_records_are_committed_a_few_at_a_time() {
     lake.check(&log);
     assert!(!appender.is_slowed);
 }
+
+#[test]
+fn tables_that_wait_are_warned_of_and_a_loss_comes_first() {
+    use thetis_catalog::{Catalog, Defaults, Format, TopicSpec};
+    use thetis_stream::{Engines, Limits, Store};
+
+    use crate::slot::{Slot, worst_warnings};
+    let (clock, entropy) = (Arc::new(ManualClock::default()), Arc::new(SeededEntropy::new(1)));
+    let engines = Engines::new(Arc::new(thetis_wal::memory::MemoryWal::default()), None);
+    let meta = Arc::new(MemoryStore::new(clock.clone()));
+    let (store, _) = Store::open(engines, meta, clock, entropy, Limits::default()).unwrap();
+    let catalog = Catalog::open(Arc::new(store), Defaults::default()).unwrap();
+    let spec =
+        TopicSpec { name: TOPIC.into(), partitions: 1, format: Format::Kafka, configs: [].into() };
+    let topic = catalog.create(spec).unwrap();
+    let mut slots = Vec::from_iter((0..25).map(|serial| Slot::new(serial, topic.clone())));
+    slots.iter_mut().for_each(|it| it.queued_since = Some(Duration::ZERO));
+    assert!(worst_warnings(slots.iter(), Duration::from_secs(29)).is_empty());
+
+    slots[0].is_slowed = true;
+    slots[24].loss = Some((Duration::ZERO, "it has lost records".to_owned()));
+    let warnings = worst_warnings(slots.iter(), Duration::from_secs(31));
+    for (at, words) in [(0, "lost"), (1, "long to decode"), (2, "waited 31 s"), (20, "7 more")] {
+        assert!(warnings[at].contains(words), "{warnings:?}");
+    }
+}
