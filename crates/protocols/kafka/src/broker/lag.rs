@@ -1,6 +1,7 @@
 //! How far consumer groups are behind. The coordinator of a group reports all of its partitions, and asks other nodes for
 //! the ends of those that they lead. So the nodes together report each partition of each group once.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,24 +62,23 @@ impl Broker {
     pub fn group_lags(&self, max: usize) -> (Vec<GroupLag>, usize) {
         let since = self.cluster.leadership.now();
         let mut commits = Vec::new();
-        let mut count = 0;
         self.groups.each_committed(|log, group, topic, index, offset| {
             let found = self.catalog.get(topic);
             // Deleted a moment ago, and its offsets are about to go.
             let Some(partition) = found.as_ref().and_then(|it| it.place(index)) else { return };
-            count += 1;
-            if commits.len() < max {
-                commits.push(Commit {
-                    log: log.clone(),
-                    group: group.to_owned(),
-                    topic: topic.to_owned(),
-                    index,
-                    partition: partition.clone(),
-                    offset: u64::try_from(offset).unwrap_or(0),
-                });
-            }
+            commits.push(Commit {
+                log: log.clone(),
+                group: group.to_owned(),
+                topic: topic.to_owned(),
+                index,
+                partition: partition.clone(),
+                offset: u64::try_from(offset).unwrap_or(0),
+            });
         });
-        let lags = block_in_place(|| self.cleanup.runtime.block_on(self.lags_of(commits, since)));
+        let count = commits.len();
+        let mut lags =
+            block_in_place(|| self.cleanup.runtime.block_on(self.lags_of(commits, since)));
+        keep_worst(&mut lags, max);
         let omitted = count - lags.len();
         (lags, omitted)
     }
@@ -121,6 +121,22 @@ impl Broker {
         }
         led
     }
+}
+
+/// Keeps the partitions with a lag, and of those the ones whose group is furthest behind in their topic: alerts sum by these two.
+/// `lags` has the partitions of one group and topic next to each other.
+fn keep_worst(lags: &mut Vec<GroupLag>, max: usize) {
+    if lags.len() <= max {
+        return;
+    }
+    let sums =
+        lags.chunk_by(|a, b| (&a.group, &a.topic) == (&b.group, &b.topic)).flat_map(|same| {
+            std::iter::repeat_n(same.iter().map(|it| it.records).sum::<u64>(), same.len())
+        });
+    let sums = Vec::from_iter(sums);
+    let mut ranked = Vec::from_iter(sums.into_iter().zip(lags.drain(..)));
+    ranked.sort_by_key(|(sum, it)| Reverse((it.records > 0, *sum, it.records)));
+    lags.extend(ranked.into_iter().take(max).map(|(_, it)| it));
 }
 
 /// The ends of the partitions that other nodes lead, as far as those respond in time. One request for each shard.

@@ -222,7 +222,7 @@ async fn the_coordinator_reports_the_lag_in_the_partitions_of_all_nodes() {
     let mut partitions = Vec::new();
     for (partition_index, leader) in (0..).zip(cluster.leaders(0).await) {
         append(&cluster.nodes[usize::try_from(leader).unwrap()], partition_index, 10);
-        let committed_offset = partition_index.into();
+        let committed_offset = (3 - partition_index).into();
         partitions.push(OffsetCommitPartition {
             partition_index,
             committed_offset,
@@ -245,7 +245,7 @@ async fn the_coordinator_reports_the_lag_in_the_partitions_of_all_nodes() {
             break lags.iter().map(|it| it.records).collect::<Vec<_>>();
         }
     };
-    assert_eq!(lags(9, 4), [10, 9, 8, 7]);
+    assert_eq!(lags(9, 4), [7, 8, 9, 10]);
     assert_eq!(lags(3, 3), [10, 9, 8]);
     assert_eq!(cluster.nodes[1 - at].group_lags(9), (vec![], 0));
     cluster.shards.leave(1 - at);
