@@ -17,7 +17,7 @@ pub struct Cluster(Vec<Server>);
 
 impl Cluster {
     /// Starts those of the [members](crate::builder::Builder::members) that do not run, in their order. Returns when
-    /// every node sees all replicas in sync: before that, a node refuses a replication factor of 3.
+    /// every node sees all replicas in sync.
     #[must_use]
     pub fn start(members: Vec<Server>) -> Cluster {
         let mut cluster = Cluster(Vec::new());

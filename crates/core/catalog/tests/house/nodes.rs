@@ -22,7 +22,7 @@ pub(crate) struct Nodes {
     pub(crate) catalogs: [Arc<Catalog>; 2],
     peers: [Node; 2],
     /// The nodes that have copies of each shard.
-    copies: Vec<u32>,
+    pub(crate) copies: Vec<u32>,
     /// The node that serves each shard.
     owners: [Option<u32>; 2],
     /// The node to which each shard moves, or has moved, as planned.

@@ -49,6 +49,10 @@ pub(super) fn is_own_setting(name: &str) -> bool {
     name.starts_with("thetis.")
 }
 
+/// How long a new topic waits for nodes that are starting, and the time between two looks.
+const NODES_WAIT_MS_MAX: u64 = 5_000;
+const NODES_LOOK_MS: u64 = 50;
+
 /// An error code and what a person is to be told.
 type Fault = (ErrorCode, String);
 
@@ -57,6 +61,7 @@ fn fault_of(error: &CatalogError) -> Fault {
 }
 
 pub(super) fn create(broker: &Broker, request: CreateTopicsRequest) -> CreateTopicsResponse {
+    await_nodes(broker, &request);
     let mut times: HashMap<&str, usize> = HashMap::new();
     for topic in &request.topics {
         *times.entry(&topic.name).or_default() += 1;
@@ -106,6 +111,25 @@ pub(super) fn create(broker: &Broker, request: CreateTopicsRequest) -> CreateTop
     let topics = topics.collect();
     assign_new(broker, &assigned, request.timeout_ms);
     CreateTopicsResponse { topics, ..CreateTopicsResponse::default() }
+}
+
+/// Waits a little if a request wants more replicas than there are nodes: scripts create their topics while the nodes start,
+/// and no client repeats a request after INVALID_REPLICATION_FACTOR.
+fn await_nodes(broker: &Broker, request: &CreateTopicsRequest) {
+    let factors = request.topics.iter().map(|topic| match topic.assignments.first() {
+        Some(assignment) => assignment.broker_ids.len(),
+        None => usize::try_from(topic.replication_factor).unwrap_or(0),
+    });
+    let wanted = factors.filter(|it| *it <= thetis_catalog::REPLICAS_MAX).max().unwrap_or(0);
+    let lacks_nodes = || {
+        let factor = Nodes::of(&broker.cluster).replication_factor();
+        broker.catalog.is_clustered() && usize::try_from(factor).is_ok_and(|it| it < wanted)
+    };
+    // Half of it, so that the client still gets the refusal.
+    let wait_ms = u64::try_from(request.timeout_ms / 2).unwrap_or(0).min(NODES_WAIT_MS_MAX);
+    for _ in (0..wait_ms / NODES_LOOK_MS).take_while(|_| lacks_nodes()) {
+        thetis_types::thread::sleep(std::time::Duration::from_millis(NODES_LOOK_MS));
+    }
 }
 
 /// Refuses a name that differs only in `.` and `_` from that of a topic, or from an earlier one of the request. Those are

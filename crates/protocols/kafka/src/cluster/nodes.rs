@@ -117,9 +117,11 @@ impl Nodes<'_> {
         self.view.placement(partition.id())?.home.map(wire_id)
     }
 
-    /// Replicas that a new partition gets.
+    /// Replicas that a new partition gets. A node that has just joined has its replicas in a moment.
     pub(crate) fn replication_factor(&self) -> i16 {
-        let replicas = self.view.shards.values().map(|shard| shard.copies.len()).max();
+        let staying = self.view.nodes.values().filter(|node| !node.is_draining).count();
+        let present = self.view.shards.values().map(|shard| shard.copies.len());
+        let replicas = present.chain([staying.min(thetis_catalog::REPLICAS_MAX)]).max();
         i16::try_from(replicas.unwrap_or(1).max(1)).unwrap_or(i16::MAX)
     }
 
