@@ -52,6 +52,12 @@ pub(crate) fn open(
     }
     if catalog.is_clustered() {
         access.follow();
+        let (here, follower) = (Arc::downgrade(catalog), Arc::downgrade(&access));
+        let prefix = access
+            .announce_with(move |keys| here.upgrade().iter().for_each(|it| it.announce(keys)));
+        catalog.follow_announcements(prefix, move |keys| {
+            Ok(follower.upgrade().iter().try_for_each(|access| access.take_over(keys))?)
+        });
     }
     Ok(access)
 }

@@ -1,10 +1,12 @@
-//! Changing the settings of a topic, and with them those of its streams. Owns the order of these writes.
+//! Changing the settings of a topic, and with them those of its streams. Owns the order of these writes. A change
+//! returns once all nodes obey it.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 
 use crate::config::CLEANUP_POLICY;
+use crate::record::topic_key;
 use crate::retention::mark_as_chosen;
 use crate::topics::text_bytes;
 use crate::{
@@ -25,11 +27,14 @@ impl Catalog {
         name: &str,
         configs: BTreeMap<String, String>,
     ) -> Result<Arc<Topic>, CatalogError> {
-        let _act = self.acts.lock();
+        let act = self.acts.lock();
         let missing = || CatalogError::NotFound { name: name.into() };
-        until_uncontended(|| {
+        let topic = until_uncontended(|| {
             self.replace_configs(&self.get(name).ok_or_else(missing)?, configs.clone())
-        })
+        })?;
+        drop(act);
+        self.announce(&[topic_key(name)]);
+        Ok(topic)
     }
 
     /// Replaces the configuration of a topic by what `to` makes of it, and loses no change of another client. `to` may be
@@ -42,15 +47,17 @@ impl Catalog {
         id: TopicId,
         to: impl Fn(BTreeMap<String, String>) -> Result<BTreeMap<String, String>, E>,
     ) -> Result<Result<Arc<Topic>, E>, CatalogError> {
-        let _act = self.acts.lock();
-        until_uncontended(|| {
+        let act = self.acts.lock();
+        let changed = until_uncontended(|| {
             let missing = || CatalogError::NotFound { name: id.to_string() };
             let topic = self.get_by_id(id).ok_or_else(missing)?;
             match to(topic.configs().set().clone()) {
                 Ok(configs) => self.replace_configs(&topic, configs).map(Ok),
                 Err(refused) => Ok(Err(refused)),
             }
-        })
+        })?;
+        drop(act);
+        Ok(changed.inspect(|topic| self.announce(&[topic_key(&topic.name)])))
     }
 
     /// Sets some keys of a topic's configuration, or takes them back with `None`; the others stay

@@ -1,18 +1,22 @@
 //! Creating topics. Owns the checks of a new topic, and binding its name to its streams.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use thetis_meta::{Condition, MetaError};
+use thetis_meta::{Condition, MetaError, Write};
 use thetis_types::StreamId;
 use thetis_types::account::{Account, Purpose};
 
+use crate::collision::{Claims, spelling};
 use crate::names::{Claimed, check_name};
 use crate::shards::Placement;
 use crate::topics::bytes_of;
 use crate::{
-    Catalog, CatalogError, Configs, Format, PARTITIONS_MAX, Topic, TopicId, TopicRecord, TopicSpec,
-    admit, is_internal, segments, stream_spec,
+    CHANGE_TRIES_MAX, Catalog, CatalogError, Configs, Format, PARTITIONS_MAX, Topic, TopicId,
+    TopicRecord, TopicSpec, admit, is_internal, segments, stream_spec,
 };
+
+type Created = Result<Arc<Topic>, CatalogError>;
 
 impl TopicSpec {
     fn bytes(&self) -> usize {
@@ -125,29 +129,70 @@ impl Catalog {
             Ok(locked) => locked,
             Err(error) => return vec![Err(error); specs.len()],
         };
+        let mut outcomes = self.create_claimed(&specs, &deleting, placement);
+        for _ in 1..CHANGE_TRIES_MAX {
+            let is_contended = |it: &Created| matches!(it, Err(CatalogError::Contended { .. }));
+            let again = specs.iter().zip(&mut outcomes).filter(|(_, it)| is_contended(it));
+            let (again, places): (Vec<_>, Vec<_>) = again.map(|(it, at)| (it.clone(), at)).unzip();
+            if again.is_empty() {
+                break;
+            }
+            let repeated = self.create_claimed(&again, &deleting, placement);
+            places.into_iter().zip(repeated).for_each(|(place, outcome)| *place = outcome);
+        }
+        outcomes
+    }
+
+    /// One try, between claiming the spellings of the names and releasing them.
+    fn create_claimed(
+        &self,
+        specs: &[TopicSpec],
+        deleting: &BTreeSet<String>,
+        placement: Placement,
+    ) -> Vec<Created> {
+        let claims = match self.claim_spellings(specs) {
+            Ok(claims) => claims,
+            Err(error) => return vec![Err(error); specs.len()],
+        };
+        let outcomes = self.create_checked(specs, deleting, placement, &claims);
+        self.release_spellings(claims);
+        outcomes
+    }
+
+    fn create_checked(
+        &self,
+        specs: &[TopicSpec],
+        deleting: &BTreeSet<String>,
+        placement: Placement,
+        claims: &Claims,
+    ) -> Vec<Created> {
         let mut claimed = Claimed::default();
         let mut partitions = 0;
         let mut bytes = 0;
-        let checked: Vec<Result<TopicSpec, CatalogError>> = specs
-            .into_iter()
+        let checked: Vec<Result<&TopicSpec, CatalogError>> = specs
+            .iter()
             .map(|spec| {
-                self.check_known(&spec)?;
+                self.check_known(spec)?;
                 if deleting.contains(&spec.name) {
-                    return Err(CatalogError::Deleting { name: spec.name });
+                    return Err(CatalogError::Deleting { name: spec.name.clone() });
+                }
+                if spelling(spec).is_some() && self.find_colliding(&spec.name).is_some() {
+                    let fault = "another topic's name differs from it only in '.' and '_'";
+                    return Err(CatalogError::Name { name: spec.name.clone(), fault });
                 }
                 self.check_total(
                     &spec.name,
                     partitions + spec.partitions as usize,
                     bytes + spec.bytes(),
                 )?;
-                claimed.claim(&spec)?;
+                claimed.claim(spec)?;
                 partitions += spec.partitions as usize;
                 bytes += spec.bytes();
                 Ok(spec)
             })
             .collect();
-        let good: Vec<&TopicSpec> = checked.iter().flatten().collect();
-        let mut made = match self.bind(&good, placement) {
+        let good: Vec<&TopicSpec> = checked.iter().flatten().copied().collect();
+        let mut made = match self.bind(&good, placement, claims) {
             Ok(made) => made.into_iter(),
             Err(error) => {
                 return checked.into_iter().map(|spec| spec.and(Err(error.clone()))).collect();
@@ -162,7 +207,8 @@ impl Catalog {
         &self,
         specs: &[&TopicSpec],
         placement: Placement,
-    ) -> Result<Vec<Result<Arc<Topic>, CatalogError>>, CatalogError> {
+        claims: &Claims,
+    ) -> Result<Vec<Created>, CatalogError> {
         let is_level_one = !self.may_have_released_leaders();
         let ids = specs.iter().map(|_| TopicId::random(&self.shards.environment.entropy));
         let ids: Vec<TopicId> =
@@ -183,7 +229,11 @@ impl Catalog {
             configs: spec.configs.clone(),
         };
         let records: Vec<TopicRecord> = specs.iter().zip(ids).map(record).collect();
-        let puts = records.iter().map(|record| self.put(record, Condition::Absent)).collect();
+        let puts = specs.iter().zip(&records).map(|(spec, record)| {
+            let guard = spelling(spec).and_then(|it| claims.get(&it).cloned());
+            Write { guard, ..self.put(record, Condition::Absent) }
+        });
+        let puts = puts.collect();
         let written = self.make(streams, puts);
         let bound = records.into_iter().zip(written).map(|(record, written)| {
             // After an unknown outcome the name may be bound to the streams, so they stay.
@@ -192,8 +242,10 @@ impl Catalog {
                 self.shards.abandon(&streams);
             }
             let Some(version) = written? else {
-                self.look_again(&record.name)?;
-                return Err(CatalogError::Exists { name: record.name });
+                return Err(match self.look_again(&record.name)? {
+                    None if !claims.is_empty() => CatalogError::Contended { name: record.name },
+                    _ => CatalogError::Exists { name: record.name },
+                });
             };
             let topic = Arc::new(Topic::new(record, version, &self.shards, &self.defaults)?);
             self.topics.write().insert(topic.clone());

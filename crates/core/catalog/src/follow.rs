@@ -197,7 +197,7 @@ impl Catalog {
         self.list().iter().map(|topic| topic_key(&topic.name)).collect()
     }
 
-    fn follow(&self) -> Result<bool, CatalogError> {
+    pub(crate) fn follow(&self) -> Result<bool, CatalogError> {
         let mut has_changed = false;
         let apply = |key: &Key, stored| self.follow_key(key, stored).map(|it| has_changed |= it);
         self.feed.catch_up(|| self.topic_keys(), apply)?;

@@ -66,6 +66,14 @@ pub trait TopicHooks: Send + Sync {
         streams.iter().try_for_each(|(topic, stream)| self.removing(topic, stream))
     }
 
+    /// Waits until no records that were read before this call are still on their way to the compacted view of `stream`.
+    fn await_view(&self, _stream: &Stream) {}
+
+    /// The consumers of `streams` that get their unacknowledged records again from another leader.
+    fn consumers(&self, _streams: &[Stream]) -> Vec<Arc<dyn crate::Consumers>> {
+        Vec::new()
+    }
+
     /// What the protocol keeps for `stream` in its shard, because it is about to move; the next part gets it from
     /// [`Catalog::handed_over`]. The stream takes no appends and gives no [`Hold`](thetis_stream::Hold)s meanwhile, and
     /// producers wait. The move may still fail.

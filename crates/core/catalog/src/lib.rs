@@ -7,6 +7,9 @@
 //! | `closing` | how the leaders of a deleted topic confirm that it takes no more records |
 //! | `config`, `configure` | the table of settings; changing them |
 //! | `retention`, `retain` | how long records stay; trimming |
+//! | `losses` | records that were deleted before a reader had them |
+//! | `settling` | letting consumers finish their records before a move |
+//! | `announce` | having all nodes obey a change before its client is told |
 //! | `support` | settings that this process or its cluster cannot put into effect |
 //! | `tables` | which records the table of a topic still needs |
 //! | `gate` | whether a partition takes records: terminated, exclusive, over quota |
@@ -23,6 +26,7 @@
 //! not written, are closed at once and deleted later ([`Store::abandon`]). After a crash the next open
 //! recognises them by their label.
 
+mod announce;
 mod assignment;
 pub mod bucket;
 mod closing;
@@ -40,6 +44,7 @@ mod held;
 mod hooks;
 mod load;
 mod locate;
+mod losses;
 mod moves;
 mod names;
 mod partition;
@@ -50,6 +55,7 @@ mod retention;
 mod roles;
 mod schemas;
 mod segments;
+mod settling;
 mod shards;
 mod status;
 mod support;
@@ -80,6 +86,7 @@ pub use gate::{Closed, Gate};
 pub use hooks::{HookError, TopicHooks};
 use load::Loading;
 pub use locate::Location;
+pub use losses::{Cut, Loss, Unread};
 pub use moves::{
     DRAIN_BYTES_PER_SECOND, Drains, MoveRequest, Place, Places, StoredPlace, move_requests_key,
     places_key,
@@ -89,10 +96,12 @@ pub use partition::{Partition, Partitions, Segments};
 pub use record::{Format, TopicId, TopicRecord, TopicSegment};
 use record::{record_at, topic_key};
 pub use replicas::{REPLICAS_MAX, ReplicaError, Replicas};
+pub use retain::{Held, HeldRecords, Holder, Outlook, Threat, start_of_last};
 pub use retention::{Retention, RetentionPolicies, RetentionPolicy};
 pub use roles::MinInSync;
 pub use schemas::{InvalidRecord, RecordSchemas, ValidationError};
 pub use segments::SEGMENTS_MAX;
+pub use settling::{Consumers, Settled};
 pub use shards::{Environment, shard_key};
 use shards::{Planned, Shards};
 pub use status::{Applied, Inherited, STATUS, Status};
@@ -150,6 +159,10 @@ pub struct Catalog {
     /// Partitions of all topics beyond which no more are made, if that is limited.
     partitions_total_max: OnceLock<usize>,
     assigner: OnceLock<Arc<dyn Assigner>>,
+    /// Held by retention from its last look at the subscriptions until the trim.
+    trimming: Mutex<()>,
+    losses: losses::Losses,
+    audience: announce::Audience,
 }
 
 impl Catalog {
@@ -200,6 +213,9 @@ impl Catalog {
             deleting: Mutex::default(),
             partitions_total_max: OnceLock::new(),
             assigner: OnceLock::new(),
+            trimming: Mutex::default(),
+            losses: losses::Losses::default(),
+            audience: announce::Audience::default(),
         })
     }
 

@@ -59,6 +59,12 @@ impl TopicId {
     pub(crate) fn of_label(label: &str) -> Option<TopicId> {
         label.split_once('/')?.0.parse().ok().map(TopicId)
     }
+
+    /// The topic and the index of the partition that a stream with this label belongs to, also after a move.
+    #[must_use]
+    pub fn partition_of_label(label: &str) -> Option<(TopicId, u32)> {
+        TopicId::of_label(label).zip(label.split_once('/')?.1.parse().ok())
+    }
 }
 
 impl fmt::Display for TopicId {

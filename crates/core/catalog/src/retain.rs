@@ -1,53 +1,22 @@
 //! Applies retention: trims each stream as far as its topic's age and size limits allow. Nothing else trims by age or size.
-//!
-//! Decides from frame headers alone and only ever moves a trim offset. Every entry that goes was
-//! looked at: there is no bound that could be missing. What cannot be judged stays: an entry without a
-//! timestamp goes only with a later one that is old. What time it is, the store says: a system clock that jumps ahead
-//! makes no record old.
+//! It only ever moves a trim offset.
+
+mod limits;
+mod outlook;
 
 use std::sync::Arc;
 
 use thetis_meta::{BATCH_WRITES_MAX, Key, KeyRange, MetaError};
-use thetis_stream::{ReadError, Stream, StreamError};
+use thetis_stream::Stream;
 use thetis_types::Offset;
 
+pub use self::limits::start_of_last;
+use self::limits::{Limits, beyond_hold, cut_of};
+pub use self::outlook::{Held, HeldRecords, Holder, Outlook, Threat};
 use crate::{
-    Catalog, CatalogError, Format, HookError, Retention, RetentionPolicies, RetentionPolicy, Topic,
-    TopicHooks,
+    Catalog, CatalogError, Cut, Format, HookError, Retention, RetentionPolicies, RetentionPolicy,
+    Topic, TopicHooks,
 };
-
-/// Entries judged at a time.
-const PAGE_ENTRIES: usize = 1_024;
-
-/// Entries judged in one stream by one call; the next call goes on.
-const STREAM_ENTRIES_MAX: usize = 256 * PAGE_ENTRIES;
-
-/// Entries without a timestamp that are passed in a row. The next call gets behind a longer run by a search.
-const UNDATED_ENTRIES_MAX: usize = PAGE_ENTRIES - 1;
-
-/// What an entry must exceed to stay.
-#[derive(Clone, Copy, Debug)]
-struct Limits {
-    /// Entries whose largest timestamp is below this go.
-    keep_from_ms: Option<i64>,
-    /// Entries go while at least this many bytes remain after them.
-    keep_bytes: Option<u64>,
-}
-
-impl Limits {
-    fn of(retention: Retention, now_ms: i64) -> Limits {
-        Limits {
-            keep_from_ms: retention.age_ms.map(|age_ms| now_ms.saturating_sub_unsigned(age_ms)),
-            keep_bytes: retention.bytes,
-        }
-    }
-
-    /// Whether an entry goes, with `bytes_after` bytes remaining without it.
-    fn lets_go(&self, max_timestamp: i64, bytes_after: u64) -> bool {
-        let is_old = max_timestamp >= 0 && self.keep_from_ms.is_some_and(|ms| max_timestamp < ms);
-        is_old || self.keep_bytes.is_some_and(|keep| bytes_after >= keep)
-    }
-}
 
 impl Catalog {
     /// Deletes what deleted topics have left, and trims every stream that is past its topic's limits; returns
@@ -86,9 +55,17 @@ impl Catalog {
         if let Some(store) = self.shards.store(stream.part().shard())
             && let Some(view) = store.view_of(stream.part())?
         {
+            // A copy that has read the deleted records would add them behind the end that is trimmed here.
+            self.hooks().iter().for_each(|hooks| hooks.await_view(stream));
             view.trim(before.min(view.committed_end()))?;
         }
         Ok(start)
+    }
+
+    /// Waits for the trims that are under way. Call it after a subscription was created or set back, and before its client is
+    /// told: later trims see the subscription, and the running ones may not have.
+    pub fn await_trims(&self) {
+        drop(self.trimming.lock());
     }
 
     fn retain_where(&self, applies: impl Fn(&Topic) -> bool) -> usize {
@@ -103,6 +80,7 @@ impl Catalog {
             tracing::warn!(%error, "retention policies cannot be read, so nothing is trimmed");
             0
         });
+        self.forget_old_losses();
         for topic in &topics {
             if let Err(error) = self.drop_trimmed(topic) {
                 tracing::debug!(topic = topic.name, %error, "trimmed segments stay for now");
@@ -123,7 +101,11 @@ impl Catalog {
     ) -> Result<Policies<'a>, HookError> {
         let known = hooks.iter().find_map(|it| it.retention().transpose()).transpose()?;
         let are_unread = known.is_none() && self.has_policies()?;
-        Ok(Policies { known, are_unread })
+        let mut has_unread_subscriptions = false;
+        for store in self.stores().iter().filter(|_| known.is_none()) {
+            has_unread_subscriptions |= store.has_own("cursors")?;
+        }
+        Ok(Policies { known, are_unread, has_unread_subscriptions })
     }
 
     fn trim_all(&self, topics: &[Arc<Topic>]) -> Result<usize, HookError> {
@@ -137,13 +119,16 @@ impl Catalog {
         if plans.is_empty() {
             return Ok(0);
         }
+        let cuts = Vec::from_iter(plans.iter().flat_map(|plan| &plan.trims).map(|it| it.cut));
+        // Before the trim: afterwards a reader soon goes on at the new start, and nothing shows what it has missed.
+        let Some(mut unread) = self.find_unread(&cuts) else { return Ok(0) };
         // SUBTLE: settings and policies may have been old when the cuts were computed, by any time. A cut counts only if
         // they still hold afterwards, so no record goes that was within a retention when that was raised.
         let policies = self.policies(&hooks)?;
         let names: Vec<&str> = plans.iter().map(|plan| plan.topic.name.as_str()).collect();
         let are_current = self.refresh_topics(&names).is_ok();
         let mut due = Vec::new();
-        for Plan { topic, rule, cuts } in plans {
+        for Plan { topic, rule, trims } in plans {
             let now = match are_current {
                 true => Ok(self.get(&topic.name)),
                 false => self.refresh_topic(&topic.name),
@@ -157,9 +142,13 @@ impl Catalog {
                     continue;
                 }
             }
-            due.extend(cuts.into_iter().map(|(stream, cut)| Trim { topic, rule, stream, cut }));
+            due.extend(trims);
         }
-        Ok(due.chunks(BATCH_WRITES_MAX).map(|due| self.trim_batch(due, &policies, &hooks)).sum())
+        let count =
+            due.chunks(BATCH_WRITES_MAX).map(|due| self.trim_batch(due, &policies, &hooks)).sum();
+        unread.retain(|(cut, _)| cut.stream.trim_offset() >= cut.before);
+        self.note_losses(&unread);
+        Ok(count)
     }
 
     /// Returns how many streams were trimmed.
@@ -169,11 +158,13 @@ impl Catalog {
         policies: &Policies<'_>,
         hooks: &[Arc<dyn TopicHooks>],
     ) -> usize {
-        let is_free = |it: &&Trim<'_>| {
-            let end = or_warn(it.topic, it.stream, policies.end(it.stream, it.rule));
-            end.is_some_and(|end| it.cut <= end)
+        let _trimming = self.trimming.lock();
+        let is_free = |Trim { cut, forced }: &&Trim<'_>| {
+            cut.before <= *forced
+                || or_warn(cut.topic, cut.stream, policies.acknowledged_end(cut.stream))
+                    .is_some_and(|end| cut.before <= end)
         };
-        let mut due: Vec<&Trim<'_>> = due.iter().filter(is_free).collect();
+        let mut due: Vec<Cut<'_>> = due.iter().filter(is_free).map(|it| it.cut).collect();
         let streams: Vec<(&Topic, &Stream)> = due.iter().map(|it| (it.topic, it.stream)).collect();
         if hooks.iter().any(|hooks| hooks.removing_all(&streams).is_err()) {
             due.retain(|it| {
@@ -181,7 +172,7 @@ impl Catalog {
                 or_warn(it.topic, it.stream, saved.map_err(HookError::from)).is_some()
             });
         }
-        let cuts: Vec<(&Stream, Offset)> = due.iter().map(|it| (it.stream, it.cut)).collect();
+        let cuts: Vec<(&Stream, Offset)> = due.iter().map(|it| (it.stream, it.before)).collect();
         let outcomes = due.iter().zip(Stream::trim_all(&cuts));
         outcomes
             .filter_map(|(it, done)| or_warn(it.topic, it.stream, done.map_err(HookError::from)))
@@ -207,7 +198,8 @@ fn or_warn<T>(topic: &Topic, stream: &Stream, outcome: Result<T, HookError>) -> 
 #[derive(Clone, Copy, PartialEq)]
 struct Rule {
     retention: Retention,
-    keeps_backlog: bool,
+    /// The part of it that also deletes unacknowledged records.
+    of_backlog: Retention,
     /// With a table, the bytes that stay for it beyond the retention.
     table_hold_bytes: Option<u64>,
 }
@@ -216,15 +208,14 @@ struct Rule {
 struct Plan<'a> {
     topic: &'a Topic,
     rule: Rule,
-    cuts: Vec<(&'a Stream, Offset)>,
+    trims: Vec<Trim<'a>>,
 }
 
-/// Where one stream is to begin, by a rule that still holds.
+/// Where one stream is to begin.
 struct Trim<'a> {
-    topic: &'a Topic,
-    rule: Rule,
-    stream: &'a Stream,
-    cut: Offset,
+    cut: Cut<'a>,
+    /// The records before this offset go although a subscription has not acknowledged them.
+    forced: Offset,
 }
 
 /// The retention policies of protocols, as they were read at one time.
@@ -232,6 +223,7 @@ pub(crate) struct Policies<'a> {
     known: Option<Box<dyn RetentionPolicies + 'a>>,
     /// A process without the Pulsar server cannot read its policies and subscriptions, which may keep more.
     are_unread: bool,
+    has_unread_subscriptions: bool,
 }
 
 impl Policies<'_> {
@@ -249,21 +241,23 @@ impl Policies<'_> {
     fn rule(&self, topic: &Topic) -> Option<Rule> {
         let policy = self.of(topic)?;
         let retention = topic.retention(&policy);
-        let keeps_backlog = topic.keeps_backlog(&policy);
+        let of_backlog = topic.backlog_retention(&policy);
         let hold_bytes = u64::try_from(topic.config().table_hold_bytes).unwrap_or(u64::MAX);
         let table_hold_bytes = topic.has_table().then_some(hold_bytes);
         (retention != Retention::FOREVER).then_some(Rule {
             retention,
-            keeps_backlog,
+            of_backlog,
             table_hold_bytes,
         })
     }
 
-    /// The offset from which everything stays, whatever its age.
-    fn end(&self, stream: &Stream, rule: Rule) -> Result<Offset, HookError> {
+    /// The offset up to which all subscriptions have acknowledged everything.
+    fn acknowledged_end(&self, stream: &Stream) -> Result<Offset, HookError> {
+        if self.has_unread_subscriptions {
+            return Ok(stream.trim_offset());
+        }
         let end = stream.committed_end();
-        let backlogs = self.known.as_ref().filter(|_| rule.keeps_backlog);
-        let needed = backlogs.map(|it| it.backlog_from(stream)).transpose()?.flatten();
+        let needed = self.known.as_ref().map(|it| it.backlog_from(stream)).transpose()?.flatten();
         Ok(needed.map_or(end, |needed| needed.min(end)))
     }
 
@@ -281,115 +275,36 @@ impl Policies<'_> {
     /// None if nothing of the topic is to go.
     fn plan<'t>(&self, catalog: &Catalog, topic: &'t Topic) -> Option<Plan<'t>> {
         let rule = self.rule(topic)?;
-        let mut cuts = Vec::new();
-        for stream in topic.here().filter(|it| has_records(it)) {
-            let limits = Limits::of(rule.retention, stream.believed_ms());
-            let table = catalog.table_offset(topic, stream).zip(rule.table_hold_bytes);
-            let cut = self.end(stream, rule).and_then(|mut end| {
-                if let Some((needed, hold_bytes)) = table.filter(|(needed, _)| *needed < end) {
-                    end = needed.max(beyond_hold(stream, limits, hold_bytes, end)?);
-                }
-                Ok(cut_of(stream, limits, end)?)
-            });
-            let cut = cut.and_then(|cut| self.released(topic, stream, cut));
-            cuts.extend(or_warn(topic, stream, cut).flatten().map(|cut| (stream, cut)));
+        let trim = |stream| or_warn(topic, stream, self.trim(catalog, topic, stream, rule))?;
+        let trims = Vec::from_iter(topic.here().filter(|it| has_records(it)).filter_map(trim));
+        (!trims.is_empty()).then_some(Plan { topic, rule, trims })
+    }
+
+    /// None if nothing of the stream is to go.
+    fn trim<'t>(
+        &self,
+        catalog: &Catalog,
+        topic: &'t Topic,
+        stream: &'t Stream,
+        rule: Rule,
+    ) -> Result<Option<Trim<'t>>, HookError> {
+        let now_ms = stream.believed_ms();
+        let limits = Limits::of(rule.retention, now_ms);
+        let mut end = stream.committed_end();
+        let table = catalog.table_offset(topic, stream).zip(rule.table_hold_bytes);
+        if let Some((needed, hold_bytes)) = table.filter(|(needed, _)| *needed < end) {
+            end = needed.max(beyond_hold(stream, limits, hold_bytes, end)?);
         }
-        (!cuts.is_empty()).then_some(Plan { topic, rule, cuts })
-    }
-}
-
-/// The end of the entries below `end` that lie more than `hold_bytes` before those that `limits` keep.
-fn beyond_hold(
-    stream: &Stream,
-    limits: Limits,
-    hold_bytes: u64,
-    end: Offset,
-) -> Result<Offset, HookError> {
-    let mut kept = limits.keep_bytes.unwrap_or(u64::MAX);
-    if let Some(ms) = limits.keep_from_ms {
-        let young = stream.first_at_time(ms)?.map(|it| stream.bytes_between(it, Offset(u64::MAX)));
-        kept = kept.min(young.transpose()?.unwrap_or(0));
-    }
-    let with_hold =
-        Limits { keep_from_ms: None, keep_bytes: Some(kept.saturating_add(hold_bytes)) };
-    Ok(cut_of(stream, with_hold, end)?.unwrap_or_default())
-}
-
-/// The end of what `limits` let go of the entries below `end`; none if that is nothing.
-fn cut_of(stream: &Stream, limits: Limits, end: Offset) -> Result<Option<Offset>, CatalogError> {
-    let start = stream.trim_offset();
-    if start >= end {
-        return Ok(None);
-    }
-    let mut cut = behind_undated(stream, start, limits).map_err(StreamError::from)?.min(end);
-    let mut bytes = match limits.keep_bytes {
-        Some(_) => stream.bytes_between(cut, Offset(u64::MAX)).map_err(StreamError::from)?,
-        None => 0,
-    };
-    let mut at = cut;
-    let mut judged = 0;
-    // Entries without a timestamp between `cut` and `at`. Compaction leaves one wherever it removes records.
-    let mut undated = 0;
-    'judging: while at < end && judged < STREAM_ENTRIES_MAX {
-        let page = stream.headers(at, PAGE_ENTRIES).map_err(StreamError::from)?;
-        if page.is_empty() {
-            break;
-        }
-        for header in page {
-            at = header.base_offset.plus(u64::from(header.record_count));
-            bytes = bytes.saturating_sub(u64::from(header.payload_bytes));
-            judged += 1;
-            if at <= end && limits.lets_go(header.max_timestamp, bytes) {
-                cut = at;
-                undated = 0;
-            } else if at < end && header.max_timestamp < 0 && undated < UNDATED_ENTRIES_MAX {
-                undated += 1;
-            } else {
-                break 'judging;
-            }
-        }
-    }
-    Ok((cut > start).then_some(cut))
-}
-
-/// Where judging begins: behind entries without a timestamp if the first one behind them that has one is old.
-/// They were appended before it. Else nothing behind them would ever go.
-fn behind_undated(stream: &Stream, start: Offset, limits: Limits) -> Result<Offset, ReadError> {
-    let Some(keep_from_ms) = limits.keep_from_ms else { return Ok(start) };
-    let date = |at| {
-        let headers = stream.headers(at, 1)?;
-        Ok::<_, ReadError>(headers.first().map(|header| header.max_timestamp))
-    };
-    if date(start)?.is_none_or(|ms| ms >= 0) {
-        return Ok(start);
-    }
-    let Some(dated) = stream.first_at_time(0)? else { return Ok(start) };
-    let is_old = date(dated)?.is_some_and(|ms| (0..keep_from_ms).contains(&ms));
-    Ok(if is_old { dated.max(start) } else { start })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_cannot_be_judged_stays() {
-        let by_age = Limits { keep_from_ms: Some(1_000), keep_bytes: None };
-        assert!(by_age.lets_go(999, 0));
-        assert!(!by_age.lets_go(1_000, 0));
-        assert!(!by_age.lets_go(-1, 0), "no timestamp");
-        assert!(!by_age.lets_go(i64::MAX, 0), "stamped in the future");
-        assert!(by_age.lets_go(0, 0), "1970");
-        let by_size = Limits { keep_from_ms: None, keep_bytes: Some(10) };
-        assert!(by_size.lets_go(-1, 10));
-        assert!(!by_size.lets_go(-1, 9));
-    }
-
-    #[test]
-    fn a_clock_before_1970_and_an_endless_age_keep_everything() {
-        let early = Limits::of(Retention::of(604_800_000, -1), -5);
-        assert!(!early.lets_go(0, 0));
-        let longest = Limits::of(Retention::of(i64::MAX, -1), i64::MIN);
-        assert!(!longest.lets_go(0, 0));
+        let forced = match rule.of_backlog {
+            Retention::FOREVER => None,
+            of_backlog => cut_of(stream, Limits::of(of_backlog, now_ms), end)?,
+        };
+        let acknowledged = match rule.of_backlog == rule.retention {
+            true => None,
+            false => cut_of(stream, limits, end.min(self.acknowledged_end(stream)?))?,
+        };
+        let before = self.released(topic, stream, forced.max(acknowledged))?;
+        let forced = forced.unwrap_or_default();
+        Ok(before.map(|before| Trim { cut: Cut { topic, stream, before }, forced }))
     }
 }

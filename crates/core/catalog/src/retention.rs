@@ -61,6 +61,19 @@ pub trait RetentionPolicies {
     /// The subscriptions cannot be read.
     fn backlog_from(&self, stream: &Stream) -> Result<Option<Offset>, HookError>;
 
+    /// The subscriptions that have not acknowledged a record of `stream` before an offset, the furthest behind first.
+    ///
+    /// # Errors
+    /// The subscriptions cannot be read.
+    fn holders(&self, _stream: &Stream, _before: Offset) -> Result<Vec<String>, HookError> {
+        Ok(Vec::new())
+    }
+
+    /// The limits beyond which the protocol itself drops unacknowledged records of `topic`.
+    fn expiry(&self, _topic: &Topic) -> Retention {
+        Retention::FOREVER
+    }
+
     /// Copies what is to outlive the retention of the records before `cut`. Returns how far `stream` may be trimmed now.
     ///
     /// # Errors
@@ -109,6 +122,22 @@ fn combine(format: Format, configs: &Configs, policy: &RetentionPolicy) -> Reten
     policy.of_topic.map_or(own, |of_topic| own.or(of_topic))
 }
 
+/// Only limits that are set on the topic count, never the server's defaults. Pulsar's clients expect that even a size spares
+/// the backlog.
+fn of_backlog(format: Format, configs: &Configs, policy: &RetentionPolicy) -> Retention {
+    if policy.keeps_backlog {
+        return Retention::FOREVER;
+    }
+    let sets = |key| configs.set().contains_key(key);
+    let sets_age = sets(RETENTION_MS) && configs.typed().retention_ms >= 0;
+    let is_pulsars = format == Format::Pulsar || policy.of_namespace.is_some();
+    let Retention { age_ms, bytes } = combine(format, configs, policy);
+    Retention {
+        age_ms: age_ms.filter(|_| sets_age),
+        bytes: bytes.filter(|_| sets(RETENTION_BYTES) && (sets_age || !is_pulsars)),
+    }
+}
+
 impl Topic {
     /// The retention that holds for it.
     #[must_use]
@@ -124,12 +153,9 @@ impl Topic {
         has_limit && !is_placeholder(self.format, set)
     }
 
-    /// Whether records stay beyond its retention until all subscriptions have acknowledged them.
-    pub(crate) fn keeps_backlog(&self, policy: &RetentionPolicy) -> bool {
-        let configs = self.configs();
-        let sets_age = configs.set().contains_key(RETENTION_MS) && self.config().retention_ms >= 0;
-        let is_pulsars = self.format == Format::Pulsar || policy.of_namespace.is_some();
-        policy.keeps_backlog || (is_pulsars && !sets_age)
+    /// The limits that also delete records which a subscription has not acknowledged.
+    pub(crate) fn backlog_retention(&self, policy: &RetentionPolicy) -> Retention {
+        of_backlog(self.format, self.configs(), policy)
     }
 }
 

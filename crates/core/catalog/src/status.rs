@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{RETENTION_BYTES, RETENTION_MS};
-use crate::{Catalog, Configs, Format, HookError, Retention, RetentionPolicy, Topic};
+use crate::{Catalog, Configs, Format, HeldRecords, HookError, Retention, RetentionPolicy, Topic};
 
 /// The name of the read-only setting whose value is a [`Status`] in JSON.
 pub const STATUS: &str = "thetis.status";
@@ -19,6 +19,9 @@ pub struct Status {
     pub applied: Vec<Applied>,
     /// The states of the partitions that this node leads and that take no records, by index.
     pub closed: BTreeMap<i32, String>,
+    /// What keeps records of those partitions beyond their retention. [`Catalog::status`] leaves it empty.
+    #[serde(default)]
+    pub held: HeldRecords,
 }
 
 /// One thing that holds for a topic.
@@ -75,7 +78,7 @@ impl Catalog {
         let partitions = (0..).zip(&topic.partitions).filter(|_| topic.segments().is_none());
         let closed = partitions
             .filter_map(|(index, it)| Some((index, self.check_open(it.here()?).err()?.state())));
-        Ok(Status { applied: all, closed: closed.collect() })
+        Ok(Status { applied: all, closed: closed.collect(), held: HeldRecords::default() })
     }
 }
 
@@ -104,7 +107,9 @@ fn retention(topic: &Topic, policy: &RetentionPolicy) -> Vec<Applied> {
         applied(key, of(holds).map_or("-1".to_owned(), |limit| limit.to_string()), why)
     };
     let mut all = vec![limit(RETENTION_MS, |it| it.age_ms), limit(RETENTION_BYTES, |it| it.bytes)];
-    if holds != Retention::FOREVER && topic.keeps_backlog(policy) {
+    let is_pulsars =
+        policy.keeps_backlog || topic.format == Format::Pulsar || policy.of_namespace.is_some();
+    if is_pulsars && holds != topic.backlog_retention(policy) {
         let why = match (policy.keeps_backlog, topic.format) {
             (true, _) => "the retention was set through Pulsar",
             (false, Format::Pulsar) => "the topic was created through Pulsar",

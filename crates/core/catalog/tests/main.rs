@@ -7,6 +7,7 @@ mod names;
 #[path = "house/nodes.rs"]
 mod nodes;
 mod profiles;
+mod races;
 mod retention;
 mod rig;
 mod shards;

@@ -39,6 +39,7 @@
 //! | `caught_up` | whether this node's replicas are in sync, for rolling restarts |
 //! | `operator`, `relocate`, `forced` | what operators can do; the ways back after too many nodes were lost |
 
+mod announce;
 mod assign;
 mod balance;
 mod balancer;
@@ -225,6 +226,7 @@ impl Cluster {
         let state = Arc::clone(&node.seen.lock().0);
         node.fence_own(&state);
         node.share_parts();
+        node.share_announcements();
         retry(keep_waiting, || node.found_shards())?;
         let spawn = |name: &str, work: fn(&Arc<Running>)| {
             let node = Arc::clone(&node);

@@ -305,6 +305,11 @@ impl Running {
             && others.count() >= quorum(state.replica_nodes(served.shard).len());
         if better.is_some() || is_in_the_way {
             self.begin(served.shard, state, move |node, _| {
+                let store =
+                    node.catalog.stores().into_iter().find(|it| it.limits().shard == served.shard);
+                let streams =
+                    store.filter(|_| !is_in_the_way).map(|it| it.parts()).unwrap_or_default();
+                let _settled = node.catalog.settle_consumers(&streams);
                 node.hand_over(&served, better);
                 Ok(())
             });

@@ -92,7 +92,13 @@ impl Credential {
         Credential::of_salted(mechanism, &salted, salt, iterations)
     }
 
-    /// The same for a password that is salted already.
+    /// A slow hash of a password that needs no stored salt.
+    pub(crate) fn mark_of(user: &str, password: &str) -> Vec<u8> {
+        let iterations = NonZeroU32::new(ITERATIONS_DEFAULT).expect("it is not zero");
+        Mechanism::Sha512.salted(password, format!("thetis session {user}").as_bytes(), iterations)
+    }
+
+    /// [`Credential::new`] for a password that is salted already.
     #[must_use]
     pub fn of_salted(
         mechanism: Mechanism,

@@ -30,7 +30,7 @@ mod token;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use audit::Audit;
@@ -92,6 +92,8 @@ pub enum ChangeError {
     Meta(#[from] MetaError),
 }
 
+type Announcer = Box<dyn Fn(&[Key]) + Send + Sync>;
+
 /// Users and rules of a node, which follow those of its cluster.
 pub struct Access {
     meta: Arc<dyn MetaStore>,
@@ -99,6 +101,8 @@ pub struct Access {
     settings: Settings,
     /// The user of the settings, whose password is not kept.
     admin: RwLock<Users>,
+    /// Its password, hashed alike on all nodes.
+    admin_mark: RwLock<Vec<u8>>,
     /// What the password of a user that there is not is compared with, so that it takes as long.
     decoy: Credential,
     passwords: Arc<Passwords>,
@@ -113,6 +117,7 @@ pub struct Access {
     changed: Event,
     /// Held from a read or write of metadata until `state` shows it, so that an older record never replaces a newer one.
     reading: Mutex<()>,
+    announcer: OnceLock<Announcer>,
 }
 
 impl Access {
@@ -144,6 +149,8 @@ impl Access {
             generation: AtomicU64::new(0),
             changed: Event::new(),
             reading: Mutex::default(),
+            announcer: OnceLock::new(),
+            admin_mark: RwLock::default(),
         };
         access.set_admin(admin);
         access.read()?;
@@ -153,6 +160,7 @@ impl Access {
     /// Replaces the user of the settings: name and password.
     pub fn set_admin(&self, admin: Option<(String, String)>) {
         let users = admin.map(|(name, password)| {
+            *self.admin_mark.write() = Credential::mark_of(&name, &password);
             let credential = |it| (it, Credential::new(it, &password, &*self.entropy));
             (name, Mechanism::ALL.map(credential).into())
         });
@@ -213,6 +221,17 @@ impl Access {
         self.settings.issuer.as_ref()
     }
 
+    /// A secret that changes with the password of a user, and is the same on all nodes and after a restart. None if there is no
+    /// such user.
+    #[must_use]
+    pub fn password_mark(&self, user: &str) -> Option<Vec<u8>> {
+        if self.admin.read().contains_key(user) {
+            return Some(self.admin_mark.read().clone());
+        }
+        let state = self.state.read();
+        Some(state.users.get(user)?.values().flat_map(|it| it.server_key.clone()).collect())
+    }
+
     /// By what a user is known who authenticates in this way. That of the settings goes before one in metadata.
     #[must_use]
     pub fn credential(&self, user: &str, mechanism: Mechanism) -> Option<Credential> {
@@ -235,7 +254,8 @@ impl Access {
     pub fn change(&self, changes: Vec<Change>) -> Result<(), ChangeError> {
         let reading = self.reading.lock();
         self.state.read().check_room(&changes).map_err(ChangeError::Limit)?;
-        let writes = changes.iter().cloned().map(Change::into_write).collect();
+        let writes = Vec::from_iter(changes.iter().cloned().map(Change::into_write));
+        let keys = Vec::from_iter(writes.iter().map(|it| it.key.clone()));
         let written = batches(writes).into_iter().try_for_each(|it| self.meta.batch(it).map(drop));
         if let Err(error) = written {
             drop(reading);
@@ -244,7 +264,16 @@ impl Access {
             return Err(error.into());
         }
         self.apply(changes);
+        drop(reading);
+        self.announcer.get().inspect(|announce| announce(&keys));
         Ok(())
+    }
+
+    /// Has [`Access::change`] call `announce` with the keys that it has written, for [`Access::take_over`] on the other nodes.
+    /// Returns the prefix of those keys. Only the first call counts.
+    pub fn announce_with(&self, announce: impl Fn(&[Key]) + Send + Sync + 'static) -> Key {
+        self.announcer.get_or_init(|| Box::new(announce));
+        record::all()
     }
 
     /// Takes over the changes of other nodes now. Reads all records.
@@ -288,11 +317,21 @@ impl Access {
 
     /// Takes over what `watch` has seen change.
     fn catch_up(&self, watch: &Watch) -> Result<(), MetaError> {
-        let are_few = |keys: &BTreeSet<Key>| {
+        watch.take_keys().map_or_else(|| self.read(), |keys| self.take_over(&Vec::from_iter(keys)))
+    }
+
+    /// Reads the records that another node has changed. Their keys are without the common prefix.
+    ///
+    /// # Errors
+    /// Metadata failed or cannot be understood.
+    pub fn take_over(&self, keys: &[Key]) -> Result<(), MetaError> {
+        let count = {
             let State { users, rules, quotas } = &**self.state.read();
-            keys.len() <= FEW.max((users.len() + rules.count() + quotas.len()) / FEW)
+            users.len() + rules.count() + quotas.len()
         };
-        let Some(keys) = watch.take_keys().filter(are_few) else { return self.read() };
+        if keys.len() > FEW.max(count / FEW) {
+            return self.read();
+        }
         let _reading = self.reading.lock();
         // All at once: a rule that allows must not hold without the one that denies and was made with it.
         let changes = keys.iter().filter_map(|key| record::read_one(&*self.meta, key).transpose());

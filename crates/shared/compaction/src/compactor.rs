@@ -338,6 +338,11 @@ impl Compactor {
         self.created_view(partition)?.extend(&*self.committed, until, goes_on)
     }
 
+    /// Waits until the view of `partition` has the records that are being copied there now.
+    pub fn await_copy(&self, partition: &Stream) {
+        self.known_view(partition).inspect(|view| view.await_copy());
+    }
+
     /// Copies records that retention is about to remove into the view of their partition, which is created if need be.
     /// Returns how far of `cut` they may go now.
     ///

@@ -122,6 +122,11 @@ impl View {
         filled.map(|()| stream.committed_end())
     }
 
+    /// Waits for the thread that copies, if one does.
+    pub(crate) fn await_copy(&self) {
+        drop(self.copying.lock());
+    }
+
     /// Copies and compacts the partition's records before `until`. Does not wait for another thread that does so.
     pub(crate) fn extend(
         &self,

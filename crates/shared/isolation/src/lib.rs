@@ -12,6 +12,7 @@
 mod compaction;
 pub mod isolation;
 pub mod kafka;
+mod peek;
 pub mod pulsar;
 
 use std::sync::{Arc, OnceLock};
@@ -22,6 +23,8 @@ use thetis_records::kafka::empty;
 use thetis_stream::{Read, ReadError, Stream};
 use thetis_types::clock::Clock;
 use thetis_types::{EntryFormat, ErrorKind, Offset, OffsetRange, StoredEntry, planted};
+
+pub use peek::Peek;
 
 /// Whether an entry belongs to a transaction of either protocol.
 #[must_use]

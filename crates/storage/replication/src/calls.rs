@@ -29,6 +29,8 @@ pub enum CallKind {
     EarlierPart = 1,
     /// The load of the node and of its partitions.
     Load = 2,
+    /// That the node reads some keys of metadata again.
+    CatchUp = 3,
 }
 
 type Answer = Arc<dyn Fn(&[u8]) -> Vec<u8> + Send + Sync>;

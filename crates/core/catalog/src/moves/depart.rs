@@ -60,6 +60,7 @@ impl Catalog {
         if request.to == shard {
             return self.change_place(topic, stream, request, guard);
         }
+        let _settled = self.settle_consumers(std::slice::from_ref(stream));
         let mut commit = self.depart(topic, stream, &store, request)?;
         let condition = match before {
             _ if planted("move: the place is written without a condition") => Condition::Any,

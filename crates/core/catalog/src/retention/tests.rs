@@ -41,3 +41,20 @@ fn policies_go_on_working_on_topics_of_an_earlier_release() {
     assert_eq!(age(Format::Pulsar, &[(RETENTION_MS, "-1")], [Some(5), None]), Some(5));
     assert_eq!(age(Format::Pulsar, &[(RETENTION_MS, "-1")], [None, Some(5)]), Some(5));
 }
+
+#[test]
+fn only_limits_that_the_topic_sets_delete_a_backlog() {
+    let defaults = Defaults::new([(RETENTION_BYTES.to_owned(), "9".to_owned())].into()).unwrap();
+    let limits = |format, set: &[(&str, &str)]| {
+        let set = set.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+        of_backlog(format, &Configs::parse(&set, &defaults).unwrap(), &RetentionPolicy::default())
+    };
+    for format in [Format::Kafka, Format::Plain, Format::Pulsar] {
+        assert_eq!(limits(format, &[]), Retention::FOREVER);
+        assert_eq!(limits(format, &[(RETENTION_MS, "5")]), Retention::of(5, -1));
+        let both = [(RETENTION_MS, "5"), (RETENTION_BYTES, "7")];
+        assert_eq!(limits(format, &both), Retention::of(5, 7));
+    }
+    assert_eq!(limits(Format::Kafka, &[(RETENTION_BYTES, "7")]), Retention::of(-1, 7));
+    assert_eq!(limits(Format::Pulsar, &[(RETENTION_BYTES, "7")]), Retention::FOREVER);
+}

@@ -1,0 +1,176 @@
+//! Where a limit of age or size cuts one stream.
+//!
+//! Decides from frame headers alone. Every entry that goes was looked at: there is no bound that could be missing. What cannot
+//! be judged stays: an entry without a timestamp goes only with a later one that is old. What time it is, the store says: a
+//! system clock that jumps ahead makes no record old.
+
+use thetis_stream::{ReadError, Stream, StreamError};
+use thetis_types::Offset;
+
+use crate::{CatalogError, HookError, Retention};
+
+/// Entries judged at a time.
+const PAGE_ENTRIES: usize = 1_024;
+
+/// Entries judged in one stream by one call; the next call goes on.
+const STREAM_ENTRIES_MAX: usize = 256 * PAGE_ENTRIES;
+
+/// Entries without a timestamp that are passed in a row. The next call gets behind a longer run by a search.
+const UNDATED_ENTRIES_MAX: usize = PAGE_ENTRIES - 1;
+
+/// What an entry must exceed to stay.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Limits {
+    /// Entries whose largest timestamp is below this go.
+    pub(super) keep_from_ms: Option<i64>,
+    /// Entries go while at least this many bytes remain after them.
+    keep_bytes: Option<u64>,
+}
+
+impl Limits {
+    pub(super) fn of(retention: Retention, now_ms: i64) -> Limits {
+        Limits {
+            keep_from_ms: retention.age_ms.map(|age_ms| now_ms.saturating_sub_unsigned(age_ms)),
+            keep_bytes: retention.bytes,
+        }
+    }
+
+    /// Whether an entry goes, with `bytes_after` bytes remaining without it.
+    fn lets_go(&self, max_timestamp: i64, bytes_after: u64) -> bool {
+        let is_old = max_timestamp >= 0 && self.keep_from_ms.is_some_and(|ms| max_timestamp < ms);
+        is_old || self.keep_bytes.is_some_and(|keep| bytes_after >= keep)
+    }
+
+    /// Whether they let the entry at `at` go. Reads one header.
+    pub(super) fn reach(&self, stream: &Stream, at: Offset) -> Result<bool, ReadError> {
+        let Some(header) = stream.headers(at, 1)?.pop() else { return Ok(false) };
+        let after = header.base_offset.plus(header.record_count.into());
+        let bytes_after = self.keep_bytes.map(|_| stream.bytes_between(after, Offset(u64::MAX)));
+        Ok(self.lets_go(header.max_timestamp, bytes_after.transpose()?.unwrap_or(0)))
+    }
+
+    /// About where the records end that they let go. It searches, and so is for reports, not for trims.
+    pub(super) fn boundary(&self, stream: &Stream) -> Result<Offset, ReadError> {
+        let (start, end) = (stream.trim_offset(), stream.committed_end());
+        let by_age = self.keep_from_ms.map(|ms| stream.first_at_time(ms)).transpose()?;
+        let by_size = self.keep_bytes.map(|bytes| start_of_last(stream, bytes)).transpose()?;
+        Ok(by_age.map_or(start, |it| it.unwrap_or(end)).max(by_size.unwrap_or(start)))
+    }
+}
+
+/// The first offset from which the rest of `stream` has at most so many bytes.
+///
+/// # Errors
+/// The stream cannot be read.
+pub fn start_of_last(stream: &Stream, bytes: u64) -> Result<Offset, ReadError> {
+    let (mut low, end) = (stream.trim_offset(), stream.committed_end());
+    let mut high = end;
+    while low < high {
+        let middle = Offset(low.0.midpoint(high.0));
+        match stream.bytes_between(middle, end)? <= bytes {
+            true => high = middle,
+            false => low = middle.plus(1),
+        }
+    }
+    Ok(low)
+}
+
+/// The end of the entries below `end` that lie more than `hold_bytes` before those that `limits` keep.
+pub(super) fn beyond_hold(
+    stream: &Stream,
+    limits: Limits,
+    hold_bytes: u64,
+    end: Offset,
+) -> Result<Offset, HookError> {
+    let mut kept = limits.keep_bytes.unwrap_or(u64::MAX);
+    if let Some(ms) = limits.keep_from_ms {
+        let young = stream.first_at_time(ms)?.map(|it| stream.bytes_between(it, Offset(u64::MAX)));
+        kept = kept.min(young.transpose()?.unwrap_or(0));
+    }
+    let with_hold =
+        Limits { keep_from_ms: None, keep_bytes: Some(kept.saturating_add(hold_bytes)) };
+    Ok(cut_of(stream, with_hold, end)?.unwrap_or_default())
+}
+
+/// The end of what `limits` let go of the entries below `end`; none if that is nothing.
+pub(super) fn cut_of(
+    stream: &Stream,
+    limits: Limits,
+    end: Offset,
+) -> Result<Option<Offset>, CatalogError> {
+    let start = stream.trim_offset();
+    if start >= end {
+        return Ok(None);
+    }
+    let mut cut = behind_undated(stream, start, limits).map_err(StreamError::from)?.min(end);
+    let mut bytes = match limits.keep_bytes {
+        Some(_) => stream.bytes_between(cut, Offset(u64::MAX)).map_err(StreamError::from)?,
+        None => 0,
+    };
+    let mut at = cut;
+    let mut judged = 0;
+    // Entries without a timestamp between `cut` and `at`. Compaction leaves one wherever it removes records.
+    let mut undated = 0;
+    'judging: while at < end && judged < STREAM_ENTRIES_MAX {
+        let page = stream.headers(at, PAGE_ENTRIES).map_err(StreamError::from)?;
+        if page.is_empty() {
+            break;
+        }
+        for header in page {
+            at = header.base_offset.plus(u64::from(header.record_count));
+            bytes = bytes.saturating_sub(u64::from(header.payload_bytes));
+            judged += 1;
+            if at <= end && limits.lets_go(header.max_timestamp, bytes) {
+                cut = at;
+                undated = 0;
+            } else if at < end && header.max_timestamp < 0 && undated < UNDATED_ENTRIES_MAX {
+                undated += 1;
+            } else {
+                break 'judging;
+            }
+        }
+    }
+    Ok((cut > start).then_some(cut))
+}
+
+/// Where judging begins: behind entries without a timestamp if the first one behind them that has one is old.
+/// They were appended before it. Else nothing behind them would ever go.
+fn behind_undated(stream: &Stream, start: Offset, limits: Limits) -> Result<Offset, ReadError> {
+    let Some(keep_from_ms) = limits.keep_from_ms else { return Ok(start) };
+    let date = |at| {
+        let headers = stream.headers(at, 1)?;
+        Ok::<_, ReadError>(headers.first().map(|header| header.max_timestamp))
+    };
+    if date(start)?.is_none_or(|ms| ms >= 0) {
+        return Ok(start);
+    }
+    let Some(dated) = stream.first_at_time(0)? else { return Ok(start) };
+    let is_old = date(dated)?.is_some_and(|ms| (0..keep_from_ms).contains(&ms));
+    Ok(if is_old { dated.max(start) } else { start })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_cannot_be_judged_stays() {
+        let by_age = Limits { keep_from_ms: Some(1_000), keep_bytes: None };
+        assert!(by_age.lets_go(999, 0));
+        assert!(!by_age.lets_go(1_000, 0));
+        assert!(!by_age.lets_go(-1, 0), "no timestamp");
+        assert!(!by_age.lets_go(i64::MAX, 0), "stamped in the future");
+        assert!(by_age.lets_go(0, 0), "1970");
+        let by_size = Limits { keep_from_ms: None, keep_bytes: Some(10) };
+        assert!(by_size.lets_go(-1, 10));
+        assert!(!by_size.lets_go(-1, 9));
+    }
+
+    #[test]
+    fn a_clock_before_1970_and_an_endless_age_keep_everything() {
+        let early = Limits::of(Retention::of(604_800_000, -1), -5);
+        assert!(!early.lets_go(0, 0));
+        let longest = Limits::of(Retention::of(i64::MAX, -1), i64::MIN);
+        assert!(!longest.lets_go(0, 0));
+    }
+}
