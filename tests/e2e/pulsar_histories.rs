@@ -4,12 +4,15 @@
 use crate::histories::{Histories, apache_pulsar};
 
 const FLAGS: [&str; 1] = ["--maintenance-interval=500ms"];
+/// The default retention keeps no message, as that of Apache Pulsar.
+const LIKE_PULSAR: [&str; 2] = [FLAGS[0], "--topic-retention=1m"];
 
 #[test]
 #[ignore = "ci: pulsar-broker"]
 fn fixed_histories_agree_with_pulsar_and_planted_faults_are_found() {
     let (_broker, apache) = apache_pulsar();
-    Histories { nodes: 1, seed: 1, times: 40 }.play(&FLAGS, &["pulsar", &apache, "--planted"]);
+    Histories { nodes: 1, seed: 1, times: 40 }
+        .play(&LIKE_PULSAR, &["pulsar", &apache, "--planted"]);
 }
 
 #[test]
@@ -38,7 +41,7 @@ fn histories_that_have_found_a_fault_agree_with_the_model() {
 #[ignore = "run by `cargo xtask experiment histories pulsar`"]
 fn fresh_histories_agree_with_pulsar() {
     let (_broker, apache) = apache_pulsar();
-    Histories::fresh(1000).play(&FLAGS, &["pulsar", &apache]);
+    Histories::fresh(1000).play(&LIKE_PULSAR, &["pulsar", &apache]);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Policies that limit backlogs: time to live and backlog quotas. `upkeep` applies them at intervals.
 
 use serde_json::Value;
+use thetis_catalog::{Retention, start_of_last};
 use thetis_stream::Stream;
 use thetis_types::Offset;
 
@@ -12,29 +13,14 @@ const TIME_TO_LIVE: &str = "messageTTL";
 const SIZE_QUOTA: &str = "backlogQuotaMap/destination_storage";
 const AGE_QUOTA: &str = "backlogQuotaMap/message_age";
 
-/// The first message that is at most so old; the start if the age is negative.
-fn younger_than(stream: &Stream, ms: i64) -> Result<Offset, Refused> {
-    if ms < 0 {
-        return Ok(stream.trim_offset());
-    }
+/// The first message that is within both limits. Blocks.
+fn first_within(stream: &Stream, limits: Retention) -> Result<Offset, Refused> {
     // Before the search, so that a message that arrives meanwhile does not count as old.
-    let end = stream.committed_end();
-    Ok(stream.first_at_time(stream.believed_ms().saturating_sub(ms))?.unwrap_or(end))
-}
-
-/// The first entry from which the rest has at most so many bytes; the start if they are negative.
-pub(crate) fn smaller_than(stream: &Stream, bytes: i64) -> Result<Offset, Refused> {
-    let (mut low, end) = (stream.trim_offset(), stream.committed_end());
-    let Ok(bytes) = u64::try_from(bytes) else { return Ok(low) };
-    let mut high = end;
-    while low < high {
-        let middle = Offset(low.0.midpoint(high.0));
-        match stream.bytes_between(middle, end)? <= bytes {
-            true => high = middle,
-            false => low = middle.plus(1),
-        }
-    }
-    Ok(low)
+    let (start, end) = (stream.trim_offset(), stream.committed_end());
+    let since_ms = limits.age_ms.map(|ms| stream.believed_ms().saturating_sub_unsigned(ms));
+    let young = since_ms.map(|ms| stream.first_at_time(ms)).transpose()?;
+    let small = limits.bytes.map(|bytes| start_of_last(stream, bytes)).transpose()?;
+    Ok(young.map_or(start, |it| it.unwrap_or(end)).max(small.unwrap_or(start)))
 }
 
 /// Whether the policies limit what subscriptions have not acknowledged.
@@ -42,11 +28,8 @@ pub(crate) fn is_limited(policies: &Policies) -> bool {
     [TIME_TO_LIVE, SIZE_QUOTA, AGE_QUOTA].iter().any(|name| policies.contains_key(*name))
 }
 
-/// For each quota, the first message within it, and how producers are refused; not at all if it drops messages. Blocks.
-fn quotas(
-    stream: &Stream,
-    policies: &Policies,
-) -> Result<Vec<(Offset, Option<ServerError>)>, Refused> {
+/// The limit of each quota, and how it refuses producers; not at all if it drops messages.
+fn quotas(policies: &Policies) -> Vec<(Retention, Option<ServerError>)> {
     let refusal = |quota: &Value| match quota["policy"].as_str() {
         Some("consumer_backlog_eviction") => None,
         Some("producer_exception") => Some(ServerError::ProducerBlockedQuotaExceededException),
@@ -57,14 +40,14 @@ fn quotas(
     if let Some(quota) = policies.get(SIZE_QUOTA)
         && let Some(bytes) = limit(&quota["limitSize"]).or(limit(&quota["limit"]))
     {
-        all.push((smaller_than(stream, bytes)?, refusal(quota)));
+        all.push((Retention::of(-1, bytes), refusal(quota)));
     }
     if let Some(quota) = policies.get(AGE_QUOTA)
         && let Some(seconds) = limit(&quota["limitTime"])
     {
-        all.push((younger_than(stream, seconds.saturating_mul(1_000))?, refusal(quota)));
+        all.push((Retention::of(seconds.saturating_mul(1_000), -1), refusal(quota)));
     }
-    Ok(all)
+    all
 }
 
 /// How producers are refused if a quota does not allow a backlog from `needed` on.
@@ -73,14 +56,37 @@ pub(crate) fn refusal(
     needed: Offset,
     policies: &Policies,
 ) -> Result<Option<ServerError>, Refused> {
-    let quotas = tokio::task::block_in_place(|| quotas(stream, policies))?;
-    Ok(quotas.into_iter().find_map(|(first, error)| error.filter(|_| needed < first)))
+    for (limit, error) in quotas(policies).into_iter().filter(|(_, error)| error.is_some()) {
+        if needed < tokio::task::block_in_place(|| first_within(stream, limit))? {
+            return Ok(error);
+        }
+    }
+    Ok(None)
+}
+
+/// The limits beyond which the time to live or a quota drops messages.
+pub(crate) fn expiry(policies: &Policies) -> Retention {
+    let seconds = policies.get(TIME_TO_LIVE).and_then(number).filter(|seconds| *seconds > 0);
+    let alive = Retention::of(seconds.unwrap_or(-1).saturating_mul(1_000), -1);
+    let evicting = quotas(policies).into_iter().filter(|(_, error)| error.is_none());
+    let least = |a: Option<u64>, b: Option<u64>| a.into_iter().chain(b).min();
+    evicting.fold(alive, |all, (it, _)| Retention {
+        age_ms: least(all.age_ms, it.age_ms),
+        bytes: least(all.bytes, it.bytes),
+    })
 }
 
 /// The first message that neither the time to live nor a quota drops. Blocks.
 pub(crate) fn first_kept(stream: &Stream, policies: &Policies) -> Result<Offset, Refused> {
-    let seconds = policies.get(TIME_TO_LIVE).and_then(number).filter(|seconds| *seconds > 0);
-    let alive = younger_than(stream, seconds.unwrap_or(-1).saturating_mul(1_000))?;
-    let evicting = quotas(stream, policies)?.into_iter().filter(|(_, error)| error.is_none());
-    Ok(evicting.map(|(first, _)| first).fold(alive, Offset::max))
+    first_within(stream, expiry(policies))
+}
+
+/// Which of them may have dropped a message, for operators.
+pub(crate) fn cause(policies: &Policies) -> &'static str {
+    let evicts = quotas(policies).iter().any(|(_, error)| error.is_none());
+    match (policies.contains_key(TIME_TO_LIVE), evicts) {
+        (true, true) => "the message TTL or a backlog quota",
+        (true, false) => "the message TTL",
+        (false, _) => "a backlog quota",
+    }
 }

@@ -84,8 +84,8 @@ impl CursorLogs {
     ) -> Result<Option<Arc<Cursors>>, Refused> {
         let shard = stream.part().shard();
         let has_log = match shards.get(&shard) {
+            _ if self.by_shard.lock().contains_key(&shard) => true,
             Some(has_log) => *has_log,
-            None if self.by_shard.lock().contains_key(&shard) => true,
             None => self.topics.store_of(stream)?.has_own("cursors")?,
         };
         shards.insert(shard, has_log);

@@ -11,7 +11,6 @@ use thetis_stream::{Read, Stream};
 use thetis_types::account::{Account, Charge, Purpose};
 use thetis_types::{EntryFormat, Offset, planted, within_reach};
 
-use crate::backlog::smaller_than;
 use crate::error::Refused;
 use crate::policies::Policies;
 use crate::stored::Stored;
@@ -33,7 +32,7 @@ const SNAPSHOT_AFTER_BYTES: u64 = 64 << 20;
 const SNAPSHOT_AFTER_BYTES_SIMULATED: u64 = 4 << 10;
 
 /// Bytes at the end of a partition that are read if there is no snapshot yet.
-const FIRST_READ_BYTES_MAX: i64 = 1 << 30;
+const FIRST_READ_BYTES_MAX: u64 = 1 << 30;
 
 /// Bytes read at a time.
 const READ_BYTES: usize = 4 << 20;
@@ -98,7 +97,7 @@ impl Sequences {
                     Offset(*covered)
                 }
             }
-            None => smaller_than(stream, FIRST_READ_BYTES_MAX)?,
+            None => thetis_catalog::start_of_last(stream, FIRST_READ_BYTES_MAX)?,
         };
         sequences.replay(stream, from, end)?;
         stored.change(&key, |now: &mut Option<Snapshot>| {

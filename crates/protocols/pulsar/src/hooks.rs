@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::ops::Range;
+use std::sync::Arc;
 
 use thetis_catalog::{
     CatalogError, Deletion, Format, HookError, Location, Node, RetentionPolicies, Topic,
@@ -22,6 +23,7 @@ use crate::names::TopicName;
 use crate::permissions::{Grants, HAS_PERMISSIONS, Scope};
 use crate::policies::Kind;
 use crate::policies::settings::choose_profiles;
+use crate::resumption;
 use crate::retention::AllPolicies;
 use crate::topics::{is_visible, partition_count};
 use crate::transactions;
@@ -45,6 +47,7 @@ impl TopicHooks for Front {
         self.transactions.forget_streams(deletion.streams())?;
         deletion.remove_by_stream(&transactions::all_acks_key())?;
         deletion.remove_by_stream(&dedup::snapshots_key())?;
+        deletion.remove_by_stream(&resumption::all_key())?;
         let meta = &*self.catalog.environment().meta;
         let ids =
             deletion.topics().flat_map(|it| [it.id, thetis_schema_records::unlisted_id(it.id)]);
@@ -86,6 +89,18 @@ impl TopicHooks for Front {
             Sequences::catch_up(&*self.catalog.fenced_meta(stream)?, stream)?;
         }
         Ok(())
+    }
+
+    fn await_view(&self, stream: &Stream) {
+        self.compactor.await_copy(stream);
+    }
+
+    fn consumers(&self, streams: &[Stream]) -> Vec<Arc<dyn thetis_catalog::Consumers>> {
+        let open = |stream: &Stream| {
+            self.partitions.get(stream.id()).filter(|it| it.stream.is_same(stream))
+        };
+        let all = streams.iter().filter_map(open).flat_map(|it| it.open_subscriptions());
+        all.filter(|it| it.redelivers()).map(|it| it as _).collect()
     }
 
     fn leaving(&self, _: &Topic, stream: &Stream) -> Result<Option<Vec<u8>>, HookError> {

@@ -31,6 +31,7 @@
 //! | `rates` | meters of messages and bytes |
 //! | `append` | appending to a stream from a task |
 //! | `moves` | holding a partition, and closing its clients after a move |
+//! | `resumption` | where readers go on after a move |
 //! | `topics` | the catalog by Pulsar's names |
 //! | `cursor_log` | writing to a log of cursors |
 //! | `cursors` | the cursors of each shard, and their handover |
@@ -103,6 +104,7 @@ mod policies;
 mod rates;
 mod reload;
 mod report;
+mod resumption;
 mod retention;
 mod rules;
 mod runtime;

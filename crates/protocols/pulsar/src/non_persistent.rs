@@ -4,13 +4,12 @@
 use thetis_cursor::Cursor;
 use thetis_stream::Stream;
 
-use crate::backlog::smaller_than;
 use crate::error::Refused;
 use crate::front::Front;
 use crate::names::TopicName;
 
 /// Bytes of a partition that stay for a consumer that is behind. It loses the older messages.
-const BEHIND_BYTES_MAX: i64 = 16 << 20;
+const BEHIND_BYTES_MAX: u64 = 16 << 20;
 
 /// Removes the messages that all consumers have got, and those of an earlier process. Blocks.
 pub(crate) fn trim_non_persistent(front: &Front) {
@@ -39,6 +38,6 @@ fn trim_delivered(front: &Front, stream: &Stream) -> Result<(), Refused> {
         let marks = names.iter().filter_map(|name| partition.look(name, Cursor::mark));
         needed = marks.fold(needed, Ord::min);
     }
-    stream.trim(needed.max(smaller_than(stream, BEHIND_BYTES_MAX)?))?;
+    stream.trim(needed.max(thetis_catalog::start_of_last(stream, BEHIND_BYTES_MAX)?))?;
     Ok(())
 }

@@ -22,6 +22,7 @@ use thetis_types::sync::Mutex;
 use thetis_types::{Offset, OffsetRange, StoredEntry};
 
 use self::subscription::Subscription;
+use self::subscription::leaving::send_away;
 use crate::allowance::Allowance;
 use crate::cursor_log;
 use crate::dedup::{self, Sequences};
@@ -352,9 +353,23 @@ impl Partition {
         };
         // Also one that is known: the log may have refused it.
         cursor_log::save(&position).await?;
+        if position.is_durable() {
+            self.await_trims();
+        }
         let mut subscriptions = self.subscriptions.lock();
         let made = || Subscription::start(self, name, position, pending);
         Ok(subscriptions.entry(name.to_owned()).or_insert_with(made).clone())
+    }
+
+    /// [`thetis_catalog::Catalog::await_trims`].
+    pub(crate) fn await_trims(&self) {
+        let Some(context) = self.context.upgrade() else { return };
+        tokio::task::block_in_place(|| context.topics.catalog.await_trims());
+    }
+
+    /// The subscriptions that are in memory.
+    pub(crate) fn open_subscriptions(&self) -> Vec<Arc<Subscription>> {
+        self.subscriptions.lock().values().cloned().collect()
     }
 
     /// Nobody uses a subscription any more; it goes unless it is durable.
@@ -418,16 +433,22 @@ impl Partition {
     pub(crate) async fn expire(self: &Arc<Self>, end: Offset) -> Result<(), Refused> {
         let Some(cursors) = &self.cursors else { return Ok(()) };
         for name in cursors.names(self.stream.part()) {
-            if let Some(mark) = self.look(&name, Cursor::mark).filter(|mark| *mark < end) {
-                let gone =
-                    || Err(Refused::new(ServerError::SubscriptionNotFound, "it was just deleted"));
-                self.subscribe(&name, true, gone)
-                    .await?
-                    .finish(&[OffsetRange::new(mark, end)])
-                    .await?;
-            }
+            self.expire_in(&name, end).await?;
         }
         Ok(())
+    }
+
+    /// The same in one of them.
+    pub(crate) async fn expire_in(
+        self: &Arc<Self>,
+        name: &str,
+        end: Offset,
+    ) -> Result<(), Refused> {
+        let Some(mark) = self.look(name, Cursor::mark).filter(|mark| *mark < end) else {
+            return Ok(());
+        };
+        let gone = || Err(Refused::new(ServerError::SubscriptionNotFound, "it was just deleted"));
+        self.subscribe(name, true, gone).await?.finish(&[OffsetRange::new(mark, end)]).await
     }
 
     /// What `show` says of each producer.
@@ -456,14 +477,16 @@ impl Partition {
         for seat in waiting {
             seat.outbox.refuse(seat.success.request_id, Refused::elsewhere());
         }
-        let Some(urls) = self.context.upgrade().and_then(|it| it.topics.next_urls(&self.stream))
-        else {
-            return self.disconnect();
-        };
-        for (_, seat) in self.producers.lock().seated.drain() {
-            seat.receipts.then_close(moves::close_for(seat.id, urls.clone()));
+        let Some(context) = self.context.upgrade() else { return self.disconnect() };
+        let urls = context.topics.next_urls(&self.stream);
+        match &urls {
+            Some(urls) => self.producers.lock().seated.drain().for_each(|(_, seat)| {
+                seat.receipts.then_close(moves::close_for(seat.id, urls.clone()));
+            }),
+            None => self.disconnect_producers(),
         }
-        self.subscriptions.lock().values().for_each(|subscription| subscription.send_to(&urls));
+        let meta = context.topics.catalog.environment().meta.clone();
+        send_away(self.open_subscriptions(), urls.unwrap_or_default(), meta);
     }
 
     pub(crate) fn disconnect_producers(&self) {

@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use thetis_meta::{Component, Key, Wake};
+use tokio::task::block_in_place;
 
 use crate::error::Refused;
 use crate::front::Front;
@@ -126,4 +127,23 @@ async fn follow(front: &Weak<Front>) -> Option<()> {
             return None;
         }
     }
+}
+
+/// Has the connected clients of all nodes obey the policies of this name. Hold no turn of a partition.
+pub(crate) fn announce(front: &Front, kind: Kind, name: &str) {
+    block_in_place(|| {
+        let key = Key::of(kind.word()).text(name);
+        // The task of `follow_policies` tries again, and logs a failure.
+        let _ = reload(front, Some(&[key].into()));
+        front.catalog.announce(&[kind.key_of(name)]);
+    });
+}
+
+/// Takes over what [`announce`] says on other nodes.
+pub(crate) fn follow_announcements(front: &Front) {
+    let this = front.this.clone();
+    front.catalog.follow_announcements(all_policies_key(), move |keys| {
+        let keys = BTreeSet::from_iter(keys.iter().cloned());
+        Ok(this.upgrade().iter().try_for_each(|front| reload(front, Some(&keys)))?)
+    });
 }

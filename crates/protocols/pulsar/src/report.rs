@@ -60,6 +60,13 @@ impl Source for Front {
         self.permissions.allow_subscription(attempt, &name_of(topic)?, name).map_err(refusal)
     }
 
+    fn unfinished(&self, stream: &Stream, name: &str, offsets: OffsetRange) -> u64 {
+        let count = |cursor: &Cursor| cursor.unfinished(offsets).map(OffsetRange::count).sum();
+        let durable = || self.cursors.if_any(stream).ok()??.get(stream.part(), name);
+        let open = self.partitions.get(stream.id()).and_then(|it| it.look(name, count));
+        open.or_else(|| Some(durable()?.look(count))).unwrap_or(offsets.count())
+    }
+
     fn change(&self, change: Change) -> Result<(), Failure> {
         match change {
             Change::Reset { name, offsets, .. } => {

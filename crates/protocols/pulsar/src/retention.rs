@@ -1,20 +1,24 @@
 //! Pulsar's retention policies in the catalog's terms. A topic's policy is its settings `retention.ms` and `retention.bytes`;
 //! the catalog combines them with the namespace's policy and trims.
 
-use std::collections::{BTreeMap, HashSet};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
 
 use serde_json::{Value, json};
 use thetis_catalog::config::{RETENTION_BYTES, RETENTION_MS};
 use thetis_catalog::{HookError, Retention, RetentionPolicies, RetentionPolicy, Topic};
+use thetis_cursor::Cursors;
 use thetis_stream::Stream;
-use thetis_types::{Offset, StreamId};
+use thetis_types::{Offset, ShardId, StreamId};
 use tokio::task::block_in_place;
 
+use crate::backlog;
 use crate::compaction::Wanted;
 use crate::error::Refused;
 use crate::front::Front;
 use crate::names::TopicName;
-use crate::policies::{Kind, Policies, PolicyStore, number};
+use crate::policies::{Kind, Policies, PolicyStore, merged, number};
 use crate::topics::is_visible;
 
 /// The name of the policy.
@@ -57,6 +61,8 @@ pub(crate) struct AllPolicies<'a> {
     of_namespaces: BTreeMap<String, Policies>,
     /// A compacted view stays although no policy asks for it any more.
     viewed: HashSet<StreamId>,
+    /// For [`crate::cursors::CursorLogs::among`].
+    shards: RefCell<BTreeMap<ShardId, bool>>,
 }
 
 impl AllPolicies<'_> {
@@ -67,7 +73,12 @@ impl AllPolicies<'_> {
             of_topics: front.policies.all(Kind::Topic)?,
             of_namespaces: front.policies.all(Kind::Namespace)?,
             viewed: block_in_place(|| front.compactor.viewed())?,
+            shards: RefCell::default(),
         })
+    }
+
+    fn cursors(&self, stream: &Stream) -> Result<Option<Arc<Cursors>>, Refused> {
+        self.front.cursors.among(&mut self.shards.borrow_mut(), stream)
     }
 }
 
@@ -80,7 +91,23 @@ impl RetentionPolicies for AllPolicies<'_> {
     }
 
     fn backlog_from(&self, stream: &Stream) -> Result<Option<Offset>, HookError> {
-        Ok(self.front.cursors.of(stream)?.backlog_from(stream))
+        Ok(self.cursors(stream)?.and_then(|it| it.backlog_from(stream)))
+    }
+
+    fn holders(&self, stream: &Stream, before: Offset) -> Result<Vec<String>, HookError> {
+        let Some(cursors) = self.cursors(stream)? else { return Ok(Vec::new()) };
+        let behind = cursors.names(stream.part()).into_iter().filter_map(|name| {
+            let position = cursors.get(stream.part(), &name)?;
+            let first = position.look(|it| it.first_unfinished(stream.trim_offset()));
+            (first < before).then_some((first, name))
+        });
+        Ok(BTreeSet::from_iter(behind).into_iter().map(|(_, name)| name).collect())
+    }
+
+    fn expiry(&self, topic: &Topic) -> Retention {
+        let Some(name) = TopicName::of_stored(&topic.name) else { return Retention::FOREVER };
+        let own = self.of_topics.get(&name.to_string()).cloned();
+        backlog::expiry(&merged(own, self.of_namespaces.get(&name.namespace).cloned()))
     }
 
     fn release(&self, topic: &Topic, stream: &Stream, cut: Offset) -> Result<Offset, HookError> {

@@ -36,6 +36,7 @@ impl Front {
         });
         reload::follow_policies(&front);
         if front.catalog.is_clustered() {
+            reload::follow_announcements(&front);
             leading::follow_catalog(&front);
             leading::confirm_at_intervals(&front);
         }

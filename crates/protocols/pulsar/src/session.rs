@@ -196,7 +196,7 @@ async fn run(
     drop(outbox);
     let writes = packets.write(&known, writer);
     tokio::pin!(writes);
-    let first = runtime::either(writes.as_mut(), pin!(session.serve(reader, stop))).await;
+    let first = runtime::either(writes.as_mut(), pin!(session.serve(reader, stop.clone()))).await;
     let read = match first {
         Either::Left(written) => {
             session.end();
@@ -205,6 +205,10 @@ async fn run(
         }
         Either::Right(read) => read,
     };
+    let is_stopping = *stop.borrow();
+    if is_stopping {
+        session.save_readers().await;
+    }
     session.end();
     // No more requests; what was sent before is still answered.
     drop(session);

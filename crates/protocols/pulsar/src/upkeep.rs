@@ -3,7 +3,9 @@
 
 use std::sync::Arc;
 
-use thetis_catalog::{Partition as Place, Topic};
+use thetis_catalog::{Cut, Loss, Partition as Place, Topic};
+use thetis_report::{ReaderKind, Source as _};
+use thetis_types::{Offset, OffsetRange};
 use tokio::runtime::Handle;
 
 use crate::backlog;
@@ -14,6 +16,7 @@ use crate::names::TopicName;
 use crate::non_persistent;
 use crate::partition::Partition;
 use crate::policies::{Kind, Policies, merged};
+use crate::resumption;
 use crate::topics::{is_visible, partition_count};
 use crate::transactions::Part;
 
@@ -27,6 +30,10 @@ pub(crate) fn keep_up(front: &Front) {
     }
     if let Err(refused) = front.transactions.sweep(|part| place_of_part(front, part)) {
         tracing::warn!(why = refused.message, "aborted transactions are kept for now");
+    }
+    let environment = front.catalog.environment();
+    if let Err(refused) = resumption::sweep(&*environment.meta, environment.clock.wall_ms()) {
+        tracing::debug!(why = refused.message, "old positions of readers stay for now");
     }
     for cursors in front.cursors.loaded().into_values() {
         if let Err(error) = cursors.shorten() {
@@ -108,7 +115,7 @@ pub(crate) fn enforce_backlog(
     if partition.needed_from().is_some_and(|needed| needed < first)
         && front.policies.applied(&partition.name)? == *policies
     {
-        Handle::current().block_on(partition.expire(first))?;
+        expire_unread(front, partition, first, backlog::cause(policies))?;
     }
     if partition.over_quota(policies)?.is_some() {
         // The quota may be gone by now. No producer connects during the turn.
@@ -118,4 +125,31 @@ pub(crate) fn enforce_backlog(
         }
     }
     Ok(())
+}
+
+/// Acknowledges everything before `end` in all durable subscriptions, and reports what they lose.
+fn expire_unread(
+    front: &Front,
+    partition: &Arc<Partition>,
+    end: Offset,
+    cause: &str,
+) -> Result<(), Refused> {
+    let stream = &partition.stream;
+    let topic = front.catalog.get(&partition.topic).ok_or_else(Refused::elsewhere)?;
+    let mut losses = Vec::new();
+    let expired = partition.durable_names().into_iter().try_for_each(|name| {
+        let first = partition.look(&name, |it| it.first_unfinished(stream.trim_offset()));
+        let Some(first) = first else { return Ok(()) };
+        // Markers and aborted messages are no loss.
+        let first = front.transactions.committed.peek(stream, first).offset;
+        let records = front.unfinished(stream, &name, OffsetRange::new(first.min(end), end));
+        Handle::current().block_on(partition.expire_in(&name, end))?;
+        let (kind, last_ms) =
+            (ReaderKind::Subscription.name().to_owned(), partition.clock.wall_ms());
+        let loss = Loss { kind, name, records, cause: cause.to_owned(), last_ms };
+        losses.extend((records > 0).then_some((Cut { topic: &topic, stream, before: end }, loss)));
+        Ok(())
+    });
+    front.catalog.note_losses(&losses);
+    expired
 }

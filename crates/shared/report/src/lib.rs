@@ -10,7 +10,7 @@ mod writers;
 use serde::{Deserialize, Serialize};
 use thetis_access::Attempt;
 use thetis_stream::Stream;
-use thetis_types::Offset;
+use thetis_types::{Offset, OffsetRange};
 
 pub use readers::{Obstacle, Position, Reader, ReaderKind, ReaderMember, StuckReason, some_of};
 pub use tables::{TableContents, TableFault, TablePartition, TableStatus, Tables};
@@ -148,6 +148,12 @@ pub trait Source: Send + Sync {
     /// The stream cannot be read.
     fn offset_at(&self, stream: &Stream, time_ms: i64) -> Result<Option<Offset>, Failure> {
         stream.first_at_time(time_ms).map_err(Failure::unavailable)
+    }
+
+    /// How many of `offsets` the reader of this name has not finished, in a stream that this node leads. All of them, unless the
+    /// protocol knows of gaps.
+    fn unfinished(&self, _stream: &Stream, _name: &str, offsets: OffsetRange) -> u64 {
+        offsets.count()
     }
 
     /// Makes a change, durably, to something that this node leads or coordinates.

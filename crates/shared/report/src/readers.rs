@@ -147,8 +147,12 @@ pub struct Position {
     pub finished: u64,
     /// The id of the member that is to finish `offset`.
     pub member: Option<String>,
-    /// The time since the last commit or acknowledgement, or since the member came if that is shorter.
+    /// The time since the last commit or acknowledgement, or since the member came if that is shorter. A member's commit
+    /// counts only if it has moved the offset.
     pub idle_ms: u64,
+    /// For how long consumers have begun at `offset` again and again; `None` if they have not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retrying_ms: Option<u64>,
     /// The producer whose open transaction commits another offset.
     pub pending_producer: Option<String>,
 }

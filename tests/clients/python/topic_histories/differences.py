@@ -30,6 +30,11 @@ class Broker:
         return delivery.redeliveries if self.is_thetis else 0
 
     @property
+    def speaks_kafka(self) -> bool:
+        """A topic that a Kafka client has created on Thetis is compared with an ordinary one of Pulsar."""
+        return self.is_thetis
+
+    @property
     def trims_on_request(self) -> bool:
         """Pulsar deletes whole ledgers, every two minutes or on request. Thetis trims to the entry, in each round."""
         return not self.is_thetis

@@ -21,7 +21,7 @@ from .pulsar_client import Message
 
 MESSAGES = vars(admin) | vars(consumer) | vars(metadata) | vars(producer)
 NETWORK_EXCEPTION, POLICY_VIOLATION, CONCURRENT_TRANSACTIONS = 13, 44, 51
-TOPIC_RESOURCE, SET = 2, 0
+TOPIC_RESOURCE, SET, DELETE = 2, 0, 1
 GROUP, TRANSACTION = 0, 1
 EARLIEST, LATEST = -2, -1
 GZIP = 1
@@ -160,7 +160,11 @@ class KafkaClient:
         self.ask(self.any_node, "CreatePartitions", 1, lambda it: it.results[0], topics=[topic], timeout_ms=60_000)
 
     def configure(self, settings: dict[str, object]) -> None:
-        configs = [{"name": name, "config_operation": SET, "value": str(value)} for name, value in settings.items()]
+        """None takes a setting back."""
+        configs = [
+            {"name": name, "config_operation": DELETE if value is None else SET, "value": str(value)}
+            for name, value in settings.items()
+        ]
         resource = {"resource_type": TOPIC_RESOURCE, "resource_name": self.topic, "configs": configs}
         self.ask(self.any_node, "IncrementalAlterConfigs", 0, lambda it: it.responses[0], resources=[resource])
 

@@ -49,8 +49,14 @@ class PulsarSteps(PulsarTopic):
     }
 
     def begin(self) -> None:
+        if self.is_kafkas:
+            self.steps["retention"] = 2
         self.steps = {it: n for it, n in self.steps.items() if all(are_compatible(it, other) for other in self.steps)}
-        self.client.admin("PUT", self.path)
+        if self.kafka:
+            self.kafka.create(1)
+            self.kafka.configure({"retention.ms": -1})
+        else:
+            self.client.admin("PUT", self.path)
         self.has_batches = not self.once_in(4)
         self.deduplicates = "resend" in self.steps and not self.once_in(4)
         self.note("create a topic" + (" with deduplication" if self.deduplicates else ""))
@@ -478,7 +484,11 @@ class PulsarSteps(PulsarTopic):
         self.note("close and clear all, and unload")
         gone = list(self.entries)
         self.send_sentinel()
-        self.admin("POST", "retention", {"retentionTimeInMinutes": 0, "retentionSizeInMB": 0})
+        if self.kafka:
+            # The server's default is less than the age of any message.
+            self.kafka.configure({"retention.ms": None})
+        else:
+            self.admin("POST", "retention", {"retentionTimeInMinutes": 0, "retentionSizeInMB": 0})
         self.note(f"after m{self.sent - 1}, a retention of nothing deletes all before it")
 
         def is_trimmed() -> bool:
@@ -487,6 +497,9 @@ class PulsarSteps(PulsarTopic):
             return self.admin("GET", "internalStats")["numberOfEntries"] <= 1
 
         eventually("the acknowledged messages are deleted", is_trimmed)
-        self.remove_policy("retention", "retention")
+        if self.kafka:
+            self.kafka.configure({"retention.ms": -1})
+        else:
+            self.remove_policy("retention", "retention")
         for place in gone:
             del self.entries[place]

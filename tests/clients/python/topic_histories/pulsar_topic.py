@@ -12,10 +12,13 @@ import pulsar_wire as wire
 
 from .differences import Broker, failover_priorities
 from .history import STARTED_S, Difference, History, eventually, listed
+from .kafka_client import KafkaClient
 from .pulsar_client import EARLIEST, TYPES, Delivery, Fields, Id, Message, PulsarClient, pack
 
 # Keeps everything, so that the moments at which Pulsar deletes ledgers do not matter.
 NAMESPACE = "public/histories"
+# Of the topics on Thetis. Their namespace has no policy.
+KAFKA_CREATES_ONCE_IN = 4
 HASHES = 65_536
 
 
@@ -74,7 +77,10 @@ class PulsarTopic(History):
     def __init__(self, seed: int, without: list[str], broker: Broker, client: PulsarClient, expected: list[str] | None):
         super().__init__(seed, without)
         self.broker, self.client, self.expected = broker, client, expected
-        own = f"{NAMESPACE}/h{seed}-{secrets.token_hex(3)}"
+        name = f"h{seed}-{secrets.token_hex(3)}"
+        self.is_kafkas = seed % KAFKA_CREATES_ONCE_IN == 0
+        self.kafka = KafkaClient(client.node, name) if self.is_kafkas and broker.speaks_kafka else None
+        own = f"{'public/default' if self.kafka else NAMESPACE}/{name}"
         self.topic, self.path = f"persistent://{own}", f"/persistent/{own}"
         self.entries: dict[Id, Entry] = {}
         self.sent = 0
@@ -273,6 +279,8 @@ class PulsarTopic(History):
 
     def release(self) -> None:
         self.client.disconnect()
+        if self.kafka:
+            self.kafka.disconnect()
         if not self.failure:
             with suppress(OSError):
                 wire.admin(self.client.node().http, *self.broker.release(self.path))

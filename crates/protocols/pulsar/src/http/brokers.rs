@@ -56,6 +56,7 @@ fn change(front: &Front, name: &str, value: Option<&str>) -> Answered {
             };
         }
     })?;
+    crate::reload::announce(front, Kind::Broker, RECORD);
     Ok(Answer::Set)
 }
 

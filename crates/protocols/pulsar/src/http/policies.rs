@@ -182,6 +182,7 @@ pub(super) fn act(front: &Front, owner: Owner<'_>, asked: &Asked<'_>) -> Answere
         },
         _ => return Err(Failure::nothing()),
     }
+    crate::reload::announce(front, owner.kind(), &owner.name());
     Ok(Answer::Done)
 }
 

@@ -125,6 +125,26 @@ impl Partition {
         }))
     }
 
+    /// Where the only consumer of a subscription that is not durable goes on, which was sent away at `saved`. `asked` is where it
+    /// wants to begin, because of `id`. It may be a new client with the old name, so it never misses what it asks for.
+    pub(crate) fn resumed_at(
+        &self,
+        saved: Offset,
+        asked: Offset,
+        id: Option<&MessageId>,
+    ) -> Result<Offset, Refused> {
+        if !id.is_some_and(|it| self.ledgers.contains(it.ledger) && !is_earliest(it)) {
+            return Ok(saved.min(asked));
+        }
+        // A reader names the last message that it got, and drops that without an acknowledgement if it comes again.
+        let is_stored = asked < saved && saved <= self.stream.committed_end();
+        Ok(if is_stored && acks::entry_at(&self.stream, asked)?.end == saved {
+            saved
+        } else {
+            asked
+        })
+    }
+
     /// From the start of the batch that an id names to its message; none if the id has no index.
     pub(crate) fn before_in_batch(&self, id: &MessageId) -> Option<OffsetRange> {
         let index = u64::try_from(id.batch_index?).ok()?;

@@ -3,6 +3,7 @@
 mod ahead;
 mod consumers;
 mod ids;
+pub(super) mod leaving;
 pub(crate) mod memory;
 mod metered;
 mod pending;
@@ -10,7 +11,7 @@ mod report;
 mod send;
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use thetis_access::{Caller, Operation, Resource};
@@ -97,6 +98,7 @@ struct Inner {
     /// Who is getting the chunks of a large message, by its producer.
     chunks: HashMap<String, ConsumerId>,
     pending: BTreeMap<TransactionId, pending::Pending>,
+    attempts: report::Attempts,
 }
 
 /// A subscription of one partition.
@@ -120,6 +122,10 @@ pub(crate) struct Subscription {
     meta: Arc<dyn MetaStore>,
     /// Held while pending acknowledgements change, in memory and in metadata.
     pending_turn: tokio::sync::Mutex<()>,
+    /// Whether it sends nothing, because its partition is about to get another leader.
+    is_held_back: AtomicBool,
+    /// Whether its position is being saved, before its consumers are sent away.
+    is_leaving: AtomicBool,
 }
 
 impl Drop for Subscription {
@@ -150,6 +156,7 @@ impl Subscription {
             source: partition.whole(),
             chunks: HashMap::new(),
             pending: BTreeMap::new(),
+            attempts: report::Attempts::default(),
         };
         let subscription = Arc::new(Subscription {
             name: name.to_owned(),
@@ -166,6 +173,8 @@ impl Subscription {
             transactions: partition.transactions.clone(),
             meta: partition.meta.clone(),
             pending_turn: tokio::sync::Mutex::default(),
+            is_held_back: AtomicBool::new(false),
+            is_leaving: AtomicBool::new(false),
         });
         subscription.restore(pending);
         let reader = ahead::Reader::new(partition.stream.clone(), partition.memory.clone());
@@ -507,6 +516,7 @@ impl Subscription {
             inner.trimmed = Offset(0);
             self.position.set(cursor);
         }
+        self.partition.upgrade().iter().for_each(|partition| partition.await_trims());
         if planted("subscriptions: a seek is not written") {
             return Ok(());
         }

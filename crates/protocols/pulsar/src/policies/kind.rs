@@ -33,7 +33,7 @@ impl Kind {
         all_policies_key().word(self.word())
     }
 
-    pub(super) fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             Kind::Broker => "broker",
             Kind::Cluster => "cluster",

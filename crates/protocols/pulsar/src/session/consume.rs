@@ -20,6 +20,7 @@ use crate::names::TopicName;
 use crate::partition::Partition;
 use crate::partition::subscription::{Link, Subscription};
 use crate::parts::Cuts;
+use crate::resumption::Resumption;
 use crate::wire::{
     Ack, AckResponse, Command, ConsumerStatsResponse, LastMessageIdResponse, Seek, ServerError,
     Subscribe, SubscriptionType,
@@ -62,25 +63,26 @@ impl Session {
             self.front.admitter.check_subscription(&partition, &subscribe.subscription)?;
         }
         let is_new = partition.look(&subscribe.subscription, |_| ()).is_none();
-        let now_ms = self.now_ms();
-        let start = || first_offset(&partition, &source, &subscribe, now_ms);
+        let (now_ms, resumption) = (self.now_ms(), self.resumption(&partition, &subscribe)?);
+        let start = || {
+            let asked = first_offset(&partition, &source, &subscribe, now_ms)?;
+            let Some(saved) = resumption.as_ref().map(|it| it.offset) else { return Ok(asked) };
+            match is_shared {
+                // One consumer of several does not know where the subscription is.
+                true => Ok(saved.min(partition.stream.committed_end())),
+                false => partition.resumed_at(saved, asked, subscribe.start_message_id.as_ref()),
+            }
+        };
         let subscription =
             subscribe_for(attempt, &partition, &subscribe.subscription, is_durable, start).await?;
         let notes = &self.front.notes;
         notes.note_consumer(&partition, &subscription, is_new, &subscribe, &turn).await?;
         let id = ConsumerId(self.front.number());
-        let consumer_name = subscribe.consumer_name.clone().filter(|name| !name.is_empty());
-        let consumer_name = consumer_name.unwrap_or_else(|| format!("{:05x}", id.0));
-        let consumer = Consumer {
-            name: consumer_name.clone(),
-            priority: subscribe.priority_level.unwrap_or(0),
-            keys: keys(&subscribe),
-        };
-        let kind = subscribe.sub_type();
+        let (consumer, kind) = (consumer_of(&subscribe, id), subscribe.sub_type());
         let link = Link {
             outbox: self.outbox.clone(),
             id: subscribe.consumer_id,
-            name: consumer_name,
+            name: consumer.name.clone(),
             epoch: subscribe.consumer_epoch,
             peer: self.peer(subscribe.metadata),
             properties: subscribe.subscription_properties,
@@ -100,8 +102,22 @@ impl Session {
             subscription.leave(id);
             return Err(Refused::elsewhere());
         }
+        resumption.into_iter().for_each(|it| it.end(&*self.front.catalog.environment().meta));
         self.consumers.insert(subscribe.consumer_id, (id, subscription, charge));
         Ok(())
+    }
+
+    /// Where an earlier leader has left a subscription that is not durable.
+    fn resumption(
+        &self,
+        partition: &Partition,
+        subscribe: &Subscribe,
+    ) -> Result<Option<Resumption>, Refused> {
+        if subscribe.durable.unwrap_or(true) || !partition.name.is_persistent {
+            return Ok(None);
+        }
+        let meta = &*self.front.catalog.environment().meta;
+        Resumption::find(meta, partition.stream.id(), &subscribe.subscription, self.now_ms())
     }
 
     /// Refuses a consumer that exceeds a limit of its own, of the connection or of the node.
@@ -115,6 +131,12 @@ impl Session {
             + usize::from(has_ring) * RING_BYTES
             + usize::from(is_reader) * READER_BYTES;
         self.front.allowances.clients.charge(own + bounds::check_consumer(subscribe)?)
+    }
+
+    /// Keeps the positions of the subscriptions that are not durable, because the node stops.
+    pub(super) async fn save_readers(&self) {
+        let writes = self.consumers.values().filter_map(|(_, it, _)| it.resumption()).collect();
+        crate::resumption::save(self.front.catalog.environment().meta.clone(), writes).await;
     }
 
     pub(super) fn close_consumer(&mut self, id: u64) {
@@ -257,6 +279,15 @@ fn check_compacted(subscribe: &Subscribe, has_view: bool) -> Result<(), Refused>
         return Err(Refused::new(ServerError::NotAllowedError, message));
     }
     Ok(())
+}
+
+fn consumer_of(subscribe: &Subscribe, id: ConsumerId) -> Consumer {
+    let name = subscribe.consumer_name.clone().filter(|name| !name.is_empty());
+    Consumer {
+        name: name.unwrap_or_else(|| format!("{:05x}", id.0)),
+        priority: subscribe.priority_level.unwrap_or(0),
+        keys: keys(subscribe),
+    }
 }
 
 /// The ranges of keys that a consumer asks for.

@@ -8,10 +8,34 @@ use thetis_types::Offset;
 
 use super::{Inner, Subscription};
 
+/// Deliveries of one message from which on it counts as tried again and again.
+const ATTEMPTS_MIN: u32 = 3;
+
+/// How often the first unacknowledged message was sent, and since when.
+#[derive(Default)]
+pub(super) struct Attempts {
+    at: Offset,
+    count: u32,
+    since_ms: i64,
+}
+
+impl Attempts {
+    pub(super) fn count(&mut self, at: Offset, now_ms: i64) {
+        if self.at != at || self.count == 0 {
+            *self = Attempts { at, count: 0, since_ms: now_ms };
+        }
+        self.count = self.count.saturating_add(1);
+    }
+}
+
 impl Subscription {
-    /// Adds what only a subscription with consumers has. `unacked_max` is the limit for all of them together.
+    /// Adds what only an open subscription knows. `unacked_max` is the limit for all of them together.
     pub(crate) fn report(&self, reader: &mut Reader, position: &mut Position, unacked_max: usize) {
         let inner = self.inner.lock();
+        let Attempts { at, count, since_ms } = inner.attempts;
+        if Some(at.0) == position.offset && count >= ATTEMPTS_MIN {
+            position.retrying_ms = u64::try_from(self.clock.wall_ms() - since_ms).ok();
+        }
         let Some(joined_ms) = inner.links.values().map(|it| it.peer.since_ms).min() else { return };
         let active_ms = joined_ms.max(self.acknowledged_ms.load(Ordering::Relaxed));
         position.idle_ms = u64::try_from(self.clock.wall_ms() - active_ms).unwrap_or(0);

@@ -1,6 +1,7 @@
 //! The task of a subscription: reads entries and sends them to the consumers that `thetis_cursor` chooses.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -219,7 +220,7 @@ impl Subscription {
         let now_ms = self.clock.wall_ms();
         let mut inner = self.inner.lock();
         // Acknowledgements of what is sent now would come too late for the handover.
-        if moves::is_moving(&self.stream) {
+        if moves::is_moving(&self.stream) || self.is_held_back.load(Ordering::Relaxed) {
             return Step::Wait((!inner.links.is_empty()).then_some(MOVING_DELAY));
         }
         records.extend(self.follow_trim(&mut inner));
@@ -436,7 +437,7 @@ impl Subscription {
 
     /// Gives a part to the consumer whose turn it is.
     fn give(&self, inner: &mut Inner, partition: &Partition, opened: &Opened, part: OffsetRange) {
-        let left: Vec<OffsetRange> = self.look(|cursor| cursor.unfinished(part).collect());
+        let (mark, left) = self.look(|it| (it.mark(), Vec::from_iter(it.unfinished(part))));
         let key = if inner.delivery.mode() == Mode::ByKey { opened.key_hash(part) } else { 0 };
         let count = left.iter().map(|it| it.count()).sum::<u64>();
         let permits = u32::try_from(count + opened.further_chunks(part) as u64).unwrap_or(u32::MAX);
@@ -447,6 +448,9 @@ impl Subscription {
             None => inner.delivery.offer(part, key, permits),
         };
         let Some(given) = given else { return };
+        if part.contains(mark) {
+            inner.attempts.count(mark, self.clock.wall_ms());
+        }
         inner.last_sent = Some((part, opened.is_batch(part)));
         if let Some(metadata) = &opened.metadata
             && metadata.chunk_id() < metadata.num_chunks_from_msg().saturating_sub(1)

@@ -1,0 +1,74 @@
+//! A subscription whose partition gets another leader: holding its messages back, and sending its consumers there.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use thetis_catalog::Consumers;
+use thetis_cursor::Cursor;
+use thetis_meta::{MetaStore, Write};
+use thetis_stream::Stream;
+
+use super::Subscription;
+use crate::resumption;
+use crate::runtime;
+use crate::settings::Urls;
+
+impl Consumers for Subscription {
+    fn stream(&self) -> &Stream {
+        &self.stream
+    }
+
+    fn unfinished_count(&self) -> usize {
+        let inner = self.inner.lock();
+        inner.links.keys().map(|id| inner.delivery.figures(*id).1).sum()
+    }
+
+    fn are_in_transaction(&self) -> bool {
+        !self.inner.lock().pending.is_empty()
+    }
+
+    fn hold_back(&self, is_held_back: bool) {
+        self.is_held_back.store(is_held_back, Ordering::Relaxed);
+        self.wake.notify_one();
+    }
+}
+
+impl Subscription {
+    /// Whether it has consumers that get their unacknowledged messages again after a reconnect. A reader goes on where it is.
+    pub(crate) fn redelivers(&self) -> bool {
+        let inner = self.inner.lock();
+        !inner.links.is_empty() && !inner.cuts.is_reader
+    }
+
+    /// The write that keeps its position for a consumer that comes back, unless the cursor log does that.
+    pub(crate) fn resumption(&self) -> Option<Write> {
+        let is_lost = !self.is_durable() && self.partition.upgrade()?.name.is_persistent;
+        let (stream, now_ms) = (self.stream.id(), self.clock.wall_ms());
+        is_lost.then(|| resumption::put(stream, &self.name, self.look(Cursor::mark), now_ms))
+    }
+}
+
+/// Sends the consumers of `all` to `urls`, each once its position is saved in `meta`.
+pub(crate) fn send_away(all: Vec<Arc<Subscription>>, urls: Urls, meta: Arc<dyn MetaStore>) {
+    let (mut waiting, mut writes) = (Vec::new(), Vec::new());
+    for subscription in all {
+        match subscription.resumption().filter(|_| !subscription.is_idle()) {
+            None => subscription.send_to(&urls),
+            // A second write could come after its client is back.
+            Some(_) if subscription.is_leaving.swap(true, Ordering::Relaxed) => {}
+            Some(write) => {
+                writes.push(write);
+                waiting.push(subscription);
+            }
+        }
+    }
+    if !waiting.is_empty() {
+        runtime::spawn(async move {
+            resumption::save(meta, writes).await;
+            for subscription in waiting {
+                subscription.send_to(&urls);
+                subscription.is_leaving.store(false, Ordering::Relaxed);
+            }
+        });
+    }
+}

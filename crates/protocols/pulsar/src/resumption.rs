@@ -1,0 +1,120 @@
+//! Where a subscription that is not durable goes on after this node has sent its consumers away (docs/formats/pulsar-readers.md).
+//! Its client comes back with the last message that it got. Without one it asks for "the end" again, which has moved meanwhile.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use thetis_meta::record::RecordKind;
+use thetis_meta::{Condition, Key, MetaStore, Version, Write, write_all};
+use thetis_types::{Offset, StreamId};
+use tokio::task::block_in_place;
+
+use crate::error::Refused;
+use crate::runtime;
+use crate::stored::Stored;
+
+const READER: RecordKind = RecordKind { kind: 0x0a06, schema: 1 };
+
+/// How long a position waits for its client. Clients pause for up to a minute between two tries.
+const KEPT_MS: u64 = 300_000;
+
+/// How long consumers wait for the write before they are sent away all the same.
+const SAVE_WAIT_MAX: Duration = Duration::from_secs(2);
+
+#[derive(Serialize, Deserialize)]
+struct Record {
+    offset: u64,
+    left_ms: i64,
+}
+
+impl Record {
+    fn is_recent(&self, now_ms: i64) -> bool {
+        now_ms.abs_diff(self.left_ms) < KEPT_MS
+    }
+
+    fn encode(&self) -> bytes::Bytes {
+        READER.seal(&serde_json::to_vec(self).expect("numbers are always JSON"))
+    }
+}
+
+/// A position that waits for its client.
+pub(crate) struct Resumption {
+    /// The first offset that the subscription had not finished.
+    pub(crate) offset: Offset,
+    key: Key,
+    version: Version,
+}
+
+/// All positions are below this key, by stream.
+pub(crate) fn all_key() -> Key {
+    Key::of("pulsar").word("readers")
+}
+
+fn key(stream: StreamId, subscription: &str) -> Key {
+    all_key().number(stream.0).text(subscription)
+}
+
+/// The write that keeps a position.
+pub(crate) fn put(stream: StreamId, subscription: &str, offset: Offset, now_ms: i64) -> Write {
+    Write::put(key(stream, subscription), Record { offset: offset.0, left_ms: now_ms }.encode())
+}
+
+/// Makes the writes of [`put`], and waits for them for a moment.
+pub(crate) async fn save(meta: Arc<dyn MetaStore>, writes: Vec<Write>) {
+    if writes.is_empty() {
+        return;
+    }
+    let saving = runtime::spawn_blocking(move || {
+        if let Err(error) = write_all(&*meta, writes) {
+            tracing::warn!(%error, "readers that have got no message yet may miss the next ones");
+        }
+    });
+    let _ = runtime::timeout(SAVE_WAIT_MAX, saving.join()).await;
+}
+
+/// Forgets the positions whose clients have not come back. Blocks.
+pub(crate) fn sweep(meta: &dyn MetaStore, now_ms: i64) -> Result<(), Refused> {
+    let records = Stored(meta, READER);
+    records.each(all_key(), |key, seen: Record| match seen.is_recent(now_ms) {
+        true => Ok(()),
+        false => records.change(key, |record: &mut Option<Record>| {
+            record.take_if(|it| !it.is_recent(now_ms));
+            Ok(())
+        }),
+    })
+}
+
+impl Resumption {
+    /// Blocks.
+    pub(crate) fn find(
+        meta: &dyn MetaStore,
+        stream: StreamId,
+        subscription: &str,
+        now_ms: i64,
+    ) -> Result<Option<Resumption>, Refused> {
+        let key = key(stream, subscription);
+        let Some(stored) = block_in_place(|| meta.get(&key))? else { return Ok(None) };
+        let record: Record = Stored(meta, READER).open(&stored.value)?;
+        let offset = Offset(record.offset);
+        Ok(record.is_recent(now_ms).then_some(Resumption { offset, key, version: stored.version }))
+    }
+
+    /// Its client is back, so a later subscription of this name is a new one. Blocks.
+    pub(crate) fn end(self, meta: &dyn MetaStore) {
+        // The partition may have left again, and saved a newer one.
+        let delete = Write::delete(self.key).only_if(Condition::Version(self.version));
+        if let Err(error) = block_in_place(|| meta.write(delete)) {
+            tracing::debug!(%error, "the position of a reader stays until it expires");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_record_is_the_golden_one() {
+        let record = super::Record { offset: 40, left_ms: 1_000 };
+        assert_eq!(record.encode(), &include_bytes!("../golden/reader-v1.bin")[..]);
+    }
+}
