@@ -124,7 +124,7 @@ impl Broker {
             fetch_bytes_max,
         ));
         Ok(Broker {
-            cleanup: cleanup(&markers, &settings),
+            cleanup: cleanup(&markers, &shares, &settings),
             cluster_id: cluster_id(&catalog)?,
             access: access(&environment, &settings)?,
             producer_ids: ProducerIds::new(environment),
@@ -243,10 +243,6 @@ impl Broker {
         if let Some(topic) = self.catalog.find(name)? {
             return Ok(topic);
         }
-        if self.catalog.find_colliding(name).is_some() {
-            let fault = "another topic's name differs from it only in '.' and '_'";
-            return Err(CatalogError::Name { name: name.to_owned(), fault });
-        }
         let spec = TopicSpec {
             name: name.to_owned(),
             partitions: self.settings.default_partitions,
@@ -316,11 +312,12 @@ fn peers(cluster: &Cluster, settings: &Settings) -> Arc<Peers> {
 }
 
 /// What removes the state of deleted topics, from all that markers are written to.
-fn cleanup(markers: &MarkerWriter, settings: &Settings) -> Arc<Cleanup> {
+fn cleanup(markers: &MarkerWriter, shares: &Arc<Shares>, settings: &Settings) -> Arc<Cleanup> {
     Arc::new(Cleanup {
         catalog: markers.catalog.clone(),
         partitions: markers.partitions.clone(),
         groups: markers.groups.clone(),
+        shares: shares.clone(),
         peers: markers.peers.clone(),
         runtime: tokio::runtime::Handle::current(),
         node_id: settings.node_id,

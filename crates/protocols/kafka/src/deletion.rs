@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use thetis_catalog::{Catalog, Deletion, HookError, Topic, TopicHooks};
+use thetis_catalog::{Catalog, Consumers, Deletion, HookError, Topic, TopicHooks};
 use thetis_stream::Stream;
 use thetis_types::StreamId;
 use tokio::runtime::Handle;
@@ -19,6 +19,7 @@ use crate::group::{Groups, OFFSETS_TOPIC};
 use crate::partition::{Registry, saved_prefixes};
 use crate::peers::Peers;
 use crate::reassignment::{self, throttle};
+use crate::share::Shares;
 use crate::wire::{
     ErrorCode, OffsetDeletePartition, OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteTopic,
 };
@@ -37,6 +38,7 @@ pub(crate) struct Cleanup {
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) partitions: Arc<Registry>,
     pub(crate) groups: Arc<Groups>,
+    pub(crate) shares: Arc<Shares>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) runtime: Handle,
     pub(crate) node_id: i32,
@@ -53,6 +55,10 @@ impl TopicHooks for Cleanup {
 
     fn removing_all(&self, streams: &[(&Topic, &Stream)]) -> Result<(), HookError> {
         self.partitions.save_before_trims(streams)
+    }
+
+    fn consumers(&self, streams: &[Stream]) -> Vec<Arc<dyn Consumers>> {
+        self.shares.consumers(streams)
     }
 
     fn drain_rate_max(&self, topic: &Topic, stream: &Stream) -> Option<u64> {

@@ -16,10 +16,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use thetis_access::{Caller, Operation, Resource};
-use thetis_catalog::TopicId;
+use thetis_catalog::{Consumers, TopicId};
 use thetis_isolation::Committed;
 use thetis_net::Clients;
 use thetis_net::memory::{Held, Pace};
+use thetis_stream::Stream;
 use tokio::time::Instant;
 
 use self::progress::ProgressStore;
@@ -87,6 +88,13 @@ impl Shares {
             sessions_gone: AtomicUsize::new(0),
             queues_gone: AtomicUsize::new(0),
         }
+    }
+
+    /// The queues of all groups in these streams.
+    pub(crate) fn consumers(&self, streams: &[Stream]) -> Vec<Arc<dyn Consumers>> {
+        let ids = BTreeSet::from_iter(streams.iter().map(Stream::id));
+        let all = Vec::from_iter(self.queues.lock().values().filter_map(Weak::upgrade));
+        all.into_iter().filter(|it| ids.contains(&it.stream.id())).map(|it| it as _).collect()
     }
 }
 

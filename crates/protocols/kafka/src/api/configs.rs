@@ -54,6 +54,11 @@ pub(super) fn describe(
     broker: &Broker,
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
+    // This node may have been paused while a change was announced. Without metadata it tells what it knows.
+    let topics = request.resources.iter().filter(|it| it.resource_type == resource_type::TOPIC);
+    let known =
+        topics.map(|it| &it.resource_name[..]).filter(|it| broker.catalog.get(it).is_some());
+    let _ = broker.catalog.refresh_topics(&Vec::from_iter(known));
     broker.catalog.with_inherited(|inherited| describe_all(broker, request, inherited))
 }
 

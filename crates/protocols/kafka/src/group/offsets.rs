@@ -21,6 +21,8 @@ pub(super) struct Slot {
     pub(super) committed: Option<OffsetValue>,
     /// Records about it (commits, tombstones) that are not settled.
     pub(super) in_flight: u32,
+    /// When a commit last changed the offset. Clients also commit the same one again.
+    pub(super) moved_ms: i64,
 }
 
 /// Offsets by topic and partition. No inner map is empty.
@@ -109,7 +111,12 @@ impl OffsetTable {
     pub(super) fn set(&mut self, topic: &str, partition: i32, value: Option<OffsetValue>) {
         if value.is_some() || self.contains(topic, partition) {
             self.metadata_bytes += value.as_ref().map_or(0, |it| it.metadata.len());
-            let before = std::mem::replace(&mut self.slot(topic, partition).committed, value);
+            let slot = self.slot(topic, partition);
+            let offset = slot.committed.as_ref().map(|it| it.offset);
+            if let Some(moved) = value.as_ref().filter(|it| Some(it.offset) != offset) {
+                slot.moved_ms = moved.commit_timestamp_ms;
+            }
+            let before = std::mem::replace(&mut slot.committed, value);
             self.metadata_bytes -= before.map_or(0, |it| it.metadata.len());
             self.prune(topic, partition);
         }
@@ -146,7 +153,8 @@ impl OffsetTable {
 
     fn prune(&mut self, topic: &str, partition: i32) {
         let Some(partitions) = self.topics.get_mut(topic) else { return };
-        if partitions.get(&partition) == Some(&Slot::default()) {
+        if partitions.get(&partition).is_some_and(|it| it.committed.is_none() && it.in_flight == 0)
+        {
             partitions.remove(&partition);
             self.count -= 1;
             if partitions.is_empty() {

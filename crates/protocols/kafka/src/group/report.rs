@@ -14,6 +14,9 @@ use super::message::State;
 use super::state::{CONSUMER_PROTOCOL_TYPE, Group};
 use super::{Coordinator, LEAVING_FOR_NOW};
 
+/// The time in which two restarts count as a loop. Kubernetes waits up to five minutes before each.
+const RECENT_MS: i64 = 15 * 60_000;
+
 /// Makes the reports of groups.
 pub(crate) struct Reporter<'a> {
     pub(crate) catalog: &'a Catalog,
@@ -59,9 +62,27 @@ impl Reporter<'_> {
             state: listing.state.to_owned(),
             mode: (!group.is_share() && !listing.protocol_type.is_empty())
                 .then(|| listing.kind.to_owned()),
-            obstacle: rebalance(group.state, &members),
+            obstacle: rebalance(group.state, &members).or_else(|| self.failed_starts(group)),
             members: members.into_iter().map(|it| it.member).collect(),
             positions,
+        })
+    }
+
+    /// The restarts of a group without offsets. It has no positions between two of them.
+    fn failed_starts(&self, group: &Group) -> Option<Obstacle> {
+        let reads_topics =
+            group.protocol_type.as_deref().is_none_or(|it| it == CONSUMER_PROTOCOL_TYPE);
+        let is_failing = reads_topics
+            && group.offsets.slots().next().is_none()
+            && group
+                .restarts
+                .are_repeated_since(self.catalog.environment().clock.wall_ms() - RECENT_MS);
+        let message =
+            "its consumers start again and again, and it has never committed; check their logs";
+        Some(Obstacle {
+            reason: StuckReason::NotCommitting,
+            message: message.to_owned(),
+            age_ms: self.ms_since(group.restarts.first_ms().filter(|_| is_failing)?),
         })
     }
 
@@ -114,6 +135,7 @@ impl Reporter<'_> {
     fn positions(&self, group: &Group, members: &[Seen]) -> Vec<Position> {
         let mut all: BTreeMap<(&str, i32), Position> = BTreeMap::new();
         let unread = || Position { idle_ms: u64::MAX, ..Position::default() };
+        let mut unmoved_ms = BTreeMap::new();
         for (topic, index, slot) in group.offsets.slots() {
             let Some(committed) = &slot.committed else { continue };
             let position = all.entry((topic, index)).or_default();
@@ -121,14 +143,20 @@ impl Reporter<'_> {
             position.idle_ms = self.ms_since(committed.commit_timestamp_ms);
             if group.is_share() {
                 position.finished = (self.finished_in)(&committed.metadata);
+            } else {
+                unmoved_ms.insert((topic, index), self.ms_since(slot.moved_ms));
             }
+            let is_retrying = group.restarts.are_repeated_since(slot.moved_ms);
+            position.retrying_ms = is_retrying.then(|| self.ms_since(slot.moved_ms));
         }
         for seen in members {
             for (topic, indexes) in &seen.assigned {
                 for index in indexes {
                     let position = all.entry((topic, *index)).or_insert_with(unread);
                     position.member = Some(seen.member.id.clone());
-                    position.idle_ms = position.idle_ms.min(seen.present_ms);
+                    let idle_ms =
+                        unmoved_ms.get(&(&topic[..], *index)).unwrap_or(&position.idle_ms);
+                    position.idle_ms = seen.present_ms.min(*idle_ms);
                 }
             }
         }

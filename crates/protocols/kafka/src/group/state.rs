@@ -105,6 +105,7 @@ pub(super) struct Group {
     pub(super) wake: Option<Duration>,
     /// What the coordinator has counted of its memory.
     pub(super) counted_bytes: usize,
+    pub(super) restarts: super::restarts::Restarts,
 }
 
 impl Group {
@@ -135,6 +136,7 @@ impl Group {
             wake: None,
             pending_bytes: 0,
             counted_bytes: 0,
+            restarts: Default::default(),
         }
     }
 

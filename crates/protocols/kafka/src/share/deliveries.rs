@@ -126,6 +126,11 @@ impl Deliveries {
         (start, text)
     }
 
+    /// How many records were delivered and are not finished.
+    pub(crate) fn unfinished_count(&self) -> usize {
+        self.unfinished.len()
+    }
+
     /// About how much memory it takes.
     pub(crate) fn bytes(&self) -> usize {
         self.unfinished.len() * RECORD_BYTES + self.cursor.ranges().len() * RANGE_BYTES

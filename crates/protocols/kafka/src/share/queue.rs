@@ -2,9 +2,10 @@
 //! group's coordinator, which may be on another node. An acknowledgement is answered when that is durable.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use thetis_catalog::Consumers;
 use thetis_isolation::is_transactional;
 use thetis_stream::{Read, Signal, Stream};
 use thetis_types::account::{Account, Charge, Purpose};
@@ -79,6 +80,10 @@ pub(super) struct Queue {
     /// Records may have become available.
     pub(super) changed: Signal,
     is_doubted: AtomicBool,
+    /// Whether members get nothing, because the partition is about to get another leader.
+    is_held_back: AtomicBool,
+    /// Of `progress`, for those who must not wait for its lock.
+    unfinished_count: AtomicUsize,
     /// Held while progress is loaded or stored.
     progress: tokio::sync::Mutex<Progress>,
     _charge: Charge,
@@ -91,6 +96,23 @@ struct Progress {
     revision: i32,
     /// For `deliveries`.
     charge: Charge,
+}
+
+impl Consumers for Queue {
+    fn stream(&self) -> &Stream {
+        &self.stream
+    }
+
+    fn unfinished_count(&self) -> usize {
+        // Records may be on their way to a member.
+        let is_in_use = self.progress.try_lock().is_err();
+        self.unfinished_count.load(Ordering::Acquire).max(is_in_use.into())
+    }
+
+    fn hold_back(&self, is_held_back: bool) {
+        self.is_held_back.store(is_held_back, Ordering::Release);
+        self.changed.raise();
+    }
 }
 
 impl Queue {
@@ -111,6 +133,8 @@ impl Queue {
             stream: stream.clone(),
             changed: Signal::default(),
             is_doubted: AtomicBool::new(true),
+            is_held_back: AtomicBool::new(false),
+            unfinished_count: AtomicUsize::new(0),
             progress: progress.into(),
             _charge: charge,
         })
@@ -152,6 +176,9 @@ impl Queue {
             return Ok(None);
         }
         let (mut progress, taker) = self.begin(member).await?;
+        if self.is_held_back.load(Ordering::Acquire) {
+            return Ok(None);
+        }
         let taken = self.take(member, &taker, &mut progress.deliveries, budget).await;
         self.store(member, &mut progress).await?;
         taken
@@ -287,6 +314,8 @@ impl Queue {
 
     async fn store(&self, member: &Member<'_>, progress: &mut Progress) -> Result<(), ErrorCode> {
         progress.charge.set(progress.deliveries.bytes());
+        let count = progress.deliveries.unfinished_count();
+        self.unfinished_count.store(count, Ordering::Release);
         if !progress.deliveries.is_changed {
             return Ok(());
         }

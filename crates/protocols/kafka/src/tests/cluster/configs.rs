@@ -41,3 +41,19 @@ async fn records_are_deleted_by_the_cleanup_policy_that_another_node_has_just_se
         assert_eq!(deleted.topics[0].partitions[0].error_code, expected, "{policy}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_has_missed_a_change_describes_it() {
+    let cluster = Cluster::new();
+    cluster.partition_in(1).await;
+    let configs = [("retention.ms".to_owned(), "7".to_owned())];
+    cluster.nodes[0].catalog.set_configs(TOPIC, configs.into()).unwrap();
+    let resource = DescribeConfigsResource {
+        resource_type: 2,
+        resource_name: TOPIC.into(),
+        configuration_keys: Some(vec!["retention.ms".into()]),
+    };
+    let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+    let described = ask(&cluster.nodes[1], 4, request).await;
+    assert_eq!(described.results[0].configs[0].value.as_deref(), Some("7"));
+}
