@@ -1,5 +1,6 @@
 //! Logins, users, ACLs, quotas, settings, events and health, on three nodes whose Kafka listeners alone ask for a login.
 
+use std::io::{BufRead as _, BufReader};
 use std::process::Output;
 
 use serde_json::{Value, json};
@@ -74,6 +75,7 @@ fn any_node_manages_access_and_reports_on_the_others() {
     reports(&cluster);
     sessions(&cluster);
 
+    let session = cluster.api(2, "root").ok("POST", "/session", None);
     cluster.nodes[2].stop(Stop::Kill);
     let health = cluster.command("root", "health");
     assert_eq!(health.status.code(), Some(1));
@@ -83,6 +85,26 @@ fn any_node_manages_access_and_reports_on_the_others() {
     );
     let unanswered = cluster.api(0, "root").get("/events")["unanswered"].to_string();
     assert!(unanswered.contains("\"node\":3"), "{unanswered}");
+    session_outlives_its_node(
+        &mut cluster.nodes,
+        session["token"].as_str().expect("it has a token"),
+    );
+}
+
+/// The third node has begun the session, and is down.
+fn session_outlives_its_node(nodes: &mut Cluster, token: &str) {
+    let apis = Vec::from_iter(nodes.iter().map(|it| Api::new(it.admin()).bearer(token)));
+    let status = |api: &Api, path| api.send("GET", path, None).0;
+    eventually("another node accepts it", || status(&apis[0], "/session") == 200);
+    nodes[2].start_again();
+    eventually("its own node accepts it", || status(&apis[2], "/session") == 200);
+    let mut stream = eventually("it follows a topic", || {
+        let mut lines = BufReader::new(apis[1].open("GET", "/topics/orders/follow", None)).lines();
+        lines.next()?.ok()?.contains("200").then_some(lines)
+    });
+    eventually("it logs out", || apis[0].send("DELETE", "/session", None).0 != 503);
+    assert!(stream.any(|line| line.expect("a line").contains("the session has ended")));
+    eventually("no node accepts it", || apis.iter().all(|it| status(it, "/session") == 401));
 }
 
 fn no_route_is_open(cluster: &Guarded) {

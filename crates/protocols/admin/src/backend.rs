@@ -35,7 +35,7 @@ pub struct Backend {
     pub peers: Peers,
     /// Whether the API serves only users who log in.
     pub requires_login: bool,
-    /// The sessions of the API that began here.
+    /// The sessions of the API.
     pub sessions: Sessions,
     /// The recent lines of the log.
     pub events: Events,

@@ -1,37 +1,23 @@
-//! Sessions: a token in place of a password, so that the console need not keep that. A session lives in the memory of the
-//! node that began it, and the other nodes ask there.
+//! Sessions: a token in place of a password, so that the console and the clients of the Iceberg catalog need not keep that.
+//! Owns their routes, and the calls to the node that has made a token. `tokens` makes and checks them.
 
-use std::collections::HashMap;
+mod tokens;
 
 use axum::http::header::AUTHORIZATION;
-use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::Serialize;
-use thetis_access::{Credential, Mechanism};
 
+pub use self::tokens::Sessions;
+pub(crate) use self::tokens::node_of;
 use super::{Call, Code, Error, NoParams, Request, Routes};
 use crate::Backend;
 
-/// How long a session lasts.
-const LIFE_MS: i64 = 12 * 3_600_000;
-/// Sessions of a user on a node. One more ends the oldest.
-const SESSIONS_PER_USER_MAX: usize = 32;
-/// Sessions on a node.
-const SESSIONS_MAX: usize = 10_000;
-/// How a token begins. The node's number and a secret follow.
-const TOKEN_PREFIX: &str = "thetis_";
-
-const FIND: Call<String, Option<String>> = Call::new("session.find", |backend, token| {
-    Ok(backend
-        .sessions
-        .0
-        .lock()
-        .get(&token)
-        .filter(|it| it.is_valid(backend))
-        .map(|it| it.user.clone()))
-});
+/// For a token that only its own node can check: one of 0.3.0, or one made while metadata failed.
+const FIND: Call<String, Option<String>> =
+    Call::new("session.find", |backend, token| Ok(backend.sessions.user_of(backend, &token)));
+/// Ends such a session, and has a node read the ended ones again.
 const END: Call<String, bool> = Call::new("session.end", |backend, token: String| {
-    Ok(backend.sessions.0.lock().remove(&token).is_some())
+    Ok(backend.sessions.end_here(backend, &token))
 })
 .changes();
 
@@ -58,7 +44,7 @@ struct Session {
     node: u32,
 }
 
-/// A new session. It also ends when the password changes or this node stops.
+/// A new session. It also ends when the password changes.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct SessionToken {
     /// For the header `Authorization: Bearer`, on any node.
@@ -76,43 +62,17 @@ struct SessionEnd {
     ended: bool,
 }
 
-/// The sessions that this node has begun, by their tokens.
-#[derive(Default)]
-pub struct Sessions(Mutex<HashMap<String, Open>>);
-
-struct Open {
-    user: String,
-    credentials: [Option<Credential>; 2],
-    expires_ms: i64,
-}
-
-impl Open {
-    fn is_valid(&self, backend: &Backend) -> bool {
-        backend.now_ms() < self.expires_ms
-            && self.credentials.iter().any(Option::is_some)
-            && self.credentials == credentials(backend, &self.user)
-    }
-}
-
-fn credentials(backend: &Backend, user: &str) -> [Option<Credential>; 2] {
-    Mechanism::ALL.map(|mechanism| backend.access.credential(user, mechanism))
-}
-
-/// The node that made a token; `None` for a token that is no session's.
-pub(crate) fn node_of(token: &str) -> Option<u32> {
-    token.strip_prefix(TOKEN_PREFIX)?.split_once('_')?.0.parse().ok()
-}
-
 /// The user of a session that has not ended. Blocks.
 pub(crate) fn user_of(backend: &Backend, token: &str) -> Option<String> {
-    FIND.on(backend, node_of(token)?, &token.to_owned()).ok()?
+    let elsewhere = || node_of(token).filter(|node| *node != backend.node_id());
+    let asked = || FIND.on(backend, elsewhere()?, &token.to_owned()).ok()?;
+    let is_ended = || backend.sessions.has_ended(backend, token);
+    backend.sessions.user_of(backend, token).or_else(|| if is_ended() { None } else { asked() })
 }
 
-/// From the system: the node's other random numbers need not be unpredictable.
-fn secret() -> Result<String, Error> {
-    let random =
-        ring::rand::generate(&ring::rand::SystemRandom::new()).map_err(Error::ended_badly)?;
-    Ok(format!("{:032x}", u128::from_le_bytes(random.expose())))
+/// The token of a request that has a session.
+pub(crate) fn token_of(request: &Request) -> Option<&str> {
+    bearer(request).filter(|token| node_of(token).is_some())
 }
 
 fn bearer(request: &Request) -> Option<&str> {
@@ -143,32 +103,21 @@ fn begin(request: &Request, _: NoParams) -> Result<SessionToken, Error> {
 
 /// Begins a session of a user whose password was checked.
 pub(crate) fn open(backend: &Backend, user: String) -> Result<SessionToken, Error> {
-    let mut sessions = backend.sessions.0.lock();
-    sessions.retain(|_, it| it.is_valid(backend));
-    let own = || sessions.iter().filter(|(_, it)| it.user == user);
-    if own().count() >= SESSIONS_PER_USER_MAX
-        && let Some(oldest) =
-            own().min_by_key(|(_, it)| it.expires_ms).map(|(token, _)| token.clone())
-    {
-        sessions.remove(&oldest);
-    }
-    if sessions.len() >= SESSIONS_MAX {
-        let why = format!(
-            "the node has {SESSIONS_MAX} sessions; use another node, or basic authentication"
-        );
-        return Err(Error::new(Code::Throttled, why));
-    }
-    let token = format!("{TOKEN_PREFIX}{}_{}", backend.node_id(), secret()?);
-    let expires_ms = backend.now_ms() + LIFE_MS;
-    let credentials = credentials(backend, &user);
-    sessions.insert(token.clone(), Open { user: user.clone(), credentials, expires_ms });
+    let (token, expires_ms) = backend.sessions.begin(backend, &user)?;
     Ok(SessionToken { token, user, expires_ms })
 }
 
 fn end(request: &Request, _: NoParams) -> Result<SessionEnd, Error> {
-    let Some((node, token)) = bearer(request).and_then(|token| Some((node_of(token)?, token)))
-    else {
+    let Some(token) = token_of(request).map(str::to_owned) else {
         return Ok(SessionEnd { ended: false });
     };
-    Ok(SessionEnd { ended: END.on(&request.backend, node, &token.to_owned())? })
+    let backend = &request.backend;
+    let is_stored = backend.sessions.end_stored(backend, &token)?;
+    let replies = END.on_all(backend, &token);
+    match replies.unanswered.into_iter().find(|it| Some(it.node) == node_of(&token)) {
+        Some(its_node) if !is_stored => Err(Error::unavailable(its_node.why)),
+        _ => {
+            Ok(SessionEnd { ended: is_stored || replies.answered.iter().any(|(_, ended)| *ended) })
+        }
+    }
 }

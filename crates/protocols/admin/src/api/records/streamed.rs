@@ -1,5 +1,5 @@
 //! Responses that are sent piece by piece. A piece is made only when the client has taken the one before and its quota allows
-//! it. The response ends with an error when the node stops or the user loses the right to read.
+//! it. The response ends with an error when the node stops, its session ends, or the user loses the right to read.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use thetis_access::{Caller, Limit, Resource};
 use tokio::sync::SemaphorePermit;
 
 use super::budget;
-use crate::api::{Error, Request};
+use crate::api::{Code, Error, Request, session};
 use crate::{Backend, Phase};
 
 /// How soon a source that had nothing is asked again.
@@ -35,6 +35,8 @@ struct Sending<S> {
     phase: Phase,
     caller: Arc<Caller>,
     row: &'static Row,
+    /// The token of its session, if it has one.
+    token: Option<String>,
     topic: String,
     _slot: SemaphorePermit<'static>,
 }
@@ -46,7 +48,8 @@ pub(super) fn pieces<S: Source>(
     source: S,
 ) -> impl Stream<Item = Result<Bytes, Error>> + Send + use<S> {
     let (phase, caller) = (request.phase.clone(), request.caller.clone());
-    let sending = Sending { source, phase, caller, row: request.row, topic, _slot: slot };
+    let token = session::token_of(request).map(str::to_owned);
+    let sending = Sending { source, phase, caller, row: request.row, token, topic, _slot: slot };
     stream::try_unfold(sending, |sending| async move {
         let phase = sending.phase.clone();
         tokio::select! {
@@ -76,6 +79,9 @@ impl<S: Source> Sending<S> {
         let next = if count(0).is_zero() { self.source.next(&backend)? } else { Next::Wait };
         // After the read, so that nothing is sent that was written after the right was revoked.
         self.caller.attempt(self.row).check(Resource::Topic, &self.topic)?;
+        if self.token.as_ref().is_some_and(|it| session::user_of(&backend, it).is_none()) {
+            return Err(Error::new(Code::Unauthenticated, "the session has ended; log in again"));
+        }
         if let Next::Send(bytes) = &next {
             count(bytes.len());
         }
