@@ -5,6 +5,7 @@ use std::path::Path;
 
 use clap::Args;
 use thetis::SystemClock;
+use thetis_admin::api::disk::TopicSpace;
 use thetis_admin::{Candidate, DEFAULT_ADDRESS, Hold, Reclaimed, Space};
 use thetis_node::storage::Storage;
 use thetis_types::clock::Clock;
@@ -14,12 +15,15 @@ use crate::data::DataArgs;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Table};
 
+/// Topics that a dry run shows.
+const TOPICS_SHOWN_MAX: usize = 50;
+
 /// Arguments of `thetis gc`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 A node does this by itself, every maintenance.interval. Nothing is deleted that a topic, a reader or \
-a grace period still needs. --dry-run deletes nothing and shows for each file and object what \
-keeps it.
+a grace period still needs. --dry-run deletes nothing. It shows what keeps the space of each topic in \
+the whole cluster, and then the files and objects of the shards that one node leads.
 With --data it opens the directory of a stopped node. Otherwise it asks the node at the admin \
 address, if one is named or configured.")]
 pub(crate) struct GcArgs {
@@ -93,6 +97,9 @@ pub(crate) fn run(config: Option<&Path>, args: &GcArgs) -> Result<Exit, Failure>
     let asked = Asked::find(config, args)?;
     if args.dry_run {
         let space = asked.space()?;
+        if let (Asked::Node(node), false) = (&asked, args.json) {
+            tell_of_topics(node)?;
+        }
         match args.json {
             true => output::json(&space.candidates)?,
             false => output::text(&told(&space, SystemClock::default().wall_ms()))?,
@@ -114,20 +121,59 @@ pub(crate) fn run(config: Option<&Path>, args: &GcArgs) -> Result<Exit, Failure>
     Ok(Exit::Done)
 }
 
+/// The API may need a login where the list of files needs none, and a node of 0.3.0 lacks the route.
+fn tell_of_topics(node: &Node) -> Result<(), Failure> {
+    match node.api_list("/space/topics", &[]) {
+        Ok(topics) => output::text(&topics_told(&topics))?,
+        Err(it) => {
+            output::note(&format!("the topics of the cluster are not shown: {}", it.into_message()))
+        }
+    }
+    Ok(output::text("Files and objects of the shards that this node leads:\n")?)
+}
+
+fn topics_told(topics: &[TopicSpace]) -> String {
+    let mut table = Table::new(&["TOPIC", "ON DISK", "RETENTION", "HELD", "BY"]);
+    for it in topics.iter().take(TOPICS_SHOWN_MAX) {
+        let age = it.retention_ms.map(|ms| output::span(ms.cast_signed()));
+        let limits = Vec::from_iter(age.into_iter().chain(it.retention_bytes.map(output::bytes)));
+        let retention = if limits.is_empty() { "forever".to_owned() } else { limits.join(", ") };
+        let mut first = [it.topic.clone(), output::bytes(it.disk_bytes), retention];
+        let holds = it.holds.iter().map(|hold| {
+            let place = hold.partition.map(|index| format!("{}/{index}: ", it.topic));
+            [output::bytes(hold.bytes), place.unwrap_or_default() + &hold.message]
+        });
+        let more = (it.holds_omitted > 0).then(|| format!("{} smaller holds", it.holds_omitted));
+        let none = it.holds.is_empty().then(|| "nothing".to_owned());
+        for [held, by] in holds.chain(more.or(none).map(|by| [String::new(), by])) {
+            let [topic, on_disk, retention] = std::mem::take(&mut first);
+            table.row([topic, on_disk, retention, held, by]);
+        }
+    }
+    let more = match topics.len().saturating_sub(TOPICS_SHOWN_MAX) {
+        0 => String::new(),
+        more => format!("and {more} topics with less that is held or on disk\n"),
+    };
+    format!("Topics of the whole cluster; each replica takes this much:\n{}{more}\n", table.text())
+}
+
 fn told(space: &Space, now_ms: i64) -> String {
-    let mut table = Table::new(&["ENGINE", "BYTES", "LIVE", "PLACE", "HELD BY"]);
+    let mut table = Table::new(&["ENGINE", "BYTES", "LIVE", "SHARD", "PLACE", "HELD BY"]);
     for candidate in &space.candidates {
         table.row([
             candidate.engine.clone(),
             output::bytes(candidate.bytes),
             output::bytes(candidate.live_bytes),
+            candidate.shard.to_string(),
             candidate.place.clone(),
             holds(candidate, now_ms),
         ]);
     }
     let mut text = table.text();
-    if space.is_cut {
-        text.push_str("... and more\n");
+    match space.omitted {
+        0 if space.is_cut => text.push_str("... and more\n"),
+        0 => {}
+        more => text += &format!("... and {more} more, with fewer deleted records\n"),
     }
     for hold in &space.tables {
         let (topic, partition, bytes) = (&hold.topic, hold.partition, output::bytes(hold.bytes));
@@ -153,6 +199,9 @@ fn hold(hold: &Hold, now_ms: i64) -> String {
         Hold::Log { topic: Some(topic), partition: Some(partition), bytes, .. } => {
             format!("{topic}/{partition} ({})", output::bytes(*bytes))
         }
+        Hold::Log { purpose: Some(purpose), bytes, .. } => {
+            format!("the server's {purpose} ({})", output::bytes(*bytes))
+        }
         Hold::Log { log, bytes, .. } => format!("log {log} ({})", output::bytes(*bytes)),
         Hold::Readers { count } => format!("{count} readers"),
         Hold::Until { ms } => format!("a grace period of {} more", output::span(ms - now_ms)),
@@ -169,9 +218,10 @@ mod tests {
     fn each_hold_is_named() {
         let log = |topic: Option<&str>, partition| {
             let topic = topic.map(str::to_owned);
-            Hold::Log { log: 7, topic, partition, bytes: 2048 }
+            Hold::Log { log: 7, topic, partition, purpose: None, bytes: 2048 }
         };
         let mut candidate = Candidate {
+            shard: 0,
             engine: "object".to_owned(),
             place: "log/1/2.tho".to_owned(),
             bytes: 4 << 20,
@@ -189,7 +239,8 @@ mod tests {
             "2 readers, a grace period of 10m more, orders/3 (2.0 KiB), log 7 (2.0 KiB), 1 more logs"
         );
         (candidate.holds, candidate.more_logs) = (Vec::new(), 0);
-        let space = Space { candidates: vec![candidate], is_cut: true, tables: Vec::new() };
+        let space =
+            Space { candidates: vec![candidate], is_cut: true, omitted: 0, tables: Vec::new() };
         assert!(told(&space, 0).ends_with("goes in one of the next rounds\n... and more\n"));
     }
 }

@@ -109,6 +109,9 @@ pub(crate) struct ListArgs<K: Kinds> {
     /// Only those that are stuck.
     #[arg(long)]
     stuck: bool,
+    /// Only those that have lost unread records in the last week, or are about to.
+    #[arg(long)]
+    losing: bool,
     /// The order; the largest lag comes first.
     #[arg(long, value_parser = ["name", "lag"], default_value = "name")]
     sort: String,
@@ -223,6 +226,7 @@ impl<K: Kinds> Selection<K> {
 fn list<K: Kinds>(config: Option<&Path>, args: &ListArgs<K>) -> Result<(), Failure> {
     let mut query = vec![("sort", args.sort.clone())];
     query.extend(args.stuck.then(|| ("stuck", "true".to_owned())));
+    query.extend(args.losing.then(|| ("losing", "true".to_owned())));
     query.extend(args.after.query());
     let readers = args.selection.list(&args.selection.admin.node(config)?, query)?;
     if args.selection.json {
@@ -230,19 +234,25 @@ fn list<K: Kinds>(config: Option<&Path>, args: &ListArgs<K>) -> Result<(), Failu
     }
     if readers.is_empty() {
         output::note(&format!(
-            "there are no {}{}s",
+            "there are no {}{}s{}",
             if args.stuck { "stuck " } else { "" },
-            K::NOUN
+            K::NOUN,
+            if args.losing { " that lose records" } else { "" },
         ));
         return Ok(());
     }
     let mut table = Table::new(&["NAME", "KIND", "TOPICS", "STATE", "MEMBERS", "LAG", "STUCK"]);
-    for ReaderSummary { id, topics, state, members, lag, stuck, .. } in readers {
+    let mut losses = String::new();
+    for ReaderSummary { id, topics, state, members, lag, stuck, losing, .. } in readers {
+        losses.extend(losing.map(|it| {
+            format!("{}\n", thetis_input::escape::line(&format!("{id}: {}", it.message)))
+        }));
         let (kind, why) = (id.kind.name().replace('_', "-"), stuck.map(|it| it.message));
         let (members, lag) = (members.to_string(), lag.to_string());
         table.row([id.name, kind, some(&topics), state, members, lag, why.unwrap_or_default()]);
     }
-    Ok(output::text(&table.text())?)
+    let gap = if losses.is_empty() { "" } else { "\n" };
+    Ok(output::text(&format!("{}{gap}{losses}", table.text()))?)
 }
 
 fn describe<K: Kinds>(config: Option<&Path>, args: &DescribeArgs<K>) -> Result<(), Failure> {
@@ -253,11 +263,14 @@ fn describe<K: Kinds>(config: Option<&Path>, args: &DescribeArgs<K>) -> Result<(
     if selection.json {
         return Ok(output::json([detail])?);
     }
-    let ReaderSummary { id, state, mode, lag, stuck, .. } = detail.summary;
+    let ReaderSummary { id, state, mode, lag, stuck, losing, .. } = detail.summary;
     let mode = mode.map(|it| format!(" ({it})")).unwrap_or_default();
     output::line(&format!("{id}: {state}{mode}, lag {lag}"))?;
     if let Some(stuck) = stuck {
         output::line(&format!("stuck: {}", stuck.message))?;
+    }
+    if let Some(losing) = losing {
+        output::line(&format!("losing: {}", losing.message))?;
     }
     if !detail.partitions.is_empty() {
         let mut table = Table::new(&["TOPIC", "PARTITION", "OFFSET", "END", "LAG", "MEMBER"]);
@@ -341,9 +354,17 @@ pub(crate) fn known(value: Option<impl ToString>) -> String {
 
 /// The first few of `all`.
 pub(crate) fn some(all: impl IntoIterator<Item = impl ToString>) -> String {
+    some_and_more(all, 0)
+}
+
+/// The same for a list that lacks so many items.
+pub(crate) fn some_and_more(
+    all: impl IntoIterator<Item = impl ToString>,
+    omitted: usize,
+) -> String {
     let mut all = all.into_iter();
     let first = Vec::from_iter(all.by_ref().take(NAMED_MAX).map(|it| it.to_string())).join(", ");
-    match all.count() {
+    match all.count() + omitted {
         0 => first,
         more => format!("{first} and {more} more"),
     }

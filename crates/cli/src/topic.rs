@@ -132,6 +132,9 @@ struct Described<'a> {
     partitions: Vec<DescribedPartition<'a>>,
     settings: BTreeMap<String, String>,
     applied: Vec<Applied>,
+    /// What keeps records beyond their retention, the largest first.
+    held: Vec<thetis_catalog::Held>,
+    held_omitted: usize,
 }
 
 #[derive(Serialize)]
@@ -246,6 +249,8 @@ fn describe(config: Option<&Path>, args: &DescribeArgs) -> Result<Exit, Failure>
             .collect(),
         settings: client.topic_configs(&args.name, args.all)?,
         applied: status.applied,
+        held: status.held.shown,
+        held_omitted: status.held.omitted,
     };
     if args.json {
         output::json([described])?;
@@ -283,6 +288,17 @@ fn tables(described: Described<'_>) -> String {
         rows.into_iter().for_each(|row| table.row(row));
         text.push('\n');
         text.push_str(&table.text());
+    }
+    if !described.held.is_empty() {
+        let mut table = Table::new(&["PARTITION", "HELD", "BY"]);
+        for held in described.held {
+            table.row([held.partition.to_string(), output::bytes(held.bytes), held.why]);
+        }
+        text.push('\n');
+        text.push_str(&table.text());
+    }
+    if described.held_omitted > 0 {
+        text += &format!("and {} smaller holds\n", described.held_omitted);
     }
     text
 }

@@ -9,7 +9,7 @@ use thetis_admin::api::readers::{Producer, TransactionAborted, TransactionSummar
 use crate::admin::{AdminArgs, Method, Node, segment};
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Table};
-use crate::reader::{StuckAfter, known, some};
+use crate::reader::{StuckAfter, known, some, some_and_more};
 
 /// Subcommands of `thetis transaction`.
 #[derive(Subcommand, Debug)]
@@ -141,7 +141,7 @@ fn list(config: Option<&Path>, args: &ListArgs) -> Result<(), Failure> {
             known(transaction.timeout_ms.map(output::duration)),
             some(BTreeSet::from_iter(transaction.partitions.iter().map(|it| &it.topic))),
             summary.held_records.to_string(),
-            some(&summary.held_readers),
+            some_and_more(&summary.held_readers, summary.held_readers_omitted),
         ]);
     }
     Ok(output::text(&table.text())?)
@@ -153,7 +153,9 @@ fn describe(config: Option<&Path>, args: &NamedArgs) -> Result<(), Failure> {
         return Ok(output::json([summary])?);
     }
     let (state, age) = (state(&summary), seconds(summary.age_ms));
-    let TransactionSummary { transaction, held_records, held_readers, .. } = summary;
+    let TransactionSummary {
+        transaction, held_records, held_readers, held_readers_omitted, ..
+    } = summary;
     let (timeout, owner) =
         (known(transaction.timeout_ms.map(output::duration)), known(transaction.owner));
     let (protocol, id) = (transaction.protocol.name(), transaction.id);
@@ -162,6 +164,9 @@ fn describe(config: Option<&Path>, args: &NamedArgs) -> Result<(), Failure> {
     ))?;
     output::line(&format!("holds back {}", output::counted(held_records, "record")))?;
     held_readers.iter().try_for_each(|it| output::line(&format!("waiting: {it}")))?;
+    if held_readers_omitted > 0 {
+        output::line(&format!("waiting: {held_readers_omitted} more, with less lag"))?;
+    }
     let mut table = Table::new(&["TOPIC", "PARTITION", "FIRST-OFFSET", "SUBSCRIPTION"]);
     for it in transaction.partitions {
         table.row([

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_admin::Phase;
+use thetis_admin::api::readers::find_unread;
 use thetis_catalog::{Change, Environment};
 use thetis_compaction::Compactor;
 use thetis_isolation::Committed;
@@ -152,6 +153,8 @@ impl Node {
         let access = block_in_place(|| access::open(storage, settings, &reloads, &mut self.tasks))?;
         storage.catalog().limit_partitions(settings.topic_partitions_total_max as usize);
         storage.catalog().charge_to(&clients.account);
+        let phase = self.phase.clone();
+        storage.catalog().search_readers_with(move |cuts| find_unread(&phase, cuts));
         let committed = committed(storage);
         let peers = port.as_ref().map(|port| port.peers.clone()).unwrap_or_default();
         let compactor = Arc::new(Compactor::new(storage.catalog().clone(), committed.clone()));

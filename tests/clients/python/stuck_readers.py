@@ -61,6 +61,13 @@ def read(name: str, count: str) -> str:
     return " ".join(sorted(values))
 
 
+def crash(group: str, topic: str) -> None:
+    """Joins, gets a record, and goes without a commit."""
+    join("crashing", group, topic, "classic")
+    until(lambda: [it for it in kept["crashing"].consume(1, 0.1) if not it.error()])
+    close("crashing")
+
+
 def share(group: str, topic: str, count: str) -> str:
     """Accepts so many records as the only member of a share group."""
     entries = [ConfigEntry("share.auto.offset.reset", "earliest", incremental_operation=AlterConfigOpType.SET)]
@@ -106,6 +113,10 @@ def limit_unacked(topic: str, count: str) -> None:
     assert wire.admin(PULSAR_HTTP, "POST", f"{topic}/maxUnackedMessagesOnConsumer", int(count))[0] < 300
 
 
+def limit_age(topic: str, seconds: str) -> None:
+    assert wire.admin(PULSAR_HTTP, "POST", f"{topic}/messageTTL?messageTTL={seconds}")[0] < 300
+
+
 def reserve(subscription: str, user: str) -> None:
     path = f"/namespaces/public/default/permissions/subscription/{subscription}"
     assert wire.admin(PULSAR_HTTP, "POST", path, [user])[0] < 300
@@ -119,7 +130,7 @@ def begin_kafka(name: str, topic: str) -> None:
     producer = kept[name] = Producer(SERVER | {"transactional.id": name, "transaction.timeout.ms": LONG_MS})
     producer.init_transactions(PATIENCE_S)
     producer.begin_transaction()
-    producer.produce(topic, name, partition=0)
+    producer.produce(topic, name, name, partition=0)
     assert producer.flush(PATIENCE_S) == 0
 
 

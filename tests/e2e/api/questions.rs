@@ -2,4 +2,5 @@
 mod balance;
 mod disk;
 mod hammering;
+mod losses;
 mod stuck;

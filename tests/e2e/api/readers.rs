@@ -63,8 +63,8 @@ impl Scene {
     }
 
     /// Whether a command succeeds, and what it prints, with single spaces.
-    fn try_command(&self, line: &str) -> (bool, String) {
-        let (is_done, text) = self.nodes[0].command(line);
+    fn try_command(&self, node: usize, line: &str) -> (bool, String) {
+        let (is_done, text) = self.nodes[node].command(line);
         (is_done, Vec::from_iter(text.split_whitespace()).join(" "))
     }
 
@@ -74,7 +74,7 @@ impl Scene {
         let is_early =
             |text: &str| text.contains("try again") && text.contains("nothing was changed");
         let (is_done, text) = eventually(line, || {
-            Some(self.try_command(line)).filter(|(is_done, text)| *is_done || !is_early(text))
+            Some(self.try_command(0, line)).filter(|(is_done, text)| *is_done || !is_early(text))
         });
         assert!(is_done, "{line}: {text}");
         text
@@ -82,8 +82,20 @@ impl Scene {
 
     /// Repeats a command until it prints all `texts`.
     pub(super) fn await_output(&self, line: &str, texts: &[&str]) -> String {
+        self.await_output_at(0, line, texts)
+    }
+
+    /// The same at each node that runs. Most of them do not lead what is asked for.
+    pub(super) fn await_outputs(&self, line: &str, texts: &[&str]) {
+        let running = (0..self.nodes.len()).filter(|node| self.nodes[*node].is_running());
+        running.for_each(|node| drop(self.await_output_at(node, line, texts)));
+    }
+
+    fn await_output_at(&self, node: usize, line: &str, texts: &[&str]) -> String {
         eventually(&format!("`{line}` prints {texts:?}"), || {
-            such_that(self.try_command(line).1, |text| texts.iter().all(|it| text.contains(it)))
+            such_that(self.try_command(node, line).1, |text| {
+                texts.iter().all(|it| text.contains(it))
+            })
         })
     }
 
@@ -104,7 +116,7 @@ impl Scene {
         });
     }
 
-    fn text(&self, request: &str) -> String {
+    pub(super) fn text(&self, request: &str) -> String {
         Client::connect(&self.nodes[0]).ask(request)
     }
 }

@@ -33,7 +33,7 @@ const SECTIONS: [(&str, &[&str]); 9] = [
     ("Node", &["build", "disk", "kept", "process", "tls"]),
     ("Topics", &["append", "streams", "topic"]),
     ("Clients", &["client", "connections", "kafka"]),
-    ("Readers and transactions", &["consumer", "subscription", "transaction"]),
+    ("Readers and transactions", &["consumer", "reader", "subscription", "transaction"]),
     ("Schemas and tables", &["registry", "table"]),
     ("Cluster", &["cluster", "replica"]),
     ("Journal", &["journal"]),

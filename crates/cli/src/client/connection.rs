@@ -84,7 +84,9 @@ impl Connection {
         };
         let chosen = SaslHandshakeRequest { mechanism: mechanism.name().to_owned() };
         let answer = self.call(&chosen, i16::MAX, Duration::ZERO)?;
-        ClientError::check(answer.error_code, None, what)?;
+        let is_open = answer.error_code == ErrorCode::IllegalSaslState;
+        let why = "this listener asks for no login; leave out --login and THETIS_LOGIN";
+        ClientError::check(answer.error_code, is_open.then_some(why), what)?;
         let mut say = |token: String| {
             let request = SaslAuthenticateRequest { auth_bytes: token.into() };
             let answer = self.call(&request, i16::MAX, Duration::ZERO)?;

@@ -376,6 +376,7 @@ impl Client {
                 for status in values.filter_map(|it| serde_json::from_str::<Status>(&it).ok()) {
                     whole.applied = status.applied;
                     whole.closed.extend(status.closed);
+                    whole.held.merge(status.held);
                 }
             }
         }

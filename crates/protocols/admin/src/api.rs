@@ -4,6 +4,7 @@
 pub mod acls;
 pub mod clients;
 pub mod cluster;
+pub mod disk;
 pub mod events;
 pub(crate) mod framework;
 pub mod health;
@@ -45,6 +46,7 @@ pub(crate) static ROUTES: LazyLock<Routes> = LazyLock::new(|| {
     nodes::routes(&mut routes);
     cluster::routes(&mut routes);
     storage::routes(&mut routes);
+    disk::routes(&mut routes);
     users::routes(&mut routes);
     acls::routes(&mut routes);
     quotas::routes(&mut routes);

@@ -240,6 +240,15 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'thetis_reader_lost_records_total{job="thetis-bad"}', values: "0+0x45 7x14"}
+      - {series: 'thetis_reader_lost_records_total{job="thetis-fine"}', values: "7x45 0x14"}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="ThetisReaderLostRecords", job="thetis-bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
       - {series: 'thetis_table_lost_records{job="thetis-bad"}', values: "0+0x45 7x14"}
       - {series: 'thetis_table_lost_records{job="thetis-fine"}', values: "7x45 0 7x13"}
     promql_expr_test:

@@ -175,6 +175,13 @@ groups:
           summary: "Subscription {{ $labels.subscription }} is {{ $value | humanize }} records behind in {{ $labels.topic }}."
           runbook: docs/operations/alerts.md#thetisbackloggrowing
 
+      - alert: ThetisReaderLostRecords
+        expr: sum by (job, kind) (increase(thetis_reader_lost_records_total{job=~"thetis.*"}[30m])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Records in {{ $labels.job }} were deleted before a reader of the kind {{ $labels.kind }} had read them."
+          runbook: docs/operations/alerts.md#thetisreaderlostrecords
+
       - alert: ThetisTransactionHanging
         expr: max by (job, protocol) (thetis_transaction_oldest_age_seconds{job=~"thetis.*"}) > 900
         for: 5m

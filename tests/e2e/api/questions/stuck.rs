@@ -16,7 +16,7 @@ fn the_member_and_the_transaction_that_others_wait_for_are_named() {
     // From here on with the times that an operator gets by default.
     let hanging = [
         "crashed-payer kafka open, hanging",
-        "payments 3 subscription fraud of payments, group ledger",
+        "payments 3 group ledger, subscription fraud of payments",
         &format!("{pulsar} pulsar open, hanging"),
         "refunds 1 group returns",
     ];

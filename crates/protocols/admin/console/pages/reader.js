@@ -90,7 +90,7 @@ function nextRecord({ topic, partition, offset }) {
 }
 
 /** @param {Schemas["ReaderDetail"]} reader */
-function details({ stuck, state, mode, lag, partitions, consumers }) {
+function details({ stuck, losing, state, mode, lag, partitions, consumers }) {
   const isCut = partitions.length > POSITIONS_SHOWN_MAX;
   const ordered = isCut ? partitions.toSorted((a, b) => (b.lag ?? 0) - (a.lag ?? 0)) : partitions;
   const title = isCut
@@ -115,6 +115,7 @@ function details({ stuck, state, mode, lag, partitions, consumers }) {
   ]);
   return [
     h("div", "optional", stuck && notice("warn", h("strong", "", "Stuck: "), prose(stuck.message))),
+    h("div", "optional", losing && notice("warn", h("strong", "", "Losing records: "), prose(losing.message))),
     figures({ State: state, Lag: plural(lag, "record"), Members: count(consumers.length), Mode: plain(mode) }),
     card(title, partitions.length > 0 ? positions : empty("No positions", "It has committed nothing yet.")),
     card("Members", consumers.length > 0 ? members : empty("No consumer is connected")),

@@ -35,13 +35,14 @@ export function readerLink({ kind, name, topic }) {
 }
 
 /** @param {Reader} reader */
-export function readerState({ stuck, state, members }) {
+export function readerState({ stuck, losing, state, members }) {
+  if (losing && !stuck) return badge("Losing records", "warn");
   return stuck ? badge("Stuck", "warn") : badge(state, members > 0 ? "good" : "neutral");
 }
 
 /** @param {Reader} reader */
-function reason({ stuck }) {
-  return stuck && note(prose(stuck.message));
+function reason({ stuck, losing }) {
+  return [stuck, losing].map((it) => it && note(prose(it.message)));
 }
 
 /** @param {string} topic @param {import("../api.js").Got<"/readers">} page */
@@ -86,6 +87,7 @@ export function readersPage() {
         search: query("search"),
         kind: queryChoice("kind", KINDS),
         stuck: query("stuck") ? true : undefined,
+        losing: query("losing") ? true : undefined,
       };
       return get(
         "/readers",
@@ -112,6 +114,10 @@ export function readersPage() {
       filter("State", "stuck", [
         ["", "All states"],
         ["true", "Only stuck"],
+      ]),
+      filter("Losses", "losing", [
+        ["", "With or without losses"],
+        ["true", "Only losing records"],
       ]),
     ),
   ];

@@ -167,8 +167,8 @@ export function incomplete({ unanswered }) {
  * @template Item
  * @param {Item[]} items @param {(item: Item) => Node | string} render
  */
-export function some(items, render) {
+export function some(items, render, omitted = 0) {
   const shown = items.slice(0, LISTED_MAX).map((item, index) => [index > 0 && ", ", render(item)]);
-  const more = items.length - shown.length;
+  const more = items.length - shown.length + omitted;
   return h("span", "", shown, more > 0 && ` and ${more} more`, items.length === 0 && NONE);
 }

@@ -4,9 +4,11 @@
 
 mod bounds;
 mod changes;
+mod losing;
 mod stuck;
 mod survey;
 mod types;
+mod unread;
 mod writers;
 
 use std::cmp::Reverse;
@@ -19,12 +21,14 @@ use thetis_access::{Operation, Resource};
 use thetis_report::{Failure, Query, Source};
 pub use thetis_report::{Producer, ReaderKind, Transaction, WriterProtocol};
 
+use self::losing::Losses;
 use self::stuck::Diagnosis;
 use self::survey::{Found, Survey};
 pub use self::types::{
-    PositionChanged, ReaderChanged, ReaderDetail, ReaderName, ReaderPartition, ReaderSummary,
-    ResetReader, ResetTarget, Stuck, TransactionAborted, TransactionSummary,
+    Losing, PositionChanged, ReaderChanged, ReaderDetail, ReaderName, ReaderPartition,
+    ReaderSummary, ResetReader, ResetTarget, Stuck, TransactionAborted, TransactionSummary,
 };
+pub use self::unread::find_unread;
 use super::{Code, Error, Outcome, Page, Paging, Request, Routes};
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -89,6 +93,8 @@ struct List {
     search: Option<String>,
     /// Only readers that are stuck, or only the others.
     stuck: Option<bool>,
+    /// Only readers that have lost unread records or are about to, or only the others.
+    losing: Option<bool>,
     /// The order; by name by default.
     sort: Option<ReaderOrder>,
     /// How long a wait lasts before it counts as stuck. By default 60 s for a commit, and 10 s for all others.
@@ -126,7 +132,7 @@ struct Describe {
 }
 
 fn list(request: &Request, params: List) -> Result<Page<ReaderSummary>, Error> {
-    let List { topic, kind, name, search, stuck, sort, stuck_after_ms, paging } = params;
+    let List { topic, kind, name, search, stuck, losing, sort, stuck_after_ms, paging } = params;
     check_exists(request, topic.as_deref())?;
     let kinds = kind.map_or(ReaderKind::ALL.to_vec(), |kind| vec![kind]);
     let query = Query { kinds, name, topic, transactions: true, producers: false };
@@ -135,23 +141,35 @@ fn list(request: &Request, params: List) -> Result<Page<ReaderSummary>, Error> {
         survey.readers.retain(|it| it.id.name.to_lowercase().contains(&search));
     }
     let diagnosis = Diagnosis::new(request, &survey, stuck_after_ms);
-    let mut readers = Vec::from_iter(survey.readers.iter().map(|it| diagnosis.summary(it)));
+    let mut unanswered = diagnosis.bounds.unanswered.clone();
+    let losses = Losses::read(&request.backend, query.topic.as_deref(), &mut unanswered);
+    let summary = |it| ReaderSummary { losing: losses.of(&diagnosis, it), ..diagnosis.summary(it) };
+    let mut readers = Vec::from_iter(survey.readers.iter().map(summary));
+    readers.retain(|it| losing.is_none_or(|losing| losing == it.losing.is_some()));
     readers.retain(|it| stuck.is_none_or(|stuck| stuck == it.stuck.is_some()));
     if sort == Some(ReaderOrder::Lag) {
         readers.sort_by_key(|it| Reverse(it.lag));
     }
-    paging.page(readers, diagnosis.bounds.unanswered)
+    paging.page(readers, unanswered)
 }
 
 fn describe(request: &Request, params: Describe) -> Result<ReaderDetail, Error> {
     let survey = params.named.survey(request)?;
     let found = params.named.one(&survey)?;
     let diagnosis = Diagnosis::new(request, &survey, params.stuck_after_ms);
+    let losses = Losses::read(&request.backend, found.id.topic.as_deref(), &mut Vec::new());
     Ok(ReaderDetail {
-        summary: diagnosis.summary(found),
+        summary: ReaderSummary { losing: losses.of(&diagnosis, found), ..diagnosis.summary(found) },
         consumers: found.reader.members.clone(),
-        partitions: found.reader.positions.iter().map(|it| diagnosis.partition(it)).collect(),
+        partitions: diagnosis.partitions(&found.reader),
     })
+}
+
+/// The transactions that are open in the cluster, the oldest first, as far as the user may see them.
+pub(super) fn open_transactions(request: &Request) -> Vec<Transaction> {
+    let survey = Survey::take(request, &Query { transactions: true, ..Query::default() });
+    let all = survey.transactions.into_iter().map(|(_, it)| it);
+    all.filter(|it| writers::may_see(request, it)).collect()
 }
 
 /// Refuses a filter that names a hidden topic, whose result would tell who uses it, or no topic at all.

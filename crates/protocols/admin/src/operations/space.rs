@@ -1,12 +1,12 @@
 //! `/space` and `/reclaim`: which topics keep a file or an object, and reclaiming space now. Decides nothing about what
 //! may go.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use thetis_catalog::Catalog;
-use thetis_types::StreamId;
+use thetis_catalog::{Catalog, TopicId};
 use thetis_wal::LogId;
 
 use crate::routes::{Error, NoParameters, Routes};
@@ -21,13 +21,20 @@ pub(super) fn routes(routes: Routes) -> Routes {
         })
 }
 
-/// Files and objects that are listed at most.
+/// Files and objects that are listed at most: those with the most bytes of deleted records.
 const CANDIDATES_MAX: usize = 10_000;
+/// Those of one engine among which they are chosen.
+const SEARCHED_MAX: usize = 10 * CANDIDATES_MAX;
 /// Logs that are named for each, those with most in it.
 const LOGS_MAX: usize = 8;
 
-/// A partition's topic and number.
-type Place = (String, u32);
+/// What a log belongs to.
+#[derive(Clone, Default)]
+struct Owner {
+    /// A partition's topic and number.
+    place: Option<(String, u32)>,
+    purpose: Option<String>,
+}
 
 /// What could be reclaimed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -36,6 +43,9 @@ pub struct Space {
     pub candidates: Vec<Candidate>,
     /// Whether there are more.
     pub is_cut: bool,
+    /// How many more, at least. They have fewer bytes of deleted records.
+    #[serde(default)]
+    pub omitted: usize,
     /// The partitions with records that retention and compaction leave for a table.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tables: Vec<TableHold>,
@@ -57,6 +67,9 @@ pub struct TableHold {
 /// A file or an object, and what keeps it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Candidate {
+    /// The shard that it belongs to.
+    #[serde(default)]
+    pub shard: u32,
     /// The engine that has it.
     pub engine: String,
     /// Its name.
@@ -83,6 +96,9 @@ pub enum Hold {
         topic: Option<String>,
         /// The partition.
         partition: Option<u32>,
+        /// What the log is for if it is the server's own, such as `cursors`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        purpose: Option<String>,
         /// Their bytes, about.
         bytes: u64,
     },
@@ -121,24 +137,51 @@ pub fn space(catalog: &Catalog) -> Result<Space, String> {
     let stores = catalog.stores();
     let mut found = Vec::new();
     for store in &stores {
-        found.extend(store.candidates(CANDIDATES_MAX + 1).map_err(|error| error.to_string())?);
+        let its = store.candidates(SEARCHED_MAX).map_err(|error| error.to_string())?;
+        found.extend(its.into_iter().map(|it| (store.limits().shard.0, it)));
     }
-    let is_cut = found.len() > CANDIDATES_MAX;
-    found.truncate(CANDIDATES_MAX);
-    let logs = found.iter().flat_map(|candidate| &candidate.holds).filter_map(|hold| match hold {
+    let omitted = found.len().saturating_sub(CANDIDATES_MAX);
+    if omitted > 0 {
+        found.sort_by_key(|(_, it)| Reverse(it.bytes.saturating_sub(it.live_bytes)));
+        found.truncate(CANDIDATES_MAX);
+    }
+    let logs = found.iter().flat_map(|(_, it)| &it.holds).filter_map(|hold| match hold {
         thetis_wal::Hold::Log { log, .. } => Some(*log),
         _ => None,
     });
     let logs = logs.collect();
-    let mut owners = BTreeMap::new();
+    let mut owners = first_logs(catalog, &logs);
     for store in &stores {
-        owners.extend(store.owners(&logs).map_err(|error| error.to_string())?);
+        let parts = store.owners(&logs).map_err(|error| error.to_string())?;
+        // A label names its partition also in the parts that moves have made and left.
+        let labels = BTreeMap::from_iter(store.labels().map_err(|error| error.to_string())?);
+        owners.extend(
+            parts
+                .into_iter()
+                .filter_map(|(log, part)| Some((log, owner(catalog, labels.get(&part)?)))),
+        );
     }
-    let streams = owners.values().copied().collect();
-    let names = names(catalog, &streams);
-    let place = |log: LogId| owners.get(&log).and_then(|stream| names.get(stream)).cloned();
-    let candidates = found.into_iter().map(|it| candidate(it, &place)).collect();
-    Ok(Space { candidates, is_cut, tables: table_holds(catalog)? })
+    let owner = |log: LogId| owners.get(&log).cloned().unwrap_or_default();
+    let candidates = found.into_iter().map(|(shard, it)| candidate(shard, it, &owner)).collect();
+    Ok(Space { candidates, is_cut: omitted > 0, omitted, tables: table_holds(catalog)? })
+}
+
+/// A partition's first log has its stream's number. A shard may still have bytes of it when its part is deleted.
+fn first_logs(catalog: &Catalog, logs: &BTreeSet<LogId>) -> BTreeMap<LogId, Owner> {
+    let mut owners = BTreeMap::new();
+    for topic in catalog.list() {
+        let firsts = (0..).zip(&topic.partitions).map(|(index, it)| (index, LogId(it.id().0)));
+        for (index, log) in firsts.filter(|(_, log)| logs.contains(log)) {
+            owners.insert(log, Owner { place: Some((topic.name.clone(), index)), purpose: None });
+        }
+    }
+    owners
+}
+
+fn owner(catalog: &Catalog, label: &str) -> Owner {
+    let place = TopicId::partition_of_label(label);
+    let place = place.and_then(|(id, index)| Some((catalog.get_by_id(id)?.name.clone(), index)));
+    Owner { place, purpose: label.strip_prefix("own/").map(str::to_owned) }
 }
 
 fn table_holds(catalog: &Catalog) -> Result<Vec<TableHold>, String> {
@@ -163,19 +206,11 @@ fn table_holds(catalog: &Catalog) -> Result<Vec<TableHold>, String> {
     Ok(holds)
 }
 
-fn names(catalog: &Catalog, streams: &BTreeSet<StreamId>) -> BTreeMap<StreamId, Place> {
-    let mut names = BTreeMap::new();
-    for topic in catalog.list() {
-        for (index, partition) in (0..).zip(topic.partitions.iter()) {
-            if streams.contains(&partition.id()) {
-                names.insert(partition.id(), (topic.name.clone(), index));
-            }
-        }
-    }
-    names
-}
-
-fn candidate(found: thetis_wal::Candidate, place: &dyn Fn(LogId) -> Option<Place>) -> Candidate {
+fn candidate(
+    shard: u32,
+    found: thetis_wal::Candidate,
+    owner: &dyn Fn(LogId) -> Owner,
+) -> Candidate {
     let (mut logs, mut holds) = (Vec::new(), Vec::new());
     for hold in found.holds {
         match hold {
@@ -189,10 +224,12 @@ fn candidate(found: thetis_wal::Candidate, place: &dyn Fn(LogId) -> Option<Place
     logs.sort_by(|one, other| other.cmp(one));
     let more_logs = logs.len().saturating_sub(LOGS_MAX);
     holds.extend(logs.into_iter().take(LOGS_MAX).map(|(bytes, log)| {
-        let (topic, partition) = place(log).unzip();
-        Hold::Log { log: log.0, topic, partition, bytes }
+        let Owner { place, purpose } = owner(log);
+        let (topic, partition) = place.unzip();
+        Hold::Log { log: log.0, topic, partition, purpose, bytes }
     }));
     Candidate {
+        shard,
         engine: found.engine.to_owned(),
         place: found.place,
         bytes: found.bytes,

@@ -77,6 +77,7 @@ pub(super) const ROWS: &[Row] = &[
     row("GET /api/v1/events", &[cluster(Describe)]).note("those of the audit trail need Alter"),
     row("GET /api/v1/settings", &[cluster(DescribeConfigs)]),
     row("GET /api/v1/space", &[cluster(Describe)]),
+    row("GET /api/v1/space/topics", &[cluster(Describe)]),
     row("POST /api/v1/space/reclaim", &[cluster(Alter)]).changes(),
     row("GET /api/v1/cluster", &[cluster(Describe)]),
     row("GET /api/v1/cluster/balance", &[cluster(Describe)]),

@@ -4,11 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use thetis_catalog::Catalog;
-use thetis_records::kafka::BatchHeader;
+use thetis_catalog::{Catalog, Outlook, Threat};
 use thetis_report::ReaderKind;
-use thetis_stream::{Read, Stream};
-use thetis_types::{EntryFormat, Offset, StoredEntry, StreamId};
+use thetis_types::{Offset, StreamId};
 
 use super::survey::Survey;
 use crate::Backend;
@@ -16,9 +14,6 @@ use crate::api::{Call, Error, Unanswered};
 
 /// How long a node reads records for one request. The remaining readers are judged by their offsets alone.
 const READING_MAX: Duration = Duration::from_millis(200);
-
-/// Bytes in which a reader's next record is looked for.
-const READ_BYTES: usize = 64 << 10;
 
 /// Values with the ids of their streams.
 type ByStream<T> = Vec<(u64, T)>;
@@ -35,6 +30,9 @@ pub(super) struct Wanted {
     /// Offsets of readers that may be stuck.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) next_from: BTreeSet<u64>,
+    /// The topic, and the offsets of all readers, to find those whose records are deleted soon.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) readers: Option<(String, BTreeSet<u64>)>,
     /// A time to which a reader of this kind is reset.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) time_ms: Option<(ReaderKind, i64)>,
@@ -53,22 +51,54 @@ pub(super) struct Bounds {
     pub(super) next_ms: BTreeMap<u64, Option<i64>>,
     /// The offset for [`Wanted::time_ms`]; `None` if no record is that late.
     pub(super) at_time: Option<u64>,
+    /// For [`Wanted::readers`].
+    #[serde(default)]
+    pub(super) threat: Threat,
 }
 
 fn bounds(backend: &Backend, all: ByStream<Wanted>) -> Result<ByStream<Bounds>, Error> {
+    let is_behind = |(id, wanted): &(u64, Wanted)| {
+        let first = wanted.readers.as_ref().and_then(|(_, offsets)| offsets.first());
+        let stream = backend.catalog.stream(StreamId(*id));
+        first.zip(stream).is_some_and(|(first, stream)| *first < stream.committed_end().0)
+    };
+    match all.iter().any(is_behind) {
+        true => backend
+            .catalog
+            .with_outlook(|it| bounds_with(backend, all, Some(it)))
+            .map_err(Error::unavailable)?,
+        false => bounds_with(backend, all, None),
+    }
+}
+
+fn bounds_with(
+    backend: &Backend,
+    all: ByStream<Wanted>,
+    outlook: Option<&Outlook<'_>>,
+) -> Result<ByStream<Bounds>, Error> {
     let clock = &backend.catalog.environment().clock;
     let (mut found, mut reading) = (Vec::new(), Duration::ZERO);
-    for (id, wanted) in all {
+    for (id, mut wanted) in all {
         let Some(stream) = backend.catalog.stream(StreamId(id)) else { continue };
         let (start, end) = (stream.trim_offset().0, stream.committed_end().0);
         let stable_end =
             wanted.stable_end.then(|| backend.committed.known_stable_end(&stream).ok());
         let stable_end = stable_end.flatten().map(|it| it.0).filter(|it| *it < end);
+        let mut threat = Threat::default();
+        if let Some(((topic, offsets), outlook)) = wanted.readers.as_ref().zip(outlook)
+            && let Some((topic, first)) =
+                backend.catalog.get(topic).zip(offsets.range(..end).next())
+        {
+            // Records that cannot be read must not hide the lag.
+            threat = outlook.threat(&topic, &stream, Offset(*first)).unwrap_or_default();
+            wanted.next_from.extend(offsets.range(..threat.others.max(threat.backlog)));
+        }
         let mut next_ms = BTreeMap::new();
         for &from in wanted.next_from.range(..stable_end.unwrap_or(end)) {
             if reading < READING_MAX {
                 let began = clock.monotonic();
-                read_next(backend, &stream, from, &mut next_ms);
+                let next = backend.committed.peek(&stream, Offset(from));
+                next_ms.extend(next.is_complete.then_some((from, next.time_ms)));
                 reading += clock.monotonic().saturating_sub(began);
             }
         }
@@ -78,28 +108,10 @@ fn bounds(backend: &Backend, all: ByStream<Wanted>) -> Result<ByStream<Bounds>, 
         };
         found.push((
             id,
-            Bounds { node: backend.node_id(), start, end, stable_end, next_ms, at_time },
+            Bounds { node: backend.node_id(), start, end, stable_end, next_ms, at_time, threat },
         ));
     }
     Ok(found)
-}
-
-/// Markers, aborted records and the gaps of compaction count as lag, but nobody has to commit them.
-fn read_next(backend: &Backend, stream: &Stream, from: u64, into: &mut BTreeMap<u64, Option<i64>>) {
-    let read = stream.scan(Offset(from).max(stream.trim_offset()), READ_BYTES);
-    let Ok(Read::Entries(mut entries)) = read else { return };
-    let is_all = entries.last().is_some_and(|it| it.range().end >= stream.committed_end());
-    let Ok(undecided) = backend.committed.keep(stream, &mut entries) else { return };
-    let next = entries.iter().find(|it| has_records(it));
-    if next.is_some() || undecided.is_some() || is_all {
-        into.insert(from, next.map(|it| it.max_timestamp));
-    }
-}
-
-fn has_records(entry: &StoredEntry) -> bool {
-    entry.format != EntryFormat::KafkaBatch
-        || BatchHeader::read(&entry.payload)
-            .is_ok_and(|it| !it.attributes.is_control() && it.record_count > 0)
 }
 
 /// The topic and the index of a partition.
@@ -156,5 +168,9 @@ fn streams_of(catalog: &Catalog, (topic, index): Place<'_>) -> Vec<u64> {
 /// Two segments as one.
 fn followed_by(first: Bounds, next: Bounds) -> Bounds {
     let start = if first.start < first.end { first.start } else { next.start };
-    Bounds { start, end: next.end, at_time: first.at_time.or(next.at_time), ..first }
+    let threat = Threat {
+        backlog: first.threat.backlog.max(next.threat.backlog),
+        others: first.threat.others.max(next.threat.others),
+    };
+    Bounds { start, end: next.end, at_time: first.at_time.or(next.at_time), threat, ..first }
 }

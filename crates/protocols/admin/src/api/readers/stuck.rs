@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use thetis_report::{Position, Reader, ReaderKind, StuckReason, Transaction, some_of};
+use thetis_report::{Obstacle, Position, Reader, ReaderKind, StuckReason, Transaction, some_of};
 
 use super::bounds::{AllBounds, Bounds, Place, Wanted};
 use super::survey::{Found, Survey};
@@ -47,10 +47,12 @@ impl<'a> Diagnosis<'a> {
         }
         for position in survey.readers.iter().flat_map(|it| &it.reader.positions) {
             let wanted = wanted.entry((&position.topic, position.partition)).or_default();
-            if wanted.stable_end || position.member.is_some() && position.idle_ms >= commit_wait_ms
-            {
+            let is_idle = position.member.is_some() && position.idle_ms >= commit_wait_ms;
+            if wanted.stable_end || is_idle || position.retrying_ms >= Some(commit_wait_ms) {
                 wanted.next_from.insert(position.offset.unwrap_or(0));
             }
+            let readers = wanted.readers.get_or_insert_with(|| (position.topic.clone(), [].into()));
+            readers.1.extend(position.offset);
         }
         Diagnosis {
             request,
@@ -65,7 +67,7 @@ impl<'a> Diagnosis<'a> {
     }
 
     pub(super) fn summary(&self, Found { id, reader, .. }: &'a Found) -> ReaderSummary {
-        let lag = reader.positions.iter().filter_map(|it| self.lag(it)).sum();
+        let lag = self.lag_of(reader);
         let topics = reader.positions.chunk_by(|a, b| a.topic == b.topic);
         ReaderSummary {
             id: id.clone(),
@@ -75,10 +77,21 @@ impl<'a> Diagnosis<'a> {
             members: reader.members.len(),
             lag,
             stuck: self.stuck(reader, lag),
+            losing: None,
         }
     }
 
-    pub(super) fn partition(&self, position: &'a Position) -> ReaderPartition {
+    pub(super) fn lag_of(&self, reader: &'a Reader) -> u64 {
+        let is_new = has_never_committed(reader);
+        reader.positions.iter().filter_map(|it| self.lag(it, is_new)).sum()
+    }
+
+    pub(super) fn partitions(&self, reader: &'a Reader) -> Vec<ReaderPartition> {
+        let is_new = has_never_committed(reader);
+        reader.positions.iter().map(|it| self.partition(it, is_new)).collect()
+    }
+
+    fn partition(&self, position: &'a Position, is_new: bool) -> ReaderPartition {
         let bounds = self.bounds_of(position);
         ReaderPartition {
             topic: position.topic.clone(),
@@ -86,7 +99,7 @@ impl<'a> Diagnosis<'a> {
             offset: position.offset,
             start: bounds.map(|it| it.start),
             end: bounds.map(|it| it.end),
-            lag: self.lag(position),
+            lag: self.lag(position, is_new),
             member: position.member.clone(),
         }
     }
@@ -95,13 +108,16 @@ impl<'a> Diagnosis<'a> {
         u64::try_from(self.now_ms.saturating_sub(time_ms)).unwrap_or(0)
     }
 
-    fn bounds_of(&self, position: &'a Position) -> Option<&Bounds> {
+    pub(super) fn bounds_of(&self, position: &'a Position) -> Option<&Bounds> {
         self.bounds.of.get(&(position.topic.as_str(), position.partition))
     }
 
-    fn lag(&self, position: &'a Position) -> Option<u64> {
+    /// A consumer that began at the end has no offset in a partition until a record comes. So a missing offset is a lag only
+    /// if its group `is_new`, and has none at all.
+    fn lag(&self, position: &'a Position, is_new: bool) -> Option<u64> {
         let Bounds { start, end, .. } = self.bounds_of(position)?;
-        Some(end.saturating_sub(position.offset?.saturating_add(position.finished).max(*start)))
+        let offset = position.offset.or(is_new.then_some(0))?;
+        Some(end.saturating_sub(offset.saturating_add(position.finished).max(*start)))
     }
 
     /// The transaction up to which a reader has read, or else the one that holds its next commit.
@@ -134,20 +150,32 @@ impl<'a> Diagnosis<'a> {
             );
             return Some(Stuck { reason: StuckReason::NoLeader, message });
         }
+        // Before the members count: between two crashes there are none.
+        if let crashing @ Some(_) = reader.positions.iter().find_map(|it| self.retrying(reader, it))
+        {
+            return crashing;
+        }
+        if let Some(Obstacle { reason: reason @ StuckReason::NotCommitting, message, age_ms }) =
+            &reader.obstacle
+            && *age_ms >= self.commit_wait_ms
+            && (lag > 0 || reader.positions.is_empty())
+        {
+            return Some(Stuck { reason: *reason, message: message.clone() });
+        }
         if lag > 0 && self.is_abandoned(reader) {
             let message = "no consumer is connected; start one, or delete the reader".to_owned();
             return Some(Stuck { reason: StuckReason::NoMembers, message });
         }
         if let Some(obstacle) = &reader.obstacle
+            && obstacle.reason != StuckReason::NotCommitting
             && obstacle.age_ms >= self.wait_ms
             && (lag > 0 || obstacle.reason == StuckReason::Rebalancing)
         {
             return Some(Stuck { reason: obstacle.reason, message: obstacle.message.clone() });
         }
         let held = reader.positions.iter().find_map(|it| self.held_back(it));
-        // A consumer that began at the end has no offset in a partition until a record comes.
-        let has_offsets = reader.positions.iter().any(|it| it.offset.is_some());
-        let mut begun = reader.positions.iter().filter(|it| it.offset.is_some() || !has_offsets);
+        let is_new = has_never_committed(reader);
+        let mut begun = reader.positions.iter().filter(|it| it.offset.is_some() || is_new);
         held.or_else(|| begun.find_map(|it| self.not_committing(reader, it)))
     }
 
@@ -178,34 +206,53 @@ impl<'a> Diagnosis<'a> {
         Some(Stuck { reason: StuckReason::OpenTransaction, message })
     }
 
-    fn not_committing(&self, reader: &Reader, position: &'a Position) -> Option<Stuck> {
-        let (member, bounds) = (position.member.as_ref()?, self.bounds_of(position)?);
-        let offset = position.offset.unwrap_or(0);
+    /// The next offset of a position and how long it has waited, if that is too long. The reader has not moved for `idle_ms`.
+    fn overdue(&self, position: &'a Position, idle_ms: u64) -> Option<(u64, u64)> {
+        let (bounds, offset) = (self.bounds_of(position)?, position.offset.unwrap_or(0));
         let waited_ms = match bounds.next_ms.get(&offset) {
-            Some(written_ms) => position.idle_ms.min(self.ms_since((*written_ms)?)),
-            None => position.idle_ms,
+            Some(written_ms) => idle_ms.min(self.ms_since((*written_ms)?)),
+            None => idle_ms,
         };
         let offset = offset.max(bounds.start);
-        if offset >= bounds.end
-            || waited_ms < self.commit_wait_ms
-            || self.holder(position).is_some()
-        {
-            return None;
-        }
+        let is_overdue = offset < bounds.end && waited_ms >= self.commit_wait_ms;
+        (is_overdue && self.holder(position).is_none()).then_some((offset, waited_ms))
+    }
+
+    fn retrying(&self, reader: &Reader, position: &'a Position) -> Option<Stuck> {
+        let (offset, waited_ms) = self.overdue(position, position.retrying_ms?)?;
+        let Position { topic, partition, .. } = position;
+        let message = format!(
+            "its consumers have begun at offset {offset} of {topic}/{partition} again and again for {}; check their logs for a \
+             crash. To skip the record, stop them and run `thetis reader reset {} --topic {topic} --partition {partition} --shift 1`",
+            roughly(waited_ms),
+            reader.name
+        );
+        Some(Stuck { reason: StuckReason::NotCommitting, message })
+    }
+
+    fn not_committing(&self, reader: &Reader, position: &'a Position) -> Option<Stuck> {
+        let member = position.member.as_ref()?;
+        let (offset, waited_ms) = self.overdue(position, position.idle_ms)?;
         // Any member of a share group may take any record.
         let is_meant = |id: &String| id == member || reader.kind == ReaderKind::ShareGroup;
         let who = some_of(reader.members.iter().filter(|it| is_meant(&it.id)));
         let verb = if reader.kind == ReaderKind::Group { "commit" } else { "acknowledge" };
         let Position { topic, partition, .. } = position;
+        let never =
+            if position.offset.is_none() { ", and the group has never committed" } else { "" };
         let message = format!(
-            "offset {offset} of {topic}/{partition} has waited {} for {who} to {verb} it; check that consumer's log",
+            "offset {offset} of {topic}/{partition} has waited {} for {who} to {verb} it{never}; check that consumer's log",
             roughly(waited_ms)
         );
         Some(Stuck { reason: StuckReason::NotCommitting, message })
     }
 }
 
-fn roughly(ms: u64) -> String {
+fn has_never_committed(reader: &Reader) -> bool {
+    reader.kind.is_group() && reader.positions.iter().all(|it| it.offset.is_none())
+}
+
+pub(super) fn roughly(ms: u64) -> String {
     match ms / 1_000 {
         seconds @ ..120 => format!("{seconds} s"),
         seconds @ 120..7_200 => format!("{} min", seconds / 60),

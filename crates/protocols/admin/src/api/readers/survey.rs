@@ -70,7 +70,10 @@ pub(super) struct Survey {
 
 impl Survey {
     pub(super) fn take(request: &Request, query: &Query) -> Survey {
-        let backend = &*request.backend;
+        Survey::take_for(&request.backend, &request.caller, query)
+    }
+
+    pub(super) fn take_for(backend: &Backend, caller: &Caller, query: &Query) -> Survey {
         let mut survey = Survey::default();
         let mut parts: BTreeMap<ReaderName, (u32, Vec<Reader>)> = BTreeMap::new();
         for (node, report) in survey.collect(backend, query) {
@@ -83,10 +86,10 @@ impl Survey {
             survey.transactions.extend(report.transactions.into_iter().map(|it| (node, it)));
             survey.producers.extend(report.producers.into_iter().map(|it| (node, it)));
         }
-        let visible = parts.into_iter().filter(|(id, _)| may_see(&request.caller, id));
+        let visible = parts.into_iter().filter(|(id, _)| may_see(caller, id));
         let found = |(id, (node, parts))| Some(Found { id, reader: joined(parts)?, node });
         survey.readers = visible.filter_map(found).collect();
-        survey.check_positions(&backend.catalog, &request.caller);
+        survey.check_positions(&backend.catalog, caller);
         if query.transactions {
             survey.join_transactions(backend.now_ms());
         }

@@ -40,6 +40,20 @@ pub struct ReaderSummary {
     pub lag: u64,
     /// Why it makes no progress; null if it does, or has nothing to read.
     pub stuck: Option<Stuck>,
+    /// The records that it has lost or is about to lose; null if there are none.
+    #[serde(default)]
+    pub losing: Option<Losing>,
+}
+
+/// Records that are deleted before a reader has read them.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Losing {
+    /// Offsets that retention, a TTL or a quota has deleted. They count until a week after the last loss.
+    pub lost: u64,
+    /// Unread offsets in the last quarter of such an age or size.
+    pub threatened: u64,
+    /// What has happened, and what to do.
+    pub message: String,
 }
 
 /// Why a reader makes no progress.
@@ -76,7 +90,7 @@ pub struct ReaderPartition {
     pub start: Option<u64>,
     /// The offset of the next record; null without a leader.
     pub end: Option<u64>,
-    /// Stored offsets that it has not finished; null if `offset` or `end` is.
+    /// Stored offsets that it has not finished; all of them if it has never committed. Null if that is not known.
     pub lag: Option<u64>,
     /// The id of the member that is to finish `offset`.
     pub member: Option<String>,
@@ -147,8 +161,11 @@ pub struct TransactionSummary {
     pub hanging: bool,
     /// Offsets from its first record to the end, in all its partitions. Readers of committed records get none of them.
     pub held_records: u64,
-    /// The first 100 readers that wait for it.
+    /// The 100 readers with the largest lag that wait for it.
     pub held_readers: Vec<ReaderName>,
+    /// How many more wait for it.
+    #[serde(default)]
+    pub held_readers_omitted: usize,
 }
 
 /// A transaction that was aborted.

@@ -1,5 +1,6 @@
 //! Producers, and the transactions of Kafka and Pulsar: what they hold back, who may see them, and their abort.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use schemars::JsonSchema;
@@ -89,8 +90,9 @@ fn list(request: &Request, params: List) -> Result<Page<TransactionSummary>, Err
     let diagnosis = Diagnosis::new(request, &survey, stuck_after_ms);
     let mut held = vec![BTreeSet::new(); survey.transactions.len()];
     for found in &survey.readers {
-        for holder in found.reader.positions.iter().filter_map(|it| diagnosis.holder(it)) {
-            held[holder].insert(&found.id);
+        let holders = found.reader.positions.iter().filter_map(|it| diagnosis.holder(it));
+        for holder in BTreeSet::from_iter(holders) {
+            held[holder].insert((Reverse(diagnosis.lag_of(&found.reader)), &found.id));
         }
     }
     let all = survey.transactions.iter().map(|(_, it)| it).zip(held);
@@ -106,7 +108,12 @@ fn list(request: &Request, params: List) -> Result<Page<TransactionSummary>, Err
             age_ms,
             hanging: age_ms >= diagnosis.wait_ms,
             held_records: held_records.sum(),
-            held_readers: held.into_iter().take(HELD_READERS_MAX).cloned().collect(),
+            held_readers_omitted: held.len().saturating_sub(HELD_READERS_MAX),
+            held_readers: held
+                .into_iter()
+                .take(HELD_READERS_MAX)
+                .map(|(_, id)| id.clone())
+                .collect(),
             transaction,
         }
     }));

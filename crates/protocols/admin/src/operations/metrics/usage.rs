@@ -43,6 +43,16 @@ impl Usage {
         usage.add_topics(backend);
         usage.add_tables(backend.tables.as_ref().map(|it| it.status(None)).unwrap_or_default());
         usage.add_clients(backend.traffic.clients.clients().items);
+        let lost = backend.catalog.lost_records();
+        for kind in thetis_report::ReaderKind::ALL.map(thetis_report::ReaderKind::name) {
+            let help = "Records that retention, a TTL or a quota deleted before a reader had them, once for each reader";
+            usage.counter(
+                "reader_lost_records",
+                help,
+                &[("kind", kind)],
+                lost.get(kind).copied().unwrap_or(0),
+            );
+        }
         if let Some(disk) = backend.traffic.disk() {
             let help = "Free space in the file system of the data directory";
             usage.gauge("disk_free_bytes", help, &[], disk.free_bytes);
