@@ -1,59 +1,28 @@
-"""Moves a partition from node to node, while a writer of every kind writes numbers to it, and a reader of every kind reads them.
+"""Pulsar and text clients of a topic each, while these move from node to node.
 
-Arguments: the number of moves, the repository, and for each node the addresses of `Node` with `=` between them."""
+Arguments: the number of moves, and `Pulsar address=HTTP address=text address` for each node."""
 
 import itertools
 import os
+import socket
 import statistics
+import struct
 import sys
 import threading
 import time
 import traceback
-from collections import Counter
 
 import pulsar
 
-from moving_clients import COPIES, TOPIC, Clients, Node
 from pulsar_wire import PATIENCE_S, admin
 
-moves, repository, *addresses = sys.argv[1:]
-nodes = [Node(*it.split("=")) for it in addresses]
-clients = Clients(nodes)
-WRITE_EVERY_S = 0.05
-# Of the slowest reader, so that the load shrinks on a busy machine.
-AHEAD_MAX = 20
-# It has no messages but one after each move.
-QUIET = "quiet"
-WRITERS = {
-    "pulsar": clients.write_pulsar(),
-    "websocket": clients.write_websocket(),
-    "kafka": clients.write_kafka(),
-    "transactions": clients.write_transactions(),
-    "text": clients.write_text(),
-    "http": clients.write_http(),
-}
-# These get each number once and in order.
-EXACT = {
-    "Pulsar reader": clients.read_pulsar(),
-    "WebSocket reader": clients.read_websocket(f"reader/{TOPIC}?messageId=earliest"),
-    "classic group": clients.read_group("classic"),
-    "consumer group": clients.read_group("consumer"),
-    "FOLLOW": clients.follow_text(),
-    "HTTP follow": clients.follow_http(),
-}
-# On a busy machine their acknowledgements can be too late for a move, so a test can only count what comes again.
-ACKNOWLEDGING = {kind.name: clients.subscribe(kind) for kind in pulsar.ConsumerType.__members__.values()} | {
-    "WebSocket consumer": clients.read_websocket(f"consumer/{TOPIC}/socket?subscriptionInitialPosition=Earliest"),
-    "share group": clients.read_share_group(),
-    "GET": clients.get_text(),
-}
-READERS = EXACT | ACKNOWLEDGING | {"copies": clients.read_pulsar(COPIES)}
-
+moves, *nodes = sys.argv[1:]
+brokers, webs, texts = zip(*(node.split("=") for node in nodes), strict=True)
+WRITE_EVERY_S = 0.005
 stopped = threading.Event()
-written = dict.fromkeys(WRITERS, 0)
-# For each reader and writer, the numbers that it has got.
-got = {reader: {writer: [] for writer in WRITERS} for reader in READERS}
-longest_waits_s = {writer: [0.0] for writer in WRITERS}
+# For each role, the numbers that it has written or got.
+done = {role: [] for role in ("sent", "read", "consumed", "put", "followed", "taken")}
+receipt_times, refusals = [], []
 
 
 def fail(thread):
@@ -61,87 +30,124 @@ def fail(thread):
     os._exit(1)
 
 
-def start(role, *arguments):
-    thread = threading.Thread(target=role, args=arguments, daemon=True)
-    thread.start()
-    return thread
+def until(what, condition):
+    deadline = time.monotonic() + PATIENCE_S
+    while not condition():
+        assert time.monotonic() < deadline, (what, {role: it[-3:] for role, it in done.items()})
+        time.sleep(0.01)
 
 
-def until(what, lacking):
-    deadline = time.monotonic() + 2 * PATIENCE_S
-    while lacks := lacking():
-        assert time.monotonic() < deadline, (what, lacks, clients.errors[-3:])
-        time.sleep(0.02)
+class Text:
+    def __init__(self, address):
+        host, port = address.split(":")
+        self.file = socket.create_connection((host, int(port))).makefile("rwb")
+
+    def receive(self):
+        return self.file.read(struct.unpack("<I", self.file.read(4))[0]).decode()
+
+    def ask(self, request):
+        """On a busy machine a node may also be unavailable for other reasons than a move."""
+        while True:
+            self.file.write(struct.pack("<I", len(request)) + request.encode())
+            self.file.flush()
+            if not {"unavailable", "throttled"} & set((reply := self.receive()).split()):
+                return reply
+            refusals.append(reply)
 
 
-def write(name):
-    next(WRITERS[name])
+def send():
+    def receipt(number, result):
+        done["sent"].append(number if result == pulsar.Result.Ok else result)
+        receipt_times.append(time.monotonic())
+
+    producer = client.create_producer("messages", producer_name="p", send_timeout_millis=0, block_if_queue_full=True)
+    for number in itertools.takewhile(lambda _: not stopped.wait(WRITE_EVERY_S), itertools.count()):
+        producer.send_async(b"%d" % number, lambda result, _, number=number: receipt(number, result))
+    until("all receipts have come", lambda: len(done["sent"]) == number + 1)
+
+
+def read():
+    reader = client.create_reader("messages", pulsar.MessageId.earliest)
+    while True:
+        done["read"].append(int(reader.read_next().data()))
+
+
+def consume():
+    while True:
+        message = consumer.receive()
+        done["consumed"].append(int(message.data()))
+        consumer.acknowledge(message)
+
+
+def put():
+    text = Text(texts[0])
     while not stopped.wait(WRITE_EVERY_S):
-        if written[name] - min(len(it[name]) for it in got.values()) >= AHEAD_MAX:
-            continue
-        began = time.monotonic()
-        WRITERS[name].send(f"{name} {written[name]}")
-        written[name] += 1
-        longest_waits_s[name][-1] = max(longest_waits_s[name][-1], time.monotonic() - began)
+        reply = text.ask(f"PUT lines {len(done['put'])}")
+        assert reply == "OK", reply
+        done["put"].append(len(done["put"]))
 
 
-def read(name):
-    for value in READERS[name]:
-        writer, number = value.split()
-        got[name][writer].append(int(number))
+def follow():
+    text = Text(texts[1])
+    while True:
+        assert text.ask(f"FOLLOW lines {len(done['followed'])} records=1").startswith("OK")
+        while (reply := text.receive()).startswith("OK"):
+            done["followed"].append(int(reply.split("\n")[1]))
+        refusals.append(reply)
+        assert "unavailable " in reply and text.receive().startswith("END"), reply
+
+
+def take():
+    text = Text(texts[2])
+    while True:
+        if (reply := text.ask("GET lines")) == "EMPTY":
+            time.sleep(WRITE_EVERY_S)
+        else:
+            done["taken"].append(int(reply.removeprefix("OK ")))
 
 
 def administer(method, path, body=None):
-    until(path, lambda: admin(nodes[0].http, method, path, body)[0] not in (200, 204))
+    until(path, lambda: admin(webs[0], method, path, body)[0] in (200, 204))
 
 
 def await_progress():
-    """Until each reader has got a number of each writer that was written after this call."""
-    wanted = list(itertools.product(READERS, written.items()))
-    until("all go on", lambda: [(r, w) for r, (w, count) in wanted if max(got[r][w][-50:], default=-1) <= count])
-
-
-def move_under_a_new_reader(node, producer):
-    """A reader that has got nothing yet asks for the end again when it reconnects."""
-    reader = clients.pulsar.create_reader(QUIET, pulsar.MessageId.latest)
-    administer("PUT", f"{QUIET}/unload?destinationBroker={node.pulsar}")
-    sent = producer.send(b"after the move")
-    assert reader.read_next(1000 * PATIENCE_S).message_id() == sent
-    reader.close()
+    before = {role: len(it) for role, it in done.items()}
+    until("all go on", lambda: all(len(it) > before[role] + 3 for role, it in done.items()))
 
 
 threading.excepthook = fail
-for topic in (TOPIC, COPIES, QUIET):
-    administer("PUT", topic)
-quiet = clients.pulsar.create_producer(QUIET)
-writers = [start(write, name) for name in WRITERS]
-start(clients.copy_in_transactions, repository)
-for name in READERS:
-    start(read, name)
+administer("POST", "/namespaces/public/default/deduplication", True)
+assert Text(texts[0]).ask("REGISTER lines") == "OK"
+# Not a logger of Python: the client's threads would call it while the interpreter ends, which aborts the process.
+quiet = pulsar.FileLogger(pulsar.LoggerLevel.Error, os.devnull)
+client = pulsar.Client(f"pulsar://{brokers[0]}", operation_timeout_seconds=PATIENCE_S, logger=quiet)
+consumer = client.subscribe("messages", "s", initial_position=pulsar.InitialPosition.Earliest)
+threads = {role: threading.Thread(target=role, daemon=True) for role in (send, read, consume, put, follow, take)}
+for thread in threads.values():
+    thread.start()
 await_progress()
-for count, node in enumerate(itertools.islice(itertools.cycle(nodes), int(moves)), 1):
-    for waits in longest_waits_s.values():
-        waits.append(0.0)
-    for topic in (TOPIC, COPIES):
-        administer("PUT", f"{topic}/unload?destinationBroker={node.pulsar}")
-    move_under_a_new_reader(node, quiet)
+pauses_ms = []
+for broker in itertools.islice(itertools.cycle(brokers), int(moves)):
+    first = len(receipt_times) - 1
+    for topic in ("messages", "lines"):
+        administer("PUT", f"{topic}/unload?destinationBroker={broker}")
     await_progress()
-    if count % 20 == 0 or count < 20:
-        print(count, "moves,", len(clients.errors), "errors")
+    pauses_ms.append(1000 * max(later - earlier for earlier, later in itertools.pairwise(receipt_times[first:])))
 stopped.set()
-for thread in writers:
-    thread.join()
+threads[send].join()
+threads[put].join()
 
-for reader, (writer, count) in itertools.product(READERS, written.items()):
-    numbers = got[reader][writer]
-    until(f"{reader} has all of {writer}", lambda numbers=numbers, count=count: set(range(count)) - set(numbers))
-    assert reader not in EXACT or numbers == list(range(count)), (reader, writer)
-    assert reader != "copies" or len(numbers) == count, writer
-    # A subscription that began anew would repeat the first one.
-    assert numbers.count(0) <= max(1, int(moves) // 2), (reader, writer)
-total = sum(written.values())
-print(f"{total} records; came again:", {it: sum(map(len, got[it].values())) - total for it in ACKNOWLEDGING})
-for writer, (_, *waits) in longest_waits_s.items():
-    print(f"{writer} waited {statistics.median(waits):.2f} s at the median, {max(waits):.2f} s at most")
-print("errors:", dict(Counter(clients.errors).most_common(10)))
+messages, lines = list(range(len(done["sent"]))), done["put"]
+for role, written in (("read", messages), ("consumed", messages), ("followed", lines), ("taken", lines)):
+    until(f"all is {role}", lambda role=role, written=written: set(done[role]) == set(written))
+assert done["sent"] == done["read"] == messages
+assert done["followed"] == lines
+# A message comes again if its acknowledgement was on its way. A subscription that began anew would repeat the first one.
+consumed = done["consumed"]
+assert consumed.count(0) < int(moves) // 2 > done["taken"].count(0)
+print(
+    f"{len(messages)} messages, {len(consumed) - len(messages)} redelivered; the producer paused for",
+    f"{statistics.median(pauses_ms):.0f} ms at the median, {max(pauses_ms):.0f} ms at most;",
+    f"{len(lines)} lines, {len(done['taken']) - len(lines)} taken again, {len(refusals)} refusals {refusals[:3]}",
+)
 os._exit(0)

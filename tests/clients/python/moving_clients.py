@@ -1,4 +1,4 @@
-"""A writer and a reader of every kind, for `moves.py`. Each does what an application would, and judges nothing.
+"""A writer and a reader of every kind, for `planned_moves.py`. Each does what an application would, and judges nothing.
 
 A writer is a generator that is sent a value, and returns when that is stored. A reader yields values. An error
 that reaches the application is an exception, or goes to `errors` if the application can go on."""
