@@ -46,7 +46,11 @@ function transactionList() {
       { title: "Timeout", kind: "number", cell: (it) => duration(it.timeout_ms) },
       { title: "Partitions", kind: "name", cell: (it) => some(it.partitions, partitionLink) },
       { title: "Held records", kind: "number", cell: (it) => count(it.held_records) },
-      { title: "Waiting readers", kind: "name", cell: (it) => some(it.held_readers, readerLink, it.held_readers_omitted) },
+      {
+        title: "Waiting readers",
+        kind: "name",
+        cell: (it) => some(it.held_readers, readerLink, it.held_readers_omitted),
+      },
       { title: "Actions", kind: "actions", cell: (it) => rowButton("Abort", it.id, () => abort(it)) },
     ],
     whenEmpty: ["No open transactions", "Those that you may describe are listed until they end."],

@@ -45,8 +45,7 @@ impl Session {
         let is_shared =
             matches!(subscribe.sub_type(), SubscriptionType::Shared | SubscriptionType::KeyShared);
         check_compacted(&subscribe, !is_shared && name.is_persistent)?;
-        let policy = self.front.policies.applied(&name)?.remove("maxUnackedMessagesOnConsumer");
-        let unacked_max = policy.and_then(|it| usize::try_from(it.as_u64()?).ok());
+        let unacked_max = self.unacked_max(&name)?;
         // It may have come back before the server noticed that it was gone.
         self.close_consumer(subscribe.consumer_id);
         let creates = subscribe.force_topic_creation.unwrap_or(true);
@@ -105,6 +104,11 @@ impl Session {
         resumption.into_iter().for_each(|it| it.end(&*self.front.catalog.environment().meta));
         self.consumers.insert(subscribe.consumer_id, (id, subscription, charge));
         Ok(())
+    }
+
+    fn unacked_max(&self, name: &TopicName) -> Result<Option<usize>, Refused> {
+        let policy = self.front.policies.applied(name)?.remove("maxUnackedMessagesOnConsumer");
+        Ok(policy.and_then(|it| usize::try_from(it.as_u64()?).ok()))
     }
 
     /// Where an earlier leader has left a subscription that is not durable.
