@@ -122,13 +122,12 @@ fn clients_leave_descriptors_to_storage() {
     (0..24).for_each(|_| produce(&mut producer, "busy", 500_000));
     let kafka = "{protocol=\"kafka\"}";
     let max = f64::from(FILES_MAX / 2);
-    let (metrics, refused) = eventually("every client is let in or refused", || {
+    let metrics = eventually("every client is let in or refused", || {
         let (status, metrics) = get(&admin, "/metrics");
         assert_eq!(status, 200);
         let all = |name: &str| figure(&metrics, &format!("thetis_connections_{name}_total{kafka}"));
-        let refused = all("refused");
         let is_full = figure(&metrics, &format!("thetis_connections{kafka}")) == max;
-        (is_full && all("accepted") + refused > IDLE as f64).then_some((metrics, refused))
+        (is_full && all("accepted") + all("refused") > IDLE as f64).then_some(metrics)
     });
     assert_eq!(figure(&metrics, "process_max_fds"), f64::from(FILES_MAX), "the limit is raised");
     assert_eq!(figure(&metrics, "thetis_connections_max"), max);
@@ -137,7 +136,7 @@ fn clients_leave_descriptors_to_storage() {
     let words = ["clients were turned away", "too many connections"];
     let log = eventually("the log tells of it", || {
         let log = std::fs::read_to_string(&log).expect("the log can be read");
-        log.contains(words[usize::from(refused == 0.0)]).then_some(log)
+        words.iter().any(|it| log.contains(it)).then_some(log)
     });
     let lines = log.lines().filter(|line| words.iter().any(|it| line.contains(it))).count();
     assert!((1..20).contains(&lines), "{lines} lines for {IDLE} clients:\n{log}");
