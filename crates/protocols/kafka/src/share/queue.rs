@@ -82,7 +82,7 @@ pub(super) struct Queue {
     is_doubted: AtomicBool,
     /// Whether members get nothing, because the partition is about to get another leader.
     is_held_back: AtomicBool,
-    /// Of `progress`, for those who must not wait for its lock.
+    /// A copy of the count in `progress`, which a move reads without waiting for that lock.
     unfinished_count: AtomicUsize,
     /// Held while progress is loaded or stored.
     progress: tokio::sync::Mutex<Progress>,
