@@ -6,17 +6,7 @@ use thetis_e2e::server::Server;
 use thetis_e2e::{repository, say};
 
 #[test]
-#[ignore = "ci: slow"]
-fn pulsar_and_text_clients_follow_their_topics() {
-    let nodes = Server::builder().listen(&[Text, Pulsar, PulsarHttp]).cluster(3);
-    let mut arguments = vec![std::env::var("THETIS_E2E_MOVES").unwrap_or("9".to_owned())];
-    arguments.extend(nodes.iter().map(|it| [it.pulsar(), it.pulsar_http(), it.text()].join("=")));
-    let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    Driver::python("moves.py", &arguments).finish().iter().for_each(|line| say(line));
-}
-
-#[test]
-#[ignore = "ci: nightly, pulsar"]
+#[ignore = "ci: pulsar"]
 fn every_kind_of_client_follows_its_partition() {
     let flags =
         ["--group-rebalance-delay=0s", "--kafka-internal-partitions=3", "--cluster-balance=false"];

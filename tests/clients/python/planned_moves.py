@@ -56,8 +56,9 @@ got = {reader: {writer: [] for writer in WRITERS} for reader in READERS}
 longest_waits_s = {writer: [0.0] for writer in WRITERS}
 
 
-def fail(thread):
-    traceback.print_exception(thread.exc_value)
+def fail(error):
+    """An ordinary exit would abort in the threads of Pulsar's client."""
+    traceback.print_exception(error)
     os._exit(1)
 
 
@@ -110,9 +111,8 @@ def move_under_a_new_reader(node, producer):
     reader.close()
 
 
-threading.excepthook = fail
-# On a busy machine a producer also sends again for other reasons than a move.
-administer("POST", "/namespaces/public/default/deduplication", True)
+threading.excepthook = lambda thread: fail(thread.exc_value)
+sys.excepthook = lambda _, error, __: fail(error)
 for topic in (TOPIC, COPIES, QUIET):
     administer("PUT", topic)
 quiet = clients.pulsar.create_producer(QUIET)
