@@ -9,7 +9,14 @@ from collections.abc import Callable
 from typing import Any
 
 import pulsar
-from confluent_kafka import Consumer, KafkaException, Producer, ShareConsumer
+from confluent_kafka import (
+    Consumer,
+    ConsumerGroupTopicPartitions,
+    KafkaException,
+    Producer,
+    ShareConsumer,
+    TopicPartition,
+)
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 
 import pulsar_wire as wire
@@ -39,6 +46,17 @@ def produce(topic: str, partitions: str, count: str) -> None:
         for at in range(int(count)):
             producer.produce(topic, str(at), partition=partition, timestamp=FIRST_TIME_MS + 1000 * at)
     assert producer.flush(PATIENCE_S) == 0
+
+
+def commit_groups(topic: str, partitions: str, count: str, behind_every: str) -> None:
+    """Groups g0, g1, ... commit offset 1 in each partition. Every so many commit 0 in the last one."""
+    admin, last = AdminClient(SERVER), int(partitions) - 1
+    commits = []
+    for group in range(int(count)):
+        offsets = [TopicPartition(topic, partition, 1) for partition in range(last)]
+        offsets.append(TopicPartition(topic, last, 1 if group % int(behind_every) else 0))
+        commits += admin.alter_consumer_group_offsets([ConsumerGroupTopicPartitions(f"g{group}", offsets)]).values()
+    assert not any(it.error for commit in commits for it in commit.result(PATIENCE_S).topic_partitions)
 
 
 def join(name: str, group: str, topic: str, protocol: str) -> None:

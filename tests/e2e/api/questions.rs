@@ -3,4 +3,5 @@ mod balance;
 mod disk;
 mod hammering;
 mod losses;
+mod many;
 mod stuck;
