@@ -23,6 +23,7 @@ mod zones;
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use thetis_access::{Caller, Change, ChangeError, Limit, Operation, Resource};
 use thetis_net::memory::Held;
@@ -120,13 +121,15 @@ impl<R: Into<Response>> From<R> for Reply {
     }
 }
 
-/// What a connection keeps from one fetch or produce request to the next. Clones are the same.
+/// What a connection keeps from one request to the next. Clones are the same.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Consumer {
     fetches: fetch::Consumer,
     share_session: share::Attached,
     pub(crate) behind: produce::Behind,
     pipes: zones::produce::Pipes,
+    /// By what it has said in ApiVersions.
+    is_librdkafka: Arc<AtomicBool>,
 }
 
 impl Consumer {
@@ -183,7 +186,7 @@ pub(crate) async fn respond(
         Request::OffsetForLeaderEpoch(request) => {
             list_offsets::for_leader_epoch(broker, request).await.into()
         }
-        Request::ApiVersions(request) => metadata::api_versions(broker, &request, version).into(),
+        Request::ApiVersions(it) => metadata::api_versions(broker, &it, version, &client).into(),
         Request::Metadata(request) => {
             blocking(|| metadata::metadata(broker, request, version, &client)).into()
         }

@@ -16,6 +16,7 @@ use tokio::sync::mpsc::unbounded_channel;
 
 pub use self::lag::GroupLag;
 use self::metrics::RequestTimes;
+use crate::cluster::absent::Absent;
 use crate::cluster::all_topics::AllTopics;
 use crate::cluster::epochs::Terms;
 use crate::cluster::leadership::Leadership;
@@ -283,6 +284,7 @@ fn cluster(catalog: &Arc<Catalog>, settings: &Settings) -> Arc<Cluster> {
         routed: Arc::default(),
         lookups: Default::default(),
         leadership: Arc::new(Leadership::new(catalog.clone())),
+        absent: Absent::of(catalog),
         all_topics: AllTopics::new(catalog.clone()),
         terms: Terms::new(catalog.clone(), settings.node_id),
     })

@@ -1,6 +1,7 @@
 //! The cluster as Kafka's clients see it: its id, its topics, its nodes, and the leader of each partition. A node that runs
 //! alone is a cluster of one. Reads the catalog and changes nothing in it.
 
+pub(crate) mod absent;
 pub(crate) mod all_topics;
 pub(crate) mod arrivals;
 pub(crate) mod epochs;
@@ -13,6 +14,7 @@ use std::sync::Arc;
 use thetis_catalog::{Catalog, Topic, TopicId};
 use thetis_stream::{Signal, Stream};
 
+use self::absent::Absent;
 use self::all_topics::AllTopics;
 use self::arrivals::Lookups;
 use self::epochs::{NO_EPOCH, Terms};
@@ -26,6 +28,7 @@ pub(crate) struct Cluster {
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) node_id: i32,
     pub(crate) all_topics: AllTopics,
+    pub(crate) absent: Arc<Absent>,
     /// Where clients are told to connect to this node: host and port.
     pub(crate) advertised: (String, u16),
     /// The rack of this node, if it runs alone.

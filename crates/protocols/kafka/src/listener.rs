@@ -48,8 +48,16 @@ impl Other {
     /// with its first one.
     pub(crate) fn readdress(&self, cluster: &Cluster, response: &mut Response) {
         let view = cluster.catalog.view();
+        let absent = match response {
+            Response::Metadata(_) => cluster.absent.recent(&cluster.catalog),
+            _ => Vec::new(),
+        };
         let place = |id: i32, host: &mut String, port: &mut i32| {
-            let node = || view.nodes.get(&u32::try_from(id).ok()?)?.listeners.get(&self.name);
+            let node = || {
+                let id = u32::try_from(id).ok()?;
+                let node = view.nodes.get(&id).or_else(|| absent.iter().find(|it| it.id == id));
+                node?.listeners.get(&self.name)
+            };
             let is_here = id == cluster.node_id;
             if let Some(place) = if is_here { Some(&self.advertised) } else { node() } {
                 (*host, *port) = (place.0.clone(), place.1.into());

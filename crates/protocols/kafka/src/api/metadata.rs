@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use thetis_access::Resource;
 use thetis_catalog::{CatalogError, Topic, is_internal};
@@ -50,6 +51,7 @@ pub(super) fn api_versions(
     broker: &Broker,
     request: &ApiVersionsRequest,
     version: i16,
+    client: &Client,
 ) -> ApiVersionsResponse {
     let refused = |error_code| ApiVersionsResponse { error_code, ..ApiVersionsResponse::default() };
     let names = [&request.client_software_name, &request.client_software_version];
@@ -66,6 +68,9 @@ pub(super) fn api_versions(
     {
         return refused(ErrorCode::RebootstrapRequired);
     }
+    // Its bindings give their own name, and that of the library in their version.
+    let is_librdkafka = names.iter().any(|name| name.contains("rdkafka"));
+    client.consumer.is_librdkafka.store(is_librdkafka, Ordering::Relaxed);
     ApiVersionsResponse {
         api_keys: ApiKey::advertised(),
         supported_features: quorum::supported_features(version),
@@ -105,12 +110,16 @@ pub(super) fn metadata(
     let with_operations = request.include_topic_authorized_operations;
     let create = request.allow_auto_topic_creation && settings.auto_create_topics;
     let nodes = Nodes::of(&broker.cluster);
+    // Its producers name their topics. Its admin client names none before it calls every broker.
+    let keeps_absent = client.consumer.is_librdkafka.load(Ordering::Relaxed)
+        && asked.as_ref().is_some_and(|topics| !topics.is_empty());
     let mut topics: Array<MetadataTopic> = match asked {
         None if !with_operations && is_shared(broker, client) => shared(broker, client, version),
         None => broker.catalog.list().iter().map(|topic| found(&nodes, topic)).collect(),
         Some(asked) => asked.into_iter().map(|topic| one(broker, &nodes, topic, create)).collect(),
     };
-    let brokers = nodes.all().into_iter().map(|node| MetadataBroker {
+    let brokers = if keeps_absent { nodes.with_absent() } else { nodes.all() };
+    let brokers = brokers.into_iter().map(|node| MetadataBroker {
         node_id: node.id,
         host: node.host,
         port: node.port,

@@ -60,6 +60,15 @@ impl Nodes<'_> {
         all
     }
 
+    /// Those, and the ones that have [just gone](super::absent).
+    pub(crate) fn with_absent(&self) -> Vec<Address> {
+        let mut all = self.all();
+        all.extend(self.cluster.absent.recent(&self.cluster.catalog).iter().map(address));
+        all.sort_by_key(|node| node.id);
+        all.dedup_by_key(|node| node.id);
+        all
+    }
+
     /// The node that clients ask to change topics: any could do it, and all name the same.
     pub(crate) fn controller(&self) -> i32 {
         let nodes = || self.view.nodes.values();
