@@ -68,6 +68,7 @@ mod readme;
 mod records;
 mod recovery;
 mod reference;
+mod regrouping;
 mod released;
 mod reload;
 mod replica_counts;

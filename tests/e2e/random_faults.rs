@@ -241,10 +241,11 @@ impl<'a> Run<'a> {
         self.clients.check_text(&self.nodes);
         self.await_whole();
         say(&format!(
-            "  {} faults, {} moves of a partition and {} of all coordinators; nodes ended {} times by themselves",
+            "  {} faults, {} moves of a partition and {} of all coordinators, {} regroupings; nodes ended {} times by themselves",
             self.faults.len(),
             self.mover.done(),
             self.mover.coordinators_done(),
+            self.nodes.regroupings(),
             self.nodes.exits()
         ));
     }

@@ -42,7 +42,7 @@ impl Upgrade {
             node =
                 node.listen(&[Registry]).flags([format!("--table-location={}", tables.display())]);
         }
-        let nodes = node.flags(["--upkeep-interval", "1s"]).cluster(3);
+        let nodes = node.flags(["--upkeep-interval=1s", "--journal-file-bytes=1MiB"]).cluster(3);
         let pulsar = nodes.addresses(Pulsar).join(",");
         let http = nodes.addresses(PulsarHttp).join(",");
         let mut clients = Driver::python("upgrade.py", &[&nodes.bootstrap(), &pulsar, &http]);
@@ -62,6 +62,7 @@ impl Upgrade {
         let status = node.await_exit();
         assert!(status.success(), "the node ended with {status}");
         node.set_program(&server::program());
+        node.add_variable("THETIS_JOURNAL_REGROUP_AFTER", "1s");
         node.start_again();
         self.await_progress();
     }
@@ -186,6 +187,11 @@ fn nothing_is_lost_doubled_or_wrongly_visible() {
         // From this start on, a node has only one port for the others.
         (0..upgrade.nodes.len()).for_each(|index| upgrade.restart(index));
     }
+
+    eventually("records are regrouped", || {
+        upgrade.await_progress();
+        upgrade.nodes.iter().any(|node| node.log().contains("regrouped old records"))
+    });
 
     is_over.store(true, Ordering::Relaxed);
     let text = text.join().expect("it writes to the end");

@@ -1,7 +1,9 @@
-//! What operators see of the account of memory (`thetis_types::account`): its metrics, and warnings in the log.
+//! The node's part in the account of memory (`thetis_types::account`): its metrics, warnings in the log, and the caches of storage.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use thetis_catalog::Catalog;
 use thetis_types::account::{Account, Purpose};
 use thetis_types::measure::{Figure, Samples};
 
@@ -9,6 +11,26 @@ use crate::supervisor::Tasks;
 
 /// The log warns of refusals at most once in this time.
 const WARN_EVERY: Duration = Duration::from_secs(10);
+
+/// How often the caches are counted.
+const COUNT_EVERY: Duration = Duration::from_secs(1);
+
+/// Counts the caches of all stores until the node stops, and empties them when the account is full.
+pub(crate) fn count_caches(catalog: Arc<Catalog>, account: Account, tasks: &mut Tasks) {
+    tasks.guard("the count of caches", async move {
+        let mut charge = account.count(Purpose::Caches, 0);
+        loop {
+            tokio::time::sleep(COUNT_EVERY).await;
+            let stores = catalog.stores();
+            let bytes = || stores.iter().map(|store| store.cache_bytes()).sum();
+            charge.set(bytes());
+            if account.free_bytes(Purpose::Caches) == 0 {
+                tokio::task::block_in_place(|| stores.iter().for_each(|it| it.drop_caches()));
+                charge.set(bytes());
+            }
+        }
+    });
+}
 
 /// Logs refusals until the node stops. Some protocols have no way to tell the client why.
 pub(crate) fn warn_of_refusals(account: Account, tasks: &mut Tasks) {

@@ -130,14 +130,18 @@ impl Storage {
         Ok(total)
     }
 
-    /// [`Storage::reclaim`] for journals alone: rounds of the other engines cost requests.
-    pub(crate) fn reclaim_journal(&self) {
-        let journals = match self {
+    /// The journals on local disks that this node leads.
+    pub(crate) fn journals(&self) -> Vec<thetis_journal::Journal> {
+        match self {
             Storage::Alone(thetis) => vec![thetis.journal().clone()],
             Storage::Clustered(node) => node.cluster().journals(),
-        };
+        }
+    }
+
+    /// [`Storage::reclaim`] for journals alone: rounds of the other engines cost requests.
+    pub(crate) fn reclaim_journal(&self) {
         // What fails here fails again in a round of all, which says so: once in each interval is enough.
-        for error in journals.iter().filter_map(|journal| journal.reclaim().err()) {
+        for error in self.journals().iter().filter_map(|journal| journal.reclaim().err()) {
             tracing::debug!(%error, "the journal reclaimed no space");
         }
     }

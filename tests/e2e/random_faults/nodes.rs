@@ -16,8 +16,9 @@ use thetis_e2e::say;
 use thetis_e2e::server::Server;
 use thetis_e2e::wait::eventually;
 
-/// The smallest journal files, so that many are sealed. Frequent maintenance soon removes the member of a wiped node.
-const FLAGS: [&str; 4] = ["--journal-file-bytes", "1MiB", "--upkeep-interval", "2s"];
+/// The smallest journal files, so that many are sealed and regrouped. Frequent maintenance soon removes the member of a wiped node.
+const FLAGS: [&str; 3] =
+    ["--journal-file-bytes=1MiB", "--journal-regroup-after=1s", "--upkeep-interval=2s"];
 const REPLICAS: usize = 3;
 /// The time between two starts of a node that exits.
 const RESTART_BACKOFF: Duration = Duration::from_secs(1);
@@ -96,6 +97,11 @@ impl Supervisor {
     /// How often a node has exited without being told to.
     pub(super) fn exits(&self) -> usize {
         self.exits
+    }
+
+    /// How many batches of files the nodes have regrouped.
+    pub(super) fn regroupings(&self) -> usize {
+        self.cluster.iter().map(|it| it.log().matches("regrouped old records").count()).sum()
     }
 
     pub(super) fn host(&self, node: usize) -> &Host {

@@ -1,7 +1,7 @@
 //! The memory that clients make a node keep, whatever their protocol: one account with one limit. Owns whether there is room;
 //! the keeper of each thing estimates its size. Nobody waits for this memory, because it may never come back.
 //!
-//! Each [`Purpose`] but decoding has a reserve, so that none can shut out another. The rest is shared. What outlives its clients gets only
+//! Each [`Purpose`] but decoding and caches has a reserve, so that none can shut out another. The rest is shared. What outlives its clients gets only
 //! three quarters of the shared part, so that clients can still work when nothing more can be created. An eighth is set aside
 //! for connections, without which nobody could free anything.
 //!
@@ -35,11 +35,13 @@ pub enum Purpose {
     Policies,
     /// Records and schemas while they are decoded. That work can be repeated, so it needs no reserve.
     Decoding,
+    /// Indexes and records that were read, for later reads. They take what the others leave, and give way to them.
+    Caches,
 }
 
 impl Purpose {
     /// All of them.
-    pub const ALL: [Purpose; 9] = [
+    pub const ALL: [Purpose; 10] = [
         Purpose::Connections,
         Purpose::Endpoints,
         Purpose::Producers,
@@ -49,6 +51,7 @@ impl Purpose {
         Purpose::Subscriptions,
         Purpose::Policies,
         Purpose::Decoding,
+        Purpose::Caches,
     ];
 
     /// Its name in metrics and messages.
@@ -64,6 +67,7 @@ impl Purpose {
             Purpose::Subscriptions => "subscriptions",
             Purpose::Policies => "policies",
             Purpose::Decoding => "decoding",
+            Purpose::Caches => "caches",
         }
     }
 
@@ -77,8 +81,13 @@ impl Purpose {
             Purpose::Topics => "delete topics",
             Purpose::Subscriptions => "delete subscriptions or cursors",
             Purpose::Policies => "delete tenants, namespaces or properties",
-            Purpose::Decoding => "try again",
+            Purpose::Decoding | Purpose::Caches => "try again",
         }
+    }
+
+    /// All that do not give way.
+    fn firm() -> impl Iterator<Item = Purpose> {
+        Purpose::ALL.into_iter().filter(|it| *it != Purpose::Caches)
     }
 
     fn outlives_clients(self) -> bool {
@@ -142,6 +151,10 @@ impl Account {
         self.0.as_ref().map_or(0, |sums| sums.used_bytes[purpose as usize].load(Ordering::Relaxed))
     }
 
+    fn all_used_bytes(&self) -> usize {
+        Purpose::ALL.map(|it| self.used_bytes(it)).iter().sum()
+    }
+
     /// How often a purpose has found no room.
     #[must_use]
     pub fn refusals(&self, purpose: Purpose) -> u64 {
@@ -152,11 +165,14 @@ impl Account {
     #[must_use]
     pub fn free_bytes(&self, purpose: Purpose) -> usize {
         let Some(sums) = &self.0 else { return usize::MAX };
+        if purpose == Purpose::Caches {
+            return sums.bytes_max.saturating_sub(self.all_used_bytes());
+        }
         let reserve = sums.bytes_max / RESERVE_DIVISOR;
         let reserve_of = |purpose| if purpose == Purpose::Decoding { 0 } else { reserve };
-        let shared = sums.bytes_max - Purpose::ALL.map(reserve_of).iter().sum::<usize>();
+        let shared = sums.bytes_max - Purpose::firm().map(reserve_of).sum::<usize>();
         let beyond_reserves = |outlives: bool| -> usize {
-            let purposes = Purpose::ALL.into_iter().filter(|it| it.outlives_clients() == outlives);
+            let purposes = Purpose::firm().filter(|it| it.outlives_clients() == outlives);
             purposes.map(|it| self.used_bytes(it).saturating_sub(reserve_of(it))).sum()
         };
         let lasting_max = shared / 4 * 3;
@@ -189,7 +205,7 @@ impl Account {
     /// What a client is told if there is no room for a purpose.
     #[must_use]
     pub fn refusal(&self, purpose: Purpose) -> Full {
-        let largest = Purpose::ALL.into_iter().max_by_key(|it| self.used_bytes(*it));
+        let largest = Purpose::firm().max_by_key(|it| self.used_bytes(*it));
         Full { purpose, largest: largest.unwrap_or(purpose), bytes_max: self.bytes_max() }
     }
 
@@ -257,7 +273,7 @@ mod tests {
     fn in_any_order_each_purpose_gets_its_reserve_and_all_stay_within_the_limit() {
         for first in 0..8 {
             let account = Account::new(BYTES_MAX);
-            let [mut order @ .., _decoding] = Purpose::ALL;
+            let [mut order @ .., _decoding, _caches] = Purpose::ALL;
             order.rotate_left(first);
             let bytes = order.map(|it| fill(&account, it)).map(|it| it.bytes());
             assert!(bytes.iter().all(|it| *it >= 100), "{bytes:?}");
@@ -266,6 +282,17 @@ mod tests {
             assert_eq!(order.map(|it| account.used_bytes(it)), [0; 8], "all is given back");
             assert_eq!(order.map(|it| account.refusals(it)), [1; 8]);
         }
+    }
+
+    #[test]
+    fn caches_take_what_is_left_and_shut_nobody_out() {
+        let account = Account::new(BYTES_MAX);
+        let free = account.free_bytes(Purpose::Groups);
+        let _topics = account.count(Purpose::Topics, 50);
+        let caches = account.count(Purpose::Caches, account.free_bytes(Purpose::Caches));
+        assert_eq!((caches.bytes(), account.free_bytes(Purpose::Caches)), (BYTES_MAX - 50, 0));
+        assert_eq!(account.free_bytes(Purpose::Groups), free);
+        assert_eq!(account.refusal(Purpose::Groups).largest, Purpose::Topics);
     }
 
     #[test]

@@ -344,6 +344,13 @@ impl Catalog {
         self.topics.read().iter().cloned().collect()
     }
 
+    /// How many topics there are. Blocks until they are loaded.
+    #[must_use]
+    pub fn topic_count(&self) -> usize {
+        self.loading.wait_for(|| None::<()>);
+        self.topics.read().iter().len()
+    }
+
     /// Up to `count` topics, by name, from the name `first` on. Blocks until they are loaded.
     #[must_use]
     pub fn list_from(&self, first: &str, count: usize) -> Vec<Arc<Topic>> {

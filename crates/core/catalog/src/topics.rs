@@ -82,7 +82,7 @@ impl Topics {
     }
 
     /// All of them, by name.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<Topic>> {
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &Arc<Topic>> {
         self.by_name.iter().map(|ByName(topic)| topic)
     }
 

@@ -49,6 +49,22 @@ fn what_is_too_old_goes_and_nothing_younger() {
 }
 
 #[test]
+fn nothing_is_read_to_learn_that_nothing_is_due() {
+    let rig = Rig::new();
+    let catalog = rig.open();
+    let stream = topic(&catalog, &[("retention.ms", "3600000"), ("retention.bytes", "1000")]);
+    append(&stream, NOW - 2 * HOUR, 0);
+    append(&stream, NOW, 0);
+    assert_eq!([start(&catalog, &stream), start(&catalog, &stream)], [1, 1]);
+    let reads = rig.wal.reads();
+    append(&stream, NOW, 0);
+    rig.clock.advance(Duration::from_secs(3_599));
+    assert_eq!((start(&catalog, &stream), rig.wal.reads()), (1, reads));
+    rig.clock.advance(Duration::from_secs(2));
+    assert_eq!(start(&catalog, &stream), 3);
+}
+
+#[test]
 fn a_clock_that_jumps_lets_nothing_go_before_its_time() {
     let rig = Rig::new();
     let catalog = rig.open();

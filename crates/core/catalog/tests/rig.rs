@@ -21,7 +21,7 @@ use thetis_wal::Wal;
 use thetis_wal::memory::MemoryWal;
 
 pub(crate) struct Rig {
-    wal: MemoryWal,
+    pub(crate) wal: MemoryWal,
     objects: MemoryWal,
     pub(crate) meta: Arc<FaultyMeta>,
     pub(crate) clock: Arc<ManualClock>,

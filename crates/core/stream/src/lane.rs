@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use thetis_types::sync::Mutex;
 use thetis_types::{AttemptId, Durability, Entry, Epoch, Head, Offset, Profile, StreamId, planted};
-use thetis_wal::{Append as WalAppend, FlushError, Log, Position};
+use thetis_wal::{Append as WalAppend, EntrySummary, FlushError, Log, Position};
 
 use crate::error::{AppendError, Refusal, StreamError};
 use crate::record::Lifecycle;
@@ -125,6 +125,8 @@ pub(crate) struct Lane {
     traffic: usage::Counters,
     /// See [`Stream::rewrites`].
     rewrites: AtomicU64,
+    /// See [`Stream::oldest`]: the trim offset and the rewrites for which it holds.
+    oldest: Mutex<Option<((Offset, u64), EntrySummary)>>,
 }
 
 impl Lane {
@@ -152,6 +154,7 @@ impl Lane {
             bytes_read: AtomicU64::new(0),
             traffic: usage::Counters::default(),
             rewrites: AtomicU64::new(0),
+            oldest: Mutex::default(),
         };
         lane.begin_copying();
         Stream { lane: Arc::new(lane) }

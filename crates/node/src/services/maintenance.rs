@@ -1,16 +1,19 @@
-//! The service that looks after the storage: loading, retention, reclaiming space, ending lapsed leases, removing
+//! The service that looks after the storage: loading, retention, reclaiming space, regrouping, ending lapsed leases, removing
 //! replaced nodes. Between two rounds it reclaims journal space whenever that is worth it, so that a busy topic takes no
 //! more of the disk than it keeps.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use thetis_journal::{Journal, Regrouping};
 use thetis_net::told_to_stop;
+use thetis_types::account::Account;
 use thetis_types::measure::Samples;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::config::settings::Settings;
+use crate::memory;
 use crate::service::{Context, Service};
 use crate::storage::{Storage, local};
 use crate::supervisor::{Stop, Tasks, blocking};
@@ -26,11 +29,13 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 pub(crate) struct Maintenance {
     storage: Storage,
     settings: Settings,
+    account: Account,
 }
 
 impl Maintenance {
     pub(crate) fn open(context: &Context<'_>) -> Maintenance {
-        Maintenance { storage: context.storage.clone(), settings: context.settings.clone() }
+        let (storage, settings) = (context.storage.clone(), context.settings.clone());
+        Maintenance { storage, settings, account: context.clients.account.clone() }
     }
 }
 
@@ -52,11 +57,14 @@ impl Service for Maintenance {
         // Not `Service::maintain`: the journal asks for rounds between the regular ones.
         let rounds = rounds(self.storage.clone(), self.settings.maintenance_interval, tasks.stop());
         tasks.spawn("maintenance", rounds);
+        // It ends with its journal, so a stop does not wait for it.
+        tasks.guard("regrouping", regroup(self.storage.clone(), self.settings.clone()));
+        memory::count_caches(self.storage.catalog().clone(), self.account.clone(), tasks);
     }
 
     fn metrics(&self, into: &mut Samples) {
         // First, since it waits until all are loaded: a counter that misses some would seem to leap afterwards.
-        let topics = self.storage.catalog().list().len() as u64;
+        let topics = self.storage.catalog().topic_count() as u64;
         self.storage.measure(into);
         into.gauge("topics", "Topics", topics);
     }
@@ -88,6 +96,35 @@ async fn rounds(storage: Storage, interval: Duration, mut stop: Stop) {
         }
         earliest = ended + ((ended - begun) * PAUSE_SHARE).clamp(PAUSE_MIN, PAUSE_MAX);
     }
+}
+
+/// Regroups what is due, one journal at a time, and looks again after each interval of maintenance.
+async fn regroup(storage: Storage, settings: Settings) -> Result<(), crate::Error> {
+    let (after, rate) = (settings.journal_regroup_after, settings.journal_regroup_rate);
+    let how = Regrouping { after, bytes_per_second: rate.0 };
+    loop {
+        let mut was_due = false;
+        for journal in storage.journals() {
+            was_due |= blocking(move || regroup_batch(&journal, how)).await;
+        }
+        if !was_due {
+            tokio::time::sleep(settings.maintenance_interval).await;
+        }
+    }
+}
+
+/// Whether it has regrouped something.
+fn regroup_batch(journal: &Journal, how: Regrouping) -> bool {
+    let report = journal.regroup(how).unwrap_or_else(|error| {
+        tracing::warn!(%error, "old records were not regrouped; that is tried again later");
+        None
+    });
+    let Some(report) = report else { return false };
+    tracing::info!(files = report.sources, bytes = report.written_bytes, "regrouped old records");
+    // If it fails, so does the next round of maintenance, which says why.
+    let _ = journal.reclaim();
+    thetis_types::heap::trim();
+    true
 }
 
 fn full_round(storage: &Storage) {

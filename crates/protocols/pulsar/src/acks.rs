@@ -37,7 +37,7 @@ pub(crate) fn entry_at(stream: &Stream, offset: Offset) -> Result<OffsetRange, R
     if offset >= stream.committed_end() || offset < stream.trim_offset() {
         return Ok(OffsetRange { start: offset, end: offset });
     }
-    let found = tokio::task::block_in_place(|| stream.headers(offset, 1))?;
+    let found = tokio::task::block_in_place(|| stream.summaries(offset, 1))?;
     Ok(found.first().map_or(OffsetRange { start: offset, end: offset }, |header| {
         OffsetRange::at(header.base_offset, u64::from(header.record_count))
     }))

@@ -110,6 +110,9 @@ pub(crate) fn enforce_backlog(
     partition: &Arc<Partition>,
     policies: &Policies,
 ) -> Result<(), Refused> {
+    if partition.needed_from().is_none_or(|it| it >= partition.stream.committed_end()) {
+        return Ok(());
+    }
     let first = backlog::first_kept(&partition.stream, policies)?;
     // SUBTLE: the policies may have been old when `first` was computed, by any time. They count only if they still hold.
     if partition.needed_from().is_some_and(|needed| needed < first)

@@ -13,9 +13,6 @@ use crate::rules::{Cleaner, Latest, Target};
 use crate::tombstones::Hold;
 use crate::walk::{GoesOn, MessageEnds, Walk};
 
-/// Entries looked at once to find out how old they are.
-const HEADERS_AT_ONCE: usize = 1_024;
-
 /// The settings that say when a round is due, and which records may go.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(crate) struct Policy {
@@ -176,7 +173,7 @@ impl Round<'_> {
             lag_ms => first_since(stream, progress.until, needed, now_ms.saturating_sub(lag_ms))?,
         };
         // A subscription may be in the middle of an entry.
-        let entry = (until < end).then(|| stream.headers(until, 1)).transpose()?;
+        let entry = (until < end).then(|| stream.summaries(until, 1)).transpose()?;
         let until = entry.iter().flatten().fold(until, |until, it| until.min(it.base_offset));
         Ok(self.is_due(progress, until, now_ms)?.then_some(until))
     }
@@ -202,7 +199,7 @@ impl Round<'_> {
         if dirty as f64 >= self.policy.dirty_ratio_min * all as f64 {
             return Ok(true);
         }
-        let oldest = stream.headers(dirty_from, 1)?.first().map_or(now_ms, |it| it.max_timestamp);
+        let oldest = stream.summaries(dirty_from, 1)?.first().map_or(now_ms, |it| it.max_timestamp);
         Ok(now_ms.saturating_sub(oldest) > self.policy.lag_ms_max)
     }
 }
@@ -214,20 +211,8 @@ fn first_since(
     until: Offset,
     since_ms: i64,
 ) -> Result<Offset, ReadError> {
-    let mut at = from;
-    while at < until {
-        let headers = stream.headers(at, HEADERS_AT_ONCE)?;
-        if headers.is_empty() {
-            break;
-        }
-        for header in headers {
-            if header.max_timestamp > since_ms || header.base_offset >= until {
-                return Ok(header.base_offset.min(until));
-            }
-            at = header.base_offset.plus(header.record_count.into());
-        }
-    }
-    Ok(at.min(until))
+    let found = stream.first_at_time_in(from, until, since_ms.saturating_add(1))?;
+    Ok(found.unwrap_or(until))
 }
 
 /// Has empty batches stand for the offsets that are left below `until`.

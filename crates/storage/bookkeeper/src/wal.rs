@@ -117,6 +117,14 @@ impl Wal for LedgerWal {
         Ok(Some(checked))
     }
 
+    fn cache_bytes(&self) -> usize {
+        self.journal.cache_bytes()
+    }
+
+    fn drop_caches(&self) {
+        self.journal.drop_caches();
+    }
+
     fn measure(&self, into: &mut Samples) {
         let journal = self.journal.journal();
         let stats = journal.stats();

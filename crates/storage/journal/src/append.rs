@@ -56,30 +56,72 @@ impl Shared {
                 return Ok(true);
             }
             if let Some(file) = writer.take_prepared(bytes) {
-                self.files.write().insert(file.header.sequence, Arc::clone(&file));
-                writer.plan_ahead(self.options.file_bytes, self.disk.elapsed());
-                writer.install(file);
-                writer.rolled_over = true;
+                self.roll_over(writer, file);
                 continue;
             }
-            match std::mem::replace(&mut writer.next, Next::Idle) {
-                // A failure from before this call may be past: try once on its behalf.
-                Next::Failed { full: true, reason } if *asked => {
-                    return Err(AppendError::Full { reason });
-                }
-                Next::Failed { reason, .. } if *asked => {
-                    return Err(AppendError::NoFile { reason });
-                }
-                Next::Failed { .. } | Next::Idle => writer.next = Next::Wanted(bytes),
-                Next::Wanted(already) => writer.next = Next::Wanted(already.max(bytes)),
-            }
-            *asked = true;
-            if self.marks.used().is_none() {
-                // Nobody waited for anything yet; whatever the file is made for will do.
-                self.marks.ask(Durability::Memory);
-            }
-            self.prepare.notify_one();
+            // Nobody may have waited for anything yet; then whatever the file is made for will do.
+            self.ask_for_file(writer, bytes, Durability::Memory, asked)?;
             return Ok(false);
+        }
+    }
+
+    fn roll_over(&self, writer: &mut Writer, file: Arc<JournalFile>) {
+        self.files.write().insert(file.header.sequence, Arc::clone(&file));
+        writer.plan_ahead(self.options.file_bytes, self.disk.elapsed());
+        writer.install(file);
+        writer.rolled_over = true;
+    }
+
+    /// Has one more file prepared, with room for `bytes`. It is made for `level` if no other was used since the last one.
+    fn ask_for_file(
+        &self,
+        writer: &mut Writer,
+        bytes: u64,
+        level: Durability,
+        asked: &mut bool,
+    ) -> Result<(), AppendError> {
+        match std::mem::replace(&mut writer.next, Next::Idle) {
+            // A failure from before this call may be past: try once on its behalf.
+            Next::Failed { full: true, reason } if *asked => {
+                return Err(AppendError::Full { reason });
+            }
+            Next::Failed { reason, .. } if *asked => return Err(AppendError::NoFile { reason }),
+            Next::Failed { .. } | Next::Idle => writer.next = Next::Wanted(bytes),
+            Next::Wanted(already) => writer.next = Next::Wanted(already.max(bytes)),
+        }
+        *asked = true;
+        if self.marks.used().is_none() {
+            self.marks.ask(level);
+        }
+        self.prepare.notify_one();
+        Ok(())
+    }
+
+    /// Leaves the active file early unless its sequence number is above `sequence`. Appends go on until the next one is ready.
+    /// Returns a position in the new file.
+    pub(crate) fn go_on_behind(&self, sequence: u64) -> Result<Position, AppendError> {
+        let is_behind = |file: &Arc<JournalFile>| file.header.sequence > sequence;
+        let (mut writer, mut asked) = (self.writer.lock(), false);
+        loop {
+            writer.refusal()?;
+            let active = writer.active.as_ref().map(|active| Arc::clone(&active.file));
+            if active.as_ref().is_some_and(is_behind) {
+                return Ok(self.appended(writer));
+            }
+            if writer.prepared.iter().any(is_behind) {
+                while let Some(file) = writer.prepared.pop_front() {
+                    if is_behind(&file) {
+                        self.roll_over(&mut writer, file);
+                        break;
+                    }
+                    writer.unwanted.push(file);
+                }
+                continue;
+            }
+            let is_mapped = active.is_some_and(|file| file.is_mapped());
+            let level = if is_mapped { Durability::Memory } else { Durability::Disk };
+            self.ask_for_file(&mut writer, 0, level, &mut asked)?;
+            self.prepared.wait(&mut writer);
         }
     }
 

@@ -17,6 +17,8 @@ use crate::huge_page::HUGE_PAGE;
 pub(crate) const BUFFER_BYTES: u64 = HUGE_PAGE as u64 - BLOCK;
 /// Reads of fewer bytes get memory of their own: they would each keep a buffer from others.
 const LARGE_READ_BYTES_MIN: u64 = 512 << 10;
+/// A reader that asks for less at a time gains from the kernel's readahead.
+const MEDIUM_READ_BYTES_MIN: u64 = 32 << 10;
 /// Buffers kept: for a response of 16 partitions that is being sent, and for the next one.
 const BUFFERS_MAX: usize = 32;
 /// The same when they are not needed.
@@ -58,6 +60,16 @@ impl Buffers {
         match self.take_for(bytes) {
             Some(buffer) => self.read_into(buffer, file, at..at + bytes as u64, None),
             None => file.read_bytes(at, bytes),
+        }
+    }
+
+    /// [`Buffers::read`] that bypasses the page cache for less, too. The kernel would read ahead into other streams.
+    pub(crate) fn read_past_cache(&self, file: &dyn File, range: Range<u64>) -> io::Result<Bytes> {
+        let bytes = range.end - range.start;
+        let is_medium = (MEDIUM_READ_BYTES_MIN..LARGE_READ_BYTES_MIN).contains(&bytes);
+        match is_medium.then(|| self.read_cold(file, std::slice::from_ref(&range))).flatten() {
+            Some((read, places)) => Ok(read.slice(places[0]..places[0] + mem(bytes))),
+            None => self.read(file, range.start, mem(bytes)),
         }
     }
 
@@ -104,8 +116,18 @@ impl Buffers {
 
     /// Gives back the memory that nobody holds, but for the buffers used last.
     pub(crate) fn shrink(&self) {
+        self.shrink_to(SPARE_BUFFERS_MAX);
+    }
+
+    /// The memory of all buffers.
+    pub(crate) fn bytes(&self) -> usize {
+        self.all.lock().len() * HUGE_PAGE
+    }
+
+    /// [`Buffers::shrink`] that spares only `count`.
+    pub(crate) fn shrink_to(&self, count: usize) {
         let mut all = self.all.lock();
-        let older = ..all.len().saturating_sub(SPARE_BUFFERS_MAX);
+        let older = ..all.len().saturating_sub(count);
         let free: Vec<_> = all.extract_if(older, |it| Arc::strong_count(&it.memory) == 1).collect();
         // Unmapping takes a while.
         drop(all);

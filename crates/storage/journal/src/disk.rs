@@ -138,6 +138,39 @@ pub trait Disk: Send + Sync {
         let _ = name;
         Vec::new()
     }
+    /// Has the other replicas of the directory begin to [build](crate::build_regrouped) the files of `plan`. `None` for a
+    /// directory without replicas.
+    ///
+    /// # Errors
+    /// `WouldBlock` if not all of them can now.
+    fn begin_regrouping(
+        &self,
+        plan: &[u8],
+        bytes_per_second: u64,
+    ) -> io::Result<Option<Box<dyn Replicas>>> {
+        let _ = (plan, bytes_per_second);
+        Ok(None)
+    }
+}
+
+/// The replicas of a directory during one regrouping. Dropping this has them remove the files that were not adopted.
+pub trait Replicas: Send {
+    /// This node's replica. What is written there goes to no other.
+    fn own(&self) -> Arc<dyn Disk>;
+    /// The rate of each replica.
+    fn bytes_per_second(&self) -> u64;
+    /// The digest of each other replica that has built its files. They give up unless this is asked every few seconds.
+    ///
+    /// # Errors
+    /// One has failed, or does not follow any more.
+    fn digests(&mut self) -> io::Result<Vec<Option<u32>>>;
+    /// Gives a file that all replicas have built its name on all of them, as [`Disk::rename`] does.
+    ///
+    /// # Errors
+    /// As [`Disk::rename`].
+    fn adopt(&self, from: &str, to: &str) -> io::Result<()>;
+    /// Waits a while until the replicas beyond the quorum have adopted their files, too.
+    fn await_adoption(&self);
 }
 
 /// One replica of a file. Its bytes are not trusted.

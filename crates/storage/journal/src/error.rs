@@ -274,3 +274,19 @@ impl ReclaimError {
         }
     }
 }
+
+/// Why a regrouping was given up. Its sources stay in use.
+#[derive(Debug, thiserror::Error)]
+pub enum RegroupError {
+    /// A source cannot be read whole.
+    #[error("{file} is damaged: {why}")]
+    Damaged {
+        /// The source.
+        file: String,
+        /// What is wrong.
+        why: String,
+    },
+    /// A disk or a replica failed, or has no room.
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+}

@@ -28,6 +28,8 @@ const APART_BYTES_MIN: u64 = 4 << 10;
 /// Bytes between frames on a device, in the mean, from which on what lies between is not read with them: it takes as
 /// long for so much as for one more request.
 const SCATTERED_BYTES_MIN: u64 = 16 << 10;
+/// Nor are more than so many bytes read between frames for each byte of them, beyond the blocks that they lie in.
+const BETWEEN_SHARE_MAX: u64 = 4;
 
 /// How much of each frame a fetch is for.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -87,8 +89,8 @@ impl Shared {
     /// The byte of `file` at which a read that begins with `row` ends, if it may share sections with others.
     pub(crate) fn end_of_shared_read(&self, file: &JournalFile, row: &Row) -> Option<u64> {
         // Whatever its size: a stream that has read on behind one large entry would never meet the others again.
-        let section = file.sealed.load(Ordering::Acquire).then(|| Section::at(row.at))?;
-        let is_high = file.demand.lock().is_high(section);
+        let section = has_sections(file).then(|| Section::at(row.at))?;
+        let is_high = self.handles.demand.lock().is_high(file.header.sequence, section);
         let near = sections::near(file.header.base + row.at);
         (is_high || self.handles.buffers.has_any(&near)).then(|| section.end_of_read())
     }
@@ -98,11 +100,13 @@ impl Shared {
         let section = section_of(file, rows.first()?)?;
         let (base, range) = (file.header.base, section.bytes(file.data_end()));
         let buffers = &self.handles.buffers;
-        let bytes = buffers.find(base + range.start).or_else(|| {
+        let (demand, sequence) = (&self.handles.demand, file.header.sequence);
+        // Also if it is in memory. Else the next reader would read it whole, though it comes alone.
+        let pay = || demand.lock().pay(sequence, section);
+        let bytes = buffers.find(base + range.start).inspect(|_| pay()).or_else(|| {
             // A longer read would push its own sections out before others come to them.
             let is_short = rows.last()?.at < section.end_of_read();
-            (is_short && file.demand.lock().is_high(section)).then_some(())?;
-            let pay = || file.demand.lock().pay(section);
+            (is_short && demand.lock().is_high(sequence, section)).then_some(())?;
             buffers.keep(&*self.io(file).ok()?, base, range.clone(), pay)
         })?;
         let is_inside =
@@ -127,8 +131,11 @@ impl Shared {
             return Ok(Fetched { bytes, places, trust });
         }
         let near = &rows[..together(rows, part)];
-        let bytes = mem(part.end(&near[near.len() - 1]) - rows[0].at);
-        let bytes = self.handles.buffers.read(&*self.io(file)?, rows[0].at, bytes)?;
+        let (range, io) = (rows[0].at..part.end(&near[near.len() - 1]), self.io(file)?);
+        let bytes = match file.is_regrouped() {
+            true => self.handles.buffers.read_past_cache(&*io, range)?,
+            false => self.handles.buffers.read(&*io, range.start, mem(range.end - range.start))?,
+        };
         Ok(Fetched::together(bytes, near, trust))
     }
 
@@ -140,8 +147,9 @@ impl Shared {
         rows: &[Row],
         part: Part,
     ) -> Option<(Bytes, Vec<usize>)> {
-        let rows =
-            &rows[..scattered(rows, part, SCATTERED_BYTES_MIN, |row| is_in_memory(file, row))?];
+        let apart =
+            (BETWEEN_SHARE_MAX * part.len(&rows[0])).clamp(APART_BYTES_MIN, SCATTERED_BYTES_MIN);
+        let rows = &rows[..scattered(rows, part, apart, |row| is_in_memory(file, row))?];
         let ranges: Vec<Range<u64>> = rows.iter().map(|row| row.at..part.end(row)).collect();
         self.handles.buffers.read_cold(&*self.io(file).ok()?, &ranges)
     }
@@ -186,23 +194,13 @@ fn is_in_memory(file: &JournalFile, row: &Row) -> bool {
     file.chunk_to_read(mem(row.at / CHUNK as u64)).is_some()
 }
 
-/// Counts `rows` towards their sections if each would be read by itself, judged by the first of them. Before they are
-/// fetched, so that those who read at the same time see it.
-pub(crate) fn note_demand(file: &JournalFile, rows: &[Row]) {
-    const SAMPLE_ROWS: usize = 32;
-    let sample = &rows[..rows.len().min(SAMPLE_ROWS)];
-    let Some(first) = sample.first().filter(|first| section_of(file, first).is_some()) else {
-        return;
-    };
-    let are_apart = scattered(sample, Part::Whole, APART_BYTES_MIN, |_| false).is_some();
-    if are_apart && !is_in_memory(file, first) {
-        file.demand.lock().count(rows);
-    }
+/// A sealed file never changes. A regrouped one has no streams side by side.
+pub(crate) fn has_sections(file: &JournalFile) -> bool {
+    file.sealed.load(Ordering::Acquire) && !file.is_regrouped()
 }
 
-/// Only a sealed file has sections: it never changes.
 fn section_of(file: &JournalFile, row: &Row) -> Option<Section> {
-    Section::of(row).filter(|_| file.sealed.load(Ordering::Acquire))
+    Section::of(row).filter(|_| has_sections(file))
 }
 
 /// How many of `rows` lie in one chunk; one, wherever the first lies.
@@ -214,11 +212,12 @@ fn in_one_chunk(rows: &[Row], part: Part) -> usize {
 /// How many of `rows` to fetch in one read: as many as a buffer takes, or one that is larger.
 fn together(rows: &[Row], part: Part) -> usize {
     let start = rows[0].at;
-    let mut end = part.end(&rows[0]);
+    let (mut end, mut wanted) = (part.end(&rows[0]), part.len(&rows[0]));
     let near = rows[1..].iter().take_while(|row| {
-        let is_near = row.at - end <= GAP_BYTES_MAX && part.end(row) - start <= BUFFER_BYTES;
-        end = part.end(row);
-        is_near
+        let (gap, span) = (row.at - end, part.end(row) - start);
+        (end, wanted) = (part.end(row), wanted + part.len(row));
+        let is_dense = gap <= GAP_BYTES_MAX && span <= (1 + BETWEEN_SHARE_MAX) * wanted;
+        (gap < APART_BYTES_MIN || is_dense) && span <= BUFFER_BYTES
     });
     1 + near.count()
 }

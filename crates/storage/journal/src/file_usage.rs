@@ -32,7 +32,7 @@ impl Journal {
     #[must_use]
     pub fn holders(&self) -> Vec<FileUse> {
         let files: Vec<_> = self.shared.files.read().values().cloned().collect();
-        let mut by_file = self.runs_by_file();
+        let mut by_file = self.runs_in(|_| true);
         let uses = files.iter().map(|file| {
             let runs = by_file.remove(&file.header.sequence).unwrap_or_default();
             let live = runs.iter().map(|(stream, run)| {

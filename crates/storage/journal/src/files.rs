@@ -50,8 +50,6 @@ pub(crate) struct JournalFile {
     pub(crate) lacks_room: AtomicBool,
     /// Bytes on disk, footer included; zero until sealed.
     pub(crate) size: AtomicU64,
-    /// What readers have asked of its sections.
-    pub(crate) demand: Mutex<Demand>,
 }
 
 impl JournalFile {
@@ -70,8 +68,18 @@ impl JournalFile {
             is_reclaimed: Mutex::new(false),
             lacks_room: AtomicBool::new(false),
             size: AtomicU64::new(0),
-            demand: Mutex::default(),
         }
+    }
+
+    /// A file of `size` bytes that has its footer already.
+    pub(crate) fn sealed(header: FileHeader, data_end: u64, size: u64) -> JournalFile {
+        let (data_end, size, sealed) = (data_end.into(), size.into(), true.into());
+        JournalFile { data_end, size, sealed, ..JournalFile::new(header, None) }
+    }
+
+    /// Whether a regrouping has written it. Such a file has no place in the journal.
+    pub(crate) fn is_regrouped(&self) -> bool {
+        self.header.base == 0 && self.header.sequence > 1 && self.sealed.load(Ordering::Acquire)
     }
 
     /// A fresh file that is written through `mapping`, where there is one.
@@ -199,6 +207,8 @@ impl Trust {
 pub(crate) struct Handles {
     /// What large reads go to.
     pub(crate) buffers: Buffers,
+    /// Which sections are worth reading into them.
+    pub(crate) demand: Mutex<Demand>,
     open: Mutex<VecDeque<Weak<JournalFile>>>,
     rows: Mutex<RowCache>,
 }
@@ -253,6 +263,17 @@ impl Handles {
     /// Closes a file whose frames are durable and that waits for its footer. Sealing opens it again.
     pub(crate) fn close_unsealed(file: &JournalFile) {
         file.io.lock().take();
+    }
+
+    /// Bytes of rows and buffers that are kept for later reads.
+    pub(crate) fn cache_bytes(&self) -> usize {
+        self.rows.lock().bytes + self.buffers.bytes()
+    }
+
+    /// Lets go of them.
+    pub(crate) fn drop_caches(&self) {
+        *self.rows.lock() = RowCache::default();
+        self.buffers.shrink_to(0);
     }
 
     /// Lets go of the rows of a file that is removed. Else they would stay until younger ones need their room.

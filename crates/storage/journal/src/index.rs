@@ -87,6 +87,8 @@ pub(crate) struct Rare {
     pub(crate) shadowed: bool,
     /// The newest durable trim mark, and the file it stands in.
     pub(crate) mark: Option<(Offset, u64)>,
+    /// A trim offset, and what its rows say of the bytes before it.
+    pub(crate) measured: Option<(Offset, (u64, u64))>,
 }
 
 impl Streams {
@@ -210,8 +212,13 @@ fn push_run(runs: &mut Vec<Run>, run: Run) {
 
 impl Index {
     pub(crate) fn rare(&self) -> &Rare {
-        static NONE: Rare =
-            Rare { moving: Vec::new(), discarded: false, shadowed: false, mark: None };
+        static NONE: Rare = Rare {
+            moving: Vec::new(),
+            discarded: false,
+            shadowed: false,
+            mark: None,
+            measured: None,
+        };
         self.rare.as_deref().unwrap_or(&NONE)
     }
 

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use thetis_types::measure::{Latency, LatencySnapshot};
@@ -75,6 +76,10 @@ pub struct Stats {
     pub unflushed_bytes: u64,
     /// Files that are full and have no footer yet.
     pub unsealed_files: usize,
+    /// Bytes of the files that regrouping has written since open.
+    pub regrouped_bytes: u64,
+    /// Live bytes in the files that were due for regrouping at its last look.
+    pub regroup_due_bytes: u64,
     /// The failure that stopped the journal.
     pub poisoned: Option<String>,
 }
@@ -165,6 +170,7 @@ impl Journal {
             seal: Condvar::new(),
             flush_times: Latency::default(),
             garbage,
+            regrouping: Default::default(),
             room,
             lock: Mutex::new(Some(lock)),
         });
@@ -259,6 +265,8 @@ impl Journal {
             stats.files += 1;
             stats.file_bytes += file.disk_bytes();
         }
+        stats.regrouped_bytes = self.shared.regrouping.written_bytes.load(Ordering::Relaxed);
+        stats.regroup_due_bytes = self.shared.regrouping.due_bytes.load(Ordering::Relaxed);
         let writer = self.shared.writer.lock();
         stats.appended_bytes = writer.appended_bytes;
         stats.flushes = writer.flushes;
@@ -267,6 +275,17 @@ impl Journal {
         stats.unsealed_files = undurable.files;
         stats.poisoned = writer.poisoned.as_deref().map(str::to_owned);
         stats
+    }
+
+    /// The memory that it keeps for later reads of full files.
+    #[must_use]
+    pub fn cache_bytes(&self) -> usize {
+        self.shared.handles.cache_bytes()
+    }
+
+    /// Gives back as much of that as no reader holds.
+    pub fn drop_caches(&self) {
+        self.shared.handles.drop_caches();
     }
 
     /// A position that the [`extent`](crate::extent()) of the journal reaches after any crash, close to the end of the last
@@ -337,6 +356,7 @@ impl Journal {
             // Left behind, it would be removed by the next open.
             let _ = shared.disk.remove(&file.name());
         }
+        let _publishing = shared.regrouping.publishing.lock();
         shared.lock.lock().take();
         outcome
     }

@@ -25,6 +25,7 @@
 //! | `mapping` | a file as memory |
 //! | `chunk` | memory that one thread fills while others read |
 //! | `disk` | the port to the disk, and the real one |
+//! | `pace` | the rate of a copy |
 //! | `sources` | the undamaged bytes among the replicas of a file |
 //! | `buffers` | memory that large reads share |
 //! | `sections` | which parts of a file are read whole, for many streams |
@@ -46,6 +47,8 @@
 //! | `options` | the settings |
 //! | `free_space` | whether a copy-on-write file system has room for writes |
 //! | `reclaim_policy` | which files are worth reclaiming |
+//! | `regroup_policy` | which files are worth regrouping, and when |
+//! | `regroup_plan` | what one regrouping copies |
 //! | `writer` | the write buffer |
 //! | `shared` | the state that all threads share |
 //! | `flush` | group commit |
@@ -62,8 +65,11 @@
 //! | `append` | appends to a stream |
 //! | `fetch` | the bytes of frames, from memory or file |
 //! | `read` | reads of a stream |
+//! | `lookup` | times and sizes, from the index alone |
 //! | `locate` | where entries lie, and reading them from a replica |
 //! | `reclaim` | reclaiming space |
+//! | `regroup_build` | writing files in which each stream lies together |
+//! | `regroup` | putting them in the place of old ones |
 //! | `file_usage` | what keeps each file |
 //! | `sim` | a disk for simulations |
 
@@ -93,9 +99,11 @@ pub mod inspect;
 mod integrity;
 mod journal;
 mod locate;
+mod lookup;
 mod mapping;
 mod mend;
 mod options;
+mod pace;
 mod parked;
 mod prepare;
 mod primitive;
@@ -104,6 +112,10 @@ mod read;
 mod reclaim;
 mod reclaim_policy;
 mod recover;
+mod regroup;
+mod regroup_build;
+mod regroup_plan;
+mod regroup_policy;
 mod scan;
 mod seal;
 mod sections;
@@ -121,7 +133,7 @@ mod writer;
 pub use check::Checked;
 pub use disk::{Disk, File, IoChoice, IoPath, OsDisk};
 pub use doubt::check_open;
-pub use error::{AppendError, FlushError, OpenError, ReadError, ReclaimError};
+pub use error::{AppendError, FlushError, OpenError, ReadError, ReclaimError, RegroupError};
 pub use examine::{CrashRow, Damage, RecoveredStream, Recovery, TornTail};
 pub use extent::{Extent, Seal, durable_extent, extent, is_blank, seal_of};
 pub use file_usage::FileUse;
@@ -130,9 +142,15 @@ pub use format::frame::{FrameHeader, Kind};
 pub use integrity::{Depth, Integrity, SealedFile, is_damage};
 pub use journal::{Append, Journal, Log, Position, Refusal, Stats};
 pub use locate::{FrameList, FramePlace};
+pub use lookup::EntrySummary;
 pub use mend::{Mended, mend_open};
 pub use options::Options;
+pub use pace::Pace;
 pub use read::{EntryHeader, EntryPlace};
 pub use reclaim::ReclaimReport;
+pub use regroup::RegroupReport;
+pub use regroup_build::{Regrouped, build_regrouped};
+pub use regroup_plan::is_being_regrouped;
+pub use regroup_policy::Regrouping;
 pub use sources::LocalSource;
 pub use try_append::Patience;

@@ -11,13 +11,14 @@ use thetis_types::{
 
 use crate::crc::crc32c;
 use crate::error::ReadError;
-use crate::fetch::{Fetched, Part, is_at_hand, note_demand};
+use crate::fetch::{Fetched, Part, has_sections, is_at_hand};
 use crate::files::{JournalFile, Trust};
 use crate::format::footer::{ROW, Row, SealedRows};
 use crate::format::frame::{FrameHeader, HEADER, Kind, Salt};
 use crate::format::mem;
 use crate::index::{Index, Rows, Run};
 use crate::journal::Log;
+use crate::sections::{self, Section, Want};
 use crate::sources::{LocalSource, Sources};
 
 /// Frames that are touched before the first of them is checked.
@@ -25,6 +26,9 @@ const TOUCHED: usize = 16;
 
 /// Rows copied out of the lock at once (128 KiB); a longer read goes on with the next ones.
 const ROWS_MAX: usize = 4096;
+
+/// A read of less looks an entry up, and is not followed by others.
+const ONGOING_BYTES_MIN: usize = 16 << 10;
 
 /// What the header of a stored entry says.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -131,10 +135,14 @@ impl Log {
         bytes_max: usize,
     ) -> Result<Vec<StoredEntry>, ReadError> {
         let budget = Budget { may_end_early: true, ..Budget::of_bytes(bytes_max) };
-        let mut entries = Vec::new();
+        let want = (bytes_max >= ONGOING_BYTES_MIN).then(|| self.want(from)).flatten();
+        if let Some(want) = want {
+            let shared = &self.journal.shared;
+            shared.handles.demand.lock().begin(want, shared.disk.elapsed());
+        }
+        let mut entries: Vec<StoredEntry> = Vec::new();
         for Stretch { file, rows } in self.plan(from, until, budget)? {
             entries.reserve(rows.len());
-            note_demand(&file, &rows);
             let fetched = self.fetch(&file, &rows, Part::Whole, |header, payload| {
                 entries.push(header.entry(payload)?);
                 Some(())
@@ -145,7 +153,32 @@ impl Log {
                 Ok(()) => {}
             }
         }
+        if let Some(last) = entries.last().filter(|_| want.is_some()) {
+            self.will_read(last.range().end);
+        }
         Ok(entries)
+    }
+
+    /// A hint: the stream is about to be read from `from` on. Where that is so for many streams in the same files, they share
+    /// large reads. May read the index of a file.
+    pub fn will_read(&self, from: Offset) {
+        if let Some(want) = self.want(from) {
+            let shared = &self.journal.shared;
+            shared.handles.demand.lock().note(want, shared.disk.elapsed());
+        }
+    }
+
+    /// What a read from `from` on wants of sections; `None` if it has no use for them.
+    fn want(&self, from: Offset) -> Option<Want> {
+        let index = self.stream.index.lock();
+        let run = index.runs.get(index.seek(from)).filter(|run| has_sections(&run.file))?;
+        let (file, record, file_bytes) = (Arc::clone(&run.file), run.record, run.file.data_end());
+        let cost = sections::cost(&record, run.file_bytes(), file_bytes)?;
+        drop(index);
+        let shared = &self.journal.shared;
+        let rows = shared.handles.rows(&*shared.disk, &file, &record).ok()?;
+        let section = Section::at(rows.get(rows.seek(from)).at);
+        Some(Want { stream: self.stream.id, file: file.header.sequence, section, cost, file_bytes })
     }
 
     /// The headers of the entries covering `[from, until)`, at most `max` of them.
@@ -206,110 +239,6 @@ impl Log {
             durable: end <= self.journal.shared.writer.lock().durable,
             sound,
         })
-    }
-
-    /// Base offset of the first entry in `[from, until)`, in offset order, whose largest timestamp
-    /// is at least `timestamp`.
-    ///
-    /// # Errors
-    /// [`ReadError`] when the index of a file that may hold it cannot be read.
-    pub fn first_at_time(
-        &self,
-        from: Offset,
-        until: Offset,
-        timestamp: i64,
-    ) -> Result<Option<Offset>, ReadError> {
-        let mut found = None;
-        self.walk(from, until, |view| {
-            if view.record.max_timestamp < timestamp {
-                return Ok(true);
-            }
-            let rows = self.rows(view)?;
-            let row = rows.within(from, until).find(|row| row.max_timestamp >= timestamp);
-            found = row.map(|row| row.base);
-            Ok(found.is_none())
-        })?;
-        Ok(found)
-    }
-
-    /// Base offset and largest timestamp of the earliest entry in `[from, until)` with the largest
-    /// timestamp of all; `None` when there is no entry.
-    ///
-    /// # Errors
-    /// [`ReadError`] when the index of a file that may hold it cannot be read.
-    pub fn max_time(
-        &self,
-        from: Offset,
-        until: Offset,
-    ) -> Result<Option<(Offset, i64)>, ReadError> {
-        let mut best: Option<(Offset, i64)> = None;
-        self.walk(from, until, |view| {
-            if best.is_some_and(|(_, time)| view.record.max_timestamp <= time) {
-                return Ok(true);
-            }
-            let rows = self.rows(view)?;
-            for row in rows.within(from, until) {
-                if best.is_none_or(|(_, time)| row.max_timestamp > time) {
-                    best = Some((row.base, row.max_timestamp));
-                }
-            }
-            Ok(true)
-        })?;
-        Ok(best)
-    }
-
-    /// The largest epoch at most `epoch` that has entries in `[from, until)`, and the offset just
-    /// after its last entry there.
-    #[must_use]
-    pub fn epoch_end(&self, epoch: Epoch, from: Offset, until: Offset) -> Option<(Epoch, Offset)> {
-        self.stream.index.lock().epoch_end(epoch, from, until)
-    }
-
-    /// Payload bytes of the entries in `[from, until)`, for retention. An entry counts as a whole
-    /// when any of its offsets lies inside.
-    ///
-    /// # Errors
-    /// [`ReadError`] when the index of a file at the edge of the range cannot be read.
-    pub fn bytes_between(&self, from: Offset, until: Offset) -> Result<u64, ReadError> {
-        let mut bytes = 0;
-        self.walk(from, until, |view| {
-            let record = &view.record;
-            if from <= record.first && record.end <= until {
-                bytes += record.bytes;
-                return Ok(true);
-            }
-            let rows = self.rows(view)?;
-            bytes += rows.within(from, until).map(|row| u64::from(row.payload_bytes)).sum::<u64>();
-            Ok(true)
-        })?;
-        Ok(bytes)
-    }
-
-    /// Shows `visit` each run that touches `[from, until)`, in order, without the lock, until it
-    /// says false.
-    fn walk(
-        &self,
-        from: Offset,
-        until: Offset,
-        mut visit: impl FnMut(Run) -> Result<bool, ReadError>,
-    ) -> Result<(), ReadError> {
-        let mut next = from;
-        while next < until {
-            let view = {
-                let index = self.stream.index.lock();
-                match index.runs.get(index.seek(next)) {
-                    Some(run) if run.record.first < until => view(run, next, usize::MAX),
-                    _ => return Ok(()),
-                }
-            };
-            // A copy that overlaps what was seen is passed over row by row.
-            let end = view.record.end;
-            if !visit(view)? {
-                return Ok(());
-            }
-            next = end.max(next);
-        }
-        Ok(())
     }
 
     /// The rows of a view, fetched when they are in a footer.
@@ -555,7 +484,7 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    fn of_entries(entries: usize) -> Budget {
+    pub(crate) fn of_entries(entries: usize) -> Budget {
         Budget { entries, bytes: u64::MAX, may_end_early: false }
     }
 

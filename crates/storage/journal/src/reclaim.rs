@@ -13,11 +13,12 @@
 //! On a full disk nothing can be appended. Then files go that need neither copy nor mark, and among them
 //! the one that waits for room for its footer: without it no file could be given back any more.
 
+use std::collections::{BTreeSet, HashMap};
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use thetis_types::{Durability, Offset};
+use thetis_types::{Durability, Offset, StreamId};
 
 use crate::error::{AppendError, ReclaimError};
 use crate::fetch::Part;
@@ -65,6 +66,7 @@ impl Journal {
     /// goes on.
     pub fn reclaim(&self) -> Result<ReclaimReport, ReclaimError> {
         self.shared.handles.buffers.shrink();
+        self.shared.handles.demand.lock().forget_old(self.shared.disk.elapsed());
         self.reclaim_files(true)
     }
 
@@ -78,7 +80,7 @@ impl Journal {
 
     fn reclaim_files(&self, may_append: bool) -> Result<ReclaimReport, ReclaimError> {
         let mut unfinished = self.shared.garbage.unfinished.lock();
-        let Unfinished { going, evacuated } = &mut *unfinished;
+        let Unfinished { going, evacuated, held } = &mut *unfinished;
         let mut report = ReclaimReport::default();
         let copied_bytes_max = self.shared.garbage.begin_reclaim();
         // A file that is still there, or may be back, could stand before a hole that the next ones leave.
@@ -91,13 +93,10 @@ impl Journal {
         let files: Vec<_> = {
             let files = self.shared.files.read();
             evacuated.retain(|sequence, _| files.contains_key(sequence));
-            files.values().filter(sealed).cloned().collect()
+            let free = files.values().filter(|file| !held.contains(&file.header.sequence));
+            free.filter(sealed).cloned().collect()
         };
-        let found = self.contents(files);
-        let sealed = found.iter().filter(|it| it.file.sealed.load(Ordering::Acquire));
-        let sealed = sealed.map(|it| Filling::of(&it.file, it.live_bytes));
-        let file_bytes = self.shared.options.file_bytes;
-        let mut worth_it = worth_evacuating(sealed, file_bytes, copied_bytes_max);
+        let (found, mut worth_it) = self.going_or_worth_evacuating(files, copied_bytes_max);
         let mut victims = Vec::new();
         let mut full = None;
         for Contents { file, runs, live_bytes } in found {
@@ -144,24 +143,43 @@ impl Journal {
         full.filter(|_| report.removed_files == 0).map_or(Ok(report), Err)
     }
 
-    /// What is in each of `files`, but for those with damage.
-    fn contents(&self, files: Vec<Arc<JournalFile>>) -> Vec<Contents> {
-        let mut by_file = self.runs_by_file();
-        let sound = files.into_iter().filter(|file| file.fences.lock().is_empty());
-        let contents = sound.map(|file| {
-            let runs = by_file.remove(&file.header.sequence).unwrap_or_default();
-            let live = runs.iter().map(|(stream, run)| stream.index.lock().live_bytes(run));
-            let live_bytes = live.sum();
-            Contents { file, runs, live_bytes }
-        });
-        contents.collect()
-    }
-
-    pub(crate) fn runs_by_file(&self) -> FileRuns {
-        let mut by_file = FileRuns::new();
+    /// What is in those of `files` that have nothing live or are worth evacuating, and the sequence numbers of the latter.
+    fn going_or_worth_evacuating(
+        &self,
+        mut files: Vec<Arc<JournalFile>>,
+        copied_bytes_max: u64,
+    ) -> (Vec<Contents>, BTreeSet<u64>) {
+        files.retain(|file| file.fences.lock().is_empty());
+        let mut live = HashMap::<u64, u64>::new();
         for stream in self.shared.streams.all() {
             let index = stream.index.lock();
             for run in &index.runs {
+                *live.entry(run.file.header.sequence).or_default() += index.live_bytes(run);
+            }
+        }
+        let live_bytes = |file: &JournalFile| live.get(&file.header.sequence).copied().unwrap_or(0);
+        let sealed = files.iter().filter(|file| file.sealed.load(Ordering::Acquire));
+        let sealed = sealed.map(|file| Filling::of(file, live_bytes(file)));
+        let worth_it = worth_evacuating(sealed, self.shared.options.file_bytes, copied_bytes_max);
+        files.retain(|file| live_bytes(file) == 0 || worth_it.contains(&file.header.sequence));
+        let sequences = BTreeSet::from_iter(files.iter().map(|file| file.header.sequence));
+        let mut by_file = match sequences.is_empty() {
+            true => FileRuns::new(),
+            false => self.runs_in(|sequence| sequences.contains(&sequence)),
+        };
+        let contents = files.into_iter().map(|file| {
+            let runs = by_file.remove(&file.header.sequence).unwrap_or_default();
+            Contents { live_bytes: live_bytes(&file), file, runs }
+        });
+        (contents.collect(), worth_it)
+    }
+
+    /// The runs in the files whose sequence numbers are wanted.
+    pub(crate) fn runs_in(&self, is_wanted: impl Fn(u64) -> bool) -> FileRuns {
+        let mut by_file = FileRuns::new();
+        for stream in self.shared.streams.all() {
+            let index = stream.index.lock();
+            for run in index.runs.iter().filter(|run| is_wanted(run.file.header.sequence)) {
                 // The rows stay behind: a sealed file has them in its footer.
                 let run = view(run, run.record.end, 0);
                 let sequence = run.file.header.sequence;
@@ -286,19 +304,17 @@ impl Journal {
         let mut streams: Vec<_> = with_runs.chain(with_marks).collect();
         streams.sort_by_key(|stream| stream.id);
         streams.dedup_by_key(|stream| stream.id);
+        let firsts = first_offsets(victims);
         for stream in streams {
             let (trim, marked) = {
                 let index = stream.index.lock();
                 let trim = index.trim;
-                let below = |run: &Run| run.record.first < trim;
-                let outside = index.runs.iter().filter(|run| below(run));
+                let outside = index.runs.iter().take_while(|run| run.record.first < trim);
                 let outside = outside.filter(|run| !gone(run.file.header.sequence)).count();
                 // As listed before: those of evacuated files are out of the index by now, but
                 // the files may be back after a crash.
-                let inside = victims.iter().filter(|(_, runs)| {
-                    runs.iter().any(|(owner, run)| owner.id == stream.id && below(run))
-                });
-                let inside = inside.count();
+                let inside = firsts.get(&stream.id).into_iter().flatten();
+                let inside = inside.filter(|first| **first < trim).count();
                 // Of several removed files, a crash may bring any one back; also one whose dead
                 // entries stand before a hole that a mark among the removed ones explains.
                 let unmarked = index.rare().mark.is_some_and(|(_, file)| gone(file));
@@ -415,6 +431,17 @@ impl Journal {
             Err(source) => Err(ReclaimError::Remove { file: name, source }),
         }
     }
+}
+
+/// For each stream, its first offset in each of `victims` that has some.
+fn first_offsets(victims: &[Victim]) -> HashMap<StreamId, Vec<Offset>> {
+    let mut firsts = HashMap::<_, Vec<_>>::new();
+    for (_, runs) in victims {
+        for its in runs.chunk_by(|one, next| one.0.id == next.0.id) {
+            firsts.entry(its[0].0.id).or_default().push(its[0].1.record.first);
+        }
+    }
+    firsts
 }
 
 /// Whether nothing could be appended for want of room.

@@ -16,13 +16,15 @@ use crate::index::{Run, Stream};
 /// more files between them take more of the disk.
 const FILES_BETWEEN: u64 = 2;
 /// With less room on the disk than for so many files, each file that fills is worth a reclaim.
-const FREE_FILES_MIN: u64 = 8;
+pub(crate) const FREE_FILES_MIN: u64 = 8;
 
 /// At most one in so many bytes of a file that is evacuated is live, so each byte copied frees two at least.
 const EVACUATE_SHARE: u64 = 3;
 /// With only one live byte in so many a file is always evacuated. With more only where space is short of the bound
 /// in [`worth_evacuating`]: most of what was written lately dies by itself soon.
 const EVACUATE_SHARE_ALWAYS: u64 = 16;
+/// The same for a regrouped file. It spans a long time, so a round would often find it about to die.
+const EVACUATE_SHARE_REGROUPED: u64 = 256;
 /// Files' worth of dead bytes that may stay in files with live ones, besides as many as are live.
 const DEAD_FILES_MAX: u64 = 2;
 /// Live bytes copied out of files in one call when little was written since the one before.
@@ -48,6 +50,8 @@ pub(crate) struct Unfinished {
     /// 2. The disk is too full for the mark that explains their absence, so it stays.
     /// 3. Taken for a file of no stream, it is removed without the mark, and an open finds a hole.
     pub(crate) evacuated: FileRuns,
+    /// Files that are being regrouped. They stay, so that marks are written for the holes behind their entries.
+    pub(crate) held: BTreeSet<u64>,
 }
 
 /// What became full since the last reclaim began, and who is to be told when that is much.
@@ -116,11 +120,13 @@ pub(crate) struct Filling {
     pub(crate) sequence: u64,
     pub(crate) bytes: u64,
     pub(crate) live_bytes: u64,
+    pub(crate) is_regrouped: bool,
 }
 
 impl Filling {
     pub(crate) fn of(file: &JournalFile, live_bytes: u64) -> Filling {
-        Filling { sequence: file.header.sequence, bytes: file.disk_bytes(), live_bytes }
+        let (bytes, is_regrouped) = (file.disk_bytes(), file.is_regrouped());
+        Filling { sequence: file.header.sequence, bytes, live_bytes, is_regrouped }
     }
 }
 
@@ -145,9 +151,13 @@ pub(crate) fn worth_evacuating(
     for file in files {
         let has_at_most = |share| file.live_bytes.saturating_mul(share) <= file.bytes;
         let is_needed = bytes > bytes_max && has_at_most(EVACUATE_SHARE);
+        let share =
+            if file.is_regrouped { EVACUATE_SHARE_REGROUPED } else { EVACUATE_SHARE_ALWAYS };
+        if !is_needed && !has_at_most(share) {
+            continue;
+        }
         copied_bytes += file.live_bytes;
-        let is_too_much = copied_bytes > copied_bytes_max && !worth_it.is_empty();
-        if is_too_much || !is_needed && !has_at_most(EVACUATE_SHARE_ALWAYS) {
+        if copied_bytes > copied_bytes_max && !worth_it.is_empty() {
             break;
         }
         bytes -= file.bytes;
@@ -164,8 +174,12 @@ mod tests {
 
     fn chosen(live_bytes: &[u64], copied_bytes_max: u64) -> Vec<u64> {
         let files = (0..).zip(live_bytes);
-        let files =
-            files.map(|(sequence, live)| Filling { sequence, bytes: FILE, live_bytes: *live });
+        let files = files.map(|(sequence, live)| Filling {
+            sequence,
+            bytes: FILE,
+            live_bytes: *live,
+            is_regrouped: false,
+        });
         worth_evacuating(files, FILE, copied_bytes_max).into_iter().collect()
     }
 

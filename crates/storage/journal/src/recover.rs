@@ -112,7 +112,11 @@ fn list(disk: &dyn Disk, recovery: &mut Recovery) -> Result<(Vec<u64>, BTreeSet<
         } else if name.ends_with(file::TEMPORARY) {
             // CRASH(@I): never renamed, so never written to.
             recovery.rows.insert(CrashRow::I);
-            disk.remove(&name).map_err(OpenError::io("removing an unfinished file"))?;
+            match disk.remove(&name) {
+                // A regrouping that is just ending removes its own.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                removed => removed.map_err(OpenError::io("removing an unfinished file"))?,
+            }
         }
     }
     // A file goes before its spare.

@@ -1,14 +1,18 @@
 //! Sections: parts of a sealed file that are read whole, once for many streams. Owns when that pays.
 //!
 //! A consumer of a hundred partitions wants all of a file, but asks for a hundredth at a time, in pieces that each cost a
-//! request to the device. So a section is read whole once enough of its pieces were asked for, and reads end at the same
-//! places, so that those of the other partitions find their sections still in memory.
+//! request to the device. So the journal notes where streams are about to be read. Where these have enough of a file, its
+//! sections are read whole, and reads end at the same places, so that all of them find their sections in memory.
 
+use std::collections::HashMap;
 use std::ops::Range;
+use std::time::Duration;
+
+use thetis_types::StreamId;
 
 use crate::buffers::BUFFER_BYTES;
-use crate::format::footer::Row;
-use crate::format::{BLOCK, mem};
+use crate::format::BLOCK;
+use crate::format::footer::{Row, RunRecord};
 
 /// Larger entries cost more to move than to ask for.
 const PAYLOAD_BYTES_MAX: u32 = 8 << 10;
@@ -16,11 +20,12 @@ const PAYLOAD_BYTES_MAX: u32 = 8 << 10;
 const STRIDE_BYTES: u64 = BUFFER_BYTES - PAYLOAD_BYTES_MAX as u64 - BLOCK;
 /// Sections that one read may use. A quarter of what is kept: one response is sent while the next is read, for two consumers.
 const SECTIONS_PER_READ: u64 = 4;
-/// Pieces that take as long as their whole section.
-const WORTH_PIECES: i16 = 64;
-/// Pieces that must be asked for between two reads of a whole section. So those who come one after the other, and never
-/// find it in memory, lose at most a quarter.
-const PAID_PIECES: i16 = 4 * WORTH_PIECES;
+/// Sections are read whole if at least one in so many bytes is wanted. A piece of 1 KiB alone costs five times its bytes, too.
+const WANTED_SHARE: u64 = 5;
+/// How long a stream counts as about to be read.
+const WANTED_FOR: Duration = Duration::from_secs(5);
+/// Places at which readers are noted. Readers at more places than this rarely meet.
+const PLACES_MAX: usize = 256;
 
 /// A section of a file, by its number.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -56,30 +61,99 @@ pub(crate) fn near(position: u64) -> Range<u64> {
     position.saturating_sub(BYTES)..position + 1
 }
 
-/// For each section of a file: the pieces that were asked for, less those that have paid for reading it whole.
+/// What the entries of `run` cost if they are read one by one, in bytes of whole sections. `None` unless they are small, and lie
+/// apart in a file whose frames take `file_bytes`.
+pub(crate) fn cost(run: &RunRecord, frame_bytes: u64, file_bytes: u64) -> Option<u64> {
+    let blocks = BLOCK * u64::from(run.rows);
+    let is_small = run.bytes <= u64::from(PAYLOAD_BYTES_MAX) * u64::from(run.rows);
+    let are_apart = file_bytes.saturating_sub(frame_bytes) >= blocks;
+    (is_small && are_apart && file_bytes >= STRIDE_BYTES)
+        .then_some(blocks.max(WANTED_SHARE * frame_bytes))
+}
+
+/// A stream that is about to be read.
+#[derive(Clone, Copy)]
+pub(crate) struct Want {
+    pub(crate) stream: StreamId,
+    /// The sequence number of the file, and the section where the read begins.
+    pub(crate) file: u64,
+    pub(crate) section: Section,
+    /// The [`cost`] of its run, and that of the whole file.
+    pub(crate) cost: u64,
+    pub(crate) file_bytes: u64,
+}
+
+/// Where streams are about to be read: by file, and by the byte at which such reads end.
 #[derive(Default)]
-pub(crate) struct Demand(Vec<i16>);
+pub(crate) struct Demand(HashMap<(u64, u64), Place>);
+
+#[derive(Default)]
+struct Place {
+    costs: HashMap<StreamId, u64>,
+    cost: u64,
+    /// A bit for each section that is worth reading whole, and has not been.
+    unread: u8,
+    noted_at: Duration,
+}
+
+impl Section {
+    fn bit(self) -> u8 {
+        1 << (self.0 % SECTIONS_PER_READ)
+    }
+}
 
 impl Demand {
-    /// Counts frames that lie apart.
-    pub(crate) fn count(&mut self, rows: &[Row]) {
-        for Section(number) in rows.iter().filter_map(Section::of) {
-            self.0.resize(self.0.len().max(mem(number) + 1), 0);
-            let pieces = &mut self.0[mem(number)];
-            *pieces = WORTH_PIECES.min(*pieces + 1);
+    /// Notes a stream that is about to be read.
+    pub(crate) fn note(&mut self, want: Want, now: Duration) {
+        let key = (want.file, want.section.end_of_read());
+        if self.0.len() >= PLACES_MAX || self.0.get(&key).is_some_and(|it| it.is_old(now)) {
+            self.forget_old(now);
+        }
+        if self.0.len() >= PLACES_MAX && !self.0.contains_key(&key) {
+            return;
+        }
+        let place = self.0.entry(key).or_default();
+        place.noted_at = now;
+        place.cost += want.cost;
+        place.cost -= place.costs.insert(want.stream, want.cost).unwrap_or(0);
+    }
+
+    /// The read of a stream begins. If enough others are about to follow, its sections become worth reading whole.
+    pub(crate) fn begin(&mut self, want: Want, now: Duration) {
+        self.note(want, now);
+        let key = (want.file, want.section.end_of_read());
+        let Some(place) = self.0.get_mut(&key) else { return };
+        if place.cost >= want.file_bytes {
+            *place =
+                Place { unread: (1 << SECTIONS_PER_READ) - 1, noted_at: now, ..Place::default() };
+        }
+        place.cost -= place.costs.remove(&want.stream).unwrap_or(0);
+        if place.costs.is_empty() && place.unread == 0 {
+            self.0.remove(&key);
         }
     }
 
     /// Whether `section` is worth reading whole.
-    pub(crate) fn is_high(&self, section: Section) -> bool {
-        self.0.get(mem(section.0)) == Some(&WORTH_PIECES)
+    pub(crate) fn is_high(&self, file: u64, section: Section) -> bool {
+        self.0.get(&(file, section.end_of_read())).is_some_and(|it| it.unread & section.bit() != 0)
     }
 
-    /// `section` was read whole.
-    pub(crate) fn pay(&mut self, section: Section) {
-        if let Some(pieces) = self.0.get_mut(mem(section.0)) {
-            *pieces = WORTH_PIECES - PAID_PIECES;
+    /// `section` was read whole. That happens again only for other readers.
+    pub(crate) fn pay(&mut self, file: u64, section: Section) {
+        if let Some(place) = self.0.get_mut(&(file, section.end_of_read())) {
+            place.unread &= !section.bit();
         }
+    }
+
+    /// Forgets the readers that have not come.
+    pub(crate) fn forget_old(&mut self, now: Duration) {
+        self.0.retain(|_, place| !place.is_old(now));
+    }
+}
+
+impl Place {
+    fn is_old(&self, now: Duration) -> bool {
+        now.saturating_sub(self.noted_at) >= WANTED_FOR
     }
 }
 
@@ -103,18 +177,28 @@ mod tests {
         assert_eq!(Section::of(&row(0, PAYLOAD_BYTES_MAX + 1)), None);
     }
 
-    #[test]
-    fn a_section_is_read_whole_again_only_after_many_more_pieces() {
-        let mut demand = Demand::default();
-        let mut pieces_until_whole = || {
-            demand.pay(Section(1));
-            (1..).find(|_| {
-                demand.count(&[row(STRIDE_BYTES, 100), row(0, PAYLOAD_BYTES_MAX + 1)]);
-                demand.is_high(Section(1))
-            })
+    /// Whether the first of so many streams of a hundred reads whole sections, `late` after the others were noted.
+    fn is_high(demand: &mut Demand, streams: u64, late: Duration) -> bool {
+        let want = |id| Want {
+            stream: StreamId(id),
+            file: 1,
+            section: Section(1),
+            cost: 5,
+            file_bytes: 100,
         };
-        assert_eq!(pieces_until_whole(), Some(WORTH_PIECES));
-        assert_eq!(pieces_until_whole(), Some(PAID_PIECES));
-        assert!(!demand.is_high(Section(0)) && !demand.is_high(Section(2)));
+        (0..2 * streams).for_each(|id| demand.note(want(id / 2), Duration::ZERO));
+        demand.begin(want(0), late);
+        demand.is_high(1, Section(2))
+    }
+
+    #[test]
+    fn sections_are_read_whole_once_for_a_fifth_of_their_streams() {
+        assert!(!is_high(&mut Demand::default(), 19, Duration::ZERO));
+        assert!(!is_high(&mut Demand::default(), 20, WANTED_FOR));
+        let mut demand = Demand::default();
+        assert!(is_high(&mut demand, 20, Duration::ZERO));
+        assert!(!demand.is_high(1, Section(4)) && !demand.is_high(2, Section(2)));
+        demand.pay(1, Section(2));
+        assert!(!is_high(&mut demand, 19, Duration::ZERO));
     }
 }

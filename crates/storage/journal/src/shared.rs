@@ -16,6 +16,7 @@ use crate::free_space::Room;
 use crate::index::Streams;
 use crate::options::Options;
 use crate::reclaim_policy::Garbage;
+use crate::regroup_policy;
 use crate::watermarks::Marks;
 use crate::writer::{Next, Writer};
 
@@ -45,6 +46,7 @@ pub(crate) struct Shared {
     pub(crate) flush_times: Latency,
     /// What reclaims have to do, and when one is worth it.
     pub(crate) garbage: Garbage,
+    pub(crate) regrouping: regroup_policy::State,
     pub(crate) room: Room,
     /// The directory's; `None` once closed.
     pub(crate) lock: Mutex<Option<Box<dyn Any + Send + Sync>>>,

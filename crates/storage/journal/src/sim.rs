@@ -14,10 +14,12 @@ mod append;
 mod damage;
 mod fault;
 mod kill;
+mod reads;
 mod turn;
 
 pub use append::append_next;
 pub use fault::{Call, Fault};
+pub use reads::Reads;
 
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,6 +57,7 @@ struct State {
     fault: Option<Fault>,
     /// Calls that the fault has met.
     failures: u64,
+    reads: Reads,
     /// Mapped files: number, mapping, and how much of what was written was taken over.
     mapped: Vec<(u64, Arc<Mapping>, usize)>,
     may_map: bool,
@@ -106,6 +109,7 @@ impl State {
             capacity: self.capacity,
             fault: None,
             failures: 0,
+            reads: Reads::default(),
             mapped: Vec::new(),
             may_map: self.may_map,
             calls_left: None,
@@ -241,6 +245,7 @@ impl SimDisk {
             capacity: u64::MAX,
             fault: None,
             failures: 0,
+            reads: Reads::default(),
             mapped: Vec::new(),
             may_map: true,
             calls_left: None,
@@ -547,20 +552,11 @@ impl File for SimFile {
 
     /// Every other block is in memory.
     fn read_cached(&self, into: &mut [u8], at: u64) -> bool {
-        (at / crate::format::BLOCK).is_multiple_of(2) && self.read_at(into, at).is_ok()
+        (at / crate::format::BLOCK).is_multiple_of(2) && self.read(into, at).is_ok()
     }
 
     fn read_at(&self, into: &mut [u8], at: u64) -> io::Result<()> {
-        let mut state = self.sim.call();
-        state.absorb();
-        state.strike(Call::Read)?;
-        let inode = state.inode(self.inode)?;
-        let from = mem(at);
-        let bytes = inode
-            .now
-            .get(from..from.saturating_add(into.len()))
-            .ok_or(io::ErrorKind::UnexpectedEof)?;
-        into.copy_from_slice(bytes);
+        self.read(into, at)?.reads.add(at, into.len());
         Ok(())
     }
 

@@ -31,7 +31,7 @@ pub(crate) fn encode(header: &FileHeader, io: &dyn File) -> io::Result<Vec<u8>> 
 ///
 /// CRASH(@I): the spare gets its name when it is whole. That name needs no sync of its own: a crash may take the
 /// spare, and the next open writes it again.
-fn write(disk: &dyn Disk, file: &JournalFile, io: &dyn File) -> io::Result<()> {
+pub(crate) fn write(disk: &dyn Disk, file: &JournalFile, io: &dyn File) -> io::Result<()> {
     // SUBTLE: a killed process may have cut the file behind its footer and not made that durable.
     io.sync()?;
     let bytes = encode(&file.header, io)?;

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_journal::disk::{File, Promise};
-use thetis_journal::{Depth, Integrity, SealedFile, seal_of};
+use thetis_journal::{Depth, Integrity, Pace, SealedFile, seal_of};
 use thetis_types::{planted, thread};
 
 use crate::change_order::{CONTENTS, Link, Ranges, widen};
@@ -23,7 +23,6 @@ use crate::ids::CopyId;
 use crate::mend::{mend, mend_spare};
 use crate::mirror::{Mirror, live};
 use crate::network::Socket;
-use crate::pace::Pace;
 use crate::split_write::pieces;
 use crate::wire::{self, Change, Data, Fetch, Placed, Request, Sealed};
 

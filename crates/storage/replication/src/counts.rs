@@ -78,7 +78,7 @@ impl MirrorDisk {
             return certain;
         }
         let having = |order: &Order| order.least(|link| link.acked >= last);
-        self.wait_until(timeout, |order| having(order) >= wanted);
+        self.mirror.wait_until(timeout, |order| having(order) >= wanted);
         having(&self.mirror.order.lock()).max(certain)
     }
 
@@ -88,7 +88,7 @@ impl MirrorDisk {
     pub fn confirm(&self, timeout: Duration) -> bool {
         // Otherwise each call would leave a change in the queue of a follower that is away.
         let reaches_quorum = |order: &Order| order.reaches_quorum(self.mirror.local.elapsed());
-        self.wait_until(timeout, reaches_quorum);
+        self.mirror.wait_until(timeout, reaches_quorum);
         let mut order = self.mirror.order.lock();
         if !reaches_quorum(&order) || order.begin().is_err() {
             return false;
@@ -97,7 +97,7 @@ impl MirrorDisk {
         let number = order.done(None, vec![(Change::Sync { file: 0 }, Data::default())]);
         drop(order);
         self.mirror.work.notify_all();
-        self.wait_until(timeout, |order| order.counts(number));
+        self.mirror.wait_until(timeout, |order| order.counts(number));
         let order = self.mirror.order.lock();
         order.ended.is_none() && order.counts(number)
     }

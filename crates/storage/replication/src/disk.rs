@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use thetis_journal::disk::{File, Source};
+use thetis_journal::disk::{File, Replicas, Source};
 use thetis_journal::{Disk, IoChoice, IoPath, SealedFile};
 use thetis_types::planted;
 use thetis_types::sync::{Condvar, Mutex};
@@ -20,10 +20,10 @@ use crate::link;
 use crate::mirror::{Limits, Mirror, Options, plain};
 use crate::mirror_file::MirrorFile;
 use crate::network::Network;
-use crate::repair;
 use crate::replica::{Replica, is_content};
 use crate::state_file::found;
 use crate::wire::{Change, Refusal};
+use crate::{regroup, repair};
 
 /// The state of a follower.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -200,7 +200,7 @@ impl MirrorDisk {
     /// are equal to it then.
     #[must_use]
     pub fn end_with(&self, node: u64, timeout: Duration) -> Option<Vec<CopyId>> {
-        self.wait_until(timeout, |order| order.is_whole(node));
+        self.mirror.wait_until(timeout, |order| order.is_whole(node));
         self.stop();
         let order = self.mirror.order.lock();
         (order.is_whole(node) || planted("mirror: any copy may go on without a fence"))
@@ -210,19 +210,7 @@ impl MirrorDisk {
     /// Waits until the replica on `node` has every change made so far, but no longer than `timeout`.
     pub fn wait_for(&self, node: u64, timeout: Duration) {
         let last = self.mirror.order.lock().last;
-        self.wait_until(timeout, |order| order.has(node, last));
-    }
-
-    pub(crate) fn wait_until(&self, timeout: Duration, is_so: impl Fn(&Order) -> bool) {
-        let until = self.mirror.local.elapsed().saturating_add(timeout);
-        let mut order = self.mirror.order.lock();
-        while !is_so(&order) && order.ended.is_none() {
-            let left = until.saturating_sub(self.mirror.local.elapsed());
-            if left.is_zero() {
-                return;
-            }
-            self.mirror.progressed.wait_for(&mut order, left);
-        }
+        self.mirror.wait_until(timeout, |order| order.has(node, last));
     }
 
     /// Ends the leadership although somebody may still hold the disk, to read. The journal must have been closed.
@@ -368,6 +356,14 @@ impl Disk for MirrorDisk {
 
     fn elapsed(&self) -> Duration {
         self.mirror.local.elapsed()
+    }
+
+    fn begin_regrouping(
+        &self,
+        plan: &[u8],
+        bytes_per_second: u64,
+    ) -> io::Result<Option<Box<dyn Replicas>>> {
+        Ok(Some(Box::new(regroup::Followers::begin(&self.mirror, plan, bytes_per_second)?)))
     }
 
     fn report_damage(&self, name: &str) -> Vec<Box<dyn Source>> {

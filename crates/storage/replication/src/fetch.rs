@@ -5,12 +5,11 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-use thetis_journal::{Position, SealedFile};
+use thetis_journal::{Pace, Position, SealedFile};
 use thetis_types::sync::Mutex;
 use thetis_types::thread;
 
 use crate::network::Network;
-use crate::pace::Pace;
 use crate::remote::Remotes;
 use crate::replica::{Connection, Replica};
 use crate::wire::{Fetch, Refusal, Response};

@@ -41,7 +41,7 @@ mod mirror_file;
 mod names;
 mod network;
 mod open_list;
-mod pace;
+mod regroup;
 mod remote;
 mod repair;
 mod replica;

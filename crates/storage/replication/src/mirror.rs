@@ -4,6 +4,7 @@
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use thetis_journal::Disk;
 use thetis_types::ShardId;
@@ -107,6 +108,19 @@ impl Mirror {
                 return Ok(());
             }
             self.progressed.wait(&mut order);
+        }
+    }
+
+    /// Waits until `is_so` or the term has ended, but no longer than `timeout`.
+    pub(crate) fn wait_until(&self, timeout: Duration, is_so: impl Fn(&Order) -> bool) {
+        let until = self.local.elapsed().saturating_add(timeout);
+        let mut order = self.order.lock();
+        while !is_so(&order) && order.ended.is_none() {
+            let left = until.saturating_sub(self.local.elapsed());
+            if left.is_zero() {
+                return;
+            }
+            self.progressed.wait_for(&mut order, left);
         }
     }
 

@@ -16,7 +16,8 @@ use std::sync::Arc;
 
 use thetis_journal::disk::Promise;
 use thetis_journal::{
-    Depth, Disk, Integrity, IoChoice, SealedFile, durable_extent, extent, is_damage, seal_of,
+    Depth, Disk, Integrity, IoChoice, SealedFile, durable_extent, extent, is_being_regrouped,
+    is_damage, seal_of,
 };
 use thetis_types::ShardId;
 use thetis_types::planted;
@@ -74,7 +75,8 @@ pub(crate) struct Connection {
 
 /// Whether the name belongs to the shard's contents, and not to this node's directory.
 pub(crate) fn is_content(name: &str) -> bool {
-    name != LOCK && name != identity::NAME && !name.starts_with("copy.") && !name.ends_with(STAGED)
+    let is_unfinished = name.ends_with(STAGED) || is_being_regrouped(name);
+    name != LOCK && name != identity::NAME && !name.starts_with("copy.") && !is_unfinished
 }
 
 /// Refuses names that a leader must not use: this node's own files, and paths outside the directory.
@@ -98,6 +100,9 @@ impl Replica {
         let lock = disk.lock()?;
         disk.choose_io(IoChoice::Auto)?;
         let damaged = damaged_state_files(&*disk)?;
+        for name in disk.list()?.iter().filter(|name| is_being_regrouped(name)) {
+            found(disk.remove(name))?;
+        }
         let identity = match Identity::read(&*disk)? {
             Some(identity) if identity.shard != shard.0 => {
                 let there = ShardId(identity.shard);

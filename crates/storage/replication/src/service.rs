@@ -15,10 +15,10 @@ use crate::fetch::Fetches;
 use crate::ids::{CopyId, Member, Reach};
 use crate::mirror::{Limits, Options};
 use crate::network::{Network, Socket, connect_within};
-use crate::remote;
 use crate::replica::Replica;
 use crate::scrub::Scrubber;
 use crate::wire::{self, Data, Receiver, Refusal, Request, Response};
+use crate::{regroup, remote};
 
 /// Bytes read ahead: small messages arrive several at a time.
 const READ_BYTES: usize = 64 << 10;
@@ -183,6 +183,13 @@ impl Copies {
             let request = data.to_vec();
             return self.calls.serve(socket, &mut receiver, kind, request);
         }
+        if let Request::Regroup { shard, epoch, session, bytes_per_second } = first {
+            let job = regroup::Job { epoch, session, bytes_per_second, plan: data.to_vec() };
+            return match self.replica(ShardId(shard)) {
+                Ok(replica) => job.serve(&replica, socket, &mut receiver),
+                Err(refusal) => respond(&Response::Refused(refusal)),
+            };
+        }
         while let Request::Read { shard, sequence, at, bytes } = first {
             let replica = self.replica(ShardId(shard));
             match replica.and_then(|it| remote::read(&**it.disk(), sequence, at, bytes)) {
@@ -201,6 +208,18 @@ impl Copies {
             }
             Err(refusal) => return respond(&Response::Refused(refusal)),
         };
+        self.follow(&replica, connection, is_unchecked, receiver, respond)
+    }
+
+    /// Carries out the requests of a leader that is attached, until one is refused.
+    fn follow(
+        &self,
+        replica: &Arc<Replica>,
+        connection: crate::replica::Connection,
+        is_unchecked: bool,
+        mut receiver: Receiver<impl io::Read>,
+        mut respond: impl FnMut(&Response) -> io::Result<()>,
+    ) -> io::Result<()> {
         let fetches = Fetches::default();
         loop {
             let (request, data) = receiver.receive::<Request>()?;
@@ -221,7 +240,7 @@ impl Copies {
                     switched.map(|()| Some(Response::Done { number }))
                 }
                 Request::Fetch(fetch) => {
-                    fetches.begin(&replica, connection, &self.network, fetch).map(|()| None)
+                    fetches.begin(replica, connection, &self.network, fetch).map(|()| None)
                 }
                 Request::Ping => replica
                     .ping(connection)
@@ -230,6 +249,7 @@ impl Copies {
                 | Request::Attach { .. }
                 | Request::Read { .. }
                 | Request::Call { .. }
+                | Request::Regroup { .. }
                 | Request::Survey { .. } => Err(Refusal::failed("a connection has one purpose")),
             };
             match outcome {

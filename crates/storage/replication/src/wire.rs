@@ -53,6 +53,8 @@ pub(crate) enum Request {
     Call { kind: u8 },
     /// Stage a sealed file from another replica.
     Fetch(Fetch),
+    /// Build the files of the plan that the data are, and keep them while this connection lasts.
+    Regroup { shard: u32, epoch: u64, session: u64, bytes_per_second: u64 },
 }
 
 /// A sealed file that a replica is to copy from another one.
@@ -111,6 +113,12 @@ pub(crate) enum Change {
         file: u64,
     },
     SyncDir,
+    /// The file that the replica has built for a regrouping gets a number and its name.
+    Adopt {
+        file: u64,
+        from: String,
+        name: String,
+    },
 }
 
 /// [`Promise`] on the wire.
@@ -141,6 +149,8 @@ pub(crate) enum Response {
     Called { is_last: bool },
     /// To a [`Request::Ping`] after a [`Request::Fetch`] has ended, in place of `Alive`.
     Fetched { file: u64, is_sound: bool },
+    /// To a [`Request::Ping`] after the files of a [`Request::Regroup`] are built, in place of `Alive`.
+    Regrouped { digest: u32 },
 }
 
 /// Why a replica refuses. Nothing of what was refused happened.

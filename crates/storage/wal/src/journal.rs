@@ -11,8 +11,8 @@ use thetis_types::{Durability, Epoch, Fault, Offset, StoredEntry, StreamId};
 
 use crate::reference::{self, Reference};
 use crate::{
-    Append, AppendError, Candidate, EntryHeader, FlushError, Form, FormState, Hold, Log, LogId,
-    Patience, Position, ReadError, Reclaimed, RecoveredLog, Then, Wal,
+    Append, AppendError, Candidate, EntryHeader, EntrySummary, FlushError, Form, FormState, Hold,
+    Log, LogId, Patience, Position, ReadError, Reclaimed, RecoveredLog, Then, Wal,
 };
 
 /// What the journal's files lie on.
@@ -95,6 +95,14 @@ impl Wal for JournalWal {
         self.journal.check().map(Some)
     }
 
+    fn cache_bytes(&self) -> usize {
+        self.journal.cache_bytes()
+    }
+
+    fn drop_caches(&self) {
+        self.journal.drop_caches();
+    }
+
     fn measure(&self, into: &mut Samples) {
         let stats = self.journal.stats();
         into.gauge("journal_files", "Journal files in use", stats.files as u64);
@@ -107,6 +115,11 @@ impl Wal for JournalWal {
         into.gauge("journal_unsealed_files", unsealed, stats.unsealed_files as u64);
         let appended = "Bytes of frames appended to the journal since it was opened";
         into.counter("journal_appended_bytes", appended, stats.appended_bytes);
+        let regrouped =
+            "Bytes of the files that regrouping has written since the journal was opened";
+        into.counter("journal_regrouped_bytes", regrouped, stats.regrouped_bytes);
+        let due = "Live bytes in the journal files that are due for regrouping";
+        into.gauge("journal_regroup_due_bytes", due, stats.regroup_due_bytes);
         into.counter("journal_flushes", "Flushes of the journal", stats.flushes);
         let times = Figure::Latency(self.journal.flush_times());
         let help = "Time to make a part of the journal durable";
@@ -192,6 +205,10 @@ impl Log for JournalLog {
         self.log.is_at_hand(from)
     }
 
+    fn will_read(&self, from: Offset) {
+        self.log.will_read(from);
+    }
+
     fn locate(&self, from: Offset, until: Offset, bytes_max: usize) -> Option<Reference> {
         let (lists, end) = self.log.locate(from, until, bytes_max).ok()?;
         let log = LogId(self.log.stream().0);
@@ -205,6 +222,15 @@ impl Log for JournalLog {
         entries_max: usize,
     ) -> Result<Vec<EntryHeader>, ReadError> {
         self.log.headers(from, until, entries_max).map_err(|error| self.read_error(from, error))
+    }
+
+    fn summaries(
+        &self,
+        from: Offset,
+        until: Offset,
+        entries_max: usize,
+    ) -> Result<Vec<EntrySummary>, ReadError> {
+        self.log.summaries(from, until, entries_max).map_err(|error| self.read_error(from, error))
     }
 
     fn first_at_time(

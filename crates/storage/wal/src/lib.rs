@@ -25,7 +25,7 @@ use thetis_types::{Durability, Epoch, Fault, Head, Offset, OffsetRange, StoredEn
 
 pub use error::{AppendError, FlushError, ReadError};
 pub use space::{Bill, Candidate, Hold, Spending};
-pub use thetis_journal::{Append, EntryHeader, Patience, Position};
+pub use thetis_journal::{Append, EntryHeader, EntrySummary, Patience, Position};
 pub use thetis_object::{Request, metered::Purpose};
 
 /// What to run when a position is safe, or when it is known that it never will be.
@@ -115,6 +115,14 @@ pub trait Wal: Send + Sync {
         let _ = log;
         Ok(Bill::default())
     }
+
+    /// The memory that it keeps for later reads.
+    fn cache_bytes(&self) -> usize {
+        0
+    }
+
+    /// Gives that back.
+    fn drop_caches(&self) {}
 
     /// Adds what the engine counts. May walk all logs; for whoever looks, not for every append.
     fn measure(&self, into: &mut Samples);
@@ -236,6 +244,11 @@ pub trait Log: Send + Sync {
         false
     }
 
+    /// A hint: [`Log::read`] is about to be called from `from` on. MAY block to read an index.
+    fn will_read(&self, from: Offset) {
+        let _ = from;
+    }
+
     /// Where about the entries lie that [`Log::read`] would return, for another node that reads them itself. `None` if that
     /// is not known, or only this node can read them.
     fn locate(
@@ -258,6 +271,23 @@ pub trait Log: Send + Sync {
         until: Offset,
         entries_max: usize,
     ) -> Result<Vec<EntryHeader>, ReadError>;
+
+    /// The part of [`Log::headers`] that an index has. An engine with such an index reads no entry for it.
+    ///
+    /// # Errors
+    /// As [`Log::read`].
+    fn summaries(
+        &self,
+        from: Offset,
+        until: Offset,
+        entries_max: usize,
+    ) -> Result<Vec<EntrySummary>, ReadError> {
+        let summary =
+            |EntryHeader { base_offset, record_count, max_timestamp, payload_bytes, .. }| {
+                EntrySummary { base_offset, record_count, max_timestamp, payload_bytes }
+            };
+        Ok(self.headers(from, until, entries_max)?.into_iter().map(summary).collect())
+    }
 
     /// Base offset of the first entry, in offset order, whose largest timestamp is at least
     /// `timestamp` (milliseconds since 1970).

@@ -439,6 +439,14 @@ impl Wal for ObjectWal {
         Ok(Bill { spending, stored_bytes: stored.values().sum(), since_ms })
     }
 
+    fn cache_bytes(&self) -> usize {
+        self.shared.fetcher.cache_bytes()
+    }
+
+    fn drop_caches(&self) {
+        self.shared.fetcher.drop_cache();
+    }
+
     fn measure(&self, into: &mut Samples) {
         let figures = &self.shared.figures;
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);

@@ -1,6 +1,6 @@
 //! Where a limit of age or size cuts one stream.
 //!
-//! Decides from frame headers alone. Every entry that goes was looked at: there is no bound that could be missing. What cannot
+//! Decides from the index alone, and while the oldest entry is not due, from memory. Every entry that goes was looked at: there is no bound that could be missing. What cannot
 //! be judged stays: an entry without a timestamp goes only with a later one that is old. What time it is, the store says: a
 //! system clock that jumps ahead makes no record old.
 
@@ -9,7 +9,10 @@ use thetis_types::Offset;
 
 use crate::{CatalogError, HookError, Retention};
 
-/// Entries judged at a time.
+/// Entries judged first. In objects, each costs a read of its header.
+const FIRST_PAGE_ENTRIES: usize = 16;
+
+/// Entries judged at a time after those.
 const PAGE_ENTRIES: usize = 1_024;
 
 /// Entries judged in one stream by one call; the next call goes on.
@@ -41,12 +44,17 @@ impl Limits {
         is_old || self.keep_bytes.is_some_and(|keep| bytes_after >= keep)
     }
 
-    /// Whether they let the entry at `at` go. Reads one header.
+    /// Whether they let the entry at `at` go.
     pub(super) fn reach(&self, stream: &Stream, at: Offset) -> Result<bool, ReadError> {
-        let Some(header) = stream.headers(at, 1)?.pop() else { return Ok(false) };
-        let after = header.base_offset.plus(header.record_count.into());
-        let bytes_after = self.keep_bytes.map(|_| stream.bytes_between(after, Offset(u64::MAX)));
-        Ok(self.lets_go(header.max_timestamp, bytes_after.transpose()?.unwrap_or(0)))
+        let entry = match at <= stream.trim_offset() {
+            true => stream.oldest()?,
+            false => stream.summaries(at, 1)?.pop(),
+        };
+        let Some(entry) = entry else { return Ok(false) };
+        let bytes = self.keep_bytes.map(|_| stream.bytes_between(at, Offset(u64::MAX)));
+        let bytes_after =
+            bytes.transpose()?.unwrap_or(0).saturating_sub(entry.payload_bytes.into());
+        Ok(self.lets_go(entry.max_timestamp, bytes_after))
     }
 
     /// About where the records end that they let go. It searches, and so is for reports, not for trims.
@@ -64,7 +72,7 @@ impl Limits {
 /// The stream cannot be read.
 pub fn start_of_last(stream: &Stream, bytes: u64) -> Result<Offset, ReadError> {
     let (mut low, end) = (stream.trim_offset(), stream.committed_end());
-    let mut high = end;
+    let mut high = if stream.readable_bytes()? <= bytes { low } else { end };
     while low < high {
         let middle = Offset(low.0.midpoint(high.0));
         match stream.bytes_between(middle, end)? <= bytes {
@@ -102,7 +110,13 @@ pub(super) fn cut_of(
     if start >= end {
         return Ok(None);
     }
-    let mut cut = behind_undated(stream, start, limits).map_err(StreamError::from)?.min(end);
+    let is_dated =
+        stream.oldest().map_err(StreamError::from)?.is_none_or(|it| it.max_timestamp >= 0);
+    let mut cut = match is_dated {
+        true if !limits.reach(stream, start).map_err(StreamError::from)? => return Ok(None),
+        true => start,
+        false => behind_undated(stream, start, limits).map_err(StreamError::from)?.min(end),
+    };
     let mut bytes = match limits.keep_bytes {
         Some(_) => stream.bytes_between(cut, Offset(u64::MAX)).map_err(StreamError::from)?,
         None => 0,
@@ -112,18 +126,19 @@ pub(super) fn cut_of(
     // Entries without a timestamp between `cut` and `at`. Compaction leaves one wherever it removes records.
     let mut undated = 0;
     'judging: while at < end && judged < STREAM_ENTRIES_MAX {
-        let page = stream.headers(at, PAGE_ENTRIES).map_err(StreamError::from)?;
+        let entries_max = if judged == 0 { FIRST_PAGE_ENTRIES } else { PAGE_ENTRIES };
+        let page = stream.summaries(at, entries_max).map_err(StreamError::from)?;
         if page.is_empty() {
             break;
         }
-        for header in page {
-            at = header.base_offset.plus(u64::from(header.record_count));
-            bytes = bytes.saturating_sub(u64::from(header.payload_bytes));
+        for entry in page {
+            at = entry.end();
+            bytes = bytes.saturating_sub(u64::from(entry.payload_bytes));
             judged += 1;
-            if at <= end && limits.lets_go(header.max_timestamp, bytes) {
+            if at <= end && limits.lets_go(entry.max_timestamp, bytes) {
                 cut = at;
                 undated = 0;
-            } else if at < end && header.max_timestamp < 0 && undated < UNDATED_ENTRIES_MAX {
+            } else if at < end && entry.max_timestamp < 0 && undated < UNDATED_ENTRIES_MAX {
                 undated += 1;
             } else {
                 break 'judging;
@@ -137,15 +152,9 @@ pub(super) fn cut_of(
 /// They were appended before it. Else nothing behind them would ever go.
 fn behind_undated(stream: &Stream, start: Offset, limits: Limits) -> Result<Offset, ReadError> {
     let Some(keep_from_ms) = limits.keep_from_ms else { return Ok(start) };
-    let date = |at| {
-        let headers = stream.headers(at, 1)?;
-        Ok::<_, ReadError>(headers.first().map(|header| header.max_timestamp))
-    };
-    if date(start)?.is_none_or(|ms| ms >= 0) {
-        return Ok(start);
-    }
     let Some(dated) = stream.first_at_time(0)? else { return Ok(start) };
-    let is_old = date(dated)?.is_some_and(|ms| (0..keep_from_ms).contains(&ms));
+    let entry = stream.summaries(dated, 1)?.pop();
+    let is_old = entry.is_some_and(|it| (0..keep_from_ms).contains(&it.max_timestamp));
     Ok(if is_old { dated.max(start) } else { start })
 }
 

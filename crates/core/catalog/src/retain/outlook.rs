@@ -209,7 +209,7 @@ impl Outlook<'_> {
             add(Holder::Subscription, from, due, why)?;
         }
         if let Some((age_ms, keep_from_ms)) = rule.retention.age_ms.zip(limits.keep_from_ms)
-            && let [first, following @ ..] = &stream.headers(due, FOLLOWING_ENTRIES)?[..]
+            && let [first, following @ ..] = &stream.summaries(due, FOLLOWING_ENTRIES)?[..]
             && following.iter().any(|it| (0..keep_from_ms).contains(&it.max_timestamp))
             && let Ok(delay_ms) = u64::try_from(first.max_timestamp.saturating_sub(keep_from_ms))
             && delay_ms > age_ms.min(DELAY_MS_MIN.max(age_ms / 2))

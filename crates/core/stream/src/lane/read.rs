@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use thetis_types::{AttemptId, Epoch, Offset, OffsetRange, StoredEntry, StreamId};
-use thetis_wal::{EntryHeader, Log};
+use thetis_wal::{EntryHeader, EntrySummary, Log};
 
 use super::{Form, Stream};
 use crate::error::{ReadError, StreamError};
@@ -205,6 +205,15 @@ impl Stream {
         !is_blind && (from >= end || (open.held.range.contains(from) && open.log.is_at_hand(from)))
     }
 
+    /// A hint: [`Stream::read`] is about to be called from `from` on. Streams that are read together share large reads of the
+    /// journal if all of them say so first. May block to read an index.
+    pub fn will_read(&self, from: Offset) {
+        let view = self.view();
+        let form =
+            view.forms().find(|it| it.held.home.is_journal() && it.held.range.contains(from));
+        form.inspect(|form| form.log.will_read(from));
+    }
+
     /// Bytes of payload that [`Stream::read`] has returned since the stream was opened here.
     #[must_use]
     pub fn bytes_read(&self) -> u64 {
@@ -253,7 +262,11 @@ impl Stream {
         self.unless_moved(Offset(0), self.first_at_time_in(Offset(0), Offset(u64::MAX), timestamp))
     }
 
-    pub(crate) fn first_at_time_in(
+    /// [`Stream::first_at_time`] among the entries that touch `[from, until)`, also of a part that was left.
+    ///
+    /// # Errors
+    /// As [`Stream::read`].
+    pub fn first_at_time_in(
         &self,
         from: Offset,
         until: Offset,
@@ -349,6 +362,38 @@ impl Stream {
             });
             Ok(headers?.unwrap_or_default())
         })
+    }
+
+    /// [`Stream::headers`] for those who need only offsets, times and sizes. The journal reads no record for that.
+    ///
+    /// # Errors
+    /// As [`Stream::read`].
+    pub fn summaries(
+        &self,
+        from: Offset,
+        entries_max: usize,
+    ) -> Result<Vec<EntrySummary>, ReadError> {
+        let found = self.look(|view| {
+            let found = view.ask(from.max(view.trim), view.end, |log, at, until| {
+                view.some(log.summaries(at, until, entries_max)?, at)
+            });
+            Ok(found?.unwrap_or_default())
+        });
+        self.unless_moved(from, found)
+    }
+
+    /// The first entry that may be read. It is remembered until a trim or a rewrite, so asking again reads nothing.
+    ///
+    /// # Errors
+    /// As [`Stream::read`].
+    pub fn oldest(&self) -> Result<Option<EntrySummary>, ReadError> {
+        let now = (self.trim_offset(), self.rewrites());
+        if let Some((_, known)) = self.lane.oldest.lock().filter(|(then, _)| *then == now) {
+            return Ok(Some(known));
+        }
+        let found = self.summaries(now.0, 1)?.pop();
+        *self.lane.oldest.lock() = found.map(|it| (now, it));
+        Ok(found)
     }
 
     /// Bytes of payload that may be read, to the precision of whole entries.

@@ -229,7 +229,7 @@ impl Store {
                 continue;
             }
             let last = stream
-                .headers(Offset(end.0 - 1), 1)
+                .summaries(Offset(end.0 - 1), 1)
                 .ok()
                 .and_then(|headers| headers.last().copied());
             let date =

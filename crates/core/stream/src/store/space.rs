@@ -40,6 +40,17 @@ impl Store {
         failed.map_or(Ok(total), Err)
     }
 
+    /// The memory that its engines keep for later reads.
+    #[must_use]
+    pub fn cache_bytes(&self) -> usize {
+        self.shared.engines.all().map(|(_, engine)| engine.cache_bytes()).sum()
+    }
+
+    /// Gives that back.
+    pub fn drop_caches(&self) {
+        self.shared.engines.all().for_each(|(_, engine)| engine.drop_caches());
+    }
+
     /// Tells the object engine how far the streams are trimmed, for a recovery from the bucket.
     pub(super) fn note_starts(&self) {
         let Some(objects) = &self.shared.engines.objects else { return };

@@ -31,6 +31,19 @@ macro_rules! rows {
         /// Read old records through io_uring where the kernel allows it. What is chosen is said at the start.
         journal_io_uring: bool { key: "journal.io_uring", flag: "journal-io-uring", default: "true" }
 
+        /// Age at which small records in a full journal file are written again, partition by partition, so that reading old
+        /// records takes few requests. Records that go sooner are written only once.
+        journal_regroup_after: Duration {
+            key: "journal.regroup_after", flag: "journal-regroup-after", default: "1h",
+            within: (Duration::ZERO, Duration::from_secs(3_650 * 86_400)),
+        }
+
+        /// Bytes a second that regrouping reads and writes together. The replicas of a shard share their leader's setting.
+        journal_regroup_rate: ByteSize {
+            key: "journal.regroup_rate", flag: "journal-regroup-rate", default: "32MiB",
+            within: (ByteSize::mib(1), ByteSize::mib(1 << 20)),
+        }
+
         /// Apache BookKeeper for topics whose profile begins with BOOKKEEPER_: the metadataServiceUri of its
         /// bookies, such as zk://HOST:PORT/ledgers, perhaps with ?ensemble=3&write_quorum=3&ack_quorum=2.
         /// Empty for none. What lies there cannot be read without it.

@@ -11,6 +11,7 @@ mod golden;
 mod histories;
 mod orderings;
 mod real_disk;
+mod regroup;
 mod reopen;
 mod sections;
 mod slow_device;

@@ -40,10 +40,11 @@ fn written() -> (SimDisk, Journal) {
     (disk, journal)
 }
 
-/// Reads all streams to their ends, or to the first error of each. Returns those errors.
-fn read_in_turn(journal: &Journal) -> Vec<ReadError> {
+/// Reads so many streams to their ends, or to the first error of each. Returns those errors.
+fn read_in_turn(journal: &Journal, streams: u64) -> Vec<ReadError> {
     let mut errors = Vec::new();
-    let mut places: Vec<_> = (1..=STREAMS).map(|stream| (stream, 0)).collect();
+    let mut places: Vec<_> = (1..=streams).map(|stream| (stream, 0)).collect();
+    places.iter().for_each(|(stream, _)| journal.log(StreamId(*stream)).will_read(Offset(0)));
     while !places.is_empty() {
         places.retain_mut(|(stream, next)| {
             let read = journal.log(StreamId(*stream)).read(Offset(*next), Offset(ENTRIES), 1 << 20);
@@ -64,8 +65,32 @@ fn a_consumer_of_all_streams_needs_far_fewer_reads_than_there_are_entries() {
     let (disk, journal) = written();
     // It takes about an eighth: the first streams read alone, and all read their indexes and their large entries.
     disk.fail(Some(Fault { call: Call::Read, after: STREAMS * ENTRIES / 5, sticky: true }));
-    let errors = read_in_turn(&journal);
+    let errors = read_in_turn(&journal, STREAMS);
     assert!(errors.is_empty(), "{:?}", errors[0]);
+}
+
+#[test]
+fn a_consumer_of_any_share_reads_at_most_six_times_its_bytes() {
+    let (disk, journal) = written();
+    drop(journal);
+    for streams in [1, 5, 10, 20, 50] {
+        let journal = open(&disk);
+        let _ = disk.take_reads();
+        assert!(read_in_turn(&journal, streams).is_empty());
+        let (read, needed) = (disk.take_reads(), streams * ENTRIES * 1_100);
+        assert!(read.bytes <= 6 * needed, "{streams} streams: {read:?} for {needed} bytes");
+    }
+}
+
+#[test]
+fn a_consumer_of_one_stream_does_not_pay_for_one_of_all_before_it() {
+    let (disk, journal) = written();
+    assert!(read_in_turn(&journal, STREAMS).is_empty());
+    journal.drop_caches();
+    let _ = disk.take_reads();
+    assert!(read_in_turn(&journal, 1).is_empty());
+    let read = disk.take_reads();
+    assert!(read.bytes <= 6 * ENTRIES * 1_100, "{read:?}");
 }
 
 #[test]
@@ -75,11 +100,11 @@ fn damage_in_a_section_meets_only_its_entry_and_is_not_remembered() {
     let place = journal.log(stream).place(offset).unwrap();
     let flip = || disk.flip(&place.file, place.bytes.end - 1, 0).unwrap();
     flip();
-    let errors = read_in_turn(&journal);
+    let errors = read_in_turn(&journal, STREAMS);
     let [ReadError::Damaged { stream: damaged, offset: at, .. }] = errors[..] else {
         panic!("{errors:?}");
     };
     assert_eq!((damaged, at), (stream, offset));
     flip();
-    assert!(read_in_turn(&journal).is_empty());
+    assert!(read_in_turn(&journal, STREAMS).is_empty());
 }

@@ -78,6 +78,16 @@ fn version_2_has_these_bytes() {
     assert_eq!(all[..], include_str!("../../golden/messages-v2.txt").lines().collect::<Vec<_>>());
 }
 
+#[test]
+fn the_messages_of_regrouping_have_these_bytes() {
+    let regroup = Request::Regroup { shard: 7, epoch: 300, session: 5, bytes_per_second: 9 };
+    let adopt = Change::Adopt { file: 1, from: "a".to_owned(), name: "b".to_owned() };
+    let regrouped = Response::Regrouped { digest: 3 };
+    assert_eq!(postcard::to_allocvec(&regroup).unwrap(), [10, 7, 0xac, 2, 5, 9]);
+    assert_eq!(postcard::to_allocvec(&adopt).unwrap(), [7, 1, 1, b'a', 1, b'b']);
+    assert_eq!(postcard::to_allocvec(&regrouped).unwrap(), [8, 3]);
+}
+
 fn hex(bytes: Vec<u8>) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

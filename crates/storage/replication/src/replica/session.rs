@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 
-use thetis_journal::Disk;
 use thetis_journal::disk::{File, Promise};
+use thetis_journal::{Disk, is_being_regrouped};
 
 use super::{Replica, check_name};
 use crate::inventory::Inventory;
 use crate::state_file::found;
-use crate::wire::Change;
+use crate::wire::{Change, Refusal};
 
 /// Files of a replica that are held open. Only the newest are written.
 const OPEN_FILES_MAX: usize = 16;
@@ -43,6 +43,11 @@ impl Replica {
     pub(crate) fn follows(&self) -> bool {
         self.state.lock().session.as_ref().is_some_and(|session| session.applied.is_some())
     }
+
+    /// Refuses a leader that may not write.
+    pub(crate) fn check_leader(&self, epoch: u64, session: u64) -> Result<(), Refusal> {
+        self.state.lock().admit(epoch, session)
+    }
 }
 
 impl Session {
@@ -53,7 +58,10 @@ impl Session {
         change: Change,
         data: &[u8],
     ) -> io::Result<()> {
-        if let Change::Create { name, .. } | Change::Rename { name, .. } = &change {
+        if let Change::Create { name, .. }
+        | Change::Rename { name, .. }
+        | Change::Adopt { name, .. } = &change
+        {
             check_name(name)?;
         }
         match change {
@@ -80,6 +88,14 @@ impl Session {
                 }
                 None => Ok(()),
             },
+            Change::Adopt { file, from, name } => {
+                if !is_being_regrouped(&from) || from.contains('/') {
+                    return Err(io::Error::other(format!("{from:?} is no file of a regrouping")));
+                }
+                self.forget(&name, file);
+                disk.rename(&from, &name)?;
+                self.hold(file, Held { name, io: None })
+            }
             Change::SyncDir => inventory.open_list.sync_dir(),
             Change::Write { file, at, zeros, level } => {
                 let Some(io) = self.io(disk, file)? else { return Ok(()) };

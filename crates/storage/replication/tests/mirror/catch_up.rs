@@ -46,7 +46,7 @@ fn lead_sealed(cluster: &mut Cluster, limits: Limits) -> Leader {
 }
 
 /// The sealed journal files of a node, by name.
-fn sealed_files(cluster: &Cluster, node: usize) -> BTreeMap<PathBuf, Vec<u8>> {
+pub(crate) fn sealed_files(cluster: &Cluster, node: usize) -> BTreeMap<PathBuf, Vec<u8>> {
     let directory = cluster.nodes[node].path.join(SHARD.0.to_string());
     let names = fs::read_dir(&directory).unwrap().map(|it| PathBuf::from(it.unwrap().file_name()));
     let spares =

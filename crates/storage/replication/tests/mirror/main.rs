@@ -6,5 +6,6 @@ mod catch_up;
 mod damage;
 mod nodes;
 mod open_files;
+mod regroup;
 mod rules;
 mod takeover;

@@ -75,7 +75,17 @@ impl Fetcher {
         Fetcher::with(objects, cache_bytes_max, None, Arc::default())
     }
 
-    /// The same, with a cache on a local disk below the one in memory, and a `ledger` where it is put down
+    /// The bytes that it keeps in memory.
+    pub(crate) fn cache_bytes(&self) -> usize {
+        usize::try_from(self.store.cache.bytes()).unwrap_or(usize::MAX)
+    }
+
+    /// Lets go of them.
+    pub(crate) fn drop_cache(&self) {
+        self.store.cache.clear();
+    }
+
+    /// [`Fetcher::new`] with a cache on a local disk below the one in memory, and a `ledger` where it is put down
     /// for which log something was read.
     pub(crate) fn with(
         objects: Arc<dyn ObjectStore>,

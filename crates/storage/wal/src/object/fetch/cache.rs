@@ -126,6 +126,12 @@ impl Cache {
         self.state.lock().insert(key, block, is_use, self.bytes_max);
     }
 
+    /// Forgets all blocks.
+    pub(super) fn clear(&self) {
+        let mut state = self.state.lock();
+        *state = State { fetching: std::mem::take(&mut state.fetching), ..State::default() };
+    }
+
     /// Forgets a block that turned out to be damaged: the store may give better bytes.
     pub(super) fn forget(&self, key: &Key) {
         let mut state = self.state.lock();

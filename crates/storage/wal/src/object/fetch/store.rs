@@ -27,7 +27,7 @@ const SMALL_BYTES: u64 = 256 << 10;
 pub(super) struct Store {
     source: Source,
     disk: Option<Disk>,
-    cache: Cache,
+    pub(super) cache: Cache,
     hits: AtomicU64,
     misses: AtomicU64,
 }

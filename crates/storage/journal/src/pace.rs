@@ -2,25 +2,28 @@
 
 use std::time::Duration;
 
-use thetis_journal::Disk;
 use thetis_types::thread;
+
+use crate::disk::Disk;
 
 /// Time that a copy may make up for after it was slower than its rate, as while it checked a file.
 const MADE_UP_MAX: Duration = Duration::from_secs(1);
 
-pub(crate) struct Pace {
+/// The rate of one copy.
+pub struct Pace {
     bytes_per_second: u64,
     /// When what was copied so far is due, by the disk's clock.
     due: Duration,
 }
 
 impl Pace {
-    pub(crate) fn new(disk: &dyn Disk, bytes_per_second: u64) -> Pace {
+    /// Of a copy that begins now.
+    pub fn new(disk: &dyn Disk, bytes_per_second: u64) -> Pace {
         Pace { bytes_per_second: bytes_per_second.max(1), due: disk.elapsed() }
     }
 
     /// Sleeps until `bytes` more are due.
-    pub(crate) fn wait(&mut self, disk: &dyn Disk, bytes: u64) {
+    pub fn wait(&mut self, disk: &dyn Disk, bytes: u64) {
         let now = disk.elapsed();
         let nanos = bytes.saturating_mul(1_000_000_000) / self.bytes_per_second;
         self.due =

@@ -1,0 +1,184 @@
+//! Regrouping on all replicas at once, each from its own files (`docs/design/regrouping.md`). Owns both ends of the connection
+//! that carries the plan. A follower that lacks a new file after all fails that change, and catches up as usual.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+use std::sync::Arc;
+use std::time::Duration;
+
+use thetis_journal::disk::Replicas;
+use thetis_journal::{Disk, RegroupError, Regrouped, build_regrouped};
+use thetis_types::sync::Mutex;
+use thetis_types::thread;
+
+use crate::change_order::{Link, Order};
+use crate::ids::CopyId;
+use crate::mirror::{Mirror, plain};
+use crate::network::{SILENCE_MAX, Socket};
+use crate::replica::Replica;
+use crate::request::unexpected;
+use crate::wire::{self, Change, Data, Receiver, Refusal, Request, Response};
+
+/// How long the leader waits for a follower. The others must be asked again before they give up.
+const FOLLOWER_WAIT_MAX: Duration = Duration::from_secs(SILENCE_MAX.as_secs() / 3);
+
+/// The leader's end.
+pub(crate) struct Followers {
+    mirror: Arc<Mirror>,
+    sockets: BTreeMap<CopyId, Arc<dyn Socket>>,
+    bytes_per_second: u64,
+}
+
+/// The addresses of the followers. Fails unless all of them get each change at once: a new file would be copied to the others.
+fn in_sync(order: &Order) -> io::Result<BTreeMap<CopyId, String>> {
+    let keeps_up = |link: &Link| link.follows && link.touched.is_none() && link.away.is_none();
+    if order.ended.is_some() || !order.links.values().all(keeps_up) {
+        return Err(io::Error::new(io::ErrorKind::WouldBlock, "a replica is not in sync"));
+    }
+    Ok(order.links.iter().map(|(replica, link)| (*replica, link.address.clone())).collect())
+}
+
+/// Sends a request, and returns the follower's digest if it has one.
+fn ask(mut socket: &dyn Socket, request: &Request, data: &Data) -> io::Result<Option<u32>> {
+    wire::send(&mut socket, request, data)?;
+    match Receiver::new(socket).receive()?.0 {
+        Response::Alive => Ok(None),
+        Response::Regrouped { digest } => Ok(Some(digest)),
+        Response::Refused(refusal) => Err(io::Error::other(format!("a follower: {refusal}"))),
+        response => Err(unexpected(&response)),
+    }
+}
+
+impl Followers {
+    /// Has all followers begin. A node holds about as many replicas for each shard that it leads as a shard has, so they share
+    /// the rate.
+    pub(crate) fn begin(mirror: &Arc<Mirror>, plan: &[u8], rate: u64) -> io::Result<Followers> {
+        let addresses = in_sync(&mirror.order.lock())?;
+        let bytes_per_second = rate / (1 + addresses.len() as u64);
+        let Mirror { shard, epoch, session, .. } = **mirror;
+        let request = Request::Regroup { shard: shard.0, epoch, session, bytes_per_second };
+        let plan = Data::new(plan.to_vec());
+        let mut followers =
+            Followers { mirror: Arc::clone(mirror), sockets: BTreeMap::new(), bytes_per_second };
+        for (replica, address) in addresses {
+            let mut begin = || {
+                let socket = mirror.network.connect(&address)?;
+                followers.sockets.insert(replica, Arc::clone(&socket));
+                socket.set_patience(FOLLOWER_WAIT_MAX)?;
+                ask(&*socket, &request, &plan)
+            };
+            // A node of an earlier release closes the connection.
+            begin().map_err(|error| io::Error::new(io::ErrorKind::WouldBlock, error))?;
+        }
+        Ok(followers)
+    }
+
+    fn check_same(&self) -> io::Result<()> {
+        match in_sync(&self.mirror.order.lock())?.keys().eq(self.sockets.keys()) {
+            true => Ok(()),
+            false => Err(io::Error::new(io::ErrorKind::WouldBlock, "the shard has other replicas")),
+        }
+    }
+}
+
+impl Replicas for Followers {
+    fn own(&self) -> Arc<dyn Disk> {
+        Arc::clone(&self.mirror.local)
+    }
+
+    fn bytes_per_second(&self) -> u64 {
+        self.bytes_per_second
+    }
+
+    fn digests(&mut self) -> io::Result<Vec<Option<u32>>> {
+        self.check_same()?;
+        self.sockets.values().map(|it| ask(&**it, &Request::Ping, &Data::default())).collect()
+    }
+
+    fn adopt(&self, from: &str, to: &str) -> io::Result<()> {
+        self.check_same()?;
+        let mirror = &self.mirror;
+        let mut names = mirror.names.lock();
+        let file = names.next();
+        let change = Change::Adopt { file, from: from.to_owned(), name: to.to_owned() };
+        // For a replica that has just begun to catch up, all of the file is new.
+        let (touched, act) = (Some((file, 0..u64::MAX)), || mirror.local.rename(from, to));
+        let ((), number) = mirror.first_here(touched, act, |()| plain(change))?;
+        names.add(to);
+        drop(names);
+        mirror.wait(number)
+    }
+
+    fn await_adoption(&self) {
+        let last = self.mirror.order.lock().last;
+        let is_done = |link: &Link| link.acked >= last || link.away.is_some();
+        self.mirror.wait_until(FOLLOWER_WAIT_MAX, |order| order.links.values().all(is_done));
+    }
+}
+
+impl Drop for Followers {
+    fn drop(&mut self) {
+        self.sockets.values().for_each(|socket| socket.hang_up());
+    }
+}
+
+/// A follower's end.
+pub(crate) struct Job {
+    pub(crate) epoch: u64,
+    pub(crate) session: u64,
+    pub(crate) bytes_per_second: u64,
+    pub(crate) plan: Vec<u8>,
+}
+
+/// `None` while the files are built. Dropping it ends that, and removes them.
+type Outcome = Mutex<Option<Result<Regrouped, RegroupError>>>;
+
+impl Job {
+    /// Builds the files in a thread of their own, and tells the leader how that goes until the connection ends.
+    pub(crate) fn serve(
+        self,
+        replica: &Arc<Replica>,
+        mut socket: &dyn Socket,
+        requests: &mut Receiver<impl Read>,
+    ) -> io::Result<()> {
+        let Job { epoch, session, .. } = self;
+        let started = replica.check_leader(epoch, session).and_then(|()| Ok(self.start(replica)?));
+        loop {
+            let outcome = started.as_ref().map_err(Refusal::clone);
+            let response = outcome.and_then(|outcome| {
+                replica.check_leader(epoch, session)?;
+                match &*outcome.lock() {
+                    None => Ok(Response::Alive),
+                    Some(Ok(built)) => Ok(Response::Regrouped { digest: built.digest }),
+                    Some(Err(error)) => Err(Refusal::failed(error)),
+                }
+            });
+            let is_refused = response.is_err();
+            wire::send(&mut socket, &response.unwrap_or_else(Response::Refused), &Data::default())?;
+            if is_refused || !matches!(requests.receive(), Ok((Request::Ping, _))) {
+                return Ok(());
+            }
+        }
+    }
+
+    fn start(self, replica: &Arc<Replica>) -> io::Result<Arc<Outcome>> {
+        let (outcome, replica) = (Arc::new(Outcome::default()), Arc::clone(replica));
+        let wanted = Arc::downgrade(&outcome);
+        let build = move || {
+            let mut goes_on = || match wanted.strong_count() {
+                0 => Err(io::Error::other("the leader's connection has ended")),
+                _ => Ok(()),
+            };
+            let built =
+                build_regrouped(replica.disk(), &self.plan, self.bytes_per_second, &mut goes_on);
+            if let Err(RegroupError::Damaged { file, .. }) = &built {
+                replica.inventory().suspect(file);
+            }
+            if let Some(outcome) = wanted.upgrade() {
+                *outcome.lock() = Some(built);
+            }
+        };
+        thread::Builder::new().name("mirror-regroup".into()).spawn(build)?;
+        Ok(outcome)
+    }
+}
