@@ -6,12 +6,12 @@ mod batches;
 mod deadline;
 mod partitions;
 mod racks;
-mod read_ahead;
 mod referred;
 pub(crate) mod sessions;
 mod upstream;
 mod wanted;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use thetis_isolation::Committed;
 use thetis_net::memory::{Held, Pace};
 use thetis_net::{Clients, Turns};
+use thetis_readahead::{ReadAhead, Reads};
 use thetis_stream::Stream;
 use thetis_types::turn;
 use tokio::sync::{Notify, Semaphore};
@@ -29,10 +30,10 @@ pub(crate) use self::batches::{Batches, Source};
 use self::batches::{Budget, Fetched};
 use self::partitions::Partitions;
 use self::racks::Detours;
-pub(crate) use self::read_ahead::Consumer;
-use self::read_ahead::Reads;
 use self::sessions::{FINAL_EPOCH, NO_SESSION, OPENING_EPOCH, Sessions};
+use self::upstream::Upstream;
 use self::wanted::{Route, TopicKey, WantedPartition};
+use crate::charge::Current;
 use crate::cluster::leadership::Moment;
 use crate::cluster::nodes::Leaders;
 use crate::cluster::{Cluster, arrivals};
@@ -72,6 +73,16 @@ const FEW_PARTITIONS: usize = 32;
 
 /// Partitions of other leaders whose polls are kept between fetches. A further consumer needs a new connection for each fetch.
 const RELAYED_PARTITIONS_MAX: usize = 200_000;
+
+/// The client of one connection, as its fetches know it. Clones are the same.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Consumer {
+    pub(crate) pace: Pace,
+    pub(crate) charge: Current,
+    ahead: ReadAhead,
+    /// By leader, for the partitions that this node relays.
+    upstreams: Arc<Mutex<HashMap<u32, Upstream>>>,
+}
 
 /// Who fetches.
 #[derive(Clone, Copy)]
@@ -180,11 +191,11 @@ impl Fetcher {
             .wait(&mut session.partitions, (&request, version), consumer, bytes_max, reader)
             .await;
         let is_committed = request.isolation_level == READ_COMMITTED;
-        let reads = Arc::new(consumer.begin().await);
+        let reads = Arc::new(consumer.ahead.begin().await);
         let committed = is_committed.then(|| self.committed.clone());
         let wanted = Wanted { partitions, committed, reads, is_over_quota: allowance == 0 };
         let (mut responses, held) = wanted.read_in_memory(self, bytes_max, &consumer.pace).await;
-        consumer.end(&wanted.reads, bytes_max, &self.clients).await;
+        consumer.ahead.end(&wanted.reads, bytes_max, &self.clients, &consumer.pace).await;
         wanted.confirm_resets(&self.cluster, since, &mut responses).await;
         let is_held_up = responses.iter().any(|response| match response {
             Ok(it) => is_committed && it.last_stable_offset < it.high_watermark,
@@ -429,10 +440,14 @@ impl Wanted {
         turn::during((), || {
             self.read_near(&mut responses, &mut budget, WantedPartition::is_at_hand)
         });
-        let mut is_near = true;
+        let (mut is_near, mut unannounced) = (true, &self.partitions[responses.len()..]);
         while responses.len() < self.partitions.len() {
             is_near = if is_near {
-                turns.read(|| self.read_near(&mut responses, &mut budget, |_| true)).await
+                let read = || {
+                    std::mem::take(&mut unannounced).iter().for_each(WantedPartition::will_read);
+                    self.read_near(&mut responses, &mut budget, |_| true)
+                };
+                turns.read(read).await
             } else {
                 self.read_side_by_side(&mut responses, &mut budget).await
             };

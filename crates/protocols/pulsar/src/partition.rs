@@ -13,7 +13,6 @@ use thetis_catalog::{Format, Topic};
 use thetis_cursor::{Cursor, Cursors, Position};
 use thetis_meta::MetaStore;
 use thetis_net::Clients;
-use thetis_net::memory::Memory;
 use thetis_records::pulsar::KeyValue;
 use thetis_stream::Stream;
 use thetis_types::account::{Account, Charge, Purpose};
@@ -123,7 +122,7 @@ pub(crate) struct Partition {
     pub(crate) has_runs: HasRuns,
     producers: Mutex<Producers>,
     /// The budget for what its subscriptions read ahead.
-    pub(crate) memory: Memory,
+    pub(crate) clients: Clients,
     pub(crate) account: Account,
     _charge: Charge,
     /// The allowance for what they have read and not sent.
@@ -164,7 +163,7 @@ impl Partition {
             message_bytes_max: context.message_bytes_max.try_into().unwrap_or(usize::MAX),
             has_runs: Mutex::default(),
             producers: Mutex::default(),
-            memory: context.clients.memory.clone(),
+            clients: context.clients.clone(),
             account: context.clients.account.clone(),
             _charge: context.clients.account.count(Purpose::Topics, PARTITION_BYTES),
             sending: context.sending.clone(),

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use thetis_catalog::{Topic, TopicId};
 use thetis_isolation::Committed;
+use thetis_readahead::Reads;
 use thetis_stream::{Lifecycle, Read, Stream};
 use thetis_types::{EntryFormat, Epoch, Offset, StoredEntry, StreamId};
 use tokio::task::block_in_place;
 
 use super::batches::{Budget, Fetched};
-use super::read_ahead::Reads;
 use super::referred::{self, Relayed};
 use super::{Fetcher, damaged};
 use crate::cluster::epochs::term_of;
@@ -159,6 +159,15 @@ impl WantedPartition {
         }
     }
 
+    /// [`Stream::will_read`], if this node reads its records. Blocks.
+    pub(super) fn will_read(&self) {
+        if let (Route::Direct, Ok(found), Some(from)) = (&self.route, &self.found, self.start())
+            && from < found.stream().committed_end()
+        {
+            found.stream().will_read(from);
+        }
+    }
+
     /// `committed` is given only for a reader of what is committed. Blocks, unless [`WantedPartition::is_at_hand`].
     pub(super) fn read(
         &self,
@@ -258,7 +267,7 @@ impl<'a> Reading<'a> {
     /// The entries as they are stored.
     fn stored(&self) -> Result<Vec<StoredEntry>, ErrorCode> {
         let stream = self.found.stream();
-        let read = self.reads.read(stream, self.from, self.bytes_max);
+        let read = self.reads.read(stream, self.from, self.bytes_max, self.bytes_max);
         match read.map_err(|failed| damaged(stream, &failed))? {
             Read::Entries(mut entries) => {
                 // By their ends: a trim may have moved the stable end into a batch of an open transaction.

@@ -177,7 +177,7 @@ impl Subscription {
             is_leaving: AtomicBool::new(false),
         });
         subscription.restore(pending);
-        let reader = ahead::Reader::new(partition.stream.clone(), partition.memory.clone());
+        let reader = ahead::Reader::new(partition.stream.clone(), partition.clients.clone());
         runtime::spawn(send::run(Arc::downgrade(&subscription), subscription.wake.clone(), reader));
         subscription
     }

@@ -206,8 +206,8 @@ impl Subscription {
         }
         let held = match is_uncharged {
             // The entries must not stay in memory during a wait.
-            true => partition.memory.try_work(work),
-            false => Some(partition.memory.work(work).await),
+            true => partition.clients.memory.try_work(work),
+            false => Some(partition.clients.memory.work(work).await),
         };
         match held {
             Some(_held) => self.send(partition, records),
