@@ -122,6 +122,7 @@ impl Admin {
             peers: context.peers.clone(),
             requires_login: authenticates_anywhere(settings),
             sessions: Sessions::default(),
+            listings: Default::default(),
             events: process.events.clone(),
             clients: clients.clone(),
             committed: context.committed.clone(),

@@ -24,7 +24,8 @@ use std::sync::LazyLock;
 
 pub(crate) use framework::calls::Call;
 pub use framework::error::{Code, Error, Outcome};
-pub(crate) use framework::page::Paging;
+pub use framework::listings::Listings;
+pub(crate) use framework::page::{First, Listed, Paging};
 pub use framework::page::{PAGE_ITEMS_MAX, Page, Unanswered};
 pub(crate) use framework::request::Request;
 pub(crate) use framework::routes::{NoParams, Routes};

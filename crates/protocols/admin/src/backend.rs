@@ -37,6 +37,8 @@ pub struct Backend {
     pub requires_login: bool,
     /// The sessions of the API.
     pub sessions: Sessions,
+    /// The lists that clients of the API are paging through.
+    pub listings: crate::api::Listings,
     /// The recent lines of the log.
     pub events: Events,
     /// The connections, and the memory for clients.

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use thetis_catalog::{Format, Topic};
 use thetis_isolation::kafka::Transactions as _;
 use thetis_report::{
-    Change, Failure, PartitionName, Producer, Query, ReaderKind, Report, Source, Transaction,
-    TransactionPartition, TransactionState, WriterProtocol,
+    Change, Failure, Namer, PartitionName, Producer, Query, ReaderKind, Report, Source,
+    Transaction, TransactionPartition, TransactionState, WriterProtocol,
 };
 use thetis_stream::Stream;
 use thetis_types::Offset;
@@ -38,6 +38,10 @@ impl Source for Broker {
             _ => Vec::new(),
         };
         topics.iter().try_for_each(|topic| self.report_producers(topic, query, into))
+    }
+
+    fn name_local(&self, show: Namer<'_>) -> Result<(), Failure> {
+        self.block_on(self.groups.name_all(show)).map_err(Failure::unavailable)
     }
 
     fn offset_at(&self, stream: &Stream, time_ms: i64) -> Result<Option<Offset>, Failure> {

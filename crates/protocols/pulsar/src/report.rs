@@ -8,7 +8,7 @@ use thetis_access::Attempt;
 use thetis_catalog::Topic;
 use thetis_cursor::{Cursor, Cursors};
 use thetis_report::{
-    Change, Failure, OpenTransactions, PartitionName, Position, Producer, Query, Reader,
+    Change, Failure, Namer, OpenTransactions, PartitionName, Position, Producer, Query, Reader,
     ReaderKind, Report, Source, Transaction, TransactionPartition, TransactionState,
     WriterProtocol,
 };
@@ -34,9 +34,10 @@ impl Source for Front {
         if !query.kinds.contains(&ReaderKind::Subscription) {
             return Ok(());
         }
-        let topics = match &query.topic {
-            Some(name) => Vec::from_iter(self.catalog.get(name)),
-            None => self.catalog.list(),
+        let topics = match (&query.topic, &query.only) {
+            (Some(name), _) => Vec::from_iter(self.catalog.get(name)),
+            (None, Some(only)) => only.keys().filter_map(|it| self.catalog.get(it)).collect(),
+            (None, None) => self.catalog.list(),
         };
         let mut shards = BTreeMap::new();
         for (topic, index, stream) in served(&topics) {
@@ -44,6 +45,25 @@ impl Source for Front {
             let place =
                 Position { topic: topic.name.clone(), partition: index, ..Position::default() };
             report_subscriptions(self, stream, cursors, &place, query, into);
+        }
+        Ok(())
+    }
+
+    fn name_local(&self, show: Namer<'_>) -> Result<(), Failure> {
+        let (mut shards, mut before) = (BTreeMap::new(), (None, Vec::new()));
+        for (topic, _, stream) in served(&self.catalog.list()) {
+            let mut show = |name: &str| show(ReaderKind::Subscription, name, Some(&topic.name));
+            let cursors = self.cursors.among(&mut shards, stream).map_err(Failure::unavailable)?;
+            // The partitions of a topic mostly have the same subscriptions.
+            let is_known =
+                |it: &Cursors| before.0 == Some(topic.id) && it.has_names(stream.part(), &before.1);
+            if let Some(cursors) = cursors.filter(|it| !is_known(it)) {
+                before = (Some(topic.id), cursors.names(stream.part()));
+                before.1.iter().for_each(|name| show(name));
+            }
+            let partition = self.partitions.get(stream.id()).filter(|it| it.stream.is_same(stream));
+            let open = partition.map(|it| it.open_subscriptions()).unwrap_or_default();
+            open.iter().filter(|it| !it.is_durable()).for_each(|it| show(&it.name));
         }
         Ok(())
     }
@@ -95,9 +115,10 @@ fn report_subscriptions(
 ) {
     let partition = front.partitions.get(stream.id());
     let partition = partition.filter(|it| it.stream.is_same(stream));
-    let names = match &partition {
-        Some(partition) => partition.subscription_names(),
-        None => cursors.iter().flat_map(|it| it.names(stream.part())).collect(),
+    let names = match (&query.only, &partition) {
+        (Some(only), _) => only.get(&place.topic).into_iter().flatten().cloned().collect(),
+        (None, Some(partition)) => partition.subscription_names(),
+        (None, None) => cursors.iter().flat_map(|it| it.names(stream.part())).collect(),
     };
     let locate = |cursor: &Cursor| {
         let first = cursor.first_unfinished(stream.trim_offset());

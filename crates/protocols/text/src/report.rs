@@ -30,16 +30,23 @@ impl Source for Readers {
         if !query.kinds.iter().any(|it| matches!(it, ReaderKind::Cursor | ReaderKind::Queue)) {
             return Ok(());
         }
-        let (under, topics) = match query.topic.as_ref().map(|name| self.catalog.get(name)) {
-            None => (cursor::root(), self.catalog.list()),
-            Some(Some(topic)) => (cursor::root().number(topic.partitions[0].id().0), vec![topic]),
-            Some(None) => return Ok(()),
-        };
-        let names: HashMap<_, _> =
-            topics.iter().map(|it| (it.partitions[0].id(), &it.name)).collect();
         let Environment { meta, entropy, .. } = self.catalog.environment();
         let home = Bookmarks::new(meta.clone(), entropy.clone(), CURSOR);
-        for ((stream, name), cursor) in cursor::read(&home, under).map_err(Failure::unavailable)? {
+        let read = |under| cursor::read(&home, under).map_err(Failure::unavailable);
+        let named = query.topic.as_ref().map(|it| vec![it]);
+        let named = named.or_else(|| query.only.as_ref().map(|it| it.keys().collect()));
+        let (mut cursors, mut topics) = (Vec::new(), Vec::new());
+        for topic in named.iter().flatten().filter_map(|name| self.catalog.get(name)) {
+            cursors.extend(read(cursor::root().number(topic.partitions[0].id().0))?);
+            topics.push(topic);
+        }
+        if named.is_none() {
+            cursors.extend(read(cursor::root())?);
+            topics = if cursors.is_empty() { Vec::new() } else { self.catalog.list() };
+        }
+        let names: HashMap<_, _> =
+            topics.iter().map(|it| (it.partitions[0].id(), &it.name)).collect();
+        for ((stream, name), cursor) in cursors {
             let (kind, name) = match name == QUEUE {
                 true => (ReaderKind::Queue, QUEUE_NAME.to_owned()),
                 false => (ReaderKind::Cursor, name),

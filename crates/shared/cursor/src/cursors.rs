@@ -322,6 +322,14 @@ impl Cursors {
         its.map(|((_, name), _)| name.clone()).collect()
     }
 
+    /// Whether [`Cursors::names`] would give these.
+    #[must_use]
+    pub fn has_names(&self, stream: StreamId, names: &[String]) -> bool {
+        let all = self.all.read();
+        let its = all.range((stream, String::new())..).take_while(|((of, _), _)| *of == stream);
+        its.map(|((_, name), _)| name).eq(names)
+    }
+
     /// The smallest mark of a stream's cursors: nobody with a cursor needs what lies below.
     #[must_use]
     pub fn needed_from(&self, stream: StreamId) -> Option<Offset> {

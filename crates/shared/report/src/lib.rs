@@ -7,6 +7,8 @@ mod readers;
 mod tables;
 mod writers;
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde::{Deserialize, Serialize};
 use thetis_access::Attempt;
 use thetis_stream::Stream;
@@ -31,7 +33,13 @@ pub struct Query {
     pub transactions: bool,
     /// All producers.
     pub producers: bool,
+    /// Only the readers of these names, by their topic. Groups are under the empty name. Earlier releases report all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub only: Option<BTreeMap<String, BTreeSet<String>>>,
 }
+
+/// Is shown the kind and the name of a reader, and its topic unless it is a group.
+pub type Namer<'a> = &'a mut dyn FnMut(ReaderKind, &str, Option<&str>);
 
 impl Query {
     /// Whether it asks for the reader of this kind and name.
@@ -123,6 +131,14 @@ pub trait Source: Send + Sync {
     /// # Errors
     /// Some of it cannot be loaded.
     fn report_local(&self, _query: &Query, _into: &mut Report) -> Result<(), Failure> {
+        Ok(())
+    }
+
+    /// Names each reader that [`Source::report_local`] would add for all kinds, at least once. Far quicker than that.
+    ///
+    /// # Errors
+    /// As there.
+    fn name_local(&self, _show: Namer<'_>) -> Result<(), Failure> {
         Ok(())
     }
 

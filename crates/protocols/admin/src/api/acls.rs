@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thetis_access::{Change, Operation, Pattern, Permission, Resource, Rule, canonical_host};
 
-use super::{Error, NoParams, Page, Paging, Request, Routes};
+use super::{Error, Listed, NoParams, Page, Paging, Request, Routes};
 
 /// ACLs that one request adds.
 const ADDED_MAX: usize = 1000;
@@ -73,11 +73,17 @@ struct Delete {
 }
 
 fn list(request: &Request, List { search, filter, paging }: List) -> Result<Page<Rule>, Error> {
-    let state = request.backend.access.state();
     let has_text = |acl: &Rule| acl.principal.contains(&search) || acl.name.contains(&search);
-    let mut found = Vec::from_iter(state.rules.iter().filter(|it| filter.fits(it) && has_text(it)));
-    found.sort_unstable();
-    Ok(paging.page(found, Vec::new())?.map(Rule::clone))
+    paging.page_of(request, |needed| {
+        let state = request.backend.access.state();
+        let mut found = state.rules.iter().filter(|it| filter.fits(it) && has_text(it));
+        let items = Vec::from_iter(found.by_ref().take(needed).cloned());
+        let total = match search.is_empty() && filter == Filter::default() {
+            true => state.rules.iter().len(),
+            false => items.len() + found.count(),
+        };
+        Ok(Listed { items, total, unanswered: Vec::new() })
+    })
 }
 
 /// Otherwise anybody could prepare rights for the day on which they are enforced.

@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thetis_net::usage::{Activity, Identity, Snapshot};
 
-use super::{Call, Error, Page, Paging, Request, Routes};
+use super::{Call, Error, Listed, Page, Paging, Request, Routes};
 use crate::Backend;
 use crate::traffic::{milliseconds, per_second};
 
@@ -248,6 +248,10 @@ fn connections_here(backend: &Backend, search: String) -> Result<Vec<ConnectionS
 }
 
 fn clients(request: &Request, list: ListClients) -> Result<Page<ClientSummary>, Error> {
+    list.paging.page_of(request, |_| Ok(all_clients(request, &list)))
+}
+
+fn all_clients(request: &Request, list: &ListClients) -> Listed<ClientSummary> {
     let replies = CLIENTS.on_all(&request.backend, &list.search.to_lowercase());
     let mut sums = BTreeMap::<ClientName, ClientSummary>::new();
     for mut client in replies.answered.into_iter().flat_map(|(_, it)| it) {
@@ -256,10 +260,14 @@ fn clients(request: &Request, list: ListClients) -> Result<Page<ClientSummary>, 
     }
     let mut all = Vec::from_iter(sums.into_values());
     list.sort.unwrap_or_default().sort(&mut all, |it| (it.rates, it.totals, it.connections));
-    list.paging.page(all, replies.unanswered)
+    Listed::whole(all, replies.unanswered)
 }
 
 fn connections(request: &Request, list: ListConnections) -> Result<Page<ConnectionSummary>, Error> {
+    list.paging.page_of(request, |_| Ok(all_connections(request, &list)))
+}
+
+fn all_connections(request: &Request, list: &ListConnections) -> Listed<ConnectionSummary> {
     let replies = CONNECTIONS.on_all(&request.backend, &list.search.to_lowercase());
     let mut by_name = Vec::from_iter(replies.answered.iter().flat_map(|(_, it)| it));
     by_name.sort_by_key(|it| (&it.name, it.node, it.port));
@@ -268,5 +276,5 @@ fn connections(request: &Request, list: ListConnections) -> Result<Page<Connecti
         all.extend(of_client.iter().map(|it| (*it, of_client.len() as u64)));
     }
     list.sort.unwrap_or_default().sort(&mut all, |(it, open)| (it.rates, it.totals, *open));
-    Ok(list.paging.page(all, replies.unanswered)?.map(|(it, _)| it.clone()))
+    Listed::whole(all.into_iter().map(|(it, _)| it.clone()).collect(), replies.unanswered)
 }

@@ -11,7 +11,7 @@ use thetis_catalog::{Held, HeldRecords, Holder, Outlook, Retention, Topic};
 use thetis_report::Transaction;
 use thetis_stream::Stream;
 
-use super::{Call, Error, Page, Paging, Request, Routes, readers};
+use super::{Call, Error, Listed, Page, Paging, Request, Routes, readers};
 use crate::{Backend, Candidate, Hold};
 
 /// It reads a little of each partition, and may wait for a round of maintenance.
@@ -128,6 +128,10 @@ struct List {
 }
 
 fn list(request: &Request, List { paging }: List) -> Result<Page<TopicSpace>, Error> {
+    paging.page_of(request, |_| Ok(all_topics(request)))
+}
+
+fn all_topics(request: &Request) -> Listed<TopicSpace> {
     let replies = HERE.on_all(&request.backend, &());
     let mut sums: BTreeMap<String, Part> = BTreeMap::new();
     for part in replies.answered.into_iter().flat_map(|(_, it)| it) {
@@ -144,7 +148,7 @@ fn list(request: &Request, List { paging }: List) -> Result<Page<TopicSpace>, Er
     let mut all =
         Vec::from_iter(sums.into_iter().map(|(topic, sum)| shown(topic, sum, &transactions)));
     all.sort_by_key(|it| Reverse((it.holds.iter().map(|it| it.bytes).sum::<u64>(), it.disk_bytes)));
-    paging.page(all, replies.unanswered)
+    Listed::whole(all, replies.unanswered)
 }
 
 fn shown(topic: String, sum: Part, transactions: &[Transaction]) -> TopicSpace {

@@ -1,10 +1,11 @@
 //! Readers of every kind, producers and transactions. The protocol servers report facts (`thetis_report`); `survey` collects
-//! them from all nodes, `bounds` adds where the partitions end, and `stuck` draws the conclusions. A list costs two calls to
-//! each node, however many readers there are.
+//! them from all nodes, `bounds` adds where the partitions end, and `stuck` draws the conclusions. A page by name asks for `names` first,
+//! and surveys only its own readers.
 
 mod bounds;
 mod changes;
 mod losing;
+mod names;
 mod stuck;
 mod survey;
 mod types;
@@ -29,7 +30,7 @@ pub use self::types::{
     ReaderSummary, ResetReader, ResetTarget, Stuck, TransactionAborted, TransactionSummary,
 };
 pub use self::unread::find_unread;
-use super::{Code, Error, Outcome, Page, Paging, Request, Routes};
+use super::{Code, Error, Listed, Outcome, Page, Paging, Request, Routes, Unanswered};
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(
@@ -41,6 +42,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.add("GET /api/v1/readers/{kind}/{name}", summary, describe);
     changes::routes(routes);
     writers::routes(routes);
+    routes.serve(&names::NAMES);
     routes.serve(&survey::REPORT);
     routes.serve(&bounds::BOUNDS);
 }
@@ -135,22 +137,54 @@ fn list(request: &Request, params: List) -> Result<Page<ReaderSummary>, Error> {
     let List { topic, kind, name, search, stuck, losing, sort, stuck_after_ms, paging } = params;
     check_exists(request, topic.as_deref())?;
     let kinds = kind.map_or(ReaderKind::ALL.to_vec(), |kind| vec![kind]);
-    let query = Query { kinds, name, topic, transactions: true, producers: false };
-    let mut survey = Survey::take(request, &query);
-    if let Some(search) = search.map(|it| it.to_lowercase()) {
+    let search = search.unwrap_or_default().to_lowercase();
+    let query = Query { kinds, name, topic, transactions: true, ..Query::default() };
+    let survey = || {
+        let mut survey = Survey::take(request, &query);
         survey.readers.retain(|it| it.id.name.to_lowercase().contains(&search));
+        survey
+    };
+    let by_lag = sort == Some(ReaderOrder::Lag);
+    if by_lag || stuck.or(losing).is_some() || query.name.is_some() || query.topic.is_some() {
+        return paging.page_of(request, |_| {
+            let (mut readers, unanswered) = summaries(request, &survey(), &query, stuck_after_ms);
+            readers.retain(|it| losing.is_none_or(|losing| losing == it.losing.is_some()));
+            readers.retain(|it| stuck.is_none_or(|stuck| stuck == it.stuck.is_some()));
+            if by_lag {
+                readers.sort_by_key(|it| Reverse(it.lag));
+            }
+            Ok(Listed::whole(readers, unanswered))
+        });
     }
-    let diagnosis = Diagnosis::new(request, &survey, stuck_after_ms);
+    let page = paging.page_of(request, |needed| {
+        Ok(names::list(request, &query.kinds, &search, needed).unwrap_or_else(|| {
+            let Survey { readers, unanswered, .. } = survey();
+            Listed::whole(readers.into_iter().map(|it| it.id).collect(), unanswered)
+        }))
+    })?;
+    let (query, silent) = (names::query(&page.items), page.unanswered.clone());
+    let mut survey = Survey::take_without(&request.backend, &request.caller, &query, silent);
+    survey.readers.retain(|it| page.items.binary_search(&it.id).is_ok());
+    let (readers, mut unanswered) = summaries(request, &survey, &query, stuck_after_ms);
+    // This node is asked again, and may have failed only the first time.
+    let own =
+        page.unanswered.iter().filter(|it| unanswered.iter().all(|again| again.node != it.node));
+    unanswered.extend(Vec::from_iter(own.cloned()));
+    Ok(page.with(readers, unanswered))
+}
+
+/// All readers of a survey as a list shows them, and the nodes whose part is missing.
+fn summaries(
+    request: &Request,
+    survey: &Survey,
+    query: &Query,
+    stuck_after_ms: Option<u64>,
+) -> (Vec<ReaderSummary>, Vec<Unanswered>) {
+    let diagnosis = Diagnosis::new(request, survey, stuck_after_ms);
     let mut unanswered = diagnosis.bounds.unanswered.clone();
     let losses = Losses::read(&request.backend, query.topic.as_deref(), &mut unanswered);
     let summary = |it| ReaderSummary { losing: losses.of(&diagnosis, it), ..diagnosis.summary(it) };
-    let mut readers = Vec::from_iter(survey.readers.iter().map(summary));
-    readers.retain(|it| losing.is_none_or(|losing| losing == it.losing.is_some()));
-    readers.retain(|it| stuck.is_none_or(|stuck| stuck == it.stuck.is_some()));
-    if sort == Some(ReaderOrder::Lag) {
-        readers.sort_by_key(|it| Reverse(it.lag));
-    }
-    paging.page(readers, unanswered)
+    (survey.readers.iter().map(summary).collect(), unanswered)
 }
 
 fn describe(request: &Request, params: Describe) -> Result<ReaderDetail, Error> {
@@ -198,7 +232,7 @@ impl Named {
         let (kinds, name, topic) = (vec![self.kind], Some(self.name.clone()), self.topic.clone());
         Ok(Survey::take(
             request,
-            &Query { kinds, name, topic, transactions: true, producers: false },
+            &Query { kinds, name, topic, transactions: true, ..Query::default() },
         ))
     }
 

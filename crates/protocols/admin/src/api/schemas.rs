@@ -12,7 +12,7 @@ pub use types::{
     SchemaReference, SchemaSettings, SchemaSummary, SchemaVersion,
 };
 
-use super::{Error, Page, Paging, Request, Routes};
+use super::{Error, Listed, Page, Paging, Request, Routes};
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(
@@ -40,11 +40,24 @@ fn list(
     request: &Request,
     List { search, deleted, paging }: List,
 ) -> Result<Page<SchemaSummary>, Error> {
-    let mut all = subjects::summaries(request)?;
-    all.extend(topics::summaries(request)?);
-    all.retain(|it| it.name.contains(&search) && (deleted || it.versions > 0));
-    all.sort_by(|a, b| a.name.cmp(&b.name));
-    paging.page(all, Vec::new())
+    // A subject is summed up only when its page is asked for.
+    let page = paging.page_of(request, |needed| {
+        let (subjects, count) = subjects::names(request, &search, deleted, needed)?;
+        let mut topics = topics::summaries(request)?;
+        topics.retain(|it| it.name.contains(&search) && (deleted || it.versions > 0));
+        let total = count + topics.len();
+        let mut items = Vec::from_iter(subjects.into_iter().map(|name| (name, None)));
+        items.extend(topics.into_iter().map(|it| (it.name.clone(), Some(it))));
+        items.sort_by(|a, b| a.0.cmp(&b.0));
+        Ok(Listed { items, total, unanswered: Vec::new() })
+    })?;
+    subjects::viewing(request, |view| {
+        let sum_up = |(name, known): &(String, Option<_>)| {
+            known.clone().or_else(|| subjects::sum_up(view, name))
+        };
+        let items = page.items.iter().filter_map(sum_up).collect();
+        Ok(page.with(items, Vec::new()))
+    })
 }
 
 fn summary(kind: SchemaOwner, name: String, all: &[SchemaVersion]) -> Option<SchemaSummary> {

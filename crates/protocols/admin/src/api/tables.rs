@@ -8,7 +8,7 @@ use thetis_access::Resource;
 use thetis_catalog::Topic;
 pub use thetis_report::{TableContents, TableFault, TablePartition, TableStatus};
 
-use super::{Call, Error, Page, Paging, Request, Routes, Unanswered, topics};
+use super::{Call, Error, Listed, Page, Paging, Request, Routes, Unanswered, topics};
 use crate::Backend;
 
 static STATUS: Call<Option<String>, Vec<TableStatus>> = Call::new("tables.status", status_here);
@@ -144,15 +144,18 @@ impl Gathered {
 }
 
 fn list(request: &Request, List { search, paging }: List) -> Result<Page<TableDetail>, Error> {
-    let search = search.to_lowercase();
+    paging.page_of(request, |_| Ok(all_tables(request, &search.to_lowercase())))
+}
+
+fn all_tables(request: &Request, search: &str) -> Listed<TableDetail> {
     let mut topics = request.backend.catalog.list();
     topics.retain(|it| {
         it.has_table()
-            && it.name.to_lowercase().contains(&search)
+            && it.name.to_lowercase().contains(search)
             && request.may(Resource::Topic, &it.name)
     });
     let mut gathered = Gathered::ask(&request.backend, None);
-    Ok(paging.page(topics, gathered.unanswered.clone())?.map(|it| gathered.take(&it)))
+    Listed::whole(topics.iter().map(|it| gathered.take(it)).collect(), gathered.unanswered)
 }
 
 fn describe(request: &Request, Named { topic: name }: Named) -> Result<TableDetail, Error> {

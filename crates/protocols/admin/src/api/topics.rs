@@ -16,7 +16,8 @@ use serde::{Deserialize, Serialize};
 use thetis_access::{Operation, Resource};
 use thetis_catalog::{Topic, TopicId};
 
-use super::{Call, Error, Page, Paging, Request, Routes, Unanswered};
+use super::framework::calls::Replies;
+use super::{Call, Error, Listed, Page, Paging, Request, Routes, Unanswered};
 use crate::Backend;
 pub use types::*;
 
@@ -24,6 +25,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.add("GET /api/v1/topics", "List the topics with their sizes and rates", list);
     routes.add("GET /api/v1/topics/{topic}", "Describe a topic and its settings", describe);
     routes.serve(&USAGE);
+    routes.serve(&USAGE_OF);
     change::routes(routes);
     partitions::routes(routes);
     trim::routes(routes);
@@ -114,18 +116,28 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 /// Of one topic, or of all.
 const USAGE: Call<Option<TopicKey>, Vec<(TopicId, Usage)>> = Call::new("topic-usage", usage_here);
 
+/// Of these topics.
+const USAGE_OF: Call<Vec<TopicId>, Vec<(TopicId, Usage)>> = Call::new("topic-usage-of", usage_of);
+
 fn usage_here(backend: &Backend, only: Option<TopicKey>) -> Result<Vec<(TopicId, Usage)>, Error> {
-    let Backend { catalog, traffic, .. } = backend;
     let topics = match only {
         Some(key) => vec![key.find(backend)?],
-        None => catalog.list(),
+        None => backend.catalog.list(),
     };
+    Ok(measure(backend, topics))
+}
+
+fn usage_of(backend: &Backend, ids: Vec<TopicId>) -> Result<Vec<(TopicId, Usage)>, Error> {
+    Ok(measure(backend, ids.into_iter().filter_map(|id| backend.catalog.get_by_id(id)).collect()))
+}
+
+fn measure(Backend { traffic, .. }: &Backend, topics: Vec<Arc<Topic>>) -> Vec<(TopicId, Usage)> {
     let usage = |topic: Arc<Topic>| {
         let partitions = u32::try_from(topic.here().count()).unwrap_or(u32::MAX);
         let rates = traffic.rates.lock().current(Some(topic.id));
         (topic.id, Usage { partitions, size: traffic.sizes.of_topic(&topic), rates })
     };
-    Ok(topics.into_iter().map(usage).filter(|(_, it)| !is_default(it)).collect())
+    topics.into_iter().map(usage).filter(|(_, it)| !is_default(it)).collect()
 }
 
 /// The sums over all nodes.
@@ -136,7 +148,19 @@ struct ClusterUsage {
 
 impl ClusterUsage {
     fn gather(backend: &Backend, only: Option<&Topic>) -> ClusterUsage {
-        let replies = USAGE.on_all(backend, &only.map(TopicKey::of));
+        ClusterUsage::sum(USAGE.on_all(backend, &only.map(TopicKey::of)))
+    }
+
+    fn of(backend: &Backend, topics: &[Arc<Topic>]) -> ClusterUsage {
+        let replies = USAGE_OF.on_all(backend, &topics.iter().map(|it| it.id).collect());
+        if replies.has_older() {
+            ClusterUsage::gather(backend, None)
+        } else {
+            ClusterUsage::sum(replies)
+        }
+    }
+
+    fn sum(replies: Replies<Vec<(TopicId, Usage)>>) -> ClusterUsage {
         let mut topics = HashMap::<TopicId, Usage>::new();
         for (topic, usage) in replies.answered.into_iter().flat_map(|(_, it)| it) {
             let sum = topics.entry(topic).or_default();
@@ -166,22 +190,48 @@ fn list(
     request: &Request,
     List { search, sort, paging }: List,
 ) -> Result<Page<TopicSummary>, Error> {
-    let search = search.to_lowercase();
-    let mut topics = request.backend.catalog.list();
+    let backend = &request.backend;
+    let Some(order) = sort.filter(|it| !matches!(it, Order::Name)) else {
+        let page = paging.page_of(request, |needed| Ok(names(request, &search, needed)))?;
+        let topics = Vec::from_iter(page.items.iter().filter_map(|it| backend.catalog.get(it)));
+        let usage = ClusterUsage::of(backend, &topics);
+        return Ok(page.with(topics.iter().map(|it| usage.summary(it)).collect(), usage.unanswered));
+    };
+    paging.page_of(request, |_| {
+        let usage = ClusterUsage::gather(backend, None);
+        let mut all = Vec::from_iter(found(request, &search).iter().map(|it| usage.summary(it)));
+        // The catalog lists by name, and equal topics keep that order.
+        match order {
+            Order::Name => {}
+            Order::Bytes => all.sort_by_key(|it| Reverse(it.size.bytes)),
+            Order::Disk => all.sort_by_key(|it| Reverse(it.size.disk_bytes)),
+            Order::RateIn => all.sort_by(|a, b| b.rates.bytes_in.total_cmp(&a.rates.bytes_in)),
+            Order::RateOut => all.sort_by(|a, b| b.rates.bytes_out.total_cmp(&a.rates.bytes_out)),
+        }
+        Ok(Listed::whole(all, usage.unanswered))
+    })
+}
+
+/// The topics that the user may see and whose names contain `search`, by name.
+fn found(request: &Request, search: &str) -> Vec<Arc<Topic>> {
+    let (search, mut topics) = (search.to_lowercase(), request.backend.catalog.list());
     topics.retain(|it| {
         it.name.to_lowercase().contains(&search) && request.may(Resource::Topic, &it.name)
     });
-    let usage = ClusterUsage::gather(&request.backend, None);
-    let mut all = Vec::from_iter(topics.iter().map(|topic| usage.summary(topic)));
-    // The catalog lists by name, and equal topics keep that order.
-    match sort.unwrap_or(Order::Name) {
-        Order::Name => {}
-        Order::Bytes => all.sort_by_key(|it| Reverse(it.size.bytes)),
-        Order::Disk => all.sort_by_key(|it| Reverse(it.size.disk_bytes)),
-        Order::RateIn => all.sort_by(|a, b| b.rates.bytes_in.total_cmp(&a.rates.bytes_in)),
-        Order::RateOut => all.sort_by(|a, b| b.rates.bytes_out.total_cmp(&a.rates.bytes_out)),
+    topics
+}
+
+/// The names of at least the first `needed` of them.
+fn names(request: &Request, search: &str, needed: usize) -> Listed<String> {
+    let catalog = &request.backend.catalog;
+    let is_all = search.is_empty() && request.caller.is_free();
+    let topics = if is_all { catalog.list_from("", needed) } else { found(request, search) };
+    let total = if is_all && topics.len() == needed { catalog.topic_count() } else { topics.len() };
+    Listed {
+        items: topics.iter().map(|it| it.name.clone()).collect(),
+        total,
+        unanswered: Vec::new(),
     }
-    paging.page(all, usage.unanswered)
 }
 
 fn describe(request: &Request, Named { topic }: Named) -> Result<TopicDetail, Error> {

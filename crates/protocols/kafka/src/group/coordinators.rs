@@ -218,6 +218,13 @@ impl Groups {
         Ok(())
     }
 
+    /// Names the groups that this node coordinates.
+    pub(crate) async fn name_all(&self, show: thetis_report::Namer<'_>) -> Result<(), Unreachable> {
+        self.coordinators.load_all().await?;
+        self.coordinators.each(|_, coordinator| super::report::name_groups(coordinator, show));
+        Ok(())
+    }
+
     /// Shows all committed offsets: the coordinator's log, group, topic, partition and offset. `show` must be quick:
     /// requests of the group wait meanwhile.
     pub(crate) fn each_committed(&self, mut show: impl FnMut(&Stream, &str, &str, i32, i64)) {

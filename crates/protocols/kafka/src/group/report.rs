@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use thetis_catalog::{Catalog, TopicId};
 use thetis_report::{
-    Obstacle, Position, Query, Reader, ReaderKind, ReaderMember, StuckReason, some_of,
+    Namer, Obstacle, Position, Query, Reader, ReaderKind, ReaderMember, StuckReason, some_of,
 };
 
 use super::consumers::Consumers;
@@ -35,14 +35,30 @@ struct Seen {
     awaited: Option<Duration>,
 }
 
+fn kind_of(group: &Group) -> ReaderKind {
+    if group.is_share() { ReaderKind::ShareGroup } else { ReaderKind::Group }
+}
+
+pub(super) fn name_groups(coordinator: &Coordinator, show: Namer<'_>) {
+    coordinator.groups.iter().for_each(|(id, group)| show(kind_of(group), id, None));
+}
+
 impl Reporter<'_> {
     /// Adds the groups of `coordinator` that the query asks for.
     pub(crate) fn report(&self, coordinator: &Coordinator, into: &mut Vec<Reader>) {
-        into.extend(coordinator.groups.values().filter_map(|group| self.reader(group)));
+        let only = self.query.only.as_ref().map(|only| only.get(""));
+        let range = only.flatten().and_then(|names| Some(names.first()?..=names.last()?));
+        let groups = match (only, range) {
+            (None, _) => coordinator.groups.range::<String, _>(..),
+            (_, Some(range)) => coordinator.groups.range::<String, _>(range),
+            (Some(_), None) => return,
+        };
+        let groups = groups.filter(|(id, _)| only.flatten().is_none_or(|it| it.contains(*id)));
+        into.extend(groups.filter_map(|(_, group)| self.reader(group)));
     }
 
     fn reader(&self, group: &Group) -> Option<Reader> {
-        let kind = if group.is_share() { ReaderKind::ShareGroup } else { ReaderKind::Group };
+        let kind = kind_of(group);
         if !self.query.wants(kind, &group.id) {
             return None;
         }

@@ -30,9 +30,17 @@ impl<'a> View<'a> {
     /// The subjects of all contexts, in order.
     #[must_use]
     pub fn subjects(&self, with_deleted: bool) -> Vec<Subject> {
+        let mut all = Vec::new();
+        self.each_subject(with_deleted, |it| all.push(it.clone()));
+        all
+    }
+
+    /// Shows them to `show`, which must not use the registry.
+    pub fn each_subject(&self, with_deleted: bool, show: impl FnMut(&Subject)) {
         let index = self.registry.index.read();
-        let records = index.records.values().filter(|it| it.listed(with_deleted).next().is_some());
-        records.map(|it| it.subject.clone()).filter(|it| self.may_list(it)).collect()
+        let listed =
+            index.records.iter().filter(|(_, it)| it.listed(with_deleted).next().is_some());
+        listed.map(|(subject, _)| subject).filter(|it| self.may_list(it)).for_each(show);
     }
 
     /// The versions of a subject, oldest first.

@@ -1,6 +1,6 @@
 //! All rules, indexed so that neither a change nor a check looks at rules of other resources or other clients.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use super::{
@@ -60,7 +60,7 @@ pub struct Rules {
     prefix_lengths: BTreeMap<usize, usize>,
     /// The rules that allow something, by whom they allow what.
     allowing: HashMap<(Holder, Resource, Operation), HashSet<Arc<Rule>>>,
-    count: usize,
+    all: BTreeSet<Arc<Rule>>,
     /// Whether everybody may do everything with what no rule is about.
     allows_without: bool,
 }
@@ -70,9 +70,9 @@ impl Rules {
         Rules { allows_without, ..Rules::default() }
     }
 
-    /// Each of them, in no order.
-    pub fn iter(&self) -> impl Iterator<Item = &Rule> {
-        self.kinds.values().flat_map(HashMap::values).flat_map(each)
+    /// Each of them, in order.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = &Rule> {
+        self.all.iter().map(|rule| &**rule)
     }
 
     /// Those with exactly this name, of any kind of resource and either pattern.
@@ -83,13 +83,11 @@ impl Rules {
     /// Whether this is one of them.
     #[must_use]
     pub fn contains(&self, rule: &Rule) -> bool {
-        let named = self.get(rule.resource, rule.pattern, &rule.name);
-        let own = named.and_then(|named| named.get(&holder_of(rule)));
-        own.is_some_and(|own| own.iter().any(|it| **it == *rule))
+        self.all.contains(rule)
     }
 
     pub(crate) fn count(&self) -> usize {
-        self.count
+        self.all.len()
     }
 
     /// Adds a rule; false if it was there.
@@ -107,9 +105,8 @@ impl Rules {
             *self.prefix_lengths.entry(rule.name.len()).or_default() += 1;
         }
         let names = self.kinds.entry((rule.resource, rule.pattern)).or_default();
-        names.entry(rule.name.clone()).or_default().entry(holder).or_default().push(rule);
-        self.count += 1;
-        true
+        names.entry(rule.name.clone()).or_default().entry(holder).or_default().push(rule.clone());
+        self.all.insert(rule)
     }
 
     /// Takes a rule away; false if it was not there.
@@ -139,8 +136,7 @@ impl Rules {
                 self.prefix_lengths.remove(&rule.name.len());
             }
         }
-        self.count -= 1;
-        true
+        self.all.remove(rule)
     }
 
     /// What a client may do with one resource.

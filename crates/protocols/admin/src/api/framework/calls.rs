@@ -29,6 +29,12 @@ const CHANGE_WAIT_MAX: Duration = Duration::from_secs(60);
 /// How often a waiting call checks that the cluster still has its node.
 const PRESENCE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
+/// Bytes of a reply whose making has left megabytes in small pieces.
+const LARGE_REPLY_BYTES: usize = 1 << 20;
+
+/// What a node says of itself if it does not know a call.
+const OLDER: &str = "runs an older release";
+
 /// A function that runs on any node. Its name and the JSON of `A` and `R` are on the wire, so fields are only added, with
 /// defaults. Calling it blocks, and needs a blocking thread of the runtime, as handlers have.
 pub(crate) struct Call<A, R> {
@@ -42,6 +48,13 @@ pub(crate) struct Call<A, R> {
 pub(crate) struct Replies<R> {
     pub(crate) answered: Vec<(u32, R)>,
     pub(crate) unanswered: Vec<Unanswered>,
+}
+
+impl<R> Replies<R> {
+    /// Whether a node does not know the call.
+    pub(crate) fn has_older(&self) -> bool {
+        self.unanswered.iter().any(|it| it.why.ends_with(OLDER))
+    }
 }
 
 impl<A, R> Call<A, R> {
@@ -73,9 +86,21 @@ impl<A: Serialize + DeserializeOwned, R: Serialize + DeserializeOwned> Call<A, R
 
     /// Runs it on all nodes at once.
     pub(crate) fn on_all(&self, backend: &Backend, argument: &A) -> Replies<R> {
+        self.on_all_but(backend, argument, &[])
+    }
+
+    /// The same without the nodes that were `silent` a moment ago. One that hangs is not waited for a second time.
+    pub(crate) fn on_all_but(
+        &self,
+        backend: &Backend,
+        argument: &A,
+        silent: &[Unanswered],
+    ) -> Replies<R> {
         let argument = encode(argument);
         let own = backend.node_id();
-        let others = backend.node_ids().into_iter().filter(|node| *node != own);
+        let silent = Vec::from_iter(silent.iter().filter(|it| it.node != own).cloned());
+        let is_asked = |node: &u32| *node != own && silent.iter().all(|it| it.node != *node);
+        let others = backend.node_ids().into_iter().filter(is_asked);
         let started =
             Vec::from_iter(others.map(|node| (node, self.start(backend, node, argument.clone()))));
         let mut all = vec![(own, self.run_here(backend, &argument))];
@@ -83,7 +108,7 @@ impl<A: Serialize + DeserializeOwned, R: Serialize + DeserializeOwned> Call<A, R
             started.into_iter().map(|(node, it)| (node, wait(it).and_then(|it| decode(&it)?))),
         );
         all.sort_by_key(|(node, _)| *node);
-        let mut replies = Replies { answered: Vec::new(), unanswered: Vec::new() };
+        let mut replies = Replies { answered: Vec::new(), unanswered: silent };
         for (node, reply) in all {
             match reply {
                 Ok(reply) => replies.answered.push((node, reply)),
@@ -221,6 +246,10 @@ fn reply(routes: &Routes, phase: &Phase, call: &[u8]) -> Result<Bytes, Error> {
     let backend = phase.backend().ok_or_else(|| Error::unavailable("the node starts or stops"))?;
     let (name, argument) = call.split_at(call.iter().position(|it| *it == b'\n').unwrap_or(0));
     let served = str::from_utf8(name).ok().and_then(|name| routes.calls.get(name));
-    let older = || Error::unavailable(format!("node {} runs an older release", backend.node_id()));
-    Ok(served.ok_or_else(older)?.reply(&backend, argument))
+    let older = || Error::unavailable(format!("node {} {OLDER}", backend.node_id()));
+    let reply = served.ok_or_else(older)?.reply(&backend, argument);
+    if reply.len() >= LARGE_REPLY_BYTES {
+        thetis_types::heap::trim();
+    }
+    Ok(reply)
 }

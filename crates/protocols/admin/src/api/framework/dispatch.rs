@@ -1,6 +1,7 @@
 //! Takes one request through its route: rights, input, handler, audit trail.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::extract::Query;
@@ -22,6 +23,9 @@ use super::input;
 use super::request::Request;
 use super::routes::{Route, Routes};
 use crate::{Backend, Phase};
+
+/// A list that takes this long has used megabytes in small pieces.
+const LONG_LIST_TIME: Duration = Duration::from_millis(20);
 
 /// The sender of a request, and the node that has admitted it.
 pub(crate) struct Sender {
@@ -100,6 +104,8 @@ impl Route {
             user,
             row: self.row,
             headers: head.headers,
+            uri: head.uri.clone(),
+            is_list: false.into(),
             entry: Mutex::default(),
         };
         let mut pairs = self.path_values(head.uri.path())?;
@@ -130,7 +136,12 @@ impl Route {
             };
             *request.entry.lock() = Some(entry.detail(&head.uri));
         }
+        let clock = &request.backend.catalog.environment().clock;
+        let began = clock.monotonic();
         let response = (self.handler)(&request, params, body);
+        if request.is_list.into_inner() && clock.monotonic() >= began + LONG_LIST_TIME {
+            thetis_types::heap::trim();
+        }
         if let Some(entry) = request.entry.into_inner() {
             entry.end(response.as_ref().err());
         }

@@ -1,9 +1,13 @@
-//! Lists in pages. A cursor is a position in the sorted list, so the node keeps nothing between two pages.
+//! Lists in pages. A cursor is a position in the sorted list, so any node can give any page.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::error::{Code, Error};
+use super::request::Request;
 
 /// Items in a page.
 pub const PAGE_ITEMS_MAX: usize = 1000;
@@ -43,33 +47,112 @@ pub struct Unanswered {
     pub why: String,
 }
 
+/// A list that is filtered and sorted, or its beginning.
+pub(crate) struct Listed<T> {
+    pub(crate) items: Vec<T>,
+    /// Of the whole list.
+    pub(crate) total: usize,
+    pub(crate) unanswered: Vec<Unanswered>,
+}
+
+impl<T> Listed<T> {
+    pub(crate) fn whole(items: Vec<T>, unanswered: Vec<Unanswered>) -> Listed<T> {
+        Listed { total: items.len(), items, unanswered }
+    }
+}
+
+/// The smallest items of many, without a copy of the others.
+pub(crate) struct First<T> {
+    pub(crate) items: BTreeSet<T>,
+    count_max: usize,
+}
+
+impl<T: Ord> First<T> {
+    pub(crate) fn new(count_max: usize) -> First<T> {
+        First { items: BTreeSet::new(), count_max }
+    }
+
+    /// Takes an item, unless there are enough and it is not before the last of them.
+    pub(crate) fn offer(&mut self, is_before: impl FnOnce(&T) -> bool, make: impl FnOnce() -> T) {
+        if self.items.len() < self.count_max || self.items.last().is_some_and(is_before) {
+            self.items.insert(make());
+        }
+        if self.items.len() > self.count_max {
+            self.items.pop_last();
+        }
+    }
+}
+
 impl Paging {
-    /// The wanted part of a list that is filtered and sorted.
+    /// The wanted part of a short list that is filtered and sorted.
     pub(crate) fn page<T>(
         &self,
         all: Vec<T>,
         unanswered: Vec<Unanswered>,
     ) -> Result<Page<T>, Error> {
+        let (start, total) = (self.start()?, all.len());
+        Ok(self.take(&mut all.into_iter().skip(start), start, total, unanswered))
+    }
+
+    /// The same of a list that may be long. `list` is told how many items from the beginning are needed. If it gives all,
+    /// the following pages are [taken from those](super::listings).
+    pub(crate) fn page_of<T: Send + 'static>(
+        &self,
+        request: &Request,
+        list: impl FnOnce(usize) -> Result<Listed<T>, Error>,
+    ) -> Result<Page<T>, Error> {
+        let (start, listings) = (self.start()?, &request.backend.listings);
+        request.is_list.store(true, Ordering::Relaxed);
+        let kept = (start > 0).then(|| listings.take(request, start)).flatten();
+        let (mut rest, total, unanswered) = match kept {
+            Some(kept) => kept,
+            None => {
+                let Listed { mut items, total, unanswered } =
+                    list(if start == 0 { self.limit() } else { usize::MAX })?;
+                items.drain(..start.min(items.len()));
+                (items.into_iter(), total, unanswered)
+            }
+        };
+        let page = self.take(&mut rest, start, total, unanswered.clone());
+        let next = start.saturating_add(self.limit());
+        if next < total && rest.len() == total - next {
+            listings.keep(request, next, rest.len() * size_of::<T>(), (rest, total, unanswered));
+        }
+        Ok(page)
+    }
+
+    fn start(&self) -> Result<usize, Error> {
         let cursor = self.cursor.as_deref().unwrap_or("0");
-        let start: usize =
-            cursor.parse().ok().filter(|_| !cursor.starts_with('+')).ok_or_else(|| {
-                let why =
-                    format!("{cursor:?} is no cursor; use the next_cursor of the page before");
-                Error::new(Code::Malformed, why)
-            })?;
-        let limit = self.limit.unwrap_or(PAGE_ITEMS_DEFAULT);
-        let total = all.len();
-        let end = start.saturating_add(limit);
-        Ok(Page {
-            items: all.into_iter().skip(start).take(limit).collect(),
-            total,
-            next_cursor: (end < total).then(|| end.to_string()),
-            unanswered,
+        cursor.parse().ok().filter(|_| !cursor.starts_with('+')).ok_or_else(|| {
+            let why = format!("{cursor:?} is no cursor; use the next_cursor of the page before");
+            Error::new(Code::Malformed, why)
         })
+    }
+
+    fn limit(&self) -> usize {
+        self.limit.unwrap_or(PAGE_ITEMS_DEFAULT)
+    }
+
+    /// The page at `start`, with which `rest` begins.
+    fn take<T>(
+        &self,
+        rest: &mut impl Iterator<Item = T>,
+        start: usize,
+        total: usize,
+        unanswered: Vec<Unanswered>,
+    ) -> Page<T> {
+        let end = start.saturating_add(self.limit());
+        let next_cursor = (end < total).then(|| end.to_string());
+        Page { items: rest.take(self.limit()).collect(), total, next_cursor, unanswered }
     }
 }
 
 impl<T> Page<T> {
+    /// The same page with other items.
+    pub(crate) fn with<U>(self, items: Vec<U>, unanswered: Vec<Unanswered>) -> Page<U> {
+        Page { items, total: self.total, next_cursor: self.next_cursor, unanswered }
+    }
+
     /// The same page with each item converted.
     pub(crate) fn map<U>(self, convert: impl FnMut(T) -> U) -> Page<U> {
         let Page { items, total, next_cursor, unanswered } = self;

@@ -2,8 +2,9 @@
 
 use std::fmt::Display;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, Uri};
 use parking_lot::Mutex;
 use thetis_access::audit::Entry;
 use thetis_access::rights::Row;
@@ -23,6 +24,9 @@ pub(crate) struct Request {
     pub(crate) user: Option<String>,
     pub(crate) row: &'static Row,
     pub(crate) headers: HeaderMap,
+    pub(super) uri: Uri,
+    /// Whether it has asked for a list that may be long.
+    pub(super) is_list: AtomicBool,
     /// Of a change. It is written when the handler returns.
     pub(super) entry: Mutex<Option<Entry>>,
 }

@@ -74,14 +74,21 @@ impl Survey {
     }
 
     pub(super) fn take_for(backend: &Backend, caller: &Caller, query: &Query) -> Survey {
-        let mut survey = Survey::default();
+        Survey::take_without(backend, caller, query, Vec::new())
+    }
+
+    /// The same without the nodes that were `silent` a moment ago.
+    pub(super) fn take_without(
+        backend: &Backend,
+        caller: &Caller,
+        query: &Query,
+        silent: Vec<Unanswered>,
+    ) -> Survey {
+        let mut survey = Survey { unanswered: silent, ..Survey::default() };
         let mut parts: BTreeMap<ReaderName, (u32, Vec<Reader>)> = BTreeMap::new();
         for (node, report) in survey.collect(backend, query) {
             for reader in report.readers {
-                let first = reader.positions.first().filter(|_| !reader.kind.is_group());
-                let topic = first.map(|it| it.topic.clone());
-                let id = ReaderName { name: reader.name.clone(), kind: reader.kind, topic };
-                parts.entry(id).or_insert((node, Vec::new())).1.push(reader);
+                parts.entry(ReaderName::of(&reader)).or_insert((node, Vec::new())).1.push(reader);
             }
             survey.transactions.extend(report.transactions.into_iter().map(|it| (node, it)));
             survey.producers.extend(report.producers.into_iter().map(|it| (node, it)));
@@ -97,7 +104,7 @@ impl Survey {
     }
 
     fn collect(&mut self, backend: &Backend, query: &Query) -> Vec<(u32, Report)> {
-        let replies = REPORT.on_all(backend, query);
+        let replies = REPORT.on_all_but(backend, query, &self.unanswered);
         let led = BTreeSet::from_iter(replies.answered.iter().flat_map(|(_, it)| &it.shards));
         self.is_complete =
             !led.is_empty() && backend.catalog.view().shards.keys().all(|it| led.contains(&it.0));
@@ -201,7 +208,7 @@ fn orphan(parts: &[&Producer]) -> Transaction {
     }
 }
 
-fn may_see(caller: &Caller, id: &ReaderName) -> bool {
+pub(super) fn may_see(caller: &Caller, id: &ReaderName) -> bool {
     match (&id.topic, id.kind) {
         (None, _) => caller.may(Operation::Describe, Resource::Group, &id.name),
         (Some(topic), ReaderKind::Cursor) => caller.may(Operation::Read, Resource::Topic, topic),

@@ -2,7 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use thetis_report::{ReaderKind, ReaderMember, StuckReason, Transaction};
+use thetis_report::{Reader, ReaderKind, ReaderMember, StuckReason, Transaction};
 
 /// What identifies a reader.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
@@ -13,6 +13,14 @@ pub struct ReaderName {
     pub kind: ReaderKind,
     /// The topic that it belongs to. Null for Kafka's groups, which may read several.
     pub topic: Option<String>,
+}
+
+impl ReaderName {
+    pub(super) fn of(reader: &Reader) -> ReaderName {
+        let first = reader.positions.first().filter(|_| !reader.kind.is_group());
+        let topic = first.map(|it| it.topic.clone());
+        ReaderName { name: reader.name.clone(), kind: reader.kind, topic }
+    }
 }
 
 impl std::fmt::Display for ReaderName {

@@ -14,7 +14,7 @@ use thetis_report::{
 use super::stuck::Diagnosis;
 use super::survey::Survey;
 use super::{TransactionAborted, TransactionSummary, changes, check_exists};
-use crate::api::{Error, Page, Paging, Request, Routes};
+use crate::api::{Error, Listed, Page, Paging, Request, Routes};
 
 /// Readers that one transaction lists.
 const HELD_READERS_MAX: usize = 100;
@@ -70,6 +70,10 @@ fn producers(
         return paging.page(Vec::new(), Vec::new());
     }
     check_exists(request, topic.as_deref())?;
+    paging.page_of(request, |_| Ok(all_producers(request, topic)))
+}
+
+fn all_producers(request: &Request, topic: Option<String>) -> Listed<Producer> {
     let survey = Survey::take(request, &Query { topic, producers: true, ..Query::default() });
     let mut all = Vec::from_iter(survey.producers.into_iter().map(|(_, it)| it));
     all.retain(|it| match it.protocol {
@@ -77,12 +81,16 @@ fn producers(
         WriterProtocol::Pulsar => may_describe(request, &it.topic),
     });
     all.sort_by(|a, b| (&a.topic, a.partition, &a.id).cmp(&(&b.topic, b.partition, &b.id)));
-    paging.page(all, survey.unanswered)
+    Listed::whole(all, survey.unanswered)
 }
 
 fn list(request: &Request, params: List) -> Result<Page<TransactionSummary>, Error> {
-    let List { topic, search, hanging, stuck_after_ms, paging } = params;
-    check_exists(request, topic.as_deref())?;
+    check_exists(request, params.topic.as_deref())?;
+    params.paging.clone().page_of(request, |_| Ok(all_transactions(request, params)))
+}
+
+fn all_transactions(request: &Request, params: List) -> Listed<TransactionSummary> {
+    let List { topic, search, hanging, stuck_after_ms, .. } = params;
     let mut survey = transactions(request, &[]);
     if !survey.transactions.is_empty() {
         survey = transactions(request, &ReaderKind::ALL);
@@ -121,7 +129,7 @@ fn list(request: &Request, params: List) -> Result<Page<TransactionSummary>, Err
     if let Some(topic) = topic {
         all.retain(|it| it.transaction.partitions.iter().any(|it| it.topic == topic));
     }
-    paging.page(all, diagnosis.bounds.unanswered)
+    Listed::whole(all, diagnosis.bounds.unanswered)
 }
 
 fn abort(request: &Request, params: Abort) -> Result<TransactionAborted, Error> {

@@ -1,6 +1,7 @@
 //! The subjects of the schema registry, under the same rights as in its own API.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
 
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -14,7 +15,7 @@ use super::{
     DeletedSchemas, SchemaCheck, SchemaDetail, SchemaHistory, SchemaOwner, SchemaReference,
     SchemaSettings, SchemaSummary, SchemaVersion, choice, in_turn, summary,
 };
-use crate::api::{Code, Error, NoParams, Outcome, Request, Routes};
+use crate::api::{Code, Error, First, NoParams, Outcome, Request, Routes};
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(
@@ -131,7 +132,7 @@ impl From<registry::Error> for Error {
 }
 
 /// Does `work` on what the user may see of the registry.
-fn viewing<T>(
+pub(super) fn viewing<T>(
     request: &Request,
     work: impl FnOnce(View<'_>) -> Result<T, Error>,
 ) -> Result<T, Error> {
@@ -175,11 +176,29 @@ fn settings(view: View<'_>, subject: &Subject) -> SchemaSettings {
     }
 }
 
-pub(super) fn summaries(request: &Request) -> Result<Vec<SchemaSummary>, Error> {
+/// The first `needed` names of the subjects that contain `search`, and how many there are.
+pub(super) fn names(
+    request: &Request,
+    search: &str,
+    with_deleted: bool,
+    needed: usize,
+) -> Result<(BTreeSet<String>, usize), Error> {
+    let (mut first, mut count, mut name) = (First::new(needed), 0, String::new());
     viewing(request, |view| {
-        let one = |it: &Subject| summary(SchemaOwner::Subject, it.to_string(), &versions(view, it));
-        Ok(view.subjects(true).iter().filter_map(one).collect())
+        view.each_subject(with_deleted, |subject| {
+            name.clear();
+            write!(name, "{subject}").expect("a string can be written to");
+            if name.contains(search) {
+                first.offer(|last| name < *last, || name.clone());
+                count += 1;
+            }
+        });
+        Ok((first.items, count))
     })
+}
+
+pub(super) fn sum_up(view: View<'_>, name: &str) -> Option<SchemaSummary> {
+    summary(SchemaOwner::Subject, name.to_owned(), &versions(view, &Subject::parse(name).ok()?))
 }
 
 fn defaults(request: &Request, _: NoParams) -> Result<SchemaSettings, Error> {

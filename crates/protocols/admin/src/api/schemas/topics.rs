@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use thetis_access::Resource;
+use thetis_catalog::TopicId;
 use thetis_schema::Level;
 use thetis_schema::topic::{Listed, Schema, SchemaError, SchemaType, Schemas, Strategy};
 
@@ -131,14 +132,13 @@ fn settings(request: &Request, topic: &str) -> Result<SchemaSettings, Error> {
 
 pub(super) fn summaries(request: &Request) -> Result<Vec<SchemaSummary>, Error> {
     let catalog = &request.backend.catalog;
-    let topics = catalog.list();
-    let names = BTreeMap::from_iter(topics.iter().map(|it| (&it.id.0.as_bytes()[..], &it.name)));
     let mut all = Vec::new();
     Schemas::visit_all(&*catalog.environment().meta, |id, versions| {
-        if let Some(&name) = names.get(id).filter(|it| request.may(Resource::Topic, it)) {
+        let topic = id.try_into().ok().and_then(|id| catalog.get_by_id(TopicId::from_bytes(id)));
+        if let Some(topic) = topic.filter(|it| request.may(Resource::Topic, &it.name)) {
             all.extend(summary(
                 SchemaOwner::Topic,
-                name.clone(),
+                topic.name.clone(),
                 &Vec::from_iter(versions.iter().map(shown)),
             ));
         }
