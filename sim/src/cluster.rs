@@ -121,6 +121,22 @@ pub fn play_moves(setting: Setting) -> Outcome {
     })
 }
 
+/// Plays a history of [`play`] or of coordinators in which the journals regroup, beside moves or damaged files.
+pub(crate) fn play_regrouping(setting: Setting) -> Outcome {
+    play_steps(setting, move |site| {
+        site.shared.regroups = true;
+        match setting.seed / 2 % 4 {
+            0 => storm::play(site),
+            1 => coordinate_in_storm(site),
+            2 => coordinate_on_damage(site),
+            _ => {
+                site.add_operators();
+                storm::play(site);
+            }
+        }
+    })
+}
+
 /// Plays the history of so many nodes in three racks: they form, balance, and lose a rack.
 #[must_use]
 pub fn play_racks(setting: Setting, nodes: u32) -> Outcome {

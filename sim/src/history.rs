@@ -7,13 +7,14 @@ use std::time::Duration;
 use thetis_journal::sim::SimDisk;
 use thetis_journal::{Journal, OpenError};
 use thetis_stream::Stream;
-use thetis_types::{Offset, schedule, thread};
+use thetis_types::{Offset, Profile, schedule, thread};
 
 use crate::chance::{Tally, below, once_in, one_of, time_below};
 use crate::crew::{Crew, Rules};
 use crate::healing::heal;
 use crate::node::{Node, Trouble};
 use crate::oracle::Death;
+use crate::regrouping::regroup;
 use crate::world::World;
 
 /// How often a process that does not start is started again.
@@ -25,13 +26,28 @@ const FATES_MAX: usize = 20;
 /// Plays one history; what breaks an invariant panics.
 pub(crate) fn play(tally: Arc<Tally>) {
     let rules = if once_in(4) { Rules::SHARED } else { Rules::ALONE };
+    play_by(tally, rules, |_| {});
+}
+
+/// The same with streams in the journal, which regroups.
+pub(crate) fn play_regrouping(tally: Arc<Tally>) {
+    let rules = Rules { profiles: &[Profile::WalOnly], ..Rules::ALONE };
+    play_by(Arc::clone(&tally), rules, |crew| {
+        let (journal, tally) = (crew.node.journal.clone(), Arc::clone(&tally));
+        crew.repeat("regrouping", Duration::from_millis(100), move || regroup(&journal, &tally));
+    });
+}
+
+/// `equip` is called with each process that has its disk for itself.
+fn play_by(tally: Arc<Tally>, rules: Rules, equip: impl Fn(&mut Crew)) {
     let world = Arc::new(World::new(tally, rules.is_shared));
     let trouble = Trouble { objects: one_of(&[0, 5, 50]), meta: one_of(&[0, 20, 200]) };
     let mut death = Death::Closed;
     for _ in 0..2 + below(4) {
         let node = begin(&world, &mut death, trouble);
         look(&world, &node, death);
-        let crew = Crew::start(&world, node, rules);
+        let mut crew = Crew::start(&world, node, rules);
+        equip(&mut crew);
         thread::sleep(time_below(Duration::from_secs(10)));
         death = match rules.is_shared {
             true => replace(&world, crew, trouble, rules),

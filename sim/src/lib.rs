@@ -16,6 +16,7 @@
 //! | `healing` | the final check: all records are found, and no garbage remains |
 //! | `rot` | another final check: no damaged byte is served |
 //! | `kafka` | another kind of history: Kafka's transactions and compaction on that core |
+//! | `regrouping` | histories in which journals regroup their files |
 //! | `many` | many seeds at once |
 //! | [`cluster`] | the same for several nodes |
 //! | [`tables`] | histories of a topic's Iceberg table |
@@ -37,6 +38,7 @@ mod objects;
 mod oracle;
 mod planted;
 mod records;
+mod regrouping;
 mod rot;
 pub mod tables;
 mod world;
@@ -51,6 +53,7 @@ pub use thetis_types::schedule::Setting;
 use chance::Tally;
 pub use many::{Summary, play_many, seeds};
 pub use planted::{FAULTS, KAFKA_FAULTS, PULSAR_FAULTS};
+pub use regrouping::{REGROUP_FAULTS, play_cut_regrouping, play_regrouping};
 
 /// Seeds that are multiples of this give histories of Kafka's transactions and compaction.
 pub const KAFKA_EVERY: u64 = 10;

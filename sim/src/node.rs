@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_journal::Recovery;
 use thetis_journal::sim::SimDisk;
+use thetis_journal::{Journal, Recovery};
 use thetis_meta::faults::{FaultRates, FaultyStore};
 use thetis_object::faults::{Fate, FaultyObjects};
 use thetis_stream::{Engines, Limits, Materializing, Store};
@@ -33,6 +33,7 @@ pub(crate) struct Trouble {
 pub(crate) struct Node {
     pub(crate) store: Store,
     pub(crate) line: Arc<Line>,
+    pub(crate) journal: Journal,
     /// Its own disk.
     pub(crate) disk: SimDisk,
     pub(crate) objects: Arc<FaultyObjects>,
@@ -127,8 +128,9 @@ impl Node {
             tally: Arc::clone(&world.tally),
         });
         let device = Arc::new(Device { disk: disk.clone(), line: Arc::clone(&line) });
-        let (journal, found) =
+        let (wal, found) =
             JournalWal::open(device, journal_options()).map_err(|error| error.to_string())?;
+        let journal = wal.journal().clone();
         let object_log = ObjectWal::open(
             objects.clone(),
             records.clone(),
@@ -138,10 +140,10 @@ impl Node {
         );
         let object_log = Arc::new(object_log.map_err(|error| error.to_string())?);
         let engines =
-            Engines::new(Arc::new(Crooked(Arc::new(journal))), Some(Arc::new(Crooked(object_log))));
+            Engines::new(Arc::new(Crooked(Arc::new(wal))), Some(Arc::new(Crooked(object_log))));
         let opened = Store::open(engines, records, world.time.clone(), entropy, limits());
         let (store, _) = opened.map_err(|error| error.to_string())?;
-        Ok(Node { store, line, disk, objects, found })
+        Ok(Node { store, line, journal, disk, objects, found })
     }
 }
 

@@ -7,7 +7,10 @@ use std::hash::{BuildHasher, RandomState};
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
-use thetis_sim::{Outcome, Setting, Summary, cluster, play, play_many, seeds, tables};
+use thetis_sim::{
+    Outcome, REGROUP_FAULTS, Setting, Summary, cluster, play, play_cut_regrouping, play_many,
+    play_regrouping, seeds, tables,
+};
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::format::Writer;
 
@@ -35,7 +38,8 @@ const COORDINATORS: Kind = (cluster::play_coordinators, "coordinators");
 const PULSAR: Kind = (cluster::play_pulsar, "pulsar");
 const MOVES: Kind = (cluster::play_moves, "moves");
 const TABLES: Kind = (tables::play, "tables");
-const KINDS: [Kind; 6] = [NODE, CLUSTER, COORDINATORS, PULSAR, MOVES, TABLES];
+const REGROUPING: Kind = (play_regrouping, "regrouping");
+const KINDS: [Kind; 7] = [NODE, CLUSTER, COORDINATORS, PULSAR, MOVES, TABLES, REGROUPING];
 
 /// The kind that `THETIS_SIM_KIND` names; one node without it.
 fn chosen_kind() -> Kind {
@@ -96,6 +100,31 @@ fn no_seed_breaks_a_promise_of_coordinators() {
 #[test]
 fn no_seed_breaks_a_promise_while_partitions_move() {
     play_all(MOVES, seeds(0, cluster::MOVE_KINDS));
+}
+
+#[test]
+fn no_seed_breaks_a_promise_while_journals_regroup() {
+    let mut regrouped = [0, 0];
+    for seed in 0..8 {
+        let outcome = play_regrouping(Setting { seed, ..Setting::default() });
+        assert_eq!(outcome.failure, None, "seed {seed}");
+        regrouped[usize::from(seed % 2 == 0)] += outcome.counts.get("regrouped").unwrap_or(&0);
+    }
+    assert!(!regrouped.contains(&0), "on one node, and in a cluster: {regrouped:?}");
+}
+
+#[test]
+fn a_regrouping_outlasts_a_loss_of_power_and_each_planted_fault_is_found() {
+    let first_failure = |planted| {
+        let play = |seed| play_cut_regrouping(Setting { seed, planted, ..Setting::default() });
+        (0..400).find_map(|seed| Some((seed, play(seed).failure?)))
+    };
+    assert_eq!(first_failure(""), None);
+    for planted in REGROUP_FAULTS {
+        let (seed, failure) =
+            first_failure(planted).unwrap_or_else(|| panic!("not found: {planted}"));
+        println!("{planted}\n    seed {seed}: {:.150}", failure.lines().nth(1).unwrap_or(&failure));
+    }
 }
 
 #[test]

@@ -25,6 +25,7 @@ use super::pulsar::server::Servers;
 use crate::chance::{Tally, one_of};
 use crate::disk::{Device, Line};
 use crate::records::Records;
+use crate::regrouping::regroup;
 use crate::world::Time;
 
 /// What all machines use.
@@ -41,6 +42,8 @@ pub(super) struct Shared {
     pub(super) operators: Option<Arc<Operators>>,
     /// In histories in which nodes balance their load, and close and retire shards.
     pub(super) balancing: Option<Balancing>,
+    /// Whether the journals regroup their files.
+    pub(super) regroups: bool,
     pub(super) rack_of: fn(u32) -> Option<String>,
 }
 
@@ -92,6 +95,18 @@ fn leave(cluster: &Cluster) {
         });
         cluster.leave();
         sender.try_send(()).expect("the other thread waits for it");
+    });
+}
+
+/// Regroups the shards that a node leads until its process ends.
+fn keep_regrouping(cluster: &Arc<Cluster>, line: Arc<Line>, tally: Arc<Tally>) {
+    let cluster = Arc::downgrade(cluster);
+    thread::spawn(move || {
+        while !line.is_cut() {
+            let journals = cluster.upgrade().map(|it| it.journals()).unwrap_or_default();
+            journals.into_iter().for_each(|journal| regroup(&journal, &tally));
+            thread::sleep(Duration::from_millis(500));
+        }
     });
 }
 
@@ -166,6 +181,9 @@ impl Machine {
         assert_eq!(cluster.node(), self.node, "a number is given to one node only");
         if let Some(balancing) = shared.balancing {
             cluster.start_balancing(balancing, Arc::new(())).expect("there is room for a thread");
+        }
+        if shared.regroups {
+            keep_regrouping(&cluster, line.clone(), shared.tally.clone());
         }
         shared.clients.attend(cluster.catalog(), &line);
         if let Some(applications) = &shared.applications {

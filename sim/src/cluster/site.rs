@@ -52,6 +52,7 @@ impl Site {
             pulsar: None,
             operators: None,
             balancing: None,
+            regroups: false,
             rack_of: |_| None,
         };
         Site { shared, meta, machines: BTreeMap::new(), added: 0, partitions: 0 }
