@@ -24,7 +24,10 @@ const LONG_BUILT: [&str; 2] = ["raft-engine", "rocksdb"];
 /// Builds, then runs the bench with `arguments` in place of this process; returns only on failure.
 pub(crate) fn run(repository: &Path, arguments: &[&str]) -> Result<bool> {
     if let ["move", arguments @ ..] = arguments {
-        return run_moves(repository, arguments);
+        return run_beside_kafka(repository, "bench/moves.py", arguments);
+    }
+    if let ["aged", arguments @ ..] = arguments {
+        return run_beside_kafka(repository, "bench/aged.py", arguments);
     }
     if let ["tables", arguments @ ..] = arguments {
         return run_tables(repository, arguments);
@@ -60,34 +63,37 @@ pub(crate) fn run(repository: &Path, arguments: &[&str]) -> Result<bool> {
     Err(error).with_context(|| format!("could not start {}", bench.display()))
 }
 
-/// `bench move` is a Python program, because it measures what the client libraries do.
-fn run_moves(repository: &Path, arguments: &[&str]) -> Result<bool> {
+/// `bench move` and `bench aged` are Python programs. With `--server` they measure a server that is already built.
+fn run_beside_kafka(repository: &Path, script: &str, arguments: &[&str]) -> Result<bool> {
     tools::python_clients(repository)?;
     if !arguments.contains(&"--alone") {
         tools::kafka(repository)?;
     }
-    command::run(cargo_build(repository).args(SERVER))?;
-    let mut python = Command::new(repository.join(".tools/python/bin/python"));
-    python.arg(repository.join("bench/moves.py"));
-    python.arg("--server").arg(built(repository, "thetis")?);
+    let mut python = python(repository, script, arguments)?;
     python.arg("--jars").arg(repository.join(".tools/kafka"));
-    Err(python.args(arguments).exec()).context("could not start bench/moves.py")
+    Err(python.exec()).with_context(|| format!("could not start {script}"))
 }
 
-/// `bench tables` is one too. With `--server` it measures a server that is already built.
+/// `bench tables` is one too.
 fn run_tables(repository: &Path, arguments: &[&str]) -> Result<bool> {
     tools::python_clients(repository)?;
     tools::table_readers(repository)?;
     if !arguments.contains(&"--alone") {
         tools::iceberg(repository)?;
     }
+    let error = python(repository, "bench/tables.py", arguments)?.exec();
+    Err(error).context("could not start bench/tables.py")
+}
+
+/// The command for a script, which is told of the server. Builds that, unless `arguments` name one.
+fn python(repository: &Path, script: &str, arguments: &[&str]) -> Result<Command> {
     let mut python = Command::new(repository.join(".tools/python/bin/python"));
-    python.arg("-B").arg(repository.join("bench/tables.py"));
+    python.arg("-B").arg(repository.join(script)).args(arguments);
     if !arguments.iter().any(|it| it.starts_with("--server") || *it == "--help") {
         command::run(cargo_build(repository).args(SERVER))?;
         python.arg("--server").arg(built(repository, "thetis")?);
     }
-    Err(python.args(arguments).exec()).context("could not start bench/tables.py")
+    Ok(python)
 }
 
 /// Builds the rivals of long build, or only those that `--beside` names; returns their program.

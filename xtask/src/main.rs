@@ -34,7 +34,7 @@ usage: cargo xtask COMMAND
   tidy   check the project's rules that no compiler checks
   spec   check the specification of the cluster's protocol, and that each of its rules is needed
   experiment NAME  a long run; CONTRIBUTING.md has the options
-         seeds node|cluster|coordinators|pulsar|moves|tables  new seeds of the simulation
+         seeds node|cluster|coordinators|pulsar|moves|tables|regrouping  new seeds of the simulation
          histories kafka|pulsar|mixed|schemas  new generated histories
          answers kafka|pulsar  the same requests to Thetis and to Apache Kafka or Apache Pulsar
          repeat FILTER...  tests of the suite, again and again with new seeds
@@ -45,7 +45,7 @@ usage: cargo xtask COMMAND
   conformance pulsar  run the tests with Pulsar's clients for Python and Java
   conformance programs [NAME...]  run real programs on three nodes: quix, table-view, flink-kafka, flink-pulsar,
          mirror-maker
-  bench NAME  measure beside rivals: steady, kafka, embedded, object, recovery, move, tables; each takes --help.
+  bench NAME  measure beside rivals: steady, kafka, embedded, object, recovery, aged, move, tables; each takes --help.
          `bench plot FILE` draws what was measured. With --rivals, builds RocksDB and raft-engine too";
 
 fn main() -> ExitCode {
