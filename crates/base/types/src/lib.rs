@@ -27,6 +27,10 @@ pub mod quantity;
 pub mod recent;
 mod records;
 #[cfg(feature = "scheduled")]
+#[cfg_attr(
+    not(debug_assertions),
+    allow(unused, unreachable_pub, reason = "an optimised build has plain threads and locks")
+)]
 pub mod schedule;
 pub mod share;
 pub mod spelling;
