@@ -1,20 +1,25 @@
 //! Partitions that move to another shard: keeps one from leaving during a change, and tells its clients where to go on. The
 //! catalog does the move, and `cursors` hands the subscriptions over.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::time::Duration;
 
 use thetis_stream::error::Refusal;
 use thetis_stream::{Hold, MOVE_WAIT_MAX, Stream};
 use thetis_types::planted;
+use thetis_types::sync::Mutex;
 
 use crate::error::Refused;
 use crate::outbox::Outbox;
-use crate::runtime;
+use crate::runtime::{self, Runtime};
 use crate::settings::Urls;
 use crate::wire::{Close, Command};
 
 /// The name under which the catalog knows this protocol.
 pub(crate) const PROTOCOL: &str = "pulsar";
+
+/// How long the close of a producer waits for receipts, unless its partition has moved. Without a quorum they never come.
+const RECEIPTS_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Has a client connect a producer or consumer again. If it is told where, it does so at once and without a lookup.
 pub(crate) fn close_for(id: u64, urls: Urls) -> Close {
@@ -51,15 +56,16 @@ pub(crate) fn is_moving(stream: &Stream) -> bool {
 }
 
 /// Shared by a producer's seat and its messages that have no receipt yet. When the last of them goes, it closes a producer
-/// whose partition has moved. A client that is closed before it has its receipts sends those messages again.
+/// that has lost its seat. A client that is closed before it has its receipts sends those messages again.
 pub(crate) struct Receipts {
     outbox: Arc<Outbox>,
-    close: OnceLock<Close>,
+    close: Mutex<Option<Close>>,
+    runtime: Runtime,
 }
 
 impl Receipts {
     pub(crate) fn new(outbox: Arc<Outbox>) -> Arc<Receipts> {
-        Arc::new(Receipts { outbox, close: OnceLock::new() })
+        Arc::new(Receipts { outbox, close: Mutex::default(), runtime: Runtime::current() })
     }
 
     pub(crate) fn send(&self, response: &Command) {
@@ -68,14 +74,31 @@ impl Receipts {
 
     /// Sends `close` behind the last receipt.
     pub(crate) fn then_close(&self, close: Close) {
-        self.close.get_or_init(|| close);
+        self.close.lock().get_or_insert(close);
+    }
+
+    /// The same for the producer `id`, but within [`RECEIPTS_WAIT_MAX`].
+    pub(crate) fn close_soon(self: Arc<Self>, id: u64) {
+        self.then_close(Close::unasked(id));
+        if Arc::strong_count(&self) > 1 {
+            let receipts = Arc::downgrade(&self);
+            self.runtime.spawn(async move {
+                runtime::sleep(RECEIPTS_WAIT_MAX).await;
+                receipts.upgrade().inspect(|it| it.close_now());
+            });
+        }
+    }
+
+    fn close_now(&self) {
+        let close = self.close.lock().take();
+        if let Some(close) = close {
+            self.outbox.send(&Command::CloseProducer(close));
+        }
     }
 }
 
 impl Drop for Receipts {
     fn drop(&mut self) {
-        if let Some(close) = self.close.take() {
-            self.outbox.send(&Command::CloseProducer(close));
-        }
+        self.close_now();
     }
 }

@@ -489,8 +489,6 @@ impl Partition {
     }
 
     pub(crate) fn disconnect_producers(&self) {
-        for (_, seat) in self.producers.lock().seated.drain() {
-            seat.outbox.send(&Command::CloseProducer(Close::unasked(seat.id)));
-        }
+        self.producers.lock().seated.drain().for_each(|(_, it)| it.receipts.close_soon(it.id));
     }
 }

@@ -27,7 +27,7 @@ use crate::policies::Policies;
 use crate::reload;
 use crate::topics::partition_count;
 use crate::wire::{
-    AccessMode, Close, Command, MessageId, Producer, ProducerSuccess, Send, SendError, SendReceipt,
+    AccessMode, Command, MessageId, Producer, ProducerSuccess, Send, SendError, SendReceipt,
     ServerError, count_metadata_parts,
 };
 
@@ -230,7 +230,11 @@ impl Session {
                 send.producer_id,
                 &self.producers[&send.producer_id].name,
             );
-            self.outbox.send(&Command::CloseProducer(Close::unasked(send.producer_id)));
+            receipts.close_soon(send.producer_id);
+            // Behind the earlier receipts, and so behind the close.
+            let error = placed.err().map(|refused| answer(&send, Err(refused), &partition));
+            self.answer_later(async move { error }).await;
+            return Ok(());
         }
         self.answer_later(async move {
             let committed = match placed {

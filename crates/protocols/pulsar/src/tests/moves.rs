@@ -185,6 +185,18 @@ async fn clients_are_sent_to_the_target_behind_their_receipts() {
     assert_eq!(second.message_id, first.message_id.map(|it| wire::MessageId { entry: 1, ..it }));
 }
 
+/// As when its shard is handed over, or its leader has lost the quorum.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dismissed_producer_is_closed_behind_its_receipts_or_after_a_while() {
+    let cluster = Cluster::new().await;
+    let (partition, mut writer) = (cluster.partition(0), cluster.producer(0).await);
+    let outstanding = partition.show_producers(|seat| seat.receipts.clone());
+    partition.dismiss();
+    outstanding[0].send(&Command::Pong(wire::Nothing {}));
+    assert!(matches!(writer.receive().await, Command::Pong(_)));
+    assert!(matches!(writer.receive().await, Command::CloseProducer(_)));
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_open_transaction_goes_along() {
     let cluster = Cluster::new().await;

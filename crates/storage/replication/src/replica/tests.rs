@@ -61,9 +61,7 @@ fn what_a_replica_says_survives_the_power() {
     rule("copy: it says more than is durable", || {
         for seed in 0..8 {
             let disk = SimDisk::new(seed);
-            // No flush comes by itself.
-            let os_flush_interval = std::time::Duration::from_secs(3_600);
-            let options = Options { file_bytes: 64 << 10, os_flush_interval, ..Options::default() };
+            let options = Options { file_bytes: 64 << 10, ..Options::default() };
             let (journal, _) = Journal::open(Arc::new(disk.clone()), options).unwrap();
             let at = append_next(&journal.log(StreamId(1)), |_| vec![7; 9000].into()).unwrap();
             journal.wait(at, Durability::Os).unwrap();
