@@ -405,7 +405,7 @@ impl Wanted {
     /// converted as far as they fit.
     async fn read(&self, bytes_max: usize, fetcher: &Fetcher) -> (Vec<PartitionResult>, usize) {
         let clients = &fetcher.clients;
-        let mut budget = Budget { left: bytes_max, read: 0, takes_any: !self.is_over_quota };
+        let mut budget = Budget::new(bytes_max, !self.is_over_quota);
         let all = self.read_stored(budget, &clients.turns).await;
         let mut responses = Vec::with_capacity(all.len());
         let mut is_full = false;
@@ -482,7 +482,7 @@ impl Wanted {
                 is_near = took <= QUICK_MAX;
             }
         }
-        is_near
+        is_near || budget.left == 0
     }
 
     /// Reads the next partitions one after the other, as long as `may_read` them and that is quick. Returns whether the

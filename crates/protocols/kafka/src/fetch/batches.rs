@@ -55,6 +55,9 @@ impl Fetched {
     }
 }
 
+/// Partitions whose records may not fit before a response counts as full. Each was read in vain.
+const MISFITS_MAX: usize = 4;
+
 /// What may still be read for one response.
 #[derive(Clone, Copy)]
 pub(super) struct Budget {
@@ -62,9 +65,14 @@ pub(super) struct Budget {
     pub(super) read: usize,
     /// Whether the next batch is taken whatever its size.
     pub(super) takes_any: bool,
+    misfits: usize,
 }
 
 impl Budget {
+    pub(super) fn new(bytes: usize, takes_any: bool) -> Budget {
+        Budget { left: bytes, read: 0, takes_any, misfits: 0 }
+    }
+
     /// Takes the records of a response out of the budget, or, if they do not fit, out of the response.
     pub(super) fn take(&mut self, mut fetched: Fetched) -> Fetched {
         if let Ok(response) = &mut fetched.result {
@@ -77,6 +85,10 @@ impl Budget {
             } else {
                 response.records = Records::default();
                 fetched.unconverted = Vec::new();
+                self.misfits += 1;
+                if self.misfits == MISFITS_MAX {
+                    self.left = 0;
+                }
             }
         }
         fetched

@@ -195,6 +195,25 @@ async fn partitions_have_their_turn_when_an_answer_is_full() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_response_that_is_nearly_full_does_not_read_all_other_partitions() {
+    let mut client = Client::new(BY_ID);
+    let (name, configs) = ("wide".into(), BTreeMap::new());
+    let spec = TopicSpec { name, partitions: 50, format: Format::Kafka, configs };
+    client.topic = client.broker.catalog.create(spec).unwrap();
+    let batch = (0..50).map(|partition| append(&client.topic, partition)).max().unwrap();
+    let all_at = |offset| Vec::from_iter((0..50).map(|partition| (partition, offset)));
+    // The first use of a partition reads it, to learn its producers.
+    client.fetch(&all_at(1)).await;
+    let topic = client.topic.clone();
+    let bytes_read = || (0..50).map(|it| topic.partition(it).unwrap().bytes_read()).sum::<u64>();
+    let before = bytes_read();
+    client.bytes_max = batch + 1;
+    client.fetch(&all_at(0)).await;
+    let read = (bytes_read() - before) / batch as u64;
+    assert!((1..10).contains(&read), "{read} partitions were read");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_partition_can_be_forgotten_and_come_back() {
     let mut client = Client::new(BY_NAME);
     client.fetch(&[(0, 0), (1, 0)]).await;
