@@ -25,7 +25,8 @@ const FOLLOWER_WAIT_MAX: Duration = Duration::from_secs(SILENCE_MAX.as_secs() / 
 /// The leader's end.
 pub(crate) struct Followers {
     mirror: Arc<Mirror>,
-    sockets: BTreeMap<CopyId, Arc<dyn Socket>>,
+    /// Each with its address.
+    sockets: BTreeMap<CopyId, (String, Arc<dyn Socket>)>,
     bytes_per_second: u64,
 }
 
@@ -38,13 +39,22 @@ fn in_sync(order: &Order) -> io::Result<BTreeMap<CopyId, String>> {
     Ok(order.links.iter().map(|(replica, link)| (*replica, link.address.clone())).collect())
 }
 
+/// Waits a moment until the followers that are there have all changes so far. Returns whether they do.
+fn await_changes(mirror: &Mirror) -> bool {
+    let last = mirror.order.lock().last;
+    let is_done =
+        |order: &Order| order.links.values().all(|it| it.acked >= last || it.away.is_some());
+    mirror.wait_until(FOLLOWER_WAIT_MAX, is_done);
+    is_done(&mirror.order.lock())
+}
+
 /// Sends a request, and returns the follower's digest if it has one.
 fn ask(mut socket: &dyn Socket, request: &Request, data: &Data) -> io::Result<Option<u32>> {
     wire::send(&mut socket, request, data)?;
     match Receiver::new(socket).receive()?.0 {
         Response::Alive => Ok(None),
         Response::Regrouped { digest } => Ok(Some(digest)),
-        Response::Refused(refusal) => Err(io::Error::other(format!("a follower: {refusal}"))),
+        Response::Refused(refusal) => Err(io::Error::other(refusal.to_string())),
         response => Err(unexpected(&response)),
     }
 }
@@ -53,6 +63,10 @@ impl Followers {
     /// Has all followers begin. A node holds about as many replicas for each shard that it leads as a shard has, so they share
     /// the rate.
     pub(crate) fn begin(mirror: &Arc<Mirror>, plan: &[u8], rate: u64) -> io::Result<Followers> {
+        // A follower that has not yet sealed the newest of the files would take it for damaged.
+        if !await_changes(mirror) {
+            return Err(io::Error::new(io::ErrorKind::WouldBlock, "a replica is behind"));
+        }
         let addresses = in_sync(&mirror.order.lock())?;
         let bytes_per_second = rate / (1 + addresses.len() as u64);
         let Mirror { shard, epoch, session, .. } = **mirror;
@@ -63,7 +77,7 @@ impl Followers {
         for (replica, address) in addresses {
             let mut begin = || {
                 let socket = mirror.network.connect(&address)?;
-                followers.sockets.insert(replica, Arc::clone(&socket));
+                followers.sockets.insert(replica, (address.clone(), Arc::clone(&socket)));
                 socket.set_patience(FOLLOWER_WAIT_MAX)?;
                 ask(&*socket, &request, &plan)
             };
@@ -92,7 +106,16 @@ impl Replicas for Followers {
 
     fn digests(&mut self) -> io::Result<Vec<Option<u32>>> {
         self.check_same()?;
-        self.sockets.values().map(|it| ask(&**it, &Request::Ping, &Data::default())).collect()
+        let ask = |(address, socket): &(String, Arc<dyn Socket>)| {
+            ask(&**socket, &Request::Ping, &Data::default()).map_err(|error| {
+                let shard = self.mirror.shard.0;
+                io::Error::new(
+                    error.kind(),
+                    format!("the replica of shard {shard} at {address}: {error}"),
+                )
+            })
+        };
+        self.sockets.values().map(ask).collect()
     }
 
     fn adopt(&self, from: &str, to: &str) -> io::Result<()> {
@@ -110,15 +133,13 @@ impl Replicas for Followers {
     }
 
     fn await_adoption(&self) {
-        let last = self.mirror.order.lock().last;
-        let is_done = |link: &Link| link.acked >= last || link.away.is_some();
-        self.mirror.wait_until(FOLLOWER_WAIT_MAX, |order| order.links.values().all(is_done));
+        await_changes(&self.mirror);
     }
 }
 
 impl Drop for Followers {
     fn drop(&mut self) {
-        self.sockets.values().for_each(|socket| socket.hang_up());
+        self.sockets.values().for_each(|(_, socket)| socket.hang_up());
     }
 }
 
