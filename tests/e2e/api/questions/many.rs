@@ -57,4 +57,10 @@ fn the_metrics_keep_all_that_lag_and_the_pages_have_each_group_once() {
             by_lag.len() == GROUPS && by_lag.starts_with(&behind)
         });
     }
+
+    // A new walk does not go on where an earlier one has stopped.
+    assert_eq!(nodes[1].get("/readers?limit=3&cursor=3")["total"], GROUPS);
+    scene.command("reader delete g0");
+    nodes[1].get("/readers?limit=6");
+    assert_eq!(nodes[1].get("/readers?limit=3&cursor=6")["items"][0]["name"], all[7]);
 }

@@ -37,6 +37,8 @@ pub(super) struct Index {
     pub(super) stored_bytes: usize,
     pub(super) charge: Charge,
     pub(super) records: BTreeMap<Subject, Arc<Record>>,
+    /// How many of them have a version that is not deleted, and how many have any.
+    pub(super) listed: [usize; 2],
     entries: BTreeSet<(By, Subject, u32)>,
     /// By context.
     highest_ids: BTreeMap<Subject, u32>,
@@ -84,6 +86,10 @@ impl Index {
         let (before, after) = (Size::of(&old), Size::of(&new));
         self.stored_bytes = self.stored_bytes + after.stored_bytes - before.stored_bytes;
         self.charge.set(self.charge.bytes() + after.memory_bytes - before.memory_bytes);
+        for (count, with_deleted) in self.listed.iter_mut().zip([false, true]) {
+            let one = |record: &Record| usize::from(record.listed(with_deleted).next().is_some());
+            *count = *count + one(&new) - one(&old);
+        }
         match new.is_empty() {
             true => self.records.remove(&new.subject),
             false => self.records.insert(new.subject.clone(), Arc::new(new)),

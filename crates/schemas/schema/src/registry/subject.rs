@@ -79,6 +79,11 @@ impl Subject {
         self.name.is_empty()
     }
 
+    /// It comes after all of the default context, and before all others.
+    pub(super) fn first_of_other_contexts() -> Subject {
+        Subject { context: "\0".into(), name: "".into() }
+    }
+
     pub(super) fn whole_context(&self) -> Subject {
         Subject { context: self.context.clone(), name: Arc::default() }
     }

@@ -30,17 +30,20 @@ impl<'a> View<'a> {
     /// The subjects of all contexts, in order.
     #[must_use]
     pub fn subjects(&self, with_deleted: bool) -> Vec<Subject> {
-        let mut all = Vec::new();
-        self.each_subject(with_deleted, |it| all.push(it.clone()));
-        all
+        self.some_subjects(with_deleted, usize::MAX).0
     }
 
-    /// Shows them to `show`, which must not use the registry.
-    pub fn each_subject(&self, with_deleted: bool, show: impl FnMut(&Subject)) {
-        let index = self.registry.index.read();
-        let listed =
-            index.records.iter().filter(|(_, it)| it.listed(with_deleted).next().is_some());
-        listed.map(|(subject, _)| subject).filter(|it| self.may_list(it)).for_each(show);
+    /// The same with only the first `count` of the default context, and the number of all subjects, also of those that it may not list.
+    #[must_use]
+    pub fn some_subjects(&self, with_deleted: bool, count: usize) -> (Vec<Subject>, usize) {
+        let (index, others) = (self.registry.index.read(), Subject::first_of_other_contexts());
+        let listed = |(subject, record): (&Subject, &Arc<Record>)| {
+            let is_listed = record.listed(with_deleted).next().is_some() && self.may_list(subject);
+            is_listed.then(|| subject.clone())
+        };
+        let first = index.records.range(..&others).filter_map(listed).take(count);
+        let some = first.chain(index.records.range(&others..).filter_map(listed)).collect();
+        (some, index.listed[usize::from(with_deleted)])
     }
 
     /// The versions of a subject, oldest first.

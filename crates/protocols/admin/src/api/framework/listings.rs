@@ -24,7 +24,8 @@ const BYTES_PER_BYTE: usize = 3;
 pub struct Listings(Arc<Mutex<VecDeque<Rest>>>);
 
 struct Rest {
-    key: String,
+    /// Its list, and its position there.
+    key: (String, usize),
     items: Box<dyn Any + Send>,
     _memory: Charge,
     _expiry: Expiry,
@@ -39,12 +40,12 @@ impl Drop for Expiry {
     }
 }
 
-/// Who asks for which list, from where on.
-fn key(Request { caller, uri, .. }: &Request, start: usize) -> String {
+/// Who asks for which list.
+fn list_of(Request { caller, uri, .. }: &Request) -> String {
     let params = uri.query().unwrap_or_default().split('&');
     let params = params.filter(|it| !it.starts_with("cursor=") && !it.starts_with("limit="));
     let who = (caller.user(), caller.host(), caller.is_free(), caller.generation());
-    format!("{:?}", (who, uri.path(), Vec::from_iter(params.filter(|it| !it.is_empty())), start))
+    format!("{:?}", (who, uri.path(), Vec::from_iter(params.filter(|it| !it.is_empty()))))
 }
 
 impl Listings {
@@ -60,7 +61,7 @@ impl Listings {
         if bytes > account.free_bytes(Purpose::Caches) {
             return;
         }
-        let (key, all) = (key(request, start), Arc::downgrade(&self.0));
+        let (key, all) = ((list_of(request), start), Arc::downgrade(&self.0));
         let mut rests = self.0.lock();
         rests.retain(|it| it.key != key);
         if rests.len() == RESTS_MAX {
@@ -79,9 +80,10 @@ impl Listings {
         });
     }
 
-    /// What was kept for this request.
+    /// What was kept for this request. A first page ends the earlier walks through its list: they know an older state.
     pub(super) fn take<T: Any>(&self, request: &Request, start: usize) -> Option<T> {
-        let (key, mut rests) = (key(request, start), self.0.lock());
+        let (key, mut rests) = ((list_of(request), start), self.0.lock());
+        rests.retain(|it| start > 0 || it.key.0 != key.0);
         let place = rests.iter().position(|it| it.key == key)?;
         rests.remove(place)?.items.downcast().ok().map(|items| *items)
     }

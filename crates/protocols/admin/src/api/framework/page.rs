@@ -103,8 +103,7 @@ impl Paging {
     ) -> Result<Page<T>, Error> {
         let (start, listings) = (self.start()?, &request.backend.listings);
         request.is_list.store(true, Ordering::Relaxed);
-        let kept = (start > 0).then(|| listings.take(request, start)).flatten();
-        let (mut rest, total, unanswered) = match kept {
+        let (mut rest, total, unanswered) = match listings.take(request, start) {
             Some(kept) => kept,
             None => {
                 let Listed { mut items, total, unanswered } =

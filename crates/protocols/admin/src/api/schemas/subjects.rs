@@ -1,7 +1,6 @@
 //! The subjects of the schema registry, under the same rights as in its own API.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
 
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -15,7 +14,7 @@ use super::{
     DeletedSchemas, SchemaCheck, SchemaDetail, SchemaHistory, SchemaOwner, SchemaReference,
     SchemaSettings, SchemaSummary, SchemaVersion, choice, in_turn, summary,
 };
-use crate::api::{Code, Error, First, NoParams, Outcome, Request, Routes};
+use crate::api::{Code, Error, NoParams, Outcome, Request, Routes};
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(
@@ -183,17 +182,14 @@ pub(super) fn names(
     with_deleted: bool,
     needed: usize,
 ) -> Result<(BTreeSet<String>, usize), Error> {
-    let (mut first, mut count, mut name) = (First::new(needed), 0, String::new());
+    let is_all = search.is_empty() && request.caller.is_free();
     viewing(request, |view| {
-        view.each_subject(with_deleted, |subject| {
-            name.clear();
-            write!(name, "{subject}").expect("a string can be written to");
-            if name.contains(search) {
-                first.offer(|last| name < *last, || name.clone());
-                count += 1;
-            }
-        });
-        Ok((first.items, count))
+        let (some, all) =
+            view.some_subjects(with_deleted, if is_all { needed } else { usize::MAX });
+        let names = some.iter().map(Subject::to_string).filter(|it| it.contains(search));
+        let names = BTreeSet::from_iter(names);
+        let count = if is_all { all } else { names.len() };
+        Ok((names.into_iter().take(needed).collect(), count))
     })
 }
 
