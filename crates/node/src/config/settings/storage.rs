@@ -32,13 +32,13 @@ macro_rules! rows {
         journal_io_uring: bool { key: "journal.io_uring", flag: "journal-io-uring", default: "true" }
 
         /// Age at which small records in a full journal file are written again, partition by partition, so that reading old
-        /// records takes few requests. Records that go sooner are written only once.
+        /// records takes few requests. Records that go sooner are written only once. With 0, as soon as the file is full.
         journal_regroup_after: Duration {
             key: "journal.regroup_after", flag: "journal-regroup-after", default: "1h",
             within: (Duration::ZERO, Duration::from_secs(3_650 * 86_400)),
         }
 
-        /// Bytes a second that regrouping reads and writes together. The replicas of a shard share their leader's setting.
+        /// Bytes a second that regrouping reads and writes together; at least 1MiB. The leader of a shard divides it among the replicas.
         journal_regroup_rate: ByteSize {
             key: "journal.regroup_rate", flag: "journal-regroup-rate", default: "32MiB",
             within: (ByteSize::mib(1), ByteSize::mib(1 << 20)),

@@ -35,9 +35,9 @@ pub(super) const ROWS: &[Row] = &[
     ),
     row("GET /api/v1/readers", &[group(Describe), topic(Describe)])
         .lists()
-        .note("a text cursor needs Read on its topic"),
+        .note("a subscription needs only the right on its topic; a text cursor needs Read on it"),
     row("GET /api/v1/readers/{kind}/{name}", &[group(Describe), topic(Describe)])
-        .note("a text cursor needs Read on its topic"),
+        .note("a subscription needs only the right on its topic; a text cursor needs Read on it"),
     row("DELETE /api/v1/readers/{kind}/{name}", &[group(Delete), topic(Read)]).changes(),
     row("POST /api/v1/readers/{kind}/{name}/reset", &[group(Read), topic(Read)]).changes(),
     row("GET /api/v1/producers", &[topic(Read)])
