@@ -10,7 +10,7 @@ use thetis_e2e::wire::batch::{self, Codec, Producer, Record};
 use thetis_e2e::wire::requests::FetchLimits;
 use thetis_e2e::wire::{Connection, code};
 
-const TOPIC: &str = "orders";
+const TOPIC: &str = "aged";
 const PARTITIONS: i32 = 9;
 const RECORDS: i64 = 60;
 const RECORD_BYTES: usize = 20_000;
@@ -33,7 +33,21 @@ fn leaders(nodes: &Cluster) -> Vec<Connection> {
     })
 }
 
-fn check(nodes: &Cluster, began_ms: i64) {
+/// Writes records to all partitions in turn. Returns the time of the first.
+pub(crate) fn fill(nodes: &Cluster) -> i64 {
+    nodes[0].api().ok("POST", "/topics", Some(&json!({ "name": TOPIC, "partitions": PARTITIONS })));
+    let (began_ms, mut leaders) = (batch::now_ms(), leaders(nodes));
+    for offset in 0..RECORDS {
+        for (partition, leader) in (0..).zip(&mut leaders) {
+            let records = [record(began_ms, partition, offset)];
+            let bytes = batch::encode(&records, Codec::None, Producer::ANONYMOUS);
+            assert_eq!(leader.produce(TOPIC, partition, &bytes).expect("it runs").code, code::NONE);
+        }
+    }
+    began_ms
+}
+
+pub(crate) fn check(nodes: &Cluster, began_ms: i64) {
     for partition in 0..PARTITIONS {
         let mut next = 0;
         let mut leader = eventually("the leader serves every record", || {
@@ -58,15 +72,7 @@ fn regrouped_records_outlast_a_move_a_failover_and_lost_files() {
         .flags(["--maintenance-interval=1s", "--cluster-balance=false"])
         .cluster(3);
     nodes.await_balance();
-    nodes[0].api().ok("POST", "/topics", Some(&json!({ "name": TOPIC, "partitions": PARTITIONS })));
-    let (began_ms, mut leaders) = (batch::now_ms(), leaders(&nodes));
-    for offset in 0..RECORDS {
-        for (partition, leader) in (0..).zip(&mut leaders) {
-            let records = [record(began_ms, partition, offset)];
-            let bytes = batch::encode(&records, Codec::None, Producer::ANONYMOUS);
-            assert_eq!(leader.produce(TOPIC, partition, &bytes).expect("it runs").code, code::NONE);
-        }
-    }
+    let began_ms = fill(&nodes);
     for node in nodes.iter() {
         eventually("it has regrouped", || {
             metric(node.admin(), "thetis_journal_regrouped_bytes_total") > 0.0

@@ -15,6 +15,7 @@ use thetis_e2e::wait::{eventually, such_that};
 use thetis_e2e::{api, say};
 use thetis_text::client::Client;
 
+use crate::regrouping;
 use crate::text_writer::TextWriter;
 
 /// The variable that names the binary of the release.
@@ -167,6 +168,7 @@ fn nothing_is_lost_doubled_or_wrongly_visible() {
         move || TextWriter::run(&texts, "segment=200", &is_over)
     });
     upgrade.await_progress();
+    let aged = (!upgrade.is_from_level_0).then(|| regrouping::fill(&upgrade.nodes));
 
     upgrade.restart(0);
     upgrade.restart(1);
@@ -188,10 +190,12 @@ fn nothing_is_lost_doubled_or_wrongly_visible() {
         (0..upgrade.nodes.len()).for_each(|index| upgrade.restart(index));
     }
 
-    eventually("records are regrouped", || {
-        upgrade.await_progress();
-        upgrade.nodes.iter().any(|node| node.log().contains("regrouped old records"))
-    });
+    if let Some(began_ms) = aged {
+        eventually("the records of the release are regrouped", || {
+            upgrade.nodes.iter().any(|node| node.log().contains("regrouped old records"))
+        });
+        regrouping::check(&upgrade.nodes, began_ms);
+    }
 
     is_over.store(true, Ordering::Relaxed);
     let text = text.join().expect("it writes to the end");
