@@ -59,7 +59,7 @@ impl Shared {
                 self.roll_over(writer, file);
                 continue;
             }
-            // Nobody may have waited for anything yet; then whatever the file is made for will do.
+            // If no writer has asked for a durability yet, any kind of file will do.
             self.ask_for_file(writer, bytes, Durability::Memory, asked)?;
             return Ok(false);
         }

@@ -283,7 +283,7 @@ impl Journal {
         self.shared.handles.cache_bytes()
     }
 
-    /// Gives back as much of that as no reader holds.
+    /// Frees the part of that memory that no reader holds.
     pub fn drop_caches(&self) {
         self.shared.handles.drop_caches();
     }

@@ -364,7 +364,7 @@ impl Stream {
         })
     }
 
-    /// [`Stream::headers`] for those who need only offsets, times and sizes. The journal reads no record for that.
+    /// [`Stream::headers`] with only offsets, times and sizes. The journal reads no record for that.
     ///
     /// # Errors
     /// As [`Stream::read`].

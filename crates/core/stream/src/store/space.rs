@@ -46,7 +46,7 @@ impl Store {
         self.shared.engines.all().map(|(_, engine)| engine.cache_bytes()).sum()
     }
 
-    /// Gives that back.
+    /// Frees that memory.
     pub fn drop_caches(&self) {
         self.shared.engines.all().for_each(|(_, engine)| engine.drop_caches());
     }
