@@ -18,6 +18,7 @@ use thetis_e2e::wire::{Connection, code};
 
 use crate::figures::Watch;
 use crate::process::Process;
+use crate::tls::Tls;
 
 /// Apache Kafka with its clients, in the repository.
 pub(crate) const KAFKA_JARS: &str = ".tools/kafka/*";
@@ -92,7 +93,7 @@ pub(crate) fn start_ours(binary: &Path, dir: &Path, flags: &[&str]) -> Result<Br
 
 /// Starts a cluster of Apache Kafka, each node a broker and a controller, with its defaults: among them, that nothing is
 /// flushed. With several nodes, a record is on all of them, and acknowledged once all but one have it.
-pub(crate) fn apache(dir: &Path, nodes: usize) -> Result<Vec<Broker>> {
+pub(crate) fn apache(dir: &Path, nodes: usize, tls: Option<&Tls>) -> Result<Vec<Broker>> {
     let controllers: Vec<String> = (0..nodes).map(|_| free_address()).collect();
     let voter = |(id, address): (usize, &String)| format!("{id}@{address}");
     let voters: Vec<String> = (1..).zip(&controllers).map(voter).collect();
@@ -106,7 +107,7 @@ pub(crate) fn apache(dir: &Path, nodes: usize) -> Result<Vec<Broker>> {
     let start = |(id, controller): (usize, &String)| {
         let dir = dir.join(id.to_string());
         fs::create_dir(&dir)?;
-        start_apache(&dir, id, controller, &common)
+        start_apache(&dir, id, controller, &common, tls)
     };
     let brokers = (1..).zip(&controllers).map(start).collect::<Result<Vec<Broker>>>()?;
     await_cluster(&brokers)?;
@@ -114,12 +115,22 @@ pub(crate) fn apache(dir: &Path, nodes: usize) -> Result<Vec<Broker>> {
 }
 
 /// Starts a node without waiting for others.
-fn start_apache(dir: &Path, id: usize, controller: &str, common: &str) -> Result<Broker> {
+fn start_apache(
+    dir: &Path,
+    id: usize,
+    controller: &str,
+    common: &str,
+    tls: Option<&Tls>,
+) -> Result<Broker> {
     let address = free_address();
     let properties = dir.join("server.properties");
+    let encrypted = tls.map_or_else(String::new, |tls| {
+        let (address, file) = (&tls.addresses[id - 1], &tls.key_store);
+        format!(",SSL://{address}\nssl.keystore.type=PEM\nssl.keystore.location={file}")
+    });
     let text = format!(
         "{common}node.id={id}\nlog.dirs={}\n\
-         listeners=PLAINTEXT://{address},CONTROLLER://{controller}\n",
+         listeners=PLAINTEXT://{address},CONTROLLER://{controller}{encrypted}\n",
         dir.join("data").display()
     );
     fs::write(&properties, text)?;

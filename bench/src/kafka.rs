@@ -113,7 +113,7 @@ pub(crate) fn run(args: &KafkaArgs) -> Result<()> {
         anyhow::Ok(Ours { broker, durability, rounds: Vec::new() })
     });
     let mut sides = sides.collect::<Result<Vec<Ours>>>()?;
-    let apache = if args.alone { None } else { brokers::apache(their_dir.path(), 1)?.pop() };
+    let apache = if args.alone { None } else { brokers::apache(their_dir.path(), 1, None)?.pop() };
     for load in loads {
         let batches = load.prepare()?;
         let (mut plain, mut their) = (Vec::new(), Vec::new());

@@ -11,6 +11,7 @@ mod process;
 mod recovery;
 mod report;
 mod steady;
+mod tls;
 
 use std::path::{Path, PathBuf};
 
@@ -41,6 +42,14 @@ enum Bench {
     Plot(plot::PlotArgs),
     /// Opening again after a kill, and what idle streams cost.
     Recovery(recovery::RecoveryArgs),
+    /// The minimal server of `steady`; started by the bench itself.
+    #[command(hide = true)]
+    Minimal {
+        /// Where to listen.
+        address: String,
+        /// An empty directory.
+        dir: PathBuf,
+    },
     /// One work of one engine; started by the bench itself.
     #[command(hide = true)]
     Work {
@@ -59,6 +68,7 @@ fn main() -> Result<()> {
         Bench::Object(args) => object::run(&args),
         Bench::Plot(args) => plot::run(&args),
         Bench::Recovery(args) => recovery::run(&args),
+        Bench::Minimal { address, dir } => steady::minimal::run(&address, &dir),
         Bench::Work { work, dir } => thetis_bench::work::run(&work, &dir, embedded::open),
     }
 }

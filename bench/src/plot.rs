@@ -97,10 +97,14 @@ fn steady(lines: &[Value]) -> Result<Vec<(String, String)>> {
             y_label: "CPU s per GB written".into(),
             groups: Vec::new(),
         });
-        let rival = line["rival_name"].as_str().unwrap_or_default();
-        let sides = [(OURS, &line["ours"]), (rival, &line["rival"])].into_iter();
-        let bars = sides.filter_map(|(name, figure)| Some((name.to_owned(), figure.as_f64()?)));
-        chart.groups.push((load.to_owned(), bars.collect()));
+        // A load has a line for each side that Thetis is compared with.
+        let mut sides = vec![(line["rival_name"].as_str().unwrap_or_default(), &line["rival"])];
+        if chart.groups.last().is_none_or(|(last, _)| last != load) {
+            chart.groups.push((load.to_owned(), Vec::new()));
+            sides.insert(0, (OURS, &line["ours"]));
+        }
+        let bars = sides.into_iter().filter_map(|(name, it)| Some((name.to_owned(), it.as_f64()?)));
+        chart.groups.last_mut().expect("pushed above").1.extend(bars);
     }
     charts.into_iter().map(|(name, chart)| Ok((name, chart.draw()?))).collect()
 }

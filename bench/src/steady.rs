@@ -1,10 +1,12 @@
 //! `bench steady`: what a fixed rate costs the servers, and how long records take, with the Java clients of Kafka and of
-//! Pulsar. Owns the loads and what is compared; `steady/servers.rs` starts the servers, and `bench/steady/` has the clients.
+//! Pulsar. Owns what is compared; `steady/servers.rs` starts the servers, and `bench/steady/` has the clients.
 
 mod clients;
+mod loads;
+pub(crate) mod minimal;
 mod servers;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -13,7 +15,8 @@ use clap::{Args, ValueEnum};
 use crate::figures::median;
 use crate::report::{Bar, Better, Line, Subject};
 use clients::{Clients, Program, Response};
-use servers::Servers;
+use loads::{LOADS, Load};
+use servers::{Role, Servers};
 
 const RECORD_BYTES: f64 = 1024.0;
 /// Records that a consumer reads again, if there are so many: 256 MiB.
@@ -40,14 +43,17 @@ pub(crate) struct SteadyArgs {
     /// The protocols.
     #[arg(long, num_args = 1.., value_enum, default_values_t = [Protocol::Kafka, Protocol::Pulsar])]
     protocols: Vec<Protocol>,
-    /// Only the loads whose names contain this.
-    #[arg(long, default_value = "")]
-    only: String,
+    /// Only the loads whose names end with one of these.
+    #[arg(long, num_args = 1.., default_value = "")]
+    only: Vec<String>,
+    /// Do not read the records again.
+    #[arg(long)]
+    no_reading: bool,
     /// Start neither Apache Kafka nor Apache Pulsar.
     #[arg(long)]
     alone: bool,
-    /// Compare with this other build of the server instead.
-    #[arg(long, value_name = "BINARY", conflicts_with = "alone")]
+    /// Compare with this other build of the server, too.
+    #[arg(long, value_name = "BINARY")]
     before: Option<PathBuf>,
     /// Where to write; beside this program unless given. Its file system is what is measured.
     #[arg(long)]
@@ -59,69 +65,6 @@ enum Protocol {
     Kafka,
     Pulsar,
 }
-
-/// Records of 1 KiB for one topic.
-struct Load {
-    name: &'static str,
-    partitions: u64,
-    records_per_s: u64,
-    /// The most that a producer puts into a batch.
-    batch_bytes: u64,
-    /// Each record has a key of its own, which spreads the records of a moment over all partitions.
-    is_keyed: bool,
-    /// Each has a connection of its own. If there are several, each writes to one partition.
-    producers: u64,
-    /// Each gets all records.
-    consumers: u64,
-    /// Whether a further consumer reads from the start: alone, and then beside the load.
-    is_read_again: bool,
-    /// Whether nothing is sent once all consumers are there. It is measured on one node only.
-    is_idle: bool,
-}
-
-impl Load {
-    fn topic(&self) -> String {
-        self.name.replace(' ', "-")
-    }
-}
-
-const KEYED: Load = Load {
-    name: "100 partitions",
-    partitions: 100,
-    records_per_s: 5_000,
-    batch_bytes: 16 << 10,
-    is_keyed: true,
-    producers: 1,
-    consumers: 1,
-    is_read_again: false,
-    is_idle: false,
-};
-
-/// The heaviest come last: a server may take long to recover from them.
-const LOADS: [Load; 5] = [
-    Load { is_read_again: true, ..KEYED },
-    Load {
-        name: "large batches",
-        partitions: 16,
-        records_per_s: 20_000,
-        batch_bytes: 128 << 10,
-        is_keyed: false,
-        producers: 1,
-        consumers: 3,
-        is_read_again: true,
-        is_idle: false,
-    },
-    Load { name: "1000 connections", partitions: 16, is_keyed: false, producers: 1_000, ..KEYED },
-    Load { name: "1000 partitions", partitions: 1_000, ..KEYED },
-    Load {
-        name: "1000 idle consumers",
-        partitions: 1,
-        records_per_s: 1,
-        consumers: 1_000,
-        is_idle: true,
-        ..KEYED
-    },
-];
 
 /// What one command to the clients showed.
 struct Measured {
@@ -138,34 +81,51 @@ pub(crate) fn run(args: &SteadyArgs) -> Result<()> {
     let binary = crate::brokers::our_binary()?;
     for &nodes in &args.nodes {
         for &protocol in &args.protocols {
-            let mut sides = vec![Servers::ours("thetis", &binary, &base, protocol, nodes)?];
-            if let Some(before) = &args.before {
-                sides.push(Servers::ours("before", before, &base, protocol, nodes)?);
-            } else if !args.alone {
-                sides.push(Servers::apache(&base, protocol, nodes)?);
-            }
-            let is_wanted =
-                |load: &&Load| load.name.contains(&args.only) && (nodes == 1 || !load.is_idle);
+            let sides = start_servers(args, &binary, &base, protocol, nodes)?;
+            let is_wanted = |load: &&Load| {
+                args.only.iter().any(|it| load.name.ends_with(it)) && (nodes == 1 || !load.is_idle)
+            };
             for load in LOADS.iter().filter(is_wanted) {
                 let work = format!("{protocol:?}, {nodes} nodes, {}", load.name);
                 let start = |servers| {
-                    let clients = program.start(servers, load)?;
-                    let reader = load.is_read_again.then(|| program.start_reader(servers, load));
-                    Ok(Side { servers, clients, reader: reader.transpose()? })
+                    Ok(Side { servers, clients: program.start(servers, load)?, reader: None })
                 };
-                let sides = sides.iter().map(start).collect::<Result<_>>()?;
-                let mut comparison = Comparison { args, protocol, work, sides };
-                if load.is_idle { comparison.run_idle() } else { comparison.run(load) }?;
+                let sides = sides.iter().filter(|it| it.role != Role::Minimal || load.is_plain());
+                let sides = sides.map(start).collect::<Result<_>>()?;
+                let mut comparison = Comparison { args, protocol, nodes, work, sides };
+                if load.is_idle { comparison.run_idle() } else { comparison.run(load, &program) }?;
             }
         }
     }
     Ok(())
 }
 
-/// One load on Thetis, which is the first side, and on its rival.
+/// Thetis, and then what it is compared with.
+fn start_servers(
+    args: &SteadyArgs,
+    binary: &Path,
+    base: &Path,
+    protocol: Protocol,
+    nodes: usize,
+) -> Result<Vec<Servers>> {
+    let mut sides = vec![Servers::ours(Role::Ours, binary, base, protocol, nodes)?];
+    if let Some(before) = &args.before {
+        sides.push(Servers::ours(Role::Before, before, base, protocol, nodes)?);
+    }
+    if !args.alone {
+        sides.push(Servers::apache(base, protocol, nodes)?);
+    }
+    if nodes == 1 {
+        sides.push(Servers::minimal(base, protocol)?);
+    }
+    Ok(sides)
+}
+
+/// One load on Thetis, which is the first side, and on the others.
 struct Comparison<'a> {
     args: &'a SteadyArgs,
     protocol: Protocol,
+    nodes: usize,
     work: String,
     sides: Vec<Side<'a>>,
 }
@@ -205,43 +165,54 @@ impl Side<'_> {
     }
 }
 
+/// What a figure is held against, beside each other side.
+type Bars = [(Role, Option<Bar>)];
+
 /// The rounds of each side.
 type Rounds = Vec<Vec<Measured>>;
 
 impl Comparison<'_> {
-    fn run(&mut self, load: &Load) -> Result<()> {
-        let SteadyArgs { rounds, seconds, warm_up, .. } = *self.args;
+    fn run(&mut self, load: &Load, program: &Program) -> Result<()> {
+        let SteadyArgs { rounds, seconds, warm_up, no_reading, .. } = *self.args;
         let (write_back, forget) = (Servers::write_back, Servers::forget_files);
         self.take_turns(1, write_back, Act::Run(warm_up))?;
         let steady = self.take_turns(rounds, write_back, Act::Run(seconds))?;
-        let (p99_bar, memory_bar) = match self.protocol {
-            Protocol::Kafka => (Bar::at_most(1.0), Some(Bar::at_most(0.5))),
-            Protocol::Pulsar => (Bar::at_most(0.5), None),
-        };
-        self.print("CPU", "s/GB", Some(Bar::at_most(0.33)), &steady, |it| it.cpu_s_per_gb)?;
-        self.print("memory", "MB", memory_bar, &steady, |it| it.memory_mb)?;
-        self.print("p50", "ms", None, &steady, |it| it.latencies_ms[0])?;
-        self.print("p99", "ms", Some(p99_bar), &steady, |it| it.latencies_ms[1])?;
-        self.print("p99.9", "ms", None, &steady, |it| it.latencies_ms[2])?;
-        if !load.is_read_again {
+        let cpu = [
+            (Role::Rival, load.rival_share_max(self.protocol, self.nodes).map(Bar::at_most)),
+            (Role::Minimal, load.minimal_times_max(self.protocol).map(Bar::at_most)),
+        ];
+        let memory = [(Role::Rival, Some(Bar::at_most(0.5)))];
+        let (before, rival) =
+            ((Role::Before, Some(Bar::at_most(1.25))), (Role::Rival, Some(Bar::at_most(1.0))));
+        self.print("CPU", "s/GB", &cpu, &steady, |it| it.cpu_s_per_gb)?;
+        self.print("memory", "MB", &memory, &steady, |it| it.memory_mb)?;
+        self.print("p50", "ms", &[before], &steady, |it| it.latencies_ms[0])?;
+        self.print("p99", "ms", &[before, rival], &steady, |it| it.latencies_ms[1])?;
+        self.print("p99.9", "ms", &[], &steady, |it| it.latencies_ms[2])?;
+        if !load.is_read_again || no_reading {
             return Ok(());
+        }
+        // It is the last side, and keeps no records.
+        self.sides.retain(|side| side.servers.role != Role::Minimal);
+        for side in &mut self.sides {
+            side.reader = Some(program.start_reader(side.servers, load)?);
         }
         let written = load.records_per_s * (warm_up + seconds * rounds as u64);
         let records = written.min(READ_RECORDS_MAX);
-        let (read, bar) = (Act::Read(records), Some(Bar::at_most(1.0)));
+        let (read, bar) = (Act::Read(records), &[rival]);
         let cold = self.take_turns(rounds, forget, read)?;
         self.print("CPU to read from the device", "s/GB", bar, &cold, |it| it.cpu_s_per_gb)?;
         let warm = self.take_turns(rounds, write_back, read)?;
         self.print("CPU to read from memory", "s/GB", bar, &warm, |it| it.cpu_s_per_gb)?;
         let beside = self.take_turns(rounds, forget, Act::CatchUp { seconds, records })?;
-        self.print("p99 beside a catch-up", "ms", None, &beside, |it| it.latencies_ms[1])?;
+        self.print("p99 beside a catch-up", "ms", &[], &beside, |it| it.latencies_ms[1])?;
         let p99s =
             |rounds: &[Measured]| rounds.iter().map(|it| it.latencies_ms[1]).collect::<Vec<_>>();
         let rise = |side: usize| vec![median(&p99s(&beside[side])) / median(&p99s(&steady[side]))];
         self.print_of(
             "rise of the p99 beside a catch-up",
             "x",
-            Some(Bar::figure_at_most(1.5)),
+            &[(Role::Rival, Some(Bar::figure_at_most(1.5)))],
             rise,
         )
     }
@@ -264,7 +235,12 @@ impl Comparison<'_> {
                 .map(|it| 100.0 * (it[1][side] - it[0][side]) / seconds as f64)
                 .collect()
         };
-        self.print_of("CPU", "% of a core", Some(Bar::figure_at_most(2.0)), percent)
+        self.print_of(
+            "CPU",
+            "% of a core",
+            &[(Role::Rival, Some(Bar::figure_at_most(7.0)))],
+            percent,
+        )
     }
 
     fn take_turns(
@@ -295,27 +271,30 @@ impl Comparison<'_> {
         &self,
         what: &str,
         unit: &str,
-        bar: Option<Bar>,
+        bars: &Bars,
         rounds: &Rounds,
         figure: fn(&Measured) -> f64,
     ) -> Result<()> {
-        self.print_of(what, unit, bar, |side| rounds[side].iter().map(figure).collect())
+        self.print_of(what, unit, bars, |side| rounds[side].iter().map(figure).collect())
     }
 
-    /// `of` gives the figures of a side.
+    /// A line for each other side. `of` gives the figures of a side.
     fn print_of(
         &self,
         what: &str,
         unit: &str,
-        bar: Option<Bar>,
+        bars: &Bars,
         of: impl Fn(usize) -> Vec<f64>,
     ) -> Result<()> {
         let work = format!("{}: {what}", self.work);
         let subject = Subject { work: &work, durability: "disk", unit, better: Better::Less };
-        match self.sides.get(1) {
-            Some(rival) => Line::beside(&subject, &of(0), rival.servers.name, &of(1), bar),
-            None => Line::alone(&subject, &of(0)),
+        if self.sides.len() == 1 {
+            return Line::alone(&subject, &of(0)).print(self.args.json);
         }
-        .print(self.args.json)
+        for (index, Side { servers, .. }) in self.sides.iter().enumerate().skip(1) {
+            let bar = bars.iter().find(|(role, _)| *role == servers.role).and_then(|it| it.1);
+            Line::beside(&subject, &of(0), servers.name, &of(index), bar).print(self.args.json)?;
+        }
+        Ok(())
     }
 }

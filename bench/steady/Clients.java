@@ -3,9 +3,18 @@
 import java.util.function.Consumer;
 
 interface Clients {
-    /** One load on one topic, as `bench/src/steady.rs` describes it. */
+    /** One load on one topic, as `bench/src/steady/loads.rs` describes it. Without TLS, `certificate` is empty. */
     record Settings(
-            String address, String topic, int partitions, int rate, int batchBytes, boolean isKeyed, int producers, int consumers) {}
+            String address,
+            String topic,
+            String certificate,
+            String compression,
+            int partitions,
+            int rate,
+            int batchBytes,
+            boolean isKeyed,
+            int producers,
+            int consumers) {}
 
     /** The records of one consumer, as they arrive. */
     interface Source extends AutoCloseable {

@@ -1,4 +1,4 @@
-// Apache Kafka's Java clients, with their defaults but for the size of batches.
+// Apache Kafka's Java clients, with their defaults but for the size of batches, compression and TLS.
 
 import java.time.Duration;
 import java.util.ArrayList;
@@ -31,7 +31,7 @@ final class KafkaClients implements Clients {
             }
         }
         for (int producer = 0; producer < settings.producers(); producer++) {
-            var own = with(Map.of("batch.size", settings.batchBytes()));
+            var own = with(Map.of("batch.size", settings.batchBytes(), "compression.type", settings.compression()));
             producers.add(new KafkaProducer<>(own, new StringSerializer(), new ByteArraySerializer()));
         }
     }
@@ -40,6 +40,9 @@ final class KafkaClients implements Clients {
         Map<String, Object> all = new HashMap<>(own);
         // A thousand clients would spend their time on registering metrics.
         all.putAll(Map.of("bootstrap.servers", settings.address(), "metric.reporters", ""));
+        if (!settings.certificate().isEmpty()) {
+            all.putAll(Map.of("security.protocol", "SSL", "ssl.truststore.type", "PEM", "ssl.truststore.location", settings.certificate()));
+        }
         return all;
     }
 

@@ -8,6 +8,7 @@
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.nio.ByteBuffer;
+import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.BitSet;
@@ -20,11 +21,12 @@ import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
 
 final class Load {
-    private static final int RECORD_BYTES = 1024;
+    static final int RECORD_BYTES = 1024;
     /** A record begins with its number and the time at which it was due. */
     private static final int HEADER_BYTES = 16;
+    /** The rest is one of so many pieces of text, which do not overlap. */
     private static final int FILLERS = 4096;
-    private static final byte[] FILLER = new byte[FILLERS + RECORD_BYTES];
+    private static final byte[] FILLER = events(FILLERS * RECORD_BYTES);
     /** A shorter sleep would cost the servers their processors. It adds to the latency of all of them alike. */
     private static final long SLEEP_NANOS_MIN = 500_000;
     private static final long PATIENCE_SECONDS = 170;
@@ -44,11 +46,18 @@ final class Load {
 
     public static void main(String[] arguments) throws Exception {
         Thread.setDefaultUncaughtExceptionHandler((thread, error) -> fail(error));
-        new Random(1).nextBytes(FILLER);
-        int[] numbers = Arrays.stream(arguments).skip(3).mapToInt(Integer::parseInt).toArray();
+        int[] numbers = Arrays.stream(arguments).skip(5).mapToInt(Integer::parseInt).toArray();
         var settings = new Clients.Settings(
-                arguments[1], arguments[2], numbers[0], numbers[1], numbers[2], numbers[3] != 0, numbers[4], numbers[5]);
-        var load = new Load(settings, arguments[0].equals("Kafka") ? new KafkaClients(settings) : new PulsarClients(settings));
+                arguments[1], arguments[2], arguments[3], arguments[4],
+                numbers[0], numbers[1], numbers[2], numbers[3] != 0, numbers[4], numbers[5]);
+        var load = new Load(settings, switch (arguments[0]) {
+            case "Kafka" -> new KafkaClients(settings);
+            case "Pulsar" -> new PulsarClients(settings);
+            // The default times for which their producers gather records.
+            case "MinimalKafka" -> new MinimalClients(settings, 5);
+            case "MinimalPulsar" -> new MinimalClients(settings, 1);
+            default -> throw new IllegalArgumentException("there are no clients " + arguments[0]);
+        });
         for (int consumer = 0; consumer < settings.consumers(); consumer++) {
             load.follow(consumer);
         }
@@ -57,6 +66,20 @@ final class Load {
             System.out.println(load.obey(line.split(" ")));
         }
         Runtime.getRuntime().halt(0);
+    }
+
+    /** Events in JSON, so that compression has usual work. */
+    private static byte[] events(int bytes) {
+        var random = new Random(1);
+        var text = new StringBuilder();
+        String[] states = {"created", "paid", "packed", "shipped", "delivered", "returned"};
+        while (text.length() < bytes) {
+            text.append("{\"order\":").append(random.nextInt(100_000_000));
+            text.append(",\"customer\":\"").append(Integer.toHexString(random.nextInt()));
+            text.append("\",\"state\":\"").append(states[random.nextInt(states.length)]);
+            text.append("\",\"currency\":\"EUR\",\"amount_cents\":").append(random.nextInt(100_000)).append('}');
+        }
+        return text.toString().getBytes(StandardCharsets.US_ASCII);
     }
 
     static void fail(Throwable error) {
@@ -86,7 +109,7 @@ final class Load {
                 LockSupport.parkNanos(Math.max(left, SLEEP_NANOS_MIN));
             }
             var value = ByteBuffer.allocate(RECORD_BYTES).putLong(sent).putLong(due);
-            clients.send(sent, value.put(FILLER, (int) (sent % FILLERS), RECORD_BYTES - HEADER_BYTES).array());
+            clients.send(sent, value.put(FILLER, (int) (sent % FILLERS) * RECORD_BYTES, RECORD_BYTES - HEADER_BYTES).array());
             sent++;
         }
         if (!round.missing().await(PATIENCE_SECONDS, TimeUnit.SECONDS)) {
@@ -146,7 +169,7 @@ final class Load {
     /** The number of a record that is whole and has not come before. */
     private static int check(byte[] value, BitSet seen) {
         int number = Math.toIntExact(ByteBuffer.wrap(value).getLong());
-        int filler = number % FILLERS;
+        int filler = number % FILLERS * RECORD_BYTES;
         boolean isWhole = Arrays.equals(value, HEADER_BYTES, value.length, FILLER, filler, filler + RECORD_BYTES - HEADER_BYTES);
         if (!isWhole || seen.get(number)) {
             throw new IllegalStateException("record " + number + (isWhole ? " came twice" : " is damaged"));

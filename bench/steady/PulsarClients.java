@@ -1,8 +1,10 @@
-// Apache Pulsar's Java client, with its defaults but for the size of batches. The topic exists already.
+// Apache Pulsar's Java client, with its defaults but for the size of batches, compression and TLS. The topic exists already.
 
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Locale;
 import java.util.concurrent.TimeUnit;
+import org.apache.pulsar.client.api.CompressionType;
 import org.apache.pulsar.client.api.Consumer;
 import org.apache.pulsar.client.api.ConsumerBuilder;
 import org.apache.pulsar.client.api.Message;
@@ -35,13 +37,17 @@ final class PulsarClients implements Clients {
         for (int producer = 0; producer < settings.producers(); producer++) {
             String topic = settings.topic() + (areMany ? "-partition-" + producer % settings.partitions() : "");
             var builder = theirs.newProducer().topic(topic).batchingMaxBytes(settings.batchBytes());
+            builder.compressionType(CompressionType.valueOf(settings.compression().toUpperCase(Locale.ROOT)));
+            // By default, a batch of less than 4 KiB is not compressed.
+            builder.compressionMinMsgBodySize(0);
             producers.add(builder.blockIfQueueFull(true).sendTimeout(0, TimeUnit.SECONDS).create());
         }
     }
 
     private PulsarClient connect(int connections) throws PulsarClientException {
         return PulsarClient.builder()
-                .serviceUrl("pulsar://" + settings.address())
+                .serviceUrl((settings.certificate().isEmpty() ? "pulsar://" : "pulsar+ssl://") + settings.address())
+                .tlsTrustCertsFilePath(settings.certificate())
                 .connectionsPerBroker(connections)
                 .operationTimeout(OPERATION_TIMEOUT_SECONDS, TimeUnit.SECONDS)
                 .build();

@@ -43,9 +43,7 @@ pub(crate) fn run(repository: &Path, arguments: &[&str]) -> Result<bool> {
         Some(&"steady") => {
             tools::kafka(repository)?;
             tools::pulsar(repository, "client")?;
-            let needs_no_rival =
-                |it: &&str| matches!(*it, "--alone" | "--help") || it.starts_with("--before");
-            if !arguments.iter().any(needs_no_rival) {
+            if !arguments.iter().any(|it| matches!(*it, "--alone" | "--help")) {
                 tools::pulsar(repository, "broker")?;
             }
             build.args(SERVER);

@@ -11,8 +11,9 @@ use tempfile::TempDir;
 use thetis_e2e::driver::Driver;
 use thetis_e2e::repository;
 
-use super::servers::Servers;
-use super::{Load, Protocol};
+use super::Protocol;
+use super::loads::Load;
+use super::servers::{Role, Servers};
 
 /// The clients share their processors with the servers. The second compiler would take them in the middle of a round.
 const JVM: [&str; 4] = ["-Xms1G", "-Xmx2G", "-XX:+UseParallelGC", "-XX:TieredStopAtLevel=1"];
@@ -74,7 +75,13 @@ impl Program {
         let mut java = Command::new("nice");
         java.args(["-n", niceness, "java"]).args(JVM).arg("-cp");
         java.arg(std::env::join_paths([self.0.path().to_owned(), jars(servers.protocol)])?);
-        java.args(["Load", &format!("{:?}", servers.protocol), &servers.address, &load.topic()]);
+        let prefix = if servers.role == Role::Minimal { "Minimal" } else { "" };
+        let (address, certificate) = match load.is_encrypted {
+            true => (&servers.tls.addresses[0], &*servers.tls.certificate),
+            false => (&servers.address, ""),
+        };
+        java.args(["Load", &format!("{prefix}{:?}", servers.protocol), address, &load.topic()]);
+        java.args([certificate, load.compression]);
         let Load { partitions, records_per_s, batch_bytes, is_keyed, producers, consumers, .. } =
             *load;
         let numbers =

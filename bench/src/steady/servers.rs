@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -11,19 +12,34 @@ use tempfile::TempDir;
 use thetis_e2e::pulsar;
 use thetis_e2e::server::free_address;
 
-use super::Protocol;
+use super::{Protocol, minimal};
 use crate::brokers::{self, Broker};
 use crate::process::Process;
+use crate::tls::Tls;
 
 /// The pause between two looks at whether Apache Pulsar is ready.
 const LOOK: Duration = Duration::from_millis(500);
 
+/// What a side is in a comparison.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    Ours,
+    /// Another build of Thetis.
+    Before,
+    /// Apache Kafka or Apache Pulsar.
+    Rival,
+    /// See [`minimal`].
+    Minimal,
+}
+
 /// One node or a cluster; killed when dropped.
 pub(super) struct Servers {
+    pub(super) role: Role,
     pub(super) name: &'static str,
     pub(super) protocol: Protocol,
     /// Where clients of the protocol begin.
     pub(super) address: String,
+    pub(super) tls: Tls,
     /// Where Pulsar's topics are created.
     http: Option<String>,
     processes: Vec<Process>,
@@ -33,22 +49,37 @@ pub(super) struct Servers {
 impl Servers {
     /// A build of Thetis with its defaults: it flushes before it responds.
     pub(super) fn ours(
-        name: &'static str,
+        role: Role,
         binary: &Path,
         base: &Path,
         protocol: Protocol,
         nodes: usize,
     ) -> Result<Servers> {
         let dir = tempfile::tempdir_in(base)?;
-        let listeners: Vec<[String; 2]> =
-            (0..nodes).map(|_| [free_address(), free_address()]).collect();
+        let tls = Tls::create(dir.path(), nodes)?;
+        let Tls { certificate, key, .. } = &tls;
+        let listeners = |encrypted: &String| {
+            let of_kafka = format!("TLS=SSL://{encrypted}?certificate={certificate}&key={key}");
+            [free_address(), free_address(), of_kafka]
+        };
+        let listeners: Vec<[String; 3]> = tls.addresses.iter().map(listeners).collect();
         let flags = |node: usize| {
-            let [address, http] = &listeners[node];
-            vec!["--pulsar", address, "--pulsar-http", http]
+            let [address, http, of_kafka] = &listeners[node];
+            let mut flags = vec!["--pulsar", address, "--pulsar-http", http];
+            match protocol {
+                Protocol::Kafka => flags.extend(["--kafka-listeners", of_kafka]),
+                Protocol::Pulsar => {
+                    flags.extend(["--pulsar-tls", &tls.addresses[node]]);
+                    flags.extend(["--pulsar-tls-certificate-file", certificate]);
+                    flags.extend(["--pulsar-tls-key-file", key]);
+                }
+            }
+            flags
         };
         let brokers = brokers::ours(binary, dir.path(), nodes, &flags)?;
-        let servers = Servers::of_kafka(name, brokers, dir);
-        let [address, http] = listeners[0].clone();
+        let name = if role == Role::Ours { "thetis" } else { "before" };
+        let servers = Servers::of_kafka(role, name, brokers, tls, dir);
+        let [address, http, _] = listeners[0].clone();
         Ok(match protocol {
             Protocol::Kafka => servers,
             Protocol::Pulsar => Servers { protocol, address, http: Some(http), ..servers },
@@ -58,29 +89,57 @@ impl Servers {
     /// Apache Kafka, which does not flush, or Apache Pulsar, which does.
     pub(super) fn apache(base: &Path, protocol: Protocol, nodes: usize) -> Result<Servers> {
         let dir = tempfile::tempdir_in(base)?;
+        let tls = Tls::create(dir.path(), nodes)?;
         if protocol == Protocol::Pulsar {
-            return Servers::apache_pulsar(dir, nodes);
+            return Servers::apache_pulsar(dir, nodes, tls);
         }
-        let brokers = brokers::apache(dir.path(), nodes)?;
-        Ok(Servers::of_kafka("apache-kafka(os)", brokers, dir))
+        let brokers = brokers::apache(dir.path(), nodes, Some(&tls))?;
+        Ok(Servers::of_kafka(Role::Rival, "apache-kafka(os)", brokers, tls, dir))
     }
 
-    fn of_kafka(name: &'static str, brokers: Vec<Broker>, dir: TempDir) -> Servers {
+    /// The minimal server. Its clients send as often as those of `protocol`.
+    pub(super) fn minimal(base: &Path, protocol: Protocol) -> Result<Servers> {
+        let (dir, address) = (tempfile::tempdir_in(base)?, free_address());
+        let mut command = Command::new(std::env::current_exe()?);
+        command.args(["minimal", &address]).arg(dir.path());
+        let is_ready = |log: &str| log.contains(minimal::READY);
+        let process = Process::start(&mut command, &dir.path().join("log"), is_ready)?;
+        let (brokers, no_tls) = (vec![Broker { process, address }], Tls::create(dir.path(), 0)?);
+        Ok(Servers {
+            protocol,
+            ..Servers::of_kafka(Role::Minimal, "minimal", brokers, no_tls, dir)
+        })
+    }
+
+    fn of_kafka(
+        role: Role,
+        name: &'static str,
+        brokers: Vec<Broker>,
+        tls: Tls,
+        dir: TempDir,
+    ) -> Servers {
         let address = brokers[0].address.clone();
         let processes = brokers.into_iter().map(|broker| broker.process).collect();
-        Servers { name, protocol: Protocol::Kafka, address, http: None, processes, dir }
+        Servers { role, name, protocol: Protocol::Kafka, address, tls, http: None, processes, dir }
     }
 
     /// One process with one broker and a bookie for each node. That is lighter than a real cluster.
-    fn apache_pulsar(dir: TempDir, nodes: usize) -> Result<Servers> {
+    fn apache_pulsar(dir: TempDir, nodes: usize, tls: Tls) -> Result<Servers> {
         let (address, http) = (free_address(), free_address());
         let mut java = pulsar::command_with_bookies(dir.path(), &address, &http, nodes);
+        let Tls { addresses, certificate, key, .. } = &tls;
+        let port = addresses[0].trim_start_matches("127.0.0.1:");
+        writeln!(
+            fs::File::options().append(true).open(dir.path().join("broker.conf"))?,
+            "brokerServicePortTls={port}\ntlsCertificateFilePath={certificate}\ntlsKeyFilePath={key}"
+        )?;
         let process = Process::start(&mut java, &dir.path().join("log"), |_log| {
             std::thread::sleep(LOOK);
             pulsar::is_ready(&http)
         })?;
-        let (name, protocol) = ("apache-pulsar", Protocol::Pulsar);
-        Ok(Servers { name, protocol, address, http: Some(http), processes: vec![process], dir })
+        let brokers = vec![Broker { process, address }];
+        let servers = Servers::of_kafka(Role::Rival, "apache-pulsar", brokers, tls, dir);
+        Ok(Servers { protocol: Protocol::Pulsar, http: Some(http), ..servers })
     }
 
     /// Creates the topic if the protocol's clients cannot.
