@@ -4,6 +4,8 @@
 //! a header of sixteen bytes, then blocks with their length in front. Both are read; the framing is
 //! written, as Java clients expect it.
 
+mod small;
+
 use std::io::{self, Read, Write};
 
 use bytes::Bytes;
@@ -30,6 +32,9 @@ const ZSTD_LEVEL: i32 = 3;
 /// Expands `body` to at most `bytes_max` bytes. Not compressed records are passed on, whatever
 /// their size: they take no new memory.
 pub(super) fn decompress(codec: Codec, body: Bytes, bytes_max: usize) -> Result<Bytes, BatchError> {
+    if let Some(expanded) = small::decompress(codec, &body, bytes_max) {
+        return Ok(expanded);
+    }
     let failed = |source| BatchError::Compression { codec, source };
     match codec {
         Codec::None => Ok(body),
