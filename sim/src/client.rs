@@ -102,6 +102,7 @@ impl Client {
                     let is_there = expected.is_none_or(|at| at == appending.range().start);
                     assert!(is_there, "ONE-HEAD: appended at another offset than expected");
                     if once_in(2) {
+                        crate::event_loop::enter();
                         appending.start();
                     }
                     started.push((sent, appending));

@@ -29,6 +29,7 @@ pub mod cluster;
 mod crew;
 mod crooked;
 mod disk;
+mod event_loop;
 mod healing;
 mod history;
 mod kafka;

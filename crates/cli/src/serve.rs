@@ -90,8 +90,7 @@ fn run_with(load: Load, json: bool, warnings: &[String]) -> Result<Exit, Failure
         tracing::warn!("{variable}");
     }
     let run = || {
-        let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| {
+        let runtime = thetis_net::runtime::start().map_err(|error| {
             Failure::new(Exit::Failed, format!("could not start threads: {error}"))
         })?;
         let served = runtime.block_on(serve(config, json, reload));

@@ -55,9 +55,6 @@ struct Shared {
     protocols: Mutex<Vec<Arc<Counts>>>,
     /// Connections so far; orders them by age.
     places: AtomicU64,
-    /// Connections so far that may wait for appends, and the one that did last.
-    numbers: AtomicU64,
-    last_to_wait: AtomicU64,
     /// Held by the one request that parses large schemas.
     parser: Semaphore,
 }
@@ -110,8 +107,6 @@ impl Clients {
             open: AtomicUsize::new(0),
             protocols: Mutex::default(),
             places: AtomicU64::new(0),
-            numbers: AtomicU64::new(0),
-            last_to_wait: AtomicU64::new(0),
             parser: Semaphore::new(1),
         };
         Clients {
@@ -182,12 +177,6 @@ impl Clients {
         self.turns.long(work).await
     }
 
-    /// What one more connection tells others by.
-    pub(crate) fn waits(&self) -> Waits {
-        let number = self.shared.numbers.fetch_add(1, Ordering::Relaxed) + 1;
-        Waits { number, shared: Arc::clone(&self.shared) }
-    }
-
     /// The gate of one listener, which lets in `max` clients, and no more than there may be of all.
     pub(crate) fn gate(&self, protocol: &'static str, max: usize, kind: Kind) -> Gate {
         let counts = Arc::new(Counts {
@@ -219,21 +208,6 @@ impl Shared {
     fn logins(&self) -> usize {
         let protocols = self.protocols.lock();
         protocols.iter().filter(|it| it.needs_login).map(|it| it.newcomers.lock().len()).sum()
-    }
-}
-
-/// Tells whether one connection waits for appends alone.
-#[derive(Debug)]
-pub(crate) struct Waits {
-    /// Never zero.
-    number: u64,
-    shared: Arc<Shared>,
-}
-
-impl Waits {
-    /// Notes that the connection waits for an append; whether no other did since it last waited.
-    pub(crate) fn are_alone(&self) -> bool {
-        self.shared.last_to_wait.swap(self.number, Ordering::Relaxed) == self.number
     }
 }
 
@@ -444,14 +418,6 @@ mod tests {
     fn storage_keeps_its_share_of_descriptors() {
         let max = |files_max| Clients::of_descriptors(files_max).max();
         assert_eq!([max(64), max(1024), max(1 << 20)], [32, 512, (1 << 20) - 512]);
-    }
-
-    #[test]
-    fn whoever_waits_twice_in_a_row_is_alone() {
-        let clients = Clients::default();
-        let (first, second) = (clients.waits(), clients.waits());
-        let alone = [&first, &first, &second, &first, &first].map(Waits::are_alone);
-        assert_eq!(alone, [false, true, false, false, true]);
     }
 
     #[test]

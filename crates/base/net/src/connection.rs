@@ -63,6 +63,14 @@ impl Connection {
         }
     }
 
+    /// Has the system acknowledge what has arrived. A client that sends a length and a body in two pieces, and delays small
+    /// packets, holds the body back until then: some 40 ms. For a session that waits for the rest of a request.
+    pub fn acknowledge_at_once(&mut self) {
+        // Without it the client is slower, not wrong.
+        #[cfg(target_os = "linux")]
+        let _ = rustix::net::sockopt::set_tcp_quickack(&*self.socket(), true);
+    }
+
     /// Whether the other side has neither ended the connection nor said something unasked.
     pub fn is_open(&mut self) -> bool {
         let mut byte = [0];

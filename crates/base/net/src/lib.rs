@@ -1,8 +1,7 @@
 //! The TCP listener that all protocols use: it limits the number of connections, adds TLS, and stops in order.
-//! Also the HTTP layer over it, the port between nodes, the blocking socket of clients, and which protocol a peer speaks,
+//! Also the runtime of a node, the HTTP layer, the port between nodes, the blocking socket of clients, and which protocol a peer speaks,
 //! told by its first bytes.
 
-mod attended;
 mod clients;
 mod connection;
 pub mod descriptors;
@@ -15,12 +14,13 @@ pub mod peer;
 mod presence;
 mod protocol;
 mod repoll;
+pub mod runtime;
 mod socket;
+mod standing;
 pub mod tls;
 mod turns;
 pub mod usage;
 
-pub use attended::Attended;
 pub use clients::{Clients, Connected};
 pub use connection::Connection;
 pub use listener::{Options, Serving, Source, serve, serve_clients, told_to_stop};
@@ -28,4 +28,5 @@ pub use newcomer::{LOGIN_BYTES_MAX, LOGIN_TIME_MAX, LOGINS_MAX, Newcomer};
 pub use presence::Presence;
 pub use protocol::{FIRST_BYTES, Protocol};
 pub use socket::Socket;
+pub use standing::Standing;
 pub use turns::Turns;

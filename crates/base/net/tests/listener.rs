@@ -14,9 +14,7 @@ use rcgen::{
 use rustls::pki_types::ServerName;
 use tempfile::TempDir;
 use thetis_net::tls::{self, Tls, TlsFault, Verdict};
-use thetis_net::{
-    Attended, Clients, Connection, LOGIN_BYTES_MAX, Newcomer, Options, serve_clients,
-};
+use thetis_net::{Clients, Connection, LOGIN_BYTES_MAX, Newcomer, Options, serve_clients};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -99,7 +97,7 @@ impl Echo {
 }
 
 async fn echo(
-    connection: Connection,
+    mut connection: Connection,
     _: SocketAddr,
     mut stop: watch::Receiver<bool>,
 ) -> std::io::Result<()> {
@@ -110,8 +108,7 @@ async fn echo(
         #[cfg(target_os = "linux")]
         assert_eq!(socket2::SockRef::from(socket).tcp_notsent_lowat().unwrap(), 64 << 10);
     }
-    let connection = Attended::new(connection, &Clients::default());
-    let (mut connection, mut buffer) = (&connection, BytesMut::new());
+    let mut buffer = BytesMut::new();
     loop {
         connection.acknowledge_at_once();
         let read = tokio::select! {
@@ -233,48 +230,6 @@ async fn stopping_ends_sessions_and_handshakes() {
     server.stop().await;
     assert!(matches!(silent.read(&mut [0]).await, Ok(0) | Err(_)));
     assert!(TcpStream::connect(address).await.is_err());
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn an_attended_connection_carries_the_same_bytes() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-    let accepted = Connection::Plain(listener.accept().await.unwrap().0);
-    let clients = Clients::default();
-    let connection = Attended::new(accepted, &clients);
-    let mut connection = &connection;
-    let (mut reads, mut writes) = client.into_split();
-    // More than fits the socket, or is read at a time.
-    let large: Vec<u8> = (0..10_000_000_u32).map(|at| (at % 251) as u8).collect();
-    let requests = [b"now".to_vec(), large, b"later".to_vec()];
-    let said = requests.concat();
-    let client = tokio::spawn(async move {
-        for request in requests {
-            let mut answer = vec![0; request.len()];
-            let (wrote, read) =
-                tokio::join!(writes.write_all(&request), reads.read_exact(&mut answer));
-            wrote.and(read).unwrap();
-            assert!(answer == request);
-            // Longer than a thread waits.
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    });
-    let (mut heard, mut buffer) = (Vec::new(), BytesMut::new());
-    assert!(!connection.attend(true).unwrap(), "nothing is known of others before it waits");
-    loop {
-        assert!(connection.attend(true).unwrap());
-        buffer.reserve(64 << 10);
-        if connection.read_buf(&mut buffer).await.unwrap() == 0 {
-            break;
-        }
-        heard.extend_from_slice(&buffer);
-        connection.write_all(&buffer).await.unwrap();
-        buffer.clear();
-    }
-    assert!(connection.attend(true).unwrap());
-    assert!(connection.has_more(), "the end has arrived, and is still there");
-    client.await.unwrap();
-    assert!(heard == said);
 }
 
 /// `openssl req -x509` marks every certificate as one of an authority.

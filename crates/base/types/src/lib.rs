@@ -16,6 +16,7 @@ pub mod clock;
 mod durability;
 mod entry;
 mod error;
+pub mod event_loop;
 mod head;
 pub mod heap;
 mod ids;

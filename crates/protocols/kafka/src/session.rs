@@ -4,15 +4,13 @@
 //! see: a Produce request hands its batches to the streams as soon as it has arrived, as long as
 //! only Produce requests are unanswered before it, so that several share a flush.
 //!
-//! A producer that waits for each response before it asks again, and is the only one, is served by one thread
-//! ([`Attended`]), which flushes and answers itself.
-//!
 //! A Produce request over the limit is refused in a response ([`oversized`]); any other ends the connection.
 //!
 //! Each request is charged to the node's memory until its response is encoded ([`decode`]).
 //!
 //! Owns neither what a request means ([`crate::api`]) nor how it is written ([`crate::wire`]).
 
+mod arrivals;
 mod decode;
 mod login;
 mod oversized;
@@ -27,13 +25,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use parking_lot::Mutex;
 use thetis_access::Caller;
 use thetis_net::memory::{PACE_INTERVAL, TooSlow};
-use thetis_net::{Attended, Connection, LOGIN_BYTES_MAX, Newcomer, Protocol};
-use tokio::io::{AsyncRead, AsyncReadExt};
+use thetis_net::{Connection, LOGIN_BYTES_MAX, Newcomer, Protocol};
+use tokio::io::AsyncRead;
 use tokio::sync::{Notify, mpsc, watch};
 
+use arrivals::{Arrivals, READ_BYTES};
 use decode::{Encoded, USUAL_ELEMENTS_MAX};
 use login::{Login, UNFRAMED};
 use responses::Responses;
@@ -53,15 +51,6 @@ use crate::zones::zone_in;
 
 /// Requests of one connection that may wait for their responses.
 const OUTSTANDING_MAX: usize = 64;
-
-/// Requests that came one by one, each after the response to the one before, upon which the next one is expected to.
-const IN_TURN_MIN: usize = 4;
-
-/// A request that comes later than this after the last response is not sent in turn, but at the client's own pace.
-const IN_TURN_PAUSE_MAX: Duration = Duration::from_millis(1);
-
-/// Room made for arriving bytes at a time.
-const READ_BYTES: usize = 64 << 10;
 
 /// Bytes of a large request that arrive before it gets memory, so that announcing one holds none.
 const FIRST_BYTES: usize = 16 << 10;
@@ -178,8 +167,8 @@ pub(crate) async fn run(
 ) -> Result<(), SessionError> {
     let consumer = Consumer::default();
     let login = Login::new(&broker, &listener, connection.subject(), peer.ip());
+    let (reader, writer) = tokio::io::split(connection);
     let responses = Responses {
-        connection: Attended::new(connection, &broker.settings.clients),
         broker,
         listener,
         waiting: AtomicUsize::new(0),
@@ -188,24 +177,14 @@ pub(crate) async fn run(
         load: Arc::default(),
         current: consumer.charge().clone(),
         mute: Mute::default(),
-        responded_at: Mutex::default(),
     };
     let (send, receive) = mpsc::channel(OUTSTANDING_MAX);
     let (gate, throttle) = (Gate::default(), Throttle::default());
-    let requests = Requests {
-        responses: &responses,
-        peer,
-        newcomer,
-        login,
-        gate,
-        throttle,
-        consumer,
-        send,
-        in_turn: 0,
-    };
-    let writes = responses.write_all(receive);
+    let requests =
+        Requests { responses: &responses, peer, newcomer, login, gate, throttle, consumer, send };
+    let writes = responses.write_all(receive, writer);
     tokio::pin!(writes);
-    let reads = requests.read(stop);
+    let reads = requests.read(reader, stop);
     tokio::pin!(reads);
     let served = async {
         tokio::select! {
@@ -236,41 +215,18 @@ struct Requests<'a> {
     throttle: Throttle,
     consumer: Consumer,
     send: mpsc::Sender<Outstanding>,
-    /// How many came one by one, up to the last.
-    in_turn: usize,
-}
-
-/// What a client sends.
-struct Arrivals<R> {
-    reader: R,
-    /// Bytes that arrived and were not taken yet.
-    buffer: BytesMut,
-    stop: watch::Receiver<bool>,
-    idle_max: Duration,
-}
-
-impl<R: AsyncRead + Unpin> Arrivals<R> {
-    /// Waits until more has arrived; false when nothing more will, or the node stops.
-    async fn more(&mut self) -> Result<bool, SessionError> {
-        self.buffer.reserve(READ_BYTES);
-        let reading = tokio::time::timeout(self.idle_max, self.reader.read_buf(&mut self.buffer));
-        tokio::select! {
-            () = thetis_net::told_to_stop(&mut self.stop) => Ok(false),
-            arrived = reading => match arrived {
-                Ok(count) => Ok(count? > 0),
-                Err(_elapsed) => Err(SessionError::Idle(self.idle_max)),
-            },
-        }
-    }
 }
 
 impl Requests<'_> {
-    async fn read(mut self, stop: watch::Receiver<bool>) -> Result<(), SessionError> {
+    async fn read(
+        mut self,
+        reader: impl AsyncRead + Unpin,
+        stop: watch::Receiver<bool>,
+    ) -> Result<(), SessionError> {
         let Settings { connection_idle_max: idle_max, request_bytes_max, .. } =
             self.responses.broker.settings;
         let idle_max = if self.responses.listener.is_for_nodes { NODE_IDLE_MAX } else { idle_max };
-        let reader = &self.responses.connection;
-        let mut arrivals = Arrivals { reader, buffer: BytesMut::new(), stop, idle_max };
+        let mut arrivals = Arrivals::new(reader, stop, idle_max);
         loop {
             if !self.responses.mute.ended(&self.responses.broker, &mut arrivals.stop).await {
                 return Ok(());
@@ -281,7 +237,7 @@ impl Requests<'_> {
             }
             let bytes_max = self.newcomer.request_bytes_max(request_bytes_max);
             let is_open = match split_frame(&mut arrivals.buffer, bytes_max) {
-                Ok(Some(frame)) => self.take(frame, arrivals.buffer.is_empty()).await?,
+                Ok(Some(frame)) => self.take(frame).await?,
                 Err(error) => self.refuse(&mut arrivals, error).await?,
                 Ok(None)
                     if missing(&arrivals.buffer) > READ_BYTES
@@ -339,7 +295,7 @@ impl Requests<'_> {
         // The rest would keep the frame's allocation for as long as the connection lasts.
         arrivals.buffer = BytesMut::from(&arrivals.buffer[..]);
         let _charge = self.responses.load.charge(0, Some(held));
-        self.take(frame, false).await
+        self.take(frame).await
     }
 
     /// Responses a Produce request that is too large; fails for any other frame.
@@ -372,8 +328,8 @@ impl Requests<'_> {
         }
     }
 
-    /// Takes one request, and `is_last` if no more have arrived; false when the connection is over.
-    async fn take(&mut self, frame: Bytes, is_last: bool) -> Result<bool, SessionError> {
+    /// Takes one request; false when the connection is over.
+    async fn take(&mut self, frame: Bytes) -> Result<bool, SessionError> {
         if self.login.expects_unframed() {
             return self.authenticate(&frame, UNFRAMED, 0).await;
         }
@@ -432,7 +388,7 @@ impl Requests<'_> {
                 return self.respond_later(Outstanding { asked, reply, blocks: false }).await;
             }
         };
-        self.perform(request, amend, asked, (header.client_id, caller), is_last).await
+        self.perform(request, amend, asked, (header.client_id, caller)).await
     }
 
     /// Does what is allowed; false when the connection is over. `amend` adds to the response what was not.
@@ -442,13 +398,11 @@ impl Requests<'_> {
         amend: Option<Amend>,
         mut asked: Asked,
         (client_id, caller): (Option<String>, Arc<Caller>),
-        is_last: bool,
     ) -> Result<bool, SessionError> {
         let (broker, version) = (&self.responses.broker, asked.version);
         let zone = client_id.as_deref().and_then(zone_in);
         match (request, zone) {
             (Request::Produce(produce), Some(zone)) => {
-                self.responses.connection.give_back()?;
                 let placing =
                     api::place_produce_in_zone(broker, produce, version, zone, &self.consumer);
                 let reply = asked.metered.timed_async(Box::pin(placing)).await;
@@ -456,24 +410,9 @@ impl Requests<'_> {
                 self.respond_later(Outstanding { asked, reply, blocks: false }).await
             }
             (Request::Produce(produce), None) => {
-                let pause = asked.arrived.saturating_sub(*self.responses.responded_at.lock());
-                let is_in_turn =
-                    is_last && !self.responses.are_awaited() && pause <= IN_TURN_PAUSE_MAX;
-                self.in_turn = if is_in_turn { self.in_turn + 1 } else { 0 };
-                let is_alone = self.responses.connection.attend(self.in_turn > IN_TURN_MIN)?;
                 // Boxed: a connection that sends nothing need not hold the room for this.
                 let placing = api::place_produce(broker, produce, version, &self.consumer.behind);
                 let mut placed = asked.metered.timed_async(Box::pin(placing)).await;
-                if is_alone {
-                    tokio::task::block_in_place(|| placed.flush());
-                    // Several under way at a time are to share a flush from now on.
-                    if self.responses.connection.has_more() {
-                        self.in_turn = 0;
-                    }
-                    let reply = completed(placed.reply(), amend);
-                    self.responses.write(Outstanding { asked, reply, blocks: false }).await?;
-                    return Ok(true);
-                }
                 placed.start();
                 let reply = completed(placed.reply(), amend);
                 self.respond_later(Outstanding { asked, reply, blocks: false }).await
@@ -560,8 +499,6 @@ impl Requests<'_> {
 
     /// Has a request answered behind those before it, while more are read; false when the connection is over.
     async fn respond_later(&self, outstanding: Outstanding) -> Result<bool, SessionError> {
-        // The thread that has taken the connection cannot wait for both.
-        self.responses.connection.give_back()?;
         self.responses.waiting.fetch_add(1, Ordering::AcqRel);
         self.responses.behind.fetch_add(outstanding.blocks.into(), Ordering::AcqRel);
         Ok(self.send.send(outstanding).await.is_ok())

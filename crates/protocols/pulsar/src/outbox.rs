@@ -184,6 +184,8 @@ impl Packets {
         let mut parts: Vec<Bytes> = Vec::new();
         while let Some(packet) = self.0.recv().await {
             parts.extend(packet);
+            // PERF: the receipts and messages of one flush come from many tasks, and then leave in one write.
+            tokio::task::yield_now().await;
             while parts.len() < WRITE_PARTS_MAX
                 && let Ok(packet) = self.0.try_recv()
             {

@@ -71,13 +71,6 @@ impl Placed {
         }
     }
 
-    /// Makes it durable on this thread, which may be made to flush for others. Blocks.
-    pub(crate) fn flush(&mut self) {
-        if let Ok((appending, _)) = &mut self.appending {
-            appending.flush();
-        }
-    }
-
     /// Returns once the records are committed and safe (invariant ACK-DURABLE).
     ///
     /// Cancel safety: the records are appended whether this is waited for or not.

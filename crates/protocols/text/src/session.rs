@@ -18,7 +18,7 @@ use bytes::{Bytes, BytesMut};
 use thetis_access::{ANONYMOUS, Caller};
 use thetis_net::memory::{Held, PACE_INTERVAL, Pace, SMALL_BYTES, TooSlow};
 use thetis_net::peer::Incoming;
-use thetis_net::{Attended, Connection, LOGIN_TIME_MAX, Newcomer, Serving, told_to_stop};
+use thetis_net::{Connection, LOGIN_TIME_MAX, Newcomer, Serving, told_to_stop};
 use thetis_types::Offset;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpListener;
@@ -117,7 +117,7 @@ async fn run(
     stop: watch::Receiver<bool>,
 ) -> Result<(), SessionError> {
     let mut session = Session {
-        connection: Attended::new(connection, &front.settings.clients),
+        connection,
         front,
         pace: Pace::default(),
         stop,
@@ -140,7 +140,7 @@ async fn run(
 
 struct Session {
     front: Arc<Front>,
-    connection: Attended,
+    connection: Connection,
     /// How quickly the client takes answers.
     pace: Pace,
     stop: watch::Receiver<bool>,
@@ -256,7 +256,6 @@ impl Session {
         let following_segments = self.following_segments.as_ref();
         let following_segments = following_segments
             .map(|(read, at)| (Segments::new(&self.front, &self.pace, stop), read, *at));
-        let mut connection = &*connection;
         // Of a request that came whole the answer is the acknowledgement.
         if !buffer.is_empty() {
             connection.acknowledge_at_once();
@@ -338,7 +337,6 @@ impl Session {
     ) -> Result<(), SessionError> {
         if matches!(request.command, Command::Follow(_)) {
             self.answer_appends().await?;
-            self.connection.give_back()?;
             let followed = self.follow(request).await;
             return self
                 .write(&followed.map_or_else(|refusal| refusal, |at| Reply::ok_with(at.0)))
@@ -390,18 +388,12 @@ impl Session {
     }
 
     /// Waits for all appends under way and writes their replies at once.
-    ///
-    /// A client by itself has its thread do the flush and read the next request, which spares it four
-    /// switches of threads.
     async fn answer_appends(&mut self) -> Result<(), SessionError> {
         let mut placed = std::mem::take(&mut self.unanswered);
         if placed.is_empty() {
             return Ok(());
         }
-        match self.connection.attend(true)? {
-            true => tokio::task::block_in_place(|| placed.iter_mut().for_each(Placed::flush)),
-            false => placed.iter_mut().for_each(Placed::start),
-        }
+        placed.iter_mut().for_each(Placed::start);
         let mut replies = Vec::with_capacity(placed.len());
         for placed in placed {
             replies.push(placed.reply().await);
@@ -410,8 +402,6 @@ impl Session {
     }
 
     async fn act(&mut self, command: Command, has_followed: bool) -> Attempt {
-        // Only appends tell whether others wait, too; whoever asks for something else keeps no thread.
-        self.connection.give_back()?;
         match command {
             Command::Hello => {
                 self.has_said_hello = true;
@@ -483,7 +473,6 @@ impl Session {
     /// Does a command for a topic of several segments, behind what was asked before.
     async fn act_on_segments(&mut self, command: &Command) -> Attempt {
         self.answer_appends().await?;
-        self.connection.give_back()?;
         let segments = Segments::new(&self.front, &self.pace, &self.stop);
         match command {
             Command::Get { topic } => match segments.get(topic).await {
@@ -504,7 +493,6 @@ impl Session {
             let name = command.topic().unwrap_or_default().to_owned();
             return self.offer(Error::UnknownTopic { name }.reply()).await;
         }
-        self.connection.give_back()?;
         let segments = Segments::new(&self.front, &self.pace, &self.stop);
         let (reply, _held) = segments.act_here(command.clone()).await;
         self.offer(reply).await
@@ -514,7 +502,6 @@ impl Session {
     async fn forward(&mut self, place: Result<u32, Error>, request: &Request) -> Attempt {
         let Request { command, body, .. } = request;
         self.answer_appends().await?;
-        self.connection.give_back()?;
         let asked = match place {
             Ok(place) => map::forward(&self.front, place, command, body, &mut self.stop).await,
             Err(error) => Err(error),

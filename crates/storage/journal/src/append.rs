@@ -106,7 +106,7 @@ impl Shared {
             writer.refusal()?;
             let active = writer.active.as_ref().map(|active| Arc::clone(&active.file));
             if active.as_ref().is_some_and(is_behind) {
-                return Ok(self.appended(writer));
+                return Ok(self.appended(writer, false));
             }
             if writer.prepared.iter().any(is_behind) {
                 while let Some(file) = writer.prepared.pop_front() {
@@ -141,7 +141,7 @@ impl Shared {
         let file = writer.active_file();
         touch(index, &file, header.stream);
         push_entry(&mut index.rare_mut().moving, &file, header, at);
-        Ok(self.appended(writer))
+        Ok(self.appended(writer, false))
     }
 
     /// Appends a mark that offsets below `before` are dead. Returns the file it stands in.
@@ -153,21 +153,22 @@ impl Shared {
         let mut writer = self.writer.lock();
         self.reserve(&mut writer, TRIM_BYTES_MAX)?;
         let file = writer.put_trim(stream, before);
-        Ok((file, self.appended(writer)))
+        Ok((file, self.appended(writer, false)))
     }
 
-    /// Ends an append: what was copied is there for all to see. Returns the position behind it.
+    /// Ends an append: what was copied is there for all to see. Returns the position behind it. If its caller will ask for
+    /// `disk`, it `is_awaited`, and needs no flush in the background.
     ///
     /// PERF: nobody is woken under the lock. Whoever is gets the lock handed over, and all appends wait
     /// until the processor has time for it: up to 100 ms on a busy one.
-    fn appended(&self, mut writer: MutexGuard<'_, Writer>) -> Position {
+    fn appended(&self, mut writer: MutexGuard<'_, Writer>, is_awaited: bool) -> Position {
         writer.gather.appended();
         writer.publish();
         let at = Position(writer.end);
         let rolled_over = std::mem::take(&mut writer.rolled_over);
         let seal = rolled_over || writer.evicted.len() >= EVICTED_WAKE;
         let is_much = !writer.closing.is_empty() || writer.lag.has_steps();
-        let tick = writer.ticker_idle || is_much && !writer.syncing;
+        let tick = writer.ticker_idle && !is_awaited || is_much && !writer.syncing;
         let follow = !writer.unfollowed.is_empty();
         drop(writer);
         if rolled_over {
@@ -221,7 +222,7 @@ impl Log {
         let bytes = self.admit(entries)?;
         shared.check_room()?;
         shared.keep_pace(Durability::Disk)?;
-        let appended = self.copy(entries, bytes, None)?;
+        let appended = self.copy(entries, bytes, None, false)?;
         Ok(appended.expect("it has waited for room"))
     }
 
@@ -243,7 +244,7 @@ impl Log {
         if !shared.is_let_through(level, patience)? {
             return Ok(None);
         }
-        self.copy(entries, bytes, Some(patience))
+        self.copy(entries, bytes, Some(patience), level == Durability::Disk)
     }
 
     /// Copies the entries into the write buffer. With `patience` it does not wait for room there, and returns `None`
@@ -253,8 +254,9 @@ impl Log {
         entries: &[Append<'_>],
         bytes: u64,
         mut patience: Option<&mut Patience>,
+        is_awaited: bool,
     ) -> Result<Option<Position>, AppendError> {
-        let shared = &*self.journal.shared;
+        let shared = &self.journal.shared;
         // Checksums are the costly part and need no lock.
         let crc = |append: &Append<'_>| crc32c(&append.entry.payload);
         let (one, many);
@@ -313,17 +315,12 @@ impl Log {
             if let Some(before) = jump {
                 writer.put_trim(self.stream.id, before);
             }
-            return Ok(Some(self.put(&mut index, writer, entries, crcs)));
+            self.put(&mut index, &mut writer, entries, crcs);
+            return Ok(Some(shared.appended(writer, is_awaited)));
         }
     }
 
-    fn put(
-        &self,
-        index: &mut Index,
-        mut writer: MutexGuard<'_, Writer>,
-        entries: &[Append<'_>],
-        crcs: &[u32],
-    ) -> Position {
+    fn put(&self, index: &mut Index, writer: &mut Writer, entries: &[Append<'_>], crcs: &[u32]) {
         let mut stream_bytes = index.head().map_or(0, |head| head.bytes);
         let file = writer.active_file();
         touch(index, &file, self.stream.id);
@@ -348,7 +345,6 @@ impl Log {
             let at = writer.put(&mut header, payload);
             push_entry(&mut index.runs, &file, &header, at);
         }
-        self.journal.shared.appended(writer)
     }
 
     /// Checks the request by itself; returns the bytes its frames take at most.

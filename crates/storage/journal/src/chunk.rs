@@ -179,9 +179,19 @@ impl Pen {
     }
 }
 
-/// One block of aligned memory of a thread's own, for the last, partly filled block of a write.
+/// One block of aligned memory.
 #[repr(align(4096))]
 pub(crate) struct Block(pub(crate) [u8; ALIGN]);
+
+/// A block that begins with `bytes` and ends with zeros: the last, partly filled block of a write.
+pub(crate) fn padded_block(bytes: &[u8]) -> Bytes {
+    let mut memory: Vec<u8> = Vec::with_capacity(2 * ALIGN);
+    let start = memory.as_ptr().addr().wrapping_neg() % ALIGN;
+    memory.resize(start, 0);
+    memory.extend_from_slice(bytes);
+    memory.resize(start + ALIGN, 0);
+    Bytes::from(memory).slice(start..)
+}
 
 #[cfg(test)]
 mod tests {

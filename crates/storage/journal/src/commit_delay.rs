@@ -56,6 +56,11 @@ impl Gather {
         };
     }
 
+    /// How long a flush takes on average.
+    pub(crate) fn flush_time(&self) -> Duration {
+        self.flush
+    }
+
     /// A flush served so many appends. Where those that came meanwhile are more, or [`COMPANY`], they
     /// are company enough and have waited before.
     pub(crate) fn served(&mut self, appends: usize, now: Duration) {

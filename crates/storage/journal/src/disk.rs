@@ -194,6 +194,13 @@ pub trait File: Send + Sync {
     /// # Errors
     /// Of the device; `StorageFull` without room.
     fn write_at(&self, parts: &[io::IoSlice<'_>], at: u64, promise: Promise) -> io::Result<()>;
+    /// [`File::write_at`] of parts that a file may keep after the call, such as one with replicas.
+    ///
+    /// # Errors
+    /// As [`File::write_at`].
+    fn write_shared(&self, parts: &[Bytes], at: u64, promise: Promise) -> io::Result<()> {
+        self.write_at(&Vec::from_iter(parts.iter().map(|it| io::IoSlice::new(it))), at, promise)
+    }
     /// Makes everything written so far durable, length included.
     ///
     /// # Errors

@@ -2,18 +2,20 @@
 //!
 //! There is no flusher that everybody waits for. A caller that finds room for a flush does it
 //! itself and takes along everything appended so far; the others sleep until a flush that covers
-//! them is done, in order. Two threads of our own lead only on behalf of callbacks.
+//! them is done, in order. For callbacks, the caller's event loop flushes ([`in_loop`]), or else one of two
+//! threads of our own.
 
 mod callbacks;
+mod in_loop;
 
-use std::io::{self, IoSlice};
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_types::Durability;
 use thetis_types::sync::MutexGuard;
 
-use crate::chunk::{Block, CHUNK, Chunk};
+use crate::chunk::{CHUNK, padded_block};
 use crate::disk::{Mapping, Promise};
 use crate::error::FlushError;
 use crate::files::JournalFile;
@@ -30,6 +32,8 @@ pub(crate) enum Leader {
     Waits(u64),
     /// A thread of our own.
     Serves,
+    /// An event loop. It has one flush at a time, so it pads no block for a second one.
+    Loop,
 }
 
 /// Who leads the next one.
@@ -328,7 +332,9 @@ impl Shared {
         leader: Leader,
     ) -> MutexGuard<'a, Writer> {
         let began = self.disk.elapsed();
-        let plan = writer.start(level, self.options.flushes_in_flight_max, began);
+        let flights_max =
+            if leader == Leader::Loop { 1 } else { self.options.flushes_in_flight_max };
+        let plan = writer.start(level, flights_max, began);
         drop(writer);
         let outcome = self.carry_out(&plan);
         let took = self.disk.elapsed().saturating_sub(began);
@@ -338,7 +344,7 @@ impl Shared {
             writer.gather.flushed(took);
         }
         writer.finish(&plan, outcome);
-        let is_ours = leader == Leader::Serves;
+        let runs_callbacks = !matches!(leader, Leader::Waits(_));
         let leader = match leader {
             // It goes on with the next step, and need not be waited for.
             Leader::Waits(at) if !writer.reached(at, level) => Leader::Serves,
@@ -346,15 +352,12 @@ impl Shared {
         };
         self.tell(writer, leader, plan.appends);
         let writer = self.writer.lock();
-        if is_ours {
-            return self.run_callbacks(writer);
-        }
-        // SUBTLE: callbacks wait for a thread of our own, or for the one that stops the journal. Who leads
-        // here may wait while it appends, and hold a lock that a callback needs.
-        if writer.stop || !writer.ready.is_empty() {
+        // SUBTLE: a thread that waits runs no callbacks. It may wait while it appends, and hold a lock that one needs. They
+        // are left to a thread of our own, or to the one that stops the journal.
+        if writer.stop || (!runs_callbacks && !writer.ready.is_empty()) {
             self.lead.notify_one();
         }
-        writer
+        if runs_callbacks { self.run_callbacks(writer) } else { writer }
     }
 
     fn carry_out(&self, plan: &Plan) -> io::Result<()> {
@@ -386,29 +389,22 @@ impl Shared {
     ) -> io::Result<()> {
         let (from, whole) = (block_floor(start), block_floor(stop));
         let size = CHUNK as u64;
-        let mut chunks: Vec<(Arc<Chunk>, std::ops::Range<usize>)> = Vec::new();
+        let mut parts = Vec::new();
         let evicted = || io::Error::other("a chunk was evicted before it was flushed");
         let mut at = from;
         while at < whole {
             let number = at / size;
             let until = whole.min((number + 1) * size);
             let chunk = file.chunk(mem(number)).ok_or_else(evicted)?;
-            chunks.push((chunk, mem(at - number * size)..mem(until - number * size)));
+            parts.push(chunk.share(mem(at - number * size)..mem(until - number * size)));
             at = until;
         }
-        let mut last = Block([0; 4096]);
         if whole < stop {
             let chunk = file.chunk(mem(whole / size)).ok_or_else(evicted)?;
             let range = mem(whole % size)..mem(whole % size + (stop - whole));
-            let tail = chunk.bytes(range);
-            last.0[..tail.len()].copy_from_slice(tail);
+            parts.push(padded_block(chunk.bytes(range)));
         }
-        let mut parts: Vec<IoSlice<'_>> =
-            chunks.iter().map(|(chunk, range)| IoSlice::new(chunk.bytes(range.clone()))).collect();
-        if whole < stop {
-            parts.push(IoSlice::new(&last.0));
-        }
-        self.io(file)?.write_at(&parts, from, promise)
+        self.io(file)?.write_shared(&parts, from, promise)
     }
 
     /// Tells everybody whose time has come, but for callbacks ([`Shared::run_callbacks`]), and somebody to lead
@@ -477,7 +473,7 @@ impl Shared {
         let max = self.options.flushes_in_flight_max;
         let place = (0..writer.waiters.len()).find(|place| {
             let waiter = &writer.waiters[*place];
-            writer.may_start(waiter.at, waiter.level, max)
+            !writer.leaves_to_loop(waiter) && writer.may_start(waiter.at, waiter.level, max)
         })?;
         let Who::Thread(parked) = &writer.waiters[place].who else { return Some(Next::Ours) };
         let parked = Arc::clone(parked);
@@ -513,7 +509,7 @@ impl Shared {
             let level = writer
                 .waiters
                 .iter()
-                .filter(|waiter| matches!(waiter.who, Who::Callback(_)))
+                .filter(|it| matches!(it.who, Who::Callback(_)) && !writer.leaves_to_loop(it))
                 .find(|waiter| writer.may_start(waiter.at, waiter.level, max))
                 .map(|waiter| waiter.level);
             match (level, level.and_then(|level| self.held(&writer, level))) {

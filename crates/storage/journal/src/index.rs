@@ -302,7 +302,11 @@ impl Index {
     /// Position in `runs` of the run to continue a read at `offset` with: the one that contains
     /// it, or else the first one above.
     pub(crate) fn seek(&self, offset: Offset) -> usize {
-        let above = self.runs.partition_point(|run| run.record.first <= offset);
+        let above = match self.runs.last() {
+            // PERF: most readers are there.
+            Some(last) if last.record.first <= offset => self.runs.len(),
+            _ => self.runs.partition_point(|run| run.record.first <= offset),
+        };
         match above.checked_sub(1) {
             Some(below) if offset < self.runs[below].record.end => below,
             _ => above,

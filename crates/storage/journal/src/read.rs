@@ -77,7 +77,7 @@ impl SeenRows {
     /// Those with an offset in `[from, until)`.
     pub(crate) fn within(&self, from: Offset, until: Offset) -> impl Iterator<Item = Row> {
         let places = match self {
-            SeenRows::Memory(rows) => rows.partition_point(|row| row.end() <= from)..rows.len(),
+            SeenRows::Memory(rows) => seek(rows, from)..rows.len(),
             SeenRows::Sealed(rows) => rows.seek(from)..rows.len(),
         };
         let rows = places.map(|place| match self {
@@ -86,6 +86,18 @@ impl SeenRows {
         });
         rows.take_while(move |row| row.base < until)
     }
+}
+
+/// The place of the first row that ends above `from`.
+///
+/// PERF: it is searched from the end, where most readers are. Each step of a search from the middle misses the cache.
+fn seek(rows: &[Row], from: Offset) -> usize {
+    let mut behind = 1;
+    while behind < rows.len() && rows[rows.len() - behind].base > from {
+        behind *= 4;
+    }
+    let start = rows.len().saturating_sub(behind);
+    start + rows[start..].partition_point(|row| row.end() <= from)
 }
 
 /// Entries to fetch, next to each other in one run.
@@ -124,7 +136,7 @@ impl Log {
         let [Run { file, rows: Rows::Memory(rows), .. }] = &index.runs[index.seek(from)..] else {
             return false;
         };
-        let row = rows.get(rows.partition_point(|row| row.end() <= from));
+        let row = rows.get(seek(rows, from));
         row.is_some_and(|row| is_at_hand(file, row))
     }
 
@@ -504,7 +516,7 @@ fn view_within(run: &Run, from: Offset, budget: Budget) -> Run {
     let rows = match &run.rows {
         Rows::Footer => Rows::Footer,
         Rows::Memory(rows) => {
-            let skip = rows.partition_point(|row| row.end() <= from);
+            let skip = seek(rows, from);
             let rows = &rows[skip..];
             let mut bytes = 0_u64;
             let needed = rows.iter().take(budget.entries).take_while(|row| {

@@ -138,6 +138,8 @@ pub(crate) struct Writer {
     pub(crate) waiters: VecDeque<Waiter>,
     pub(crate) ready: VecDeque<Callback>,
     pub(crate) draining: bool,
+    /// An event loop is to flush for the callbacks that wait for `disk`.
+    pub(crate) is_in_loop: bool,
     pub(crate) gather: Gather,
     /// The ticker sleeps until somebody appends.
     pub(crate) ticker_idle: bool,
@@ -194,6 +196,7 @@ impl Writer {
             waiters: VecDeque::new(),
             ready: VecDeque::new(),
             draining: false,
+            is_in_loop: false,
             gather: Gather::default(),
             ticker_idle: false,
             poisoned: None,

@@ -188,6 +188,7 @@ impl<M: Machine> Running<M> {
 
     /// Tells the machine what becomes of a batch.
     fn report(self: &Arc<Self>, broker: &Arc<Broker>, token: Token, mut appending: Appending) {
+        crate::event_loop::enter();
         appending.start();
         let (running, own) = (self.clone(), broker.clone());
         broker.brokers.run(move || {

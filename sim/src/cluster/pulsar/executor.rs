@@ -110,6 +110,7 @@ impl Executor for Tasks {
     fn spawn(self: Arc<Self>, task: Task) {
         thread::spawn(move || {
             set_executor(self.clone());
+            crate::event_loop::enter();
             let signal = Signal::of_this_thread();
             self.running.lock().push(Arc::downgrade(&signal));
             // A process that is paused stops at each call of its line.

@@ -197,18 +197,6 @@ impl Appending {
         }
     }
 
-    /// Makes the append safe on this thread, which may be made to flush for others, unless somebody does already.
-    /// Blocks for the WAL, and for nothing else that the profile promises. What became of it is told to whoever waits.
-    pub fn flush(&mut self) {
-        if let Step::Placed(mark) = &self.step {
-            let result = mark.wait();
-            let head = self.lane.settle(mark, result.as_ref());
-            if result.is_ok() {
-                self.step = Step::Safe(head);
-            }
-        }
-    }
-
     /// Has the WAL make the append safe and the head advance, whether anyone waits or not. A caller
     /// that waits later, or in another order, starts its appends first. Idempotent.
     pub fn start(&mut self) {

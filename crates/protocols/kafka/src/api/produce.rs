@@ -83,8 +83,6 @@ pub(crate) fn refuse(
 pub(crate) struct PlacedProduce {
     broker: Arc<Broker>,
     acks: i16,
-    /// Whether it must get a response also if this node is cut off while it waits.
-    is_urgent: bool,
     /// The responses for topics, without those for their partitions.
     topics: Vec<(ProduceTopicResponse, Vec<PlacedPartition>)>,
 }
@@ -163,8 +161,7 @@ pub(crate) async fn place(
     let acks = request.acks;
     let transactional_id = request.transactional_id;
     let topics = Vec::with_capacity(request.topic_data.len());
-    let is_urgent = transactional_id.is_some();
-    let mut placed = PlacedProduce { broker: broker.clone(), acks, is_urgent, topics };
+    let mut placed = PlacedProduce { broker: broker.clone(), acks, topics };
     let mut record_errors_left = RECORD_ERRORS_MAX;
     for topic in request.topic_data {
         let (found, unknown) = match version < IDS_VERSION_MIN {
@@ -226,7 +223,6 @@ async fn place_one(
         entry_of(topic, Batch { header, bytes }, now_ms, &broker.settings).await?;
     let Entry { record_count, max_timestamp, .. } = entry;
     let replicas_min = if before.acks == ACKS_ALL { topic.config().min_insync_replicas } else { 1 };
-    before.is_urgent |= replicas_min > 1;
     let enough = broker.catalog.check_replicas(stream.id(), replicas_min);
     enough.map_err(|error| Refused::from_replicas(&error, ErrorCode::NotEnoughReplicas))?;
     let mut kept = broker.partitions.of(stream);
@@ -409,13 +405,6 @@ impl PlacedProduce {
     /// Has the batches made durable whether they are waited for or not.
     pub(crate) fn start(&mut self) {
         self.appendings().for_each(Appending::start);
-    }
-
-    /// Makes them durable on this thread, which may be made to flush for others. Blocks.
-    pub(crate) fn flush(&mut self) {
-        // A thread that flushes waits for a quorum without limit.
-        let only_starts = self.is_urgent && self.broker.catalog.is_clustered();
-        self.appendings().for_each(if only_starts { Appending::start } else { Appending::flush });
     }
 
     /// Waits until all batches are committed, or known not to be.

@@ -147,7 +147,8 @@ impl WantedPartition {
         if from >= end || enough <= 1 {
             return Some(usize::from(from < end));
         }
-        let bytes = block_in_place(|| stream.bytes_between(from, end)).ok()?;
+        let count = || stream.bytes_between(from, end);
+        let bytes = if stream.is_at_hand(from) { count() } else { block_in_place(count) }.ok()?;
         Some(usize::try_from(bytes).unwrap_or(usize::MAX).min(self.bytes_max()))
     }
 

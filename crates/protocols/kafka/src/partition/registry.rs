@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::RwLock;
 use thetis_catalog::{Catalog, Format, HookError, Topic};
 use thetis_isolation::CommittedError;
 use thetis_isolation::kafka::Transactions;
@@ -31,8 +31,10 @@ pub(crate) struct Registry {
     /// How long an idle producer is remembered.
     producer_expiration: Duration,
     account: Account,
-    partitions: Mutex<HashMap<StreamId, Arc<Partition>, IdHashes>>,
+    partitions: RwLock<ById>,
 }
+
+type ById = HashMap<StreamId, Arc<Partition>, IdHashes>;
 
 impl Registry {
     pub(crate) fn new(
@@ -44,16 +46,20 @@ impl Registry {
             catalog,
             producer_expiration,
             account: account.clone(),
-            partitions: Mutex::default(),
+            partitions: RwLock::default(),
         }
     }
 
     /// The partition of a stream.
     pub(crate) fn of(&self, stream: &Stream) -> Arc<Partition> {
-        let mut partitions = self.partitions.lock();
         // One of the same id may be of a stream that was away since, and to which another leader has written.
-        if let Some(known) = partitions.get(&stream.id()).filter(|known| known.is_of(stream)) {
-            return known.clone();
+        let known = |all: &ById| all.get(&stream.id()).filter(|it| it.is_of(stream)).cloned();
+        if let Some(known) = known(&self.partitions.read()) {
+            return known;
+        }
+        let mut partitions = self.partitions.write();
+        if let Some(known) = known(&partitions) {
+            return known;
         }
         let mut made =
             Partition::new(stream.clone(), self.meta_of(stream), self.producer_expiration);
@@ -89,12 +95,12 @@ impl Registry {
 
     /// Drops the partitions that this node no longer serves.
     pub(crate) fn retain_served(&self) {
-        self.partitions.lock().retain(|_, partition| is_served(&self.catalog, partition.stream()));
+        self.partitions.write().retain(|_, partition| is_served(&self.catalog, partition.stream()));
     }
 
     /// [`Registry::retain_served`] among these.
     pub(crate) fn remove_left(&self, streams: &[StreamId]) {
-        let mut partitions = self.partitions.lock();
+        let mut partitions = self.partitions.write();
         for id in streams {
             if partitions.get(id).is_some_and(|it| !is_served(&self.catalog, it.stream())) {
                 partitions.remove(id);
@@ -119,7 +125,7 @@ impl Registry {
         stream: &Stream,
         only_open: bool,
     ) -> Vec<super::ActiveProducer> {
-        let known = self.partitions.lock().get(&stream.id()).cloned();
+        let known = self.partitions.read().get(&stream.id()).cloned();
         let has_any = |state: &super::State| !only_open || state.isolation.open().len() > 0;
         let loaded =
             known.filter(|it| it.is_of(stream) && it.state.lock().as_ref().is_some_and(has_any));
@@ -130,7 +136,7 @@ impl Registry {
 
     /// Drops the partitions of deleted streams.
     pub(crate) fn remove(&self, streams: impl Iterator<Item = StreamId>) {
-        let mut partitions = self.partitions.lock();
+        let mut partitions = self.partitions.write();
         streams.for_each(|id| drop(partitions.remove(&id)));
     }
 
@@ -138,7 +144,7 @@ impl Registry {
     /// no room for new ones.
     pub(crate) fn expire_producers(&self) {
         let is_short = self.account.free_bytes(Purpose::Producers) < PRODUCER_BYTES * PRODUCERS_MAX;
-        let all: Vec<Arc<Partition>> = self.partitions.lock().values().cloned().collect();
+        let all: Vec<Arc<Partition>> = self.partitions.read().values().cloned().collect();
         for partition in all {
             if let Some(mut slot) = partition.state.try_lock()
                 && let Some(state) = slot.as_mut()
@@ -211,7 +217,7 @@ impl Registry {
         let mut shards: HashMap<ShardId, Vec<Arc<Partition>>> = HashMap::new();
         // No partition may move before its snapshot is written. One that is moving has saved its own.
         let mut holds = Vec::new();
-        for partition in self.partitions.lock().values() {
+        for partition in self.partitions.read().values() {
             let Ok(hold) = partition.stream.try_hold() else { continue };
             holds.push(hold);
             shards.entry(partition.stream.part().shard()).or_default().push(partition.clone());
@@ -230,7 +236,7 @@ impl Transactions for Registry {
     }
 
     fn is_loaded(&self, stream: &Stream) -> bool {
-        self.partitions.lock().get(&stream.id()).is_some_and(|it| it.is_of(stream))
+        self.partitions.read().get(&stream.id()).is_some_and(|it| it.is_of(stream))
     }
 
     fn aborted_in(

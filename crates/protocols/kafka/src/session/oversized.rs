@@ -200,7 +200,7 @@ mod tests {
     async fn skimmed(bytes: &[u8]) -> (Option<Bytes>, Bytes) {
         let (_open, stop) = watch::channel(false);
         let idle_max = std::time::Duration::from_secs(60);
-        let mut arrivals = Arrivals { reader: bytes, buffer: BytesMut::new(), stop, idle_max };
+        let mut arrivals = Arrivals::new(bytes, stop, idle_max);
         assert!(arrivals.more().await.unwrap());
         let length = i32::from_be_bytes(*arrivals.buffer.first_chunk().unwrap());
         let length = usize::try_from(length).unwrap();

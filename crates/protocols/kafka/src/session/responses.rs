@@ -6,10 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use parking_lot::Mutex;
-use thetis_net::Attended;
+use thetis_net::Connection;
 use thetis_net::memory::{Held, PACE_INTERVAL, SMALL_BYTES, STALL_MAX};
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncWriteExt, WriteHalf};
 use tokio::sync::{Notify, mpsc, watch};
 
 use super::login::UNFRAMED;
@@ -28,7 +27,6 @@ const WRITE_SEGMENTS_MAX: usize = 256;
 pub(super) struct Responses {
     pub(super) broker: Arc<Broker>,
     pub(super) listener: Arc<Listener>,
-    pub(super) connection: Attended,
     /// Requests whose responses are not written.
     pub(super) waiting: AtomicUsize,
     /// Those of them behind which no other request is taken.
@@ -39,8 +37,6 @@ pub(super) struct Responses {
     pub(super) current: Current,
     /// How long a client that is over its quota has to wait.
     pub(super) mute: Mute,
-    /// When the last response was ready, on the monotonic clock.
-    pub(super) responded_at: Mutex<Duration>,
 }
 
 impl Responses {
@@ -63,16 +59,21 @@ impl Responses {
     pub(super) async fn write_all(
         &self,
         mut outstanding: mpsc::Receiver<Outstanding>,
+        mut writer: WriteHalf<Connection>,
     ) -> Result<(), SessionError> {
         while let Some(request) = outstanding.recv().await {
-            self.write(request).await?;
+            self.write(request, &mut writer).await?;
             self.waiting.fetch_sub(1, Ordering::AcqRel);
         }
         Ok(())
     }
 
     /// Waits for the response to a request and sends it.
-    pub(super) async fn write(&self, outstanding: Outstanding) -> Result<(), SessionError> {
+    async fn write(
+        &self,
+        outstanding: Outstanding,
+        writer: &mut WriteHalf<Connection>,
+    ) -> Result<(), SessionError> {
         let Outstanding { asked, reply, blocks } = outstanding;
         let Asked { api, arrived, version, correlation_id, mut metered, charge } = asked;
         // These wait for other members. What a group keeps of them counts towards the memory of coordinators.
@@ -81,7 +82,6 @@ impl Responses {
         let reply = metered.timed_async(reply).await;
         let now = self.broker.catalog.environment().clock.monotonic();
         self.broker.request_times.record(api, now.saturating_sub(arrived));
-        *self.responded_at.lock() = now;
         if blocks {
             self.behind.fetch_sub(1, Ordering::AcqRel);
             self.unblocked.notify_one();
@@ -103,7 +103,7 @@ impl Responses {
                 held => held,
             };
             self.current.release();
-            write_segments(self, segments).await?;
+            write_segments(self, writer, segments).await?;
             drop(held);
         }
         self.current.release();
@@ -144,8 +144,11 @@ fn unframed(response: &SaslAuthenticateResponse) -> Vec<Bytes> {
 }
 
 /// Writes segments without copying them together.
-async fn write_segments(responses: &Responses, segments: Vec<Bytes>) -> Result<(), SessionError> {
-    let mut writer = &responses.connection;
+async fn write_segments(
+    responses: &Responses,
+    writer: &mut WriteHalf<Connection>,
+    segments: Vec<Bytes>,
+) -> Result<(), SessionError> {
     let mut segments = std::collections::VecDeque::from(segments);
     while !segments.is_empty() {
         let slices: Vec<IoSlice<'_>> =

@@ -54,7 +54,7 @@ impl Session {
             framed.put_u32_le(u32::try_from(body.len()).expect("bounded"));
             framed.put_slice(&body);
         }
-        let mut connection = &self.connection;
+        let connection = &mut self.connection;
         let write = async {
             connection.write_all(&framed).await?;
             // Encrypted bytes may wait behind the writer.

@@ -1,17 +1,19 @@
 //! Callbacks that wait for a flush: how they are queued, and which threads run them.
 
 use std::panic::{self, AssertUnwindSafe};
+use std::sync::Arc;
 
-use thetis_types::Durability;
 use thetis_types::sync::MutexGuard;
+use thetis_types::{Durability, event_loop};
 
+use super::in_loop::LoopFlush;
 use crate::shared::Shared;
 use crate::writer::{Then, Waiter, Who, Writer};
 
 impl Shared {
     /// Calls `then` once `at` has reached `level`: at once when it has, otherwise from another
     /// thread, in the order of the calls.
-    pub(crate) fn when(&self, at: u64, level: Durability, then: Then) {
+    pub(crate) fn when(self: &Arc<Self>, at: u64, level: Durability, then: Then) {
         if let Some(writer) = self.add_callback(at, level, then) {
             drop(self.run_callbacks(writer));
         }
@@ -19,7 +21,7 @@ impl Shared {
 
     /// Has another thread bring `at` to `level`. Unlike [`Shared::when`] it runs no callback, so the caller may hold a lock
     /// that one needs.
-    pub(crate) fn start_flush(&self, at: u64, level: Durability) {
+    pub(crate) fn start_flush(self: &Arc<Self>, at: u64, level: Durability) {
         if let Some(mut writer) = self.add_callback(at, level, Box::new(|_outcome| ())) {
             writer.ready.pop_back();
         }
@@ -27,7 +29,7 @@ impl Shared {
 
     /// Returns the lock if `then` is ready to run, as the last of those that are.
     fn add_callback(
-        &self,
+        self: &Arc<Self>,
         at: u64,
         level: Durability,
         then: Then,
@@ -38,24 +40,7 @@ impl Shared {
             (true, _) => Ok(()),
             (false, Some(failure)) => Err(failure),
             (false, None) => {
-                if level == Durability::Disk {
-                    writer.put_disk_first(self.disk.elapsed());
-                }
-                let max = self.options.flushes_in_flight_max;
-                // PERF: a request for many streams would wake a second thread, which finds nothing to do.
-                let is_called = !writer.gather.watched
-                    && writer.waiters.back().is_some_and(|last| {
-                        let is_alike = matches!(last.who, Who::Callback(_)) && last.level == level;
-                        is_alike && writer.may_start(last.at, level, max)
-                    });
-                writer.waiters.push_back(Waiter { at, level, who: Who::Callback(then) });
-                let may_start = writer.may_start(at, level, max);
-                // Whoever watches looks again in time.
-                let is_held = writer.gather.watched && self.held(&writer, level).is_some();
-                drop(writer);
-                if may_start && !is_held && !is_called {
-                    self.lead.notify_one();
-                }
+                self.queue(writer, Waiter { at, level, who: Who::Callback(then) });
                 return None;
             }
         };
@@ -63,8 +48,42 @@ impl Shared {
         Some(writer)
     }
 
+    /// Queues a callback, and sees that a flush follows.
+    fn queue(self: &Arc<Self>, mut writer: MutexGuard<'_, Writer>, waiter: Waiter) {
+        let Waiter { at, level, .. } = waiter;
+        if level == Durability::Disk {
+            writer.put_disk_first(self.disk.elapsed());
+        }
+        let max = self.options.flushes_in_flight_max;
+        // PERF: a request for many streams would wake a second thread, which finds nothing to do.
+        let is_called = !writer.gather.watched
+            && writer.waiters.back().is_some_and(|last| {
+                let is_alike = matches!(last.who, Who::Callback(_)) && last.level == level;
+                is_alike && writer.may_start(last.at, level, max)
+            });
+        let is_seen_to = is_called || writer.leaves_to_loop(&waiter);
+        writer.waiters.push_back(waiter);
+        if is_seen_to || !writer.may_start(at, level, max) {
+            return;
+        }
+        if level == Durability::Disk
+            && writer.suits_loop()
+            && let Some(event_loop) = event_loop::if_free()
+        {
+            let flush = LoopFlush::begin(self, &mut writer);
+            drop(writer);
+            return event_loop.offer(flush);
+        }
+        // The thread that times the commit delay will start this flush.
+        let is_held = writer.gather.watched && self.held(&writer, level).is_some();
+        drop(writer);
+        if !is_held {
+            self.lead.notify_one();
+        }
+    }
+
     /// Runs the callbacks that are ready, one thread at a time, so that their order holds. Called by
-    /// threads of our own, and at the end.
+    /// threads of our own, by an event loop that has flushed, and at the end.
     pub(crate) fn run_callbacks<'a>(
         &'a self,
         mut writer: MutexGuard<'a, Writer>,

@@ -5,6 +5,7 @@ mod cold_reads;
 mod damage;
 mod damage_sweep;
 mod descriptors;
+mod event_loop;
 mod extent;
 mod faults;
 mod golden;

@@ -58,6 +58,8 @@ const CHUNKED_MAX: usize = 10_000;
 enum Step {
     /// There may be more to send.
     Again,
+    /// The newest entries were read, and are to be sent in the same turn.
+    Send,
     /// Nobody can take anything, or all that is postponed is not due before so many milliseconds.
     Wait(Option<Duration>),
     /// Nothing is there from this offset on.
@@ -347,10 +349,14 @@ impl Subscription {
                     return Ok(Step::WaitBeyond(end, Some(BEHIND_OPEN_DELAY)));
                 }
                 let mut inner = self.inner.lock();
+                let until = entries.last().map(|last| last.range().end);
                 if is_unread {
-                    inner.unsent.read_until = entries.last().map(|last| last.range().end);
+                    inner.unsent.read_until = until;
                 }
                 inner.keep(partition, at, entries);
+                if until == Some(end) {
+                    return Ok(Step::Send);
+                }
             }
             // The next step finishes what is gone.
             Ok(Read::Trimmed(start)) => {
@@ -514,6 +520,7 @@ pub(super) async fn run(subscription: Weak<Subscription>, wake: Arc<Notify>, mut
         };
         match step {
             Step::Again => tokio::task::yield_now().await,
+            Step::Send => tokio::task::coop::consume_budget().await,
             Step::Wait(due) => tokio::select! {
                 biased;
                 () = wake.notified() => {}
