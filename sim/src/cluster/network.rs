@@ -12,7 +12,7 @@ use thetis_replication::{Copies, Network, SILENCE_MAX, Socket};
 use thetis_types::sync::{Condvar, Mutex};
 use thetis_types::{schedule, thread};
 
-use crate::chance::time_below;
+use crate::chance::{below, time_below};
 use crate::disk::Line;
 
 const SEND: Duration = Duration::from_micros(20);
@@ -123,6 +123,24 @@ impl Net {
     }
 }
 
+impl Flow {
+    /// Moves the bytes that have arrived to `into`, as far as they fit. An empty packet is the end, and stays.
+    fn take(&mut self, into: &mut [u8], now: Duration) -> usize {
+        let mut filled = 0;
+        while let Some((due, packet)) = self.packets.front_mut()
+            && *due <= now
+            && let count @ 1.. = packet.len().min(into.len() - filled)
+        {
+            packet.copy_to_slice(&mut into[filled..filled + count]);
+            filled += count;
+            if packet.is_empty() {
+                self.packets.pop_front();
+            }
+        }
+        filled
+    }
+}
+
 impl Pipe {
     fn change(&self, change: impl FnOnce(&mut Flow)) {
         change(&mut self.flow.lock());
@@ -195,15 +213,8 @@ impl Socket for End {
             }
             let now = schedule::elapsed();
             let is_open = self.port.net.way(self.incoming.ends) != Way::Cut;
-            let next = match flow.packets.front_mut().filter(|_| is_open) {
-                Some((due, packet)) if *due <= now => {
-                    let count = packet.len().min(into.len());
-                    packet.copy_to_slice(&mut into[..count]);
-                    if count > 0 && packet.is_empty() {
-                        flow.packets.pop_front();
-                    }
-                    return Ok(count);
-                }
+            let next = match flow.packets.front().filter(|_| is_open) {
+                Some((due, _)) if *due <= now => return Ok(flow.take(into, now)),
                 Some((due, _)) => until.min(*due),
                 None => until,
             };
@@ -223,6 +234,15 @@ impl Socket for End {
         let count = packet.len();
         self.post(packet.into());
         Ok(count)
+    }
+
+    /// Now and then the socket is full after any byte.
+    fn try_send(&self, parts: &[IoSlice<'_>]) -> Option<usize> {
+        let packet = parts.iter().map(|part| &**part).collect::<Vec<&[u8]>>().concat();
+        let room = if below(8) == 0 { below(packet.len() as u64) } else { u64::MAX };
+        let part = &packet[..usize::try_from(room).unwrap_or(usize::MAX).min(packet.len())];
+        let sent = if part.is_empty() { 0 } else { self.send(&[IoSlice::new(part)]).unwrap_or(0) };
+        (sent < packet.len()).then_some(sent)
     }
 
     fn set_patience(&self, patience: Duration) -> io::Result<()> {

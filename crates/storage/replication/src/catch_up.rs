@@ -23,7 +23,7 @@ use crate::ids::CopyId;
 use crate::mend::{mend, mend_spare};
 use crate::mirror::{Mirror, live};
 use crate::network::Socket;
-use crate::split_write::pieces;
+use crate::split_write::copied_pieces;
 use crate::wire::{self, Change, Data, Fetch, Placed, Request, Sealed};
 
 /// Bytes left at which a replica begins to follow.
@@ -300,7 +300,8 @@ impl Stager<'_> {
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => continue,
                 other => other?,
             };
-            for (change, data) in pieces(file, &[IoSlice::new(&bytes)], at, Promise::Handed) {
+            for (change, data) in copied_pieces(file, &[IoSlice::new(&bytes)], at, Promise::Handed)
+            {
                 let Change::Write { at, zeros, .. } = change else { continue };
                 wire::send(&mut &*self.stream, &Request::Stage { file, len, at, zeros }, &data)?;
             }

@@ -15,7 +15,7 @@ use thetis_types::planted;
 
 use crate::ids::{CopyId, Member, quorum};
 use crate::network::Socket;
-use crate::wire::{Change, Data};
+use crate::wire::{Change, Data, Outgoing, Request};
 
 /// The change that stands for all that the directory held before the leader came.
 pub(crate) const CONTENTS: u64 = 1;
@@ -46,6 +46,20 @@ pub(crate) enum Ended {
     Local { why: String },
 }
 
+/// Which thread may send on a link.
+#[derive(Debug, Default)]
+pub(crate) enum Sender {
+    /// The link's own thread.
+    #[default]
+    Own,
+    /// That thread has sent all changes up to this one, so the thread of the next write may send it.
+    Free(u64),
+    /// That is doing so.
+    Writer,
+    /// The socket did not take all of this change at once. The link's own thread sends the rest.
+    Unfinished(u64, Outgoing),
+}
+
 /// What is known of another node's replica.
 #[derive(Debug, Default)]
 pub(crate) struct Link {
@@ -68,6 +82,7 @@ pub(crate) struct Link {
     pub(crate) bytes_left: u64,
     pub(crate) files_left: usize,
     pub(crate) socket: Option<Arc<dyn Socket>>,
+    pub(crate) sender: Sender,
     /// When it last responded.
     pub(crate) heard: Duration,
     /// Since when it is away and why.
@@ -120,8 +135,13 @@ pub(crate) fn widen(ranges: &mut Ranges, file: u64, range: Range<u64>) {
 }
 
 impl Numbered {
+    pub(crate) fn outgoing(&self) -> io::Result<Outgoing> {
+        let Numbered { number, change, data } = self;
+        Outgoing::new(&Request::Change { number: *number, change: change.clone() }, data)
+    }
+
     fn bytes(&self) -> u64 {
-        CHANGE_BYTES + self.data.bytes.len() as u64
+        CHANGE_BYTES + self.data.len() as u64
     }
 }
 

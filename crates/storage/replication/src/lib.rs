@@ -36,6 +36,7 @@ mod ids;
 mod inventory;
 mod link;
 mod mend;
+mod merge_writes;
 mod mirror;
 mod mirror_file;
 mod names;

@@ -7,15 +7,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use thetis_types::sync::MutexGuard;
 use thetis_types::{planted, thread};
 
 use crate::catch_up;
-use crate::change_order::Ended;
+use crate::change_order::{Ended, Link, Sender};
 use crate::ids::CopyId;
 use crate::mirror::{Mirror, live};
 use crate::network::{SILENCE_MAX, Socket};
 use crate::request::{begin, unexpected};
-use crate::wire::{self, Data, Receiver, Refusal, Request, Response, Sealed};
+use crate::wire::{self, Data, Outgoing, Receiver, Refusal, Request, Response, Sealed};
 
 /// How often a replica that has nothing to do is asked whether it is there.
 const PING_EVERY: Duration = Duration::from_secs(1);
@@ -23,6 +24,9 @@ const PING_EVERY: Duration = Duration::from_secs(1);
 /// disk is full.
 const BACKOFF_MIN: Duration = Duration::from_millis(200);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
+
+/// A larger change is sent by the threads of the links, side by side with the local write.
+const AT_ONCE_BYTES_MAX: usize = 256 << 10;
 
 /// Starts the thread that replicates to one follower.
 pub(crate) fn start(mirror: &Arc<Mirror>, replica: CopyId) -> io::Result<()> {
@@ -48,6 +52,7 @@ fn keep(mirror: &Mirror, replica: CopyId) {
         let mut order = mirror.order.lock();
         let Ok(link) = live(&mut order, replica) else { return };
         link.socket = None;
+        link.sender = Sender::Own;
         if link.away.is_none() {
             tracing::warn!(shard = mirror.shard.0, node = link.node, why, "a replica is away");
         }
@@ -165,40 +170,78 @@ fn resumes(mirror: &Mirror, replica: CopyId, applied: u64) -> bool {
     true
 }
 
-/// Sends changes as they come, from the one behind `sent` on.
+/// Sends change `number` from the calling thread to each follower that has been sent all before it. Never waits for a
+/// socket: what is left is sent by the threads of the links.
+///
+/// PERF: waking such a thread costs as much as the sending.
+pub(crate) fn send_at_once(mirror: &Mirror, number: u64) {
+    let (mut taken, mut is_any_left) = (Vec::new(), false);
+    for (replica, link) in &mut mirror.order.lock().links {
+        let is_free = matches!(link.sender, Sender::Free(sent) if sent + 1 == number);
+        let change =
+            link.next(number - 1).filter(|it| is_free && it.data.len() <= AT_ONCE_BYTES_MAX);
+        match (change.and_then(|it| it.outgoing().ok()), link.socket.clone()) {
+            (Some(message), Some(socket)) => {
+                link.sender = Sender::Writer;
+                taken.push((*replica, socket, message));
+            }
+            (_, socket) => is_any_left |= socket.is_some(),
+        }
+    }
+    for (replica, socket, message) in taken {
+        let rest = message.try_send(&*socket);
+        let mut order = mirror.order.lock();
+        // The link may have a new connection by now.
+        let is_same =
+            |link: &&mut Link| link.socket.as_ref().is_some_and(|it| Arc::ptr_eq(it, &socket));
+        if let Some(link) = order.links.get_mut(&replica).filter(is_same) {
+            is_any_left |= rest.is_some() || link.next(number).is_some();
+            link.sender = rest.map_or(Sender::Free(number), |it| Sender::Unfinished(number, it));
+        }
+    }
+    if is_any_left {
+        mirror.work.notify_all();
+    }
+}
+
+/// Sends changes as they come, from the one behind `sent` on, except those of [`send_at_once`].
 fn send_changes(
     mirror: &Mirror,
     replica: CopyId,
-    stream: &dyn Socket,
+    mut stream: &dyn Socket,
     mut sent: u64,
     is_over: &AtomicBool,
 ) -> io::Result<()> {
+    let (mut order, mut is_ping_due) = (mirror.order.lock(), false);
     loop {
-        let next = {
-            let mut order = mirror.order.lock();
-            loop {
-                let link = live(&mut order, replica)?;
-                if !link.follows && !link.is_switching() {
-                    return Err(io::Error::other("it was too slow; it is brought up by copying"));
-                }
-                if is_over.load(Ordering::Acquire) {
-                    return Ok(());
-                }
-                if let Some(next) = link.next(sent) {
-                    break Some(Arc::clone(next));
-                }
-                if mirror.work.wait_for(&mut order, PING_EVERY).timed_out() {
-                    break None;
-                }
+        let link = live(&mut order, replica)?;
+        if !link.follows && !link.is_switching() {
+            return Err(io::Error::other("it was too slow; it is brought up by copying"));
+        }
+        if is_over.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        if let Sender::Free(number) = link.sender {
+            (sent, link.sender) = (number, Sender::Own);
+        }
+        let message = match (std::mem::take(&mut link.sender), link.next(sent)) {
+            (Sender::Unfinished(number, rest), _) => {
+                sent = number;
+                rest
+            }
+            (Sender::Own, Some(next)) => {
+                sent = next.number;
+                next.outgoing()?
+            }
+            (Sender::Own, None) if is_ping_due => Outgoing::new(&Request::Ping, &Data::default())?,
+            (sender, _) => {
+                link.sender = if let Sender::Own = sender { Sender::Free(sent) } else { sender };
+                is_ping_due = mirror.work.wait_for(&mut order, PING_EVERY).timed_out();
+                continue;
             }
         };
-        let Some(next) = next else {
-            wire::send(&mut &*stream, &Request::Ping, &Data::default())?;
-            continue;
-        };
-        let request = Request::Change { number: next.number, change: next.change.clone() };
-        wire::send(&mut &*stream, &request, &next.data)?;
-        sent = next.number;
+        is_ping_due = false;
+        MutexGuard::unlocked(&mut order, || message.send(&mut stream))?;
     }
 }
 

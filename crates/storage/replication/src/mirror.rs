@@ -13,6 +13,7 @@ use thetis_types::sync::{Condvar, Mutex};
 use crate::change_order::{Ended, Link, Order};
 use crate::ids::CopyId;
 use crate::inventory::Inventory;
+use crate::link;
 use crate::names::Names;
 use crate::network::Network;
 use crate::remote::Remotes;
@@ -150,7 +151,7 @@ impl Mirror {
         act: impl FnOnce() -> io::Result<()>,
     ) -> io::Result<()> {
         let number = self.order.lock().begin_everywhere(file, changes)?;
-        self.work.notify_all();
+        link::send_at_once(self, number);
         let outcome = act();
         let mut order = self.order.lock();
         order.done_locally(number, touched);

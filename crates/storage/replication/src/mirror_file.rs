@@ -8,8 +8,8 @@ use bytes::Bytes;
 use thetis_journal::disk::{File, Promise, ReadBuffer};
 
 use crate::mirror::{Mirror, plain};
-use crate::split_write::pieces;
-use crate::wire::Change;
+use crate::split_write::{copied_pieces, shared_pieces};
+use crate::wire::{Change, Data};
 
 pub(crate) struct MirrorFile {
     pub(crate) mirror: Arc<Mirror>,
@@ -17,10 +17,16 @@ pub(crate) struct MirrorFile {
     pub(crate) local: Arc<dyn File>,
 }
 
-impl File for MirrorFile {
-    fn write_at(&self, parts: &[IoSlice<'_>], at: u64, promise: Promise) -> io::Result<()> {
+impl MirrorFile {
+    /// `changes` are the same write for the replicas.
+    fn write(
+        &self,
+        parts: &[IoSlice<'_>],
+        at: u64,
+        promise: Promise,
+        changes: Vec<(Change, Data)>,
+    ) -> io::Result<()> {
         let (mirror, file) = (&self.mirror, self.number);
-        let changes = pieces(file, parts, at, promise);
         let bytes: u64 = parts.iter().map(|part| part.len() as u64).sum();
         let touched = at..at + bytes;
         let act = || {
@@ -33,6 +39,17 @@ impl File for MirrorFile {
         }
         let ((), number) = mirror.first_here(Some((file, touched)), act, |()| changes)?;
         mirror.wait(number)
+    }
+}
+
+impl File for MirrorFile {
+    fn write_at(&self, parts: &[IoSlice<'_>], at: u64, promise: Promise) -> io::Result<()> {
+        self.write(parts, at, promise, copied_pieces(self.number, parts, at, promise))
+    }
+
+    fn write_shared(&self, parts: &[Bytes], at: u64, promise: Promise) -> io::Result<()> {
+        let slices: Vec<_> = parts.iter().map(|part| IoSlice::new(part)).collect();
+        self.write(&slices, at, promise, shared_pieces(self.number, parts, at, promise))
     }
 
     fn sync(&self) -> io::Result<()> {

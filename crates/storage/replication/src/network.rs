@@ -49,6 +49,19 @@ pub trait Socket: Send + Sync + Debug {
     /// # Errors
     /// The connection is broken, or took nothing for [`SILENCE_MAX`].
     fn send(&self, parts: &[IoSlice<'_>]) -> io::Result<usize>;
+    /// Sends as much of `parts` as needs no waiting. `None` if that was all. Otherwise the bytes that were taken: the caller
+    /// goes on with [`Socket::send`] and [`Socket::finish_sending`], which also report a failure.
+    fn try_send(&self, parts: &[IoSlice<'_>]) -> Option<usize> {
+        let _ = parts;
+        Some(0)
+    }
+    /// Waits until all bytes that were taken are on their way.
+    ///
+    /// # Errors
+    /// As [`Socket::send`].
+    fn finish_sending(&self) -> io::Result<()> {
+        Ok(())
+    }
     /// Sets how long [`Socket::receive`] waits.
     ///
     /// # Errors
@@ -74,6 +87,6 @@ impl Write for &dyn Socket {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        Ok(())
+        self.finish_sending()
     }
 }

@@ -12,6 +12,7 @@ mod tests;
 use std::any::Any;
 use std::collections::{BTreeMap, HashSet};
 use std::io::{self, IoSlice};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use thetis_journal::disk::Promise;
@@ -422,16 +423,17 @@ impl Replica {
         Ok(())
     }
 
-    /// Applies the next change of the leader.
+    /// Applies the next changes of the leader, for which `change` stands.
     pub(crate) fn apply(
         &self,
         connection: Connection,
-        number: u64,
+        numbers: RangeInclusive<u64>,
         change: Change,
         data: &[u8],
     ) -> Result<(), Refusal> {
         let mut state = self.state.lock();
         let session = state.session(connection)?;
+        let (number, last) = numbers.into_inner();
         let is_next = session.applied.is_some_and(|applied| number == applied + 1);
         if !is_next && !planted("copy: changes may be missing") {
             let applied = session.applied;
@@ -439,7 +441,7 @@ impl Replica {
         }
         match session.apply(&*self.disk, &self.inventory, change, data) {
             Ok(()) => {
-                session.applied = Some(number);
+                session.applied = Some(last);
                 Ok(())
             }
             Err(error) => {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, BufReader};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use crate::calls::{CallKind, Calls};
 use crate::disk::MirrorDisk;
 use crate::fetch::Fetches;
 use crate::ids::{CopyId, Member, Reach};
+use crate::merge_writes::MergedWrites;
 use crate::mirror::{Limits, Options};
 use crate::network::{Network, Socket, connect_within};
 use crate::replica::Replica;
@@ -22,6 +24,9 @@ use crate::{regroup, remote};
 
 /// Bytes read ahead: small messages arrive several at a time.
 const READ_BYTES: usize = 64 << 10;
+
+/// The same on a leader's connection. Writes are merged only if they were read together.
+const FOLLOWER_READ_BYTES: usize = 256 << 10;
 
 type Directories = Box<dyn Fn(ShardId) -> io::Result<Arc<dyn Disk>> + Send + Sync>;
 
@@ -217,16 +222,32 @@ impl Copies {
         replica: &Arc<Replica>,
         connection: crate::replica::Connection,
         is_unchecked: bool,
-        mut receiver: Receiver<impl io::Read>,
+        receiver: Receiver<impl io::Read>,
         mut respond: impl FnMut(&Response) -> io::Result<()>,
     ) -> io::Result<()> {
         let fetches = Fetches::default();
+        let mut receiver = receiver.buffered(FOLLOWER_READ_BYTES);
+        let mut merged = MergedWrites::default();
+        let apply = |numbers: RangeInclusive<u64>, change, data: &[u8]| {
+            let number = *numbers.end();
+            replica.apply(connection, numbers, change, data).map(|()| Response::Done { number })
+        };
         loop {
-            let (request, data) = receiver.receive::<Request>()?;
+            let (request, data, has_more) = receiver.receive_and_peek::<Request>()?;
+            let is_merged = (has_more || !merged.is_empty()) && merged.add(&request, data);
+            if !(is_merged && has_more)
+                && let Some((numbers, change, data)) = merged.take()
+            {
+                match apply(numbers, change, data) {
+                    Ok(done) => respond(&done)?,
+                    Err(refusal) => return respond(&Response::Refused(refusal)),
+                }
+            }
             let outcome = match request {
-                Request::Change { number, change } => replica
-                    .apply(connection, number, change, data)
-                    .map(|()| Some(Response::Done { number })),
+                _ if is_merged => continue,
+                Request::Change { number, change } => {
+                    apply(number..=number, change, data).map(Some)
+                }
                 Request::Stage { file, len, at, zeros } => {
                     replica.stage(connection, file, len, at, data, zeros).map(|()| None)
                 }

@@ -1,7 +1,9 @@
 //! One write as changes that fit into messages, without the zeros that need not travel.
 
 use std::io::IoSlice;
+use std::ops::Deref;
 
+use bytes::Bytes;
 use thetis_journal::disk::Promise;
 
 use crate::wire::{Change, DATA_BYTES_MAX, Data};
@@ -10,17 +12,30 @@ use crate::wire::{Change, DATA_BYTES_MAX, Data};
 const RUN: usize = 64 << 10;
 static NOTHING: [u8; RUN] = [0; RUN];
 
+type Pieces = Vec<(Change, Data)>;
+
 /// What `parts`, written to byte `at` of `file`, are to the replicas. Only the last change keeps the promise; it does so
 /// for all.
-pub(crate) fn pieces(
+pub(crate) fn shared_pieces(file: u64, parts: &[Bytes], at: u64, promise: Promise) -> Pieces {
+    pieces(file, parts, Bytes::slice_ref, at, promise)
+}
+
+/// The same for parts that are only lent.
+pub(crate) fn copied_pieces(file: u64, parts: &[IoSlice<'_>], at: u64, promise: Promise) -> Pieces {
+    pieces(file, parts, |_, slice| Bytes::copy_from_slice(slice), at, promise)
+}
+
+fn pieces<P: Deref<Target = [u8]>>(
     file: u64,
-    parts: &[IoSlice<'_>],
+    parts: &[P],
+    keep: fn(&P, &[u8]) -> Bytes,
     at: u64,
     promise: Promise,
-) -> Vec<(Change, Data)> {
-    let mut cut = Cut { file, at, promise, bytes: Vec::new(), zeros: 0, pieces: Vec::new() };
+) -> Pieces {
+    let mut cut =
+        Cut { file, at, promise, parts: Vec::new(), bytes: 0, zeros: 0, pieces: Vec::new() };
     for part in parts {
-        cut.take(part);
+        cut.take(part, |slice| keep(part, slice));
     }
     cut.end_piece();
     let is_cut = cut.pieces.len() > 1;
@@ -40,17 +55,18 @@ struct Cut {
     /// Where the piece begins.
     at: u64,
     promise: Promise,
-    /// Its data, and the zeros behind.
-    bytes: Vec<u8>,
+    /// Its data, their bytes, and the zeros behind.
+    parts: Vec<Bytes>,
+    bytes: usize,
     zeros: u64,
-    pieces: Vec<(Change, Data)>,
+    pieces: Pieces,
 }
 
 impl Cut {
-    fn take(&mut self, part: &[u8]) {
+    fn take(&mut self, part: &[u8], keep: impl Fn(&[u8]) -> Bytes) {
         let mut rest = part;
         while !rest.is_empty() {
-            let room = RUN - self.bytes.len() % RUN;
+            let room = RUN - self.bytes % RUN;
             let (now, later) = rest.split_at(room.min(rest.len()));
             rest = later;
             let is_zero = now == NOTHING;
@@ -58,18 +74,19 @@ impl Cut {
                 self.zeros += now.len() as u64;
                 continue;
             }
-            if self.zeros > 0 || self.bytes.len() + now.len() > DATA_BYTES_MAX {
+            if self.zeros > 0 || self.bytes + now.len() > DATA_BYTES_MAX {
                 self.end_piece();
             }
-            self.bytes.extend_from_slice(now);
+            self.parts.push(keep(now));
+            self.bytes += now.len();
         }
     }
 
     fn end_piece(&mut self) {
-        let data = Data::new(std::mem::take(&mut self.bytes));
+        let data = Data::of_parts(std::mem::take(&mut self.parts));
         let zeros = std::mem::take(&mut self.zeros);
         let (file, at, level) = (self.file, self.at, self.promise.into());
-        let bytes = data.bytes.len() as u64 + zeros;
+        let bytes = std::mem::take(&mut self.bytes) as u64 + zeros;
         if bytes > 0 || self.pieces.is_empty() {
             self.at += bytes;
             self.pieces.push((Change::Write { file, at, zeros, level }, data));
@@ -81,9 +98,9 @@ impl Cut {
 mod tests {
     use super::*;
 
-    fn cut(parts: &[&[u8]], promise: Promise) -> Vec<(Change, Data)> {
-        let parts: Vec<_> = parts.iter().map(|part| IoSlice::new(part)).collect();
-        pieces(1, &parts, 8192, promise)
+    fn cut(parts: &[&[u8]], promise: Promise) -> Pieces {
+        let parts: Vec<_> = parts.iter().map(|part| Bytes::copy_from_slice(part)).collect();
+        shared_pieces(1, &parts, 8192, promise)
     }
 
     /// Puts the pieces together again.
@@ -92,7 +109,7 @@ mod tests {
         for (change, data) in pieces {
             let Change::Write { at, zeros, .. } = change else { continue };
             assert_eq!(*at, 8192 + whole.len() as u64);
-            whole.extend_from_slice(&data.bytes);
+            whole.extend_from_slice(&data.parts.concat());
             whole.resize(whole.len() + usize::try_from(*zeros).unwrap(), 0);
         }
         whole
@@ -110,7 +127,7 @@ mod tests {
         ] {
             let pieces = cut(&parts, Promise::Handed);
             assert_eq!(whole(&pieces), parts.concat());
-            let sent: usize = pieces.iter().map(|(_, data)| data.bytes.len()).sum();
+            let sent: usize = pieces.iter().map(|(_, data)| data.len()).sum();
             assert!(sent <= 2 * 10_000 + 3 * RUN, "{sent}");
         }
     }

@@ -72,6 +72,14 @@ impl Socket for BlockingConnection {
         self.write_vectored(parts)
     }
 
+    fn try_send(&self, parts: &[IoSlice<'_>]) -> Option<usize> {
+        self.try_write(parts)
+    }
+
+    fn finish_sending(mut self: &Self) -> io::Result<()> {
+        self.flush()
+    }
+
     fn set_patience(&self, patience: Duration) -> io::Result<()> {
         self.socket().set_read_timeout(Some(patience))
     }

@@ -40,7 +40,10 @@ pub(crate) fn written_end(parts: &[IoSlice<'_>], at: u64) -> Option<u64> {
     let mut end = at + parts.iter().map(|part| part.len() as u64).sum::<u64>();
     parts.iter().rev().find_map(|part| {
         end -= part.len() as u64;
-        part.iter().rposition(|byte| *byte != 0).map(|last| end + last as u64 + 1)
+        // PERF: most writes end in a block that is filled up with zeros.
+        let zeros = part.as_rchunks::<64>().1.iter().rev().take_while(|it| **it == [0; 64]).count();
+        let rest = &part[..part.len() - 64 * zeros];
+        rest.iter().rposition(|byte| *byte != 0).map(|last| end + last as u64 + 1)
     })
 }
 

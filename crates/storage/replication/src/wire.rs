@@ -1,16 +1,17 @@
 //! What a leader and a replica tell each other: `docs/design/replication.md` is the text, this module its code.
 
-use std::io::{self, IoSlice, Read, Write};
+use std::io::{self, BufReader, IoSlice, Read, Write};
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use crc32c::crc32c;
+use crc32c::{crc32c, crc32c_append};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thetis_journal::Seal;
 use thetis_journal::disk::{Promise, ReadBuffer};
 
 use crate::ids::{CopyId, Reach};
+use crate::network::Socket;
 
 /// Versions of the protocol that this release speaks. A release speaks those of the one before it, too.
 pub(crate) const VERSIONS: RangeInclusive<u16> = 1..=2;
@@ -201,7 +202,7 @@ pub(crate) struct Sealed {
 /// Bytes of a file on their way, and their checksum, computed once for all replicas.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Data {
-    pub(crate) bytes: Bytes,
+    pub(crate) parts: Vec<Bytes>,
     crc: u32,
 }
 
@@ -245,33 +246,68 @@ impl From<io::Error> for Refusal {
 
 impl Data {
     pub(crate) fn new(bytes: Vec<u8>) -> Data {
-        Data { crc: crc32c(&bytes), bytes: bytes.into() }
+        Data::of_parts(vec![bytes.into()])
+    }
+
+    pub(crate) fn of_parts(parts: Vec<Bytes>) -> Data {
+        Data { crc: parts.iter().fold(0, |crc, part| crc32c_append(crc, part)), parts }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.parts.iter().map(Bytes::len).sum()
     }
 }
 
 /// Sends one message with the bytes that belong to it.
 pub(crate) fn send(out: &mut impl Write, message: &impl Serialize, data: &Data) -> io::Result<()> {
-    thetis_net::peer::count_message();
-    let fields = postcard::to_allocvec(message).map_err(io::Error::other)?;
-    let length = |bytes: usize| u32::try_from(bytes).map_err(io::Error::other);
-    let mut head = Vec::with_capacity(HEAD + fields.len());
-    head.extend_from_slice(&length(fields.len())?.to_le_bytes());
-    head.extend_from_slice(&crc32c(&fields).to_le_bytes());
-    head.extend_from_slice(&length(data.bytes.len())?.to_le_bytes());
-    head.extend_from_slice(&data.crc.to_le_bytes());
-    head.extend_from_slice(&fields);
-    let mut parts = [IoSlice::new(&head), IoSlice::new(&data.bytes)];
-    let mut rest = &mut parts[..];
-    IoSlice::advance_slices(&mut rest, 0);
-    while !rest.is_empty() {
-        match out.write_vectored(rest) {
-            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-            Ok(sent) => IoSlice::advance_slices(&mut rest, sent),
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
+    Outgoing::new(message, data)?.send(out)
+}
+
+/// A message on its way out.
+#[derive(Debug)]
+pub(crate) struct Outgoing {
+    head: Vec<u8>,
+    parts: Vec<Bytes>,
+    /// Bytes that the socket has taken.
+    sent: usize,
+}
+
+impl Outgoing {
+    pub(crate) fn new(message: &impl Serialize, data: &Data) -> io::Result<Outgoing> {
+        thetis_net::peer::count_message();
+        let mut head = postcard::to_extend(message, vec![0; HEAD]).map_err(io::Error::other)?;
+        let length = |bytes: usize| u32::try_from(bytes).map_err(io::Error::other);
+        let fields = &head[HEAD..];
+        let words = [length(fields.len())?, crc32c(fields), length(data.len())?, data.crc];
+        head[..HEAD].copy_from_slice(words.map(u32::to_le_bytes).as_flattened());
+        Ok(Outgoing { head, parts: data.parts.clone(), sent: 0 })
     }
-    Ok(())
+
+    fn slices(&self) -> Vec<IoSlice<'_>> {
+        let parts = self.parts.iter().map(|part| IoSlice::new(part));
+        std::iter::once(IoSlice::new(&self.head)).chain(parts).collect()
+    }
+
+    /// Sends as much as needs no waiting. Returns the message if [`Outgoing::send`] has to send a rest, which is also how
+    /// a failure shows.
+    pub(crate) fn try_send(self, socket: &dyn Socket) -> Option<Outgoing> {
+        let sent = socket.try_send(&self.slices())?;
+        Some(Outgoing { sent, ..self })
+    }
+
+    pub(crate) fn send(&self, out: &mut impl Write) -> io::Result<()> {
+        let mut rest = &mut self.slices()[..];
+        IoSlice::advance_slices(&mut rest, self.sent);
+        while !rest.is_empty() {
+            match out.write_vectored(rest) {
+                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Ok(sent) => IoSlice::advance_slices(&mut rest, sent),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        out.flush()
+    }
 }
 
 /// Receives messages, one after the other.
@@ -294,12 +330,23 @@ impl<R: Read> Receiver<R> {
     /// # Errors
     /// Of the connection; `InvalidData` for what is no message. Lengths are checked before memory is taken.
     pub(crate) fn receive<M: DeserializeOwned>(&mut self) -> io::Result<(M, &[u8])> {
+        self.receive_with(|_| ()).map(|(message, data, ())| (message, data))
+    }
+
+    /// Reads ahead by up to `bytes` from now on.
+    pub(crate) fn buffered(self, bytes: usize) -> Receiver<BufReader<R>> {
+        Receiver::new(BufReader::with_capacity(bytes, self.from))
+    }
+
+    /// Also returns what `look` says of the connection behind the message.
+    fn receive_with<M: DeserializeOwned, T>(
+        &mut self,
+        look: impl FnOnce(&R) -> T,
+    ) -> io::Result<(M, &[u8], T)> {
         let invalid = |why: &'static str| io::Error::new(io::ErrorKind::InvalidData, why);
         let mut head = [0; HEAD];
         self.from.read_exact(&mut head)?;
-        let (words, _) = head.as_chunks::<4>();
-        let [fields, fields_crc, data, data_crc] =
-            [0, 1, 2, 3].map(|at| u32::from_le_bytes(words[at]));
+        let [fields, fields_crc, data, data_crc] = words_of(&head);
         let (fields, data) = (fields as usize, data as usize);
         if fields > FIELDS_BYTES_MAX || data > DATA_BYTES_MAX {
             return Err(invalid("a message is longer than any may be"));
@@ -324,8 +371,24 @@ impl<R: Read> Receiver<R> {
         }
         let message = postcard::from_bytes(&self.fields);
         let message = message.map_err(|_| invalid("a message of an unknown kind"))?;
-        Ok((message, bytes))
+        Ok((message, bytes, look(&self.from)))
     }
+}
+
+impl<R: Read> Receiver<BufReader<R>> {
+    /// [`Receiver::receive`], and whether all of the next message has arrived as well.
+    pub(crate) fn receive_and_peek<M: DeserializeOwned>(&mut self) -> io::Result<(M, &[u8], bool)> {
+        self.receive_with(|from| {
+            from.buffer().split_first_chunk().is_some_and(|(head, rest)| {
+                let [fields, _, data, _] = words_of(head);
+                u64::from(fields) + u64::from(data) <= rest.len() as u64
+            })
+        })
+    }
+}
+
+fn words_of(head: &[u8; HEAD]) -> [u32; 4] {
+    std::array::from_fn(|at| u32::from_le_bytes(head.as_chunks().0[at]))
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use rustix::net::{SendAncillaryBuffer, SendFlags};
 use tokio_rustls::TlsStream;
 
 use crate::Connection;
@@ -69,6 +70,23 @@ impl BlockingConnection {
     pub fn socket(&self) -> &TcpStream {
         &self.socket
     }
+
+    /// Writes as much of `parts` as needs no waiting. `None` if that was all. Otherwise the bytes that were taken: the caller
+    /// writes the rest and flushes, which also reports a failure.
+    pub fn try_write(&self, parts: &[IoSlice<'_>]) -> Option<usize> {
+        let (taken, has_left) = match &self.tls {
+            None => (try_send(&self.socket, parts), true),
+            Some(session) => session.try_write(&self.socket, parts),
+        };
+        self.counts.add_sent(taken);
+        (!has_left || taken < parts.iter().map(|part| part.len()).sum()).then_some(taken)
+    }
+}
+
+/// The bytes that `socket` takes at once; none if it fails.
+fn try_send(socket: &TcpStream, parts: &[IoSlice<'_>]) -> usize {
+    let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
+    rustix::net::sendmsg(socket, parts, &mut SendAncillaryBuffer::default(), flags).unwrap_or(0)
 }
 
 impl Read for &BlockingConnection {
@@ -95,7 +113,7 @@ impl Write for &BlockingConnection {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        Ok(())
+        self.tls.as_ref().map_or(Ok(()), |it| send_all(&self.socket, &mut it.leaving.lock()))
     }
 }
 
@@ -128,16 +146,40 @@ impl Session {
         }
     }
 
-    fn write(&self, mut socket: &TcpStream, parts: &[IoSlice<'_>]) -> io::Result<usize> {
-        let mut leaving = self.leaving.lock();
-        leaving.clear();
+    /// Adds the records for some of `parts` to `leaving`. Returns for how many bytes.
+    fn encrypt(&self, parts: &[IoSlice<'_>], leaving: &mut Vec<u8>) -> io::Result<usize> {
         let mut state = self.state.lock();
-        let written = state.writer().write_vectored(parts)?;
+        let taken = state.writer().write_vectored(parts)?;
         while state.wants_write() {
-            state.write_tls(&mut *leaving)?;
+            state.write_tls(leaving)?;
         }
-        drop(state);
-        socket.write_all(&leaving)?;
-        Ok(written)
+        Ok(taken)
     }
+
+    fn write(&self, socket: &TcpStream, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        let mut leaving = self.leaving.lock();
+        let taken = self.encrypt(parts, &mut leaving)?;
+        send_all(socket, &mut leaving).map(|()| taken)
+    }
+
+    /// The bytes that were taken, and whether all their records have left.
+    fn try_write(&self, socket: &TcpStream, parts: &[IoSlice<'_>]) -> (usize, bool) {
+        let mut leaving = self.leaving.lock();
+        let (mut rest, mut taken) = (&mut parts.to_vec()[..], 0);
+        while !rest.is_empty()
+            && let Ok(more @ 1..) = self.encrypt(rest, &mut leaving)
+        {
+            IoSlice::advance_slices(&mut rest, more);
+            taken += more;
+        }
+        let sent = try_send(socket, &[IoSlice::new(&leaving)]);
+        leaving.drain(..sent);
+        (taken, leaving.is_empty())
+    }
+}
+
+fn send_all(mut socket: &TcpStream, leaving: &mut Vec<u8>) -> io::Result<()> {
+    let sent = socket.write_all(leaving);
+    leaving.clear();
+    sent
 }

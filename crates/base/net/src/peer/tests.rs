@@ -91,6 +91,30 @@ fn two_threads_share_a_connection() {
 }
 
 #[test]
+fn a_write_that_must_not_wait_leaves_its_rest_to_one_that_may() {
+    let authority = Authority::new();
+    let tls = authority.node(&authority.0.pem(), &[]).unwrap();
+    for peers in [node(None, None), node(Some(&tls), None)] {
+        let [client, server] = meet(&peers, &peers).unwrap();
+        let message: Vec<u8> = (0..50_000_u32).flat_map(u32::to_le_bytes).collect();
+        let parts = [io::IoSlice::new(&message[..16]), io::IoSlice::new(&message[16..])];
+        // The other side reads nothing yet, so the socket fills up.
+        let (whole, taken) = (0..).find_map(|n| Some((n, client.try_write(&parts)?))).unwrap();
+        thread::scope(|scope| {
+            scope.spawn(|| {
+                (&client).write_all(&message[taken..]).unwrap();
+                (&client).flush().unwrap();
+            });
+            let mut received = vec![0; message.len()];
+            for _ in 0..=whole {
+                (&server).read_exact(&mut received).unwrap();
+                assert!(received == message);
+            }
+        });
+    }
+}
+
+#[test]
 fn nodes_of_other_authorities_are_refused() {
     let ours = Authority::new();
     let others = Authority::new();

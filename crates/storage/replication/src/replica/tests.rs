@@ -88,11 +88,11 @@ fn an_old_leader_is_refused_whatever_it_writes() {
         let replica = open(&SimDisk::new(1));
         let old = attach(&replica, 1, 5).unwrap();
         let (number, change) = create(2, "a");
-        replica.apply(old, number, change, &[]).unwrap();
+        replica.apply(old, number..=number, change, &[]).unwrap();
         replica.fence(2).unwrap();
         let (number, change) = create(3, "b");
         let refused = Err(Refusal::Fenced { epoch: 2 });
-        assert_eq!(replica.apply(old, number, change, &[]), refused);
+        assert_eq!(replica.apply(old, number..=number, change, &[]), refused);
         assert_eq!(attach(&replica, 1, 5).err(), refused.err());
     });
 }
@@ -124,7 +124,7 @@ fn changes_apply_in_order_and_without_gaps() {
         let replica = open(&disk);
         let leader = attach(&replica, 1, 5).unwrap();
         let (_, change) = create(2, "a");
-        assert!(matches!(replica.apply(leader, 3, change, &[]), Err(Refusal::Failed { .. })));
+        assert!(matches!(replica.apply(leader, 3..=3, change, &[]), Err(Refusal::Failed { .. })));
         assert!(disk.open("a").is_err());
     });
 }
@@ -136,7 +136,7 @@ fn a_replica_that_followed_can_be_staged_anew() {
     let replica = open(&disk);
     let leader = attach(&replica, 1, 5).unwrap();
     let (number, change) = create(2, "a");
-    replica.apply(leader, number, change, &[]).unwrap();
+    replica.apply(leader, number..=number, change, &[]).unwrap();
     let (leader, applied) = replica.attach(replica.id(), 1, 5).unwrap();
     assert_eq!(applied, Some(2));
     replica.stage(leader, 9, 4096, 0, b"new", 0).unwrap();
@@ -144,7 +144,7 @@ fn a_replica_that_followed_can_be_staged_anew() {
     replica.switch(leader, 700, vec![placed]).unwrap();
     assert!(disk.open("a").is_err() && disk.open("b").is_ok());
     let (number, change) = create(701, "c");
-    replica.apply(leader, number, change, &[]).unwrap();
+    replica.apply(leader, number..=number, change, &[]).unwrap();
 }
 
 #[test]
@@ -153,7 +153,10 @@ fn a_leader_names_only_files_of_the_shard() {
         let replica = open(&SimDisk::new(1));
         let leader = attach(&replica, 1, 5).unwrap();
         let (number, change) = create(2, name);
-        assert!(matches!(replica.apply(leader, number, change, &[]), Err(Refusal::Failed { .. })));
+        assert!(matches!(
+            replica.apply(leader, number..=number, change, &[]),
+            Err(Refusal::Failed { .. })
+        ));
     }
 }
 
@@ -218,7 +221,7 @@ fn switch_cut_after(cut: Option<(u64, u64, bool)>) -> ([Option<u8>; 3], u64) {
     }
     changes.push(Change::SyncDir);
     for (number, change) in (2..).zip(changes) {
-        replica.apply(leader, number, change, &[1; 4096]).unwrap();
+        replica.apply(leader, number..=number, change, &[1; 4096]).unwrap();
     }
     let before = disk.calls();
     disk.crash_after(calls);
