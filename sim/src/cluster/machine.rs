@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use thetis_catalog::{Defaults, Environment, Node};
-use thetis_cluster::{Balancing, Cluster, Copies, Options};
+use thetis_cluster::{Balancing, Cluster, Copies, Host, Options};
 use thetis_journal::Disk;
 use thetis_journal::sim::SimDisk;
 use thetis_meta::faults::{FaultRates, FaultyStore};
+use thetis_meta::{MetaError, Refusal};
 use thetis_replication::SILENCE_MAX;
 use thetis_types::clock::SeededEntropy;
 use thetis_types::sync::mpsc;
@@ -110,6 +111,16 @@ fn keep_regrouping(cluster: &Arc<Cluster>, line: Arc<Line>, tally: Arc<Tally>) {
     });
 }
 
+/// Removes no node. One that is decommissioned while it is down starts again when the faults end, which a real node
+/// refuses to do once it is removed.
+struct KeepsMembers;
+
+impl Host for KeepsMembers {
+    fn remove_member(&self, _name: u64) -> Result<(), MetaError> {
+        Err(Refusal::Fenced.into())
+    }
+}
+
 impl Machine {
     pub(super) fn new(node: u32, uplink: Uplink) -> Machine {
         Machine { node, port: 0, uplink: Arc::new(uplink), disks: Arc::default(), process: None }
@@ -180,7 +191,9 @@ impl Machine {
         let cluster = Arc::new(joined.expect("nothing keeps it from starting"));
         assert_eq!(cluster.node(), self.node, "a number is given to one node only");
         if let Some(balancing) = shared.balancing {
-            cluster.start_balancing(balancing, Arc::new(())).expect("there is room for a thread");
+            cluster
+                .start_balancing(balancing, Arc::new(KeepsMembers))
+                .expect("there is room for a thread");
         }
         if shared.regroups {
             keep_regrouping(&cluster, line.clone(), shared.tally.clone());
