@@ -100,6 +100,7 @@ pub(crate) fn apache(dir: &Path, nodes: usize, tls: Option<&Tls>) -> Result<Vec<
     let in_sync = nodes.saturating_sub(1).max(1);
     let common = format!(
         "process.roles=broker,controller\ncontroller.quorum.voters={}\n\
+         listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SSL:SSL\n\
          controller.listener.names=CONTROLLER\noffsets.topic.replication.factor={nodes}\n\
          default.replication.factor={nodes}\nmin.insync.replicas={in_sync}\n",
         voters.join(",")
