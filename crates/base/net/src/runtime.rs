@@ -1,5 +1,5 @@
 //! The runtime of a node. While the load fits one thread, that thread receives, flushes and responds. Owns the flush at the
-//! end of a turn; [`watchdog`] decides when other threads help. The reasons are in `docs/design/event-loop.md`.
+//! end of a turn; `watchdog` decides when other threads help. The reasons are in `docs/design/event-loop.md`.
 
 #[cfg(test)]
 mod tests;
