@@ -8,11 +8,13 @@
 //!    staged. It may have parts of later changes; those are sent again and change nothing.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::io::{self, IoSlice};
+use std::io;
 use std::ops::Range;
+use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use thetis_journal::disk::{File, Promise};
 use thetis_journal::{Depth, Integrity, Pace, SealedFile, seal_of};
 use thetis_types::{planted, thread};
@@ -23,7 +25,7 @@ use crate::ids::CopyId;
 use crate::mend::{mend, mend_spare};
 use crate::mirror::{Mirror, live};
 use crate::network::Socket;
-use crate::split_write::copied_pieces;
+use crate::split_write::shared_pieces;
 use crate::wire::{self, Change, Data, Fetch, Placed, Request, Sealed};
 
 /// Bytes left at which a replica begins to follow.
@@ -298,9 +300,9 @@ impl Stager<'_> {
             let bytes = match io.read_vec(at, bytes) {
                 // It was cut off meanwhile.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => continue,
-                other => other?,
+                other => Bytes::from(other?),
             };
-            for (change, data) in copied_pieces(file, &[IoSlice::new(&bytes)], at, Promise::Handed)
+            for (change, data) in shared_pieces(file, slice::from_ref(&bytes), at, Promise::Handed)
             {
                 let Change::Write { at, zeros, .. } = change else { continue };
                 wire::send(&mut &*self.stream, &Request::Stage { file, len, at, zeros }, &data)?;
