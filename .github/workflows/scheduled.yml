@@ -27,6 +27,7 @@ jobs:
           - experiment seeds cluster --times 60
           - experiment seeds pulsar --times 60
           - experiment seeds tables --times 60
+          - experiment seeds links --times 20
           - experiment upgrade
           - conformance pulsar
     steps:

@@ -19,6 +19,7 @@
 //! | `regrouping` | histories in which journals regroup their files |
 //! | `many` | many seeds at once |
 //! | [`cluster`] | the same for several nodes |
+//! | [`links`] | histories of a partition that a link copies |
 //! | [`tables`] | histories of a topic's Iceberg table |
 //!
 //! `thetis_types::schedule` decides which thread runs.
@@ -33,6 +34,7 @@ mod event_loop;
 mod healing;
 mod history;
 mod kafka;
+pub mod links;
 mod many;
 mod node;
 mod objects;

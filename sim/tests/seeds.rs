@@ -8,8 +8,8 @@ use std::str::FromStr;
 use std::time::{Duration, Instant};
 
 use thetis_sim::{
-    Outcome, REGROUP_FAULTS, Setting, Summary, cluster, play, play_cut_regrouping, play_many,
-    play_regrouping, seeds, tables,
+    Outcome, REGROUP_FAULTS, Setting, Summary, cluster, links, play, play_cut_regrouping,
+    play_many, play_regrouping, seeds, tables,
 };
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::format::Writer;
@@ -38,8 +38,9 @@ const COORDINATORS: Kind = (cluster::play_coordinators, "coordinators");
 const PULSAR: Kind = (cluster::play_pulsar, "pulsar");
 const MOVES: Kind = (cluster::play_moves, "moves");
 const TABLES: Kind = (tables::play, "tables");
+const LINKS: Kind = (links::play, "links");
 const REGROUPING: Kind = (play_regrouping, "regrouping");
-const KINDS: [Kind; 7] = [NODE, CLUSTER, COORDINATORS, PULSAR, MOVES, TABLES, REGROUPING];
+const KINDS: [Kind; 8] = [NODE, CLUSTER, COORDINATORS, PULSAR, MOVES, TABLES, LINKS, REGROUPING];
 
 /// The kind that `THETIS_SIM_KIND` names; one node without it.
 fn chosen_kind() -> Kind {
@@ -124,6 +125,23 @@ fn a_regrouping_outlasts_a_loss_of_power_and_each_planted_fault_is_found() {
         let (seed, failure) =
             first_failure(planted).unwrap_or_else(|| panic!("not found: {planted}"));
         println!("{planted}\n    seed {seed}: {:.150}", failure.lines().nth(1).unwrap_or(&failure));
+    }
+}
+
+#[test]
+fn no_seed_breaks_a_promise_of_links() {
+    play_all(LINKS, seeds(0, 40));
+}
+
+#[test]
+fn every_fault_planted_in_links_is_found() {
+    for planted in links::FAULTS {
+        let play = |seed, planted| links::play(Setting { seed, planted, ..Setting::default() });
+        let found = (0..200).find_map(|seed| Some((seed, play(seed, planted).failure?)));
+        let (seed, failure) = found.unwrap_or_else(|| panic!("not found: {planted}"));
+        println!("{planted}\n    seed {seed}: {:.150}", failure.lines().nth(1).unwrap_or(&failure));
+        assert!(failure.contains("sim/src/links"), "the judge has not noticed: {failure}");
+        assert_eq!(play(seed, "").failure, None, "seed {seed} without a planted fault");
     }
 }
 

@@ -1,4 +1,4 @@
-// tour.js URL MARKUP PROGRAM: uses every page of the console on the data of clients/python/console_data.py.
+// tour.js URL MARKUP PROGRAM SOURCE: uses every page of the console on the data of clients/python/console_data.py.
 // Each step builds on the ones before it. The test kills a node when this prints "kill node 3".
 
 import assert from "node:assert/strict";
@@ -8,7 +8,7 @@ import { audit, confirm, enter, press } from "./checks.js";
 
 /** @import { Page } from "playwright-core" */
 
-const [url, markup, program] = process.argv.slice(2);
+const [url, markup, program, source] = process.argv.slice(2);
 const group = `group ${markup}`;
 const groupPage = `#/readers/group/${encodeURIComponent(group)}`;
 const transaction = `transaction ${markup}`;
@@ -242,6 +242,26 @@ async function schemas(page) {
 }
 
 /** @param {Page} page */
+async function links(page) {
+  await visit(page, "#/links");
+  await act(page, "Create link", { Name: "move", "Brokers of the source": source });
+  await shows(page, ["move", "copying", source]);
+  await audit(page);
+  await visit(page, "#/links/move");
+  await act(page, "Pause");
+  await act(page, "Resume");
+  await act(page, "Verify");
+  await act(page, "Promote", { "Topics, with commas between them": "first" });
+  await act(page, "Fail over");
+  await shows(page, ["finished", "promoted", "failed over"]);
+  await audit(page);
+  await act(page, "Rescue");
+  await act(page, "Delete link");
+  await visit(page, "#/links");
+  await shows(page, ["No links"]);
+}
+
+/** @param {Page} page */
 async function fewRights(page) {
   await visit(page, "#/");
   await press(page, "Log out");
@@ -314,6 +334,7 @@ await withPage(async (page) => {
     keyboardAndLinks,
     lifeOfATopic,
     schemas,
+    links,
     fewRights,
     repairs,
     outages,

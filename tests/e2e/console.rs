@@ -3,7 +3,7 @@
 use serde_json::json;
 use tempfile::TempDir;
 use thetis_e2e::api::Api;
-use thetis_e2e::builder::Listener::Pulsar;
+use thetis_e2e::builder::Listener::{Admin, Pulsar};
 use thetis_e2e::console;
 use thetis_e2e::driver::Driver;
 use thetis_e2e::server::{Server, Stop, program};
@@ -56,8 +56,14 @@ fn an_operator_uses_every_page() {
         Driver::python("console_data.py", &[nodes[1].bootstrap(), nodes[1].pulsar(), MARKUP]);
     clients.await_word("ready");
 
-    let mut tour =
-        console::script("tour.js", nodes[1].admin(), &[MARKUP, &program().to_string_lossy()]);
+    let source = Server::builder().listen(&[Admin]).start();
+    for name in ["first", "second"] {
+        assert_eq!(source.api().send("POST", "/topics", Some(&json!({ "name": name }))).0, 200);
+    }
+
+    let program = program().display().to_string();
+    let arguments = [MARKUP, &program, source.bootstrap()];
+    let mut tour = console::script("tour.js", nodes[1].admin(), &arguments);
     tour.await_word("kill node 3");
     nodes[2].stop(Stop::Kill);
     tour.finish();

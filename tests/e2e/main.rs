@@ -44,6 +44,7 @@ mod kafka_moves;
 mod late_markers;
 mod ledgers;
 mod library;
+mod links;
 mod log_file;
 mod lookups;
 mod many_delayed;

@@ -11,6 +11,8 @@ use thetis_e2e::driver::Driver;
 use thetis_e2e::server::{self, Server, Stop};
 use thetis_e2e::{say, target};
 
+use crate::links;
+
 /// Does what a case asks for.
 fn obey(nodes: &mut Cluster, order: &str) {
     let index = |node: &str| node.parse::<usize>().expect("a node is named by its index");
@@ -87,4 +89,14 @@ fn flink_pulsar_source_is_restored_from_checkpoints() {
 #[ignore = "needs MirrorMaker 2: cargo xtask conformance programs mirror-maker"]
 fn mirror_maker_copies_in_both_directions() {
     run("mirror_maker", Some(&Apache::start().expect("Apache Kafka is installed")));
+}
+
+#[test]
+#[ignore = "needs Flink: cargo xtask conformance programs flink-link"]
+fn flink_link_moves_a_job_from_its_savepoint() {
+    let apache = Apache::start().expect("Apache Kafka is installed");
+    let mut sites = links::Sites::default();
+    sites.thetis.insert("west", links::three(links::node()));
+    sites.apache.push(apache.address.clone());
+    sites.run("flink_job", tempfile::tempdir().expect("a directory can be made").path());
 }

@@ -29,6 +29,11 @@ pub(crate) fn run(repository: &Path, arguments: &[&str]) -> Result<bool> {
     if let ["aged", arguments @ ..] = arguments {
         return run_beside_kafka(repository, "bench/aged.py", arguments);
     }
+    if let ["link", arguments @ ..] = arguments {
+        tools::kafka(repository)?;
+        tools::java_program(repository, "mirror")?;
+        return run_beside_kafka(repository, "bench/links.py", arguments);
+    }
     if let ["tables", arguments @ ..] = arguments {
         return run_tables(repository, arguments);
     }
@@ -61,7 +66,7 @@ pub(crate) fn run(repository: &Path, arguments: &[&str]) -> Result<bool> {
     Err(error).with_context(|| format!("could not start {}", bench.display()))
 }
 
-/// `bench move` and `bench aged` are Python programs. With `--server` they measure a server that is already built.
+/// `bench move`, `bench aged` and `bench link` are Python programs. With `--server` they measure a server that is already built.
 fn run_beside_kafka(repository: &Path, script: &str, arguments: &[&str]) -> Result<bool> {
     tools::python_clients(repository)?;
     if !arguments.contains(&"--alone") {

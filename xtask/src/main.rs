@@ -34,7 +34,7 @@ usage: cargo xtask COMMAND
   tidy   check the project's rules that no compiler checks
   spec   check the specification of the cluster's protocol, and that each of its rules is needed
   experiment NAME  a long run; CONTRIBUTING.md has the options
-         seeds node|cluster|coordinators|pulsar|moves|tables|regrouping  new seeds of the simulation
+         seeds node|cluster|coordinators|pulsar|moves|tables|links|regrouping  new seeds of the simulation
          histories kafka|pulsar|mixed|schemas  new generated histories
          answers kafka|pulsar  the same requests to Thetis and to Apache Kafka or Apache Pulsar
          repeat FILTER...  tests of the suite, again and again with new seeds
@@ -43,9 +43,9 @@ usage: cargo xtask COMMAND
   conformance kafka [--nodes 1|3] [SUITE...]  run the test suites of Kafka's clients on one node and on a cluster, and
          write docs/conformance/kafka.md
   conformance pulsar  run the tests with Pulsar's clients for Python and Java
-  conformance programs [NAME...]  run real programs on three nodes: quix, table-view, flink-kafka, flink-pulsar,
+  conformance programs [NAME...]  run real programs on three nodes: quix, table-view, flink-kafka, flink-pulsar, flink-link,
          mirror-maker
-  bench NAME  measure beside rivals: steady, kafka, embedded, object, recovery, aged, move, tables; each takes --help.
+  bench NAME  measure beside rivals: steady, kafka, embedded, object, recovery, aged, move, link, tables; each takes --help.
          `bench plot FILE` draws what was measured. With --rivals, builds RocksDB and raft-engine too";
 
 fn main() -> ExitCode {

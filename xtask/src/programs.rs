@@ -11,11 +11,15 @@ use crate::{experiment, tools};
 type Install = fn(&Path) -> Result<()>;
 
 /// A test's name begins with that of its program.
-const PROGRAMS: [(&str, Install); 5] = [
+const PROGRAMS: [(&str, Install); 6] = [
     ("quix", tools::quix_streams),
     ("table-view", |repository| tools::pulsar(repository, "client")),
     ("flink-kafka", |repository| tools::java_program(repository, "flink")),
     ("flink-pulsar", |repository| tools::java_program(repository, "flink")),
+    ("flink-link", |repository| {
+        tools::kafka(repository)?;
+        tools::java_program(repository, "flink")
+    }),
     ("mirror-maker", |repository| {
         tools::kafka(repository)?;
         tools::java_program(repository, "mirror")

@@ -11,8 +11,8 @@ use thetis_node::config::{self, Config};
 use crate::exit::{self, Exit, Failure};
 use crate::flags::SettingFlags;
 use crate::{
-    acl, check, cluster, consume, cost, demo, events, explain, gc, group, health, inspect, load,
-    manual, output, produce, profile, quota, reader, recover, repl, schema, search, serve,
+    acl, check, cluster, consume, cost, demo, events, explain, gc, group, health, inspect, link,
+    load, manual, output, produce, profile, quota, reader, recover, repl, schema, search, serve,
     settings, table, top, topic, transaction, user, values, verify, version,
 };
 
@@ -49,6 +49,9 @@ enum Command {
     /// Show the Iceberg tables of topics: lag, faults, location.
     #[command(subcommand)]
     Table(table::TableCommand),
+    /// Copy topics from Kafka or from another site at the same offsets, and switch over to them.
+    #[command(subcommand)]
+    Link(link::LinkCommand),
     /// List the producers of Kafka and Pulsar.
     #[command(subcommand)]
     Producer(transaction::ProducerCommand),
@@ -160,6 +163,7 @@ impl Cli {
             Command::Subscription(command) => reader::run(file, command),
             Command::Reader(command) => reader::run(file, command),
             Command::Table(command) => table::run(file, command),
+            Command::Link(command) => link::run(file, command),
             Command::Producer(command) => transaction::producers(file, command),
             Command::Transaction(command) => transaction::run(file, command),
             Command::User(command) => user::run(file, command),

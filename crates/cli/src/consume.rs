@@ -12,13 +12,13 @@ use clap::Args;
 use thetis_types::quantity;
 
 use crate::admin::{Addresses, Node};
-use crate::client::{Consumer, ConsumerOptions, Membership};
 use crate::exit::{Exit, Failure};
 use crate::place::Place;
 use crate::server::ServerArgs;
 use crate::stop::Stop;
 use crate::{output, produce};
 use format::Format;
+use thetis_link::client::{Consumer, ConsumerOptions, Membership};
 
 /// Arguments of `thetis consume`.
 #[derive(Args, Debug)]
@@ -120,7 +120,10 @@ pub(crate) fn run(config: Option<&Path>, args: &ConsumeArgs) -> Result<Exit, Fai
     };
     let mut consumer = Consumer::new(args.server.connect(config)?, &topics, options)?;
     args.from.confirm(consumer.positions())?;
-    let mut member = args.group.as_deref().map(Membership::new);
+    let mut member = args
+        .group
+        .as_deref()
+        .map(|group| Membership::new(group, std::sync::Arc::new(thetis::SystemClock::default())));
     let admin = args.decode.then(|| args.server.admin(args.admin.as_ref()).node(config));
     let printed = print(args, admin.transpose()?.as_ref(), &mut consumer, member.as_mut());
     let left = member.map(|member| member.leave(&mut consumer)).transpose();

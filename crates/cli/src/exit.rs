@@ -19,7 +19,7 @@ pub(crate) enum Exit {
     Failed = 1,
     /// The command line or the configuration is wrong.
     Usage = 2,
-    /// `verify` or `inspect` found damage.
+    /// `verify` or `inspect` found damage, or `link verify` a difference.
     Damaged = 3,
     /// No server answers at the address.
     Unreachable = 4,
@@ -33,7 +33,7 @@ Exit codes:
   0  done
   1  refused or failed; it did not happen
   2  wrong command line or configuration
-  3  damage found in a data directory
+  3  damage found in a data directory, or a copy differs from its source
   4  no server answers at the address
   5  uncertain: records may or may not have been written, or a change made";
 

@@ -8,11 +8,11 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use thetis_kafka::wire::LATEST_TIMESTAMP;
 
-use crate::client::{Client, ClientError, Group, Member, Offsets, Position, Start};
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Table};
 use crate::place::Place;
 use crate::server::ServerArgs;
+use thetis_link::client::{Client, ClientError, Group, Member, Offsets, Position, Start};
 
 /// Subcommands of `thetis group`.
 #[derive(Subcommand, Debug)]

@@ -16,14 +16,14 @@ use thetis_node::config::value::wait;
 use thetis_types::clock::{Clock as _, Entropy as _};
 use thetis_types::quantity;
 
-use crate::client::{
-    Client, Consumer, ConsumerOptions, NewTopic, Producer, ProducerOptions, Start,
-};
 use crate::exit::{Exit, Failure};
 use crate::server::ServerArgs;
 use crate::stop::Stop;
 use crate::values::positive;
 use crate::{output, produce, topic};
+use thetis_link::client::{
+    Client, Consumer, ConsumerOptions, NewTopic, Producer, ProducerOptions, Start,
+};
 
 /// A test without `--duration` and `--records` ends after this time or these bytes, so that it fills no disk.
 const DEFAULT_TIME_MAX: Duration = Duration::from_secs(10);

@@ -8,9 +8,9 @@ use thetis::SystemClock;
 use thetis_types::clock::Clock as _;
 use thetis_types::quantity::{self, bare, other_time_unit};
 
-use crate::client::{Position, Start};
 use crate::exit::{Exit, Failure};
 use crate::output;
+use thetis_link::client::{Position, Start};
 
 const FORMS: &str =
     "write beginning, end, end-10, an offset such as 42, @-2h or @2026-01-31T12:00:00Z";

@@ -22,7 +22,6 @@ use thetis_types::clock::Clock;
 use thetis_types::quantity::bare;
 
 use crate::admin::Addresses;
-use crate::client::{Client, ClientError, NewRecord, Producer, ProducerOptions, Written};
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Table};
 use crate::place;
@@ -31,6 +30,7 @@ use encode::Encoder;
 pub(crate) use input::separator;
 use input::{Input, LineEnd, Split};
 use thetis::SystemClock;
+use thetis_link::client::{Client, ClientError, NewRecord, Producer, ProducerOptions, Written};
 
 /// Bytes read from the input at once. What is read at once is sent before more is waited for.
 const READ_BYTES: usize = 256 << 10;

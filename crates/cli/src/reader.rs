@@ -12,10 +12,10 @@ use thetis_admin::api::readers::{
 use thetis_types::quantity;
 
 use crate::admin::{AdminArgs, Method, Node, segment};
-use crate::client::Start;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Table};
 use crate::place::Place;
+use thetis_link::client::Start;
 
 /// Topics or readers that one cell or message names.
 const NAMED_MAX: usize = 3;

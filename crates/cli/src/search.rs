@@ -10,10 +10,10 @@ use thetis_admin::api::PAGE_ITEMS_MAX;
 use thetis_admin::api::records::{PREVIEW_BYTES_MAX, Preview, Record, RecordPage, SkippedOffsets};
 
 use crate::admin::{AdminArgs, segment};
-use crate::client::Start;
 use crate::exit::{Exit, Failure};
 use crate::place::Place;
 use crate::{output, values};
+use thetis_link::client::Start;
 
 /// Arguments of `thetis search`.
 #[derive(Args, Debug)]

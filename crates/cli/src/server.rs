@@ -2,19 +2,21 @@
 //! address the configuration of this directory listens on.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use thetis::SystemEntropy;
 use thetis_net::Protocol;
 use thetis_node::config::seeds::Seeds;
 use thetis_node::config::value::{Address, Value, ValueError, wait};
 use thetis_node::config::{Config, SERVER_VARIABLE};
 
 use crate::admin::{Addresses, AdminArgs};
-use crate::client::{Client, ClientError, Target};
 use crate::connect::{ConnectArgs, Resolved, Sources};
 use crate::exit::{Exit, Failure};
-use crate::probe;
+use crate::{output, probe};
+use thetis_link::client::{Client, ClientError, Target};
 
 /// What other tools call `--server`.
 pub(crate) const ALIASES: [&str; 4] =
@@ -52,7 +54,10 @@ impl ServerArgs {
         }
         let target = self.target(config)?;
         let has_tls = target.tls.is_some();
-        Client::connect(target).map_err(|error| {
+        let on_skip = |error: &ClientError, next: &Address| {
+            output::note(&format!("thetis: {error}; trying {next}"));
+        };
+        Client::connect(target, on_skip).map_err(|error| {
             let wrong_listener = match &error {
                 ClientError::NotKafka { address, .. } if !has_tls => {
                     probe::wrong_listener(address, Protocol::Kafka, "--server", self.timeout)
@@ -81,10 +86,15 @@ impl ServerArgs {
             Some(Seeds(addresses)) => addresses,
             None => vec![configured(config)?],
         };
-        let target = Target::new(addresses, self.timeout);
+        let target = plain_target(addresses, self.timeout);
         let client_id = self.client_id.clone().unwrap_or(target.client_id);
         Ok(Target { tls: trust, login, client_id, ..target })
     }
+}
+
+/// A target without TLS and login.
+pub(crate) fn plain_target(addresses: Vec<Address>, answer_wait: Duration) -> Target {
+    Target::new(addresses, answer_wait, Arc::new(SystemEntropy))
 }
 
 fn configured(config: Option<&Path>) -> Result<Address, Failure> {

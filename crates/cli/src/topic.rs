@@ -15,13 +15,13 @@ use thetis_types::ErrorKind;
 use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
 use thetis_types::quantity::bare;
 
-use crate::client::NewTopic;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Table};
 use crate::server::ServerArgs;
 use crate::values::positive;
 use crate::{consume, produce};
 pub(crate) use alter::in_kafkas_form;
+use thetis_link::client::NewTopic;
 
 /// Subcommands of `thetis topic`.
 #[derive(Subcommand, Debug)]
@@ -279,7 +279,12 @@ fn tables(described: Described<'_>) -> String {
     }
     let states = described.partitions.into_iter().filter_map(|row| {
         let name = format!("partition {}", row.partition);
-        Some([name, row.closed?, "a Pulsar producer, command or quota has closed it".to_owned()])
+        let state = row.closed?;
+        let why = match state.starts_with("copy") {
+            true => "only its link writes to it",
+            false => "a Pulsar producer, command or quota has closed it",
+        };
+        Some([name, state, why.to_owned()])
     });
     let rows: Vec<_> =
         states.chain(described.applied.into_iter().map(|it| [it.name, it.value, it.why])).collect();

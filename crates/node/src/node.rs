@@ -24,6 +24,7 @@ use crate::reload::Reloads;
 use crate::service::{Context, Listening, Protocol, Service};
 use crate::services::admin::{Admin, Servers};
 use crate::services::compaction::Compaction;
+use crate::services::links::LinkService;
 use crate::services::maintenance::Maintenance;
 use crate::services::peers::ForNodes;
 use crate::services::sharing::Sharing;
@@ -186,7 +187,9 @@ impl Node {
             ForNodes::open(it.port, &kafka, text.as_ref(), &pulsar, &self.phase, &context)
         });
         let tables = tables::TableService::open(&context)?;
+        let links = LinkService::open(&context, kafka.broker.clone());
         let servers = Servers {
+            links: links.0.clone(),
             broker: kafka.broker.clone(),
             pulsar: pulsar.server.clone(),
             text: text.as_ref().map(|it| it.server.clone()),
@@ -196,6 +199,7 @@ impl Node {
         self.run(Maintenance::open(&context));
         self.run(Compaction::open(&context, pulsar.server.clone()));
         self.run(tables.clone());
+        self.run(links);
         self.run(kafka);
         text.into_iter().for_each(|text| self.run(text));
         self.run(pulsar);

@@ -154,6 +154,7 @@ impl Stream {
     }
 
     fn submit(&self, append: &Append) -> Result<Appending, Error> {
+        self.topic.check_not_copy("written")?;
         if self.topic.needs_keys() {
             return Err(Error::NeedsKeys);
         }
@@ -236,6 +237,7 @@ impl Stream {
     /// # Errors
     /// `before` is past the end, or the metadata store failed: call again.
     pub fn trim(&self, before: Offset) -> Result<Offset, Error> {
+        self.topic.check_not_copy("trimmed")?;
         Ok(self.inner.trim(before)?)
     }
 
@@ -244,6 +246,7 @@ impl Stream {
     /// # Errors
     /// The metadata store or the journal failed: call again.
     pub fn seal(&self) -> Result<Offset, Error> {
+        self.topic.check_not_copy("sealed")?;
         Ok(self.inner.seal()?)
     }
 

@@ -13,6 +13,7 @@ import org.apache.flink.connector.kafka.source.KafkaSource;
 import org.apache.flink.connector.kafka.source.enumerator.initializer.OffsetsInitializer;
 import org.apache.flink.connector.pulsar.source.PulsarSource;
 import org.apache.flink.connector.pulsar.source.enumerator.cursor.StartCursor;
+import org.apache.flink.core.execution.SavepointFormatType;
 import org.apache.flink.runtime.jobgraph.JobGraph;
 import org.apache.flink.runtime.jobgraph.SavepointRestoreSettings;
 import org.apache.flink.runtime.minicluster.MiniCluster;
@@ -21,7 +22,7 @@ import org.apache.flink.streaming.api.environment.StreamExecutionEnvironment;
 
 /**
  * Runs a job on Flink in this JVM. The arguments are `copy` or `count`, the cluster's addresses, a directory for checkpoints,
- * and perhaps the checkpoint to restore. Each line of input asks for a checkpoint.
+ * and perhaps the checkpoint to restore. Each line of input asks for a checkpoint, or `stop` for a savepoint.
  */
 public class FlinkJobs {
     static final int PARALLELISM = 2;
@@ -52,7 +53,12 @@ public class FlinkJobs {
         flink.start();
         flink.submitJob(graph).get();
         BufferedReader input = new BufferedReader(new InputStreamReader(System.in));
-        while (input.readLine() != null) {
+        for (String line = input.readLine(); line != null; line = input.readLine()) {
+            if (line.equals("stop")) {
+                var savepoint = flink.stopWithSavepoint(graph.getJobID(), arguments[2], false, SavepointFormatType.CANONICAL);
+                System.out.println("savepoint " + savepoint.get());
+                continue;
+            }
             try {
                 System.out.println("checkpoint " + flink.triggerCheckpoint(graph.getJobID()).get());
             } catch (ExecutionException notAllTasksRun) {
@@ -75,6 +81,7 @@ public class FlinkJobs {
             .setBootstrapServers(bootstrap)
             .setDeliveryGuarantee(DeliveryGuarantee.EXACTLY_ONCE)
             .setTransactionalIdPrefix("copy")
+            .setProperty("transaction.timeout.ms", System.getProperty("transaction.timeout.ms", "3600000"))
             .setRecordSerializer(KafkaRecordSerializationSchema.<String>builder()
                 .setTopic("output")
                 .setValueSerializationSchema(new SimpleStringSchema())

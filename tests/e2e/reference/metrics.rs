@@ -29,13 +29,14 @@ appear only after their first event.
 const COLUMNS: &str = "| name | type | labels | meaning |\n|---|---|---|---|\n";
 
 /// The page's headings, with the beginnings of the names under each.
-const SECTIONS: [(&str, &[&str]); 9] = [
+const SECTIONS: [(&str, &[&str]); 10] = [
     ("Node", &["build", "disk", "kept", "process", "tls"]),
     ("Topics", &["append", "streams", "topic"]),
     ("Clients", &["client", "connections", "kafka"]),
     ("Readers and transactions", &["consumer", "reader", "subscription", "transaction"]),
     ("Schemas and tables", &["registry", "table"]),
     ("Cluster", &["cluster", "replica"]),
+    ("Links", &["link"]),
     ("Journal", &["journal"]),
     ("Object store", &["materialize", "object"]),
     ("BookKeeper", &["bookkeeper"]),
@@ -94,6 +95,10 @@ fn the_metrics_are_current() {
     eventually("the subscription exists", || {
         matches!(send_empty(node.pulsar_http(), "PUT", subscription).0, 204 | 409)
     });
+
+    let source = Server::builder().start();
+    let link = json!({ "name": "up", "source": [source.bootstrap()] });
+    eventually("the link exists", || node.api().send("POST", "/links", Some(&link)).0 == 200);
 
     let mut families = Families::default();
     // A file in the place of the objects' directory makes the first uploads fail.

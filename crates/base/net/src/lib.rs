@@ -2,6 +2,7 @@
 //! Also the runtime of a node, the HTTP layer, the port between nodes, the blocking socket of clients, and which protocol a peer speaks,
 //! told by its first bytes.
 
+mod address;
 mod clients;
 mod connection;
 pub mod descriptors;
@@ -21,6 +22,7 @@ pub mod tls;
 mod turns;
 pub mod usage;
 
+pub use address::Address;
 pub use clients::{Clients, Connected};
 pub use connection::Connection;
 pub use listener::{Options, Serving, Source, serve, serve_clients, told_to_stop};

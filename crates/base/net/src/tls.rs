@@ -249,8 +249,35 @@ impl std::fmt::Debug for Tls {
 /// # Errors
 /// The file cannot be read or does not serve; the message names it.
 pub fn client(authorities: &Path) -> Result<Arc<ClientConfig>, TlsError> {
-    let useless = |error| TlsError::Useless { path: authorities.to_owned(), error };
-    let trust = trust(&files::authorities(authorities)?).map_err(useless)?;
+    trusting(authorities, &files::authorities(authorities)?)
+}
+
+/// [`client`] from the contents of files, each with the name that errors call it. `own` is a certificate and its key.
+///
+/// # Errors
+/// A text does not serve.
+pub fn client_of_texts(
+    authorities: (&str, &str),
+    own: Option<[(&str, &str); 2]>,
+) -> Result<Arc<ClientConfig>, TlsError> {
+    fn file<'a>((name, text): (&'a str, &str)) -> Result<files::File<'a>, TlsError> {
+        files::File::of(Path::new(name), text.as_bytes())
+    }
+    let trusted = files::authorities_in(&file(authorities)?)?;
+    let mut config = Arc::unwrap_or_clone(trusting(Path::new(authorities.0), &trusted)?);
+    if let Some([certificate, key]) = own {
+        let identity = files::identity_in(&file(certificate)?, &file(key)?)?;
+        config.client_auth_cert_resolver = Arc::new(rustls::sign::SingleCertAndKey::from(identity));
+    }
+    Ok(Arc::new(config))
+}
+
+fn trusting(
+    path: &Path,
+    trusted: &[CertificateDer<'static>],
+) -> Result<Arc<ClientConfig>, TlsError> {
+    let useless = |error| TlsError::Useless { path: path.to_owned(), error };
+    let trust = trust(trusted).map_err(useless)?;
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(useless)?;

@@ -4,7 +4,7 @@
 use clap::Command;
 
 /// Names that mean the same. A command that has one of them also gets the others, unless a neighbour has them.
-const SYNONYMS: [&[&str]; 19] = [
+const SYNONYMS: [&[&str]; 20] = [
     &["list", "ls"],
     &["delete", "rm", "remove"],
     &["create", "add"],
@@ -19,6 +19,7 @@ const SYNONYMS: [&[&str]; 19] = [
     &["subscription", "subscriptions", "sub"],
     &["reader", "readers"],
     &["transaction", "transactions", "txn"],
+    &["link", "links"],
     &["user", "users"],
     &["acl", "acls"],
     &["schema", "schemas"],

@@ -7,9 +7,9 @@ use thetis_admin::api::PAGE_ITEMS_MAX;
 use thetis_admin::api::records::{PREVIEW_BYTES_MAX, Preview, Record, RecordPage};
 
 use crate::admin::{Node, segment};
-use crate::client::Fetched;
 use crate::exit::Failure;
 use crate::output;
+use thetis_link::client::Fetched;
 
 /// The same records, with JSON for each key and value that has a schema.
 pub(super) fn decoded(node: &Node, records: Vec<Fetched>) -> Result<Vec<Fetched>, Failure> {

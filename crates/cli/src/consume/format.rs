@@ -9,8 +9,8 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::Serialize;
 use thetis_kafka::records::{Header, Record};
 
-use crate::client::Fetched;
 use crate::output;
+use thetis_link::client::Fetched;
 
 /// The form of the output.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -18,12 +18,12 @@ use super::nodes::Node;
 use super::pulsar::Connection;
 use super::schema::Serializer;
 use super::shop::{self, Sample};
-use crate::client::{
+use crate::exit::{Exit, Failure};
+use crate::stop::{POLL_EVERY, Stop};
+use thetis_link::client::{
     Client, ClientError, Consumer, ConsumerOptions, Membership, NewRecord, NewTopic, Producer,
     ProducerOptions, Target,
 };
-use crate::exit::{Exit, Failure};
-use crate::stop::{POLL_EVERY, Stop};
 
 /// The time between two writes of a producer, and before a client connects again.
 const TICK: Duration = Duration::from_millis(500);
@@ -192,8 +192,8 @@ impl Service {
     }
 
     fn connect(&self) -> Result<Client, ClientError> {
-        let target = Target::new(self.kafka.clone(), RESPONSE_WAIT_MAX);
-        Client::connect(Target { client_id: self.name.to_owned(), ..target })
+        let target = crate::server::plain_target(self.kafka.clone(), RESPONSE_WAIT_MAX);
+        Client::connect(Target { client_id: self.name.to_owned(), ..target }, |_, _| ())
     }
 
     fn create_topics(&self) -> Outcome {
@@ -285,7 +285,8 @@ impl Service {
         let topics = Vec::from_iter(topics.iter().map(|topic| topic.name.to_owned()));
         let options = ConsumerOptions { follow: true, ..ConsumerOptions::default() };
         let mut consumer = Consumer::new(self.connect()?, &topics, options)?;
-        let mut member = Membership::new(group);
+        let mut member =
+            Membership::new(group, std::sync::Arc::new(thetis::SystemClock::default()));
         let mut read = || {
             while !self.stop.is_set() {
                 if member.next(&mut consumer, count_max)?.is_some_and(|it| !it.is_empty()) {

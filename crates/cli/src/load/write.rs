@@ -13,8 +13,8 @@ use thetis_types::clock::{Clock as _, Entropy as _};
 
 use super::latencies::Latencies;
 use super::{LoadArgs, Rate};
-use crate::client::{ClientError, NewRecord, Producer};
 use crate::stop::Stop;
+use thetis_link::client::{ClientError, NewRecord, Producer};
 
 /// About the bytes that a record takes in a batch besides its value.
 const FRAMING_BYTES: usize = 12;

@@ -5,8 +5,8 @@ use serde_json::json;
 use thetis_admin::api::records::{Encode, EncodedRecords, Encoding, JsonRecords, KeyAndValue};
 
 use crate::admin::{Method, Node, segment};
-use crate::client::NewRecord;
 use crate::exit::{Exit, Failure};
+use thetis_link::client::NewRecord;
 
 /// Records, and bytes of them, at which a request is made.
 const RECORDS_MAX: usize = 1_000;

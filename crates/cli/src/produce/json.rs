@@ -9,7 +9,7 @@ use thetis_kafka::records::Header;
 use thetis_types::quantity::other_time_unit;
 use thetis_types::spelling::nearest;
 
-use crate::client::NewRecord;
+use thetis_link::client::NewRecord;
 
 const RECORD_FIELDS: [&str; 9] = [
     "topic",

@@ -14,11 +14,11 @@ use thetis_types::quantity::bare;
 use thetis_types::spelling::nearest;
 
 use super::{Changed, name_and_value};
-use crate::client::{Client, SettingChange, Start, Topic};
 use crate::exit::{Exit, Failure};
 use crate::output;
 use crate::server::ServerArgs;
 use crate::values::positive;
+use thetis_link::client::{Client, SettingChange, Start, Topic};
 
 /// Values by the names of settings.
 type Settings = BTreeMap<String, String>;

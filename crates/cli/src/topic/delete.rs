@@ -7,11 +7,11 @@ use clap::Args;
 use serde::Serialize;
 
 use super::{Changed, unchanged};
-use crate::client::{ClientError, Start};
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Table};
 use crate::place::Place;
 use crate::server::ServerArgs;
+use thetis_link::client::{ClientError, Start};
 
 /// Arguments of `thetis topic trim`.
 #[derive(Args, Debug)]

@@ -91,6 +91,16 @@ impl Catalog {
         topic: &Topic,
         configs: &BTreeMap<String, String>,
     ) -> Result<Configs, CatalogError> {
+        let parsed = self.check_values(topic, configs)?;
+        topic.check_link_settings(&parsed)?;
+        Ok(parsed)
+    }
+
+    pub(crate) fn check_values(
+        &self,
+        topic: &Topic,
+        configs: &BTreeMap<String, String>,
+    ) -> Result<Configs, CatalogError> {
         let parsed = Configs::parse(configs, &self.defaults)?;
         parsed.check_effect(Some(topic))?;
         self.check_support(&topic.name, &parsed, Some(topic))?;
@@ -117,8 +127,19 @@ impl Catalog {
         mut configs: BTreeMap<String, String>,
     ) -> Result<Arc<Topic>, CatalogError> {
         self.drop_unreadable_defaults(&mut configs);
-        mark_as_chosen(topic, &mut configs);
+        if topic.origin().is_none() {
+            mark_as_chosen(topic, &mut configs);
+        }
         let parsed = self.check_configs(topic, &configs)?;
+        self.write_configs(topic, &parsed)
+    }
+
+    pub(crate) fn write_configs(
+        &self,
+        topic: &Arc<Topic>,
+        parsed: &Configs,
+    ) -> Result<Arc<Topic>, CatalogError> {
+        let configs = parsed.set().clone();
         let profile = parsed.profile();
         let mut record = topic.record();
         record.configs = configs;

@@ -8,6 +8,7 @@ use thetis_types::StreamId;
 use thetis_types::account::{Account, Purpose};
 
 use crate::collision::{Claims, spelling};
+use crate::copies::check_no_link;
 use crate::names::{Claimed, check_name};
 use crate::shards::Placement;
 use crate::topics::bytes_of;
@@ -30,6 +31,7 @@ impl Catalog {
     /// # Errors
     /// What creating it would return.
     pub fn check(&self, spec: &TopicSpec) -> Result<(), CatalogError> {
+        check_no_link(spec)?;
         self.check_known(spec)?;
         match self.find(&spec.name)? {
             Some(_) => Err(CatalogError::Exists { name: spec.name.clone() }),
@@ -107,15 +109,21 @@ impl Catalog {
     /// # Errors
     /// As [`Catalog::create`].
     pub fn create_here(&self, spec: TopicSpec) -> Result<Arc<Topic>, CatalogError> {
+        check_no_link(&spec)?;
         self.create_placed(vec![spec], Placement::Local).pop().expect("one outcome for each spec")
     }
 
     /// Creates many topics with few flushes, each with its own outcome, in order.
     pub fn create_all(&self, specs: Vec<TopicSpec>) -> Vec<Result<Arc<Topic>, CatalogError>> {
-        self.create_placed(specs, Placement::Spread)
+        let checks = Vec::from_iter(specs.iter().map(check_no_link));
+        let allowed = specs.into_iter().zip(&checks).filter(|it| it.1.is_ok()).map(|it| it.0);
+        let mut made = self.create_placed(allowed.collect(), Placement::Spread).into_iter();
+        let outcome =
+            |check: Result<(), _>| check.and_then(|()| made.next().expect("one for each"));
+        checks.into_iter().map(outcome).collect()
     }
 
-    fn create_placed(
+    pub(crate) fn create_placed(
         &self,
         mut specs: Vec<TopicSpec>,
         placement: Placement,

@@ -76,6 +76,18 @@ pub enum CatalogError {
         /// What was asked for.
         act: &'static str,
     },
+    /// The topic is a copy, and only its link changes this.
+    #[error(
+        "{name} is a read-only copy made by the link {link}: it cannot be {act}; do that at the source, or first run `thetis link promote {link}`"
+    )]
+    Copy {
+        /// The name.
+        name: String,
+        /// The link.
+        link: String,
+        /// What was asked for.
+        act: String,
+    },
     /// A topic has at least one partition, and not too many.
     #[error("a topic of {count} partitions; it takes 1 to {max}")]
     PartitionCount {
@@ -202,6 +214,7 @@ impl CatalogError {
             CatalogError::Name { .. }
             | CatalogError::NameClash { .. }
             | CatalogError::Internal { .. }
+            | CatalogError::Copy { .. }
             | CatalogError::PartitionCount { .. }
             | CatalogError::PartitionsTotal { .. }
             | CatalogError::Memory(_)

@@ -9,7 +9,7 @@ use thetis_stream::{Lifecycle, Stream};
 use thetis_types::sync::RwLock;
 use thetis_types::{ErrorKind, IdHashes, StreamId};
 
-use crate::Catalog;
+use crate::{Catalog, Topic};
 
 /// Why a partition takes no records. Nothing was stored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -23,6 +23,14 @@ pub enum Closed {
         /// The producer's name.
         producer: String,
     },
+    /// Only its link writes to it.
+    #[error(
+        "the topic is a read-only copy made by the link {link}; write to the source, or first run `thetis link promote {link}`"
+    )]
+    Copy {
+        /// The link's name.
+        link: String,
+    },
     /// Its subscriptions are too far behind.
     #[error("the topic's backlog quota is exceeded; consume the backlog or raise the quota")]
     OverQuota,
@@ -34,7 +42,9 @@ impl Closed {
     pub fn kind(&self) -> ErrorKind {
         match self {
             Closed::Terminated => ErrorKind::Sealed,
-            Closed::Exclusive { .. } | Closed::OverQuota => ErrorKind::Invalid,
+            Closed::Exclusive { .. } | Closed::Copy { .. } | Closed::OverQuota => {
+                ErrorKind::Invalid
+            }
         }
     }
 
@@ -44,6 +54,7 @@ impl Closed {
         match self {
             Closed::Terminated => "terminated".to_owned(),
             Closed::Exclusive { producer } => format!("exclusive to {producer:?}"),
+            Closed::Copy { link } => format!("copy of the link {link}"),
             Closed::OverQuota => "over quota".to_owned(),
         }
     }
@@ -78,7 +89,10 @@ impl Catalog {
     ///
     /// # Errors
     /// Why not.
-    pub fn check_open(&self, stream: &Stream) -> Result<(), Closed> {
+    pub fn check_open(&self, topic: &Topic, stream: &Stream) -> Result<(), Closed> {
+        if let Some(origin) = topic.origin() {
+            return Err(Closed::Copy { link: origin.link.to_owned() });
+        }
         if stream.lifecycle() == Lifecycle::Sealed {
             return Err(Closed::Terminated);
         }

@@ -29,9 +29,18 @@ impl Catalog {
         Ok(grown)
     }
 
+    /// Gives a copy the partitions that its source has got. What protocols keep for them comes from there, too.
+    ///
+    /// # Errors
+    /// As [`Catalog::add_partitions`].
+    pub fn grow_copy(&self, name: &str, total: u32) -> Result<Arc<Topic>, CatalogError> {
+        let _act = self.acts.lock();
+        Ok(until_uncontended(|| self.grow(name, total))?.0)
+    }
+
     /// Returns the grown topic, and how many partitions it had.
     fn grow(&self, name: &str, total: u32) -> Result<(Arc<Topic>, u32), CatalogError> {
-        let topic = self.check_partitions(name, total)?;
+        let topic = self.check_growth(name, total)?;
         let have = topic.partition_count();
         admit(&self.shards, topic.configs())?;
         let specs: Vec<StreamSpec> =
@@ -47,6 +56,12 @@ impl Catalog {
     /// # Errors
     /// What it would return.
     pub fn check_partitions(&self, name: &str, total: u32) -> Result<Arc<Topic>, CatalogError> {
+        let topic = self.check_growth(name, total)?;
+        topic.check_not_copy("given more partitions")?;
+        Ok(topic)
+    }
+
+    fn check_growth(&self, name: &str, total: u32) -> Result<Arc<Topic>, CatalogError> {
         let topic = self.get(name).ok_or_else(|| CatalogError::NotFound { name: name.into() })?;
         topic.check_not_internal("given more partitions")?;
         if topic.segments().is_some() {

@@ -6,6 +6,7 @@
 //! | `create`, `grow`, `delete` | the life of a topic; `hooks` is how protocols take part in it |
 //! | `closing` | how the leaders of a deleted topic confirm that it takes no more records |
 //! | `config`, `configure` | the table of settings; changing them |
+//! | `copies` | topics that a link copies from another cluster: what only the link may change |
 //! | `retention`, `retain` | how long records stay; trimming |
 //! | `losses` | records that were deleted before a reader had them |
 //! | `settling` | letting consumers finish their records before a move |
@@ -33,6 +34,7 @@ mod closing;
 mod collision;
 pub mod config;
 mod configure;
+mod copies;
 mod create;
 mod delete;
 mod deletion;
@@ -79,6 +81,7 @@ pub use assignment::{AssignError, Assigner};
 use bucket::Bucket;
 use config::PROFILE;
 pub use config::{ConfigKey, Configs, Defaults, TopicConfig};
+pub use copies::{FOLLOWED_SETTINGS, Origin, SitePart, SiteState};
 pub use deletion::Deletion;
 pub use error::CatalogError;
 pub use follow::{Change, FOLLOWED_WITHIN};
@@ -151,6 +154,7 @@ pub struct Catalog {
     hooks: RwLock<Vec<Weak<dyn TopicHooks>>>,
     gates: gate::Gates,
     record_schemas: OnceLock<Weak<dyn RecordSchemas>>,
+    site_state: OnceLock<Weak<dyn SiteState>>,
     refusals: support::Refusals,
     /// The first offset that each stream's table still needs, where that is known.
     table_offsets: Mutex<BTreeMap<StreamId, Offset>>,
@@ -210,6 +214,7 @@ impl Catalog {
             hooks: RwLock::default(),
             gates: gate::Gates::default(),
             record_schemas: OnceLock::new(),
+            site_state: OnceLock::new(),
             refusals: support::Refusals::default(),
             table_offsets: Mutex::default(),
             table_flusher: OnceLock::new(),

@@ -50,6 +50,7 @@ impl Catalog {
         stream: &Stream,
         before: Offset,
     ) -> Result<Offset, CatalogError> {
+        topic.check_not_copy("trimmed")?;
         self.prepare_removal(topic, stream)?;
         let start = stream.trim(before)?;
         if let Some(store) = self.shards.store(stream.part().shard())
@@ -230,6 +231,8 @@ impl Policies<'_> {
     /// Those of a topic; none if they cannot be known here.
     pub(crate) fn of(&self, topic: &Topic) -> Option<RetentionPolicy> {
         let is_unknown = match topic.format {
+            // The retention of its source applies.
+            _ if topic.origin().is_some() => true,
             Format::Pulsar => self.known.is_none(),
             Format::Plain if topic.sets_retention() => false,
             _ => self.are_unread,

@@ -68,6 +68,10 @@ impl Catalog {
     pub fn status(&self, topic: &Topic) -> Result<Status, HookError> {
         let hooks = self.hooks();
         let mut all = match self.policies(&hooks)?.of(topic) {
+            _ if topic.origin().is_some() => {
+                let why = "a copy keeps what its source keeps";
+                vec![applied(RETENTION_MS, -1, why), applied(RETENTION_BYTES, -1, why)]
+            }
             Some(policy) => retention(topic, &policy),
             None => {
                 let why = "Pulsar's policies may keep more, and a node without `pulsar.listen` cannot read them";
@@ -76,8 +80,9 @@ impl Catalog {
         };
         all.extend(settings(topic.configs()));
         let partitions = (0..).zip(&topic.partitions).filter(|_| topic.segments().is_none());
-        let closed = partitions
-            .filter_map(|(index, it)| Some((index, self.check_open(it.here()?).err()?.state())));
+        let closed = partitions.filter_map(|(index, it)| {
+            Some((index, self.check_open(topic, it.here()?).err()?.state()))
+        });
         Ok(Status { applied: all, closed: closed.collect(), held: HeldRecords::default() })
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use thetis_types::sync::RwLock;
 
-use crate::config::{ASSUME_MESSAGE, KEYS, TABLE};
+use crate::config::{ASSUME_MESSAGE, KEYS, LINK, TABLE};
 use crate::{Catalog, CatalogError, ConfigKey, Configs, Level, Topic, is_internal};
 
 /// Prefixes of the keys that 0.2.0 does not know. It cannot read a topic that sets one.
@@ -28,7 +28,7 @@ fn is_of_level_one(key: &str) -> bool {
 /// The level from which on all nodes can read a topic with this setting.
 fn level_of(key: &str, value: &str) -> Level {
     match (key, value) {
-        (ASSUME_MESSAGE, _) | (TABLE, "cdc") => Level::NEW_SETTINGS,
+        (ASSUME_MESSAGE | LINK, _) | (TABLE, "cdc") => Level::NEW_SETTINGS,
         _ if is_of_level_one(key) => Level::ONE_PORT,
         _ => Level::default(),
     }

@@ -38,6 +38,7 @@ pub(crate) struct Admin {
 /// The protocol servers, on which the admin routes report.
 pub(crate) struct Servers {
     pub(crate) broker: Arc<Broker>,
+    pub(crate) links: Arc<thetis_link::Service>,
     pub(crate) pulsar: Arc<thetis_pulsar::Front>,
     pub(crate) text: Option<Arc<thetis_text::Front>>,
 }
@@ -98,7 +99,7 @@ impl Admin {
     pub(crate) fn backend(
         context: &Context<'_>,
         process: Process,
-        Servers { broker, pulsar, text }: Servers,
+        Servers { broker, links, pulsar, text }: Servers,
         services: Vec<Arc<dyn Service>>,
     ) -> Backend {
         let settings = context.settings;
@@ -128,6 +129,7 @@ impl Admin {
             committed: context.committed.clone(),
             producer: Box::new(BrokerProducer(broker.clone())),
             tables: None,
+            links,
             sources: thetis_admin::api::readers::Sources {
                 kafka: broker.clone(),
                 pulsar: pulsar.clone(),

@@ -6,6 +6,7 @@ import { accessPage } from "./pages/access.js";
 import { clientsPage } from "./pages/clients.js";
 import { clusterPage } from "./pages/cluster.js";
 import { eventsPage } from "./pages/events.js";
+import { linkPage, linksPage } from "./pages/links.js";
 import { overviewPage } from "./pages/overview.js";
 import { readerPage } from "./pages/reader.js";
 import { readersPage } from "./pages/readers.js";
@@ -36,6 +37,7 @@ const SECTIONS = [
   { name: "clients", page: clientsPage },
   { name: "transactions", page: transactionsPage },
   { name: "cluster", page: clusterPage },
+  { name: "links", page: (name) => (name ? linkPage(name) : linksPage()) },
   { name: "access", page: accessPage },
   { name: "settings", page: settingsPage },
   { name: "events", page: eventsPage },

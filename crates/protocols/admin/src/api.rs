@@ -8,6 +8,7 @@ pub mod disk;
 pub mod events;
 pub(crate) mod framework;
 pub mod health;
+pub mod links;
 pub mod nodes;
 pub mod quotas;
 pub mod readers;
@@ -42,6 +43,7 @@ pub(crate) static ROUTES: LazyLock<Routes> = LazyLock::new(|| {
     records::routes(&mut routes);
     readers::routes(&mut routes);
     tables::routes(&mut routes);
+    links::routes(&mut routes);
     schemas::routes(&mut routes);
     clients::routes(&mut routes);
     nodes::routes(&mut routes);

@@ -51,6 +51,8 @@ pub struct Backend {
     pub sources: crate::api::readers::Sources,
     /// The tables of topics; `None` in a build without them.
     pub tables: Option<Arc<dyn thetis_report::Tables>>,
+    /// The links that copy topics from other clusters.
+    pub links: Arc<dyn thetis_report::links::Links>,
     /// The subjects of the schema registry.
     pub registry: Arc<thetis_schema::registry::Registry>,
     /// Finds the schemas of records.
@@ -137,14 +139,16 @@ impl Backend {
         self.faults_with(!self.requires_login)
     }
 
-    /// What is wrong on this node. A table only degrades it: no restart would help.
+    /// What is wrong on this node. A table or a link only degrades it: no restart would help.
     pub(crate) fn faults_with(&self, names_topics: bool) -> Vec<Fault> {
-        let mut of_tables = self.tables.as_ref().map(|it| it.warnings()).unwrap_or_default();
-        if !names_topics && !of_tables.is_empty() {
-            of_tables = vec!["a table has a fault; `thetis health` says which".to_owned()];
-        }
-        let of_tables = of_tables.into_iter().map(|what| Fault { what, passes: true });
-        self.node.faults().into_iter().chain(of_tables).collect()
+        let shown = |warnings: Vec<String>, of: &str| match names_topics || warnings.is_empty() {
+            true => warnings,
+            false => vec![format!("a {of} has a fault; `thetis health` says which")],
+        };
+        let of_tables = self.tables.as_ref().map(|it| it.warnings()).unwrap_or_default();
+        let warnings = [shown(of_tables, "table"), shown(self.links.warnings(), "link")].concat();
+        let warnings = warnings.into_iter().map(|what| Fault { what, passes: true });
+        self.node.faults().into_iter().chain(warnings).collect()
     }
 
     /// The numbers of all nodes, also of those that are away.

@@ -29,6 +29,8 @@ const FILES: &[(&str, &str)] = files![
     "pages/cluster-actions.js",
     "pages/cluster.js",
     "pages/events.js",
+    "pages/link-actions.js",
+    "pages/links.js",
     "pages/overview.js",
     "pages/quotas.js",
     "pages/reader.js",

@@ -28,6 +28,8 @@ use std::sync::atomic::AtomicBool;
 use thetis_access::{Caller, Change, ChangeError, Limit, Operation, Resource};
 use thetis_net::memory::Held;
 
+pub use acls::acl_of;
+pub use configs::site::{SITE, Site};
 pub use produce::Unacknowledged;
 pub(crate) use produce::{
     IDS_VERSION_MIN, place as place_produce, refuse as refuse_produce, too_large,

@@ -88,6 +88,7 @@ pub(crate) fn of_catalog(error: &CatalogError) -> ErrorCode {
             ErrorCode::InvalidPartitions
         }
         CatalogError::NotGrown { .. }
+        | CatalogError::Copy { .. }
         | CatalogError::PartitionsTotal { .. }
         | CatalogError::Memory(_) => ErrorCode::PolicyViolation,
         CatalogError::UnknownConfig { .. } | CatalogError::ConfigValue { .. } => {

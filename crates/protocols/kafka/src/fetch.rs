@@ -63,6 +63,10 @@ const QUICK_MAX: Duration = Duration::from_micros(200);
 /// or records that cannot be read. Clients fetch again at once.
 pub(crate) const OBSTACLE_PAUSE: Duration = Duration::from_millis(50);
 
+/// The isolation level of a link from another Thetis: Kafka's batches as with `read_uncommitted`, and the entries of other
+/// protocols unconverted, once their transactions have ended (docs/formats/links.md).
+pub const AS_STORED: i8 = 2;
+
 /// Partitions read at once for one response.
 const SIDE_BY_SIDE_MAX: usize = 16;
 
@@ -187,10 +191,13 @@ impl Fetcher {
             Ok(_) => consumer.charge.release(),
             Err(_) => request.max_wait_ms = 0,
         }
-        let partitions = self
+        let mut partitions = self
             .wait(&mut session.partitions, (&request, version), consumer, bytes_max, reader)
             .await;
-        let is_committed = request.isolation_level == READ_COMMITTED;
+        if request.isolation_level == AS_STORED {
+            partitions.iter_mut().for_each(WantedPartition::leave_unconverted);
+        }
+        let is_committed = matches!(request.isolation_level, READ_COMMITTED | AS_STORED);
         let reads = Arc::new(consumer.ahead.begin().await);
         let committed = is_committed.then(|| self.committed.clone());
         let wanted = Wanted { partitions, committed, reads, is_over_quota: allowance == 0 };

@@ -31,6 +31,7 @@
 //! | `broker` | the features of one node, put together |
 //! | `api` | authorization and a handler for each request |
 //! | `report` | groups, producers and transactions for the admin API |
+//! | `copies` | what a link needs of the broker |
 //! | `session` | one connection: authentication, quotas, the order of responses |
 //! | `server` | accepting connections |
 
@@ -40,6 +41,7 @@ mod charge;
 mod cluster;
 mod configs;
 pub mod coordinator;
+mod copies;
 mod deletion;
 mod error_codes;
 mod fetch;
@@ -60,9 +62,10 @@ pub mod transaction;
 pub mod wire;
 mod zones;
 
-pub use api::Unacknowledged;
+pub use api::{SITE, Site, Unacknowledged, acl_of};
 pub use broker::{Broker, GroupLag};
 pub use configs::ConsumerTimes;
+pub use fetch::AS_STORED;
 pub use listener::{Listener, Other};
 pub use server::{serve, serve_nodes, serve_relays};
 pub use settings::Settings;

@@ -6,6 +6,7 @@
 //! coordinator-epochs.md) and a replay of the batches behind it, done at the first append or read after a start.
 
 mod compaction;
+mod copy;
 pub mod fence;
 mod first_batches;
 mod markers;
@@ -32,6 +33,7 @@ use crate::partition::first_batches::FirstBatches;
 use crate::partition::producers::{BatchFacts, Producers, Refusal, Settings, Verdict};
 use crate::records::{BatchError, BatchHeader};
 
+pub use copy::Writers;
 pub(crate) use markers::ActiveProducer;
 pub use markers::{End, Producer};
 pub(crate) use registry::Registry;
@@ -95,6 +97,8 @@ struct State {
     fences: Fences,
     /// Batches and markers of producers that have their offsets and are not known to be committed.
     in_flight: VecDeque<(i64, Offset)>,
+    /// Batches that a link has placed, and that are not known to be committed.
+    copied: VecDeque<copy::Copied>,
     batches_since_snapshot: u64,
     bytes_since_snapshot: u64,
     /// When it was loaded or saved, in milliseconds since 1970.
@@ -320,7 +324,7 @@ impl Partition {
         };
         state.confirm(self.stream.committed_end());
         state.count_producers();
-        let is_plain = state.isolation.is_empty();
+        let is_plain = state.isolation.is_empty() && state.copied.is_empty();
         if self.is_plain.load(Ordering::Relaxed) != is_plain {
             self.is_plain.store(is_plain, Ordering::Release);
         }
@@ -409,6 +413,7 @@ impl Partition {
             ends: Ends::default(),
             fences,
             in_flight: VecDeque::new(),
+            copied: VecDeque::new(),
             batches_since_snapshot: walked.batches,
             bytes_since_snapshot: walked.bytes,
             snapshot_ms: self.stream.believed_ms(),
@@ -500,6 +505,7 @@ impl State {
             debug_assert!(confirmed, "a batch in flight was not the producer's oldest");
         }
         self.isolation.confirm(end);
+        self.confirm_copied(end);
     }
 
     /// Forgets idle producers. One with an open transaction stays, which may take longer.

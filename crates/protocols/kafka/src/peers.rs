@@ -65,6 +65,17 @@ impl Peers {
         response.map_err(CallError::NoResponse)
     }
 
+    /// Asks another node, whatever it leads.
+    pub(crate) async fn ask_node<R: Call>(
+        &self,
+        node: u32,
+        version: i16,
+        request: &R,
+    ) -> io::Result<R::Response> {
+        let link = timeout(CONNECT_WAIT_MAX, self.nodes.connect(node, Service::Kafka)).await??;
+        timeout(RESPONSE_WAIT_MAX, self.call(link, version, request)).await?
+    }
+
     /// A connection to a service of `node`, as long as it leads one of the shards.
     pub(crate) async fn connect(
         &self,

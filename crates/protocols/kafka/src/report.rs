@@ -80,6 +80,10 @@ impl Broker {
         query: &Query,
         into: &mut Report,
     ) -> Result<(), Failure> {
+        // Those of a copy belong to its source, and no coordinator here knows their transactions.
+        if topic.origin().is_some() {
+            return Ok(());
+        }
         for (index, place) in (0..).zip(&topic.partitions) {
             let Some(stream) = place.here() else { continue };
             // Loading replays the log, so only a request for the producers of one topic does it.

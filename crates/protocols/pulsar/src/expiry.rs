@@ -64,6 +64,8 @@ pub(crate) fn expire_subscriptions(
 ) -> Result<(), Refused> {
     // A leader of 0.2.0 would not note that a consumer came.
     let after_ms = subscription_ms(policies).filter(|_| !front.topics.may_have_released_leaders());
+    // The subscriptions of a copy are used at its source.
+    let after_ms = after_ms.filter(|_| partition.check_not_copy("expired").is_ok());
     let Some(after_ms) = after_ms else { return Ok(()) };
     for name in partition.durable_names() {
         Handle::current().block_on(expire_subscription(front, partition, &name, after_ms))?;
@@ -113,7 +115,8 @@ pub(crate) fn expire_topic(
     configuration: &Configuration,
 ) -> Result<(), Refused> {
     let Some(rule) = Inactivity::of(policies, configuration) else { return Ok(()) };
-    let is_candidate = topic.format == Format::Pulsar && partition_count(topic) == 0;
+    let is_candidate =
+        topic.format == Format::Pulsar && partition_count(topic) == 0 && topic.origin().is_none();
     if !is_candidate || !topic.here().any(is_empty) || front.topics.may_have_released_leaders() {
         return Ok(());
     }

@@ -2,9 +2,18 @@
 //!
 //! Pulsar Functions and connectors take `ledger << 28 | entry` as a sequence number, which has to rise. Entry ids are offsets
 //! and outgrow 28 bits. From there on, the ledger is a larger one whose lower 28 bits are zero, so that the offset fits again.
+//!
+//! A topic that a link has copied from another site keeps the ledgers that it had there, so that stored ids stay valid.
 
+use serde::{Deserialize, Serialize};
 use thetis_catalog::Topic;
-use thetis_types::StreamId;
+
+use crate::error::Refused;
+use crate::names::TopicName;
+use crate::policies::{Kind, PolicyStore};
+
+/// The field among a topic's policies that has its [`Numbering`].
+pub(crate) const COPIED_LEDGERS: &str = "copiedLedgers";
 
 /// The first entry id that does not fit beside the ledger.
 const FAR: u64 = 1 << 28;
@@ -20,15 +29,39 @@ pub(crate) struct Ledgers {
     far: u64,
 }
 
-impl Ledgers {
-    /// Topics of earlier releases keep the ids that clients have stored.
-    pub(crate) fn of(topic: &Topic, stream: StreamId) -> Ledgers {
-        let near = stream.0;
-        // The bits between the two tell it from most other streams of its shard.
-        let far = near - near % FAR_BIT + FAR_BIT + near % (FAR_BIT / FAR) * FAR;
-        Ledgers { near, far: if topic.id.is_of_level_one() { far } else { near } }
+/// The ledgers of all partitions of a topic.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Numbering {
+    /// By partition.
+    near: Vec<u64>,
+    /// Topics of earlier releases keep the ids that clients have stored, and have no far ledgers.
+    has_far: bool,
+}
+
+impl Numbering {
+    /// Blocks.
+    pub(crate) fn of(policies: &PolicyStore, topic: &Topic) -> Result<Numbering, Refused> {
+        let name = TopicName::of_stored(&topic.name).map(|name| name.to_string());
+        let own = name.map(|name| policies.get(Kind::Topic, &name)).transpose()?.flatten();
+        let copied = own.and_then(|mut own| own.remove(COPIED_LEDGERS));
+        let mut numbering = copied
+            .and_then(|it| serde_json::from_value(it).ok())
+            .unwrap_or(Numbering { near: Vec::new(), has_far: topic.id.is_of_level_one() });
+        let added = topic.partitions.iter().skip(numbering.near.len());
+        numbering.near.extend(added.map(|partition| partition.id().0));
+        Ok(numbering)
     }
 
+    /// Those of a partition that the topic has.
+    pub(crate) fn of_partition(&self, index: u32) -> Ledgers {
+        let near = self.near[index as usize];
+        // The bits between the two tell it from most other streams of its shard.
+        let far = (near - near % FAR_BIT).wrapping_add(FAR_BIT + near % (FAR_BIT / FAR) * FAR);
+        Ledgers { near, far: if self.has_far { far } else { near } }
+    }
+}
+
+impl Ledgers {
     /// The ledger of an entry id, which is all ones before the first message.
     pub(crate) fn at(self, entry: u64) -> u64 {
         if (FAR..u64::MAX).contains(&entry) { self.far } else { self.near }

@@ -26,7 +26,6 @@
 //! | `login` | who a client is |
 //! | `acks` | what an acknowledgement covers |
 //! | `chunks` | messages that come in chunks |
-//! | `ledgers` | the ledger numbers in message ids |
 //! | `parts` | how entries are cut for consumers |
 //! | `rates` | meters of messages and bytes |
 //! | `append` | appending to a stream from a task |
@@ -37,6 +36,7 @@
 //! | `cursors` | the cursors of each shard, and their handover |
 //! | `transactions` | the transaction coordinator |
 //! | `policies` | policies: their forms and their records |
+//! | `ledgers` | the ledger numbers in message ids |
 //! | `configuration` | the dynamic broker configuration |
 //! | `permissions` | permissions as ACLs |
 //! | `creation` | creating topics |
@@ -61,6 +61,7 @@
 //! | `non_persistent` | trimming topics that keep nothing |
 //! | `upkeep` | maintenance at intervals |
 //! | `report` | subscriptions, producers and transactions for the admin API |
+//! | `site` | policies, schemas and subscriptions on their way to a second site |
 //! | `session` | one connection of the binary protocol |
 //! | `websocket` | the WebSocket gateway |
 //! | `http` | lookups and administration over HTTP |
@@ -113,6 +114,7 @@ mod service;
 mod session;
 mod settings;
 mod shared_schemas;
+mod site;
 mod stored;
 #[cfg(test)]
 mod tests;

@@ -143,12 +143,13 @@ impl Partition {
         topic: &Topic,
         name: TopicName,
         index: Option<u32>,
+        ledgers: Ledgers,
         cursors: Option<Arc<Cursors>>,
         context: &Arc<Context>,
     ) -> Result<Arc<Partition>, Refused> {
         Ok(Arc::new(Partition {
             meta: context.topics.catalog.fenced_meta(&stream)?,
-            ledgers: Ledgers::of(topic, stream.id()),
+            ledgers,
             stream,
             topic: topic.name.clone(),
             name,

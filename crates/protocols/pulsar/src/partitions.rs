@@ -13,6 +13,7 @@ use tokio::task::block_in_place;
 use crate::creation::{Creator, create_for};
 use crate::cursors::CursorLogs;
 use crate::error::Refused;
+use crate::ledgers::Numbering;
 use crate::names::TopicName;
 use crate::partition::{Context, Partition};
 use crate::topics::{Topics, partition_count};
@@ -77,10 +78,19 @@ impl Partitions {
             true => Some(self.cursors.of(stream)?),
             false => None,
         };
+        let numbering = Numbering::of(&self.context.policies, &topic)?;
+        let ledgers = numbering.of_partition(index.unwrap_or(0));
         let mut partitions = self.by_stream.lock();
         // Fails if the shard has left. Under the lock, so that `let_go` sees the partition if it leaves later.
-        let made =
-            Partition::new(stream.clone(), &topic, name.clone(), index, cursors, &self.context)?;
+        let made = Partition::new(
+            stream.clone(),
+            &topic,
+            name.clone(),
+            index,
+            ledgers,
+            cursors,
+            &self.context,
+        )?;
         let partition = partitions.entry(stream.id()).or_insert_with(|| made.clone());
         // The stream was away, and others have written to it.
         if !partition.stream.is_same(stream) {

@@ -34,6 +34,7 @@ impl Front {
             let own: Arc<dyn TopicHooks> = front.clone();
             front.catalog.finish_deletions_of(&[own]);
         });
+        front.catalog.set_site_state(front.this.clone());
         reload::follow_policies(&front);
         if front.catalog.is_clustered() {
             reload::follow_announcements(&front);

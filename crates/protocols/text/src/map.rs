@@ -126,7 +126,7 @@ async fn place(
     let mut patience = Patience::default();
     loop {
         if topic.segments().is_none() {
-            front.catalog.check_open(&stream)?;
+            front.catalog.check_open(&topic, &stream)?;
         }
         if let Some(appending) = stream.try_append(&append, &mut patience)? {
             return Ok((appending, replicas));

@@ -17,7 +17,7 @@ use thetis_meta::MetaError;
 pub use record::{Listed, TOPIC_BYTES_MAX, VERSIONS_MAX};
 pub use rules::Strategy;
 pub use schema::{Native, Schema, SchemaType};
-pub use store::{Registered, Schemas};
+pub use store::{Exported, Registered, Schemas};
 
 /// Why schemas were not read or changed.
 #[derive(Clone, Debug, thiserror::Error)]

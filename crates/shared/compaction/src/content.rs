@@ -5,8 +5,7 @@ use bytes::Bytes;
 use thetis_records::kafka::{self, Batch, BatchError, BatchHeader, RawRecord, RecordReader};
 use thetis_records::limits::{Large, RECORDS_MAX};
 use thetis_records::pulsar::{self, Metadata};
-use thetis_types::limits::ENTRY_RECORDS_MAX;
-use thetis_types::{Entry, EntryFormat, Offset, OffsetRange, StoredEntry};
+use thetis_types::{Entry, EntryFormat, Offset, StoredEntry};
 
 use crate::error::CompactionError;
 
@@ -185,18 +184,6 @@ pub(crate) fn committed(entry: &StoredEntry) -> Entry {
 pub(crate) fn header_only(entry: &StoredEntry, header: &BatchHeader) -> Result<Entry, BatchError> {
     let payload = kafka::compacted::without_records(header)?;
     Ok(Entry { max_timestamp: UNDATED, payload, ..whole(entry) })
-}
-
-/// The entries that stand for offsets whose records are gone, each with its base offset.
-pub(crate) fn gap(offsets: OffsetRange) -> impl Iterator<Item = (Offset, Entry)> {
-    let starts = (offsets.start.0..offsets.end.0).step_by(ENTRY_RECORDS_MAX as usize);
-    starts.map(move |start| {
-        let left = u32::try_from(offsets.end.0 - start).unwrap_or(u32::MAX);
-        let record_count = left.min(ENTRY_RECORDS_MAX);
-        let payload = kafka::empty(record_count).expect("it stands for an offset at least");
-        let format = EntryFormat::KafkaBatch;
-        (Offset(start), Entry { record_count, max_timestamp: UNDATED, format, payload })
-    })
 }
 
 /// An entry for one offset whose record is gone: the marker of a commit that is nobody's.

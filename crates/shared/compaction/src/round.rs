@@ -219,5 +219,6 @@ fn first_since(
 fn fill(rewriting: &mut Rewriting, until: Offset, epoch: Epoch) -> Result<(), CompactionError> {
     // The first entry may begin below the trim offset.
     let gap = OffsetRange::new(rewriting.left().start.min(until), until);
-    Ok(content::gap(gap).try_for_each(|(at, empty)| rewriting.append(epoch, at, &empty))?)
+    Ok(thetis_records::kafka::gap(gap)
+        .try_for_each(|(at, empty)| rewriting.append(epoch, at, &empty))?)
 }

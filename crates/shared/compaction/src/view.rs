@@ -203,7 +203,7 @@ impl Copying<'_> {
 
     fn fill(&mut self, until: Offset) -> Result<(), AppendError> {
         let gap = OffsetRange::new(self.next.min(until), until);
-        content::gap(gap).try_for_each(|(_, empty)| self.append(empty))
+        thetis_records::kafka::gap(gap).try_for_each(|(_, empty)| self.append(empty))
     }
 
     fn wait(&mut self) -> Result<(), AppendError> {
@@ -298,7 +298,8 @@ impl Source {
 fn cut_gap(entry: &mut StoredEntry, end: Offset) {
     if entry.range().end > end
         && content::batch_of(entry).is_some_and(|it| it.header.record_count == 0)
-        && let Some((_, part)) = content::gap(OffsetRange::new(entry.base_offset, end)).next()
+        && let Some((_, part)) =
+            thetis_records::kafka::gap(OffsetRange::new(entry.base_offset, end)).next()
     {
         entry.record_count = part.record_count;
         entry.payload = part.payload;

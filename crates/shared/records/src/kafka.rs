@@ -20,6 +20,7 @@ mod build;
 pub mod compacted;
 mod compression;
 mod control;
+pub mod copied;
 mod partitioner;
 mod read;
 #[cfg(test)]
@@ -34,7 +35,7 @@ use thetis_types::ErrorKind;
 use crate::limits::{EXPANDED_BYTES_MAX, HEADERS_MAX, Large, USUAL_BYTES_MAX};
 
 pub use build::{BatchBuilder, recompress};
-pub use control::{empty, end_marker};
+pub use control::{empty, end_marker, gap};
 pub use partitioner::partition_of;
 pub use read::{Header, RawHeaders, RawRecord, Record, RecordReader};
 pub use varint::{read_varint, write_varint};
@@ -110,6 +111,8 @@ impl Attributes {
     const TRANSACTIONAL: i16 = 1 << 4;
     const CONTROL: i16 = 1 << 5;
     const DELETE_HORIZON: i16 = 1 << 6;
+    /// Our own, only between two sites: see [`copied`].
+    const WRAPPED: i16 = 1 << 14;
 
     /// Attributes of an ordinary batch.
     #[must_use]

@@ -3,6 +3,7 @@
 //!
 //! The values travel between nodes as JSON, so fields are only added.
 
+pub mod links;
 mod readers;
 mod tables;
 mod writers;
@@ -104,6 +105,8 @@ pub enum Change {
 pub enum Failure {
     /// There is no such thing.
     NotFound(String),
+    /// A value is not allowed.
+    Invalid(String),
     /// Its state does not allow it.
     Conflict(String),
     /// The user lacks a right.

@@ -264,3 +264,21 @@ tests:
       - expr: *firing
         eval_time: 1h
         exp_samples: [{labels: '{alertname="ThetisTableBadRecords", job="thetis-bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'thetis_link_faults{job="thetis-bad"}', values: "1x60"}
+      - {series: 'thetis_link_faults{job="thetis-fine"}', values: "0+0x59 1"}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="ThetisLinkFault", job="thetis-bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'thetis_link_lag_seconds{job="thetis-bad"}', values: "0+60x60"}
+      - {series: 'thetis_link_lag_seconds{job="thetis-fine"}', values: "2x60"}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="ThetisLinkLagging", job="thetis-bad"}', value: 1}]

@@ -227,6 +227,22 @@ groups:
           summary: "The table of {{ $labels.topic }} gets records that cannot be decoded."
           runbook: docs/operations/alerts.md#thetistablebadrecords
 
+      - alert: ThetisLinkFault
+        expr: max by (job) (thetis_link_faults{job=~"thetis.*"}) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "A link of {{ $labels.job }} has stopped a partition, or has another lasting fault."
+          runbook: docs/operations/alerts.md#thetislinkfault
+
+      - alert: ThetisLinkLagging
+        expr: max by (job) (thetis_link_lag_seconds{job=~"thetis.*"}) > 300
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A link of {{ $labels.job }} is {{ $value | humanizeDuration }} behind its source."
+          runbook: docs/operations/alerts.md#thetislinklagging
+
       - alert: ThetisCertificateExpiring
         expr: (thetis_tls_certificate_expiry_timestamp_seconds{job=~"thetis.*"} - time()) / 86400 < 14
         for: 10m

@@ -4,7 +4,7 @@ from .process import compile_java, java
 
 
 class Job:
-    def __init__(self, cluster, name, address):
+    def __init__(self, cluster, name, address, *options):
         self.cluster = cluster
         # Flink loads a job's classes by name, so they cannot be run from their source.
         compile_java("flink", "FlinkJobs.java", cluster.directory)
@@ -13,6 +13,7 @@ class Job:
             "--add-opens=java.base/java.util=ALL-UNNAMED",
             "--add-opens=java.base/java.lang=ALL-UNNAMED",
             f"-Djava.io.tmpdir={cluster.directory}",
+            *options,
             "FlinkJobs",
             name,
             address,

@@ -36,14 +36,17 @@ const RSA: &[u8] = b"\x06\x09\x2A\x86\x48\x86\xF7\x0D\x01\x01\x01";
 const SUPPORTED: &str = "use P-256, P-384, Ed25519, or RSA with 2048 to 4096 bits";
 
 /// The blocks of one file.
-struct File<'a> {
+pub(super) struct File<'a> {
     path: &'a Path,
     blocks: Vec<Block>,
 }
 
 /// All certificates of a file with those that are trusted, at least one.
 pub(super) fn authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let file = File::read(path)?;
+    authorities_in(&File::read(path)?)
+}
+
+pub(super) fn authorities_in(file: &File<'_>) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let all = file.certificates()?;
     let unsupported = |der: &CertificateDer<'_>| unsupported(parse(der)?.public_key);
     // The bundles of operating systems have some such among the others.
@@ -57,7 +60,14 @@ pub(super) fn authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, T
 
 /// A key with its certificate, and after that the certificates that signed it. Both may be in one file.
 pub(super) fn identity(certificate: &Path, key: &Path) -> Result<CertifiedKey, TlsError> {
-    let (certificates, keys) = (File::read(certificate)?, File::read(key)?);
+    identity_in(&File::read(certificate)?, &File::read(key)?)
+}
+
+pub(super) fn identity_in(
+    certificates: &File<'_>,
+    keys: &File<'_>,
+) -> Result<CertifiedKey, TlsError> {
+    let (certificate, key) = (certificates.path, keys.path);
     if certificates.has_only("PRIVATE KEY") && keys.has_only("CERTIFICATE") {
         let other = key.display();
         return Err(
@@ -149,7 +159,12 @@ impl File<'_> {
     fn read(path: &Path) -> Result<File<'_>, TlsError> {
         let bytes = encoding::read_bytes(path, FILE_BYTES_MAX)
             .map_err(|error| TlsError::Unreadable { path: path.to_owned(), error })?;
-        let blocks = pem::blocks(&bytes)
+        File::of(path, &bytes)
+    }
+
+    /// Errors call these bytes `path`.
+    pub(super) fn of<'a>(path: &'a Path, bytes: &[u8]) -> Result<File<'a>, TlsError> {
+        let blocks = pem::blocks(bytes)
             .map_err(|damage| TlsError::NotPem { path: path.to_owned(), damage })?;
         Ok(File { path, blocks })
     }

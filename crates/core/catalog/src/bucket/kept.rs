@@ -55,6 +55,8 @@ const TABLE: &[(&[&str], Found, Waits)] = &[
     (&["pulsar", "transactions"], Found::Once, Waits::Deletes),
     (&["pulsar", "acks"], Found::Once, Waits::None),
     (&["iceberg"], Found::Once, Waits::All),
+    // Not `link-secret`: a bucket gets no passwords.
+    (&["link"], Found::Once, Waits::All),
     (&["tombstones"], Found::Once, Waits::None),
     (&["own"], Found::InEachShard, Waits::None),
     (&["store", "next-stream"], Found::InEachShard, Waits::None),

@@ -13,6 +13,8 @@ use super::values::{Cleanup, Compression, Setting, TableMode, TimestampType, Val
 pub const CLEANUP_POLICY: &str = "cleanup.policy";
 /// The key of what an acknowledged record survives.
 pub const DURABILITY: &str = "thetis.durability";
+/// The key of the link that copies a topic, and of the topic that it copies.
+pub const LINK: &str = "thetis.link";
 /// The key of whether a topic of one partition has partitions for Pulsar clients.
 pub const PARTITIONED: &str = "thetis.partitioned";
 /// The key of where bytes live and when producers are acknowledged.
@@ -171,6 +173,9 @@ settings! {
     DURABILITY: Text = "", OneOf(&["", "disk", "os", "memory"]),
         "what an acknowledged record survives: disk (loss of power), os (end of the process), memory (nothing); empty takes the server's default"
         => durability: Option<Durability>;
+    LINK: Text = "", Any,
+        "of a read-only copy, its link and the id of the topic at the source, as LINK/ID; only `thetis link` sets it"
+        => link: String;
     PARTITIONED: Boolean = "false", BOOL,
         "whether a topic of one partition has partitions for Pulsar clients; chosen at its creation"
         => is_partitioned: bool;

@@ -19,6 +19,7 @@ const ICONS = {
   clients: "M2 3h12v8H2zM5.5 14h5M8 11v3",
   transactions: "M2 5h11M10.5 2.5L13 5l-2.5 2.5M14 11H3M5.5 8.5L3 11l2.5 2.5",
   cluster: "M2 2.5h12V7H2zM2 9h12v4.5H2zM4.5 4.75h.5M4.5 11.25h.5",
+  links: "M1.5 5h4v6h-4zM10.5 5h4v6h-4zM5.5 8h5",
   access: "M3 7h10v7H3zM5 7V5a3 3 0 0 1 6 0v2M8 10v1",
   settings: "M2 4.5h12M2 11.5h12M5.5 2.5v4M10.5 9.5v4",
   events: "M8 2a6 6 0 1 0 0 12A6 6 0 0 0 8 2M8 5v3l2 1.5",

@@ -75,6 +75,7 @@ impl From<Failure> for Error {
     fn from(failure: Failure) -> Error {
         match failure {
             Failure::NotFound(why) => Error::not_found(why),
+            Failure::Invalid(why) => Error::invalid(why),
             Failure::Conflict(why) => Error::conflict(why),
             Failure::Denied(why) => Error::new(Code::Forbidden, why),
             Failure::Unavailable(why) => Error::unavailable(why),

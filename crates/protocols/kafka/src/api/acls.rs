@@ -101,7 +101,7 @@ pub(super) fn create(
 ) -> CreateAclsResponse {
     let checked = request.creations.into_iter().map(|wish| match disabled(broker) {
         Some(refusal) => Err(refusal),
-        None => acl(wish),
+        None => acl_of(wish),
     });
     let checked: Vec<Result<Rule, Refusal>> = checked.collect();
     let changes = checked.iter().flatten().cloned().map(Change::AddRule);
@@ -113,7 +113,11 @@ pub(super) fn create(
     CreateAclsResponse { results: results.collect(), ..CreateAclsResponse::default() }
 }
 
-fn acl(wish: AclCreation) -> Result<Rule, Refusal> {
+/// The ACL that the numbers of the protocol mean.
+///
+/// # Errors
+/// It has no counterpart here.
+pub fn acl_of(wish: AclCreation) -> Result<Rule, (ErrorCode, String)> {
     let acl = Rule {
         resource: meaning(&RESOURCES, wish.resource_type, "resource type")?,
         pattern: meaning(&PATTERNS, wish.resource_pattern_type, "pattern type")?,

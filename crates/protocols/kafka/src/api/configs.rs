@@ -1,6 +1,7 @@
 //! Configurations of topics, brokers, groups and client metrics: what tools ask for and change.
 
 mod broker;
+pub(super) mod site;
 mod status;
 
 use std::collections::BTreeMap;
@@ -143,7 +144,8 @@ fn describe_topic(
             (config.value, config.config_source) = (Some(value.to_string()), source::INHERITED);
         }
     }
-    Ok(configs.into_iter().chain(status).collect())
+    let site = site::if_asked(broker, &topic, resource)?;
+    Ok(configs.into_iter().chain(status).chain(site).collect())
 }
 
 fn topic_config(topic: &Topic, key: &ConfigKey, shown: Shown) -> DescribedConfig {

@@ -232,7 +232,7 @@ async fn place_one(
     let mut verified = None;
     let append = Append::of(entry);
     let (fate, range, log_append_time_ms) = loop {
-        check_open(broker, &kept, &header, max_timestamp)?;
+        check_open(broker, topic, &kept, &header, max_timestamp)?;
         let placed = kept.append(&header, &append, verified, now_ms, || before.start());
         let placed = broker.cluster.leadership.while_leading(kept.stream(), placed).await;
         if !matches!(placed, Ok(Ok(_))) && kept.stream().has_left() {
@@ -296,11 +296,12 @@ fn check_fits_request(
 /// Refuses a batch for a partition that is closed. The repeat of a stored one passes: a refusal says that nothing was stored.
 fn check_open(
     broker: &Broker,
+    topic: &Topic,
     partition: &Partition,
     header: &BatchHeader,
     max_timestamp: i64,
 ) -> Result<(), Refused> {
-    let Err(closed) = broker.catalog.check_open(partition.stream()) else { return Ok(()) };
+    let Err(closed) = broker.catalog.check_open(topic, partition.stream()) else { return Ok(()) };
     if partition.is_repeat(header, max_timestamp).map_err(|it| Refused::from_partition(&it))? {
         return Ok(());
     }

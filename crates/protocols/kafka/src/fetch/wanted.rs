@@ -18,6 +18,7 @@ use crate::cluster::{Cluster, wire_epoch};
 use crate::error_codes::stream_of;
 use crate::isolation::Aborted;
 use crate::partition::Partition;
+use crate::records::copied;
 use crate::relay::Referred;
 use crate::wire::{
     AbortedTransaction, DivergingEpoch, ErrorCode, FetchPartition, FetchPartitionResponse, Uuid,
@@ -84,6 +85,8 @@ pub(super) struct WantedPartition {
 pub(super) enum Route {
     /// This node leads, and sends them.
     Direct,
+    /// This node leads, and sends them to a link, which wants them as they are stored.
+    Unconverted,
     /// This node leads, and tells the consumer to read from this other one (KIP-392).
     Redirected(i32),
     /// This node leads, and tells another node where they lie.
@@ -101,6 +104,12 @@ impl WantedPartition {
         }
         cluster.check_epoch(found.stream(), self.asked.current_leader_epoch)?;
         Ok(found)
+    }
+
+    pub(super) fn leave_unconverted(&mut self) {
+        if matches!(self.route, Route::Direct) {
+            self.route = Route::Unconverted;
+        }
     }
 
     pub(super) fn stream_id(&self) -> Option<StreamId> {
@@ -155,14 +164,17 @@ impl WantedPartition {
     /// Whether its records are in the write buffer, so that a task may read them.
     pub(super) fn is_at_hand(&self) -> bool {
         match (&self.route, &self.found, self.start()) {
-            (Route::Direct, Ok(found), Some(from)) => found.stream().is_at_hand(from),
+            (Route::Direct | Route::Unconverted, Ok(found), Some(from)) => {
+                found.stream().is_at_hand(from)
+            }
             _ => false,
         }
     }
 
     /// [`Stream::will_read`], if this node reads its records. Blocks.
     pub(super) fn will_read(&self) {
-        if let (Route::Direct, Ok(found), Some(from)) = (&self.route, &self.found, self.start())
+        if let (Route::Direct | Route::Unconverted, Ok(found), Some(from)) =
+            (&self.route, &self.found, self.start())
             && from < found.stream().committed_end()
         {
             found.stream().will_read(from);
@@ -207,6 +219,7 @@ impl WantedPartition {
                     response.records = referred.to_bytes().into();
                 }
             }
+            (None, Route::Unconverted) => entries = reading.wrapped(&mut response)?,
             _ => {
                 entries = reading.stored()?;
                 reading.filter(&mut entries, &mut response)?;
@@ -278,6 +291,21 @@ impl<'a> Reading<'a> {
             Read::End(end) if self.from <= end => Ok(Vec::new()),
             Read::End(_) | Read::Trimmed(_) => Err(ErrorCode::OffsetOutOfRange),
         }
+    }
+
+    /// The entries for a link, all as batches. It gets the markers of Kafka's transactions, and so need not wait for them.
+    fn wrapped(
+        &mut self,
+        response: &mut FetchPartitionResponse,
+    ) -> Result<Vec<StoredEntry>, ErrorCode> {
+        self.until = Offset(u64::MAX);
+        let mut entries = self.stored()?;
+        self.filter(&mut entries, response)?;
+        for entry in entries.iter_mut().filter(|it| it.format != EntryFormat::KafkaBatch) {
+            entry.payload = copied::wrap(entry).map_err(|_| ErrorCode::MessageTooLarge)?;
+            entry.format = EntryFormat::KafkaBatch;
+        }
+        Ok(entries)
     }
 
     /// For a reader of what is committed: applies Pulsar's transactions to `entries`, and lists Kafka's aborted ones.

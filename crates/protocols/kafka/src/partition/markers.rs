@@ -164,6 +164,7 @@ impl Partition {
         }
         self.look(|state| {
             let end = self.stream.committed_end();
+            state.confirm_copied(end);
             state.isolation.stable_end(end).max(self.stream.trim_offset())
         })
     }

@@ -107,6 +107,10 @@ impl MarkerWriter {
         if topic == OFFSETS_TOPIC {
             return self.groups.end_transaction(index, end).await;
         }
+        // A copy has no records of this cluster's transactions, and a marker would take an offset of its source.
+        if found.as_ref().is_some_and(|topic| topic.origin().is_some()) {
+            return Err(ErrorCode::UnknownTopicOrPartition);
+        }
         let now_ms = self.catalog.environment().clock.wall_ms();
         self.partitions.of(stream).end_transaction(end, now_ms).await.map_err(|refused| match refused {
         Refused::Sequence(Refusal::InvalidProducerEpoch) => ErrorCode::InvalidProducerEpoch,

@@ -13,6 +13,9 @@ const NEXT_PRODUCER: RecordKind = RecordKind { kind: 0x0401, schema: 1 };
 /// Producer ids reserved with one metadata write.
 const PRODUCER_IDS_PER_BLOCK: i64 = 1_000;
 
+/// No id that is given out gets this high by itself.
+const REACHABLE_ID_MAX: i64 = i64::MAX / 4 * 3;
+
 /// The producer ids of this node.
 pub(crate) struct ProducerIds {
     environment: Environment,
@@ -29,16 +32,25 @@ impl ProducerIds {
     pub(crate) fn next(&self) -> Result<i64, MetaError> {
         let mut ids = self.reserved.lock();
         if ids.is_empty() {
-            *ids = self.reserve()?;
+            *ids = self.reserve(0)?;
         }
         let id = ids.start;
         ids.start += 1;
         Ok(id)
     }
 
+    /// Gives out only ids above `id` from now on: a link has copied batches of that producer.
+    pub(crate) fn pass(&self, id: i64) -> Result<(), MetaError> {
+        let mut ids = self.reserved.lock();
+        if ids.start <= id && id < REACHABLE_ID_MAX {
+            *ids = self.reserve(id + 1)?;
+        }
+        Ok(())
+    }
+
     /// A lost response costs a block of ids, of which there are enough: the next try reads what is
     /// there and goes on behind it.
-    fn reserve(&self) -> Result<Range<i64>, MetaError> {
+    fn reserve(&self, least: i64) -> Result<Range<i64>, MetaError> {
         let meta = &self.environment.meta;
         let key = Key::of("kafka").word("next-producer");
         loop {
@@ -55,7 +67,7 @@ impl ProducerIds {
                     (next, Condition::Version(stored.version))
                 }
             };
-            let next = next.max(self.first());
+            let next = next.max(self.first()).max(least);
             let end = next + PRODUCER_IDS_PER_BLOCK;
             let write = Write::put(key.clone(), NEXT_PRODUCER.seal(&end.to_le_bytes()));
             if meta.write(write.only_if(condition))?.done().is_some() {

@@ -44,6 +44,12 @@ impl Partition {
         }
     }
 
+    /// Refuses `act` if a link writes its topic.
+    pub(crate) fn check_not_copy(&self, act: &str) -> Result<(), Refused> {
+        let topic = self.context.upgrade().and_then(|it| it.topics.catalog.get(&self.topic));
+        Ok(topic.map_or(Ok(()), |topic| topic.check_not_copy(act))?)
+    }
+
     /// Why it takes no producers now, if a backlog quota says so.
     pub(crate) fn over_quota(&self, policies: &Policies) -> Result<Option<Refused>, Refused> {
         let Some(needed) = self.backlog_from() else { return Ok(None) };
@@ -62,6 +68,7 @@ impl Partition {
 
     /// Ends the partition for good. Blocks.
     pub(crate) fn terminate(&self) -> Result<(), Refused> {
+        self.check_not_copy("terminated")?;
         // First without taking the partition from its writers.
         self.check_no_kafka_transaction()?;
         self.without_writers(|| {

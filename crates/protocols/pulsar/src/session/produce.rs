@@ -109,7 +109,7 @@ impl Session {
         seated
     }
 
-    /// Refuses a producer of a partition that is terminated or over its quota. Returns the policies that apply.
+    /// Refuses a producer of a partition that is terminated, a copy, or over its quota. Returns the policies that apply.
     fn check_open(
         &self,
         partition: &Arc<Partition>,
@@ -119,6 +119,7 @@ impl Session {
             let message = format!("{name} was terminated");
             return Err(Refused::new(ServerError::TopicTerminatedError, message));
         }
+        partition.check_not_copy("written")?;
         let policies = self.front.policies.applied(name)?;
         if let Some(refused) = partition.over_quota(&policies)? {
             partition.close_for_quota();

@@ -29,6 +29,13 @@ pub struct Registered {
     pub registered_ms: i64,
 }
 
+/// All versions of a topic's schema, on their way to a second site (docs/formats/links.md).
+#[derive(Clone, PartialEq, Eq, Debug, Default, serde::Serialize, serde::Deserialize)]
+pub struct Exported {
+    next: u64,
+    versions: Vec<(Listed, Schema)>,
+}
+
 /// The schemas of one topic. Functions that can fail block, and fail if metadata does.
 pub struct Schemas<'a> {
     meta: &'a dyn MetaStore,
@@ -187,6 +194,39 @@ impl<'a> Schemas<'a> {
             let removed = record.make_room()?;
             if self.write(record, unchanged, &removed)? {
                 return Ok(version);
+            }
+        }
+        Err(contended())
+    }
+
+    /// All versions, also the deleted ones.
+    pub fn export(&self) -> Result<Exported, SchemaError> {
+        let (record, _) = self.read()?;
+        let versions = record.versions.iter().map(|it| Ok((it.listed, self.load(it)?.schema)));
+        Ok(Exported { next: record.next, versions: versions.collect::<Result<_, SchemaError>>()? })
+    }
+
+    /// Replaces the versions by those of another site, unless all of them are here. Copied messages name their numbers.
+    pub fn import(&self, exported: &Exported) -> Result<(), SchemaError> {
+        for _ in 0..ATTEMPTS_MAX {
+            let (old, unchanged) = self.read()?;
+            let is_here = |(listed, schema): &(Listed, Schema)| {
+                let entry = old.versions.iter().find(|it| it.listed == *listed);
+                entry.is_some_and(|it| it.exact == Digest::of(&schema.definition))
+            };
+            if exported.versions.iter().all(is_here) {
+                return Ok(());
+            }
+            let entry = |(listed, schema): &(Listed, Schema)| Entry {
+                listed: *listed,
+                exact: Digest::of(&schema.definition),
+                place: Place::Inline(schema.clone()),
+            };
+            let versions = exported.versions.iter().map(entry).collect();
+            let mut record = Record { next: exported.next, versions };
+            record.make_room()?;
+            if self.write(record, unchanged, &old.versions)? {
+                return Ok(());
             }
         }
         Err(contended())

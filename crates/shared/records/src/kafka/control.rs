@@ -1,6 +1,8 @@
 //! Batches of which consumers see nothing: the end of a transaction, and one that stands for records that are gone.
 
 use bytes::{Buf, BufMut, Bytes};
+use thetis_types::limits::ENTRY_RECORDS_MAX;
+use thetis_types::{Entry, EntryFormat, Offset, OffsetRange};
 
 use super::{Attributes, Batch, BatchBuilder, BatchError, Codec};
 
@@ -42,6 +44,18 @@ pub fn end_marker(
 pub fn empty(offsets: u32) -> Result<Bytes, BatchError> {
     let last = i32::try_from(offsets).unwrap_or(i32::MAX) - 1;
     BatchBuilder::new(Attributes::new(Codec::None)).until(last).build()
+}
+
+/// The entries that stand for offsets whose records are gone, each with its base offset. They have no time.
+pub fn gap(offsets: OffsetRange) -> impl Iterator<Item = (Offset, Entry)> {
+    let starts = (offsets.start.0..offsets.end.0).step_by(ENTRY_RECORDS_MAX as usize);
+    starts.map(move |start| {
+        let left = u32::try_from(offsets.end.0 - start).unwrap_or(u32::MAX);
+        let record_count = left.min(ENTRY_RECORDS_MAX);
+        let payload = empty(record_count).expect("it stands for an offset at least");
+        let format = EntryFormat::KafkaBatch;
+        (Offset(start), Entry { record_count, max_timestamp: -1, format, payload })
+    })
 }
 
 impl Batch {

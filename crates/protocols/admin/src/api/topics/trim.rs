@@ -95,6 +95,7 @@ fn check(topic: &Topic, trim: &Trim) -> Result<(), Error> {
     if topic.is_internal() {
         return Err(CatalogError::Internal { name: name.clone(), act: "trimmed" }.into());
     }
+    topic.check_not_copy("trimmed")?;
     if topic.config().cleanup.compacts && !topic.config().cleanup.deletes {
         let why =
             format!("topic {name:?} is only compacted; add delete to its cleanup.policy first");

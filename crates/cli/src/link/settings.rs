@@ -1,0 +1,124 @@
+//! The flags that say where a link copies from, and what. Files are read here, and their contents go to the node.
+
+use std::path::{Path, PathBuf};
+
+use clap::{Args, ValueEnum};
+use serde_json::{Value, json};
+use thetis_admin::api::links::{LinkMechanism, LinkSettings};
+use thetis_input::encoding;
+use thetis_net::tls;
+use thetis_node::config::seeds::Seeds;
+use thetis_types::quantity;
+
+use crate::exit::{Exit, Failure};
+use crate::{login, server};
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Mechanism {
+    /// SCRAM-SHA-512, or else SCRAM-SHA-256.
+    Scram,
+    /// PLAIN, which sends the password itself.
+    Plain,
+}
+
+/// The settings of a link.
+#[derive(Args, Debug)]
+pub(super) struct SettingArgs {
+    /// Some brokers of the cluster to copy from, separated by commas.
+    #[arg(long, alias = "from", value_name = "HOST:PORT", value_parser = server::addresses)]
+    source: Option<Seeds>,
+    /// The topics to copy, separated by commas; * stands for any text [default: all but those that begin with _].
+    #[arg(long, alias = "topic", value_name = "NAMES", value_delimiter = ',')]
+    topics: Option<Vec<String>>,
+    /// The topics to leave out, in the same form.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    exclude: Option<Vec<String>>,
+    /// The most bytes a second that all nodes together fetch, such as 50MB; 0 for no limit [default: 0].
+    #[arg(long, value_name = "SIZE", value_parser = rate)]
+    rate: Option<u64>,
+    /// Whether ACLs are copied [default: on].
+    #[arg(long, value_name = "on|off", value_parser = quantity::switch)]
+    acls: Option<bool>,
+    /// File with the line NAME:PASSWORD of a user at the source.
+    #[arg(long, value_name = "FILE")]
+    source_login: Option<PathBuf>,
+    /// How that user logs in [default: scram].
+    #[arg(long, value_name = "NAME", ignore_case = true)]
+    source_mechanism: Option<Mechanism>,
+    /// Use TLS to the source, and trust the certificates in this PEM file.
+    #[arg(long, value_name = "FILE")]
+    source_tls_ca: Option<PathBuf>,
+    /// PEM file with the link's own certificate, if the source asks for one.
+    #[arg(long, value_name = "FILE", requires = "source_tls_key")]
+    source_tls_certificate: Option<PathBuf>,
+    /// PEM file with the key of that certificate.
+    #[arg(long, value_name = "FILE", requires = "source_tls_certificate")]
+    source_tls_key: Option<PathBuf>,
+    /// The source's schema registry, whose schemas are copied with their ids; "" for none.
+    #[arg(long, value_name = "URL")]
+    registry: Option<String>,
+    /// File with the line NAME:PASSWORD of a user of that registry.
+    #[arg(long, value_name = "FILE")]
+    registry_login: Option<PathBuf>,
+    /// PEM file with the certificates to trust for that registry [default: those of the system].
+    #[arg(long, value_name = "FILE")]
+    registry_tls_ca: Option<PathBuf>,
+}
+
+impl SettingArgs {
+    /// Those that are given, as the API takes them.
+    pub(super) fn body(&self) -> Result<Value, Failure> {
+        let read_login = |file: &Option<PathBuf>| {
+            Ok::<_, Failure>(login::read(file.as_deref())?.map(|it| (it.user, it.password)).unzip())
+        };
+        let (user, password) = read_login(&self.source_login)?;
+        let (registry_user, registry_password) = read_login(&self.registry_login)?;
+        // Here, so that an error names the file.
+        for file in self.source_tls_ca.iter().chain(&self.registry_tls_ca) {
+            tls::client(file).map_err(|error| Failure::new(Exit::Usage, error.to_string()))?;
+        }
+        let names = |all: &Vec<String>| {
+            Vec::from_iter(all.iter().map(|it| it.trim().to_owned()).filter(|it| !it.is_empty()))
+        };
+        let mut body = json!(LinkSettings {
+            source: self.source.as_ref().map(|it| it.0.iter().map(ToString::to_string).collect()),
+            user,
+            password,
+            mechanism: self.source_mechanism.map(|it| match it {
+                Mechanism::Scram => LinkMechanism::Scram,
+                Mechanism::Plain => LinkMechanism::Plain,
+            }),
+            tls_authorities: text(self.source_tls_ca.as_deref())?,
+            tls_certificate: text(self.source_tls_certificate.as_deref())?,
+            tls_key: text(self.source_tls_key.as_deref())?,
+            registry_url: self.registry.clone(),
+            registry_user,
+            registry_password,
+            registry_tls_authorities: text(self.registry_tls_ca.as_deref())?,
+            topics: self.topics.as_ref().map(names),
+            exclude: self.exclude.as_ref().map(names),
+            bytes_per_second: self.rate,
+            copies_acls: self.acls,
+        });
+        body.as_object_mut().into_iter().for_each(|fields| fields.retain(|_, it| !it.is_null()));
+        Ok(body)
+    }
+}
+
+fn rate(text: &str) -> Result<u64, quantity::QuantityError> {
+    match quantity::is_unlimited(text) {
+        true => Ok(0),
+        false => quantity::bytes(text.strip_suffix("/s").unwrap_or(text)),
+    }
+}
+
+fn text(file: Option<&Path>) -> Result<Option<String>, Failure> {
+    let read = |file: &Path| {
+        encoding::read(file).map_err(|error| {
+            let failure =
+                Failure::new(Exit::Usage, format!("could not read {}: {error}", file.display()));
+            failure.hint("name a file in PEM; `openssl x509` and `openssl pkey` convert DER")
+        })
+    };
+    file.map(read).transpose()
+}

@@ -1,0 +1,131 @@
+//! How `thetis link` prints plans, links and comparisons for people.
+
+use std::io;
+
+use thetis_admin::api::links::{
+    AbortedAtFailover, LinkComparison, LinkLag, LinkPlan, LinkStatus, LinkTopic, LinkTopicState,
+};
+
+use crate::output::{self, Table, counted, word};
+use crate::reader::known;
+
+pub(super) fn plan(plan: &LinkPlan) -> io::Result<()> {
+    if !plan.topics.is_empty() {
+        let mut table = Table::new(&["TOPIC", "PARTITIONS", "RECORDS"]);
+        for it in &plan.topics {
+            table.row([it.topic.clone(), it.partitions.to_string(), it.records.to_string()]);
+        }
+        output::text(&table.text())?;
+        let (groups, acls) = (counted(plan.groups, "group"), counted(plan.acls, "ACL"));
+        output::line(&format!("with {groups}, {acls} and {}", counted(plan.schemas, "schema")))?;
+    }
+    plan.notes.iter().try_for_each(|it| output::line(&format!("note: {it}")))?;
+    plan.problems.iter().try_for_each(|it| output::line(&format!("problem: {it}")))
+}
+
+fn lag(LinkLag { lag_records, lag_ms }: LinkLag) -> [String; 2] {
+    [known(lag_records), known(lag_ms.map(seconds))]
+}
+
+fn seconds(ms: u64) -> String {
+    format!("{}.{}", ms / 1_000, ms % 1_000 / 100)
+}
+
+pub(super) fn list(all: &[LinkStatus]) -> io::Result<()> {
+    if all.is_empty() {
+        output::note("there is no link; see `thetis link plan --help`");
+        return Ok(());
+    }
+    let mut table = Table::new(&["LINK", "STATE", "SOURCE", "TOPICS", "FAULTS", "LAG", "SECONDS"]);
+    for it in all {
+        let counts = [it.topic_count, it.faults.len()].map(|it| it.to_string());
+        let cells = [it.name.clone(), word(it.state), it.source.join(",")];
+        table.row(cells.into_iter().chain(counts).chain(lag(it.lag)));
+    }
+    output::text(&table.text())
+}
+
+pub(super) fn status(link: &LinkStatus, with_partitions: bool) -> io::Result<()> {
+    for (name, value) in facts(link) {
+        output::line(&format!("{name:8} {value}"))?;
+    }
+    let mut table = Table::new(&["TOPIC", "STATE", "PARTITIONS", "LAG", "SECONDS"]);
+    let mut partitions =
+        Table::new(&["TOPIC", "PARTITION", "END", "SOURCE-END", "STOPPED", "LAG", "SECONDS"]);
+    for LinkTopic { topic, state, lag: behind, partitions: all, .. } in &link.topics {
+        let cells = [topic.clone(), word(state), all.len().to_string()];
+        table.row(cells.into_iter().chain(lag(*behind)));
+        for it in all {
+            let cells =
+                [topic.clone(), it.partition.to_string(), known(it.end), known(it.source_end)];
+            partitions
+                .row(cells.into_iter().chain([known(it.stopped.map(word))]).chain(lag(it.lag)));
+        }
+    }
+    if !link.topics.is_empty() {
+        output::text(&format!(
+            "\n{}",
+            if with_partitions { partitions.text() } else { table.text() }
+        ))?;
+    }
+    if link.topics.iter().any(|it| it.state == LinkTopicState::FailedOver) {
+        output::line("")?;
+        output::line(
+            "A topic that failed over lacks LAG records that the source was seen to have, and perhaps more from its last SECONDS.",
+        )?;
+    }
+    for topic in &link.topics {
+        for AbortedAtFailover { partition, producer_id, first_offset } in &topic.aborted {
+            output::line(&format!(
+                "{}/{partition}: the transaction of producer {producer_id} from offset {first_offset} was aborted here; the source or another partition may have committed it",
+                topic.topic
+            ))?;
+        }
+    }
+    Ok(())
+}
+
+fn facts(link: &LinkStatus) -> Vec<(&'static str, String)> {
+    let user = link.user.as_ref().map(|it| format!(" as {it}")).unwrap_or_default();
+    let source =
+        format!("{}{user}{}", link.source.join(","), if link.has_tls { ", with TLS" } else { "" });
+    let but = if link.excluded.is_empty() { "" } else { " but not " };
+    let mut facts = vec![
+        ("link", link.name.clone()),
+        ("state", word(link.state)),
+        ("source", source),
+        ("topics", format!("{}{but}{}", link.chosen.join(","), link.excluded.join(","))),
+    ];
+    facts.extend(link.registry_url.clone().map(|it| ("registry", it)));
+    facts.extend(
+        link.bytes_per_second.map(|it| ("rate", format!("at most {}/s", output::bytes(it)))),
+    );
+    facts.extend((!link.copies_acls).then(|| ("acls", "not copied".to_owned())));
+    facts.extend(link.groups_lag_ms.map(|it| ("groups", format!("copied {} s ago", seconds(it)))));
+    facts.extend(link.faults.iter().map(|it| ("fault", it.clone())));
+    facts.extend(link.notes.iter().map(|it| ("note", it.clone())));
+    facts
+}
+
+pub(super) fn comparisons(all: &[LinkComparison]) -> io::Result<()> {
+    let mut table =
+        Table::new(&["TOPIC", "EQUAL", "COMPACTED", "NOT-COPIED", "DIFFERENT-PARTITIONS"]);
+    for its in all.chunk_by(|a, b| a.topic == b.topic) {
+        let sum = |of: fn(&LinkComparison) -> u64| its.iter().map(of).sum::<u64>().to_string();
+        let different = sum(|it| it.difference.is_some().into());
+        table.row([
+            its[0].topic.clone(),
+            sum(|it| it.equal),
+            sum(|it| it.compacted),
+            sum(|it| it.not_copied),
+            different,
+        ]);
+    }
+    output::text(&table.text())?;
+    for it in all {
+        if let Some(difference) = &it.difference {
+            output::line(&format!("{}/{}: {difference}", it.topic, it.partition))?;
+        }
+    }
+    Ok(())
+}

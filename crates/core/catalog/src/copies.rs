@@ -1,0 +1,233 @@
+//! Topics that a link copies from another cluster (docs/design/links.md). Owns what only the link may change of them, and how a
+//! protocol's state gets to a second site. The copying itself is `thetis_link`'s.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+use serde_json::Value;
+use thetis_meta::{BATCH_WRITES_MAX, Condition};
+use thetis_stream::Stream;
+use thetis_types::Offset;
+
+use crate::config::{
+    CLEANUP_POLICY, LINK, PARTITIONED, RETENTION_BYTES, RETENTION_MS, SCHEMA_SHARED,
+    SCHEMA_VALIDATION,
+};
+use crate::record::topic_key;
+use crate::shards::Placement;
+use crate::{Catalog, CatalogError, Configs, HookError, Topic, TopicSpec};
+
+/// The settings that a copy takes from its source. All others are its own.
+pub const FOLLOWED_SETTINGS: &[&str] = &[
+    CLEANUP_POLICY,
+    "compression.gzip.level",
+    "compression.type",
+    "compression.zstd.level",
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "max.message.bytes",
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+    "message.timestamp.difference.max.ms",
+    "message.timestamp.type",
+    "min.cleanable.dirty.ratio",
+    "min.compaction.lag.ms",
+    "min.insync.replicas",
+    RETENTION_BYTES,
+    RETENTION_MS,
+    PARTITIONED,
+    SCHEMA_SHARED,
+    SCHEMA_VALIDATION,
+];
+
+/// Where a copy comes from: the value of [`LINK`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Origin<'a> {
+    /// The name of its link.
+    pub link: &'a str,
+    /// The id of the topic at the source.
+    pub source_id: &'a str,
+}
+
+impl Origin<'_> {
+    /// The setting that makes a topic such a copy.
+    #[must_use]
+    pub fn setting(self) -> (String, String) {
+        (LINK.to_owned(), format!("{}/{}", self.link, self.source_id))
+    }
+}
+
+/// A part of what a protocol keeps for a topic beside its records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SitePart {
+    /// What is kept under the topic's name. It is imported before the topic or a new partition exists.
+    Policies,
+    /// What the topic's records need to be decoded.
+    Schemas,
+    /// An object with a field for each partition that the node leads, named by its index.
+    Subscriptions,
+}
+
+impl SitePart {
+    /// All of them.
+    pub const ALL: [SitePart; 3] = [SitePart::Policies, SitePart::Schemas, SitePart::Subscriptions];
+
+    /// The name by which another site asks for it.
+    #[must_use]
+    pub fn key(self) -> &'static str {
+        match self {
+            SitePart::Policies => "thetis.site.policies",
+            SitePart::Schemas => "thetis.site.schemas",
+            SitePart::Subscriptions => "thetis.site.subscriptions",
+        }
+    }
+}
+
+/// A protocol whose state a second site needs (docs/formats/links.md). Both functions block.
+pub trait SiteState: Send + Sync {
+    /// A part as it is now.
+    ///
+    /// # Errors
+    /// It cannot be read.
+    fn export(&self, topic: &Topic, part: SitePart) -> Result<Value, HookError>;
+
+    /// Takes over a part for the copy of this name. `before` is what the last call got, if this process has made one.
+    ///
+    /// # Errors
+    /// Some of it was not taken. The call can be repeated.
+    fn import(
+        &self,
+        name: &str,
+        part: SitePart,
+        now: &Value,
+        before: Option<&Value>,
+    ) -> Result<(), HookError>;
+}
+
+fn set_by_links(value: &str) -> CatalogError {
+    let fault = "only a link sets it; see `thetis link create`".to_owned();
+    CatalogError::ConfigValue { key: LINK, value: value.to_owned(), fault }
+}
+
+/// Refuses a client's topic that claims to be a copy.
+pub(crate) fn check_no_link(spec: &TopicSpec) -> Result<(), CatalogError> {
+    spec.configs.get(LINK).filter(|it| !it.is_empty()).map_or(Ok(()), |it| Err(set_by_links(it)))
+}
+
+impl Topic {
+    /// Where it comes from, if it is a read-only copy.
+    #[must_use]
+    #[inline]
+    pub fn origin(&self) -> Option<Origin<'_>> {
+        let value = Some(&self.config().link).filter(|it| !it.is_empty())?;
+        value.split_once('/').map(|(link, source_id)| Origin { link, source_id })
+    }
+
+    /// Refuses `act`, such as "trimmed", on a copy.
+    ///
+    /// # Errors
+    /// [`CatalogError::Copy`].
+    pub fn check_not_copy(&self, act: &str) -> Result<(), CatalogError> {
+        let Some(Origin { link, .. }) = self.origin() else { return Ok(()) };
+        Err(CatalogError::Copy { name: self.name.clone(), link: link.into(), act: act.into() })
+    }
+
+    /// Refuses a client's change of a setting that belongs to a link.
+    pub(crate) fn check_link_settings(&self, wanted: &Configs) -> Result<(), CatalogError> {
+        let changes = |key: &&'static str| wanted.get(key) != self.configs().get(key);
+        if let Some(key) = FOLLOWED_SETTINGS.iter().copied().chain([LINK]).find(changes) {
+            self.check_not_copy(&format!("given another {key}"))?;
+        }
+        if changes(&LINK) { Err(set_by_links(wanted.get(LINK))) } else { Ok(()) }
+    }
+}
+
+impl Catalog {
+    /// Has [`Catalog::site_state`] return `state`. Only the first call counts.
+    pub fn set_site_state(&self, state: Weak<dyn SiteState>) {
+        self.site_state.get_or_init(|| state);
+    }
+
+    /// The protocol that keeps state for topics, if this process has it.
+    #[must_use]
+    pub fn site_state(&self) -> Option<Arc<dyn SiteState>> {
+        self.site_state.get()?.upgrade()
+    }
+
+    /// [`Catalog::create_all`] for topics with an [`Origin::setting`].
+    pub fn create_copies(&self, specs: Vec<TopicSpec>) -> Vec<Result<Arc<Topic>, CatalogError>> {
+        self.create_placed(specs, Placement::Spread)
+    }
+
+    /// Gives a copy these of the [`FOLLOWED_SETTINGS`], and the defaults of the others.
+    ///
+    /// # Errors
+    /// A value is not allowed, `topic` is out of date, or metadata failed.
+    pub fn configure_copy(
+        &self,
+        topic: &Arc<Topic>,
+        followed: &BTreeMap<String, String>,
+    ) -> Result<(), CatalogError> {
+        let mut configs = topic.configs().set().clone();
+        configs.retain(|key, _| !FOLLOWED_SETTINGS.contains(&key.as_str()));
+        configs.extend(followed.clone());
+        if configs == *topic.configs().set() {
+            return Ok(());
+        }
+        let act = self.acts.lock();
+        self.write_configs(topic, &self.check_values(topic, &configs)?)?;
+        drop(act);
+        self.announce(&[topic_key(&topic.name)]);
+        Ok(())
+    }
+
+    /// Moves the starts of copies to those of their sources. Blocks.
+    ///
+    /// # Errors
+    /// Some were not moved; call again.
+    pub fn trim_copies(&self, cuts: &[(&Topic, &Stream, Offset)]) -> Result<(), HookError> {
+        for cuts in cuts.chunks(BATCH_WRITES_MAX) {
+            let streams = Vec::from_iter(cuts.iter().map(|(topic, stream, _)| (*topic, *stream)));
+            self.hooks().iter().try_for_each(|hooks| hooks.removing_all(&streams))?;
+            let cuts = Vec::from_iter(cuts.iter().map(|(_, stream, before)| (*stream, *before)));
+            Stream::trim_all(&cuts).into_iter().try_for_each(|trimmed| trimmed.map(drop))?;
+        }
+        Ok(())
+    }
+
+    /// Makes ordinary topics of copies, which take records from now on. Their link must have stopped. Blocks.
+    ///
+    /// # Errors
+    /// Some are still copies, perhaps because they have just changed; call again.
+    pub fn open_copies(&self, topics: &[Arc<Topic>]) -> Result<(), CatalogError> {
+        let act = self.acts.lock();
+        let records = Vec::from_iter(topics.iter().map(|topic| {
+            let mut record = topic.record();
+            record.configs.remove(LINK);
+            record
+        }));
+        let puts = topics.iter().zip(&records);
+        let puts = puts.map(|(topic, record)| self.put(record, Condition::Version(topic.version)));
+        let written = self.write_all(puts.collect());
+        let (mut outcome, mut opened) = (Ok(()), Vec::new());
+        for (record, written) in records.into_iter().zip(written) {
+            match written {
+                Ok(Some(version)) => {
+                    let topic =
+                        Arc::new(Topic::new(record, version, &self.shards, &self.defaults)?);
+                    self.topics.write().insert(topic.clone());
+                    opened.push((topic.id, Some(topic.record())));
+                }
+                Ok(None) => {
+                    self.look_again(&record.name)?;
+                    outcome = Err(CatalogError::Contended { name: record.name });
+                }
+                Err(error) => outcome = Err(error.into()),
+            }
+        }
+        self.tell(opened);
+        drop(act);
+        self.announce(&Vec::from_iter(topics.iter().map(|topic| topic_key(&topic.name))));
+        outcome
+    }
+}

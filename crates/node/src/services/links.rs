@@ -1,0 +1,53 @@
+//! The service that runs the links of the cluster on this node. They have threads of their own.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use thetis_kafka::Broker;
+use thetis_link::{Here, Service as Links};
+use thetis_types::measure::Samples;
+
+use crate::Error;
+use crate::service::{Context, Service};
+use crate::supervisor::{Tasks, blocking};
+
+/// Time between two looks for links that this node was not told of. A look does no I/O unless one has changed.
+const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+/// The same after a failure.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Clone)]
+pub(crate) struct LinkService(pub(crate) Arc<Links>);
+
+impl LinkService {
+    pub(crate) fn open(context: &Context<'_>, broker: Arc<Broker>) -> LinkService {
+        let catalog = context.storage.catalog().clone();
+        let here = Here::new(catalog, broker, context.access.clone(), context.registry.clone());
+        LinkService(Arc::new(Links::new(here)))
+    }
+}
+
+impl Service for LinkService {
+    fn run(&mut self, tasks: &mut Tasks) {
+        tasks.guard("links", follow(self.0.clone()));
+    }
+
+    fn metrics(&self, into: &mut Samples) {
+        self.0.measure(into);
+    }
+
+    fn close(&self) {
+        self.0.close();
+    }
+}
+
+async fn follow(links: Arc<Links>) -> Result<(), Error> {
+    loop {
+        let links = links.clone();
+        let interval = match blocking(move || links.follow_records()).await {
+            Ok(()) => LOOK_INTERVAL,
+            Err(_) => RETRY_INTERVAL,
+        };
+        tokio::time::sleep(interval).await;
+    }
+}

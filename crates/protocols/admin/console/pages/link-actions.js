@@ -1,0 +1,200 @@
+// The dialogs that create, compare, switch and delete links.
+
+import { ApiError, send } from "../api.js";
+import { command, count } from "../format.js";
+import { action } from "../ui/dialog.js";
+import { h } from "../ui/dom.js";
+import { checkField, choiceField, field, numberField, optionalNumber, textField, withFields } from "../ui/form.js";
+import { notice, prose } from "../ui/parts.js";
+
+/** @import { Values } from "../ui/form.js" */
+/** @typedef {import("../api.js").Schemas["LinkComparison"]} Comparison */
+
+/** @param {string} text names with commas between them */
+function names(text) {
+  const all = text.split(",").flatMap((it) => it.trim() || []);
+  return all.length > 0 ? all : undefined;
+}
+
+function topicsField() {
+  return field("Topics, with commas between them", "topics", { placeholder: "All" });
+}
+
+function loginFields() {
+  const password = field("Password", "password", { required: true, type: "password", autocomplete: "new-password" });
+  const login = h("div", "contents", field("User", "user", { required: true }), password);
+  const choice = choiceField("Login at the source", "mechanism", { "": "None", scram: "SCRAM", plain: "PLAIN" });
+  return withFields(choice, { scram: login, plain: login });
+}
+
+/** @param {Values} values @param {boolean} dry_run */
+function plan({ name, source, topics, mechanism, user, password, authorities, registry, rate }, dry_run) {
+  return send(
+    "post",
+    "/links",
+    {},
+    {
+      name,
+      dry_run,
+      source: names(source),
+      topics: names(topics),
+      mechanism: mechanism === "plain" ? "plain" : undefined,
+      user,
+      password,
+      tls_authorities: authorities,
+      registry_url: registry,
+      bytes_per_second: optionalNumber(rate),
+    },
+  );
+}
+
+export function createLink() {
+  action({
+    title: "Create a link",
+    verb: "Create",
+    content: [
+      field("Name", "name", { required: true }),
+      field("Brokers of the source", "source", { required: true, placeholder: "kafka.example:9092" }),
+      topicsField(),
+      loginFields(),
+      textField("For TLS, the certificates to trust, in PEM", "authorities"),
+      field("Schema registry of the source", "registry", { placeholder: "None" }),
+      numberField("Bytes a second", "rate", { placeholder: "No limit" }),
+    ],
+    command: ({ name, source, topics, mechanism, authorities, registry, rate }) =>
+      command("link create", [name || "NAME"], {
+        source,
+        topics,
+        "source-login": mechanism && "FILE",
+        "source-mechanism": mechanism === "plain" && mechanism,
+        "source-tls-ca": authorities && "FILE",
+        registry,
+        rate,
+      }),
+    preview: async (values) => {
+      const { topics, groups, acls, schemas, problems, notes } = await plan(values, true);
+      const copied = `Topics: ${topics.length}. Groups: ${groups}. ACLs: ${acls}. Schemas: ${schemas}.`;
+      return [
+        problems.length > 0 ? problems.map((it) => notice("bad", prose(it))) : notice("good", copied),
+        notes.map((it) => notice("warn", prose(it))),
+      ];
+    },
+    run: (values) => plan(values, false),
+    done: "The link was created.",
+  });
+}
+
+/** @param {string} link */
+export function pause(link) {
+  action({
+    title: `Pause ${link}`,
+    verb: "Pause",
+    content: h("p", "", "The source's retention goes on, and may delete records before they are copied."),
+    command: () => command("link pause", [link]),
+    run: () => send("post", "/links/{link}/pause", { link }),
+    done: "The link was paused.",
+  });
+}
+
+/** @param {string} link */
+export function resume(link) {
+  action({
+    title: `Resume ${link}`,
+    verb: "Resume",
+    content: checkField("Give up the records that the source deleted before they were copied", "skip"),
+    command: ({ skip }) => command("link resume", [link], { "skip-trimmed": Boolean(skip) }),
+    run: ({ skip }) => send("post", "/links/{link}/resume", { link, skip_trimmed: Boolean(skip) }),
+    done: "The link was resumed.",
+  });
+}
+
+/** @param {string} link */
+export function verify(link) {
+  async function run() {
+    /** @type {Comparison[]} */
+    let left = [];
+    let equal = 0;
+    do {
+      const { partitions = [] } = await send("post", "/links/{link}/verify", { link }, { partitions: left });
+      const other = partitions.find((it) => it.difference);
+      if (other) throw new ApiError(`${other.topic}/${other.partition}: ${other.difference}.`, 0, "not_done");
+      equal += partitions.reduce((sum, it) => sum + (it.is_done ? Number(it.equal) : 0), 0);
+      left = partitions.filter((it) => !it.is_done);
+    } while (left.length > 0);
+    return `Both sides are equal. Records compared: ${count(equal)}.`;
+  }
+  action({
+    title: `Verify ${link}`,
+    verb: "Compare",
+    content: h(
+      "p",
+      "",
+      "This reads all copied records here and at the source, which can take as long as the copy did.",
+    ),
+    command: () => command("link verify", [link]),
+    run,
+  });
+}
+
+/** @param {string} link */
+export function promote(link) {
+  /** @param {Values} values @param {boolean} dry_run */
+  const ask = ({ topics }, dry_run) =>
+    send("post", "/links/{link}/promote", { link }, { topics: names(topics), dry_run });
+  action({
+    title: `Promote ${link}`,
+    verb: "Promote",
+    content: [
+      h("p", "", "Stop the producers at the source first. The topics open for writing only if nothing can be lost."),
+      topicsField(),
+    ],
+    command: ({ topics }) => command("link promote", [link], { topics }),
+    preview: (values) => ask(values, true).then(() => notice("good", "Nothing would be lost.")),
+    run: (values) => ask(values, false),
+    done: "The topics take writes now.",
+  });
+}
+
+/** @param {string} link */
+export function failOver(link) {
+  action({
+    title: `Fail over ${link}`,
+    verb: "Fail over",
+    isDestructive: true,
+    content: [
+      h("p", "", "The topics open for writing as they are. Records that were not copied yet stay at the source."),
+      topicsField(),
+    ],
+    command: ({ topics }) => command("link failover", [link], { topics }),
+    run: ({ topics }) => send("post", "/links/{link}/failover", { link }, { topics: names(topics) }),
+    done: "The topics take writes now.",
+  });
+}
+
+/** @param {string} link */
+export function rescue(link) {
+  action({
+    title: `Rescue the records of ${link}`,
+    verb: "Rescue",
+    content: h("p", "", "What the source has beyond the switch of a topic is copied into NAME.rescued."),
+    command: () => command("link rescue", [link]),
+    run: () => send("post", "/links/{link}/rescue", { link }),
+    done: "The source was checked for records to rescue.",
+  });
+}
+
+/** @param {string} link */
+export function deleteLink(link) {
+  action({
+    title: `Delete ${link}`,
+    verb: "Delete",
+    isDestructive: true,
+    content: [
+      h("p", "", "Its topics stay. Records that reach the source later cannot be rescued."),
+      checkField("Give up the records that only the source has", "force"),
+    ],
+    command: ({ force }) => command("link delete", [link], { force: Boolean(force) }),
+    run: ({ force }) => send("delete", "/links/{link}", { link, force: Boolean(force) }),
+    done: "The link was deleted.",
+  });
+}

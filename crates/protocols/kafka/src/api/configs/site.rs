@@ -1,0 +1,64 @@
+//! What a second site needs of a topic besides its records (docs/formats/links.md): read-only settings that DescribeConfigs
+//! shows only when they are asked for by name. Each is JSON, in pieces that fit a string of the protocol.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use thetis_catalog::{Format, Level, SitePart, Topic};
+
+use crate::api::topics::source;
+use crate::broker::Broker;
+use crate::configs::Fault;
+use crate::wire::{DescribeConfigsResource, DescribedConfig, ErrorCode, STRING_BYTES_MAX};
+
+/// The name by which a link asks for a [`Site`].
+pub const SITE: &str = "thetis.site";
+
+/// A topic as the catalog has it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Site {
+    /// The form of its entries.
+    pub format: Format,
+    /// The settings that it sets itself.
+    pub configs: BTreeMap<String, String>,
+}
+
+/// Nothing while the cluster may have a node that would convert entries for a link. Blocks.
+pub(super) fn if_asked(
+    broker: &Broker,
+    topic: &Topic,
+    resource: &DescribeConfigsResource,
+) -> Result<Vec<DescribedConfig>, Fault> {
+    let is_asked = |key: &str| {
+        resource.configuration_keys.iter().flatten().any(|it| it == key)
+            && broker.catalog.view().level >= Level::NEW_SETTINGS
+    };
+    let mut configs = Vec::new();
+    if is_asked(SITE) {
+        let site = Site { format: topic.format, configs: topic.configs().set().clone() };
+        configs.extend(pieces(SITE, &site));
+    }
+    for part in SitePart::ALL.into_iter().filter(|part| is_asked(part.key())) {
+        let exported = broker.catalog.site_state().map(|it| it.export(topic, part)).transpose();
+        let exported = exported.map_err(|it| (ErrorCode::KafkaStorageError, it.to_string()))?;
+        configs.extend(pieces(part.key(), &exported));
+    }
+    Ok(configs)
+}
+
+fn pieces(name: &str, value: &impl Serialize) -> Vec<DescribedConfig> {
+    let json = serde_json::to_string(value).expect("text and numbers are always JSON");
+    let (mut rest, mut pieces) = (&json[..], Vec::new());
+    while !rest.is_empty() {
+        let (piece, after) = rest.split_at(rest.floor_char_boundary(STRING_BYTES_MAX));
+        pieces.push(DescribedConfig {
+            name: name.to_owned(),
+            value: Some(piece.to_owned()),
+            read_only: true,
+            config_source: source::DEFAULT,
+            ..DescribedConfig::default()
+        });
+        rest = after;
+    }
+    pieces
+}

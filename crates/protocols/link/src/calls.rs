@@ -1,0 +1,170 @@
+//! What the node that an operator has asked wants of all nodes, and their replies (docs/design/links.md). The values travel as
+//! JSON, so fields are only added.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, to_value};
+use thetis_report::links::{AllNodes, LinkComparison, LinkPartition};
+
+use crate::fault::Fault;
+use crate::fingerprint::Fingerprint;
+use crate::here::PartitionName;
+use crate::link::Run;
+use crate::partition::{CopiedPartition, millis};
+use crate::rescue;
+use crate::site;
+use crate::verify;
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Call {
+    pub(crate) link: String,
+    pub(crate) what: What,
+}
+
+/// Each node first takes over the link's records as they are now.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum What {
+    /// Nothing else.
+    Refresh,
+    /// Replies with a [`Report`].
+    Report,
+    /// Tries again what has stopped.
+    Resume { skips_trimmed: bool },
+    /// Replies with the partitions of these topics as [`Halted`], once nothing more is appended to them.
+    Halt { topics: BTreeSet<String> },
+    /// The same, after it has aborted their open transactions.
+    Abort { topics: BTreeSet<String> },
+    /// Copies the subscriptions now.
+    Subscriptions { is_switching: bool },
+    /// Gives out only producer ids above this one.
+    PassProducer { id: i64 },
+    /// Replies with those that it has gone on with.
+    Verify { partitions: Vec<LinkComparison> },
+}
+
+/// What a node knows of a link.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Report {
+    /// By topic.
+    pub(crate) partitions: BTreeMap<String, Vec<LinkPartition>>,
+    pub(crate) faults: Vec<String>,
+    pub(crate) notes: Vec<String>,
+    pub(crate) groups_lag_ms: Option<u64>,
+    pub(crate) source_ends: Vec<(PartitionName, i64)>,
+}
+
+/// A partition that its leader copies no more.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Halted {
+    pub(crate) topic: String,
+    pub(crate) state: LinkPartition,
+    /// The producers with an open transaction, and its first offset.
+    pub(crate) open: Vec<(i64, i64)>,
+    pub(crate) producer_id_max: Option<i64>,
+    pub(crate) last: Option<Fingerprint>,
+}
+
+/// The replies of the nodes, and why the others have given none.
+pub(crate) struct Replies<T> {
+    pub(crate) all: Vec<T>,
+    pub(crate) missing: Vec<String>,
+}
+
+/// Calls all nodes. Blocks.
+pub(crate) fn call<T: DeserializeOwned>(nodes: AllNodes<'_>, link: &str, what: What) -> Replies<T> {
+    let call =
+        to_value(Call { link: link.to_owned(), what }).expect("text and numbers are always JSON");
+    let mut replies = Replies { all: Vec::new(), missing: Vec::new() };
+    for (node, reply) in nodes(&call) {
+        match reply.and_then(|it| serde_json::from_value(it).map_err(|it| it.to_string())) {
+            Ok(reply) => replies.all.push(reply),
+            Err(why) if why.starts_with("node ") => replies.missing.push(why),
+            Err(why) => replies.missing.push(format!("node {node}: {why}")),
+        }
+    }
+    replies
+}
+
+/// Blocks.
+pub(crate) fn answer(run: &Run, what: What) -> Result<Value, Fault> {
+    Ok(match what {
+        What::Refresh => {
+            // Waits for the appends of an earlier run.
+            run.link.partitions().iter().for_each(|it| drop(it.follower.lock().settle()));
+            run.route_by(run.here().now());
+            Value::Null
+        }
+        What::Report => to_value(report(run))?,
+        What::Resume { skips_trimmed } => {
+            for partition in run.link.partitions() {
+                let mut follower = partition.follower.lock();
+                let stopped = partition.progress().obstacle.take_if(|(it, _)| it.stop.is_some());
+                follower.skips_trimmed = skips_trimmed && stopped.is_some();
+            }
+            run.route_by(run.here().now());
+            Value::Null
+        }
+        What::Halt { topics } => to_value(halt(run, &topics, false)?)?,
+        What::Abort { topics } => to_value(halt(run, &topics, true)?)?,
+        What::Subscriptions { is_switching } => {
+            to_value(site::copy_subscriptions(&run.link, &mut run.remote.source(), is_switching)?)?
+        }
+        What::PassProducer { id } => to_value(run.here().broker.pass_producer_id(id)?)?,
+        What::Verify { partitions } => to_value(verify::compare(run, partitions)?)?,
+    })
+}
+
+fn report(run: &Run) -> Report {
+    let (here, mut report) = (run.here(), Report::default());
+    for partition in run.link.partitions().iter().filter(|it| here.catalog.serves(&it.stream)) {
+        report.partitions.entry(partition.topic.clone()).or_default().push(partition.report(here));
+    }
+    let stranded = rescue::warning(run).filter(|_| here.is_coordinator());
+    let findings = run.link.findings.lock();
+    let fault = |(part, (why, _)): (&&str, &(String, _))| format!("{part} cannot be copied: {why}");
+    Report {
+        faults: findings.faults.iter().map(fault).chain(stranded).collect(),
+        notes: findings.notes.values().flatten().cloned().collect(),
+        groups_lag_ms: findings.groups_at.map(|at| millis(here.now().saturating_sub(at))),
+        source_ends: findings.source_ends.clone().into_iter().collect(),
+        ..report
+    }
+}
+
+fn halt(run: &Run, topics: &BTreeSet<String>, aborts: bool) -> Result<Vec<Halted>, Fault> {
+    let here = run.here();
+    here.catalog.refresh_topics(&Vec::from_iter(topics.iter().map(String::as_str)))?;
+    run.link.find_partitions()?;
+    // Waits for positions that are being written. Later writers see the switch.
+    drop(run.link.written.lock());
+    let mut partitions = run.link.partitions();
+    partitions.retain(|it| topics.contains(&it.topic));
+    let halt = |partition: &CopiedPartition| {
+        let mut follower = partition.follower.lock();
+        if !partition.progress().is_held {
+            return Err::<_, Fault>("the switch was taken back".into());
+        }
+        let settled = if aborts { follower.abort_open(here.now_ms()) } else { follower.settle() };
+        settled.map_err(|it| it.message)?;
+        // Clients may not have asked for durability, but what a switch records must stay true.
+        partition.stream.flush()?;
+        let writers = here.broker.partition(&partition.stream).writers()?;
+        Ok(Halted {
+            topic: partition.topic.clone(),
+            state: partition.report(here),
+            open: writers.open.iter().map(|(id, first)| (*id, first.0.cast_signed())).collect(),
+            producer_id_max: writers.producer_id_max,
+            last: follower.last_record().map_err(|it| it.message)?,
+        })
+    };
+    let halted = partitions.iter().map(|it| halt(it)).collect::<Result<Vec<_>, _>>()?;
+    // Afterwards: a later leader has then begun after the switch was written.
+    let shards = BTreeSet::from_iter(partitions.iter().map(|it| it.stream.part().shard()));
+    shards.into_iter().try_for_each(|shard| here.catalog.confirm_shard(shard))?;
+    let is_served =
+        |it: &CopiedPartition| here.catalog.serves(&it.stream) && !it.stream.is_leaving();
+    Ok(halted.into_iter().zip(&partitions).filter(|it| is_served(it.1)).map(|it| it.0).collect())
+}

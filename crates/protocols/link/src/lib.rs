@@ -1,0 +1,63 @@
+//! Links: copy topics from another cluster at the same offsets, with all that belongs to them, until they are switched over
+//! (docs/design/links.md). Also the Kafka [`client`] that links and the commands share.
+//!
+//! A module uses only those before it in this table:
+//!
+//! | from bottom to top | owns |
+//! |---|---|
+//! | `client` | connections to any server of the Kafka protocol |
+//! | `fault` | why something was not done |
+//! | `fingerprint` | checksums of records, by which two logs are compared |
+//! | `follow` | one partition: what to fetch, what to append, when to stop |
+//! | `choice` | which topics a list of names chooses |
+//! | `records` | links and switches in metadata |
+//! | `here` | the cluster into which links copy |
+//! | `source` | the requests to the cluster that they copy from |
+//! | `registry` | copying the schemas of a registry |
+//! | `remote` | the settings of a link, checked and ready for use |
+//! | `partition` | a copied partition on this node, with its lag and its fault |
+//! | `link` | a link on this node |
+//! | `topics` | copying topics and their settings |
+//! | `groups` | copying the offsets of groups |
+//! | `acls` | copying ACLs |
+//! | `site` | carrying Pulsar's schemas and subscriptions |
+//! | `fetcher` | the thread that fetches from one broker |
+//! | `router` | the thread that gives each partition to its fetcher |
+//! | `verify` | comparing a copy with its source |
+//! | `rescue` | the records that a source has beyond a switch |
+//! | `sync` | the thread that copies all but the records |
+//! | `calls` | what nodes ask each other |
+//! | `status` | what operators are told |
+//! | `plan` | the dry run |
+//! | `switch` | promotion and failover |
+//! | `service` | all links of a node |
+
+mod acls;
+mod calls;
+mod choice;
+pub mod client;
+mod fault;
+mod fetcher;
+mod fingerprint;
+pub mod follow;
+mod groups;
+mod here;
+mod link;
+mod partition;
+mod plan;
+mod records;
+mod registry;
+mod remote;
+mod rescue;
+mod router;
+mod service;
+mod site;
+mod source;
+mod status;
+mod switch;
+mod sync;
+mod topics;
+mod verify;
+
+pub use here::Here;
+pub use service::Service;

@@ -1,0 +1,209 @@
+//! A link on this node: the partitions that it copies here, what it has found, and the run of its threads under one version
+//! of its settings.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde_json::Value;
+use thetis_catalog::Topic;
+use thetis_meta::{MetaError, Version};
+use thetis_types::StreamId;
+
+use crate::fault::Fault;
+use crate::here::{Here, PartitionName};
+use crate::partition::CopiedPartition;
+use crate::remote::Remote;
+
+/// Time between two looks of a waiting thread at whether it is to stop.
+pub(crate) const TICK: Duration = Duration::from_millis(100);
+
+/// What the link has found, for operators. Each part of its work has a name.
+#[derive(Default)]
+pub(crate) struct Findings {
+    /// With the monotonic time since which the part has failed.
+    pub(crate) faults: BTreeMap<&'static str, (String, Duration)>,
+    pub(crate) notes: BTreeMap<&'static str, Vec<String>>,
+    /// When the last complete copy of the groups' offsets began.
+    pub(crate) groups_at: Option<Duration>,
+    /// The ends that the source has in topics that were switched.
+    pub(crate) source_ends: BTreeMap<PartitionName, i64>,
+    /// The topics of which the source has records beyond a switch, with their partitions there.
+    pub(crate) stranded: BTreeMap<String, usize>,
+}
+
+/// The positions of readers that the link has last written. Locked while it writes them, so that a switch can wait for that.
+#[derive(Default)]
+pub(crate) struct Written {
+    /// By group.
+    pub(crate) offsets: BTreeMap<String, BTreeMap<PartitionName, i64>>,
+    /// By topic.
+    pub(crate) subscriptions: BTreeMap<String, Value>,
+}
+
+/// What lasts while the settings change.
+pub(crate) struct Link {
+    pub(crate) name: String,
+    pub(crate) here: Arc<Here>,
+    partitions: Mutex<BTreeMap<StreamId, Arc<CopiedPartition>>>,
+    pub(crate) findings: Mutex<Findings>,
+    pub(crate) written: Mutex<Written>,
+}
+
+impl Link {
+    pub(crate) fn new(name: &str, here: Arc<Here>) -> Link {
+        Link {
+            name: name.to_owned(),
+            here,
+            partitions: Mutex::default(),
+            findings: Mutex::default(),
+            written: Mutex::default(),
+        }
+    }
+
+    /// The partitions as of the last [`Link::find_partitions`], by topic and index.
+    pub(crate) fn partitions(&self) -> Vec<Arc<CopiedPartition>> {
+        let mut all = Vec::from_iter(self.partitions.lock().values().cloned());
+        all.sort_by(|a, b| (&a.topic, a.index).cmp(&(&b.topic, b.index)));
+        all
+    }
+
+    /// Finds the copied partitions that this node leads now, and holds those whose switch has begun. Returns all copies. Blocks.
+    pub(crate) fn find_partitions(&self) -> Result<Vec<Arc<Topic>>, MetaError> {
+        let mut known = self.partitions.lock();
+        // SUBTLE: in this order. A switch waits until the leader of each partition has held it. A node that gets the partition
+        // after that must not copy, and so has to read the switch after it has got the partition.
+        let topics = self.here.copies(&self.name);
+        self.here.records.catch_up()?;
+        let switches = self.here.records.switches(&self.name);
+        let mut before = std::mem::take(&mut *known);
+        for topic in &topics {
+            let is_held = switches.of(topic).is_some();
+            for (index, stream) in
+                (0..).zip(&topic.partitions).filter_map(|(i, it)| Some((i, it.here()?)))
+            {
+                let same = before.get(&stream.id()).is_some_and(|it| it.stream.is_same(stream));
+                let partition = match same {
+                    true => before.remove(&stream.id()),
+                    false => CopiedPartition::new(&self.here, topic, index, &switches),
+                };
+                partition.iter().for_each(|it| it.progress().is_held = is_held);
+                known.extend(partition.map(|it| (stream.id(), it)));
+            }
+        }
+        before.values().for_each(|it| it.progress().is_held = true);
+        Ok(topics)
+    }
+
+    /// The copies whose readers follow those of the source. With `is_switching`, also those whose switch is not decided yet.
+    pub(crate) fn followed(&self, is_switching: bool) -> Vec<Arc<Topic>> {
+        let switches = self.here.records.switches(&self.name);
+        let mut topics = self.here.copies(&self.name);
+        topics.retain(|topic| {
+            switches.rescued_in(&topic.name).is_none()
+                && switches.of(topic).is_none_or(|it| is_switching && it.cuts.is_none())
+        });
+        topics
+    }
+
+    /// Notes how a part of the work has ended.
+    pub(crate) fn note(&self, part: &'static str, outcome: &Result<(), Fault>) {
+        let faults = &mut self.findings.lock().faults;
+        match outcome {
+            Ok(()) => drop(faults.remove(part)),
+            Err(fault) => {
+                let since = faults.get(part).map_or(self.here.now(), |(_, since)| *since);
+                if faults.insert(part, (fault.to_string(), since)).is_none() {
+                    tracing::warn!("the link {} cannot copy {part} for now: {fault}", self.name);
+                }
+            }
+        }
+    }
+}
+
+/// The threads of a link under one version of its settings.
+pub(crate) struct Run {
+    pub(crate) link: Arc<Link>,
+    pub(crate) remote: Remote,
+    pub(crate) version: Version,
+    /// Of all links of the node.
+    pub(crate) copied_bytes: Arc<AtomicU64>,
+    /// The monotonic time at which the router has to look again, at the latest.
+    route_at: Mutex<Duration>,
+    is_stopped: AtomicBool,
+    threads: Mutex<Vec<JoinHandle<()>>>,
+}
+
+impl Run {
+    pub(crate) fn new(
+        link: Arc<Link>,
+        remote: Remote,
+        version: Version,
+        copied_bytes: Arc<AtomicU64>,
+    ) -> Run {
+        let (route_at, is_stopped, threads) = Default::default();
+        Run { link, remote, version, copied_bytes, route_at, is_stopped, threads }
+    }
+
+    pub(crate) fn here(&self) -> &Here {
+        &self.link.here
+    }
+
+    /// Runs `work` on a thread, which is not the runtime's: that would wait at its end for a source that hangs.
+    pub(crate) fn spawn(
+        self: &Arc<Run>,
+        work: impl FnOnce(&Arc<Run>) + Send + 'static,
+    ) -> std::io::Result<()> {
+        let run = self.clone();
+        let thread =
+            std::thread::Builder::new().name("thetis-link".to_owned()).spawn(move || {
+                // For the snapshots of partitions.
+                let _runtime = run.here().runtime.enter();
+                work(&run);
+            })?;
+        let mut threads = self.threads.lock();
+        threads.retain(|it| !it.is_finished());
+        threads.push(thread);
+        Ok(())
+    }
+
+    /// Its threads end by themselves, and append nothing more.
+    pub(crate) fn stop(&self) {
+        self.is_stopped.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.is_stopped.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        self.threads.lock().iter().all(JoinHandle::is_finished)
+    }
+
+    /// Waits until a monotonic time. False if it was stopped.
+    pub(crate) fn sleep_until(&self, time: Duration) -> bool {
+        while let (Some(left), false) = (time.checked_sub(self.here().now()), self.is_stopped()) {
+            std::thread::sleep(left.min(TICK));
+        }
+        !self.is_stopped()
+    }
+
+    /// Has the router look again at this monotonic time, or before.
+    pub(crate) fn route_by(&self, time: Duration) {
+        let mut route_at = self.route_at.lock();
+        *route_at = time.min(*route_at);
+    }
+
+    /// Whether the router has to look now. If so, or if it does anyway, it has to again after `interval`.
+    pub(crate) fn begins_routing(&self, does_anyway: bool, interval: Duration) -> bool {
+        let (mut route_at, now) = (self.route_at.lock(), self.here().now());
+        let begins = does_anyway || *route_at <= now;
+        if begins {
+            *route_at = now + interval;
+        }
+        begins
+    }
+}

@@ -1,0 +1,172 @@
+//! The dry run of a link: what it would copy, which rights it lacks, and what has no counterpart here. Changes nothing.
+
+use std::collections::BTreeSet;
+
+use thetis_access::Operation;
+use thetis_catalog::Level;
+use thetis_kafka::wire::{
+    AUTHORIZED_OPERATIONS_UNKNOWN, DescribeClusterRequest, EARLIEST_TIMESTAMP, ErrorCode,
+    LATEST_TIMESTAMP,
+};
+use thetis_report::links::{LinkPlan, PlannedTopic};
+
+use crate::acls::{self, Acls};
+use crate::client::ClientError;
+use crate::fault::Fault;
+use crate::groups;
+use crate::here::Here;
+use crate::remote::Remote;
+use crate::source::Source;
+use crate::topics::Survey;
+
+/// Blocks.
+pub(crate) fn make(here: &Here, remote: &Remote) -> LinkPlan {
+    let mut plan = LinkPlan::default();
+    if here.catalog.view().level < Level::NEW_SETTINGS {
+        let why = "this cluster may have nodes that know no links; finish its upgrade with `thetis cluster upgrade`";
+        plan.problems.push(why.to_owned());
+    }
+    if let Err(fault) = fill(here, remote, &mut remote.source(), &mut plan) {
+        plan.problems.push(with_remedy(remote, &fault));
+    }
+    match &remote.schemas {
+        Some(schemas) => {
+            let mut conflicts = Vec::new();
+            plan.schemas = schemas.plan(here, &mut conflicts).unwrap_or_else(|fault| {
+                conflicts.push(fault.to_string());
+                0
+            });
+            plan.problems.extend(conflicts);
+            let note = "until the link has finished, the schema registry here is in the mode IMPORT, and takes no new schemas";
+            plan.notes.push(note.to_owned());
+        }
+        None => plan.notes.push(
+            "the schemas of a registry are not copied; to copy them, name it with --registry"
+                .to_owned(),
+        ),
+    }
+    plan
+}
+
+fn fill(
+    here: &Here,
+    remote: &Remote,
+    source: &mut Source,
+    plan: &mut LinkPlan,
+) -> Result<(), Fault> {
+    plan.source_cluster_id = source.list(Some(Vec::new()))?.cluster_id;
+    if plan.source_cluster_id.as_deref() == Some(here.broker.cluster_id()) {
+        return Err("the source is this cluster; name the brokers of another one".into());
+    }
+    let mut survey = Survey::of(here, remote, source)?;
+    for chosen in survey.chosen.iter().filter(|it| it.is_new()) {
+        if let Err(error) = here.catalog.check(&chosen.spec) {
+            survey.problems.add(&chosen.spec.name, error);
+        }
+    }
+    check_rights(remote, source, &mut survey)?;
+    plan.problems.extend(survey.problems.sentences());
+    plan.notes.extend(survey.notes.sentences());
+    if survey.listing.topics.is_empty() {
+        plan.notes
+            .push("the source shows the link's user no topic that the link chooses".to_owned());
+    }
+    // This also finds a broker that cannot be reached at the address that the source tells.
+    let starts = source.offsets(&survey.listing, EARLIEST_TIMESTAMP, false)?;
+    let ends = source.offsets(&survey.listing, LATEST_TIMESTAMP, false)?;
+    for spec in survey.chosen.iter().map(|it| &it.spec) {
+        let count = |index: i32| {
+            let name = (spec.name.clone(), index);
+            u64::try_from(ends.get(&name)?.checked_sub(*starts.get(&name)?)?).ok()
+        };
+        let records =
+            (0..spec.partitions.cast_signed()).filter_map(count).fold(0, u64::saturating_add);
+        plan.topics.push(PlannedTopic {
+            topic: spec.name.clone(),
+            partitions: spec.partitions,
+            records,
+        });
+    }
+    let names = BTreeSet::from_iter(plan.topics.iter().map(|it| it.topic.clone()));
+    match groups::read(source, &|topic| names.contains(topic), false) {
+        Ok(groups) => plan.groups = groups.len(),
+        Err(fault) => plan.problems.push(fault.to_string()),
+    }
+    let request = DescribeClusterRequest {
+        include_cluster_authorized_operations: true,
+        ..Default::default()
+    };
+    if source
+        .client
+        .ask(&request)
+        .is_ok_and(|it| lacks(it.cluster_authorized_operations, Operation::Describe))
+    {
+        let note = "only the groups that the link's user may describe are copied; grant it Describe on all groups";
+        plan.notes.push(note.to_owned());
+    }
+    plan.notes.extend(acls::note_quotas(source));
+    if remote.definition.copies_acls {
+        let Acls { rules, notes } = Acls::read(here, source, &names)?;
+        plan.acls = rules.len();
+        plan.notes.extend(notes);
+    }
+    Ok(())
+}
+
+/// Also of the topics that are named in full, which the source hides from a user without the right.
+fn check_rights(remote: &Remote, source: &mut Source, survey: &mut Survey) -> Result<(), Fault> {
+    let named =
+        remote.definition.topics.iter().filter(|it| !it.contains('*') && remote.chooses(it));
+    let names = BTreeSet::from_iter(named.chain(survey.listing.topics.keys()).map(String::as_str));
+    for (name, topic) in source.list_with(Some(names.into_iter().collect()), true)?.topics {
+        let problem = match topic.error_code {
+            ErrorCode::TopicAuthorizationFailed => {
+                "the link's user lacks the rights Read and DescribeConfigs at the source"
+            }
+            ErrorCode::UnknownTopicOrPartition | ErrorCode::InvalidTopicException => {
+                "the source has no such topic; check its name, or end the name with * to wait for it"
+            }
+            _ if lacks(topic.topic_authorized_operations, Operation::Read) => {
+                "the link's user lacks the right Read at the source"
+            }
+            _ => continue,
+        };
+        survey.problems.add(&name, problem);
+    }
+    Ok(())
+}
+
+fn lacks(operations: i32, operation: Operation) -> bool {
+    operations != AUTHORIZED_OPERATIONS_UNKNOWN && operations & (1 << operation as i32) == 0
+}
+
+fn with_remedy(remote: &Remote, fault: &Fault) -> String {
+    let (has_tls, has_login) = (remote.target.tls.is_some(), remote.target.login.is_some());
+    let remedy = match fault.downcast_ref::<ClientError>() {
+        Some(ClientError::Unreachable { named_by: Some(_), .. }) => {
+            "the source tells this address to its clients, so all nodes here must reach it"
+        }
+        Some(ClientError::Unreachable { .. }) if has_tls => {
+            "check the address, and --source-tls-ca"
+        }
+        Some(ClientError::Unreachable { .. }) => "check the address; all nodes here must reach it",
+        Some(ClientError::NotKafka { .. }) if has_tls => {
+            "if the source asks for a certificate, give --source-tls-certificate"
+        }
+        Some(ClientError::NotKafka { .. }) => "if the source uses TLS, give --source-tls-ca",
+        Some(ClientError::Lost { .. }) if !has_login => {
+            "if the source asks for a user, give --source-login"
+        }
+        Some(ClientError::Refused { code: ErrorCode::UnsupportedSaslMechanism, .. }) => {
+            "choose scram or plain with --source-mechanism"
+        }
+        Some(ClientError::Refused { code: ErrorCode::SaslAuthenticationFailed, .. }) => {
+            "check --source-login"
+        }
+        Some(ClientError::Refused { code: ErrorCode::IllegalSaslState, .. }) => {
+            "leave out --source-login"
+        }
+        _ => return fault.to_string(),
+    };
+    format!("{fault}; {remedy}")
+}

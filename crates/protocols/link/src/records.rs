@@ -1,0 +1,347 @@
+//! Links and the switches of their topics in metadata (docs/formats/links.md), and this node's copy of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use thetis_catalog::{Topic, TopicId};
+use thetis_meta::record::RecordKind;
+use thetis_meta::{
+    Component, Condition, Feed, Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Refusal,
+    Version, Versioned, Write, batches, write_all,
+};
+use thetis_report::links::{AbortedAtFailover, LinkMechanism};
+
+use crate::fingerprint::Fingerprint;
+
+const DEFINITION: RecordKind = RecordKind { kind: 0x0c01, schema: 1 };
+const SECRETS: RecordKind = RecordKind { kind: 0x0c02, schema: 1 };
+const SWITCH: RecordKind = RecordKind { kind: 0x0c03, schema: 1 };
+const ACLS: RecordKind = RecordKind { kind: 0x0c04, schema: 1 };
+
+/// What is added to the name of a topic for the records that are rescued from its source.
+pub(crate) const RESCUED: &str = ".rescued";
+
+/// A link, without its secrets. An empty text is none.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Definition {
+    /// Random. It tells the link from an earlier one of its name.
+    pub(crate) id: u64,
+    pub(crate) source: Vec<String>,
+    pub(crate) user: String,
+    pub(crate) mechanism: LinkMechanism,
+    pub(crate) tls_authorities: String,
+    pub(crate) registry_url: String,
+    pub(crate) registry_user: String,
+    pub(crate) registry_tls_authorities: String,
+    /// Random. It names the record of the [`Secrets`].
+    pub(crate) secrets: u64,
+    pub(crate) topics: Vec<String>,
+    pub(crate) exclude: Vec<String>,
+    pub(crate) bytes_per_second: u64,
+    pub(crate) copies_acls: bool,
+    pub(crate) is_paused: bool,
+    pub(crate) is_finished: bool,
+}
+
+/// It has no `Debug`, so that no log can show it.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Secrets {
+    pub(crate) password: String,
+    pub(crate) tls_certificate: String,
+    pub(crate) tls_key: String,
+    pub(crate) registry_password: String,
+}
+
+/// The switch of one topic. From when this exists, the topic is not copied.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Switch {
+    pub(crate) topic_id: TopicId,
+    /// As in the topic's `thetis.link`.
+    pub(crate) source_id: String,
+    pub(crate) is_failover: bool,
+    pub(crate) at_ms: i64,
+    /// By partition. `None` until all their leaders have stopped; until then the switch can be taken back.
+    pub(crate) cuts: Option<Vec<Cut>>,
+    pub(crate) aborted: Vec<AbortedAtFailover>,
+    /// By partition, the first offset that is rescued. A topic that was never copied has a switch only for this.
+    pub(crate) rescue: Option<Vec<i64>>,
+}
+
+/// Where the copy of a partition ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Cut {
+    pub(crate) end: i64,
+    /// As last seen.
+    pub(crate) source_end: Option<i64>,
+    pub(crate) lag_ms: Option<u64>,
+    /// The last record, by which a source is recognised that has lost it since.
+    pub(crate) last: Option<Fingerprint>,
+}
+
+/// A record with its version.
+pub(crate) type Stored<T> = (Arc<T>, Version);
+
+#[derive(Default)]
+struct Known {
+    definitions: BTreeMap<String, Stored<Definition>>,
+    /// By link and topic.
+    switches: BTreeMap<(String, String), Stored<Switch>>,
+}
+
+/// The records of all links. Functions that can fail block.
+pub(crate) struct Records {
+    meta: Arc<dyn MetaStore>,
+    feed: Feed,
+    known: Mutex<Known>,
+}
+
+impl Records {
+    pub(crate) fn new(meta: Arc<dyn MetaStore>) -> Records {
+        Records { feed: Feed::new(meta.clone(), Key::of("link")), meta, known: Mutex::default() }
+    }
+
+    /// Takes over the changes that this node has heard of. Does no I/O without any.
+    pub(crate) fn follow(&self) -> Result<(), MetaError> {
+        self.feed.read(|| self.keys(), |key, stored| self.apply(key, stored))
+    }
+
+    /// Takes over all changes that were made before the call.
+    pub(crate) fn catch_up(&self) -> Result<(), MetaError> {
+        self.feed.catch_up(|| self.keys(), |key, stored| self.apply(key, stored))
+    }
+
+    fn keys(&self) -> Vec<Key> {
+        let known = self.known.lock();
+        let switches = known.switches.keys().map(|(link, topic)| switches_key(link).text(topic));
+        known.definitions.keys().map(|link| definition_key(link)).chain(switches).collect()
+    }
+
+    fn apply(&self, key: &Key, stored: Option<Versioned>) -> Result<(), MetaError> {
+        use Component::{Text, Word};
+        let mut known = self.known.lock();
+        match &key.components()[..] {
+            [_, Word(word), Text(link)] if word == "definition" => {
+                set(&mut known.definitions, link.clone(), DEFINITION, stored)
+            }
+            [_, Word(word), Text(link), Text(topic)] if word == "switch" => {
+                set(&mut known.switches, (link.clone(), topic.clone()), SWITCH, stored)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn definitions(&self) -> BTreeMap<String, Stored<Definition>> {
+        self.known.lock().definitions.clone()
+    }
+
+    pub(crate) fn definition(&self, link: &str) -> Option<Stored<Definition>> {
+        self.known.lock().definitions.get(link).cloned()
+    }
+
+    /// By topic.
+    pub(crate) fn switches(&self, link: &str) -> Switches {
+        let known = self.known.lock();
+        let from = known.switches.range((link.to_owned(), String::new())..);
+        let its = from.take_while(|((of, _), _)| of == link);
+        Switches(its.map(|((_, topic), it)| (topic.clone(), it.clone())).collect())
+    }
+
+    /// Empty if the cluster was restored from its bucket, which has none.
+    pub(crate) fn secrets(&self, link: &str, number: u64) -> Result<Secrets, MetaError> {
+        let stored = self.meta.get(&secrets_key(link).number(number))?;
+        Ok(stored.map(|it| open(SECRETS, &it.value)).transpose()?.unwrap_or_default())
+    }
+
+    /// Replaces the definition `before`, or creates one. False if another change came first.
+    pub(crate) fn put_definition(
+        &self,
+        link: &str,
+        before: Option<&Stored<Definition>>,
+        definition: &Definition,
+        secrets: Option<&Secrets>,
+    ) -> Result<bool, MetaError> {
+        let key_of = |it: &Definition| secrets_key(link).number(it.secrets);
+        if let Some(secrets) = secrets {
+            let _ = self.meta.write(Write::put(key_of(definition), seal(SECRETS, secrets)))?;
+        }
+        let put = Write::put(definition_key(link), seal(DEFINITION, definition));
+        let is_done = self.meta.write(put.only_if(unchanged(before)))?.done().is_some();
+        let unused = if is_done { before.map(|it| &*it.0) } else { Some(definition) };
+        if let Some(unused) = unused.filter(|_| secrets.is_some()) {
+            // What a failure leaves here goes with the link.
+            let _ = self.meta.write(Write::delete(key_of(unused)));
+        }
+        Ok(is_done)
+    }
+
+    /// Writes or deletes switches, each if it is still as in `before`. Returns their new versions; `None` if one has changed.
+    pub(crate) fn put_switches(
+        &self,
+        link: &str,
+        before: &Switches,
+        changes: &[(&str, Option<Switch>)],
+    ) -> Result<Option<Switches>, MetaError> {
+        let writes = changes.iter().map(|(topic, switch)| {
+            let key = switches_key(link).text(topic);
+            let write = match switch {
+                Some(switch) => Write::put(key, seal(SWITCH, switch)),
+                None => Write::delete(key),
+            };
+            write.only_if(unchanged(before.0.get(*topic)))
+        });
+        let mut versions = Vec::new();
+        for batch in batches(writes.collect()) {
+            versions.extend(self.meta.batch(batch)?.iter().map(|it| it.done()));
+        }
+        let Some(versions) = versions.into_iter().collect::<Option<Vec<_>>>() else {
+            return Ok(None);
+        };
+        let written = changes.iter().zip(versions).filter_map(|((topic, switch), version)| {
+            Some(((*topic).to_owned(), (Arc::new(switch.clone()?), version)))
+        });
+        Ok(Some(Switches(written.collect())))
+    }
+
+    /// The checksums of the ACLs that the link has added, and the condition that they are still so.
+    pub(crate) fn acls(&self, link: &str) -> Result<(BTreeSet<u64>, Condition), MetaError> {
+        Ok(match self.meta.get(&acls_key(link))? {
+            Some(stored) => (open(ACLS, &stored.value)?, Condition::Version(stored.version)),
+            None => (BTreeSet::new(), Condition::Absent),
+        })
+    }
+
+    /// False if another change came first.
+    pub(crate) fn put_acls(
+        &self,
+        link: &str,
+        added: &BTreeSet<u64>,
+        unchanged: Condition,
+    ) -> Result<bool, MetaError> {
+        let put = Write::put(acls_key(link), seal(ACLS, added));
+        Ok(self.meta.write(put.only_if(unchanged))?.done().is_some())
+    }
+
+    /// Deletes all records of a link, its definition last.
+    pub(crate) fn delete(&self, link: &str) -> Result<(), MetaError> {
+        let mut keys = vec![acls_key(link)];
+        for prefix in [switches_key(link), secrets_key(link)] {
+            let mut range = Some(KeyRange::under(prefix));
+            while let Some(part) = range {
+                let page = self.meta.range(&part, PAGE_ITEMS_MAX)?;
+                keys.extend(page.items.into_iter().map(|it| it.key));
+                range = page.next;
+            }
+        }
+        keys.push(definition_key(link));
+        write_all(&*self.meta, keys.into_iter().map(Write::delete).collect())
+    }
+}
+
+/// The switches of one link, by topic.
+#[derive(Default)]
+pub(crate) struct Switches(pub(crate) BTreeMap<String, Stored<Switch>>);
+
+impl Switches {
+    /// That of this very topic, and not of an earlier one of its name.
+    pub(crate) fn of(&self, topic: &Topic) -> Option<&Switch> {
+        self.0.get(&topic.name).map(|it| &*it.0).filter(|it| it.topic_id == topic.id)
+    }
+
+    /// Those that cannot be taken back.
+    pub(crate) fn decided(&self) -> impl Iterator<Item = (&str, &Switch, &[Cut])> {
+        self.0.iter().filter_map(|(name, (it, _))| Some((&name[..], &**it, it.cuts.as_deref()?)))
+    }
+
+    pub(crate) fn is_decided(&self, topic: &str) -> bool {
+        self.0.get(topic).is_some_and(|it| it.0.cuts.is_some())
+    }
+
+    /// The switched topic whose records the topic `name` rescues, if it does.
+    pub(crate) fn rescued_in<'a>(&self, name: &'a str) -> Option<(&'a str, &Switch)> {
+        let topic = name.strip_suffix(RESCUED)?;
+        self.0.get(topic).filter(|it| it.0.rescue.is_some()).map(|it| (topic, &*it.0))
+    }
+}
+
+fn set<K: Ord, T: DeserializeOwned>(
+    all: &mut BTreeMap<K, Stored<T>>,
+    key: K,
+    kind: RecordKind,
+    stored: Option<Versioned>,
+) -> Result<(), MetaError> {
+    match stored {
+        Some(it) => all.insert(key, (Arc::new(open(kind, &it.value)?), it.version)),
+        None => all.remove(&key),
+    };
+    Ok(())
+}
+
+fn unchanged<T>(before: Option<&Stored<T>>) -> Condition {
+    before.map_or(Condition::Absent, |(_, version)| Condition::Version(*version))
+}
+
+fn definition_key(link: &str) -> Key {
+    Key::of("link").word("definition").text(link)
+}
+
+fn switches_key(link: &str) -> Key {
+    Key::of("link").word("switch").text(link)
+}
+
+fn acls_key(link: &str) -> Key {
+    Key::of("link").word("acls").text(link)
+}
+
+fn secrets_key(link: &str) -> Key {
+    Key::of("link-secret").text(link)
+}
+
+fn seal(kind: RecordKind, record: &impl Serialize) -> Bytes {
+    kind.seal(&serde_json::to_vec(record).expect("text and numbers are always JSON"))
+}
+
+fn open<T: DeserializeOwned>(kind: RecordKind, value: &Bytes) -> Result<T, MetaError> {
+    let corrupt = |what| MetaError::from(Refusal::Corrupt { what });
+    let (_, json) = kind.open(value).map_err(|it| corrupt(format!("a link's record: {it}")))?;
+    // The parser's message may quote a secret.
+    serde_json::from_slice(&json)
+        .map_err(|_| corrupt("a link's record is no JSON of its kind".into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_golden<T: Serialize + DeserializeOwned>(name: &str, kind: RecordKind, record: &T) {
+        let golden = Bytes::from(std::fs::read(format!("golden/{name}-v1.bin")).unwrap());
+        assert_eq!(seal(kind, record), golden);
+        assert_eq!(seal(kind, &open::<T>(kind, &golden).unwrap()), golden);
+    }
+
+    #[test]
+    fn the_records_are_the_golden_ones() {
+        let (source, topics) = (vec!["kafka:9092".into()], vec!["*".into()]);
+        let user = "copier".into();
+        let link = Definition { id: 1, source, user, secrets: 2, topics, ..Default::default() };
+        is_golden("definition", DEFINITION, &link);
+        is_golden("secrets", SECRETS, &Secrets { password: "pw".into(), ..Secrets::default() });
+        let last = Some(Fingerprint { offset: 39, checksum: 9 });
+        let switch = Switch {
+            topic_id: TopicId::from_bytes([1; 16]),
+            source_id: "02".repeat(16),
+            is_failover: true,
+            at_ms: 1_000,
+            cuts: Some(vec![Cut { end: 40, source_end: Some(45), lag_ms: Some(300), last }]),
+            aborted: vec![AbortedAtFailover { partition: 0, producer_id: 7, first_offset: 38 }],
+            rescue: Some(vec![40]),
+        };
+        is_golden("switch", SWITCH, &switch);
+        is_golden("acls", ACLS, &BTreeSet::from([3_u64, 5]));
+    }
+}

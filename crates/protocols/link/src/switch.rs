@@ -1,0 +1,466 @@
+//! Opens copies for writing: a promotion, which loses nothing, and a failover, which records what it may have lost.
+//! The steps and their crash table are in docs/formats/links.md.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::de::IgnoredAny;
+use thetis_catalog::Topic;
+use thetis_kafka::wire::LATEST_TIMESTAMP;
+use thetis_report::Failure;
+use thetis_report::links::{AbortedAtFailover, AllNodes, LinkPartition};
+
+use crate::calls::{Halted, What, call};
+use crate::choice;
+use crate::fault::Fault;
+use crate::groups;
+use crate::here::PartitionName;
+use crate::link::{Run, TICK};
+use crate::partition::millis;
+use crate::records::{Cut, Switch, Switches};
+use crate::site;
+use crate::source::Source;
+use crate::status;
+use crate::topics::{Survey, some_of};
+
+/// How long the source's ends must stand still before a promotion.
+const QUIET_TIME: Duration = Duration::from_secs(2);
+/// How long a step is repeated while leaders change.
+const STEP_TIME_MAX: Duration = Duration::from_secs(20);
+/// Aborted transactions of one topic that a failover records.
+const ABORTED_MAX: usize = 5_000;
+
+type Ends = BTreeMap<PartitionName, i64>;
+
+/// The switch of some topics of a link. All its functions block.
+pub(crate) struct Switching<'a> {
+    pub(crate) run: &'a Run,
+    pub(crate) nodes: AllNodes<'a>,
+    /// Without any, all topics are switched.
+    pub(crate) patterns: &'a [String],
+}
+
+impl Switching<'_> {
+    fn link(&self) -> &str {
+        &self.run.link.name
+    }
+
+    /// The copies that it is about, as all nodes have them now.
+    pub(crate) fn topics(&self) -> Result<Vec<Arc<Topic>>, Failure> {
+        let here = self.run.here();
+        here.catalog.refresh().map_err(Failure::unavailable)?;
+        let (mut topics, switches) = (here.copies(self.link()), here.records.switches(self.link()));
+        topics.retain(|it| switches.rescued_in(&it.name).is_none());
+        let names = || topics.iter().map(|it| &it.name).chain(switches.0.keys());
+        let fits_none = |pattern: &&String| {
+            !names().any(|it| choice::any_fits(std::slice::from_ref(*pattern), it))
+        };
+        if let Some(pattern) = self.patterns.iter().find(fits_none) {
+            let link = self.link();
+            return Err(Failure::NotFound(format!(
+                "the link {link} has no topic {pattern:?}; see `thetis link status {link}`"
+            )));
+        }
+        topics.retain(|it| self.patterns.is_empty() || choice::any_fits(self.patterns, &it.name));
+        Ok(topics)
+    }
+
+    /// Those of [`Switching::topics`] whose switch is not decided.
+    fn undecided(&self) -> Result<Vec<Arc<Topic>>, Failure> {
+        let (mut topics, switches) =
+            (self.topics()?, self.run.here().records.switches(self.link()));
+        topics.retain(|it| switches.of(it).is_none_or(|it| it.cuts.is_none()));
+        Ok(topics)
+    }
+
+    /// Returns notes for the operator.
+    pub(crate) fn promote(&self, wait: Duration, is_dry_run: bool) -> Result<Vec<String>, Failure> {
+        let refused = |why: Fault| Failure::Conflict(format!("nothing was promoted: {why}"));
+        let (here, mut source) = (self.run.here(), self.run.remote.source());
+        let deadline = here.now() + wait;
+        if self.run.remote.definition.is_paused {
+            return Err(refused(
+                format!("the link is paused; run `thetis link resume {}`", self.link()).into(),
+            ));
+        }
+        // An earlier one may have ended half way.
+        if !is_dry_run {
+            take_back(self.run, self.nodes, &self.undecided()?)?;
+        }
+        if !self.run.remote.definition.is_finished {
+            self.copy_definitions(&mut source).map_err(refused)?;
+        }
+        let topics = self.undecided()?;
+        self.await_quiet(&mut source, &topics, deadline).map_err(refused)?;
+        if is_dry_run {
+            return Ok(Vec::new());
+        }
+        let begun = self.begin(&topics, false)?;
+        let checked = self
+            .halt(&topics, false)
+            .and_then(|halted| Ok((self.copy_positions(&mut source, &topics, &halted)?, halted)));
+        let (notes, halted) = checked.map_err(|why| {
+            // If this fails, `resume` or the next promotion takes it back.
+            let undone = Vec::from_iter(topics.iter().map(|it| (&it.name[..], None)));
+            let _ = here.records.put_switches(self.link(), &begun, &undone);
+            call::<IgnoredAny>(self.nodes, self.link(), What::Refresh);
+            refused(why)
+        })?;
+        self.decide(&begun, &halted)?;
+        self.open().map(|()| notes)
+    }
+
+    pub(crate) fn fail_over(&self) -> Result<(), Failure> {
+        self.cut_off(&self.undecided()?)
+    }
+
+    /// Makes ordinary topics of those with rescued records, as a failover does.
+    pub(crate) fn release_rescued(&self) -> Result<(), Failure> {
+        let switches = self.run.here().records.switches(self.link());
+        let mut topics = self.run.here().copies(self.link());
+        topics.retain(|it| switches.of(it).is_none_or(|it| it.cuts.is_none()));
+        self.cut_off(&topics)
+    }
+
+    fn cut_off(&self, topics: &[Arc<Topic>]) -> Result<(), Failure> {
+        let begun = self.begin(topics, true)?;
+        self.decide(&begun, &self.halt(topics, false).map_err(unfinished)?)?;
+        self.open()
+    }
+
+    /// Copies topics, settings, schemas and ACLs a last time.
+    fn copy_definitions(&self, source: &mut Source) -> Result<(), Fault> {
+        let Run { link, remote, .. } = self.run;
+        let mut survey = Survey::of(&link.here, remote, source)?;
+        survey.apply(&link.here, &link.name);
+        // The link would finish without a topic that it chooses.
+        if let Some(problem) =
+            survey.problems.sentences().pop().filter(|_| self.patterns.is_empty())
+        {
+            return Err(problem.into());
+        }
+        site::copy_all_schemas(link, source)?;
+        remote.schemas.iter().try_for_each(|it| it.cover(&link.here, link.here.now()))?;
+        if remote.definition.copies_acls {
+            crate::acls::copy(&link.here, remote, source)?;
+        }
+        Ok(())
+    }
+
+    /// Waits until the source has stood still for a while, and all its records are here.
+    fn await_quiet(
+        &self,
+        source: &mut Source,
+        topics: &[Arc<Topic>],
+        deadline: Duration,
+    ) -> Result<(), Fault> {
+        let here = self.run.here();
+        let mut quiet: Option<(Ends, Duration)> = None;
+        while !topics.is_empty() {
+            let asked_at = here.now();
+            let checked = source_ends(source, topics).and_then(|ends| {
+                let moved = quiet.as_ref().and_then(|(before, _)| {
+                    ends.iter().find(|(at, end)| before.get(*at) != Some(end))
+                });
+                let moved =
+                    moved.map(|((topic, index), _)| still_written(&format!("{topic}/{index}")));
+                let (ends, since) = match quiet.take().filter(|_| moved.is_none()) {
+                    Some(same) => quiet.insert(same),
+                    None => quiet.insert((ends, here.now())),
+                };
+                moved.map_or(Ok(()), Err)?;
+                let is_quiet = asked_at >= *since + QUIET_TIME;
+                is_quiet
+                    .then(|| self.check_copied(ends, here.now().saturating_sub(*since)))
+                    .transpose()
+            });
+            match checked {
+                Ok(Some(())) => break,
+                Err(why) if here.now() >= deadline || why.is::<Stopped>() => return Err(why),
+                _ => std::thread::sleep(2 * TICK),
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether each copy ends where its source does, and was compared with it within the time `recent`.
+    fn check_copied(&self, ends: &Ends, recent: Duration) -> Result<(), Fault> {
+        for topic in status::gather(self.run, self.nodes).topics {
+            for LinkPartition { partition, end, lag, stopped, fault, .. } in topic.partitions {
+                let Some(theirs) = ends.get(&(topic.topic.clone(), partition)) else { continue };
+                let name = format!("{}/{partition}", topic.topic);
+                match (fault, end) {
+                    (Some(fault), _) if stopped.is_some() => {
+                        return Err(Stopped(format!("{name}: {fault}")).into());
+                    }
+                    (Some(fault), _) => return Err(format!("{name}: {fault}").into()),
+                    (None, Some(end)) if end < *theirs => {
+                        return Err(format!(
+                            "{name} is {} records behind; wait, or raise --wait",
+                            theirs - end
+                        )
+                        .into());
+                    }
+                    (None, Some(end))
+                        if end == *theirs && lag.lag_ms.is_some_and(|it| it <= millis(recent)) => {}
+                    _ => {
+                        return Err(
+                            format!("{name} is not known to have all records; try again").into()
+                        );
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies the positions of readers a last time, and checks that the source has not moved on. Returns notes.
+    fn copy_positions(
+        &self,
+        source: &mut Source,
+        topics: &[Arc<Topic>],
+        halted: &[Halted],
+    ) -> Result<Vec<String>, Fault> {
+        if topics.is_empty() {
+            return Ok(Vec::new());
+        }
+        let names = names_of(topics);
+        let active = self.repeat(|| groups::copy(&self.run.link, source, Some(&names)))?;
+        self.repeat(|| {
+            let missing = call::<IgnoredAny>(
+                self.nodes,
+                self.link(),
+                What::Subscriptions { is_switching: true },
+            )
+            .missing;
+            missing
+                .into_iter()
+                .find(|it| !it.ends_with("is away"))
+                .map_or(Ok(()), |why| Err(why.into()))
+        })?;
+        let ends = source_ends(source, topics)?;
+        for Halted { topic, state, open, .. } in halted {
+            let name = format!("{topic}/{}", state.partition);
+            if state.end != ends.get(&(topic.clone(), state.partition)).copied() {
+                return Err(still_written(&name));
+            }
+            if let Some((_, first)) = open.first() {
+                return Err(format!("the copy of {name} has a transaction from offset {first} whose end the source has lost; use `thetis link failover LINK --topics {topic}`").into());
+            }
+        }
+        let active = some_of(active.into_iter().collect());
+        Ok(Vec::from_iter(active.map(|it| format!("the groups {it} still have members at the source; what those commit from now on is not copied"))))
+    }
+
+    fn repeat<T>(&self, mut step: impl FnMut() -> Result<T, Fault>) -> Result<T, Fault> {
+        let deadline = self.run.here().now() + STEP_TIME_MAX;
+        loop {
+            match step() {
+                Err(_) if self.run.here().now() < deadline => std::thread::sleep(2 * TICK),
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// Writes that the topics are not to be copied any more. That takes over a switch that another node has begun.
+    fn begin(&self, topics: &[Arc<Topic>], is_failover: bool) -> Result<Switches, Failure> {
+        let here = self.run.here();
+        let before = here.records.switches(self.link());
+        let begun = topics.iter().filter_map(|topic| {
+            let switch = Switch {
+                topic_id: topic.id,
+                source_id: topic.origin()?.source_id.to_owned(),
+                is_failover,
+                at_ms: here.now_ms(),
+                cuts: None,
+                aborted: Vec::new(),
+                rescue: None,
+            };
+            Some((&topic.name[..], Some(switch)))
+        });
+        if topics.iter().any(|topic| before.of(topic).is_some_and(|it| it.cuts.is_some())) {
+            return Err(contended());
+        }
+        self.write(&before, &Vec::from_iter(begun))
+    }
+
+    fn write(
+        &self,
+        before: &Switches,
+        changes: &[(&str, Option<Switch>)],
+    ) -> Result<Switches, Failure> {
+        let written = self.run.here().records.put_switches(self.link(), before, changes);
+        written.map_err(|it| unfinished(it.into()))?.ok_or_else(contended)
+    }
+
+    /// Has the leader of each partition stop, and perhaps abort the open transactions.
+    fn halt(&self, topics: &[Arc<Topic>], aborts: bool) -> Result<Vec<Halted>, Fault> {
+        self.repeat(|| {
+            let names = names_of(topics);
+            let what =
+                if aborts { What::Abort { topics: names } } else { What::Halt { topics: names } };
+            let replies = call::<Vec<Halted>>(self.nodes, self.link(), what);
+            let halted = replies
+                .all
+                .into_iter()
+                .flatten()
+                .map(|it| ((it.topic.clone(), it.state.partition), it));
+            let halted = BTreeMap::from_iter(halted);
+            for topic in topics {
+                // It may have grown since.
+                let count = self
+                    .run
+                    .here()
+                    .catalog
+                    .get_by_id(topic.id)
+                    .map_or(0, |it| it.partition_count());
+                if let Some(index) = (0..count.cast_signed())
+                    .find(|it| !halted.contains_key(&(topic.name.clone(), *it)))
+                {
+                    let why = replies.missing.first().map_or("it has no leader", String::as_str);
+                    return Err(format!("{}/{index} has not stopped: {why}", topic.name).into());
+                }
+            }
+            Ok(halted.into_values().collect())
+        })
+    }
+
+    /// Records where each partition has stopped. From then on the switch cannot be taken back.
+    fn decide(&self, begun: &Switches, halted: &[Halted]) -> Result<(), Failure> {
+        let decided = halted.chunk_by(|a, b| a.topic == b.topic).filter_map(|its| {
+            let mut switch = Switch::clone(&begun.0.get(&its[0].topic)?.0);
+            let cut = |it: &Halted| {
+                let end = it.state.end.unwrap_or(0);
+                let (source_end, lag_ms) = match switch.is_failover {
+                    true => (it.state.source_end, it.state.lag.lag_ms),
+                    false => (Some(end), Some(0)),
+                };
+                Cut { end, source_end, lag_ms, last: it.last }
+            };
+            let aborted = its.iter().flat_map(|it| {
+                let partition = it.state.partition;
+                it.open.iter().map(move |&(producer_id, first_offset)| AbortedAtFailover {
+                    partition,
+                    producer_id,
+                    first_offset,
+                })
+            });
+            (switch.cuts, switch.aborted) =
+                (Some(its.iter().map(cut).collect()), aborted.take(ABORTED_MAX).collect());
+            Some((&its[0].topic[..], Some(switch)))
+        });
+        self.write(begun, &Vec::from_iter(decided)).map(drop)
+    }
+
+    /// Opens the topics whose switch is decided, also by an earlier call.
+    fn open(&self) -> Result<(), Failure> {
+        let here = self.run.here();
+        let opened = self.repeat(|| {
+            here.records.catch_up()?;
+            let switches = here.records.switches(self.link());
+            let mut topics = here.copies(self.link());
+            topics.retain(|it| switches.of(it).is_some_and(|it| it.cuts.is_some()));
+            if let Some(id) =
+                self.halt(&topics, true)?.iter().filter_map(|it| it.producer_id_max).max()
+            {
+                // A node that is away has no ids left when it comes back.
+                here.broker.pass_producer_id(id)?;
+                call::<IgnoredAny>(self.nodes, self.link(), What::PassProducer { id });
+            }
+            here.catalog.open_copies(&topics)?;
+            for (topic, switch) in topics.iter().filter_map(|it| Some((&it.name, switches.of(it)?)))
+            {
+                let (link, aborted) = (self.link(), switch.aborted.len());
+                match switch.is_failover {
+                    true => tracing::warn!(
+                        link,
+                        topic,
+                        aborted,
+                        "a topic has failed over, and may lack records of its source"
+                    ),
+                    false => tracing::info!(link, topic, "a topic is promoted"),
+                }
+            }
+            Ok(())
+        });
+        opened.map_err(unfinished)
+    }
+}
+
+/// A partition needs an operator, so waiting is in vain.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Stopped(String);
+
+/// The ends of the source's partitions, if it has exactly those of the copies, and no open transaction in them.
+fn source_ends(source: &mut Source, topics: &[Arc<Topic>]) -> Result<Ends, Fault> {
+    let listing = source.list(Some(topics.iter().map(|it| &it.name[..]).collect()))?;
+    // In this order, only an open transaction makes the stable end the lower one.
+    let ends = source.offsets(&listing, LATEST_TIMESTAMP, false)?;
+    let stable = source.offsets(&listing, LATEST_TIMESTAMP, true)?;
+    for topic in topics {
+        let name = &topic.name;
+        let gone = || {
+            Stopped(format!(
+                "the source has lost {name}, or has another topic of that name; delete it here, or keep it with `thetis link failover LINK --topics {name}`"
+            ))
+        };
+        if listing.source_of(topic).ok_or_else(gone)?.partitions.len() != topic.partitions.len() {
+            return Err(
+                Stopped(format!("{name} has other partitions at the source; try again")).into()
+            );
+        }
+        for index in 0..topic.partition_count().cast_signed() {
+            let at = (name.clone(), index);
+            match (stable.get(&at), ends.get(&at)) {
+                (Some(stable), Some(end)) if stable == end => {}
+                (Some(stable), Some(end)) if stable < end => {
+                    return Err(format!("a transaction is open in {name}/{index} at the source, from offset {stable}; let its producer end it, or wait for its timeout").into());
+                }
+                (Some(_), Some(_)) => return Err(still_written(&format!("{name}/{index}"))),
+                _ => return Err(format!("the source tells no end of {name}/{index}").into()),
+            }
+        }
+    }
+    Ok(ends)
+}
+
+fn still_written(partition: &str) -> Fault {
+    format!("producers still write to {partition} at the source; stop them first").into()
+}
+
+fn names_of(topics: &[Arc<Topic>]) -> BTreeSet<String> {
+    topics.iter().map(|it| it.name.clone()).collect()
+}
+
+fn contended() -> Failure {
+    Failure::Unknown(
+        "another switch of these topics is under way; see `thetis link status`".to_owned(),
+    )
+}
+
+fn unfinished(why: Fault) -> Failure {
+    Failure::Unknown(format!("the switch has begun and is not finished: {why}; repeat the command"))
+}
+
+/// Lets those of `topics` be copied again whose switch has begun and is not decided. Blocks.
+pub(crate) fn take_back(
+    run: &Run,
+    nodes: AllNodes<'_>,
+    topics: &[Arc<Topic>],
+) -> Result<(), Failure> {
+    let (records, link) = (&run.here().records, &run.link.name);
+    let switches = records.switches(link);
+    let begun = topics.iter().filter(|it| switches.of(it).is_some_and(|it| it.cuts.is_none()));
+    let begun = Vec::from_iter(begun.map(|it| (&it.name[..], None)));
+    if !begun.is_empty() {
+        records
+            .put_switches(link, &switches, &begun)
+            .map_err(Failure::unknown)?
+            .ok_or_else(contended)?;
+        records.catch_up().map_err(Failure::unknown)?;
+        call::<IgnoredAny>(nodes, link, What::Refresh);
+    }
+    Ok(())
+}

@@ -1,0 +1,1 @@
+"""The cases of links, and what they share."""

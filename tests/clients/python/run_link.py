@@ -1,0 +1,15 @@
+"""Runs a case of links. Fails by an assertion.
+
+    run_link.py CASE SETUP
+
+A case is a module of `links`. SETUP is JSON, written by `e2e/links.rs`."""
+
+import importlib
+import json
+import sys
+
+from links.sites import Sites
+
+case, setup = sys.argv[1:]
+with Sites(json.loads(setup)) as sites:
+    importlib.import_module(f"links.{case}").run(sites)

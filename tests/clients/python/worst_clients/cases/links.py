@@ -1,0 +1,64 @@
+"""Links to a source that responds with the worst, and settings at their limits."""
+
+import contextlib
+import json
+import socketserver
+import threading
+from collections.abc import Iterator
+
+from node import MIB, Node, expect
+from web import at_once, call
+
+FRAME_BYTES_MAX = 100 * MIB
+CLIENTS = 12
+NAMES_MAX = 1_000
+
+
+@contextlib.contextmanager
+def source(response: bytes) -> Iterator[str]:
+    """A server that sends these bytes to each client, and then nothing."""
+
+    class Handler(socketserver.BaseRequestHandler):
+        def handle(self) -> None:
+            with contextlib.suppress(OSError):
+                self.request.sendall(response)
+                while self.request.recv(MIB):
+                    pass
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        yield f"127.0.0.1:{server.server_address[1]}"
+        server.shutdown()
+
+
+def create(node: Node, address: str, **settings: object) -> int:
+    return call(node, "admin", "POST", "/api/v1/links", {"name": "a", "source": [address], **settings})[0]
+
+
+def expect_refusals(node: Node, response: bytes) -> None:
+    with source(response) as address:
+        statuses = at_once(lambda _: create(node, address), range(CLIENTS))
+    expect(set(statuses) - {503}, {409}, "the statuses")
+    expect(json.loads(call(node, "admin", "GET", "/api/v1/links")[1])["items"], [], "the links")
+
+
+def case_largest_responses(node: Node) -> None:
+    for length in [FRAME_BYTES_MAX, FRAME_BYTES_MAX + 1]:
+        expect_refusals(node, length.to_bytes(4, "big") + b"\x7f" * length)
+
+
+def case_silent_source(node: Node) -> None:
+    expect_refusals(node, b"")
+
+
+def case_settings(node: Node) -> None:
+    with source(b"\xff" * 4) as address:
+        expect(create(node, address, topics=["*a" * 124] * NAMES_MAX), 409, "the status with the most names")
+        for beyond in [
+            {"topics": ["a"] * (NAMES_MAX + 1)},
+            {"exclude": ["a" * 250]},
+            {"name": "a" * 65},
+            {"bytes_per_second": 999},
+            {"tls_authorities": "a" * 400_001},
+        ]:
+            expect(create(node, address, **beyond) in (400, 422), True, f"whether {next(iter(beyond))} is refused")

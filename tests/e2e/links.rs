@@ -1,0 +1,199 @@
+//! Links, with real clients: from Apache Kafka, and between two sites. Owns the servers and what happens to them; the cases
+//! are in `clients/python/links`.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::{Value, json};
+use thetis_e2e::apache::{Apache, Broker};
+use thetis_e2e::builder::Builder;
+use thetis_e2e::builder::Listener::{Admin, Pulsar, PulsarHttp, Registry, Text};
+use thetis_e2e::cluster::await_replicas;
+use thetis_e2e::driver::Driver;
+use thetis_e2e::network::Host;
+use thetis_e2e::say;
+use thetis_e2e::server::{self, Server, Stop};
+use thetis_e2e::wait::eventually;
+
+/// The servers of a case.
+#[derive(Default)]
+pub(crate) struct Sites {
+    pub(crate) thetis: BTreeMap<&'static str, Vec<Server>>,
+    /// The addresses of Apache Kafka.
+    pub(crate) apache: Vec<String>,
+    /// Its brokers, if the case kills them.
+    brokers: Vec<Broker>,
+}
+
+pub(crate) fn node() -> Builder {
+    let flags = ["--maintenance-interval=1s", "--group-rebalance-delay=0s"];
+    Server::builder().listen(&[Admin, Pulsar, PulsarHttp, Registry, Text]).flags(flags)
+}
+
+pub(crate) fn three(node: Builder) -> Vec<Server> {
+    std::mem::take(&mut node.cluster(3))
+}
+
+impl Sites {
+    fn of<const N: usize>(thetis: [(&'static str, Vec<Server>); N]) -> Sites {
+        Sites { thetis: thetis.into(), ..Sites::default() }
+    }
+
+    /// Runs a case with its files in `directory`.
+    pub(crate) fn run(mut self, case: &str, directory: &Path) {
+        let addresses = |it: &Server| {
+            json!({
+                "kafka": it.bootstrap(),
+                "admin": it.admin(),
+                "pulsar": it.pulsar(),
+                "http": it.pulsar_http(),
+                "registry": it.address(Registry),
+                "text": it.text(),
+            })
+        };
+        let sites = self
+            .thetis
+            .iter()
+            .map(|(name, nodes)| (*name, Value::from_iter(nodes.iter().map(addresses))));
+        let setup = json!({
+            "sites": BTreeMap::from_iter(sites),
+            "apache": self.apache,
+            "thetis": server::program(),
+            "directory": directory,
+        });
+        let mut driver = Driver::python("run_link.py", &[case, &setup.to_string()]);
+        while let Some(line) = driver.next_line() {
+            say(&line);
+            if let Some(order) = line.strip_prefix("servers: ") {
+                self.obey(&Vec::from_iter(order.split(' ')), directory);
+                driver.send("done");
+            }
+        }
+        driver.finish();
+    }
+
+    fn obey(&mut self, order: &[&str], directory: &Path) {
+        let [act, site, indexes @ ..] = order else { panic!("unknown order {order:?}") };
+        let indexes =
+            Vec::from_iter(indexes.iter().map(|it| it.parse::<usize>().expect("an index")));
+        if *site == "apache" {
+            return self.obey_in_apache(act, indexes[0]);
+        }
+        let nodes = self.thetis.get_mut(*site).expect("the case has this site");
+        let saved = directory.join("saved");
+        for index in indexes {
+            let node = &mut nodes[index];
+            match *act {
+                "kill" => node.stop(Stop::Kill),
+                "start" if node.node_count() == 1 && order.len() == 3 => node.start_again(),
+                "start" => node.spawn_again(),
+                "save" => copy_directory(&node.data().expect("it runs here"), &saved),
+                "restore" => copy_directory(&saved, &node.data().expect("it runs here")),
+                "log" => fs::write(directory.join("log"), node.log()).expect("there is room"),
+                _ => panic!("unknown order {order:?}"),
+            }
+        }
+        if *act == "start" && nodes.len() > 1 {
+            eventually("the nodes are ready", || nodes.iter().all(|it| it.command("health").0));
+            await_replicas(&Vec::from_iter(nodes.iter().map(Server::api)));
+        }
+    }
+
+    fn obey_in_apache(&mut self, act: &str, index: usize) {
+        if act == "kill" {
+            return self.brokers[index].signal("KILL");
+        }
+        self.brokers[index].start_again();
+        self.await_brokers();
+    }
+
+    fn await_brokers(&self) {
+        let defect = || self.brokers.iter().find_map(|it| it.defect(self.brokers.len()));
+        eventually("all brokers are in sync", || defect().map_or(Ok(()), Err));
+    }
+}
+
+fn copy_directory(from: &Path, to: &Path) {
+    let _ = fs::remove_dir_all(to);
+    let copied = Command::new("cp").args(["-a", "--sparse=always"]).args([from, to]).status();
+    assert!(copied.expect("cp can be run").success());
+}
+
+fn run(case: &str, sites: Sites) {
+    sites.run(case, tempfile::tempdir().expect("a directory can be made").path());
+}
+
+fn two_nodes() -> Sites {
+    // A producer would bring a deleted topic back.
+    let east = node().flags(["--topic-auto-create=false"]);
+    Sites::of([("east", vec![east.start()]), ("west", vec![node().start()])])
+}
+
+#[test]
+fn a_copy_is_read_only_and_follows_its_source() {
+    run("follows", two_nodes());
+}
+
+#[test]
+fn a_partition_stops_where_the_link_would_have_to_guess() {
+    run("stops", two_nodes());
+}
+
+#[test]
+fn a_link_logs_in_copies_acls_and_keeps_its_password() {
+    let directory = tempfile::tempdir().expect("a directory can be made");
+    let file = |name: &str| directory.path().join(name).display().to_string();
+    fs::write(file("admin"), "admin:root-secret\n").expect("there is room");
+    let mut openssl = Command::new("openssl");
+    openssl.args(
+        "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=east".split(' '),
+    );
+    openssl.args([
+        "-addext",
+        "subjectAltName=IP:127.0.0.1",
+        "-keyout",
+        &file("key"),
+        "-out",
+        &file("ca"),
+    ]);
+    assert!(openssl.output().expect("openssl can be run").status.success());
+    let secured = node().flags([
+        format!("--access-admin-file={}", file("admin")),
+        "--access-enforce-acls=true".to_owned(),
+        "--kafka-authenticate=true".to_owned(),
+    ]);
+    let tls = [
+        format!("--kafka-tls-certificate-file={}", file("ca")),
+        format!("--kafka-tls-key-file={}", file("key")),
+    ];
+    let (east, west) = (secured.clone().flags(tls).start(), secured.start());
+    Sites::of([("east", vec![east]), ("west", vec![west])]).run("secured", directory.path());
+}
+
+#[test]
+#[ignore = "ci: slow"]
+fn a_site_is_lost_and_comes_back() {
+    run("lost_site", Sites::of([("east", three(node())), ("west", three(node()))]));
+}
+
+#[test]
+#[ignore = "ci: java"]
+fn the_manual_moves_groups_and_streams_from_apache_kafka() {
+    let apache = Apache::start().expect("Apache Kafka is installed");
+    let sites = Sites::of([("west", three(node()))]);
+    run("from_kafka", Sites { apache: vec![apache.address.clone()], ..sites });
+}
+
+#[test]
+#[ignore = "ci: java, alone, nightly"]
+fn a_copy_equals_three_brokers_under_load_and_faults() {
+    let directory = tempfile::tempdir().expect("a directory can be made");
+    let brokers = Broker::start_cluster(vec![Host::default(); 3], directory.path());
+    let brokers = brokers.expect("Apache Kafka is installed");
+    let apache = brokers.iter().map(|it| it.address.clone()).collect();
+    let sites = Sites { apache, brokers, ..Sites::of([("west", three(node()))]) };
+    sites.await_brokers();
+    sites.run("under_faults", directory.path());
+}
