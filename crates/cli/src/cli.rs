@@ -218,11 +218,12 @@ mod tests {
                           schema list, schema show, schema check, config check, profile list, topic consume, \
                           acl list, quota list, health, top, events, config show, \
                           topic list, topic describe, group list, group describe, user list, consume, search, explain, cost, \
-                          inspect, cluster status, config explain, version, completions";
+                          inspect, cluster status, config explain, version, completions, \
+                          link plan, link list, link status, link verify";
         let loses_nothing = "demo, load, profile set, profile use, topic produce, \
                              acl add, quota set, schema compatibility, schema mode, \
                              serve, topic create, user add, produce, verify, manual, cluster add, cluster move, \
-                             cluster drain, cluster resume";
+                             cluster drain, cluster resume, link create, link alter, link pause, link resume, link sync, link rescue";
         let mut without = Vec::new();
         let mut commands = vec![(String::new(), Cli::command())];
         while let Some((name, command)) = commands.pop() {
