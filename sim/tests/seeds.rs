@@ -131,6 +131,8 @@ fn a_regrouping_outlasts_a_loss_of_power_and_each_planted_fault_is_found() {
 #[test]
 fn no_seed_breaks_a_promise_of_links() {
     play_all(LINKS, seeds(0, 40));
+    // A skip ends inside a batch while a transaction is open.
+    play_all(LINKS, seeds(68_804_418_400_879, 68_804_418_400_880));
 }
 
 #[test]

@@ -75,7 +75,7 @@ fn remedy(error: &ClientError) -> Option<String> {
             ),
             // Some responses have no field for the reason.
             ClientError::Refused { code: ErrorCode::PolicyViolation, message: None, .. } => Some(
-                "the node is at a limit, such as node.memory or topic.partitions_total_max; its log says which"
+                "the topic is a link's read-only copy, or the node is at a limit such as node.memory; see `thetis topic describe` and the node's log"
                     .to_owned(),
             ),
             ClientError::OffsetOutOfRange { .. } => {

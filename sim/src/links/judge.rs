@@ -30,10 +30,18 @@ pub(super) fn copy(source: &Source, partition: &Partition, is_current: bool) {
             let id = usize::try_from(batch.header.max_timestamp).expect("it counts the batches");
             let header = source.written[id].header;
             assert_eq!(
-                (offset, batch.header.crc),
-                (header.base_offset, header.crc),
+                entry.range().end.0.cast_signed(),
+                header.last_offset() + 1,
                 "batch {id} differs"
             );
+            // A marker may have taken the skipped offsets at the beginning of a batch.
+            if header.base_offset >= source.skipped_until {
+                assert_eq!(
+                    (offset, batch.header.crc),
+                    (header.base_offset, header.crc),
+                    "batch {id} differs"
+                );
+            }
             copied.push(id);
         }
     })
