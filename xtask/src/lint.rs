@@ -1,4 +1,4 @@
-//! The stage `lint`: compilers' and linters' warnings in all languages, and the rules for dependencies. Also
+//! The stage `lint`: compilers' and linters' warnings in all languages, the rules for dependencies, and the site. Also
 //! `cargo xtask advisories`, which no stage runs because it needs the internet.
 
 use std::fs;
@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result};
 
 use crate::report::Report;
-use crate::{command, compile, tools};
+use crate::{command, compile, site, tools};
 
 /// A small example. With it, rustdoc compiles all dependencies with the features that tests ask for, as clippy does just
 /// before, so that none is compiled twice.
@@ -32,6 +32,7 @@ pub(crate) fn run(repository: &Path, report: &Report) {
     report.check("lint: Python types", || python_types(repository));
     report.check("lint: JavaScript", || javascript(repository));
     report.check("lint: console", || console(repository));
+    report.check("lint: site", || site::build(repository));
     report.check("lint: cargo-deny", || deny(repository, &["bans", "licenses", "sources"]));
     report.check("lint: clippy", || {
         let mut clippy = command::cargo(repository);

@@ -15,6 +15,7 @@ mod pulsar;
 mod quick;
 mod report;
 mod runner;
+mod site;
 mod spec;
 mod tidy;
 mod tools;
@@ -32,6 +33,7 @@ usage: cargo xtask COMMAND
   install  install what all stages need, and nothing more
   package  make a release archive, a Debian package and a container image in target/dist
   tidy   check the project's rules that no compiler checks
+  site   build the manual as a site in target/site, and check its links
   spec   check the specification of the cluster's protocol, and that each of its rules is needed
   experiment NAME  a long run; CONTRIBUTING.md has the options
          seeds node|cluster|coordinators|pulsar|moves|tables|links|regrouping  new seeds of the simulation
@@ -66,6 +68,7 @@ fn main() -> ExitCode {
         ["advisories"] => lint::advisories(&repository()).map(|()| true),
         ["install"] => needs::install_all(&repository()).map(|()| true),
         ["package"] => package::build_and_pack(&repository()).map(|()| true),
+        ["site"] => site::build(&repository()).map(|()| true),
         ["spec"] => spec::run(&repository()),
         ["tidy"] => tidy::run(&repository()),
         ["experiment", rest @ ..] => experiment::run(&repository(), rest),

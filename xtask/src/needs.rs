@@ -116,6 +116,7 @@ pub(crate) fn install_all(repository: &Path) -> Result<()> {
     tools::python_package()?;
     tools::python_clients(repository)?;
     tools::linter(repository, "ruff")?;
+    tools::mdbook(repository)?;
     tools::tlc(repository)?;
     install(repository, &WORDS.map(|(_, need)| need).into())
 }

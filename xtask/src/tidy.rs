@@ -6,7 +6,7 @@ mod features;
 mod formats;
 mod invariants;
 mod licences;
-mod links;
+pub(crate) mod links;
 mod order;
 mod shape;
 mod source;

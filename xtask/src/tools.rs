@@ -358,25 +358,36 @@ fn unpack(packages: &[&str], root: &Path, variable: &str) -> Result<()> {
 pub(crate) fn kubernetes(repository: &Path) -> Result<()> {
     const PACKAGES: [&str; 3] =
         ["kubernetes-helm=4.2.0", "kubernetes-server=1.34.3", "docker-compose=5.5.1"];
-    const VARIABLE: &str = "THETIS_E2E_KUBERNETES";
-    let root = repository.join(".tools/kubernetes");
+    conda(&PACKAGES, &repository.join(".tools/kubernetes"), "THETIS_E2E_KUBERNETES")
+}
+
+/// mdBook from conda-forge, unless it is there. Returns its path.
+pub(crate) fn mdbook(repository: &Path) -> Result<PathBuf> {
+    const VARIABLE: &str = "XTASK_MDBOOK";
+    let root = repository.join(".tools/mdbook");
+    conda(&["mdbook=0.5.2"], &root, VARIABLE)?;
+    let directory = std::env::var_os(VARIABLE).map_or_else(|| root.join("bin"), PathBuf::from);
+    Ok(directory.join("mdbook"))
+}
+
+/// Installs packages of conda-forge into `root`. Does nothing if they are there, or if `variable` names another directory.
+fn conda(packages: &[&str], root: &Path, variable: &str) -> Result<()> {
     let mark = root.join("installed.txt");
-    let wanted = PACKAGES.join(" ");
+    let wanted = packages.join(" ");
     let is_installed = fs::read_to_string(&mark).is_ok_and(|installed| installed == wanted);
-    if is_installed || std::env::var_os(VARIABLE).is_some() {
+    if is_installed || std::env::var_os(variable).is_some() {
         return Ok(());
     }
     // GitHub's runners have conda.
     let Some(installer) = ["micromamba", "conda"].into_iter().find(|it| command::exists(it)) else {
-        bail!("missing: {wanted}; install micromamba, or name their directory in {VARIABLE}");
+        bail!("missing: {wanted}; install micromamba, or name their directory in {variable}");
     };
     if root.exists() {
-        fs::remove_dir_all(&root)
-            .with_context(|| format!("could not remove {}", root.display()))?;
+        fs::remove_dir_all(root).with_context(|| format!("could not remove {}", root.display()))?;
     }
     let mut create = Command::new(installer);
     create.args(["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge"]);
-    command::run(create.arg("--prefix").arg(&root).args(PACKAGES))?;
+    command::run(create.arg("--prefix").arg(root).args(packages))?;
     fs::write(&mark, wanted).with_context(|| format!("could not write {}", mark.display()))
 }
 

@@ -26,7 +26,7 @@ pub(crate) fn check(root: &Path, files: &[File]) -> Vec<String> {
 }
 
 /// Links of a page to others, each with its line from one.
-fn links(text: &str) -> impl Iterator<Item = (usize, &str)> {
+pub(crate) fn links(text: &str) -> impl Iterator<Item = (usize, &str)> {
     prose(text).flat_map(|(line, text)| {
         let ends = text.match_indices("](").map(move |(at, open)| &text[at + open.len()..]);
         let links = ends.filter_map(|rest| rest.split(')').next());
@@ -56,7 +56,7 @@ fn headings(text: &str) -> impl Iterator<Item = String> {
 }
 
 /// The path that `link` means on the page at `path`.
-fn from(path: &str, link: &str) -> String {
+pub(crate) fn from(path: &str, link: &str) -> String {
     let mut parts: Vec<&str> = path.split('/').collect();
     parts.pop();
     for part in link.split('/').filter(|part| !matches!(*part, "" | ".")) {
