@@ -65,6 +65,7 @@ fn stage(repository: &Path, book: &Path, summary: &str, pages: &[&str]) -> Resul
     }
     let source = book.join("src");
     copy(repository, book, "book.toml")?;
+    copy(repository, book, "docs/site.css")?;
     for page in pages {
         copy(repository, &source, page)?;
         let text = read(&repository.join(page))?;
