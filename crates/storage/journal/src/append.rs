@@ -1,7 +1,7 @@
-//! Appending: a request is checked, gets room in the active file, and is copied there. Also the
-//! frames the journal writes on its own account.
+//! Appending: validates a request, reserves room in the active file, and copies the entries there. This module also
+//! appends the journal's own frames.
 //!
-//! Locks in this order: the stream's index, then the writer. What makes the bytes safe is `flush`.
+//! Lock order: the stream's index, then the writer. `flush` makes the bytes durable.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,9 +21,9 @@ use crate::writer::{Next, Writer, frames_bytes_max};
 
 /// Bytes a trim mark takes at most.
 const TRIM_BYTES_MAX: u64 = (2 * HEADER) as u64;
-/// How long an append that must not block waits for the index of its stream, which is held for less as a rule.
+/// How long a non-blocking append waits for the lock on its stream's index. The lock is usually held for less.
 const INDEX_WAIT_MAX: Duration = Duration::from_millis(1);
-/// Windows of mapped files that wait to be let go of before the sealer is woken for them.
+/// The sealer is woken when this many evicted windows of mapped files wait to be released.
 const EVICTED_WAKE: usize = 8;
 
 impl Shared {
@@ -72,7 +72,8 @@ impl Shared {
         writer.rolled_over = true;
     }
 
-    /// Has one more file prepared, with room for `bytes`. It is made for `level` if no other was used since the last one.
+    /// Requests one more file with room for `bytes`. It is prepared for `level` if no level was requested since the
+    /// last file.
     fn ask_for_file(
         &self,
         writer: &mut Writer,
@@ -81,7 +82,7 @@ impl Shared {
         asked: &mut bool,
     ) -> Result<(), AppendError> {
         match std::mem::replace(&mut writer.next, Next::Idle) {
-            // A failure from before this call may be past: try once on its behalf.
+            // A failure from before this append may no longer apply, so report a failure only after one new attempt.
             Next::Failed { full: true, reason } if *asked => {
                 return Err(AppendError::Full { reason });
             }
@@ -125,8 +126,8 @@ impl Shared {
         }
     }
 
-    /// Appends a copy of an entry on behalf of a file that is evacuated. The copy is kept apart in
-    /// `Rare::moving` until it is durable.
+    /// Appends a copy of an entry from a file that is being evacuated. The copy stays in `Rare::moving` until it is
+    /// durable.
     pub(crate) fn append_copy(
         &self,
         index: &mut Index,
@@ -134,7 +135,7 @@ impl Shared {
         payload: &[u8],
     ) -> Result<Position, AppendError> {
         let mut writer = self.writer.lock();
-        // Without the marks nothing is removed, and the copy was made for nothing.
+        // Leave room for trim marks. Without them no file can be removed, and the copy would be wasted.
         let marks = writer.room_for_marks();
         self.reserve(&mut writer, frames_bytes_max([payload.len() as u64].into_iter()) + marks)?;
         let at = writer.put(header, payload);
@@ -144,7 +145,8 @@ impl Shared {
         Ok(self.appended(writer, false))
     }
 
-    /// Appends a mark that offsets below `before` are dead. Returns the file it stands in.
+    /// Appends a mark that offsets below `before` are dead. Returns the sequence number of its file, and its end
+    /// position.
     pub(crate) fn append_trim(
         &self,
         stream: StreamId,
@@ -156,11 +158,11 @@ impl Shared {
         Ok((file, self.appended(writer, false)))
     }
 
-    /// Ends an append: what was copied is there for all to see. Returns the position behind it. If its caller will ask for
-    /// `disk`, it `is_awaited`, and needs no flush in the background.
+    /// Finishes an append: publishes the copied frames and returns the position after them. `is_awaited` means that the
+    /// caller will wait for `disk`, so no background flush is needed.
     ///
-    /// PERF: nobody is woken under the lock. Whoever is gets the lock handed over, and all appends wait
-    /// until the processor has time for it: up to 100 ms on a busy one.
+    /// PERF: no thread is woken under the lock. The lock would be handed over to that thread, and all appends would
+    /// wait until it is scheduled: up to 100 ms on a busy processor.
     fn appended(&self, mut writer: MutexGuard<'_, Writer>, is_awaited: bool) -> Position {
         writer.gather.appended();
         writer.publish();
@@ -189,8 +191,8 @@ impl Shared {
     }
 }
 
-/// Notes that the stream has frames in the file, for the footer; perhaps more than once. Under the
-/// lock of the writer: the file cannot be sealed meanwhile.
+/// Records for the footer that the stream has frames in the file; duplicates are possible. Called under the writer's
+/// lock, so the file cannot be sealed in the meantime.
 fn touch(index: &Index, file: &Arc<JournalFile>, stream: StreamId) {
     if !index.is_in(file) {
         file.touched.lock().push(stream);
@@ -215,7 +217,7 @@ impl Log {
     /// than `tail_cache_bytes` wait for the operating system, or the device is too far behind
     /// ([`crate::Journal::keep_pace`]).
     ///
-    /// Appends of one stream are the caller's to serialise; different streams append at once.
+    /// The caller must serialise the appends of one stream. Different streams may append concurrently.
     ///
     /// # Errors
     /// [`AppendError`]; nothing was appended.
@@ -228,9 +230,9 @@ impl Log {
         Ok(appended.expect("it has waited for room"))
     }
 
-    /// [`Log::append`] for callers that must not block: `None` when the entries would have to wait, for the device or
-    /// for the next file. Nothing was appended then, and the caller tries again after [`Patience::pause`]. They will be
-    /// waited for at `level`.
+    /// [`Log::append`] for callers that must not block. Returns `None` if the append would have to wait for the device
+    /// or for the next file. Nothing was appended then, and the caller retries after [`Patience::pause`]. `level` is
+    /// the durability that the caller will wait for.
     ///
     /// # Errors
     /// [`AppendError`]; nothing was appended.
@@ -290,9 +292,9 @@ impl Log {
                 let (end, refusal) = (Position(writer.end), writer.refusal());
                 drop((writer, index));
                 if let Some(patience) = patience {
-                    // Somebody has to flush.
+                    // Start a flush, or the backlog would not shrink.
                     shared.start_flush(end.0, Durability::Os);
-                    // After a failure nobody does, and the caller would try again for ever.
+                    // After a failure nothing is flushed, and the caller would retry forever.
                     refusal?;
                     patience.wait_longer();
                     return Ok(None);
@@ -375,10 +377,10 @@ impl Log {
         Ok(frames_bytes_max(entries.iter().map(|append| append.entry.payload.len() as u64)))
     }
 
-    /// INVARIANT(DENSE): within a stream, offsets and versions go on where they ended; the footer's
-    /// rows rely on it. One exception: when everything the journal holds is dead by the owner's
-    /// word, and more (the rest was lost, or never here), the stream goes on where the dead offsets
-    /// end, with any version above. Returns that offset; a trim mark says so to the next open.
+    /// INVARIANT(DENSE): within a stream, offsets and versions continue without gaps; the footer's rows rely on it.
+    /// There is one exception. If the trim offset is past the stream's end (the records in between were lost, or never
+    /// stored here), the stream continues at the trim offset, with any higher version. This function then returns that
+    /// offset, and a trim mark records the jump for recovery.
     fn check_order(
         &self,
         index: &Index,
@@ -412,18 +414,18 @@ impl Log {
         self.stream.index.lock().head()
     }
 
-    /// The owner's word, already durable elsewhere, that offsets below `before` are dead. Frees
-    /// nothing by itself; see [`crate::Journal::reclaim`]. Never goes back.
+    /// Declares the offsets below `before` dead. The stream's owner must already have stored that decision durably
+    /// elsewhere. Frees nothing by itself; see [`crate::Journal::reclaim`]. The trim offset never decreases.
     ///
-    /// `before` may lie above the end: records of a weak durability were lost, the word about them
-    /// was not. Then the next append begins at `before`, with any version above the head's.
+    /// `before` may be past the end, if records with a weak durability were lost but their trim was not. Then the next
+    /// append begins at `before`, with any version above the head's.
     pub fn trim(&self, before: Offset) {
         let mut index = self.stream.index.lock();
         index.trim = index.trim.max(before);
     }
 
-    /// The owner's word, already durable elsewhere, that the stream is deleted. The id is never
-    /// used again.
+    /// Declares the stream deleted. The stream's owner must already have stored that decision durably elsewhere. The id
+    /// is never used again.
     pub fn discard(&self) {
         self.stream.index.lock().discard();
     }

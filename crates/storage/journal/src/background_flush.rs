@@ -1,11 +1,10 @@
-//! Flushing that nobody waits for, and the appends that wait for it. How far it may fall behind is decided in `backpressure`,
-//! what one flush does in `flush`.
+//! Background flushes, and the throttling of appends that get ahead of them. `backpressure` decides how far the device
+//! may lag, and `flush` implements a single flush.
 //!
-//! What is copied into a mapped file is with the operating system at once, as fast as memory is. The
-//! device is slower. Without a limit the difference grows until the disk is full of files that wait for
-//! their footer, and the kernel stops whoever touches a page, for as long as it likes. So the
-//! journal syncs in steps while it is appended to, lets appends through at the device's pace when it is
-//! nearly too far behind, and at the limit has them wait for the next step.
+//! Bytes copied into a mapped file reach the operating system at memory speed, but the device is slower. Without a
+//! limit the backlog would grow until the disk is full of unsealed files, and the kernel would block any thread that
+//! touches a page for an unbounded time. So the journal syncs in steps while appends continue. Near the limit it
+//! throttles appends to the speed of the device, and at the limit it blocks them until the next step completes.
 
 use std::io;
 use std::time::Duration;
@@ -19,9 +18,9 @@ use crate::shared::Shared;
 use crate::try_append::Patience;
 use crate::writer::{Region, Writer};
 
-/// The longest that a full file waits for a flush that nobody asks for.
+/// Maximum time that a full file waits for a background flush.
 const FULL_FILE_WAIT: Duration = Duration::from_millis(10);
-/// Waits shorter than this are put off until they are worth a sleep.
+/// Shorter delays accumulate until they are long enough to be worth a sleep.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
 impl Writer {
@@ -40,25 +39,24 @@ impl Writer {
         self.release_closed();
     }
 
-    /// What the device is to begin with behind `from` while everything before is waited for.
+    /// The regions after `from` whose writeback can start while we wait for the sync up to `from`.
     fn begun_ahead(&self, from: u64) -> Vec<Region> {
         let mut regions = self.within(from, self.lag.begin_until(from));
         regions.retain(|(file, ..)| file.is_mapped());
         regions
     }
 
-    /// When the turn of an append is that comes `now`.
+    /// When an append that arrives at `now` may proceed.
     fn turn(&mut self, now: Duration) -> Duration {
         self.lag.turn(self.end, self.undurable(), now)
     }
 
-    /// The refusal of an append that has waited for so long.
+    /// The error for an append that timed out after `waited`.
     fn behind(&self, waited: Duration) -> AppendError {
         self.lag.refusal(self.undurable(), waited)
     }
 
-    /// Whether what nobody waits for is to be flushed without waiting for the time to come: a step
-    /// is full, or appends wait.
+    /// Whether a background flush should start before its interval has passed: a step is full, or appends are blocked.
     fn is_due(&self) -> bool {
         match self.handed > self.durable {
             true => !self.syncing && (self.lag.has_steps() || self.is_behind()),
@@ -92,7 +90,7 @@ impl Shared {
         let left = writer.turn(now).saturating_sub(now).min(self.options.behind_wait_max);
         drop(writer);
         if left >= PAUSE_MIN {
-            // Woken too early, it has less of a start the next time.
+            // An early wakeup is harmless: the remaining delay is added to the next append.
             park(Some(left));
         }
         Ok(())
@@ -128,15 +126,15 @@ impl Shared {
         Ok(is_now)
     }
 
-    /// Has the device begin with what will be synced soon.
+    /// Starts writeback of a region that will be synced soon.
     fn begin_sync(&self, (file, start, stop): &Region) {
         if let (Some(mapping), Ok(io)) = (file.mapping(), self.io(file)) {
             io.begin_sync_mapped(&mapping, *start..*stop);
         }
     }
 
-    /// Flushes what nobody waits for: every `os_flush_interval` while there is something, and at once
-    /// while there is more than a step of it.
+    /// Runs background flushes: every `os_flush_interval` while there is unflushed data, and immediately while there is
+    /// more than one step of it.
     pub(crate) fn tick(&self) {
         let mut writer = self.writer.lock();
         while !writer.stop {
@@ -149,8 +147,8 @@ impl Shared {
             if writer.lag.forget_disk_first(self.disk.elapsed()) {
                 writer.publish();
             }
-            // Full files are flushed soon, however long the interval: until then they cannot be
-            // sealed, nor their rows leave memory, nor their space be given back.
+            // Full files are flushed soon, however long the interval. Until then they cannot be sealed, their rows stay
+            // in memory, and their space cannot be reclaimed.
             let interval = match writer.closing.is_empty() {
                 true => self.options.os_flush_interval,
                 false => self.options.os_flush_interval.min(FULL_FILE_WAIT),
@@ -162,7 +160,7 @@ impl Shared {
             if writer.stop || writer.poisoned.is_some() {
                 continue;
             }
-            // Not for what was appended just now: its writer may be about to wait for `disk`.
+            // Ignore data appended just now: its writer may be about to wait for `disk`.
             let nobody_waits =
                 writer.durable < end_before && writer.waiters.is_empty() && !writer.is_flushing();
             if nobody_waits && self.marks.used().is_none() && self.marks.ask(Durability::Memory) {
@@ -172,7 +170,7 @@ impl Shared {
                 continue;
             }
             if writer.handed > writer.durable {
-                // Sync what was handed without stopping those who hand more meanwhile.
+                // Sync the bytes handed to the operating system so far, without blocking further appends.
                 let end = writer.step_towards(writer.handed);
                 let regions = writer.unsynced(end);
                 let ahead = writer.begun_ahead(end);

@@ -1,34 +1,34 @@
-//! How far the device may fall behind what is appended, and when an append is let through (invariant BOUNDED). Decides
-//! on plain values; the waiting and the syncing are in `background_flush`.
+//! How far the device may lag behind the appends, and when an append may proceed (invariant BOUNDED). This module only
+//! computes decisions; the waiting and the syncing are in `background_flush`.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::error::AppendError;
 
-/// Bytes synced at once, about: a step ends where a frame does.
+/// Approximate size of one sync step. A step ends at a frame boundary.
 ///
-/// PERF: appends at the limit wait for one step; and 45 MiB in one keep other syncs waiting for 35 ms,
-/// among them those of the next file.
+/// PERF: appends at the limit wait for one step. Also, a sync of 45 MiB delays other syncs by 35 ms, including the
+/// syncs of the next file.
 const STEP_BYTES: u64 = 4 << 20;
-/// Steps synced at once at most, and begun ahead of that, while nobody waits for `disk`.
+/// Maximum number of steps in one sync, and of steps written back ahead of it, while no caller waits for `disk`.
 ///
-/// PERF: each sync ends with a flush of the device, which then has nothing to do until the next one has named its
-/// pages. With one step at a time it took 300 to 450 MB/s of 700.
+/// PERF: each sync ends with a flush of the device, which is then idle until the next sync submits its pages. With one
+/// step at a time, a device capable of 700 MB/s reached 300 to 450.
 const STEPS_AT_ONCE_MAX: usize = 8;
-/// Files that are full and have no footer yet, at most. Their space cannot be given back, their rows
-/// are in memory, and an open after a crash reads them whole.
+/// Maximum number of full files without a footer. Their space cannot be reclaimed, their rows are in memory, and
+/// recovery after a crash reads them whole.
 const UNSEALED_FILES_MAX: usize = 32;
 
-/// Bytes not durable from which on appends of a weaker level are let through at the device's pace while
-/// somebody waits for `disk`, who waits for all of them.
+/// Unflushed bytes above which weaker appends are throttled while a caller waits for `disk`. That caller has to wait
+/// for all of these bytes.
 const BESIDE_DISK_BYTES: u64 = 2 << 20;
-/// For so long after the last time that somebody did: whoever appends one after the other comes again.
+/// How long the throttling lasts after the last wait for `disk`. A sequential writer will soon wait again.
 const BESIDE_DISK_TIME: Duration = Duration::from_millis(100);
 
 const MIB: u64 = 1 << 20;
 
-/// What is appended and not durable.
+/// The data that is appended but not yet durable.
 #[derive(Clone, Copy)]
 pub(crate) struct Undurable {
     pub(crate) bytes: u64,
@@ -36,14 +36,14 @@ pub(crate) struct Undurable {
     pub(crate) files: usize,
 }
 
-/// The steps in which the device follows, and its pace.
+/// Tracks the sync steps that are outstanding, and the speed of the device.
 pub(crate) struct Lag {
     unflushed_bytes_max: u64,
-    /// Ends of frames not durable, one for each step of the way there.
+    /// The end position of each outstanding step. Each is the end of a frame that is not yet durable.
     steps: VecDeque<u64>,
-    /// From where on the next one is noted.
+    /// The first frame that ends at or after this position completes the next step.
     next_step: u64,
-    /// Until when others let those go first who wait for `disk`; zero when nobody does.
+    /// Until when waiters for `disk` have priority over weaker appends; zero if there are none.
     disk_first: Duration,
     pace: Pace,
 }
@@ -64,22 +64,22 @@ impl Lag {
         undurable.bytes > self.unflushed_bytes_max || undurable.files > UNSEALED_FILES_MAX
     }
 
-    /// Whether appends are to be held back. Looked at with each of them.
+    /// Whether appends must be throttled. Checked on every append.
     pub(crate) fn is_nearly_behind(&self, undurable: Undurable) -> bool {
         undurable.bytes > self.paced_from() || undurable.files > UNSEALED_FILES_MAX
     }
 
-    /// Whether appends of a weaker level are to be held back for those who wait for `disk`.
+    /// Whether weaker appends must be throttled in favour of waiters for `disk`.
     pub(crate) fn is_in_the_way(&self, undurable: Undurable) -> bool {
         !self.disk_first.is_zero() && undurable.bytes > BESIDE_DISK_BYTES
     }
 
-    /// Notes that somebody waits for `disk`.
+    /// Records that a caller waits for `disk`.
     pub(crate) fn put_disk_first(&mut self, now: Duration) {
         self.disk_first = now + BESIDE_DISK_TIME;
     }
 
-    /// Forgets who waited for `disk` when that is long ago; whether it did.
+    /// Ends the priority of waiters for `disk` if it has expired. Returns whether it did so.
     pub(crate) fn forget_disk_first(&mut self, now: Duration) -> bool {
         let is_over = !self.disk_first.is_zero() && self.disk_first < now;
         if is_over {
@@ -92,7 +92,7 @@ impl Lag {
         self.unflushed_bytes_max / 4 * 3
     }
 
-    /// When the turn of an append is that comes `now` and finds everything up to `end` appended.
+    /// When an append that arrives at `now` may proceed. `end` is the current end of the journal.
     pub(crate) fn turn(&mut self, end: u64, undurable: Undurable, now: Duration) -> Duration {
         let over = |from: u64, to: u64| {
             let over = undurable.bytes.saturating_sub(from) as f64;
@@ -105,7 +105,7 @@ impl Lag {
         self.pace.turn(end, pressure, now)
     }
 
-    /// The refusal of an append that has waited for so long.
+    /// The error for an append that timed out after `waited`.
     pub(crate) fn refusal(&self, undurable: Undurable, waited: Duration) -> AppendError {
         AppendError::Behind {
             unflushed_bytes: undurable.bytes,
@@ -129,7 +129,7 @@ impl Lag {
         !self.steps.is_empty()
     }
 
-    /// Everything before `durable` is: forgets steps that are made. The next one is a whole one.
+    /// Drops the steps that end at or before `durable`. If none remain, the next step gets its full size.
     pub(crate) fn made_durable(&mut self, durable: u64) {
         while self.steps.front().is_some_and(|step| *step <= durable) {
             self.steps.pop_front();
@@ -139,34 +139,35 @@ impl Lag {
         }
     }
 
-    /// Where a sync ends that is to reach `until`: a step on, or several when many more wait and nobody for `disk`.
+    /// Where the next sync towards `until` ends: after one step, or after several if many are outstanding and no caller
+    /// waits for `disk`.
     pub(crate) fn step_towards(&self, until: u64) -> u64 {
         let more = if self.disk_first.is_zero() { self.steps.len() / STEPS_AT_ONCE_MAX } else { 0 };
         let step = self.steps.get(more.min(STEPS_AT_ONCE_MAX - 1)).filter(|step| **step < until);
         step.copied().unwrap_or(until)
     }
 
-    /// How far the device is to begin with what lies behind `from`, while everything before is waited for.
+    /// How far past `from` writeback should start while we wait for the sync up to `from`.
     pub(crate) fn begin_until(&self, from: u64) -> u64 {
         let ahead = self.steps.iter().filter(|step| **step > from && self.disk_first.is_zero());
         ahead.take(STEPS_AT_ONCE_MAX).last().copied().unwrap_or(from)
     }
 
-    /// The device took so long for so many bytes.
+    /// Records that the device synced `bytes` in `took`.
     pub(crate) fn synced(&mut self, bytes: u64, took: Duration) {
         self.pace.synced(bytes, took);
     }
 }
 
-/// Lets appends through as fast as the device takes them, once it is nearly too far behind. So there is
-/// room left for the times when it takes nothing for a while, and an append does not wait for their end.
+/// Throttles appends to the speed of the device when the backlog nears its limit. This leaves headroom for periods in
+/// which the device stalls, so that appends need not wait for a stall to end.
 #[derive(Default)]
 struct Pace {
-    /// What the device takes for a MiB, in the mean.
+    /// Average time that the device needs for one MiB.
     mib: Duration,
-    /// Everything before was let through.
+    /// The bytes before this position have been accounted for.
     seen: u64,
-    /// When the next append's turn is.
+    /// When the next append may proceed.
     turn: Duration,
 }
 
@@ -179,8 +180,8 @@ impl Pace {
         self.mib = if self.mib.is_zero() { mib } else { (self.mib * 7 + mib) / 8 };
     }
 
-    /// When an append's turn is that finds everything up to `end` appended. `pressure` is 0 where
-    /// pacing begins and 1 at the limit; half way the pace is the device's own.
+    /// When an append may proceed, given that the journal ends at `end`. `pressure` is 0 where throttling begins and 1
+    /// at the limit. At 0.5, appends run at the speed of the device.
     fn turn(&mut self, end: u64, pressure: f64, now: Duration) -> Duration {
         let bytes = (end - self.seen).min(STEP_BYTES);
         self.seen = end;

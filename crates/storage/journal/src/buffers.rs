@@ -1,5 +1,5 @@
-//! Memory that large reads share: used again when nobody holds what was read into it, because fresh memory costs
-//! the kernel as much time as the copy. Until then, what was read for several readers can be found there.
+//! A pool of buffers for large reads. A buffer is reused once no reader holds it, because fresh memory costs the kernel
+//! as much time as the copy. Until then, it caches data that was read for several readers.
 
 use std::io;
 use std::ops::Range;
@@ -13,29 +13,29 @@ use crate::disk::{File, ReadBuffer};
 use crate::format::{BLOCK, mem};
 use crate::huge_page::HUGE_PAGE;
 
-/// Bytes that a buffer takes, wherever in a block they begin.
+/// Largest read that fits into a buffer, at any alignment within a block.
 pub(crate) const BUFFER_BYTES: u64 = HUGE_PAGE as u64 - BLOCK;
-/// Reads of fewer bytes get memory of their own: they would each keep a buffer from others.
+/// Smaller reads allocate their own memory, so that they do not each occupy a whole buffer.
 const LARGE_READ_BYTES_MIN: u64 = 512 << 10;
 /// A reader that asks for less at a time gains from the kernel's readahead.
 const MEDIUM_READ_BYTES_MIN: u64 = 32 << 10;
 /// Buffers kept: for a response of 16 partitions that is being sent, and for the next one.
 const BUFFERS_MAX: usize = 32;
-/// The same when they are not needed.
+/// Buffers kept when the pool is shrunk.
 const SPARE_BUFFERS_MAX: usize = 4;
 
 /// The buffers.
 #[derive(Default)]
 pub(crate) struct Buffers {
-    /// The one that was used last is the last.
+    /// Ordered from least to most recently used.
     all: Mutex<Vec<Buffer>>,
-    /// Held during a read that will be kept, so that it is made once.
+    /// Held during a read whose result will be cached, so that the data is read only once.
     keeping: Mutex<()>,
 }
 
 struct Buffer {
     memory: Arc<ReadBuffer>,
-    /// From which position of the journal it still has bytes, and where.
+    /// The journal position of the cached bytes, and their range in the buffer.
     kept: Option<(u64, Range<usize>)>,
 }
 
@@ -45,7 +45,7 @@ impl Buffer {
     }
 }
 
-/// What was read, which keeps its buffer.
+/// A reference to the result of a read. It prevents reuse of the buffer.
 struct Held(Arc<ReadBuffer>);
 
 impl AsRef<[u8]> for Held {
@@ -63,7 +63,8 @@ impl Buffers {
         }
     }
 
-    /// [`Buffers::read`] that bypasses the page cache for less, too. The kernel would read ahead into other streams.
+    /// Like [`Buffers::read`], but bypasses the page cache for medium reads too. The kernel would read ahead into other
+    /// streams.
     pub(crate) fn read_past_cache(&self, file: &dyn File, range: Range<u64>) -> io::Result<Bytes> {
         let bytes = range.end - range.start;
         let is_medium = (MEDIUM_READ_BYTES_MIN..LARGE_READ_BYTES_MIN).contains(&bytes);
@@ -87,8 +88,9 @@ impl Buffers {
         Some(Bytes::from_owner(Held(Arc::clone(memory))).slice(kept.as_ref()?.1.clone()))
     }
 
-    /// `range` of a file that never changes there, and begins at the position `base`. Unless somebody has done so
-    /// meanwhile, it is read and kept for others, and `was_read` is called. `None` if no buffer is free, or that fails.
+    /// Returns `range` of a file that starts at journal position `base`; the range must be immutable. Unless another
+    /// thread has cached it in the meantime, reads and caches it and calls `was_read`. `None` if no buffer is free or
+    /// the read fails.
     pub(crate) fn keep(
         &self,
         file: &dyn File,
@@ -114,7 +116,7 @@ impl Buffers {
         all.iter_mut().filter(|it| it.begins_in(positions)).for_each(|it| it.kept = None);
     }
 
-    /// Gives back the memory that nobody holds, but for the buffers used last.
+    /// Frees the unused buffers, except for the most recently used ones.
     pub(crate) fn shrink(&self) {
         self.shrink_to(SPARE_BUFFERS_MAX);
     }
@@ -157,8 +159,8 @@ impl Buffers {
         outcome.map(|()| Bytes::from_owner(Held(buffer)).slice(filled))
     }
 
-    /// What only a device has of `file`: `ranges`, which lie apart, and where each begins in the bytes returned.
-    /// `None` where they are better read in another way.
+    /// Reads scattered `ranges` of `file` that are not in the page cache. Returns the bytes and the start of each range
+    /// in them; `None` if another way of reading is better.
     pub(crate) fn read_cold(
         &self,
         file: &dyn File,
@@ -201,12 +203,12 @@ impl Buffers {
         filled.map(|()| Bytes::from_owner(Held(buffer)).slice(..bytes))
     }
 
-    /// [`Buffers::take`], if so many bytes fit and are worth it.
+    /// [`Buffers::take`], if `bytes` fits into a buffer and is large enough to justify one.
     fn take_for(&self, bytes: usize) -> Option<Arc<ReadBuffer>> {
         (LARGE_READ_BYTES_MIN..=BUFFER_BYTES).contains(&(bytes as u64)).then(|| self.take())?
     }
 
-    /// A buffer that nobody else has; `None` when all are in use. What is kept has up to half of them.
+    /// Takes an unused buffer; `None` when all are in use. Cached data may occupy up to half of the buffers.
     fn take(&self) -> Option<Arc<ReadBuffer>> {
         let mut all = self.all.lock();
         let is_full = all.len() >= BUFFERS_MAX;
@@ -222,7 +224,7 @@ impl Buffers {
         }
     }
 
-    /// Lets others take the buffer once nobody holds it.
+    /// Returns the buffer to the pool. It can be taken again once no reader holds it.
     fn give_back(&self, memory: &Arc<ReadBuffer>, kept: Option<(u64, Range<usize>)>) {
         let mut all = self.all.lock();
         // Several reads may have made a new buffer at the same time.

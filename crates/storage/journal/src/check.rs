@@ -1,5 +1,5 @@
-//! Reads every durable byte of an open journal, beside appends and reclaims, and says which files are damaged. Repairs
-//! nothing.
+//! Reads every durable byte of an open journal, concurrently with appends and reclaims, and reports the damaged files.
+//! Repairs nothing.
 
 use std::io;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ impl Journal {
     /// Checks all files. Takes as long as reading them does.
     ///
     /// # Errors
-    /// Those of the disk that say nothing about a file.
+    /// Disk errors that do not indicate damage to a file.
     pub fn check(&self) -> io::Result<Checked> {
         let shared = &self.shared;
         let files: Vec<Arc<JournalFile>> = shared.files.read().values().cloned().collect();
@@ -37,7 +37,7 @@ impl Journal {
                 // Sealing may have shortened it meanwhile.
                 why = self.first_damage(&file)?;
             }
-            // Otherwise it was reclaimed meanwhile.
+            // Skip a file that was reclaimed in the meantime.
             if shared.files.read().contains_key(&file.header.sequence) {
                 checked.files += 1;
                 checked.bytes += file.disk_bytes();

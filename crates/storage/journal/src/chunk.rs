@@ -1,12 +1,11 @@
-//! The write buffer's memory: block-aligned chunks that one pen fills from front to back while
-//! any number of readers slice what is already written. A chunk is memory of our own or a window
-//! of a mapped file (`mapping`); neither readers nor the pen see a difference.
+//! The write buffer's memory: block-aligned chunks. One writer, the `Pen`, fills a chunk from front to back while any
+//! number of readers slice the part already written. A chunk is either memory that we allocated or a window of a mapped
+//! file (`mapping`); readers and the pen treat both alike.
 //!
 //! Knows nothing of frames, files or flushes.
 //!
-//! INVARIANT(PUBLISHED): bytes below `published` never change while anybody but the pen holds the
-//! chunk; bytes at or above it are touched by nobody but the pen. Hence a shared slice below the
-//! mark and the pen's copy above it never overlap.
+//! INVARIANT(PUBLISHED): bytes below `published` never change while anything other than the pen holds the chunk. Only
+//! the pen accesses bytes at or above it. Hence a shared slice below the mark never overlaps the pen's writes above it.
 #![expect(unsafe_code, reason = "readers slice below a mark that one writer moves up")]
 
 use std::ops::Range;
@@ -21,7 +20,7 @@ use crate::mapping::Mapping;
 
 /// Bytes of a chunk. Its memory is a huge page, unless it is mapped.
 pub(crate) const CHUNK: usize = HUGE_PAGE;
-/// What direct writes ask for.
+/// The alignment that direct writes require.
 const ALIGN: usize = 4096;
 
 /// Memory that mirrors one aligned region of a file.
@@ -29,15 +28,15 @@ pub(crate) struct Chunk {
     memory: NonNull<u8>,
     bytes: usize,
     published: AtomicUsize,
-    /// What the chunk is a window of, and at which byte; `None` for memory of its own.
+    /// The mapping that the chunk is a window of, and its offset there; `None` if the chunk owns its memory.
     mapping: Option<(Arc<Mapping>, usize)>,
     /// The memory of its own, freed with the chunk.
     _own: Option<HugePage>,
 }
 
-// SAFETY: the memory is owned, alone or through the mapping, and INVARIANT(PUBLISHED) keeps every shared access to it either a
-// read of bytes that no longer change or the one pen's write of bytes nobody reads. The mark is
-// stored with Release after the bytes and loaded with Acquire before them.
+// SAFETY: the memory is owned, directly or through the mapping. By INVARIANT(PUBLISHED), every shared access is either
+// a read of bytes that no longer change or the single pen's write of bytes that no thread reads. The mark is stored
+// with Release after the bytes and loaded with Acquire before them.
 unsafe impl Send for Chunk {}
 // SAFETY: as above.
 unsafe impl Sync for Chunk {}
@@ -75,7 +74,8 @@ impl Chunk {
         self.mapping.is_some()
     }
 
-    /// Whether touching the memory would map each of its pages again, which takes longer than reading the file.
+    /// Whether the pages were released. Reading them would fault each one in again, which is slower than reading the
+    /// file.
     pub(crate) fn is_let_go(&self) -> bool {
         self.mapping.as_ref().is_some_and(|(mapping, at)| mapping.has_let_go(at + self.bytes))
     }
@@ -102,8 +102,8 @@ impl Pen {
         Pen { chunk: Arc::new(chunk), filled: 0 }
     }
 
-    /// A pen on the next window of a mapped file; `None` behind the last one. The first `skip`
-    /// bytes, which are in the file already, count as written.
+    /// A pen on the next window of a mapped file; `None` after the last one. The first `skip` bytes, which are in the
+    /// file already, count as written.
     pub(crate) fn on(mapping: &Arc<Mapping>, skip: usize) -> Option<Pen> {
         let (memory, at, bytes) = mapping.next_window(CHUNK)?;
         let filled = skip.min(bytes);
@@ -113,8 +113,8 @@ impl Pen {
         Some(Pen { chunk: Arc::new(chunk), filled })
     }
 
-    /// A pen on a chunk that nobody else holds any more; `None` while somebody does. Saves the
-    /// page faults of fresh memory.
+    /// A pen that reuses `chunk`, which saves the page faults of fresh memory. `None` if the chunk is still shared, or
+    /// is mapped.
     pub(crate) fn reuse(mut chunk: Arc<Chunk>) -> Option<Pen> {
         let own = Arc::get_mut(&mut chunk)?;
         if own.is_mapped() {
@@ -133,7 +133,7 @@ impl Pen {
         self.chunk.bytes - self.filled
     }
 
-    /// Copies `bytes` behind those already there and publishes them.
+    /// Appends `bytes` to the chunk and publishes them.
     ///
     /// # Panics
     /// When they do not fit.
@@ -142,9 +142,8 @@ impl Pen {
         self.publish(bytes.len());
     }
 
-    /// Copies `head`, `body` and then `zeros` zero bytes behind those already there and publishes
-    /// them together. The head is copied last: whoever finds it in a mapped file after the process
-    /// was killed finds the body too.
+    /// Appends `head`, `body` and `zeros` zero bytes, and publishes them together. The head is copied last, so if the
+    /// process is killed, a mapped file that contains the head also contains the body.
     ///
     /// # Panics
     /// When they do not fit.
@@ -157,7 +156,7 @@ impl Pen {
         self.publish(head.len() + body.len() + zeros);
     }
 
-    /// Copies `bytes` to `ahead` bytes behind what is published.
+    /// Copies `bytes` to the position `ahead` bytes past the published mark.
     fn copy(&mut self, ahead: usize, bytes: &[u8]) {
         let room = self.room();
         assert!(ahead + bytes.len() <= room, "{ahead} + {} bytes into {room}", bytes.len());

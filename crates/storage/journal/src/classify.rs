@@ -1,4 +1,4 @@
-//! What a scanned file is: where its tail is torn, what in it is damaged, and what it has lost.
+//! Classifies a scanned file: where its tail is torn, which parts are damaged, and what it has lost.
 //!
 //! Owns the difference between torn and damaged. Writes nothing.
 
@@ -20,22 +20,22 @@ pub(crate) struct Verdict {
     pub(crate) fenced: Vec<ScanFlaw>,
     /// Where to cut, if the tail is torn.
     pub(crate) cut: Option<u64>,
-    /// Last offsets of runs that the spare lists and no frame shows any more, so that their streams end where
-    /// they ended.
+    /// Placeholders for the last entries of runs that the spare lists but whose frames are gone. They keep the end
+    /// offsets of those streams from moving back.
     pub(crate) lost: Vec<(u64, FrameHeader)>,
 }
 
-/// What the next file tells of one without a footer.
+/// What the next file records about a file without a footer.
 #[derive(Clone, Copy)]
 struct Next {
     /// Where the frames end.
     end: u64,
-    /// Files are sealed in order, so this one was, too, and is damaged.
+    /// The next file is sealed. Files are sealed in order, so this file was sealed too, and is damaged.
     is_sealed: bool,
 }
 
-/// Decides about every flaw of every scanned file. Walks from the newest file to the oldest,
-/// because what is newer proves what was durable before it.
+/// Classifies every flaw of every scanned file. Goes from the newest file to the oldest, because newer data proves what
+/// was durable before it.
 pub(crate) fn classify(
     candidates: &[Candidate],
     recovery: &mut Recovery,
@@ -111,7 +111,7 @@ fn classify_file(
     }
     for flaw in &scan.flaws {
         if next.is_some_and(|next| !next.is_sealed && flaw.at >= next.end) {
-            // CRASH(@F): behind the last frame stands only a footer that was being written.
+            // CRASH(@F): the only thing after the last frame is a partly written footer.
             recovery.rows.insert(CrashRow::F);
             break;
         }
@@ -141,10 +141,9 @@ fn classify_file(
         recovery.rows.insert(CrashRow::A);
     }
     let at = data_end(scan, &verdict);
-    // A file may end with the few zeros before a block that no header fits into.
+    // A file may end with a few zeros before a block boundary, where no header fits.
     if let Some(Next { end, .. }) = next.filter(|next| next.end > frame_at(at)) {
-        // The next file knows of frames that are zeros here: lost before they were durable, or
-        // after.
+        // The next file records frames that are zeros here. They were lost either before or after they became durable.
         let (bytes, why) = (end - at, "zeros where frames were");
         if proven > base + at {
             recovery.rows.insert(CrashRow::D);
@@ -159,7 +158,7 @@ fn classify_file(
     verdict
 }
 
-/// Finds the runs that `spare` lists and whose end no frame of its file shows any more.
+/// Finds the runs that `spare` lists and whose last frames are missing from the file.
 fn lose_ends(
     spare: &Footer,
     scan: &Scan,
@@ -178,7 +177,7 @@ fn lose_ends(
         if end >= run.end {
             continue;
         }
-        // The last place where a frame can have begun. Nothing is there, and a read says so.
+        // The last position where a frame could begin. There is no frame there, so a read reports damage.
         let at = spare.data_end - HEADER as u64;
         verdict.lost.push((at, end_of(run)));
         let lost = Some((run.stream, OffsetRange::new(end.max(run.first), run.end)));
@@ -187,7 +186,7 @@ fn lose_ends(
     }
 }
 
-/// What stands for the last entry of `run` when nothing is left of it: its last offset and the head after it.
+/// A placeholder for the lost last entry of `run`, with its last offset and the head after it.
 fn end_of(run: &RunRecord) -> FrameHeader {
     FrameHeader {
         stream: run.stream,
@@ -228,11 +227,11 @@ pub(crate) fn scanned_entries<'a>(
 fn frames<'a>(scan: &'a Scan, verdict: &Verdict) -> Cow<'a, [(u64, FrameHeader)]> {
     let cut = verdict.cut.unwrap_or(u64::MAX);
     let good = &scan.frames[..scan.frames.partition_point(|(at, _)| *at < cut)];
-    // Damaged entries whose header is known are indexed too: a read of them says "damaged".
+    // Damaged entries whose header is known are indexed too, so that reading them reports damage.
     let known = verdict.fenced.iter().filter_map(|flaw| Some((flaw.at, flaw.header?)));
     let known: Vec<(u64, FrameHeader)> = known.collect();
     if known.is_empty() {
-        // There may be very many.
+        // Avoid a copy: there may be very many frames.
         return Cow::Borrowed(good);
     }
     let mut frames = [good, &known].concat();

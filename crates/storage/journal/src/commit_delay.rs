@@ -1,33 +1,33 @@
-//! Whether the next flush should wait for company. Whoever a flush has just served is likely to append
-//! again at once; a flush begun before they do leaves them a group of their own, and more groups than
-//! flushes may be in flight wait for one another.
+//! The commit delay: whether the next flush should wait for more appends. The writers that a flush has just served are
+//! likely to append again at once. If the next flush starts before they do, they form a separate group. With more
+//! groups than concurrent flushes, the groups wait for one another.
 //!
-//! Pure: knows no locks and reads no clock. Who flushes and who sleeps is `flush`'s.
+//! This module takes no locks and reads no clock. `flush` decides which threads flush and which sleep.
 
 use std::time::Duration;
 
-/// Least and most time that a flush is held back.
+/// Lower and upper bound of the commit delay.
 const HELD_MIN: Duration = Duration::from_micros(20);
 const HELD_MAX: Duration = Duration::from_millis(1);
-/// Appends that are worth a flush, whoever else may come.
+/// Number of appends that justifies a flush, even if more may arrive.
 const COMPANY: usize = 8;
-/// Appends that are waited for at most.
+/// Maximum number of appends to wait for.
 const EXPECTED_MAX: usize = 32;
-/// A flush weighs one in so many in the mean.
+/// Each flush contributes `1 / WEIGHT` to the moving average of the flush time.
 const WEIGHT: u32 = 8;
 
-/// What is known of the appends that the last flush served.
+/// State of the commit delay, based on the appends that the last flush served.
 #[derive(Debug, Default)]
 pub(crate) struct Gather {
-    /// Appends that no flush has taken.
+    /// Number of appends that no flush has taken yet.
     pending: usize,
-    /// How many the next flush is held back for.
+    /// Number of appends that the next flush waits for.
     expected: usize,
-    /// Since when.
+    /// When that wait began.
     since: Duration,
-    /// How long a flush takes, in the mean.
+    /// Moving average of the flush time.
     flush: Duration,
-    /// Somebody sleeps until the time is up, in case nobody comes.
+    /// A thread sleeps with a timeout, to end the delay if the expected appends do not arrive.
     pub(crate) watched: bool,
 }
 
@@ -37,8 +37,8 @@ impl Gather {
         self.pending += 1;
     }
 
-    /// A flush begins; how many appends it takes. After many, a next one for the few that were late would keep
-    /// those who come after them waiting.
+    /// Records the start of a flush and returns the number of appends it takes. After a large group the next flush is
+    /// delayed too: flushing just a few stragglers would make the appends after them wait.
     pub(crate) fn began(&mut self, now: Duration) -> usize {
         let taken = std::mem::take(&mut self.pending);
         if taken >= COMPANY {
@@ -61,8 +61,8 @@ impl Gather {
         self.flush
     }
 
-    /// A flush served so many appends. Where those that came meanwhile are more, or [`COMPANY`], they
-    /// are company enough and have waited before.
+    /// Records that a flush served `appends` appends. The next flush is not delayed if more than that, or at least
+    /// [`COMPANY`], arrived in the meantime: they form a large enough group and have already waited.
     pub(crate) fn served(&mut self, appends: usize, now: Duration) {
         if appends > 0 {
             let is_alone = self.pending <= appends && self.pending < COMPANY;
@@ -78,7 +78,7 @@ impl Gather {
         left.filter(|left| self.pending < self.expected && !left.is_zero())
     }
 
-    /// Those who have not come back are not waited for.
+    /// Stops waiting for the expected appends.
     pub(crate) fn give_up(&mut self) {
         self.expected = 0;
     }

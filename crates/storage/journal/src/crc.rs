@@ -1,12 +1,11 @@
-//! CRC32C of what frames are made of. Owns the short way for short input; the rest is the `crc32c`
-//! crate's.
+//! CRC32C for frames. This module has a fast path for short input, and uses the `crc32c` crate for the rest.
 #![cfg_attr(
     target_arch = "x86_64",
     expect(unsafe_code, reason = "an instruction of the processor, after it was asked for it")
 )]
 
-/// PERF: up to here the general function takes longer to begin than to sum up: a header and 100 bytes
-/// of payload cost 35 ns with it, half of what reading them back from memory takes.
+/// PERF: up to this size, the setup of the general function takes longer than the checksum itself. It needs 35 ns for a
+/// header and 100 bytes of payload, which is half the time of reading them back from memory.
 #[cfg(target_arch = "x86_64")]
 const SHORT_BYTES_MAX: usize = 512;
 

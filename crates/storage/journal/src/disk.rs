@@ -1,7 +1,7 @@
-//! The port through which the journal reaches a disk, narrow enough that another engine
-//! (io_uring, a simulation) fits behind it. One flat directory of files.
+//! The port through which the journal accesses a disk: one flat directory of files. It is narrow enough for other
+//! implementations, such as io_uring or a simulation.
 //!
-//! Every call may fail and is tried once; what a failure means is the journal's business.
+//! Every call may fail and is tried only once. The journal decides how to handle a failure.
 
 mod cold;
 mod device;
@@ -57,9 +57,9 @@ impl fmt::Display for IoPath {
 /// What a write promises when it returns.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Promise {
-    /// Nothing before [`File::sync`]; taken around the page cache where writes are direct.
+    /// No guarantee until [`File::sync`]. The write bypasses the page cache if direct writes are in use.
     Nothing,
-    /// The bytes are with the operating system and survive the process.
+    /// The bytes have reached the operating system and survive a process crash.
     Handed,
     /// The bytes survive loss of power. Says nothing about earlier handed bytes elsewhere.
     Durable,
@@ -74,7 +74,7 @@ pub trait Disk: Send + Sync {
     /// The names of all files, in no order.
     ///
     /// # Errors
-    /// Of the directory.
+    /// The directory cannot be read.
     fn list(&self) -> io::Result<Vec<String>>;
     /// Creates a file of `bytes` zero bytes whose space is allocated; replaces one of that name.
     ///
@@ -86,7 +86,7 @@ pub trait Disk: Send + Sync {
     /// # Errors
     /// `NotFound` among others.
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>>;
-    /// Removes a file; those who have it open may go on reading.
+    /// Removes a file. Handles that are already open can still read it.
     ///
     /// # Errors
     /// `NotFound` among others.
@@ -99,12 +99,12 @@ pub trait Disk: Send + Sync {
     /// Makes creations, renames and removals so far durable.
     ///
     /// # Errors
-    /// Of the device.
+    /// The device failed.
     fn sync_dir(&self) -> io::Result<()>;
-    /// Takes the directory for this holder alone until the returned guard is dropped.
+    /// Locks the directory exclusively until the returned guard is dropped.
     ///
     /// # Errors
-    /// `ResourceBusy` when somebody in this process holds it, `WouldBlock` when another process does.
+    /// `ResourceBusy` when this process already holds the lock, `WouldBlock` when another process does.
     fn lock(&self) -> io::Result<Box<dyn Any + Send + Sync>>;
     /// Whether the process has hardly any file descriptors left, so that files not in use are better closed.
     fn lacks_descriptors(&self) -> bool {
@@ -113,36 +113,35 @@ pub trait Disk: Send + Sync {
     /// Bytes that could still be allocated.
     ///
     /// # Errors
-    /// Of the file system.
+    /// The file system failed.
     fn free_bytes(&self) -> io::Result<u64>;
-    /// Bytes that must be free for writes to what is allocated: none, unless changed blocks go to a new place. Known
+    /// Bytes that must be free in order to write to allocated space. Zero, except on a copy-on-write file system. Valid
     /// once [`Disk::choose_io`] has returned.
     fn room_to_write(&self) -> u64 {
         0
     }
-    /// Finds out how durable writes are to be done, and keeps to it.
+    /// Determines how to do durable writes, and uses that method from then on.
     ///
     /// # Errors
     /// `Unsupported` when direct writes are demanded and refused.
     fn choose_io(&self, choice: IoChoice) -> io::Result<IoPath>;
     /// An unpredictable number, for the ids of files.
     fn random(&self) -> u64;
-    /// Time since a fixed point; nothing but how long a flush is held back depends on it. It may
-    /// stand still.
+    /// Time since a fixed point, used for delays, timeouts and rate limits. It may stand still.
     fn elapsed(&self) -> Duration {
         Duration::ZERO
     }
-    /// A read of the journal file `name` has failed. Returns the replicas of the file on other disks, the likeliest
-    /// first. A disk that has some also sees to the repair of its own file.
+    /// Reports that a read of the journal file `name` has failed. Returns the replicas of the file on other disks, the
+    /// most promising first. A disk that has replicas also arranges the repair of its own file.
     fn report_damage(&self, name: &str) -> Vec<Box<dyn Source>> {
         let _ = name;
         Vec::new()
     }
-    /// Has the other replicas of the directory begin to [build](crate::build_regrouped) the files of `plan`. `None` for a
-    /// directory without replicas.
+    /// Tells the other replicas of the directory to start to [build](crate::build_regrouped) the files of `plan`.
+    /// `None` for a directory without replicas.
     ///
     /// # Errors
-    /// `WouldBlock` if not all of them can now.
+    /// `WouldBlock` if some replica cannot start now.
     fn begin_regrouping(
         &self,
         plan: &[u8],
@@ -153,18 +152,20 @@ pub trait Disk: Send + Sync {
     }
 }
 
-/// The replicas of a directory during one regrouping. Dropping this has them remove the files that were not adopted.
+/// The replicas of a directory during one regrouping. When this is dropped, they remove the files that were not
+/// adopted.
 pub trait Replicas: Send {
-    /// This node's replica. What is written there goes to no other.
+    /// This node's replica. Writes to it are not replicated.
     fn own(&self) -> Arc<dyn Disk>;
     /// The rate of each replica.
     fn bytes_per_second(&self) -> u64;
-    /// The digest of each other replica that has built its files. They give up unless this is asked every few seconds.
+    /// The digest of each other replica that has built its files. The replicas abort unless this is called every few
+    /// seconds.
     ///
     /// # Errors
-    /// One has failed, or does not follow any more.
+    /// A replica has failed, or no longer follows the leader.
     fn digests(&mut self) -> io::Result<Vec<Option<u32>>>;
-    /// Gives a file that all replicas have built its name on all of them, as [`Disk::rename`] does.
+    /// Renames a file that all replicas have built, on all of them, as [`Disk::rename`] does.
     ///
     /// # Errors
     /// As [`Disk::rename`].
@@ -178,21 +179,21 @@ pub trait Source {
     /// `bytes` bytes from byte `at`; fewer where the file ends, and none if it is missing.
     ///
     /// # Errors
-    /// It is not known what the replica has.
+    /// The replica could not be read, so its contents are unknown.
     fn read(&mut self, at: u64, bytes: u64) -> io::Result<Vec<u8>>;
 }
 
 /// An open file.
 ///
 /// # Contract
-/// Writes to different blocks may run at once from several threads. A write either returns `Ok`
-/// after all bytes are in, or an error after any part of them may be.
+/// Several threads may write to different blocks concurrently. A write returns `Ok` only after all bytes are written.
+/// After an error, any part of them may have been written.
 pub trait File: Send + Sync {
     /// Writes `parts` one after the other from byte `at`. Parts and `at` are block-aligned, except
     /// that a `Handed` write may have any shape.
     ///
     /// # Errors
-    /// Of the device; `StorageFull` without room.
+    /// The device failed; `StorageFull` if it has no room.
     fn write_at(&self, parts: &[io::IoSlice<'_>], at: u64, promise: Promise) -> io::Result<()>;
     /// [`File::write_at`] of parts that a file may keep after the call, such as one with replicas.
     ///
@@ -204,14 +205,14 @@ pub trait File: Send + Sync {
     /// Makes everything written so far durable, length included.
     ///
     /// # Errors
-    /// Of the device. After one, nothing handed before may be taken for durable.
+    /// The device failed. No earlier write may then be considered durable.
     fn sync(&self) -> io::Result<()>;
-    /// The whole file as memory whose writes are as good as handed, every page present; `None`
-    /// where that cannot be had, and then handed writes do. While it lives the file is not cut
-    /// below what was written through it.
+    /// Maps the whole file, with every page present. Writes to the mapping count as handed to the operating system.
+    /// Returns `None` if mapping is not possible; the caller then uses `Handed` writes. While the mapping exists, the
+    /// file is not truncated below the bytes written through it.
     ///
     /// # Errors
-    /// Of the file system.
+    /// The file system failed.
     fn map(&self) -> io::Result<Option<Arc<Mapping>>> {
         Ok(None)
     }
@@ -223,8 +224,8 @@ pub trait File: Send + Sync {
         let _ = (mapping, range);
         self.sync()
     }
-    /// A hint: `range`, written through `mapping` of this file, will be synced soon. An error that its writing
-    /// meets is that of a later sync.
+    /// A hint: `range`, written through `mapping` of this file, will be synced soon. A later sync reports any write
+    /// error.
     fn begin_sync_mapped(&self, mapping: &Mapping, range: Range<u64>) {
         let _ = (mapping, range);
     }
@@ -232,7 +233,7 @@ pub trait File: Send + Sync {
     fn will_read(&self, range: Range<u64>) {
         let _ = range;
     }
-    /// A hint: nobody will read `range` soon, so it need not be kept in memory.
+    /// A hint: `range` will not be read soon, so it need not be kept in memory.
     fn forget(&self, range: Range<u64>) {
         let _ = range;
     }
@@ -250,22 +251,22 @@ pub trait File: Send + Sync {
         self.read_at(&mut into, at)?;
         Ok(into)
     }
-    /// The same to share.
+    /// Like `read_vec`, but returns shareable `Bytes`.
     ///
     /// # Errors
     /// As [`File::read_at`].
     fn read_bytes(&self, at: u64, bytes: usize) -> io::Result<Bytes> {
         Ok(self.read_vec(at, bytes)?.into())
     }
-    /// Fills `into` from byte `at` unless a device must be waited for. Whether it did; if not, `into` holds
-    /// anything.
+    /// Fills `into` from byte `at`, unless that would wait for the device. Returns whether it did; if not, the contents
+    /// of `into` are unspecified.
     fn read_cached(&self, into: &mut [u8], at: u64) -> bool {
         let _ = (into, at);
         false
     }
-    /// Reads `ranges`, which ascend, from the device to `into`, all at once and past the page cache, if that does not
-    /// have them. Returns where each begins there. `None`: they are to be read in another way, which tells what is
-    /// wrong, and `into` holds anything.
+    /// Reads the ascending `ranges` from the device into `into`, concurrently and bypassing the page cache, if they are
+    /// not cached. Returns where each range begins in `into`. On `None`, the contents of `into` are unspecified, and
+    /// the caller must use another kind of read, which also reports any error.
     fn read_cold(&self, ranges: &[Range<u64>], into: &mut ReadBuffer) -> Option<Vec<usize>> {
         let _ = (ranges, into);
         None
@@ -273,22 +274,22 @@ pub trait File: Send + Sync {
     /// Bytes of the file.
     ///
     /// # Errors
-    /// Of the file system.
+    /// The file system failed.
     fn len(&self) -> io::Result<u64>;
     /// Whether the file has no bytes.
     ///
     /// # Errors
-    /// Of the file system.
+    /// The file system failed.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
     /// Cuts the file off at `bytes`, or lengthens it with zeros.
     ///
     /// # Errors
-    /// Of the file system.
+    /// The file system failed.
     fn truncate(&self, bytes: u64) -> io::Result<()>;
-    /// The file is sealed and will not change again. Returns whether the medium knows by itself where it ends, so that
-    /// it needs no spare.
+    /// Declares that the file is sealed and will not change again. Returns true if the medium itself records where the
+    /// file ends, so that the file needs no spare.
     fn finish(&self) -> bool {
         false
     }

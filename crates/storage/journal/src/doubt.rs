@@ -1,5 +1,6 @@
-//! Tells damage from a torn tail in a file without a footer, more strictly than an open does. An open has to go on,
-//! and cuts what it cannot prove durable. A replica must not: other replicas would be cut with it.
+//! Distinguishes damage from a torn tail in a file without a footer, more strictly than recovery does. Recovery has to
+//! continue, so it truncates what it cannot prove durable. A replica must not do that, because the other replicas would
+//! be truncated to match it.
 
 use std::io;
 
@@ -19,7 +20,7 @@ pub(crate) fn is_tail_doubtful(
     verdict: &Verdict,
 ) -> io::Result<bool> {
     let end = verdict.cut.unwrap_or_else(|| data_end(scan, verdict));
-    // Sealing shortens a file, but leaves more than a block behind the frames.
+    // Sealing shortens a file, but leaves more than a block after the frames.
     if scan.bytes < allocated && scan.footer.is_none() && scan.bytes < block_ceil(end) + BLOCK {
         return Ok(true);
     }
@@ -43,7 +44,7 @@ fn is_rotten(io: &dyn File, flaw: &ScanFlaw, file_bytes: u64) -> io::Result<bool
 /// what it is.
 ///
 /// # Errors
-/// Of the disk.
+/// The disk failed.
 pub fn check_open(disk: &dyn Disk, sequence: u64, written: u64) -> io::Result<Option<String>> {
     let io = disk.open(&file::name(sequence))?;
     let header = match read_header(&*io, io.len()?, sequence)? {
@@ -62,7 +63,7 @@ pub fn check_open(disk: &dyn Disk, sequence: u64, written: u64) -> io::Result<Op
         let is_damage = is_proven || flaw.one_bit || is_rotten(&*io, flaw, until)?;
         Ok(is_damage.then(|| format!("byte {}: {}", flaw.at, flaw.why)))
     };
-    // SUBTLE: a scan may pass a place just before it is written. The second scan finds it written.
+    // SUBTLE: a scan may read a position just before it is written, and see a false flaw. A second scan rules that out.
     let Some(first) = first_damage()? else { return Ok(None) };
     Ok(first_damage()?.filter(|second| *second == first))
 }

@@ -1,5 +1,4 @@
-//! What can go wrong, as facts. Each error says what kind it is; those of mutations also say
-//! whether the mutation happened.
+//! The journal's errors. Each has a kind, and the errors of mutations also say whether the mutation happened.
 
 use std::io;
 use std::sync::Arc;
@@ -17,7 +16,7 @@ pub enum OpenError {
         "the journal directory is in use by another process; stop it or choose another directory"
     )]
     Locked,
-    /// Another journal of this process holds the directory, perhaps only until what it owes is safe.
+    /// Another journal of this process holds the directory, perhaps only until its pending writes are durable.
     #[error("the journal directory is in use by this process; close it there first")]
     Held,
     /// A file was written by a newer release.
@@ -159,7 +158,7 @@ impl AppendError {
 /// Why a durability was not reached.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum FlushError {
-    /// A write or flush failed. The bytes may be on disk or not; only the next open tells.
+    /// A write or flush failed. Only the next open will show whether the bytes are on disk.
     #[error("could not flush the journal: {reason}; reopen it")]
     Poisoned {
         /// The first failure.
@@ -200,7 +199,7 @@ pub enum ReadError {
         file: String,
         /// Byte of the file.
         at: u64,
-        /// What contradicts.
+        /// The inconsistency that was found.
         why: String,
     },
     /// No frame holds the offset, although the caller says it is committed.
@@ -210,7 +209,7 @@ pub enum ReadError {
         stream: StreamId,
         /// The offset asked for.
         offset: Offset,
-        /// Where entries go on, if anywhere.
+        /// The next offset that has an entry, if any.
         next: Option<Offset>,
     },
     /// The disk failed.

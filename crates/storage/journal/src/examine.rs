@@ -1,6 +1,6 @@
-//! What is found in a directory: each file by itself, and how an open tells of all of them. Reads and changes nothing.
+//! Examines each file of a directory by itself, and defines the report of a recovery. Only reads; changes nothing.
 //!
-//! What follows from it is decided in `classify`.
+//! `classify` draws the conclusions.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -56,7 +56,7 @@ pub struct RecoveredStream {
     pub head: Head,
 }
 
-/// A torn tail that was cut: bytes that were never promised to anybody.
+/// A torn tail that was truncated. Its bytes were never acknowledged as durable.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TornTail {
     /// The file.
@@ -76,9 +76,9 @@ pub struct Damage {
     pub at: u64,
     /// Bytes of it.
     pub len: u64,
-    /// The stream and offsets lost, when the frame's header tells.
+    /// The stream and offsets lost, if they are known from the frame's header.
     pub lost: Option<(StreamId, OffsetRange)>,
-    /// What contradicts.
+    /// The inconsistency that was found.
     pub why: String,
 }
 
@@ -89,7 +89,7 @@ pub struct Recovery {
     pub streams: Vec<RecoveredStream>,
     /// The torn tail that was cut, if there was one.
     pub cut: Option<TornTail>,
-    /// All damage known; that found by an earlier open included.
+    /// All known damage, including damage found by an earlier open.
     pub damage: Vec<Damage>,
     /// Files found.
     pub files: usize,
@@ -110,12 +110,12 @@ pub(crate) struct Candidate {
     pub(crate) file: Arc<JournalFile>,
     pub(crate) io: Arc<dyn File>,
     pub(crate) content: Content,
-    /// Its spare's word, where it has no footer although it was sealed.
+    /// The footer from its spare, if the file was sealed but has lost its own footer.
     pub(crate) spare: Option<Footer>,
 }
 
 impl Candidate {
-    /// Journal position below which it proves everything durable.
+    /// The journal position below which this file proves everything durable.
     pub(crate) fn proves(&self) -> u64 {
         match (&self.content, &self.spare) {
             (Content::Sealed(footer), _) | (Content::Scanned(_), Some(footer)) => {
@@ -125,14 +125,14 @@ impl Candidate {
         }
     }
 
-    /// Journal position behind everything in it.
+    /// The journal position after everything in this file.
     pub(crate) fn end(&self) -> u64 {
         let lost = self.spare.as_ref().map_or(0, |spare| spare.data_end);
         self.file.header.base.saturating_add(self.file.disk_bytes().max(lost))
     }
 
-    /// What the first frame says about the file before: its sequence and where its frames end. That of a sealed
-    /// file is read now; only a file without a footer before it asks.
+    /// What the first frame says about the previous file: its sequence number and where its frames end. For a sealed
+    /// file this reads the frame, which is needed only if the previous file has no footer.
     pub(crate) fn follows(&self) -> io::Result<Option<(u64, u64)>> {
         if let Content::Scanned(scan) = &self.content {
             return Ok(scan.frames.first().and_then(|(_, first)| first.file_before()));
@@ -152,7 +152,7 @@ pub(crate) enum Content {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Expected {
     Frames,
-    /// Nothing: the file before it has room left. Then a look is enough (row @H).
+    /// Nothing, because the previous file has room left. Sampling the file is then enough (row @H).
     Unused,
 }
 
@@ -200,8 +200,8 @@ pub(crate) fn examine(
         Ok(Err(_)) => {
             recovery.scanned_files += 1;
             recovery.scanned_bytes += bytes;
-            // PERF: the kernel then fetches it in large pieces, several at once: the end of a file
-            // written directly is in no cache, and most of what is read.
+            // PERF: with this hint the kernel fetches the file in large, concurrent reads. The end of a file that was
+            // written directly is not cached, and makes up most of what is read.
             io.will_read(0..bytes);
             match scan(&*io, header.id, None) {
                 Ok(scan) => Content::Scanned(scan),

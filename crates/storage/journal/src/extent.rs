@@ -1,7 +1,8 @@
-//! How far the journal in a directory goes, told without changing anything, and making that durable: what decides
-//! which copy of a journal is the longest. Also by what a sealed file is known to be the same in two directories.
+//! Finds how far the journal in a directory goes, without changing its contents, and can make that extent durable. This
+//! decides which replica of a journal is the longest. Also defines the seal, which identifies a sealed file across
+//! directories.
 //!
-//! Decides nothing itself: what counts is what [`Journal::open`](crate::Journal::open) would keep.
+//! The extent covers exactly what [`Journal::open`](crate::Journal::open) would keep.
 
 use crate::classify::{Verdict, classify, data_end};
 use crate::disk::{Disk, File};
@@ -17,21 +18,21 @@ use crate::spare;
 /// How far a journal goes.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Extent {
-    /// Behind the last frame that an open would keep. Zero without any.
+    /// The end of the last frame that an open would keep. Zero if there is none.
     pub end: Position,
-    /// Places in the newest files that are damaged. An open keeps what stands behind them.
+    /// Number of damaged ranges in the newest files. An open keeps the data after them.
     pub damaged: usize,
-    /// Behind the last frame found, even if an open would cut it off.
+    /// The end of the last frame found, even if an open would truncate it.
     pub farthest: Position,
     /// The position below which the files prove everything durable.
     pub proven: Position,
     /// The sequence numbers of the newest files, which have no footer.
     pub open: Vec<u64>,
-    /// Those of them that are damaged, or end in a way that no crash explains. They may have lost durable frames.
+    /// The files in `open` that are damaged, or end in a way that no crash explains. They may have lost durable frames.
     pub doubtful: Vec<u64>,
 }
 
-/// What a sealed file, or the spare of one, is known by. Two files with the same seal have the same frames.
+/// Identifies a sealed file, or the spare of one. Two files with the same seal have the same frames.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Seal {
     /// The file's random id.
@@ -42,7 +43,7 @@ pub struct Seal {
     pub crc: u32,
 }
 
-/// How far the journal on `disk` goes. Needs no lock, but nobody may write meanwhile.
+/// How far the journal on `disk` goes. Needs no lock, but the directory must not be written during the call.
 ///
 /// # Errors
 /// As [`Journal::open`](crate::Journal::open), which would fail, too.
@@ -50,8 +51,8 @@ pub fn extent(disk: &dyn Disk) -> Result<Extent, OpenError> {
     Ok(look(disk)?.extent)
 }
 
-/// The same, and makes durable what it counts, as an open does. Otherwise the copy that goes farthest may go less far
-/// when the power is back. Needs the lock.
+/// Like `extent`, but also makes the counted bytes durable, as an open does. Otherwise the longest replica could be
+/// shorter after a power failure. Needs the lock.
 ///
 /// # Errors
 /// As [`extent`]. Then nothing is promised.
@@ -68,7 +69,8 @@ pub fn durable_extent(disk: &dyn Disk) -> Result<Extent, OpenError> {
     Ok(extent)
 }
 
-/// Whether the journal on `disk` certainly has no entry. Needs no lock, but nobody may write meanwhile.
+/// Whether the journal on `disk` certainly has no entry. Needs no lock, but the directory must not be written during
+/// the call.
 ///
 /// # Errors
 /// As [`extent`].
@@ -99,7 +101,7 @@ fn look(disk: &dyn Disk) -> Result<Found, OpenError> {
     let names = disk.list().map_err(OpenError::io("listing the directory"))?;
     let mut sequences: Vec<u64> = names.iter().filter_map(|name| file::sequence(name)).collect();
     sequences.sort_unstable();
-    // Whatever a sealed file has before it was durable, and is never cut.
+    // Start at the newest sealed file. Everything before it was durable, and is never truncated.
     let mut from = sequences.len();
     while from > 0 {
         from -= 1;
@@ -141,7 +143,7 @@ fn look(disk: &dyn Disk) -> Result<Found, OpenError> {
     Ok(Found { extent, candidates, ends })
 }
 
-/// What the files `sequences` say besides their end. Those without a header are not among `candidates`.
+/// The extent of the files `sequences`, except for its `end`. Files without a header are not among `candidates`.
 fn survey(
     sequences: &[u64],
     candidates: &[Candidate],
@@ -167,10 +169,10 @@ fn survey(
     Ok(extent)
 }
 
-/// What the sealed file or spare `name` is known by; `None` for any other file, and for a damaged one.
+/// The seal of the sealed file or spare `name`; `None` for any other file, and for a damaged one.
 ///
 /// # Errors
-/// Of the disk; `NotFound` without such a file.
+/// The disk failed; `NotFound` if there is no such file.
 pub fn seal_of(disk: &dyn Disk, name: &str) -> std::io::Result<Option<Seal>> {
     let io = disk.open(name)?;
     let bytes = io.len()?;

@@ -1,8 +1,8 @@
-//! Fetching the bytes of frames. Recent ones are slices of the write buffer; older ones come from their file, neighbours
-//! in one read. Where many streams are written side by side, those of one lie far apart, and a device is asked for
-//! many at once; if many streams are read, whole sections are.
+//! Fetches the bytes of frames. Recent frames are slices of the write buffer. Older frames come from their file,
+//! adjacent ones in one read. When many streams are interleaved, the frames of one stream are far apart, so many reads
+//! are sent to the device at once. If many streams are being read, whole sections are read instead.
 //!
-//! Checks nothing: that is `read`'s.
+//! This module verifies nothing; `read` does.
 
 use std::io;
 use std::ops::Range;
@@ -22,13 +22,13 @@ use crate::shared::Shared;
 
 /// Frames of one file this far apart are still fetched in one read.
 const GAP_BYTES_MAX: u64 = 64 << 10;
-/// Frames that lie at least this far apart in the mean are read one by one where they are in memory: a call costs
-/// less than copying so much.
+/// Frames in the page cache are read one by one if their average gap is at least this. A system call costs less than
+/// copying the gap.
 const APART_BYTES_MIN: u64 = 4 << 10;
-/// Bytes between frames on a device, in the mean, from which on what lies between is not read with them: it takes as
-/// long for so much as for one more request.
+/// Frames on a device are read without their gaps if the average gap is at least this. Reading that many bytes takes as
+/// long as one more request.
 const SCATTERED_BYTES_MIN: u64 = 16 << 10;
-/// Nor are more than so many bytes read between frames for each byte of them, beyond the blocks that they lie in.
+/// Maximum bytes of gaps to read for each byte of frames, not counting the rest of the blocks that hold the frames.
 const BETWEEN_SHARE_MAX: u64 = 4;
 
 /// How much of each frame a fetch is for.
@@ -62,7 +62,7 @@ pub(crate) struct Fetched {
 }
 
 impl Fetched {
-    /// `bytes` begin with the first of `rows` and have what lies between them in the file, too.
+    /// `bytes` is a contiguous range of the file that starts at the first of `rows` and includes the gaps between them.
     fn together(bytes: Bytes, rows: &[Row], trust: Trust) -> Fetched {
         let places = rows.iter().map(|row| mem(row.at - rows[0].at)).collect();
         Fetched { bytes, places, trust }
@@ -70,7 +70,8 @@ impl Fetched {
 }
 
 impl Shared {
-    /// The frames of the first of `rows`, which are neighbours in a run in `file`: as many as are had at once.
+    /// Fetches the frames of a prefix of `rows`, as many as one operation can get. The rows are consecutive in a run in
+    /// `file`.
     pub(crate) fn fetch_first(
         &self,
         file: &Arc<JournalFile>,
@@ -88,23 +89,24 @@ impl Shared {
 
     /// The byte of `file` at which a read that begins with `row` ends, if it may share sections with others.
     pub(crate) fn end_of_shared_read(&self, file: &JournalFile, row: &Row) -> Option<u64> {
-        // Whatever its size: a stream that has read on behind one large entry would never meet the others again.
+        // This ignores the size of the entry. A stream that read ahead after one large entry would never align with the
+        // others again.
         let section = has_sections(file).then(|| Section::at(row.at))?;
         let is_high = self.handles.demand.lock().is_high(file.header.sequence, section);
         let near = sections::near(file.header.base + row.at);
         (is_high || self.handles.buffers.has_any(&near)).then(|| section.end_of_read())
     }
 
-    /// Those of `rows` that lie in the section of the first, if that is in memory or worth reading.
+    /// Fetches the rows that are in the same section as the first row, if that section is in memory or worth reading.
     fn fetch_from_section(&self, file: &Arc<JournalFile>, rows: &[Row]) -> Option<Fetched> {
         let section = section_of(file, rows.first()?)?;
         let (base, range) = (file.header.base, section.bytes(file.data_end()));
         let buffers = &self.handles.buffers;
         let (demand, sequence) = (&self.handles.demand, file.header.sequence);
-        // Also if it is in memory. Else the next reader would read it whole, though it comes alone.
+        // Charge the demand even if the section is in memory. Otherwise a later, lone reader would read it whole.
         let pay = || demand.lock().pay(sequence, section);
         let bytes = buffers.find(base + range.start).inspect(|_| pay()).or_else(|| {
-            // A longer read would push its own sections out before others come to them.
+            // A longer read would evict its own sections before other readers reach them.
             let is_short = rows.last()?.at < section.end_of_read();
             (is_short && demand.lock().is_high(sequence, section)).then_some(())?;
             buffers.keep(&*self.io(file).ok()?, base, range.clone(), pay)
@@ -116,7 +118,7 @@ impl Shared {
         (!fetched.places.is_empty()).then_some(fetched)
     }
 
-    /// The frames of the first of `rows`, and nothing for other streams.
+    /// Fetches the frames of a prefix of `rows` from the file, without reading ahead for other streams.
     fn fetch_from_file(
         &self,
         file: &Arc<JournalFile>,
@@ -139,8 +141,8 @@ impl Shared {
         Ok(Fetched::together(bytes, near, trust))
     }
 
-    /// What is wanted of the frames of the first of `rows`, and where each begins; `None` where they are not scattered
-    /// over a device, or cannot be had.
+    /// Reads `part` of the frames of a prefix of `rows` from the device. Returns the bytes and the start of each frame
+    /// in them; `None` if the frames are not scattered on a device, or cannot be read.
     fn fetch_scattered(
         &self,
         file: &Arc<JournalFile>,
@@ -154,8 +156,9 @@ impl Shared {
         self.handles.buffers.read_cold(&*self.io(file).ok()?, &ranges)
     }
 
-    /// What is wanted of the first of `rows` and nothing between, and where each begins; `None` where they lie close
-    /// together, and where a device has most of it: one read of all is better there.
+    /// Reads `part` of the frames of a prefix of `rows` from the page cache, without the gaps. Returns the bytes and
+    /// the start of each frame in them. `None` if the frames are close together or mostly not cached: one large read is
+    /// faster then.
     fn read_apart(
         &self,
         file: &Arc<JournalFile>,
@@ -176,14 +179,15 @@ impl Shared {
                 places.push(free);
                 free = end;
             }
-            // A little must not keep much memory from others.
+            // Do not occupy a large buffer for a small result.
             (2 * free >= into.len()).then_some(())
         })?;
         Some((bytes, places))
     }
 }
 
-/// Whether the frame of `row` is had without a wait or a long copy. The pages of a mapped file may be on the device.
+/// Whether the frame of `row` can be read without blocking or a long copy. The pages of a mapped file may be on the
+/// device.
 pub(crate) fn is_at_hand(file: &JournalFile, row: &Row) -> bool {
     const PAYLOAD_BYTES_MAX: u32 = 256 << 10;
     let chunk = file.chunk(mem(row.at / CHUNK as u64));

@@ -1,5 +1,5 @@
-//! Telling people what lives in each file, and so why it is still there. Changes nothing; what a reclaim
-//! does about it is `reclaim`'s.
+//! Reports the live data in each file, which explains why the file is still there. Changes nothing; `reclaim` removes
+//! files.
 
 use std::sync::atomic::Ordering;
 
@@ -8,7 +8,7 @@ use thetis_types::StreamId;
 use crate::journal::Journal;
 use crate::reclaim_policy::{Filling, worth_evacuating};
 
-/// A file of the journal, and what keeps it.
+/// A file of the journal, and the live data that prevents its removal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileUse {
     /// Its name.
@@ -21,9 +21,9 @@ pub struct FileUse {
     pub is_open: bool,
     /// Whether it has fenced-off damage: then it is kept as evidence.
     pub is_damaged: bool,
-    /// Whether so little lives in it that a reclaim copies that out and removes the file.
+    /// Whether it has so little live data that a reclaim copies that data out and removes the file.
     pub goes: bool,
-    /// Who has something there, and how many bytes, most first.
+    /// The streams with live data in the file and their live bytes, largest first.
     pub streams: Vec<(StreamId, u64)>,
 }
 
@@ -46,7 +46,7 @@ impl Journal {
             FileUse {
                 file: file.name(),
                 bytes,
-                // They are estimated; more than there is would look wrong.
+                // Live bytes are an estimate, so cap them at the file's size.
                 live_bytes: live_bytes.min(bytes),
                 is_open: !file.sealed.load(Ordering::Acquire),
                 is_damaged: !file.fences.lock().is_empty(),

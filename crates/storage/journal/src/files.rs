@@ -1,5 +1,5 @@
-//! The journal's files as objects: who they are, the chunks of them still in memory, and a bounded
-//! number of open descriptors.
+//! The in-memory state of the journal's files: their headers, their cached chunks, and a bounded number of open
+//! descriptors.
 
 use std::collections::{HashMap, VecDeque};
 use std::io::{self, Write as _};
@@ -44,7 +44,8 @@ pub(crate) struct JournalFile {
     data_end: AtomicU64,
     /// A footer ends the file.
     pub(crate) sealed: AtomicBool,
-    /// A reclaim has taken it. Locked for as long as the file is being sealed, so that no spare follows its removal.
+    /// Whether the file was reclaimed. Sealing holds this lock throughout, so that no spare is written after the file's
+    /// removal.
     pub(crate) is_reclaimed: Mutex<bool>,
     /// The disk has no room for its footer, and files before it are sealed.
     pub(crate) lacks_room: AtomicBool,
@@ -103,12 +104,12 @@ impl JournalFile {
         self.mapped
     }
 
-    /// Lets go of the mapping once nothing is to be synced through it any more.
+    /// Releases the mapping. Called once nothing more has to be synced through it.
     pub(crate) fn unmap(&self) {
         self.mapping.lock().take();
     }
 
-    /// Has the next read open a sealed file anew.
+    /// Closes the file if it is sealed, so that the next read reopens it.
     pub(crate) fn close_if_sealed(&self) {
         if self.sealed.load(Ordering::Acquire) {
             self.io.lock().take();
@@ -187,12 +188,12 @@ impl JournalFile {
     }
 }
 
-/// Where bytes come from, and so whether their checksum tells anything.
+/// Where bytes come from, which determines whether their checksum must be verified.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Trust {
     /// Our own memory, from which the checksum was computed.
     Memory,
-    /// A device, at some time or other.
+    /// Bytes that may have been read from a device.
     Disk,
 }
 
@@ -205,7 +206,7 @@ impl Trust {
 /// What bounds the memory and descriptors of sealed files.
 #[derive(Default)]
 pub(crate) struct Handles {
-    /// What large reads go to.
+    /// Buffers for large reads.
     pub(crate) buffers: Buffers,
     /// Which sections are worth reading into them.
     pub(crate) demand: Mutex<Demand>,
@@ -270,13 +271,13 @@ impl Handles {
         self.rows.lock().bytes + self.buffers.bytes()
     }
 
-    /// Lets go of them.
+    /// Frees the cached rows and the unused buffers.
     pub(crate) fn drop_caches(&self) {
         *self.rows.lock() = RowCache::default();
         self.buffers.shrink_to(0);
     }
 
-    /// Lets go of the rows of a file that is removed. Else they would stay until younger ones need their room.
+    /// Drops the cached rows of a removed file. Otherwise they would stay until newer rows evict them.
     pub(crate) fn forget_rows(&self, sequence: u64) {
         let mut cache = self.rows.lock();
         let RowCache { rows, order, bytes } = &mut *cache;

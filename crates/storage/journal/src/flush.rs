@@ -1,9 +1,9 @@
-//! Group commit: who flushes, what one flush takes, and who is told when.
+//! Group commit: which thread flushes, what one flush covers, and when waiters are notified.
 //!
-//! There is no flusher that everybody waits for. A caller that finds room for a flush does it
-//! itself and takes along everything appended so far; the others sleep until a flush that covers
-//! them is done, in order. For callbacks, the caller's event loop flushes ([`in_loop`]), or else one of two
-//! threads of our own.
+//! There is no dedicated flusher thread. A caller that is allowed to start a flush becomes its leader and flushes
+//! everything appended so far. The other callers sleep until a flush that covers their appends has completed, in order.
+//! Flushes for callbacks run on the caller's event loop ([`in_loop`]), or else on one of the journal's two flush
+//! threads.
 
 mod callbacks;
 mod in_loop;
@@ -28,18 +28,18 @@ use crate::writer::{Flight, Region, Waiter, Who, Writer};
 /// Who does a flush.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Leader {
-    /// Somebody who waits for this position, and is likely to append again.
+    /// A caller that waits for this position, and is likely to append again.
     Waits(u64),
-    /// A thread of our own.
+    /// One of the journal's threads.
     Serves,
     /// An event loop. It has one flush at a time, so it pads no block for a second one.
     Loop,
 }
 
-/// Who leads the next one.
+/// The leader of the next flush.
 enum Next {
     Sleeper(Arc<Parked>),
-    /// A thread of our own.
+    /// One of the journal's threads.
     Ours,
 }
 
@@ -52,13 +52,13 @@ struct Plan {
     syncs: Vec<Region>,
     /// Position reached when it succeeds.
     end: u64,
-    /// Appends it takes.
+    /// Number of appends that the flush covers.
     appends: usize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum How {
-    /// One durable write; several may run at once. Its flight's number.
+    /// One durable write, with the number of its flight. Several may run at once.
     Direct(u64),
     /// Through the page cache, then sync: the cache holds unwritten bytes.
     Synced,
@@ -96,33 +96,33 @@ impl Writer {
         }
     }
 
-    /// Whether the frames behind `at` are in a mapped file.
+    /// Whether the frames after `at` are in a mapped file.
     pub(crate) fn is_mapped_at(&self, at: u64) -> bool {
         let closing = self.closing.iter().find(|(_, end)| at < *end);
         let file = closing.map(|(file, _)| file);
         file.or(self.active.as_ref().map(|it| &it.file)).is_some_and(|it| it.is_mapped())
     }
 
-    /// Where a sync ends that is to reach `until`. One of files that are not mapped covers all of them anyway.
+    /// Where the next sync towards `until` ends. Only mapped files are synced in steps: other files are synced whole.
     pub(crate) fn step_towards(&self, until: u64) -> u64 {
         if self.is_mapped_at(self.durable) { self.lag.step_towards(until) } else { until }
     }
 
-    /// What a sync must reach for everything before `end` to be durable: also bytes handed before,
-    /// whose chunks may be gone.
+    /// The regions to sync so that everything before `end` is durable. They include bytes handed to the operating
+    /// system earlier, whose chunks may have been evicted.
     pub(crate) fn unsynced(&self, end: u64) -> Vec<Region> {
         self.within(self.durable, end)
     }
 
-    /// Notes that somebody waits for `disk`.
+    /// Records that a caller waits for `disk`, which gives it priority over weaker appends.
     fn put_disk_first(&mut self, now: Duration) {
-        // Files that are written directly hold nothing that was only handed, and need no order.
+        // Priority matters only if there are unsynced bytes in the page cache. Direct writes leave none.
         if self.handed > self.durable {
             self.lag.put_disk_first(now);
         }
     }
 
-    /// Whether somebody flushes.
+    /// Whether a flush is running.
     pub(crate) fn is_flushing(&self) -> bool {
         self.exclusive || !self.flights.is_empty()
     }
@@ -133,8 +133,8 @@ impl Writer {
         let appends = self.gather.began(now);
         if level == Durability::Os || self.handed > self.durable {
             self.exclusive = true;
-            // What was copied into a mapped file is not written: it is there, and the block behind
-            // the end is being filled.
+            // Mapped files need no write: their frames are already in the file, and appends are still filling the last
+            // block.
             let mut regions = self.regions(self.handed);
             regions.retain(|(file, ..)| !file.is_mapped());
             if level == Durability::Os {
@@ -150,7 +150,7 @@ impl Writer {
             let end = if regions.is_empty() { self.step_towards(self.end) } else { self.end };
             return Plan { how: How::Synced, regions, syncs: self.unsynced(end), end, appends };
         }
-        // Where others wait, the next flush should not have to wait for this one.
+        // If there are other waiters, pad the block so that the next flush need not wait for this one.
         if flights_max > 1 && !self.waiters.is_empty() && !self.end.is_multiple_of(BLOCK) {
             self.pad_block();
         }
@@ -202,8 +202,8 @@ impl Writer {
         self.release_closed();
     }
 
-    /// Marks at the end of one file step to the first frame of the next: nothing lies between.
-    /// Where everything before a mapped file is handed, so is what was copied there.
+    /// Moves watermarks from the end of one file to the first frame of the next, because no data lies in between. Once
+    /// `handed` reaches a mapped file, it also covers everything copied into that file.
     pub(crate) fn step_over_borders(&mut self) {
         let closing = self.closing.iter().map(|(file, end)| (file, *end));
         let active = self.active.iter().map(|active| (&active.file, self.end));
@@ -225,8 +225,8 @@ impl Writer {
         }
     }
 
-    /// Takes a thread whose time was up off the queue, unless it was told something meanwhile, and
-    /// waits for nobody any more.
+    /// Removes a thread whose timeout expired from the queue and ends the commit delay. Does nothing if the thread was
+    /// notified in the meantime.
     fn give_up(&mut self, parked: &Arc<Parked>) {
         let is_it =
             |waiter: &Waiter| matches!(&waiter.who, Who::Thread(it) if Arc::ptr_eq(it, parked));
@@ -254,7 +254,7 @@ impl Shared {
 
     fn ask(&self, level: Durability) {
         if self.marks.ask(level) {
-            // Under the lock: the preparer looks and then sleeps under it.
+            // Take the lock so that the wakeup is not lost: the preparer checks and goes to sleep while holding it.
             let _writer = self.writer.lock();
             self.prepare.notify_one();
         }
@@ -266,8 +266,8 @@ impl Shared {
         self.wait_led(at, level, level == Durability::Disk)
     }
 
-    /// [`Shared::wait`] for the journal's own frames. What the next file is made for is for others to
-    /// say: a few of these a minute would have all zeros of each file written to the device.
+    /// [`Shared::wait`] for the journal's own frames. It does not influence how the next file is prepared. Otherwise a
+    /// few such waits a minute would cause every file to be filled with zeros on the device.
     pub(crate) fn wait_unasked(&self, at: u64, level: Durability) -> Result<(), FlushError> {
         self.wait_led(at, level, false)
     }
@@ -282,7 +282,7 @@ impl Shared {
         }
         loop {
             if writer.reached(at, level) {
-                // Led by nobody, perhaps instead of somebody: pass the lead on.
+                // We may have been chosen to lead the next flush, but no longer need it. Choose another waiter.
                 let next = self.pick_leader(&mut writer);
                 drop(writer);
                 self.call(next);
@@ -299,7 +299,7 @@ impl Shared {
                     continue;
                 }
             }
-            // One of those who could flush looks again in time; the last to come needs none.
+            // One waiter sleeps with a timeout to end the commit delay. The last expected append flushes without one.
             let until = held.filter(|_| !std::mem::replace(&mut writer.gather.watched, true));
             let parked = Parked::here(until.is_some());
             let who = Who::Thread(Arc::clone(&parked));
@@ -316,7 +316,7 @@ impl Shared {
         }
     }
 
-    /// How much longer a flush for `level` should be held back for company.
+    /// How much longer a flush for `level` should wait for more appends.
     fn held(&self, writer: &Writer, level: Durability) -> Option<Duration> {
         match level {
             Durability::Disk => writer.gather.held(self.disk.elapsed()),
@@ -324,7 +324,7 @@ impl Shared {
         }
     }
 
-    /// Does one flush: unlocks, writes, locks again, tells those who waited. `may_start` was true.
+    /// Runs one flush: unlocks, writes, locks again and notifies the waiters. `may_start` must have been true.
     pub(crate) fn flush<'a>(
         &'a self,
         mut writer: MutexGuard<'a, Writer>,
@@ -346,14 +346,14 @@ impl Shared {
         writer.finish(&plan, outcome);
         let runs_callbacks = !matches!(leader, Leader::Waits(_));
         let leader = match leader {
-            // It goes on with the next step, and need not be waited for.
+            // This leader continues with the next step instead of appending, so the commit delay does not wait for it.
             Leader::Waits(at) if !writer.reached(at, level) => Leader::Serves,
             leader => leader,
         };
         self.tell(writer, leader, plan.appends);
         let writer = self.writer.lock();
-        // SUBTLE: a thread that waits runs no callbacks. It may wait while it appends, and hold a lock that one needs. They
-        // are left to a thread of our own, or to the one that stops the journal.
+        // SUBTLE: a waiting thread runs no callbacks. It may be in the middle of an append and hold a lock that a
+        // callback needs. They are left to one of the journal's threads, or to the thread that stops the journal.
         if writer.stop || (!runs_callbacks && !writer.ready.is_empty()) {
             self.lead.notify_one();
         }
@@ -378,8 +378,8 @@ impl Shared {
         }
     }
 
-    /// Writes the blocks that hold `[start, stop)` of the file. The part of the last block behind
-    /// `stop` is written as zeros from memory of our own, because appends fill the buffer there.
+    /// Writes the blocks that hold `[start, stop)` of the file. The last block is copied and padded with zeros after
+    /// `stop`, because appends may be filling that part of the buffer.
     fn write(
         &self,
         file: &Arc<JournalFile>,
@@ -407,8 +407,8 @@ impl Shared {
         self.io(file)?.write_shared(&parts, from, promise)
     }
 
-    /// Tells everybody whose time has come, but for callbacks ([`Shared::run_callbacks`]), and somebody to lead
-    /// the next flush. So many appends were made safe.
+    /// Wakes the threads whose wait is over, and the leader of the next flush. Callbacks are only queued for
+    /// [`Shared::run_callbacks`]. `appends` is the number of appends that the flush covered.
     pub(crate) fn tell(&self, mut writer: MutexGuard<'_, Writer>, leader: Leader, appends: usize) {
         let failure = writer.failure();
         let mut wake = Vec::new();
@@ -450,7 +450,7 @@ impl Shared {
         let is_behind = writer.is_behind() && failure.is_none();
         // PERF: not under the lock, see `appended`.
         MutexGuard::unlocked(&mut writer, || {
-            // First the one the device waits for.
+            // Wake the next leader first, to keep the device busy.
             self.call(next);
             for (parked, what) in wake {
                 parked.tell(what);
@@ -467,8 +467,8 @@ impl Shared {
         });
     }
 
-    /// Takes a sleeping thread off the queue to lead the next flush, or one of our own when a
-    /// callback is first. It is to be told.
+    /// Chooses the leader of the next flush: a sleeping thread, which is removed from the queue, or one of the
+    /// journal's threads if a callback is first. The caller must wake the leader.
     fn pick_leader(&self, writer: &mut Writer) -> Option<Next> {
         let max = self.options.flushes_in_flight_max;
         let place = (0..writer.waiters.len()).find(|place| {
@@ -492,7 +492,8 @@ impl Shared {
         }
     }
 
-    /// Leads flushes for callbacks, and follows who appends to mapped files, until the journal stops.
+    /// Until the journal stops: leads flushes for callbacks, and calls `Mapping::follow` for mapped files with new
+    /// appends.
     pub(crate) fn lead(&self) {
         let mut writer = self.writer.lock();
         while !writer.stop {
@@ -520,7 +521,7 @@ impl Shared {
         }
     }
 
-    /// Sleeps until the company that a flush is held back for has come, or its time is up.
+    /// Sleeps until the expected appends have arrived or the commit delay expires.
     fn watch(&self, writer: &mut MutexGuard<'_, Writer>, left: Duration) {
         writer.gather.watched = true;
         let is_over = self.lead.wait_for(writer, left).timed_out();
@@ -528,7 +529,7 @@ impl Shared {
         if is_over {
             writer.gather.give_up();
         }
-        // Threads that came meanwhile sleep without a watch of their own.
+        // Threads that arrived in the meantime sleep without a timeout, so one of them may have to be woken.
         if let Some(next @ Next::Sleeper(_)) = self.pick_leader(writer) {
             MutexGuard::unlocked(writer, || self.call(Some(next)));
         }

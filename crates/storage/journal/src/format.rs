@@ -1,6 +1,6 @@
-//! The journal's bytes on disk: `docs/formats/journal.md` is the text, this module its code.
-//! Encode and decode stand side by side, one submodule a structure. No I/O and no policy here:
-//! what a flaw means (torn, damaged) is decided in `recover`.
+//! The journal's on-disk format, as specified in `docs/formats/journal.md`. Each structure has a submodule that both
+//! encodes and decodes it. There is no I/O and no policy here: `recover` decides whether a flaw is a torn write or
+//! damage.
 
 pub(crate) mod file;
 pub(crate) mod footer;
@@ -13,7 +13,7 @@ pub(crate) const VERSION: u16 = 1;
 /// every device direct I/O is used on, and the page size.
 pub(crate) const BLOCK: u64 = 4096;
 
-/// Why bytes could not be decoded. Three different answers: wait, upgrade, or treat as damage.
+/// Why bytes could not be decoded. Each variant needs a different reaction: wait, upgrade, or treat as damage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Flaw {
     /// The bytes end too early.
@@ -35,7 +35,7 @@ pub enum Flaw {
     Corrupt {
         /// Byte of the structure where the contradiction was seen.
         at: u64,
-        /// What contradicts.
+        /// The inconsistency that was found.
         why: &'static str,
     },
 }
@@ -72,7 +72,7 @@ pub(crate) fn put(bytes: &mut [u8], at: usize, value: &[u8]) {
 }
 
 pub(crate) fn all_zero(bytes: &[u8]) -> bool {
-    // In steps that become vector instructions: recovery looks through whole files with it.
+    // Written so that the compiler vectorises it, because recovery scans whole files with this.
     let (blocks, tail) = bytes.as_chunks::<64>();
     let zero = |block: &[u8; 64]| {
         let (words, _) = block.as_chunks::<8>();

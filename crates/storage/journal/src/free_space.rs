@@ -1,6 +1,6 @@
-//! Full disks that write changed blocks to a new place. There, room in the active file is not enough for an append: on
-//! btrfs a buffered write without free space succeeds, but takes the file system 0.1 to 1.2 s, in which it looks for
-//! some; elsewhere it fails, and that stops the journal. So appends are refused before.
+//! Detects a full copy-on-write file system. There, room in the active file is not enough for an append. On btrfs a
+//! buffered write without free space succeeds, but takes 0.1 to 1.2 s while the file system searches for space. On
+//! others it fails, which stops the journal. So appends are refused before that happens.
 
 use std::io;
 use std::time::Duration;
@@ -10,14 +10,14 @@ use thetis_types::sync::Mutex;
 use crate::disk::Disk;
 use crate::primitive::{AtomicBool, Ordering};
 
-/// How long what the file system said counts. Asking takes it 10 to 40 us.
+/// How long a measurement of free space stays valid. Each one takes 10 to 40 us.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// Whether writes have room.
 pub(crate) struct Room {
-    /// Bytes that must be free. Zero where writes need none: then nothing is ever looked at.
+    /// Bytes that must be free. Zero if writes need no free space, which disables the checks.
     needed: u64,
-    /// When to look again.
+    /// When to check again.
     look_at: Mutex<Duration>,
     is_lacking: AtomicBool,
 }
@@ -28,7 +28,7 @@ impl Room {
         Room { needed: disk.room_to_write(), look_at, is_lacking }
     }
 
-    /// Whether there is too little, as of the last look. Calls `found` when that was now.
+    /// Whether the last check found too little free space. Calls `found` if this call made that check.
     pub(crate) fn is_lacking(&self, disk: &dyn Disk, found: impl FnOnce()) -> bool {
         if self.needed == 0 {
             return false;
@@ -39,7 +39,8 @@ impl Room {
         self.is_lacking.load(Ordering::Relaxed)
     }
 
-    /// Asks how much is free if it is time to, and somebody else does not. Whether that was so, and too little.
+    /// Checks the free space if that is due and no other thread is checking. Returns true if it checked and found too
+    /// little.
     fn look(&self, now: Duration, free_bytes: impl FnOnce() -> io::Result<u64>) -> bool {
         let Some(mut look_at) = self.look_at.try_lock() else { return false };
         if now < *look_at {

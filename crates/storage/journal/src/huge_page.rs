@@ -1,7 +1,7 @@
-//! Memory as large as a huge page, and one wherever the system allows it.
+//! Memory of the size of a huge page, backed by a real huge page where the system allows it.
 //!
-//! PERF: a device moves 1 MiB to or from one piece of physical memory in half the time that it takes for 256 pages.
-//! Figures: `docs/design/journal-io.md#huge-pages`.
+//! PERF: a device transfers 1 MiB of contiguous physical memory in half the time that it takes for 256 separate pages.
+//! Measurements: `docs/design/journal-io.md#huge-pages`.
 #![expect(unsafe_code, reason = "memory with an alignment that no collection gives")]
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
@@ -14,7 +14,7 @@ use rustix::mm::{Advice, MapFlags, ProtFlags, madvise, mmap_anonymous, munmap};
 /// Bytes of the memory, and its alignment.
 pub(crate) const HUGE_PAGE: usize = 2 << 20;
 
-/// The memory. Its bytes hold nothing until they are written.
+/// The memory. Its bytes are uninitialised until they are written.
 pub(crate) struct HugePage(NonNull<u8>);
 
 // SAFETY: the memory has no other owner, and this type neither reads nor writes it; each use of `start` gives its reasons.
@@ -45,11 +45,12 @@ impl HugePage {
     }
 }
 
-/// Memory that a device or a copy writes to; full of zeros at first.
+/// The target buffer of a device read or a copy. Initially zeroed.
 ///
-/// It comes from the system and goes back there. The allocator would keep it, once for each thread that has read.
+/// It is mapped from the system and unmapped on drop. The allocator would retain such memory for each thread that has
+/// read.
 pub struct ReadBuffer {
-    /// Twice as long, so that a huge page lies within.
+    /// Twice the buffer's length, so that it contains an aligned huge page.
     mapping: NonNull<c_void>,
 }
 
@@ -87,7 +88,7 @@ impl Deref for ReadBuffer {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        // SAFETY: within the mapping, which the system has filled, and changed only by whoever borrows it mutably.
+        // SAFETY: within the mapping, which the system has initialised. It changes only through a mutable borrow.
         unsafe { std::slice::from_raw_parts(self.start(), HUGE_PAGE) }
     }
 }
@@ -101,7 +102,7 @@ impl DerefMut for ReadBuffer {
 
 impl Drop for ReadBuffer {
     fn drop(&mut self) {
-        // SAFETY: mapped in `default` with this length, and borrowed by nobody. If it fails, the memory stays.
+        // SAFETY: mapped in `default` with this length, and no longer borrowed. If this fails, the memory is leaked.
         let _ = unsafe { munmap(self.mapping.as_ptr(), 2 * HUGE_PAGE) };
     }
 }

@@ -1,5 +1,5 @@
-//! Where the entries of each stream are. Derived from the frames, in memory; sealed files keep
-//! their part in a footer and lend it back row by row.
+//! The in-memory index of each stream's entries, derived from the frames. Sealed files keep their rows in a footer,
+//! from which they are read on demand.
 //!
 //! Owns the order of runs and what is live. Does no I/O.
 
@@ -25,11 +25,11 @@ pub(crate) struct Streams(RwLock<ById>);
 
 type ById = HashMap<StreamId, Arc<Stream>, IdHashes>;
 
-/// All streams while a journal is opened, and nobody else asks for them.
+/// Exclusive access to all streams, while the journal is being opened.
 pub(crate) struct Filling<'a>(RwLockWriteGuard<'a, ById>);
 
 impl Filling<'_> {
-    /// Makes room for so many more.
+    /// Reserves capacity for `count` more streams.
     pub(crate) fn reserve(&mut self, count: usize) {
         self.0.reserve(count);
     }
@@ -69,23 +69,23 @@ pub(crate) struct Run {
 /// where one is a relocated copy, and copies are equal.
 #[derive(Default)]
 pub(crate) struct Index {
-    /// The last one carries the head; it is there as long as the stream.
+    /// The last run carries the head, so it is kept for as long as the stream exists.
     pub(crate) runs: Vec<Run>,
     /// Offsets below are dead.
     pub(crate) trim: Offset,
     rare: Option<Box<Rare>>,
 }
 
-/// What most streams have nothing of. There may be very many that do nothing.
+/// Fields that most streams do not need. They are boxed because there may be very many idle streams.
 #[derive(Default)]
 pub(crate) struct Rare {
-    /// Copies that are not yet durable, so nobody reads them and nothing is deleted on their account.
+    /// Copies that are not yet durable. Reads do not use them, and their originals must not be deleted yet.
     pub(crate) moving: Vec<Run>,
     /// The stream is deleted: everything is dead.
     pub(crate) discarded: bool,
-    /// Some file holds entries that another run stands for, so that `runs` does not list them.
+    /// Some file holds duplicates of entries in another run. `runs` does not list those duplicates.
     pub(crate) shadowed: bool,
-    /// The newest durable trim mark, and the file it stands in.
+    /// The newest durable trim mark, and the sequence number of its file.
     pub(crate) mark: Option<(Offset, u64)>,
     /// A trim offset, and what its rows say of the bytes before it.
     pub(crate) measured: Option<(Offset, (u64, u64))>,
@@ -113,7 +113,7 @@ impl Streams {
         all
     }
 
-    /// Forgets streams that have neither entries nor a holder.
+    /// Removes the streams that have no entries and no other reference.
     pub(crate) fn forget_empty(&self) {
         self.0.write().retain(|_, stream| {
             Arc::strong_count(stream) > 1 || {
@@ -148,7 +148,7 @@ impl Run {
         }
     }
 
-    /// Takes the entry in when it continues the run.
+    /// Adds the entry if it continues the run. Returns whether it did.
     pub(crate) fn extend(&mut self, file: &JournalFile, header: &FrameHeader, at: u64) -> bool {
         let record = &mut self.record;
         let continues = self.file.header.sequence == file.header.sequence
@@ -172,7 +172,7 @@ impl Run {
         HeadVersion(self.record.first_version.0 + u64::from(self.record.rows) - 1)
     }
 
-    /// Bytes its frames take in the file, about: padding is taken at its mean.
+    /// Approximate bytes of its frames in the file, assuming average padding.
     pub(crate) fn file_bytes(&self) -> u64 {
         let rows = u64::from(self.record.rows);
         self.record.bytes + rows * frame_bytes(4)
@@ -189,7 +189,7 @@ fn row(header: &FrameHeader, at: u64) -> Row {
     }
 }
 
-/// Adds an entry to the last run of `runs`, or begins one behind it.
+/// Adds an entry to the last run of `runs`, or starts a new run after it.
 pub(crate) fn push_entry(
     runs: &mut Vec<Run>,
     file: &Arc<JournalFile>,
@@ -242,13 +242,13 @@ impl Index {
         })
     }
 
-    /// Takes in a run of a sealed file, at an open.
+    /// Adds a run of a sealed file during recovery.
     pub(crate) fn found_run(&mut self, file: &Arc<JournalFile>, record: &RunRecord) {
         let run = Run { file: Arc::clone(file), record: *record, rows: Rows::Footer };
         push_run(&mut self.runs, run);
     }
 
-    /// Takes in a frame of a scanned file, at an open. Originals and copies stay apart.
+    /// Adds a frame of a scanned file during recovery. Originals and copies are kept in separate lists.
     pub(crate) fn found_frame(&mut self, file: &Arc<JournalFile>, header: &FrameHeader, at: u64) {
         let runs = match header.kind {
             Kind::Relocated => &mut self.rare_mut().moving,
@@ -263,7 +263,7 @@ impl Index {
         ends_there(&self.runs) || ends_there(&self.rare().moving)
     }
 
-    /// Takes in copies, which are durable now, puts all runs in order and drops what adds nothing.
+    /// Merges the copies, which are durable now, into `runs`. Sorts the runs and drops redundant ones.
     pub(crate) fn settle(&mut self) {
         if let Some(rare) = &mut self.rare {
             self.runs.append(&mut rare.moving);
@@ -271,8 +271,8 @@ impl Index {
         if self.runs.len() < 2 {
             return;
         }
-        // Where a copy and its original begin alike, the original comes first; the longer one
-        // wins between copies.
+        // If a copy and its original start at the same offset, the original comes first. Among copies, the longer one
+        // wins.
         self.runs.sort_by_key(|run| {
             let record = &run.record;
             let end = std::cmp::Reverse(record.end);
@@ -313,12 +313,12 @@ impl Index {
         }
     }
 
-    /// Where the stream goes on when the owner's word about dead offsets reaches above its end.
+    /// If the trim offset is past the stream's end, returns it: the next append starts there.
     pub(crate) fn jump(&self) -> Option<Offset> {
         self.runs.last().filter(|last| last.record.end < self.trim).map(|_| self.trim)
     }
 
-    /// The owner's word that the stream is deleted: all offsets are dead.
+    /// Marks the stream as deleted: all offsets are dead.
     pub(crate) fn discard(&mut self) {
         if let Some(head) = self.head() {
             self.trim = self.trim.max(head.end);
@@ -334,7 +334,7 @@ impl Index {
                 || self.runs.last().is_some_and(|last| last.record.end == run.record.end))
     }
 
-    /// Live bytes of a run, about: rows are taken to be equally long.
+    /// Approximate live bytes of a run, assuming that its entries are equally long.
     pub(crate) fn live_bytes(&self, run: &Run) -> u64 {
         if !self.is_live(run) {
             return 0;

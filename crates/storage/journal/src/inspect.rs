@@ -75,7 +75,7 @@ pub struct FrameInfo {
 /// The journal files on `disk`, in order.
 ///
 /// # Errors
-/// Of the disk; a file that cannot be understood is listed, not an error.
+/// The disk failed. A file that cannot be decoded is listed, and is not an error.
 pub fn files(disk: &dyn Disk) -> io::Result<Vec<FileInfo>> {
     let mut sequences: Vec<u64> = disk.list()?.iter().filter_map(|it| file::sequence(it)).collect();
     sequences.sort_unstable();
@@ -145,7 +145,7 @@ pub fn frames(disk: &dyn Disk, sequence: u64) -> io::Result<Vec<FrameInfo>> {
 /// The payload of the frame at byte `at` of a file, unchecked when `header` was found damaged.
 ///
 /// # Errors
-/// Of the disk; `UnexpectedEof` when the file ends before.
+/// The disk failed; `UnexpectedEof` when the file ends too early.
 pub fn payload(
     disk: &dyn Disk,
     sequence: u64,

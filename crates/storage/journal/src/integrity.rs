@@ -27,7 +27,7 @@ pub struct SealedFile {
     pub id: u64,
     /// The checksum that ends its footer.
     pub crc: u32,
-    /// The position behind its last frame.
+    /// The position after its last frame.
     pub end: Position,
 }
 
@@ -69,7 +69,7 @@ impl SealedFile {
     /// The sealed file that the spare `name` describes; `None` if the spare is missing or damaged.
     ///
     /// # Errors
-    /// Of the disk.
+    /// The disk failed.
     pub fn from_spare(disk: &dyn Disk, name: &str) -> io::Result<Option<SealedFile>> {
         let read = || {
             let io = disk.open(name)?;
@@ -84,11 +84,11 @@ impl SealedFile {
         read().or_else(|error| if is_damage(&error) { Ok(None) } else { Err(error) })
     }
 
-    /// The journal file with this sequence number, if it has its header and footer. Makes the footer durable: the sealing
-    /// may not have got that far.
+    /// The journal file with this sequence number, if it has its header and footer. Also syncs the file, because
+    /// sealing may have stopped before the footer was durable.
     ///
     /// # Errors
-    /// Of the disk.
+    /// The disk failed.
     pub fn from_footer(disk: &dyn Disk, sequence: u64) -> io::Result<Option<SealedFile>> {
         let read = || {
             let io = disk.open(&file::name(sequence))?;
@@ -105,7 +105,8 @@ impl SealedFile {
         Ok(Some(sealed))
     }
 
-    /// The sealed file with this header, taking the checksum that it ends with now. A check finds out if that is wrong.
+    /// The sealed file with this header, and with the checksum currently at its end. A later check detects a wrong
+    /// checksum.
     pub(crate) fn as_it_ends(
         disk: &dyn Disk,
         header: &FileHeader,
@@ -126,7 +127,7 @@ impl SealedFile {
     /// The bytes of the file's spare; `None` unless the file on `disk` has its header and footer.
     ///
     /// # Errors
-    /// Of the disk.
+    /// The disk failed.
     pub fn spare_bytes(&self, disk: &dyn Disk) -> io::Result<Option<Vec<u8>>> {
         let Ok(found) = self.identify(disk.open(&self.name())?)? else { return Ok(None) };
         spare::encode(&found.file.header, &*found.io).map(Some)
@@ -147,7 +148,7 @@ impl SealedFile {
     /// Checks whether the file `name` has these contents.
     ///
     /// # Errors
-    /// Those of the disk that say nothing about the file, such as a lack of descriptors.
+    /// Disk errors that do not indicate damage to the file, such as a lack of descriptors.
     pub fn check(&self, disk: &dyn Disk, name: &str, depth: Depth) -> io::Result<Integrity> {
         let mut is_identified = false;
         let outcome = disk.open(name).and_then(|io| {

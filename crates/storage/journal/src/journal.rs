@@ -31,8 +31,8 @@ use crate::writer::{Then, Writer};
 /// Smallest file: the header block, a pad and a block of frames.
 const FILE_BYTES_MIN: u64 = 16 << 10;
 
-/// A place in the journal: after everything appended before it. Grows with each append, across
-/// opens too; says nothing about a stream.
+/// A position in the journal, after everything appended before it. It grows with each append, also across reopens, and
+/// is unrelated to the offsets of any stream.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Position(pub u64);
 
@@ -57,14 +57,14 @@ pub struct Append<'a> {
     pub entry: &'a Entry,
 }
 
-/// Figures of a journal at one moment.
+/// A snapshot of a journal's metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
     /// Files in use, the active one included.
     pub files: usize,
     /// Bytes of them on disk.
     pub file_bytes: u64,
-    /// Bytes of frames that are live, about.
+    /// Approximate bytes of live frames.
     pub live_bytes: u64,
     /// Streams known.
     pub streams: usize,
@@ -78,7 +78,7 @@ pub struct Stats {
     pub unsealed_files: usize,
     /// Bytes of the files that regrouping has written since open.
     pub regrouped_bytes: u64,
-    /// Live bytes in the files that were due for regrouping at its last look.
+    /// Live bytes in the files that were due for regrouping at the last check.
     pub regroup_due_bytes: u64,
     /// The failure that stopped the journal.
     pub poisoned: Option<String>,
@@ -92,14 +92,14 @@ pub enum Refusal {
         /// What the system said.
         reason: Arc<str>,
     },
-    /// A flush failed. Only another open helps.
+    /// A flush failed. The journal must be reopened.
     Poisoned {
         /// What failed.
         reason: Arc<str>,
     },
 }
 
-/// Ends the threads with the last handle.
+/// Stops the threads when the last handle is dropped.
 struct Threads {
     shared: Arc<Shared>,
     handles: Mutex<Vec<JoinHandle<()>>>,
@@ -184,8 +184,8 @@ impl Journal {
         Log { journal: self.clone(), stream: self.shared.streams.get_or_create(stream) }
     }
 
-    /// Blocks until everything before `at` has reached `level`. The caller that finds room for a
-    /// flush does it, for everybody.
+    /// Blocks until everything before `at` has reached `level`. If a flush can start, the calling thread runs it on
+    /// behalf of all waiters.
     ///
     /// # Errors
     /// [`FlushError`] when a flush failed or the journal was closed; the bytes may be on disk.
@@ -199,31 +199,31 @@ impl Journal {
         self.shared.is_reached(at.0, level)
     }
 
-    /// Calls `then` once everything before `at` has reached `level`, or never can: at once when
-    /// that is so already, otherwise from another thread. Callbacks run one at a time in the order
-    /// of the calls; they must not block.
+    /// Calls `then` once everything before `at` has reached `level`, or has failed to. If the result is already known,
+    /// the call is immediate; otherwise it comes from another thread. Callbacks run one at a time in the order of the
+    /// calls; they must not block.
     pub fn when(&self, at: Position, level: Durability, then: Then) {
         self.shared.when(at.0, level, then);
     }
 
-    /// Returns at once unless the device is far behind what is appended; then lets appends through at its
-    /// pace, and where that is not enough, waits for it. Appends that are to reach less than `disk` are
-    /// also let through at its pace while others wait for `disk`.
+    /// Applies backpressure. Returns at once unless the device lags far behind the appends. In that case it throttles
+    /// appends to the speed of the device, and blocks if that is not enough. Appends with a level weaker than `disk`
+    /// are also throttled while other callers wait for `disk`.
     ///
-    /// [`crate::Log::append`] does so itself, as for `disk`, with no lock of the journal held. Whoever holds
-    /// a lock that others need while it appends does so before it takes the lock. Those who pass together may
+    /// [`crate::Log::append`] calls this itself, with level `disk` and without holding a lock of the journal. A caller
+    /// that appends under a contended lock of its own should call this before taking that lock. Concurrent callers may
     /// exceed the limits by one append each.
     ///
     /// # Errors
-    /// [`AppendError::Behind`] after [`crate::Options::behind_wait_max`]; those of an append to a
-    /// journal that is stopped or closed.
+    /// [`AppendError::Behind`] after [`crate::Options::behind_wait_max`], or the error that an append gets from a
+    /// stopped or closed journal.
     pub fn keep_pace(&self, level: Durability) -> Result<(), AppendError> {
         self.shared.keep_pace(level)
     }
 
-    /// Calls `listener` whenever a [`Journal::reclaim`] is worth its cost, perhaps several times before the next one
-    /// begins: after so many bytes written, and when the disk has little room left, also at once. It MUST return at
-    /// once and call nothing of the journal. It takes the place of the one before.
+    /// Calls `listener` whenever a [`Journal::reclaim`] is worth its cost: after a certain number of bytes were
+    /// written, and also immediately if the disk is nearly full. It may be called several times before the next reclaim
+    /// begins. The listener MUST return at once and not call the journal. It replaces the previous listener.
     pub fn when_worth_reclaiming(&self, listener: impl Fn() + Send + Sync + 'static) {
         self.shared.garbage.listen(Arc::new(listener), &*self.shared.disk);
     }
@@ -234,8 +234,8 @@ impl Journal {
         self.shared.io_path.clone()
     }
 
-    /// Why appends are refused, or will be as soon as the file in use is full. A look is also another try to make the
-    /// next file where room for it was lacking.
+    /// Why appends are refused, or will be as soon as the active file is full. If the disk had no space for the next
+    /// file and now has, this call also retries creating that file.
     #[must_use]
     pub fn refusal(&self) -> Option<Refusal> {
         let writer = self.shared.writer.lock();
@@ -252,7 +252,7 @@ impl Journal {
         Some(Refusal::Full { reason })
     }
 
-    /// Figures of this moment. Walks all streams.
+    /// The current metrics. Iterates over all streams.
     #[must_use]
     pub fn stats(&self) -> Stats {
         let mut stats = Stats::default();
@@ -304,8 +304,8 @@ impl Journal {
         self.shared.flush_times.snapshot()
     }
 
-    /// Has a close that comes soon take less time: no more files are prepared unless an append waits for one, and those
-    /// that were are removed. Appends go on. Returns when that is done, or a step of it takes longer than `patience`.
+    /// Speeds up an upcoming close: removes the prepared files, and prepares no more unless an append waits for one.
+    /// Appends continue. Returns when that is done, or when one step of it takes longer than `patience`.
     pub fn wind_down(&self, patience: Duration) {
         let shared = &self.shared;
         shared.marks.close();
@@ -321,11 +321,11 @@ impl Journal {
         }
     }
 
-    /// Flushes everything, seals the file with its footer and gives the directory free. Reads go
-    /// on working; appends are refused. Closing again does nothing.
+    /// Flushes everything, seals the active file with its footer and unlocks the directory. Reads continue to work;
+    /// appends are refused. Closing again does nothing.
     ///
     /// # Errors
-    /// [`FlushError`] when not everything could be flushed. The directory is given free anyway.
+    /// [`FlushError`] when not everything could be flushed. The directory is unlocked anyway.
     pub fn close(&self) -> Result<(), FlushError> {
         let shared = &self.shared;
         let mut writer = shared.writer.lock();
@@ -353,7 +353,7 @@ impl Journal {
             }
         }
         for file in unused {
-            // Left behind, it would be removed by the next open.
+            // If this fails, the next open removes the file.
             let _ = shared.disk.remove(&file.name());
         }
         let _publishing = shared.regrouping.publishing.lock();
@@ -362,8 +362,8 @@ impl Journal {
     }
 }
 
-/// The first file to append to, made for `disk` because nobody has asked yet; `None` on a full
-/// disk.
+/// Creates the first file to append to. It is prepared for `disk`, because no level has been requested yet. `None` on a
+/// full disk.
 fn first_file(
     disk: &dyn Disk,
     options: &Options,
@@ -426,7 +426,7 @@ impl Threads {
         for condvar in [&self.shared.prepared, &self.shared.seal] {
             condvar.notify_all();
         }
-        // Nobody will lead any more: tell those who wait for callbacks.
+        // No more flushes will start, so complete the waiting callbacks now.
         self.shared.tell(writer, Leader::Serves, 0);
         drop(self.shared.run_callbacks(self.shared.writer.lock()));
         let me = thread::current().id();
@@ -436,7 +436,7 @@ impl Threads {
                 let _ = handle.join();
             }
         }
-        // What a caller still flushes for itself has callbacks too, and it may not run them.
+        // A flush that a caller is still running may complete callbacks, which that caller must not run.
         let mut writer = self.shared.writer.lock();
         while writer.is_flushing() {
             self.shared.lead.wait(&mut writer);

@@ -1,5 +1,6 @@
-//! Where the frames of entries lie, and reading them from a replica of the journal that is not open. A replica has the same
-//! files and no index. The checksum of a frame covers the id of its file and its position, so no other bytes pass for it.
+//! Locates the frames of entries, and reads them from a replica of the journal that is not open. A replica has the same
+//! files but no index. A frame's checksum covers the id of its file and its position, so other bytes cannot be mistaken
+//! for it.
 
 use std::io;
 
@@ -72,7 +73,7 @@ impl FrameList {
     /// The entries of `stream` in these frames on `disk`, verified.
     ///
     /// # Errors
-    /// Of the disk, and `InvalidData` for a frame that is damaged or has not arrived yet.
+    /// The disk failed; `InvalidData` for a frame that is damaged or has not arrived yet.
     pub fn read(&self, disk: &dyn Disk, stream: StreamId) -> io::Result<Vec<StoredEntry>> {
         let io = disk.open(&file::name(self.sequence))?;
         let is_near = |one: &FramePlace, next: &FramePlace| {

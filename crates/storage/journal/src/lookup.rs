@@ -1,5 +1,5 @@
-//! Questions about times, sizes and epochs that the index of a stream answers. Each reads the rows of a few runs at most,
-//! however long the stream is, and no frame.
+//! Queries about times, sizes and epochs, served from the index of a stream. However long the stream is, each query
+//! reads the rows of at most a few runs, and no frames.
 
 use std::cmp::Reverse;
 
@@ -25,7 +25,7 @@ pub struct EntrySummary {
 }
 
 impl EntrySummary {
-    /// The offset behind its last record.
+    /// The offset after its last record.
     #[must_use]
     pub fn end(&self) -> Offset {
         self.base_offset.plus(self.record_count.into())
@@ -97,7 +97,8 @@ impl Log {
         let runs = within(&index.runs[index.seek(from)..], until);
         let mut runs = Vec::from_iter(runs.map(|run| view(run, from, usize::MAX)));
         drop(index);
-        // The latest entry of a run at an edge may lie outside.
+        // A run's largest timestamp is only an upper bound: at either end of the range, that entry may be outside the
+        // range.
         runs.sort_by_key(|run| Reverse(run.record.max_timestamp));
         let mut best = None;
         for run in runs {
@@ -143,7 +144,7 @@ impl Log {
             (_, Some((at, bytes))) if at == offset => return Ok(bytes),
             (Some(run), _) => view(run, offset, usize::MAX),
         };
-        // Every measurement of a stream's size begins at its trim offset.
+        // Cache the result for the trim offset, because every measurement of a stream's size begins there.
         let is_asked_again = offset == index.trim && matches!(run.rows, Rows::Footer);
         drop(index);
         let end = run.record.bytes_before + run.record.bytes;
@@ -159,7 +160,7 @@ impl Log {
     }
 }
 
-/// Those of `runs` that begin before `until`.
+/// The runs that begin before `until`.
 fn within(runs: &[Run], until: Offset) -> impl Iterator<Item = &Run> {
     runs.iter().take_while(move |run| run.record.first < until)
 }

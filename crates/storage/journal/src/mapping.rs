@@ -1,12 +1,12 @@
-//! A file of the journal as memory: what is copied there is with the operating system at once, so
-//! it survives the process without a call and without a wake-up.
+//! A memory-mapped journal file. Bytes copied into it reach the operating system at once, so they survive a process
+//! crash without a system call or a thread wakeup.
 //!
-//! Owns the mapping and hands it out window by window, each once. Who writes into a window and who
-//! may read it is `chunk`'s to say. Why appends go this way: `docs/design/journal-io.md`.
+//! This module owns the mapping and hands out each window of it once. `chunk` controls who writes and reads a window.
+//! For the rationale, see `docs/design/journal-io.md`.
 //!
-//! SUBTLE: a page of a file that was cut off, or that the device cannot give back, ends the process
-//! with SIGBUS when it is touched. Hence a file is never cut below its frames while it is mapped,
-//! its space is allocated before, and its pages are made present shortly before an append gets there.
+//! SUBTLE: touching a page that was truncated away, or that the device cannot read, kills the process with SIGBUS.
+//! Hence a mapped file is never truncated below its frames, its space is allocated in advance, and its pages are
+//! prefaulted shortly before an append reaches them.
 #![expect(unsafe_code, reason = "memory of the operating system, mapped and unmapped by hand")]
 
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
@@ -22,12 +22,12 @@ use rustix::mm::{Advice, MapFlags, MsyncFlags, ProtFlags};
 
 /// Alignment of memory of our own, as pages have it.
 const ALIGN: usize = 4096;
-/// Bytes behind the last written one whose pages are present: what a fast writer fills while the thread that makes
-/// them present is not running.
+/// How far past the last written byte pages are prefaulted. This covers what a fast writer fills while the prefaulting
+/// thread is not running.
 const PRESENT_BYTES: usize = 16 << 20;
-/// Bytes made present in one call, so that it does not hold the address space for long.
+/// Bytes prefaulted in one call, so that the call does not lock the address space for long.
 const POPULATE_STEP: usize = 1 << 20;
-/// Most bytes synced in one call; who syncs goes in smaller steps where frames allow it (`background_flush`).
+/// Maximum bytes synced in one call. Callers use smaller steps where frames allow it (`background_flush`).
 const SYNC_STEP: usize = 32 << 20;
 
 /// The first bytes of a file, as memory.
@@ -36,11 +36,11 @@ pub struct Mapping {
     bytes: usize,
     /// Where the next window begins.
     next: AtomicUsize,
-    /// Bytes from the beginning that are written and never change again.
+    /// Length of the prefix that is written and never changes again.
     written: AtomicUsize,
-    /// Bytes from the beginning whose pages were made present.
+    /// Length of the prefix whose pages were prefaulted.
     present: AtomicUsize,
-    /// Bytes from the beginning whose pages were let go of.
+    /// Length of the prefix whose pages were released.
     gone: AtomicUsize,
     kind: Kind,
 }
@@ -49,22 +49,22 @@ pub struct Mapping {
 enum Kind {
     /// Pages of a file.
     File,
-    /// Memory that only plays a file.
+    /// Heap memory that simulates a file.
     Heap,
 }
 
-// SAFETY: the memory is valid until the drop and is touched only through windows, each handed out
-// once, whose holder keeps the rules of `chunk`, and through `written_bytes`.
+// SAFETY: the memory is valid until the drop. It is accessed only through `written_from` and through windows. Each
+// window is handed out once, and its holder follows the rules of `chunk`.
 unsafe impl Send for Mapping {}
 // SAFETY: as above.
 unsafe impl Sync for Mapping {}
 
 impl Mapping {
-    /// Maps the first `bytes` bytes of `file`, which has them, and makes the first pages present and
-    /// writable; [`Mapping::follow`] does the others.
+    /// Maps the first `bytes` bytes of `file`, which must be at least that long, and prefaults the first pages for
+    /// writing. [`Mapping::follow`] prefaults the others.
     ///
     /// # Errors
-    /// Of the kernel, one that does not know how to make pages present included.
+    /// Any error from the kernel, including a lack of support for prefaulting.
     pub(crate) fn of_file(file: &fs::File, bytes: usize) -> io::Result<Mapping> {
         let prot = ProtFlags::READ | ProtFlags::WRITE;
         let null = std::ptr::null_mut();
@@ -76,12 +76,12 @@ impl Mapping {
         Ok(mapping)
     }
 
-    /// Follows whoever writes to `files`, the last one of which is still written to: makes its next pages present, and
-    /// lets go of those that are written. They stay in the page cache, come back when they are touched, and do not count
-    /// as memory of the process.
+    /// Keeps the pages of `files` in step with the writer. Prefaults the next pages of the last file, which is still
+    /// being written, and releases the written pages of all files. Released pages stay in the page cache and return
+    /// when touched, but do not count as memory of the process.
     pub(crate) fn follow(files: Vec<Arc<Mapping>>) {
         if let Some(last) = files.last() {
-            // Without it, an append meets the page fault.
+            // If this fails, an append takes the page fault instead.
             let _ = last.make_present();
         }
         files.iter().for_each(|file| file.let_go());
@@ -113,12 +113,12 @@ impl Mapping {
         }
     }
 
-    /// Whether the pages of a file before byte `until` were let go of.
+    /// Whether the pages of a file before byte `until` were released.
     pub(crate) fn has_let_go(&self, until: usize) -> bool {
         self.kind == Kind::File && self.gone.load(Ordering::Relaxed) >= until
     }
 
-    /// Memory that plays a file whose contents are `contents`, for simulation.
+    /// A heap-backed mapping that starts with `contents`, for simulation.
     pub(crate) fn playing(contents: &[u8]) -> Mapping {
         let layout = layout(contents.len());
         // SAFETY: the layout has a size above zero.
@@ -136,8 +136,8 @@ impl Mapping {
         Mapping { memory, bytes, next, written, present, gone, kind }
     }
 
-    /// The next window of at most `bytes` bytes: its memory, the byte of the file it begins at,
-    /// and its length. `None` behind the last. No byte is ever in two windows.
+    /// The next window of at most `bytes` bytes: its memory, its offset in the file, and its length. `None` after the
+    /// last one. No byte is ever in two windows.
     pub(crate) fn next_window(&self, bytes: usize) -> Option<(NonNull<u8>, usize, usize)> {
         let at = self.next.fetch_add(bytes, Ordering::Relaxed);
         let left = self.bytes.checked_sub(at).filter(|left| *left > 0)?;
@@ -155,12 +155,11 @@ impl Mapping {
     pub(crate) fn written_from(&self, from: usize) -> &[u8] {
         let written = self.written.load(Ordering::Acquire).min(self.bytes);
         let from = from.min(written);
-        // SAFETY: inside the mapping, and below the mark, so nobody writes there any more.
+        // SAFETY: inside the mapping, and below the mark, so no thread writes there any more.
         unsafe { std::slice::from_raw_parts(self.memory.as_ptr().add(from), written - from) }
     }
 
-    /// Has the kernel begin to write the whole pages of `range` to the device, and does not wait. What goes wrong
-    /// is told by [`Mapping::sync`].
+    /// Starts writeback of the whole pages of `range`, without waiting. Errors are reported later by [`Mapping::sync`].
     pub(crate) fn begin_sync(&self, file: &fs::File, range: Range<usize>) {
         let (from, until) = (range.start.next_multiple_of(ALIGN), range.end - range.end % ALIGN);
         if self.kind == Kind::Heap || from >= until {
@@ -176,12 +175,12 @@ impl Mapping {
 
     /// Makes the pages that hold `range` durable.
     ///
-    /// PERF: the kernel protects each mapped page it writes, and tells every processor so, one
-    /// interrupt a page: a third of all time at 600 MB/s. Pages no longer mapped need none, and
-    /// whole pages behind the end are read at most; so they are let go of first, all in one.
+    /// PERF: the kernel write-protects each mapped page that it writes back, at the cost of one interrupt to every
+    /// processor per page. That took a third of all time at 600 MB/s. Unmapped pages need no interrupt, and whole pages
+    /// before the end are never written again, so they are released first, in one call.
     ///
     /// # Errors
-    /// Of the device; then nothing in the range may be taken for durable.
+    /// An error of the device. Nothing in the range may then be considered durable.
     pub(crate) fn sync(&self, range: Range<usize>) -> io::Result<()> {
         if self.kind == Kind::Heap {
             return Ok(());

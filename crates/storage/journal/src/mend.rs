@@ -1,4 +1,5 @@
-//! Mends a file in place from its replicas: header, frames and footer, each from wherever it passes its checksum.
+//! Repairs a file in place from its replicas. Each header, frame and footer comes from any replica where its checksum
+//! passes.
 //!
 //! Only verified bytes are written, and only where the file differs from them. So a crash or an error in the middle
 //! leaves the file no worse than it was.
@@ -19,7 +20,7 @@ use crate::sources::{LocalSource, Sources};
 /// Bytes that are collected for one write.
 const WRITE_BYTES: usize = 1 << 20;
 
-/// The result of mending a file.
+/// The result of repairing a file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Mended {
     /// Bytes written.
@@ -35,10 +36,10 @@ pub struct Mended {
 }
 
 impl SealedFile {
-    /// Gives `target` the contents of this file, as far as it and `others` have them. They are durable afterwards.
+    /// Restores this file's contents in `target`, as far as `target` and `others` have them, and makes them durable.
     ///
     /// # Errors
-    /// Of writing to `target`.
+    /// Writing to `target` failed.
     pub fn mend(&self, target: &Arc<dyn File>, others: Vec<Box<dyn Source>>) -> io::Result<Mended> {
         let mut mender = Mender::new(target, others);
         let Some(header) = mender.header(self.sequence, Some(self.id))? else {
@@ -63,7 +64,7 @@ impl SealedFile {
             };
         }
         if let Some(footer) = footer {
-            // CRASH: the footer comes last, because a quick check takes a file that has one for complete.
+            // CRASH: write the footer last, because a quick check assumes that a file with a footer is complete.
             mender.sync()?;
             let gap = from.min(data_end);
             mender.put(gap, &vec![0; mem(footer.at - gap)])?;
@@ -80,14 +81,14 @@ impl SealedFile {
     }
 }
 
-/// Gives `target`, the file `sequence` that has no footer, every frame that it and its replicas have. Nobody may write
-/// to any of them meanwhile.
+/// Restores every frame that any replica has in `target`, the file `sequence`, which has no footer. Neither `target`
+/// nor its replicas may be written during the call.
 ///
 /// The replicas in `current` followed the same leader as `target`. Those in `stale` may have frames that a later leader
 /// cut off, so they are used only below `proven`, a position that is known to have been durable.
 ///
 /// # Errors
-/// Of writing to `target`.
+/// Writing to `target` failed.
 pub fn mend_open(
     target: &Arc<dyn File>,
     sequence: u64,
@@ -122,7 +123,7 @@ struct FoundFooter {
     at: u64,
     bytes: Vec<u8>,
     fences: Vec<Fence>,
-    /// Rows that no replica has are as they were in the local file.
+    /// Whether all rows were found. Rows that no replica has are left as they were in the local file.
     has_all_rows: bool,
 }
 
@@ -142,7 +143,7 @@ impl<'a> Mender<'a> {
         Mender { target: &**target, sources, pending: Vec::new(), pending_at: 0, mended }
     }
 
-    /// Has the file contain `bytes` at `at`.
+    /// Ensures that the file contains `bytes` at `at`. Writes only if it does not already.
     fn put(&mut self, at: u64, bytes: &[u8]) -> io::Result<()> {
         if bytes.is_empty() || self.sources.local(at, bytes.len() as u64) == bytes {
             return Ok(());
@@ -186,7 +187,7 @@ impl<'a> Mender<'a> {
         Ok(Some(header))
     }
 
-    /// Mends the frame that follows byte `from`. Returns its header, and whether its payload was found too.
+    /// Repairs the frame that follows byte `from`. Returns its header, and whether its payload was found too.
     fn frame(&mut self, id: u64, from: u64) -> io::Result<Option<(FrameHeader, bool)>> {
         let at = frame_at(from);
         let decode = |bytes: &[u8]| FrameHeader::decode(bytes, Salt { file: id, at }).ok();
@@ -212,7 +213,7 @@ impl<'a> Mender<'a> {
         Ok(Some((header, true)))
     }
 
-    /// The first place behind `lost` and before `until` at which any replica has a frame.
+    /// The first offset after `lost` and before `until` at which any replica has a frame.
     fn next_frame(&mut self, id: u64, lost: u64, until: u64) -> Option<u64> {
         let mut from = lost + 8;
         while from < until {

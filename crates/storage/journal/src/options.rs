@@ -7,21 +7,21 @@ use crate::disk::IoChoice;
 /// How a journal is to work. The defaults suit a server.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Bytes of a file. Larger files mean fewer footers; smaller ones are given back sooner.
+    /// Size of a file in bytes. Larger files mean fewer footers; smaller ones are reclaimed sooner.
     pub file_bytes: u64,
-    /// Bytes of the first file after an open, unless `file_bytes` is less. An open waits until so many zeros are written;
-    /// the first appends are faster with more.
+    /// Size of the first file after an open, capped at `file_bytes`. The open waits until the file is filled with
+    /// zeros, but a larger file makes the first appends faster.
     pub first_file_bytes: u64,
-    /// The longest that appended bytes wait for a flush when nobody asks for `disk`.
+    /// Maximum time that appended bytes wait for a flush when no caller requests `disk`.
     pub os_flush_interval: Duration,
-    /// Direct flushes running at once; more of them keep writers that wait for each other from
-    /// falling into two groups, at the price of padding.
+    /// Maximum number of concurrent direct flushes. More than one keeps writers from splitting into two groups that
+    /// wait for each other, at the cost of padding.
     pub flushes_in_flight_max: usize,
     /// Bytes of recently written frames kept in memory for readers, and the most that may be
     /// appended but not yet handed to the operating system; appends wait beyond that.
     pub tail_cache_bytes: u64,
-    /// The most bytes appended and not durable: what a loss of power may take at `os`. Appends wait
-    /// beyond that, for [`Options::behind_wait_max`], and are slowed down from three quarters of it on.
+    /// Maximum bytes that are appended but not durable, which is what a power loss can lose at level `os`. Appends are
+    /// throttled above three quarters of this limit. Above the limit they wait, for up to [`Options::behind_wait_max`].
     pub unflushed_bytes_max: u64,
     /// The longest that an append waits for a device that is behind; then it is refused with
     /// [`crate::AppendError::Behind`].

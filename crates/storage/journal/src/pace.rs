@@ -1,4 +1,4 @@
-//! Keeps a copy to a rate, counting the time that the copying itself takes.
+//! Limits the rate of a copy, taking into account the time that the copying itself takes.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use thetis_types::thread;
 
 use crate::disk::Disk;
 
-/// Time that a copy may make up for after it was slower than its rate, as while it checked a file.
+/// Maximum time that a copy may make up after it fell behind its rate, for example while it verified a file.
 const MADE_UP_MAX: Duration = Duration::from_secs(1);
 
 /// The rate of one copy.
@@ -17,7 +17,7 @@ pub struct Pace {
 }
 
 impl Pace {
-    /// Of a copy that begins now.
+    /// The pace of a copy that begins now.
     pub fn new(disk: &dyn Disk, bytes_per_second: u64) -> Pace {
         Pace { bytes_per_second: bytes_per_second.max(1), due: disk.elapsed() }
     }

@@ -1,5 +1,5 @@
-//! A thread that sleeps until it is told what to do, or for a time. Knows nothing of flushes; `tests/journal/orderings.rs`
-//! walks through every order of it.
+//! Parks a thread until it is notified or a timeout expires. Independent of flushes. `tests/journal/orderings.rs`
+//! checks every interleaving.
 
 use std::time::Duration;
 
@@ -7,13 +7,13 @@ use crate::primitive::{Arc, AtomicU8, Ordering, Thread, park, thread};
 
 const SLEEP: u8 = 0;
 
-/// What a sleeper is told.
+/// Why a parked thread is woken.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub(crate) enum Told {
-    /// What it waits for is so.
+    /// The position that it waits for has been reached.
     Reached = 1,
-    /// Look again: lead a flush, or learn of a failure.
+    /// It must check the state again: to lead a flush, or to see a failure.
     Look = 2,
 }
 
@@ -21,12 +21,12 @@ pub(crate) enum Told {
 pub(crate) struct Parked {
     thread: Thread,
     told: AtomicU8,
-    /// Sleeps for a time only.
+    /// Whether it sleeps with a timeout.
     watches: bool,
 }
 
 impl Parked {
-    /// The calling thread, not told anything.
+    /// A handle for the calling thread, not yet notified.
     pub(crate) fn here(watches: bool) -> Arc<Parked> {
         Arc::new(Parked { thread: thread::current(), told: AtomicU8::new(SLEEP), watches })
     }
@@ -35,14 +35,14 @@ impl Parked {
         self.watches
     }
 
-    /// Tells the thread and wakes it. What was written before is seen by it.
+    /// Notifies and wakes the thread. All earlier writes are visible to it.
     pub(crate) fn tell(&self, what: Told) {
         self.told.store(what as u8, Ordering::Release);
         self.thread.unpark();
     }
 
-    /// Sleeps until told, or for `most`; then it was told nothing, unless in that very moment.
-    /// Called by the thread itself.
+    /// Sleeps until notified, or for at most `most`. Returns `None` on a timeout, although a notification may arrive at
+    /// the same moment. Only the parked thread itself may call this.
     pub(crate) fn sleep(&self, most: Option<Duration>) -> Option<Told> {
         let mut is_over = false;
         loop {
@@ -52,7 +52,7 @@ impl Parked {
                 reached if reached == Told::Reached as u8 => return Some(Told::Reached),
                 _ => return Some(Told::Look),
             }
-            // Awake too early is as right: a time is the longest.
+            // A spurious wakeup counts as a timeout. That is allowed, because `most` is only an upper bound.
             is_over = most.is_some();
         }
     }

@@ -1,7 +1,7 @@
 //! Making the next file before the one in use is full, so that no append waits for it.
 //!
-//! The preparer has a thread of its own, and so has the sealer (`seal`): an append may wait for a file while it holds
-//! its stream, and the sealer takes streams. One thread for both could wait for itself.
+//! The preparer and the sealer (`seal`) have separate threads. An append may wait for a file while it holds its
+//! stream's lock, and the sealer takes those locks, so a single thread could deadlock.
 
 use std::io::{self, IoSlice};
 use std::panic::resume_unwind;
@@ -19,16 +19,16 @@ use crate::shared::Shared;
 use crate::watermarks::{Marks, Use};
 use crate::writer::{Next, Writer, file_bytes_for};
 
-/// Bytes of a flush, in the mean, from which on files are not written ahead.
+/// Average flush size from which new files are no longer filled with zeros.
 const LARGE_FLUSH: u64 = 64 << 10;
 
-/// How long the first flushes are looked at before a file is made for them.
+/// How long to observe the first flushes before choosing how to prepare a file.
 const LOOK: Duration = Duration::from_millis(2);
 
-/// How many times as large as the one in use a file written directly is at most.
+/// A file for direct writes is at most this many times as large as the active file.
 const GROWTH_MAX: u64 = 4;
 
-/// Makes an empty file that is durably there under its own name.
+/// Creates an empty file, durably and under its final name.
 ///
 /// CRASH(@I): before the rename it has a temporary name and is never read. CRASH(@H): after it,
 /// it has a header and no frames, and is removed at the next open.
@@ -67,7 +67,7 @@ pub(crate) fn prepare(
     match fill() {
         Ok(file) => Ok(file),
         Err(error) => {
-            // Half a file must not keep the room that its successor will need.
+            // Remove the partial file, so that its space is free for the next attempt.
             let _ = disk.remove(&temporary);
             let _ = disk.remove(&name);
             Err(error)
@@ -75,11 +75,11 @@ pub(crate) fn prepare(
     }
 }
 
-/// How fast a file is prepared: as fast as the one before it fills, so that the device is left to
-/// flushes while there is time.
+/// Paces the preparation of a file to the rate at which the active file fills. This leaves the device to flushes while
+/// there is time.
 pub(crate) struct Pace<'a> {
     marks: &'a Marks,
-    /// What was durable when the preparing began, and bytes that fit into the active file then.
+    /// The durable position, and the free bytes of the active file, when the preparation began.
     durable: u64,
     room: u64,
 }
@@ -92,8 +92,8 @@ impl Pace<'_> {
 
     /// Bytes to write at once when `done` of `all` are written.
     ///
-    /// PERF: a flush waits for the write the device is at: 0.9 ms behind 1 MiB. Yet between flushes
-    /// the small ones make 300 MB/s and the large ones 1 GB/s.
+    /// PERF: a flush has to wait for the write in progress, which takes 0.9 ms for 1 MiB. But between flushes, small
+    /// writes reach only 300 MB/s and large ones 1 GB/s.
     fn step(&self, done: u64, all: u64) -> u64 {
         const SMALL: u64 = 128 << 10;
         const LARGE: u64 = 1 << 20;
@@ -118,7 +118,8 @@ fn write_zeros(io: &dyn File, until: u64, promise: Promise, pace: &Pace<'_>) -> 
 }
 
 impl Shared {
-    /// Closes files if descriptors are scarce. The sealer may be many files behind, and each of them holds two.
+    /// Closes files if descriptors are scarce. Many files may be waiting for the sealer, and each holds two
+    /// descriptors.
     fn free_descriptors(&self, unsealed: Vec<Arc<JournalFile>>) {
         if self.disk.lacks_descriptors() {
             unsealed.into_iter().for_each(|file| Handles::close_unsealed(&file));
@@ -144,7 +145,7 @@ impl Shared {
             if writer.stop {
                 return;
             }
-            // Not before something was asked for: then it is known what the file is for.
+            // Wait until a durability level was requested, because that determines how to prepare the file.
             let (Some(bytes), Some(made_for), false) =
                 (writer.wanted(), self.marks.used(), writer.closed)
             else {
@@ -159,8 +160,8 @@ impl Shared {
                 continue;
             }
             let made_for = match made_for {
-                // PERF: where files fill as fast as the device takes them, zeros made durable would halve
-                // that, and the few who wait for `disk` wait for the others' bytes anyway.
+                // PERF: if files fill as fast as the device can write, syncing the zeros would halve the throughput.
+                // The few waiters for `disk` have to wait for the other writers' bytes anyway.
                 Use::Both if writer.ahead > 1 => Use::Weaker,
                 Use::Disk if is_in_bulk(&writer, before) => Use::Bulk,
                 asked => asked,
@@ -181,7 +182,7 @@ impl Shared {
             drop(writer);
             self.free_descriptors(unsealed);
             let prepare = |header| prepare(&*self.disk, header, made_for, &pace);
-            // PERF: half of what one takes is waiting for the device, so several are made side by side.
+            // PERF: preparing a file spends half its time waiting for the device, so several are prepared in parallel.
             thread::scope(|scope| {
                 let start = |header| {
                     let thread = thread::Builder::new().name("journal-prepare".into());
@@ -200,15 +201,15 @@ impl Shared {
         }
     }
 
-    /// Gives a prepared file, or the reason why there is none, to those who append; `is_asked` says whether one
-    /// of them waited for it when it was begun. Files come in the order of their sequence.
+    /// Passes a prepared file, or the error, to the appending threads. `is_asked` says whether an append was already
+    /// waiting when the preparation began. Files arrive in sequence order.
     fn hand_over(&self, outcome: io::Result<JournalFile>, is_asked: bool) {
         let mut writer = self.writer.lock();
         let full = outcome.as_ref().err().filter(|error| is_full(error));
         writer.full = full.map(|error| error.to_string().into());
         let is_full = writer.full.is_some();
         writer.next = match outcome {
-            // Whoever waits for a larger one says so again.
+            // An append that needs a larger file will request one again.
             Ok(file) => {
                 let is_needed = is_asked || !self.marks.is_closing();
                 match is_needed {
@@ -217,7 +218,7 @@ impl Shared {
                 }
                 Next::Idle
             }
-            // Whoever asked since may have made room before: that is another try.
+            // A request arrived during this attempt, perhaps after space was freed. Try again for it.
             Err(_) if !is_asked && matches!(writer.next, Next::Wanted(_)) => return,
             Err(error) => {
                 tracing::warn!(%error, "could not prepare a journal file");
@@ -234,8 +235,8 @@ impl Shared {
     /// The header of the next file, which has room for frames of `bytes` bytes.
     fn next_header(&self, writer: &mut Writer, bytes: u64, made_for: Use) -> FileHeader {
         let usual = match &writer.active {
-            // PERF: the zeros go to the device while the file in use fills, and flushes wait behind
-            // them. The first file is small.
+            // PERF: the zeros are written while the active file fills, and they delay its flushes. The first file is
+            // small, so sizes grow gradually.
             Some(active) if made_for.is_direct() => {
                 self.options.file_bytes.min(active.file.header.bytes.saturating_mul(GROWTH_MAX))
             }
@@ -254,7 +255,7 @@ impl Shared {
     }
 }
 
-/// Whether flushes are large since so many had begun and the last of them ended there. Those under way count as well.
+/// Whether the flushes since the given flush count and position were large on average. Includes flushes in progress.
 fn is_in_bulk(writer: &Writer, (flushes, taken): (u64, u64)) -> bool {
     let flushes = writer.flushes - flushes;
     flushes > 0 && writer.taken - taken >= flushes * LARGE_FLUSH

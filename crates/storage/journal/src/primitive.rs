@@ -1,5 +1,5 @@
-//! What the small concurrent pieces (`watermarks`, `parked`) are made of. The test `orderings` compiles
-//! those pieces again with the primitives of a model checker in place of these.
+//! The concurrency primitives that `watermarks` and `parked` use. The test `orderings` compiles those modules again
+//! with the primitives of a model checker in place of these.
 
 pub(crate) use std::sync::Arc;
 pub(crate) use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! Tells the log how far a long recovery is. Owns no decision: whoever recovers counts here.
+//! Logs the progress of a long recovery. The recovery code updates the counters; this module only reports them.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use thetis_types::sync::{Condvar, Mutex};
 use thetis_types::thread;
 
-/// A recovery that takes longer than this tells so, and again each time as much has passed.
+/// A recovery logs its progress at this interval.
 const EVERY: Duration = Duration::from_secs(1);
 
 /// How far a recovery is.
@@ -31,7 +31,7 @@ impl Drop for Ends<'_> {
     }
 }
 
-/// Does `work`, and tells the log every second how far it is. `tell` does the telling.
+/// Runs `work`, and calls `tell` with its progress once per `every`.
 pub(crate) fn telling<T>(
     tell: impl Fn(&Progress) + Sync,
     every: Duration,
@@ -49,13 +49,13 @@ pub(crate) fn telling<T>(
                 }
             }
         };
-        // Without a thread to tell, nobody is told.
+        // If the thread cannot be started, no progress is reported.
         let _ = thread::Builder::new().name("journal-progress".into()).spawn_scoped(scope, teller);
         work(&progress)
     })
 }
 
-/// [`telling`] the log.
+/// [`telling`], with the progress written to the log.
 pub(crate) fn logging<T>(work: impl FnOnce(&Progress) -> T) -> T {
     let tell = |progress: &Progress| {
         let files = progress.files.load(Ordering::Relaxed);

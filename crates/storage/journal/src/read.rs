@@ -21,13 +21,13 @@ use crate::journal::Log;
 use crate::sections::{self, Section, Want};
 use crate::sources::{LocalSource, Sources};
 
-/// Frames that are touched before the first of them is checked.
+/// Number of frames that are prefetched into the CPU cache before the first of them is checked.
 const TOUCHED: usize = 16;
 
 /// Rows copied out of the lock at once (128 KiB); a longer read goes on with the next ones.
 const ROWS_MAX: usize = 4096;
 
-/// A read of less looks an entry up, and is not followed by others.
+/// A smaller read is treated as a lookup of one entry, not as part of a sequential read.
 const ONGOING_BYTES_MIN: usize = 16 << 10;
 
 /// What the header of a stored entry says.
@@ -49,7 +49,7 @@ pub struct EntryHeader {
     pub payload_bytes: u32,
 }
 
-/// Where a stored entry lies, for people.
+/// The location of a stored entry, for diagnostics.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct EntryPlace {
     /// The file.
@@ -60,21 +60,21 @@ pub struct EntryPlace {
     pub range: OffsetRange,
     /// Whether it survives loss of power.
     pub durable: bool,
-    /// Its frame's word: checksum of the payload, and whether it is a relocated copy; `None` when
-    /// the bytes are damaged.
+    /// From the frame's header: the checksum of the payload, and whether it is a relocated copy. `None` when the bytes
+    /// are damaged.
     pub sound: Option<(u32, bool)>,
 }
 
 /// Rows of a run, in order.
 pub(crate) enum SeenRows {
-    /// Those that a reader asked for.
+    /// The rows that a reader requested.
     Memory(Vec<Row>),
-    /// All of them.
+    /// All rows of the run.
     Sealed(Arc<SealedRows>),
 }
 
 impl SeenRows {
-    /// Those with an offset in `[from, until)`.
+    /// The rows with an offset in `[from, until)`.
     pub(crate) fn within(&self, from: Offset, until: Offset) -> impl Iterator<Item = Row> {
         let places = match self {
             SeenRows::Memory(rows) => seek(rows, from)..rows.len(),
@@ -112,8 +112,8 @@ impl Log {
     /// caller vouches for: no entry that reaches above it is returned. Empty when `from >= until`.
     ///
     /// # Errors
-    /// [`ReadError`] when the first entry cannot be had. When a later one cannot, those before it
-    /// are returned, and the next read tells.
+    /// [`ReadError`] when the first entry cannot be read. If a later entry cannot be read, the entries before it are
+    /// returned, and the next read reports the error.
     pub fn read(
         &self,
         from: Offset,
@@ -121,7 +121,7 @@ impl Log {
         bytes_max: usize,
     ) -> Result<Vec<StoredEntry>, ReadError> {
         match self.read_once(from, until, bytes_max) {
-            // A file evacuated between finding the entry and opening the file: its copy is known.
+            // The file was evacuated after we found the entry and before we opened it. The index now has the copy.
             Err(ReadError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
                 self.read_once(from, until, bytes_max)
             }
@@ -129,7 +129,7 @@ impl Log {
         }
     }
 
-    /// Whether a read from `from` on finds a small entry first, and it and all later ones in the write buffer.
+    /// Whether the entry at `from` is small, and the write buffer holds that entry and all later ones.
     #[must_use]
     pub fn is_at_hand(&self, from: Offset) -> bool {
         let index = self.stream.index.lock();
@@ -171,8 +171,8 @@ impl Log {
         Ok(entries)
     }
 
-    /// A hint: the stream is about to be read from `from` on. Where that is so for many streams in the same files, they share
-    /// large reads. May read the index of a file.
+    /// Hints that the stream is about to be read from `from` on. If many streams in the same files give this hint, they
+    /// share large reads. May read the index of a file.
     pub fn will_read(&self, from: Offset) {
         if let Some(want) = self.want(from) {
             let shared = &self.journal.shared;
@@ -180,7 +180,7 @@ impl Log {
         }
     }
 
-    /// What a read from `from` on wants of sections; `None` if it has no use for them.
+    /// The section that a read at `from` needs; `None` if that read would not use sections.
     fn want(&self, from: Offset) -> Option<Want> {
         let index = self.stream.index.lock();
         let run = index.runs.get(index.seek(from)).filter(|run| has_sections(&run.file))?;
@@ -196,8 +196,8 @@ impl Log {
     /// The headers of the entries covering `[from, until)`, at most `max` of them.
     ///
     /// # Errors
-    /// [`ReadError`]; unlike [`Log::read`] also when only a later header cannot be had, because
-    /// a search for an attempt must not end early.
+    /// [`ReadError`] if any header cannot be read. Unlike [`Log::read`] this returns no partial result, because a
+    /// search for an attempt must not end early.
     pub fn headers(
         &self,
         from: Offset,
@@ -282,7 +282,7 @@ impl Log {
         Ok(SeenRows::Sealed(Arc::new(rows)))
     }
 
-    /// The replicas of a file of which a read has failed; `None` if it has no others.
+    /// The replicas of a file, for use after a local read failed; `None` if there are no other replicas.
     fn replicas(&self, file: &JournalFile) -> Option<Sources> {
         let disk = &*self.journal.shared.disk;
         let others = disk.report_damage(&file.name());
@@ -295,7 +295,8 @@ impl Log {
         Some(Sources::new(LocalSource::open(disk, &file.name()), others))
     }
 
-    /// Records are not called damaged while a replica may have them: a reader could skip them.
+    /// Turns `error` into an I/O error if an unreachable replica may have the records. A reader might skip records that
+    /// are reported as damaged.
     fn unless_unasked(&self, file: &Arc<JournalFile>, of: &Sources, error: ReadError) -> ReadError {
         // A missing file may have been evacuated, and then the read is repeated.
         let is_missing = matches!(&error, ReadError::Io { source, .. } if source.kind() == io::ErrorKind::NotFound);
@@ -330,7 +331,7 @@ impl Log {
                         let bytes = budget.bytes.saturating_sub(bytes);
                         view_within(run, next, Budget { entries, bytes, ..budget })
                     }
-                    // Committed by the caller's word, yet not here: said, never passed over.
+                    // The caller says that this offset is committed, but it is not here. Report the gap; never skip it.
                     _ if planned.is_empty() => return Err(missing(&self.stream.id, &index, next)),
                     _ => break,
                 }
@@ -361,8 +362,8 @@ impl Log {
         Ok(planned)
     }
 
-    /// Fetches the frames of `rows`, which are neighbours in a run in `file`, and hands each to
-    /// `take` once it is checked. Those that the local file has lost come from its replicas.
+    /// Fetches the frames of `rows`, which are consecutive in a run in `file`, and passes each to `take` once it is
+    /// verified. Frames that the local file has lost come from its replicas.
     pub(crate) fn fetch(
         &self,
         file: &Arc<JournalFile>,
@@ -375,7 +376,7 @@ impl Log {
             take(header, payload).inspect(|()| taken += 1)
         });
         let Err(error) = fetched else { return Ok(()) };
-        // The file may be mended, or give better bytes the next time.
+        // Drop the cached bytes: the file may be repaired, or the next read may return correct data.
         self.journal.shared.handles.buffers.forget(&file.positions());
         let Some(mut sources) = self.replicas(file) else { return Err(error) };
         for row in &rows[taken..] {
@@ -475,10 +476,10 @@ impl Log {
     }
 }
 
-/// Reads the beginning of the frames at `places` in `bytes`.
+/// Reads the first bytes of the frames at `places` in `bytes`, to load them into the CPU cache.
 ///
-/// PERF: frames of one stream lie apart in memory where many streams are written. One after the other, the processor
-/// would wait for each; of reads that need nothing of one another, many are under way at once.
+/// PERF: when many streams are written, the frames of one stream are far apart in memory. Processing them in turn would
+/// stall on a cache miss for each frame, whereas these independent loads overlap.
 fn touch(bytes: &[u8], places: &[usize]) {
     const LINE: usize = 64;
     const LINES: usize = 4;

@@ -1,17 +1,17 @@
-//! Giving space back: files in which nothing is live are removed; mostly dead ones are evacuated
-//! first. What is live is the owner's word (`trim`, `discard`), never a guess of this module.
+//! Reclaims space: removes files without live data, and files that are mostly dead after evacuating their live entries.
+//! Only the stream's owner decides what is live (`trim`, `discard`); this module never guesses.
 //!
-//! Order, and what a crash between two steps leaves:
+//! The steps in order, and what a crash after each leaves:
 //!
 //! 1. Live entries of the file are appended again as copies; trim marks are appended where the
 //!    file's absence would look like a hole. (Crash: copies and originals both there, row @N.)
 //! 2. Both are made durable. (Crash: the same.)
-//! 3. The index goes over to the copies, and forgets the dead runs.
+//! 3. The index switches to the copies, and drops the dead runs.
 //! 4. The file is removed and the directory synced. (Crash before the sync: the file may be back,
 //!    row @N, or its dead entries are; the next reclaim removes it again.)
 //!
-//! On a full disk nothing can be appended. Then files go that need neither copy nor mark, and among them
-//! the one that waits for room for its footer: without it no file could be given back any more.
+//! On a full disk nothing can be appended, so only files that need neither a copy nor a mark are removed. That includes
+//! a file that is waiting for room for its footer, which would otherwise block all further reclaims.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io::ErrorKind;
@@ -41,7 +41,7 @@ pub struct ReclaimReport {
     pub removed_files: usize,
     /// Their bytes.
     pub freed_bytes: u64,
-    /// Entries copied out of files before.
+    /// Entries copied out of files before their removal.
     pub relocated_entries: u64,
     /// Payload bytes of them.
     pub relocated_bytes: u64,
@@ -57,20 +57,20 @@ struct Contents {
 }
 
 impl Journal {
-    /// Removes full files in which nothing is live, after copying out what little is live in
-    /// mostly dead ones. One call at a time; safe beside appends and reads. Files with fenced-off
-    /// damage are kept as evidence. Also gives back the memory that reads have left.
+    /// Removes full files without live data, after copying the few live entries out of mostly dead ones. One call runs
+    /// at a time, concurrently with appends and reads. Files with fenced-off damage are kept as evidence. Also frees
+    /// the memory that reads have left.
     ///
     /// # Errors
-    /// [`ReclaimError`]; what was removed before stays removed, nothing live is lost. A later call
-    /// goes on.
+    /// [`ReclaimError`]. Files already removed stay removed, and nothing live is lost. A later call continues the work.
     pub fn reclaim(&self) -> Result<ReclaimReport, ReclaimError> {
         self.shared.handles.buffers.shrink();
         self.shared.handles.demand.lock().forget_old(self.shared.disk.elapsed());
         self.reclaim_files(true)
     }
 
-    /// Removes only the files that need neither copy nor mark, for a medium on which an append would wait without end.
+    /// Removes only the files that need neither a copy nor a mark. For a medium on which an append could block
+    /// indefinitely.
     ///
     /// # Errors
     /// As [`Journal::reclaim`].
@@ -83,10 +83,11 @@ impl Journal {
         let Unfinished { going, evacuated, held } = &mut *unfinished;
         let mut report = ReclaimReport::default();
         let copied_bytes_max = self.shared.garbage.begin_reclaim();
-        // A file that is still there, or may be back, could stand before a hole that the next ones leave.
+        // Finish earlier removals first. A file that still exists, or could reappear, might precede a hole that this
+        // reclaim leaves.
         self.remove(going, Vec::new(), &mut report)?;
-        // SUBTLE: sealed before their runs are listed. A file sealed later, while others are
-        // evacuated into it, holds copies that the list does not know, and would look dead.
+        // SUBTLE: choose the sealed files before listing their runs. A file that is sealed later, while others are
+        // evacuated into it, holds copies that are not in the list, and would look dead.
         let sealed = |file: &&Arc<JournalFile>| {
             file.sealed.load(Ordering::Acquire) || file.lacks_room.load(Ordering::Acquire)
         };
@@ -131,7 +132,8 @@ impl Journal {
             }
             Some(Err(error)) => return Err(error),
         }
-        // Runs hold their file, and a file that is open keeps its space although its name is gone.
+        // Drop the runs of removed files. Runs keep their file open, and an open file keeps its space after it is
+        // unlinked.
         let files = self.shared.files.read();
         evacuated.retain(|sequence, _| files.contains_key(sequence));
         drop(files);
@@ -139,11 +141,12 @@ impl Journal {
         if report.removed_files > 0 {
             self.shared.made_room();
         }
-        // With room made, a later call does the rest.
+        // If some space was freed, a full disk is no error: a later call does the rest.
         full.filter(|_| report.removed_files == 0).map_or(Ok(report), Err)
     }
 
-    /// What is in those of `files` that have nothing live or are worth evacuating, and the sequence numbers of the latter.
+    /// The contents of the files that have no live data or are worth evacuating, and the sequence numbers of the
+    /// latter.
     fn going_or_worth_evacuating(
         &self,
         mut files: Vec<Arc<JournalFile>>,
@@ -180,7 +183,7 @@ impl Journal {
         for stream in self.shared.streams.all() {
             let index = stream.index.lock();
             for run in index.runs.iter().filter(|run| is_wanted(run.file.header.sequence)) {
-                // The rows stay behind: a sealed file has them in its footer.
+                // Do not copy the rows: a sealed file has them in its footer.
                 let run = view(run, run.record.end, 0);
                 let sequence = run.file.header.sequence;
                 by_file.entry(sequence).or_default().push((Arc::clone(&stream), run));
@@ -199,7 +202,7 @@ impl Journal {
     ) -> Result<bool, ReclaimError> {
         let readable = self.copy_runs(runs, report);
         if readable.is_err() {
-            // What was copied so far is nobody's: its file may be removed like any dead one.
+            // Abandon the copies made so far. Their file can be removed like any other dead file.
             for (stream, _) in runs {
                 stream.index.lock().rare_mut().moving.clear();
             }
@@ -251,7 +254,7 @@ impl Journal {
         let rows: Vec<Row> = rows.within(Offset(0), Offset(u64::MAX)).collect();
         let trim = stream.index.lock().trim;
         let live = rows.partition_point(|row| row.end() <= trim);
-        // All dead, yet live: the last entry carries the head.
+        // Even if all entries are trimmed, the last one is live, because it carries the head.
         let live = live.min(rows.len().saturating_sub(1));
         let sum =
             |rows: &[Row]| -> u64 { rows.iter().map(|row| u64::from(row.payload_bytes)).sum() };
@@ -291,8 +294,8 @@ impl Journal {
         Ok(last)
     }
 
-    /// Writes trim marks for streams that keep dead entries elsewhere: without the mark, the next
-    /// open could not tell the removed ones between them from lost ones.
+    /// Writes trim marks for streams that still have dead entries in other files. Without a mark, the next open could
+    /// not distinguish the gap that the removal leaves from lost entries.
     fn mark_trims(&self, victims: &[Victim]) -> Result<(), ReclaimError> {
         let mut last = None;
         let mut marks = Vec::new();
@@ -311,15 +314,15 @@ impl Journal {
                 let trim = index.trim;
                 let outside = index.runs.iter().take_while(|run| run.record.first < trim);
                 let outside = outside.filter(|run| !gone(run.file.header.sequence)).count();
-                // As listed before: those of evacuated files are out of the index by now, but
-                // the files may be back after a crash.
+                // Use the earlier listing. The runs of evacuated files have left the index by now, but those files may
+                // reappear after a crash.
                 let inside = firsts.get(&stream.id).into_iter().flatten();
                 let inside = inside.filter(|first| **first < trim).count();
-                // Of several removed files, a crash may bring any one back; also one whose dead
-                // entries stand before a hole that a mark among the removed ones explains.
+                // A crash may bring back any one of several removed files. Its dead entries could then precede a hole,
+                // even one that was explained by a mark in another removed file.
                 let unmarked = index.rare().mark.is_some_and(|(_, file)| gone(file));
                 let alone = inside < if unmarked { 1 } else { 2 };
-                // Copies that are not listed may stand before the hole, too.
+                // Duplicates that the index does not list (`shadowed`) may precede the hole, too.
                 if outside == 0 && alone && !index.rare().shadowed {
                     continue;
                 }
@@ -343,8 +346,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Removes `victims` and those that are `going`: until the directory is synced after it, a removal counts
-    /// for nothing.
+    /// Removes `victims` and the files in `going`. A file stays in `going` until a sync of the directory has made its
+    /// removal durable.
     fn remove(
         &self,
         going: &mut Vec<Victim>,
@@ -363,8 +366,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Removes those files whose absence needs no mark, because nothing of their streams stands
-    /// before what they hold; one by one, so that this holds for whatever a crash leaves.
+    /// Removes the files that need no trim mark, because their streams have no earlier entries. Removes them one at a
+    /// time, so that this stays true after any crash.
     fn remove_oldest(
         &self,
         going: &mut Vec<Victim>,
@@ -395,7 +398,8 @@ impl Journal {
         runs: &Runs,
         report: &mut ReclaimReport,
     ) -> Result<(), ReclaimError> {
-        // SUBTLE: waits for its spare. One that came after the removal would tell a replica that the file is lost.
+        // SUBTLE: this waits until the file's spare is written. A spare written after the removal would make a replica
+        // treat the file as lost.
         *file.is_reclaimed.lock() = true;
         for (stream, _) in runs {
             stream.index.lock().runs.retain(|run| !Arc::ptr_eq(&run.file, file));
@@ -413,17 +417,17 @@ impl Journal {
             writer.unsealed.retain(|unsealed| !Arc::ptr_eq(unsealed, file));
             writer.forget_chunks(file)
         };
-        // Not under the lock: the last one unmaps the file.
+        // Drop the chunks outside the lock, because the last one unmaps the file.
         drop(chunks);
         if self.remove_name(file.name())? {
             report.removed_files += 1;
             report.freed_bytes += file.disk_bytes();
         }
-        // CRASH: a spare that is left alone goes with the next open.
+        // CRASH: if only the spare is left, the next open removes it.
         self.remove_name(file::spare_name(file.header.sequence)).map(drop)
     }
 
-    /// Whether it was there; an earlier try may have removed it.
+    /// Removes a file and returns whether it existed. An earlier attempt may have removed it.
     fn remove_name(&self, name: String) -> Result<bool, ReclaimError> {
         match self.shared.disk.remove(&name) {
             Ok(()) => Ok(true),
@@ -444,7 +448,7 @@ fn first_offsets(victims: &[Victim]) -> HashMap<StreamId, Vec<Offset>> {
     firsts
 }
 
-/// Whether nothing could be appended for want of room.
+/// Whether an append failed because the disk is full.
 fn is_full(error: &ReclaimError) -> bool {
     matches!(error, ReclaimError::Append { source: AppendError::Full { .. }, .. })
 }

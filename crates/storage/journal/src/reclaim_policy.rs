@@ -1,6 +1,6 @@
-//! What giving space back is worth: when a reclaim is, and which files are worth copying live entries out of.
+//! The reclaim policy: when a reclaim is worthwhile, and which files are worth copying live entries out of.
 //!
-//! Decides and remembers; `reclaim` copies and removes. What may go is the owner's word (`Log::trim`).
+//! This module only decides; `reclaim` copies and removes. The stream's owner decides what is dead (`Log::trim`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,22 +12,23 @@ use crate::disk::Disk;
 use crate::files::JournalFile;
 use crate::index::{Run, Stream};
 
-/// Files that fill between two reclaims. Whatever stays live moves with each reclaim, so fewer reclaims write less;
-/// more files between them take more of the disk.
+/// Number of files that fill between two reclaims. Each reclaim moves the data that stays live, so fewer reclaims write
+/// less, but need more disk space.
 const FILES_BETWEEN: u64 = 2;
-/// With less room on the disk than for so many files, each file that fills is worth a reclaim.
+/// If the disk has room for fewer files than this, every file that fills triggers a reclaim.
 pub(crate) const FREE_FILES_MIN: u64 = 8;
 
-/// At most one in so many bytes of a file that is evacuated is live, so each byte copied frees two at least.
+/// A file is evacuated only if at most `1 / EVACUATE_SHARE` of it is live, so each byte copied frees at least two.
 const EVACUATE_SHARE: u64 = 3;
-/// With only one live byte in so many a file is always evacuated. With more only where space is short of the bound
-/// in [`worth_evacuating`]: most of what was written lately dies by itself soon.
+/// A file is always evacuated if at most `1 / EVACUATE_SHARE_ALWAYS` of it is live. Fuller files are evacuated only to
+/// meet the space bound in [`worth_evacuating`], because most recently written data soon dies anyway.
 const EVACUATE_SHARE_ALWAYS: u64 = 16;
-/// The same for a regrouped file. It spans a long time, so a round would often find it about to die.
+/// The same threshold for a regrouped file. It spans a long time, so a reclaim would often find it just before it dies
+/// anyway.
 const EVACUATE_SHARE_REGROUPED: u64 = 256;
-/// Files' worth of dead bytes that may stay in files with live ones, besides as many as are live.
+/// Dead bytes tolerated in files with live data: this many files' worth, plus one dead byte for each live byte.
 const DEAD_FILES_MAX: u64 = 2;
-/// Live bytes copied out of files in one call when little was written since the one before.
+/// Live bytes that one reclaim may copy even if little was written since the previous one.
 const EVACUATE_BYTES_MIN: u64 = 64 << 20;
 
 type Listener = Arc<dyn Fn() + Send + Sync>;
@@ -44,17 +45,18 @@ pub(crate) type Victim = (Arc<JournalFile>, Runs);
 pub(crate) struct Unfinished {
     /// Removed, but perhaps not durably.
     pub(crate) going: Vec<Victim>,
-    /// Runs of files that were evacuated and are still there. The index no longer tells of them:
+    /// Runs of files that were evacuated but not yet removed. The index no longer lists them, so without this:
     ///
     /// 1. A file is evacuated. It holds dead entries of another stream, too, between those of other files.
     /// 2. The disk is too full for the mark that explains their absence, so it stays.
-    /// 3. Taken for a file of no stream, it is removed without the mark, and an open finds a hole.
+    /// 3. It seems to belong to no stream and is removed without the mark, so the next open finds a hole.
     pub(crate) evacuated: FileRuns,
-    /// Files that are being regrouped. They stay, so that marks are written for the holes behind their entries.
+    /// Files that are being regrouped. They are not removed, so marks are still written for the holes after their
+    /// entries.
     pub(crate) held: BTreeSet<u64>,
 }
 
-/// What became full since the last reclaim began, and who is to be told when that is much.
+/// Counts the bytes sealed since the last reclaim began, and notifies a listener when a reclaim is worthwhile.
 pub(crate) struct Garbage {
     file_bytes: u64,
     sealed_bytes: AtomicU64,
@@ -86,7 +88,7 @@ impl Garbage {
         disk.free_bytes().is_ok_and(|free| free < FREE_FILES_MIN * self.file_bytes)
     }
 
-    /// The next file could not be made for want of room.
+    /// The next file could not be created because the disk is full.
     pub(crate) fn lacks_room(&self) {
         self.tell();
     }
@@ -97,7 +99,7 @@ impl Garbage {
         (self.sealed_bytes.swap(0, Ordering::Relaxed) / 2).max(EVACUATE_BYTES_MIN)
     }
 
-    /// Calls `listener` from now on, and at once where room is short.
+    /// Sets the listener, and calls it at once if disk space is low.
     pub(crate) fn listen(&self, listener: Listener, disk: &dyn Disk) {
         *self.listener.lock() = Some(listener);
         if self.is_short(disk) {
@@ -132,8 +134,8 @@ impl Filling {
 
 /// Which of `files` to evacuate, by their sequence numbers, copying about `copied_bytes_max` at most.
 ///
-/// What stays of them takes at most twice its live bytes and two files of `file_bytes`; or three times, where live
-/// and dead bytes are spread so evenly that copying more would cost more than it frees.
+/// The remaining files take at most twice their live bytes, plus two files of `file_bytes`. They may take three times
+/// their live bytes if live and dead bytes are spread so evenly that more copying would cost more than it frees.
 pub(crate) fn worth_evacuating(
     files: impl Iterator<Item = Filling>,
     file_bytes: u64,

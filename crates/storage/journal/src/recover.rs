@@ -1,8 +1,8 @@
-//! Opening what is there: footers are read, files without one are scanned, a torn tail is cut,
-//! damage is fenced off and kept.
+//! Recovery of an existing journal: reads the footers, scans files that have none, truncates a torn tail, and fences
+//! off and keeps damaged ranges.
 //!
-//! The rows `@A`.. are those of the crash table in `docs/formats/journal.md`, section 7. Which
-//! apply is decided in `examine`, in `classify` and here; [`Recovery::rows`] says which did.
+//! `@A` and the like name rows of the crash table in `docs/formats/journal.md`, section 7. `examine`, `classify` and
+//! this module decide which rows apply; [`Recovery::rows`] reports them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
@@ -27,13 +27,13 @@ use crate::scan::WINDOW;
 use crate::seal;
 use crate::spare;
 
-/// Streams of a scanned file that gets its footer before the journal is open. That takes a second for a million of them.
+/// A scanned file with more streams than this is sealed after the open. Sealing takes a second for a million streams.
 const SEALED_AT_ONCE_MAX: usize = 10_000;
 
-/// Streams that room is made for before they are found.
+/// Upper bound on the number of streams for which the index reserves capacity in advance.
 const STREAMS_EXPECTED_MAX: usize = 1 << 20;
 
-/// What an open goes on with.
+/// The result of recovery, from which the open continues.
 pub(crate) struct Found {
     pub(crate) recovery: Recovery,
     pub(crate) streams: Streams,
@@ -77,7 +77,7 @@ fn recover_telling(
     let mut files = BTreeMap::new();
     let mut unsealed = Vec::new();
     let touched = index(&streams, &candidates, &verdicts);
-    // Everything below was durable once.
+    // Everything below this position is proven to have been durable.
     let proven = candidates.iter().map(Candidate::proves).max().unwrap_or(0);
     for ((candidate, verdict), touched) in candidates.iter().zip(&verdicts).zip(touched) {
         let file = &candidate.file;
@@ -100,7 +100,7 @@ fn recover_telling(
     Ok(Found { recovery, streams, files, unsealed, next_sequence, next_base })
 }
 
-/// The sequence numbers of all files in order, and of those that have a spare; removes what was being prepared.
+/// The sequence numbers of all files in order, and of the files that have a spare. Removes half-prepared files.
 fn list(disk: &dyn Disk, recovery: &mut Recovery) -> Result<(Vec<u64>, BTreeSet<u64>), OpenError> {
     let names = disk.list().map_err(OpenError::io("listing the directory"))?;
     let (mut sequences, mut spares) = (Vec::new(), BTreeSet::new());
@@ -113,13 +113,13 @@ fn list(disk: &dyn Disk, recovery: &mut Recovery) -> Result<(Vec<u64>, BTreeSet<
             // CRASH(@I): never renamed, so never written to.
             recovery.rows.insert(CrashRow::I);
             match disk.remove(&name) {
-                // A regrouping that is just ending removes its own.
+                // A regrouping that is just ending may have removed its own temporary file.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 removed => removed.map_err(OpenError::io("removing an unfinished file"))?,
             }
         }
     }
-    // A file goes before its spare.
+    // A file is removed before its spare, so a crash can leave the spare behind.
     sequences.sort_unstable();
     for alone in spares.iter().filter(|it| sequences.binary_search(it).is_err()) {
         let removed = disk.remove(&file::spare_name(*alone));
@@ -128,11 +128,13 @@ fn list(disk: &dyn Disk, recovery: &mut Recovery) -> Result<(Vec<u64>, BTreeSet<
     Ok((sequences, spares))
 }
 
-/// Writes what a scan found behind the `proven` position once more, as it is, so that the next sync makes it
-/// durable. Without that:
+/// Rewrites, unchanged, the bytes that a scan found after the `proven` position, so that the next sync makes them
+/// durable. Otherwise this could happen:
 ///
-/// 1. A flush fails; the system keeps its pages and calls them clean. 2. The process ends. 3. The next one
-///    scans them, and a sync has nothing to do. 4. With the power goes what readers were shown since.
+/// 1. A flush fails. The kernel keeps the pages but marks them clean.
+/// 2. The process exits.
+/// 3. The next process scans those pages, and its sync has nothing to write.
+/// 4. A power loss destroys records that readers have seen since.
 pub(crate) fn write_again(candidate: &Candidate, proven: u64, end: u64) -> io::Result<()> {
     let mut at = proven.saturating_sub(candidate.file.header.base).max(FRAMES_AT);
     while at < end {
@@ -143,9 +145,8 @@ pub(crate) fn write_again(candidate: &Candidate, proven: u64, end: u64) -> io::R
     Ok(())
 }
 
-/// Removes files that hold nothing: unused ones, and all behind a cut. What stands behind a cut
-/// was written while the bytes before it were not yet durable, so it was promised to nobody; kept,
-/// it would leave a hole in its streams.
+/// Removes the unused files, and all files after a cut. Data after a cut was written before the preceding bytes were
+/// durable, so it was never acknowledged as durable. Keeping it would leave a hole in its streams.
 fn cut_behind(
     disk: &dyn Disk,
     candidates: Vec<Candidate>,
@@ -171,9 +172,9 @@ fn cut_behind(
         behind_cut = verdict.cut.is_some();
         kept.push((candidate, verdict));
     }
-    // CRASH(@L): from the newest back, each durably before the next, and all before the cut itself
-    // is sealed. Only the first frame of a file tells that the one before ended in zeros that were
-    // frames: with a file in the middle gone, the next open would take the later ones for whole.
+    // CRASH(@L): remove the newest file first, make each removal durable before the next, and finish before the cut
+    // file is sealed. Only the first frame of a file reveals that the zeros at the end of the previous file were
+    // frames. If a file in the middle were gone, the next open would take the later ones for complete.
     for name in removed.iter().rev() {
         disk.remove(name).map_err(OpenError::io("removing an unused file"))?;
         disk.sync_dir().map_err(OpenError::io("syncing the directory"))?;
@@ -189,7 +190,7 @@ fn index(streams: &Streams, candidates: &[Candidate], verdicts: &[Verdict]) -> V
         Content::Sealed(footer) => footer.runs.len(),
         Content::Scanned(scan) => scan.frames.len(),
     });
-    // At least as many streams as the file with the most has runs, mostly.
+    // There are usually at least as many streams as there are runs in the file with the most runs.
     streams.reserve(runs.max().unwrap_or(0).min(STREAMS_EXPECTED_MAX));
     for (candidate, verdict) in candidates.iter().zip(verdicts) {
         let file = &candidate.file;
@@ -229,15 +230,15 @@ fn index(streams: &Streams, candidates: &[Candidate], verdicts: &[Verdict]) -> V
     all_touched
 }
 
-/// Puts each stream's runs in order, after the footers that list all of them are written, and tells
-/// of those that hold something.
+/// Sorts each stream's runs and reports the streams that have entries. Must run after the footers are written, because
+/// they list all runs.
 fn settle(streams: &Streams, recovery: &mut Recovery) {
     for stream in streams.all() {
         let mut index = stream.index.lock();
         let found = index.runs_and_copies().count();
         index.settle();
         if index.runs.len() < found {
-            // CRASH(@N): copies were durable, or a removed file came back; both are the same bytes.
+            // CRASH(@N): copies were durable, or a removed file reappeared. The duplicates have the same bytes.
             recovery.rows.insert(CrashRow::N);
         }
         if let (Some(first), Some(head)) = (index.runs.first(), index.head()) {
@@ -249,8 +250,8 @@ fn settle(streams: &Streams, recovery: &mut Recovery) {
 
 /// Ends a scanned file for good: nothing is ever appended to it again.
 ///
-/// CRASH(@B): the file is cut off at the torn tail, mostly behind a footer that overwrites it; that is
-/// durable before anybody reads. A crash before that leads here again.
+/// CRASH(@B): the file is truncated at the torn tail, usually after a footer that overwrites the tail. This is durable
+/// before any read. After an earlier crash, recovery repeats this step.
 fn seal(
     streams: &Streams,
     candidate: &Candidate,
@@ -267,7 +268,7 @@ fn seal(
             Err(error) => return Err(OpenError::io("sealing a recovered file")(error)),
         }
     }
-    // Without a footer, the cut alone does: a scan ends there next time.
+    // Without a footer, truncating is enough: the next scan ends there.
     let cut = || candidate.io.truncate(end).and_then(|()| candidate.io.sync());
     cut().map_err(OpenError::io("cutting a torn tail"))?;
     *file.touched.lock() = touched.to_vec();

@@ -3,9 +3,9 @@
 //!
 //! 1. The sources are held against reclaiming, and sequence numbers are set aside.
 //! 2. Every replica builds the new files from its own.
-//! 3. The journal goes on behind those numbers, and seals all files before them.
+//! 3. The journal continues after those numbers, and seals all files before them.
 //! 4. The new files get their names and spares, durably.
-//! 5. The index goes over to them. The sources have nothing live any more, and a reclaim removes them.
+//! 5. The index switches to the new files. The sources then have no live data, and a reclaim removes them.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
@@ -33,13 +33,13 @@ use crate::regroup_policy::{
 use crate::shared::Shared;
 use crate::spare;
 
-/// How often the other replicas are asked while the files are built.
+/// How often the other replicas are polled while the files are built.
 const ASK_EVERY: Duration = Duration::from_secs(1);
-/// The pause between two looks at what is waited for.
+/// The polling interval while waiting.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// Looks at the files before the new ones, which take milliseconds to seal.
+/// Maximum number of polls for the earlier files to be sealed, which normally takes milliseconds.
 const SEAL_LOOKS_MAX: usize = 1_000;
-/// Runs of a file whose rows tell whether it is in large pieces already.
+/// Number of runs sampled to decide whether a file is already in large pieces.
 const SAMPLE_RUNS: usize = 16;
 
 /// What a regrouping did.
@@ -52,9 +52,9 @@ pub struct RegroupReport {
 }
 
 impl Journal {
-    /// Regroups one batch of files if one is due, which takes minutes. Call it at intervals, and [`Journal::reclaim`] after
-    /// it has done something. A file's age counts from the first call that finds it full. Safe beside appends, reads and
-    /// reclaims; closing the journal ends it.
+    /// Regroups one batch of files if one is due, which takes minutes. Call it periodically, and call
+    /// [`Journal::reclaim`] after it has done something. A file's age counts from the first call that finds it full. It
+    /// may run concurrently with appends, reads and reclaims. Closing the journal stops it.
     ///
     /// # Errors
     /// [`RegroupError`]; nothing is lost, and the files are due again after [`Regrouping::after`].
@@ -83,7 +83,7 @@ impl Journal {
         outcome.map(Some)
     }
 
-    /// The sequence numbers of the next batch; none if it is to wait.
+    /// The sequence numbers of the next batch; empty if no batch is ready.
     fn choose(&self, seen: &mut Seen, after: Duration) -> io::Result<BTreeSet<u64>> {
         let (shared, now) = (&*self.shared, self.shared.disk.elapsed());
         let worthy = shared.worth_regrouping(seen, now, after);
@@ -141,7 +141,7 @@ impl Journal {
         let plan = Plan {
             first_id: shared.disk.random(),
             first_sequence: writer.next_sequence,
-            // The sources may be from a time of larger files.
+            // The sources may have been written with a larger `file_bytes`.
             file_bytes: shared.options.file_bytes.max(bytes / (SEQUENCES / 2)),
             sources: files.iter().map(|file| (file.header.sequence, file.header.id)).collect(),
             starts,
@@ -183,7 +183,7 @@ impl Journal {
     }
 }
 
-/// The offset behind which the entries of a stream are live. The last one always is: it carries the head.
+/// The offset from which the entries of a stream are live. The last entry is always live, because it carries the head.
 fn first_needed(index: &Index) -> Offset {
     match index.head().filter(|_| !index.rare().discarded) {
         Some(head) => index.trim.min(Offset(head.end.0 - 1)),
@@ -219,7 +219,8 @@ impl Watch<'_> {
         Ok(digests.iter().all(Option::is_some))
     }
 
-    /// Step 3. An open removes all files behind a torn one, and looks for open files only behind the last sealed one.
+    /// Step 3. Needed because recovery removes all files after a torn one, and looks for open files only after the last
+    /// sealed one.
     fn pass(&mut self, sequence: u64) -> io::Result<()> {
         let shared = self.shared;
         let at = shared.go_on_behind(sequence).map_err(io::Error::other)?;
@@ -244,7 +245,8 @@ impl Shared {
         refusal.map_err(|why| io::Error::new(io::ErrorKind::WouldBlock, why))
     }
 
-    /// The full files that are worth regrouping, oldest first: sequence number, time waited, live bytes. None unless one is due.
+    /// The full files that are worth regrouping, oldest first: sequence number, time waited, live bytes. Empty unless
+    /// one is due.
     fn worth_regrouping(
         &self,
         seen: &mut Seen,
@@ -308,7 +310,8 @@ impl Shared {
     ) -> io::Result<()> {
         let _publishing = self.regrouping.publishing.lock();
         self.check_open()?;
-        // An open takes the positions of a sealed file for durable. These begin at 0, so only a very young journal is shorter.
+        // Recovery treats the positions of a sealed file as durable. Those of a new file begin at 0, so they exceed the
+        // durable position only in a very young journal.
         let durable = self.writer.lock().durable;
         if built.files.iter().any(|it| it.footer.data_end > durable) {
             return Err(io::Error::other("the journal is shorter than a new file"));
@@ -344,7 +347,7 @@ impl Shared {
         Ok(())
     }
 
-    /// CRASH(@N): any of the files may be there beside all sources.
+    /// CRASH(@N): any subset of the new files may exist alongside all sources.
     fn give_names(
         &self,
         files: &[Arc<JournalFile>],

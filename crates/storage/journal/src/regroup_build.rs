@@ -1,5 +1,5 @@
-//! Writes the files of a regrouping, under names that nothing reads. Needs no open journal, so a replica does it from its own
-//! files. Publishing them is `regroup`'s.
+//! Writes the files of a regrouping under temporary names. It needs no open journal, so a replica can build them from
+//! its own files. `regroup` publishes them.
 //!
 //! 1. The footers of the sources say where each frame will stand. The new files get their headers and footers.
 //! 2. Each source is read once, from start to end. Its frames are checked and go to the buffers of their runs.
@@ -25,12 +25,12 @@ use crate::regroup_plan::{Plan, SEQUENCES, unfinished_name};
 
 /// Bytes read or written at once. A flush waits for the request that the device is busy with.
 const STEP_BYTES: u64 = 256 << 10;
-/// Memory for frames on their way. It is shared among the streams, so it sets the size of a write.
+/// Total memory for frames that wait to be written. It is divided among the streams, so it sets the size of a write.
 const BUFFER_BYTES: u64 = 64 << 20;
 /// Entries after which a new run begins. A reader loads all rows of a run at once.
 const RUN_ROWS: u64 = 2_048;
 
-/// Finished files that are not published yet. Dropping this removes those that still have their first names.
+/// Finished files that are not published yet. Dropping this removes the ones that still have their temporary names.
 pub struct Regrouped {
     disk: Arc<dyn Disk>,
     pub(crate) files: Vec<Built>,
@@ -47,16 +47,16 @@ pub(crate) struct Built {
 impl Drop for Regrouped {
     fn drop(&mut self) {
         for file in &self.files {
-            // Left behind, it is removed by the next open.
+            // If this fails, the next open removes the file.
             let _ = self.disk.remove(&unfinished_name(file.header.id));
         }
     }
 }
 
-/// Carries out an encoded plan on `disk`. `goes_on` is asked after each read and write.
+/// Executes an encoded plan on `disk`. Calls `goes_on` after each read and write; an error from it aborts the build.
 ///
 /// # Errors
-/// [`RegroupError`], also that of `goes_on`. No new file is left.
+/// [`RegroupError`], including any error of `goes_on`. No new file is left.
 pub fn build_regrouped(
     disk: &Arc<dyn Disk>,
     plan: &[u8],
@@ -104,7 +104,7 @@ struct Source {
     io: Arc<dyn File>,
 }
 
-/// The entries of a source's run that end behind `start`.
+/// The entries of a source's run that end after `start`.
 struct Piece {
     source: usize,
     run: RunRecord,
@@ -112,10 +112,10 @@ struct Piece {
     lane: usize,
 }
 
-/// The way into one run of a new file.
+/// The write buffer for one run of a new file.
 struct Lane {
     file: usize,
-    /// The byte of the file where `buffer` belongs, and that where the run ends.
+    /// The file offset at which `buffer` starts, and the offset at which the run ends.
     at: u64,
     end: u64,
     buffer: Vec<u8>,
@@ -126,7 +126,7 @@ struct Builder<'a> {
     files: Vec<Arc<dyn File>>,
     built: Regrouped,
     lanes: Vec<Lane>,
-    /// Direct writes take their bytes from the start of a block.
+    /// A block-aligned buffer, as direct writes require.
     aligned: ReadBuffer,
     pace: Pace,
     goes_on: &'a mut dyn FnMut() -> io::Result<()>,
@@ -165,7 +165,7 @@ fn continues(run: &RunRecord, next: &RunRecord) -> bool {
 }
 
 impl Builder<'_> {
-    /// So many bytes were read or written.
+    /// Accounts for `bytes` of I/O: limits the rate, and checks whether to continue.
     fn step(&mut self, bytes: u64) -> io::Result<()> {
         self.pace.wait(&*self.built.disk, bytes);
         (self.goes_on)()
@@ -241,7 +241,7 @@ impl Builder<'_> {
         Ok(())
     }
 
-    /// Creates the next file with all but its frames.
+    /// Creates the next file with its header and footer, but no frames yet.
     fn create(&mut self, mut footer: Footer, rows: &[Row]) -> io::Result<()> {
         let (file, number) = (self.files.len(), self.files.len() as u64);
         if number == SEQUENCES {
@@ -294,7 +294,7 @@ impl Builder<'_> {
         Ok(())
     }
 
-    /// Adds the next frame to a lane, and writes that when it is full or complete.
+    /// Adds the next frame to a lane, and writes the lane's buffer when it is full or the run is complete.
     fn put(&mut self, number: usize, header: FrameHeader, payload: &[u8]) -> io::Result<()> {
         let share = within_reach(BUFFER_BYTES, 32 << 10) / self.plan.starts.len() as u64;
         let (share, lane) = (share.min(STEP_BYTES), &mut self.lanes[number]);

@@ -1,4 +1,4 @@
-//! What one regrouping copies, and its bytes on the way to other replicas (`docs/design/regrouping.md`). The same plan and the
+//! The plan of one regrouping, and its encoding for other replicas (`docs/design/regrouping.md`). The same plan and the
 //! same sources give the same files, byte for byte.
 
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ pub(crate) struct Plan {
     pub(crate) file_bytes: u64,
     /// The sequence numbers and ids of the files that are copied, oldest first.
     pub(crate) sources: Vec<(u64, u64)>,
-    /// Of each of these streams, the entries that end behind this offset are copied.
+    /// For each stream, the entries that end after this offset are copied.
     pub(crate) starts: BTreeMap<StreamId, Offset>,
 }
 

@@ -11,25 +11,25 @@ use crate::format::file::FRAMES_AT;
 use crate::format::footer::RunRecord;
 use crate::format::frame::HEADER;
 
-/// Neighbouring records of one stream from which on a device reads them at full speed.
+/// Size from which a device reads contiguous records of one stream at full speed.
 pub(crate) const LARGE_PIECE_BYTES: u64 = 256 << 10;
-/// Mean bytes of a stream in a batch from which on it takes no more files.
+/// A batch takes no more files once its streams have this many bytes on average.
 const PIECE_BYTES_WANTED: u64 = 4 << 20;
-/// The same if no more files are about to be due.
+/// The average that is enough if no more files are about to be due.
 const PIECE_BYTES_MIN: u64 = 2 * LARGE_PIECE_BYTES;
-/// Files in a batch. It takes as much disk space again, and a descriptor for each.
+/// Maximum files in a batch. Regrouping needs their disk space a second time, and a descriptor for each.
 pub(crate) const BATCH_FILES_MAX: usize = 64;
 /// Runs in a batch. Each takes about 250 bytes of memory meanwhile.
 const BATCH_RUNS_MAX: usize = 1 << 17;
-/// A batch that stays small is regrouped when its oldest file has waited so many times [`Regrouping::after`].
+/// A batch that stays small is regrouped anyway once its oldest file has waited this multiple of [`Regrouping::after`].
 pub(crate) const WAITS_MAX: u32 = 24;
-/// Mean entries of a stream in a batch below which regrouping saves too few requests.
+/// If the streams of a batch have fewer entries than this on average, regrouping saves too few requests.
 const ENTRIES_PER_STREAM_MIN: u64 = 4;
 
 /// When a journal regroups, and how fast.
 #[derive(Clone, Copy, Debug)]
 pub struct Regrouping {
-    /// How long a full file stays as it is. Records that go within this time are never copied.
+    /// How long a full file waits before it is regrouped. Records that are trimmed within this time are never copied.
     pub after: Duration,
     /// Bytes read and written each second, by all replicas together.
     pub bytes_per_second: u64,
@@ -40,18 +40,18 @@ pub struct Regrouping {
 pub(crate) struct State {
     /// Held by the one regrouping that runs.
     pub(crate) seen: Mutex<Seen>,
-    /// Held while new files get their names. The directory is not given free meanwhile.
+    /// Held while new files get their names. The directory is not unlocked in the meantime.
     pub(crate) publishing: Mutex<()>,
     /// Bytes of the files written since the open.
     pub(crate) written_bytes: AtomicU64,
-    /// Live bytes in the files that were due at the last look.
+    /// Live bytes in the files that were due at the last check.
     pub(crate) due_bytes: AtomicU64,
 }
 
-/// What earlier looks have found.
+/// State from earlier checks.
 #[derive(Default)]
 pub(crate) struct Seen {
-    /// Since when each full file waits, by its sequence number. `None`: it stays as it is.
+    /// Since when each full file has been waiting, by sequence number. `None`: it will not be regrouped.
     pub(crate) since: BTreeMap<u64, Option<Duration>>,
     /// The trim offsets at two earlier times, the older first, and when the newer were noted.
     trims: [HashMap<StreamId, Offset>; 2],
@@ -88,16 +88,16 @@ impl Seen {
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Live {
     pub(crate) bytes: u64,
-    /// Those in small entries between other streams.
+    /// Bytes in small entries that are interleaved with other streams.
     pub(crate) scattered_bytes: u64,
-    /// Those that are about to be trimmed.
+    /// Bytes that are about to be trimmed.
     expiring_bytes: u64,
 }
 
 impl Live {
     /// Adds `bytes` of a run in a file whose frames take `file_bytes`.
     pub(crate) fn add(&mut self, run: &RunRecord, bytes: u64, file_bytes: u64, expires: bool) {
-        // With two thirds of the file, a reader takes the rest along at little cost.
+        // If a run fills two thirds of the file, reading the rest along with it costs little.
         let own_bytes = FRAMES_AT + run.bytes + u64::from(run.rows) * HEADER as u64;
         let has_neighbours = 3 * own_bytes < within_reach(2, 4) * file_bytes;
         let is_small = run.bytes < LARGE_PIECE_BYTES * u64::from(run.rows);
@@ -109,8 +109,8 @@ impl Live {
         }
     }
 
-    /// All live bytes are copied, so that the file can go. That must help at least an eighth of them, and be in vain for at
-    /// most a quarter.
+    /// All live bytes are copied, so that the file can be removed. That is worthwhile if more than an eighth of them
+    /// are scattered, and at most a quarter are about to be trimmed.
     pub(crate) fn is_worth_regrouping(&self) -> bool {
         self.scattered_bytes > self.bytes / 8 && self.expiring_bytes <= self.bytes / 4
     }
@@ -140,7 +140,7 @@ pub(crate) enum Outlook {
     Nothing,
 }
 
-/// What to do with the first so many files.
+/// What to do with the oldest files. The variants hold the number of files.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Batch {
     Regroup(usize),

@@ -1,6 +1,6 @@
-//! Reading a file frame by frame, from the first to the end, over whatever flaws lie between.
+//! Reads a file frame by frame to its end, and continues past any flaws.
 //!
-//! Says what is there. What a flaw means is `recover`'s and `verify`'s to decide.
+//! This module reports what it finds. `recover` and `verify` decide what a flaw means.
 
 use std::io;
 
@@ -13,10 +13,11 @@ use crate::format::{BLOCK, Flaw, all_zero, block_ceil, mem, u32_at};
 
 /// Bytes read at once.
 pub(crate) const WINDOW: u64 = 1 << 20;
-/// Bad payloads looked at bit by bit in one file; it takes milliseconds for each megabyte.
+/// Maximum number of bad payloads per file that are tested for a single flipped bit. That takes milliseconds per
+/// megabyte.
 const ONE_BIT_LOOKS_MAX: usize = 16;
 
-/// A range of a file that is no frame but should be one.
+/// A range of a file that should be a valid frame but is not.
 #[derive(Clone, Debug)]
 pub(crate) struct ScanFlaw {
     pub(crate) at: u64,
@@ -106,9 +107,8 @@ pub(crate) fn scan(file: &dyn File, id: u64, until: Option<u64>) -> Result<Scan,
     Ok(scanner.scan)
 }
 
-/// Whether nothing stands in a file of `bytes` bytes behind its header, by a look at the first MiB of it and
-/// at one block in each MiB behind. Frames leave no gaps, so this is wrong only where all of that
-/// was there and is zeros now, or is a payload of zeros.
+/// Whether a file of `bytes` bytes is empty after its header, judging by its first MiB and by one block of each later
+/// MiB. Frames leave no gaps, so this is wrong only if all sampled bytes were lost to zeros, or are a payload of zeros.
 ///
 /// PERF: a file prepared ahead is 64 MiB of zeros, most of what an open after a crash would read.
 pub(crate) fn looks_unused(file: &dyn File, bytes: u64) -> io::Result<bool> {
@@ -132,8 +132,8 @@ struct Scanner<'a> {
     searched: Searched,
 }
 
-/// What a search for the next frame went through, so that the end of a file, mostly zeros, is read
-/// once.
+/// The range that the search for the next frame has covered. It avoids reading the end of a file, which is mostly
+/// zeros, twice.
 #[derive(Default)]
 struct Searched {
     from: u64,
@@ -147,7 +147,7 @@ impl Scanner<'_> {
         Salt { file: self.id, at }
     }
 
-    /// Takes in what stands at `from`, the end of the frame before; returns where it ends.
+    /// Processes the frame or flaw at `from`, the end of the previous frame. Returns where it ends.
     fn step(&mut self, from: u64) -> Result<Option<u64>, ScanError> {
         let at = frame_at(from);
         let salt = self.salt(at);
@@ -213,7 +213,7 @@ impl Scanner<'_> {
         self.scan.flaws.push(ScanFlaw { at, bytes, why, header, one_bit: false });
     }
 
-    /// No frame stands at `at`: looks for a footer, then for the next frame behind.
+    /// There is no frame at `at`: looks for a footer, then for the next frame after `at`.
     fn resync(&mut self, from: u64, at: u64) -> Result<Option<u64>, ScanError> {
         if self.find_footer(from)? {
             return Ok(None);
@@ -280,7 +280,7 @@ impl Scanner<'_> {
         }
     }
 
-    /// Ends the scan: nothing behind `from` is a frame.
+    /// Ends the scan: there is no frame after `from`.
     fn finish(&mut self, from: u64, at: u64) -> Result<Option<u64>, ScanError> {
         let Searched { from: searched, until, last } = std::mem::take(&mut self.searched);
         let len = self.window.len;
@@ -327,13 +327,12 @@ impl Scan {
         Scan { end: FRAMES_AT, bytes, ..Scan::default() }
     }
 
-    /// Whether frames end so far before the end of the file that the next one is not in use, unless
-    /// this one was left early.
+    /// Whether this file has so much room left that the next file is unused, unless this one was left early.
     pub(crate) fn has_room(&self) -> bool {
         self.flaws.is_empty() && self.end + WINDOW <= self.bytes
     }
 
-    /// Journal position that frames behind byte `at` prove durable.
+    /// The journal position that the frames after byte `at` prove durable.
     pub(crate) fn durable_behind(&self, at: u64) -> u64 {
         let behind = self.frames.iter().rev().take_while(|(frame, _)| *frame > at);
         behind.map(|(_, header)| header.durable).max().unwrap_or(0)

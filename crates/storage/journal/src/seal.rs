@@ -1,4 +1,4 @@
-//! Ending full files: each gets its footer, and what memory held of it is let go of.
+//! Sealing of full files: writes the footer of each and releases the memory held for it.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -21,23 +21,22 @@ use crate::spare;
 /// Pause between attempts to seal a file that could not be sealed.
 const SEAL_RETRY: Duration = Duration::from_secs(1);
 
-/// Bytes of mapped files behind the tail cache that are left in the page cache for readers; beyond,
-/// their memory is the next file's. The kernel takes what it needs sooner.
+/// Bytes of mapped files that stay in the page cache for readers after they leave the tail cache. Older pages are
+/// dropped, so that the next file can reuse the memory. The kernel may evict pages sooner.
 const PAGE_CACHE_BYTES_MAX: u64 = 2 << 30;
 
-/// Windows let go of whose bytes are in the page cache, and where each begins in its file.
+/// Released windows whose bytes are still in the page cache, as file and offset.
 type Kept = VecDeque<(Weak<JournalFile>, u64)>;
 
 impl Shared {
-    /// Gives back windows of mapped files, and the page cache behind them once `kept` holds more
-    /// of it than it may.
+    /// Releases windows of mapped files. Once `kept` exceeds its limit, also drops the oldest from the page cache.
     ///
-    /// PERF: pages given back are the next file's: memory that is warm, and on a virtual machine
-    /// backed by the host (64 MiB of zeros take 12 ms there, 50 to 100 in memory never touched).
-    /// Given back at once, a reader that begins when the writers are done reads all from the device.
+    /// PERF: the next file reuses the dropped pages. That memory is warm and, on a virtual machine, already backed by
+    /// the host: 64 MiB of zeros take 12 ms there, but 50 to 100 ms in untouched memory. If pages were dropped at once,
+    /// a reader that starts after the writers finish would read everything from the device.
     fn let_go(&self, evicted: Vec<(Arc<JournalFile>, u64, Arc<Chunk>)>, kept: &mut Kept) {
         for (file, at, window) in evicted {
-            // The last window of a file unmaps it: milliseconds that no append waits for.
+            // Dropping the last window unmaps the file. That takes milliseconds, but blocks no append here.
             drop(window);
             kept.push_back((Arc::downgrade(&file), at));
             while kept.len() as u64 * CHUNK as u64 > PAGE_CACHE_BYTES_MAX {
@@ -70,12 +69,12 @@ impl Shared {
             let outcome = self.seal_file(&file);
             writer = self.writer.lock();
             if !writer.unsealed.front().is_some_and(|front| Arc::ptr_eq(front, &file)) {
-                // Nothing lived in it, and it was given back.
+                // The file had no live data and was reclaimed in the meantime.
                 continue;
             }
             if let Err(error) = outcome {
-                // Its frames are durable; the next open scans them and tries again. No later file
-                // may be sealed before it: that would call a torn tail here damage.
+                // Its frames are durable; the next open scans them and tries again. No later file may be sealed before
+                // it, or recovery would treat a torn tail in this file as damage.
                 tracing::warn!(%error, file = file.name(), "could not seal a journal file");
                 file.lacks_room.store(is_full(&error), Ordering::Release);
                 if writer.stop {
@@ -100,7 +99,7 @@ impl Shared {
         }
     }
 
-    /// Gives one file its footer and lends its rows to it.
+    /// Writes the footer of one file, and moves its rows from memory to that footer.
     pub(crate) fn seal_file(&self, file: &Arc<JournalFile>) -> io::Result<()> {
         let is_reclaimed = file.is_reclaimed.lock();
         if *is_reclaimed {
@@ -125,16 +124,16 @@ impl Shared {
     }
 }
 
-/// Writes the footer of a file whose frames end at `footer.data_end` and are durable, and cuts
-/// the file off behind it. Returns the file's new size.
+/// Writes the footer of a file whose frames end at `footer.data_end` and are durable, and truncates the file after the
+/// footer. Returns the file's new size.
 ///
 /// CRASH(@F): until the sync returns, the footer may be partly there and the file still long. The
 /// frames say the same as before, so the next open scans them and writes the footer again.
 fn write_footer(io: &dyn File, id: u64, footer: &mut Footer, rows: &[Row]) -> io::Result<u64> {
     let (at, bytes) = footer::encode(id, footer, rows);
     let size = at + bytes.len() as u64;
-    // Longer than it will be, so that half a footer is never at the end of the file; but not by
-    // much: zeros written ahead and never used need not reach the device.
+    // Keep the file longer than its final size, so that it never ends with a partial footer. Keep it only one block
+    // longer, so that unused prewritten zeros need not reach the device.
     if io.len()? != size + BLOCK {
         io.truncate(size + BLOCK)?;
     }
@@ -181,7 +180,7 @@ pub(crate) fn seal(
     for (record, stream) in footer.runs.iter().zip(owners) {
         let mut index = stream.index.lock();
         for run in index.runs_and_copies() {
-            // A copy given up half-way and its successor may begin alike, in one file.
+            // An abandoned copy and its retry may start at the same offset in the same file.
             let same = (run.record.first, run.record.end, run.record.relocated)
                 == (record.first, record.end, record.relocated);
             if same && Arc::ptr_eq(&run.file, file) {

@@ -1,8 +1,9 @@
-//! Sections: parts of a sealed file that are read whole, once for many streams. Owns when that pays.
+//! Sections: parts of a sealed file that are read whole, once for many streams. This module decides when that pays off.
 //!
-//! A consumer of a hundred partitions wants all of a file, but asks for a hundredth at a time, in pieces that each cost a
-//! request to the device. So the journal notes where streams are about to be read. Where these have enough of a file, its
-//! sections are read whole, and reads end at the same places, so that all of them find their sections in memory.
+//! A consumer of a hundred partitions needs all of a file, but asks for a hundredth at a time, in pieces that each cost
+//! a request to the device. So the journal records where streams are about to be read. If those streams cover enough of
+//! a file, its sections are read whole. All their reads then end at the same boundaries, so that each finds its
+//! sections in memory.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -14,17 +15,20 @@ use crate::buffers::BUFFER_BYTES;
 use crate::format::BLOCK;
 use crate::format::footer::{Row, RunRecord};
 
-/// Larger entries cost more to move than to ask for.
+/// Largest entry that is read through sections. For larger ones, the transfer costs more than the request.
 const PAYLOAD_BYTES_MAX: u32 = 8 << 10;
-/// From the start of a section to that of the next. A buffer has room for each small frame that begins in it.
+/// Distance between the starts of two sections. A buffer is longer, so it holds every small frame that begins in a
+/// section.
 const STRIDE_BYTES: u64 = BUFFER_BYTES - PAYLOAD_BYTES_MAX as u64 - BLOCK;
-/// Sections that one read may use. A quarter of what is kept: one response is sent while the next is read, for two consumers.
+/// Sections that one read may use. This is a quarter of the cache: two consumers each send one response while reading
+/// the next.
 const SECTIONS_PER_READ: u64 = 4;
-/// Sections are read whole if at least one in so many bytes is wanted. A piece of 1 KiB alone costs five times its bytes, too.
+/// Sections are read whole if at least `1 / WANTED_SHARE` of the bytes are needed. Reading 1 KiB alone has the same
+/// overhead.
 const WANTED_SHARE: u64 = 5;
 /// How long a stream counts as about to be read.
 const WANTED_FOR: Duration = Duration::from_secs(5);
-/// Places at which readers are noted. Readers at more places than this rarely meet.
+/// Maximum number of places at which readers are tracked. Readers spread over more places rarely share a read.
 const PLACES_MAX: usize = 256;
 
 /// A section of a file, by its number.
@@ -32,12 +36,12 @@ const PLACES_MAX: usize = 256;
 pub(crate) struct Section(u64);
 
 impl Section {
-    /// The one that has all of the frame of `row`; `None` for a large frame.
+    /// The section that contains the whole frame of `row`; `None` for a large frame.
     pub(crate) fn of(row: &Row) -> Option<Section> {
         (row.payload_bytes <= PAYLOAD_BYTES_MAX).then_some(Section::at(row.at))
     }
 
-    /// The last one that begins at or before this byte of the file.
+    /// The last section that begins at or before this byte of the file.
     pub(crate) fn at(byte: u64) -> Section {
         Section(byte / STRIDE_BYTES)
     }
@@ -48,21 +52,21 @@ impl Section {
         start..data_end.clamp(start, start + BUFFER_BYTES)
     }
 
-    /// The byte of the file from which on a read that begins in this section takes no more frames.
+    /// The offset in the file at which a read that begins in this section stops taking frames.
     pub(crate) fn end_of_read(self) -> u64 {
         (self.0 + 1).next_multiple_of(SECTIONS_PER_READ) * STRIDE_BYTES
     }
 }
 
-/// The positions of the journal at which a section in memory tells a read from `position` on that it has company: the
-/// reads of the other streams have ended there, or begin there.
+/// The journal positions near `position`. If a section that starts there is cached, the reads of other streams ended or
+/// begin nearby, and a read at `position` can share their sections.
 pub(crate) fn near(position: u64) -> Range<u64> {
     const BYTES: u64 = 2 * SECTIONS_PER_READ * STRIDE_BYTES;
     position.saturating_sub(BYTES)..position + 1
 }
 
-/// What the entries of `run` cost if they are read one by one, in bytes of whole sections. `None` unless they are small, and lie
-/// apart in a file whose frames take `file_bytes`.
+/// The cost of reading the entries of `run` one by one, as the equivalent bytes of whole sections. `None` unless the
+/// entries are small and scattered. `file_bytes` is the size of all frames in the file.
 pub(crate) fn cost(run: &RunRecord, frame_bytes: u64, file_bytes: u64) -> Option<u64> {
     let blocks = BLOCK * u64::from(run.rows);
     let is_small = run.bytes <= u64::from(PAYLOAD_BYTES_MAX) * u64::from(run.rows);
@@ -118,7 +122,8 @@ impl Demand {
         place.cost -= place.costs.insert(want.stream, want.cost).unwrap_or(0);
     }
 
-    /// The read of a stream begins. If enough others are about to follow, its sections become worth reading whole.
+    /// Records the start of a stream's read. If enough other reads are expected there, its sections become worth
+    /// reading whole.
     pub(crate) fn begin(&mut self, want: Want, now: Duration) {
         self.note(want, now);
         let key = (want.file, want.section.end_of_read());
@@ -138,14 +143,14 @@ impl Demand {
         self.0.get(&(file, section.end_of_read())).is_some_and(|it| it.unread & section.bit() != 0)
     }
 
-    /// `section` was read whole. That happens again only for other readers.
+    /// Records that `section` was read whole. It is read whole again only after new demand.
     pub(crate) fn pay(&mut self, file: u64, section: Section) {
         if let Some(place) = self.0.get_mut(&(file, section.end_of_read())) {
             place.unread &= !section.bit();
         }
     }
 
-    /// Forgets the readers that have not come.
+    /// Drops the expected reads that did not happen in time.
     pub(crate) fn forget_old(&mut self, now: Duration) {
         self.0.retain(|_, place| !place.is_old(now));
     }

@@ -1,6 +1,6 @@
-//! What all threads and callers of a journal share: its state, with its locks and what wakes whom.
+//! The state that all threads and callers of a journal share, with its locks and condition variables.
 //!
-//! The work is done by the modules that use it, each its own part.
+//! Each module that uses this state implements its own part of the methods.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -36,19 +36,19 @@ pub(crate) struct Shared {
     pub(crate) tick: Condvar,
     /// Wakes the preparer.
     pub(crate) prepare: Condvar,
-    /// Wakes those who wait for a prepared file.
+    /// Wakes threads that wait for a prepared file.
     pub(crate) prepared: Condvar,
     /// Wakes appends that wait for the device.
     pub(crate) pace: Condvar,
     /// Wakes the sealer.
     pub(crate) seal: Condvar,
-    /// Flushes that made something durable.
+    /// Durations of the flushes that made data durable.
     pub(crate) flush_times: Latency,
-    /// What reclaims have to do, and when one is worth it.
+    /// Tracks the work for reclaims, and when a reclaim is worthwhile.
     pub(crate) garbage: Garbage,
     pub(crate) regrouping: regroup_policy::State,
     pub(crate) room: Room,
-    /// The directory's; `None` once closed.
+    /// The lock on the directory; `None` once closed.
     pub(crate) lock: Mutex<Option<Box<dyn Any + Send + Sync>>>,
 }
 
@@ -57,13 +57,13 @@ impl Shared {
         self.handles.io(&*self.disk, file)
     }
 
-    /// Why no append is taken, if the disk has no room to write to.
+    /// The reason to refuse appends, if the disk is out of space.
     pub(crate) fn lack_of_room(&self) -> Option<Arc<str>> {
         let is_lacking = self.room.is_lacking(&*self.disk, || self.garbage.lacks_room());
         is_lacking.then(|| io::Error::from(io::ErrorKind::StorageFull).to_string().into())
     }
 
-    /// Files were removed: one that could not be made for want of room may be possible now.
+    /// Called after files were removed. Retries preparing a file if that had failed because the disk was full.
     pub(crate) fn made_room(&self) {
         let mut writer = self.writer.lock();
         if matches!(writer.next, Next::Failed { full: true, .. }) {

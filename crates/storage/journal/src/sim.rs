@@ -1,14 +1,12 @@
-//! A disk in memory that fails as disks do, from a seed. For tests of this crate and of those
-//! above it.
+//! An in-memory disk that simulates disk failures from a seed. For tests of this crate and of the crates that use it.
 //!
-//! What it models: writes that are lost, torn at sectors of 512 bytes or kept in any order until
-//! they are synced; directory entries lost without a directory sync; a failed call of any kind, once
-//! or from then on; a full disk; a directory removed in use; flipped bits; threads held
-//! up; a device that does not get to syncs. What it does not: one that lies about them, sectors torn
-//! within, misdirected writes, reads of files that were removed while open.
+//! It models writes that are lost, torn at 512-byte sectors or reordered until they are synced; directory entries lost
+//! without a directory sync; any call failing, once or permanently; a full disk; a directory removed while in use;
+//! flipped bits; delayed threads; and stalled syncs. It does not model a device that lies about syncs, tearing within a
+//! sector, misdirected writes, or reads of files that were removed while open.
 //!
-//! [`SimDisk::crash`] gives the image that survives the power, [`SimDisk::kill`] the one that the next
-//! process finds, each as a new disk.
+//! [`SimDisk::crash`] returns the image that survives a power failure, and [`SimDisk::kill`] the image that survives a
+//! process crash, each as a new disk.
 
 mod append;
 mod damage;
@@ -48,20 +46,20 @@ struct Sim {
 
 struct State {
     random: u64,
-    /// What the running system sees, and what the medium has: name to number.
+    /// Names to inode numbers: as the running system sees them, and as they are on the medium.
     names: BTreeMap<String, u64>,
     durable_names: BTreeMap<String, u64>,
     inodes: BTreeMap<u64, Inode>,
     next_inode: u64,
     capacity: u64,
     fault: Option<Fault>,
-    /// Calls that the fault has met.
+    /// Number of calls that the fault has failed.
     failures: u64,
     reads: Reads,
-    /// Mapped files: number, mapping, and how much of what was written was taken over.
+    /// Mapped files: inode number, mapping, and how many written bytes `absorb` has copied.
     mapped: Vec<(u64, Arc<Mapping>, usize)>,
     may_map: bool,
-    /// Calls that change something, left until the power fails.
+    /// Number of mutating calls left until the power fails.
     calls_left: Option<u64>,
     calls: u64,
     dead: bool,
@@ -93,7 +91,7 @@ impl State {
         z ^ (z >> 31)
     }
 
-    /// The state that the next process or the next power finds, with nothing wrong.
+    /// The state after a process crash or a power failure, with all faults cleared.
     fn successor(
         &mut self,
         names: BTreeMap<String, u64>,
@@ -163,14 +161,14 @@ impl State {
         Err(io::Error::other("injected device failure"))
     }
 
-    /// Takes over what was written through mappings: the system sees it, the medium does not.
+    /// Copies the bytes written through mappings into the files. They become visible, but not durable.
     fn absorb(&mut self) {
         let State { mapped, inodes, .. } = self;
         mapped.retain_mut(|(number, mapping, seen)| {
             let Some(inode) = inodes.get_mut(number) else { return false };
             let alone = Arc::strong_count(mapping) == 1;
             let bytes = mapping.written_from(*seen);
-            // A cut below what was written would be a fault of the journal's: SIGBUS.
+            // This panics if the journal truncated below written bytes, which would be a SIGBUS on a real system.
             inode.now[*seen..*seen + bytes.len()].copy_from_slice(bytes);
             inode.dirty.extend(*seen / SECTOR..(*seen + bytes.len()).div_ceil(SECTOR));
             *seen += bytes.len();
@@ -194,7 +192,7 @@ impl State {
         inode.now.resize(mem(bytes), 0);
         inode.dirty.retain(|sector| sector * SECTOR < mem(bytes));
         if before < mem(bytes) {
-            // The medium may still hold what stood there before the file was once cut.
+            // The medium may still hold the bytes from before an earlier truncation.
             inode.dirty.extend(before / SECTOR..mem(bytes).div_ceil(SECTOR));
         }
         Ok(())
@@ -264,8 +262,7 @@ impl SimDisk {
         }))
     }
 
-    /// Cuts the power during the call that changes something after `calls` more of them. From then
-    /// on every such call fails.
+    /// Cuts the power during the mutating call that follows `calls` more of them. From then on every such call fails.
     pub fn crash_after(&self, calls: u64) {
         self.0.state.lock().calls_left = Some(calls);
     }
@@ -304,20 +301,19 @@ impl SimDisk {
         self.0.state.lock().may_map = may_map;
     }
 
-    /// Whether threads are held up at random before and after their calls, so that orders are seen
-    /// that an idle machine would not show. Images of a crash keep to it.
+    /// Whether threads are delayed at random before and after their calls, to produce interleavings that an idle
+    /// machine would not. Crash images inherit the setting.
     pub fn shake(&self, shaken: bool) {
         self.0.state.lock().shaken = shaken;
     }
 
-    /// Whether whatever makes bytes durable waits until this is taken back, as on a device that has
-    /// too much to do.
+    /// While `stalled`, every call that makes bytes durable blocks, as on an overloaded device.
     pub fn stall(&self, stalled: bool) {
         self.0.stall.set(stalled);
     }
 
-    /// Removes the directory under whoever uses it: names are gone and none can be made, open
-    /// files go on.
+    /// Removes the directory while it is in use. All names disappear and none can be created, but open files keep
+    /// working.
     pub fn remove_directory(&self) {
         let mut state = self.0.state.lock();
         state.names.clear();
@@ -330,8 +326,7 @@ impl SimDisk {
         self.0.state.lock().used()
     }
 
-    /// What survives a loss of power now: each unsynced sector, length and name or not, by the
-    /// toss of a coin.
+    /// The disk after a power failure now. Each unsynced sector, length and name survives or not at random.
     #[must_use]
     pub fn crash(&self) -> SimDisk {
         let mut guard = self.0.state.lock();
@@ -512,7 +507,7 @@ impl File for SimFile {
             return Err(power_failure());
         }
         if let Err(error) = state.strike(Call::Sync) {
-            // As kernels do: the pages are called clean although they never reached the medium.
+            // As in real kernels, the pages are marked clean although they never reached the medium.
             let inode = state.inode(self.inode)?;
             inode.dirty.clear();
             return Err(error);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::disk::{Disk, File, Source};
 use crate::format::{BLOCK, all_zero, mem};
 
-/// Bytes asked of a replica at once, at least.
+/// Minimum bytes requested from a replica at once.
 const READ_AHEAD_BYTES: u64 = 1 << 20;
 /// The smallest unit that a device writes or loses.
 pub(crate) const SECTOR: u64 = 512;
@@ -83,7 +83,7 @@ impl Cached {
     }
 }
 
-/// The replicas of one file, the local one first. Each is read only when those before it do not suffice.
+/// The replicas of one file, the local one first. Each is read only if the earlier ones are not enough.
 pub(crate) struct Sources {
     all: Vec<Cached>,
     /// How many of them may be used, counted from the first.

@@ -1,7 +1,7 @@
-//! The spare of a sealed file: its header and what its footer says of its streams, once more in a small file of
-//! its own. A file that loses its end, or all of itself, then ends no stream early.
+//! The spare of a sealed file: a small separate file with a copy of its header and of its footer's tables. If the
+//! sealed file is truncated or lost, the spare still records where its streams ended.
 //!
-//! Owns the writing and reading of spares. What follows from one is decided in `recover`.
+//! This module writes and reads spares. `recover` draws the conclusions from them.
 
 use std::io::{self, IoSlice};
 
@@ -29,10 +29,10 @@ pub(crate) fn encode(header: &FileHeader, io: &dyn File) -> io::Result<Vec<u8>> 
 
 /// Writes the spare of a sealed `file`: from now on the file is damaged when it has no footer.
 ///
-/// CRASH(@I): the spare gets its name when it is whole. That name needs no sync of its own: a crash may take the
-/// spare, and the next open writes it again.
+/// CRASH(@I): the spare gets its name only when it is complete. The rename needs no sync of its own: if a crash loses
+/// the spare, the next open writes it again.
 pub(crate) fn write(disk: &dyn Disk, file: &JournalFile, io: &dyn File) -> io::Result<()> {
-    // SUBTLE: a killed process may have cut the file behind its footer and not made that durable.
+    // SUBTLE: a killed process may have truncated the file after its footer without making that durable.
     io.sync()?;
     let bytes = encode(&file.header, io)?;
     let name = file::spare_name(file.header.sequence);
@@ -46,8 +46,8 @@ pub(crate) fn write(disk: &dyn Disk, file: &JournalFile, io: &dyn File) -> io::R
     fill().inspect_err(|_| drop(disk.remove(&temporary)))
 }
 
-/// Writes a spare, or says why there is none: the file is as good without. The last room of a disk is for footers
-/// and for what makes room.
+/// Writes a spare, or logs why it did not; the file is valid without one. The last free space of a disk is left for
+/// footers and for reclaiming.
 pub(crate) fn write_or_tell(disk: &dyn Disk, file: &JournalFile, io: &dyn File) {
     if io.finish() {
         return;
@@ -85,7 +85,7 @@ pub(crate) fn decode(io: &dyn File) -> io::Result<Result<Spare, Flaw>> {
 /// The spare of a file that has lost something, if it has a good one.
 ///
 /// # Errors
-/// Of the device.
+/// The device failed.
 pub(crate) fn find(disk: &dyn Disk, sequence: u64) -> io::Result<Option<Spare>> {
     match read(disk, sequence) {
         Ok(spare) => Ok(spare.ok().filter(|it| it.header.sequence == sequence)),

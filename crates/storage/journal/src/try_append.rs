@@ -1,20 +1,20 @@
-//! Appends by callers that must not block, such as a task that shares its thread with others. They are tried, and
-//! tried again a little later, until there is room for them; in between they hold nothing.
+//! Appends by callers that must not block, such as a task that shares its thread with others. The caller retries after
+//! a short pause until there is room, and holds no lock between tries.
 
 use std::time::Duration;
 
-/// Pause before the second try, and the longest one: waiting costs little, and nobody is late by much.
+/// Shortest and longest pause between tries. They keep both the cost of polling and the added latency low.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 
-/// How one append has fared so far: the same value for each of its tries ([`crate::Log::try_append`]).
+/// The backoff state of one append. Pass the same value to each of its tries ([`crate::Log::try_append`]).
 #[derive(Clone, Debug, Default)]
 pub struct Patience {
     waited: Duration,
     pause: Duration,
-    /// It has been let through at the device's pace.
+    /// The append has already been throttled once.
     pub(crate) had_turn: bool,
-    /// A file was asked for on its behalf.
+    /// A new file was requested for this append.
     pub(crate) asked: bool,
 }
 
@@ -37,7 +37,7 @@ impl Patience {
         self.waited += pause;
     }
 
-    /// Nobody knows when the next try makes sense: an eighth of the time waited so far is soon enough.
+    /// Backs off when the right delay is unknown: pauses for an eighth of the time waited so far, within bounds.
     pub fn wait_longer(&mut self) {
         self.wait((self.waited / 8).clamp(PAUSE_MIN, PAUSE_MAX));
     }

@@ -1,5 +1,5 @@
-//! Reading everything and believing nothing: every header, payload, filler and footer of a journal
-//! directory, and whether each stream is dense. No lock, nothing written, nothing repaired.
+//! Verifies every header, payload, filler and footer of a journal directory, and that each stream is dense. Takes no
+//! lock, and neither writes nor repairs anything.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -25,7 +25,7 @@ use crate::spare;
 pub enum FindingKind {
     /// Bytes that were durable are damaged.
     Damage,
-    /// A tail that a crash tore and the next open will cut. Nobody was promised these bytes.
+    /// A tail that a crash tore and the next open will truncate. These bytes were never acknowledged as durable.
     Torn,
     /// A footer contradicts the frames it lists.
     Index,
@@ -50,7 +50,7 @@ pub struct Finding {
     pub stream: Option<StreamId>,
     /// The offsets, when known.
     pub range: Option<OffsetRange>,
-    /// What contradicts.
+    /// The inconsistency that was found.
     pub why: String,
 }
 
@@ -83,7 +83,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// Whether nothing is wrong. A torn tail is what a crash leaves and no wrong.
+    /// Whether nothing is wrong. A torn tail is the normal result of a crash, so it does not count.
     #[must_use]
     pub fn is_sound(&self) -> bool {
         self.findings.iter().all(|finding| finding.kind == FindingKind::Torn)
@@ -109,7 +109,7 @@ pub fn verify(disk: &dyn Disk, mut progress: impl FnMut(Progress)) -> Result<Rep
     report.findings.extend(recovery.damage.iter().map(Finding::damage));
     report.findings.extend(recovery.cut.iter().map(Finding::torn));
     let mut streams = BTreeMap::new();
-    // What stands behind a torn place goes with it at the next open.
+    // The next open removes everything after a torn tail, so skip the later files.
     let whole = verdicts.iter().position(|verdict| verdict.cut.is_some());
     let whole = whole.map_or(candidates.len(), |torn| torn + 1);
     for (candidate, verdict) in candidates.iter().zip(&verdicts).take(whole) {
@@ -127,7 +127,7 @@ pub fn verify(disk: &dyn Disk, mut progress: impl FnMut(Progress)) -> Result<Rep
 }
 
 impl Finding {
-    /// Damage of a whole file or object of `bytes` bytes, which tells nothing of streams.
+    /// A finding that a whole file or object of `bytes` bytes is damaged. It names no stream.
     #[must_use]
     pub fn whole(file: String, bytes: u64, why: String) -> Finding {
         let kind = FindingKind::Damage;
@@ -211,7 +211,7 @@ fn verify_file(
     Ok(())
 }
 
-/// Whether a sealed file's spare says what the file says. Without one nothing is wrong: the next open writes it.
+/// Checks that a sealed file's spare matches the file. A missing spare is no finding: the next open writes it.
 fn verify_spare(disk: &dyn Disk, candidate: &Candidate) -> io::Result<Option<Finding>> {
     let Content::Sealed(footer) = &candidate.content else { return Ok(None) };
     let header = candidate.file.header;

@@ -1,22 +1,22 @@
-//! What an append may know without the journal's lock: how far things are safe, and what was asked
-//! for since the next file was last prepared. Written under the lock, but for the asking.
+//! State that an append can read without the journal's lock: the durability watermarks, and the levels requested since
+//! the last file was prepared. The watermarks are written under the lock; requests are recorded without it.
 
 use thetis_types::Durability;
 
 use crate::primitive::{AtomicBool, AtomicU64, Ordering};
 
-/// What the appends before a new file asked for, and so what the file is made for.
+/// The durability levels that recent appends requested. They determine how the next file is prepared.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Use {
     /// `disk` alone: written directly, and prewritten with zeros, so that a durable write changes
     /// no metadata, which halves its time.
     Disk,
-    /// The same in large flushes: written directly into blocks that are only allocated. Zeros ahead would cost
-    /// the device more than the metadata does.
+    /// `disk` alone, in large flushes: written directly into blocks that are allocated but not zeroed. Writing zeros
+    /// first would cost the device more than the metadata updates do.
     Bulk,
     /// Nothing stronger than `os`: mapped, so that a copy is all an append does.
     Weaker,
-    /// Both: mapped, and its zeros durable.
+    /// Both `disk` and weaker levels: mapped, and prewritten with zeros that are synced.
     Both,
 }
 
@@ -27,7 +27,7 @@ impl Use {
     }
 }
 
-/// Marks that only grow, and wishes.
+/// Watermarks, which only grow, and flags for the requested durability levels.
 #[derive(Default)]
 pub(crate) struct Marks {
     /// Everything before survives the process.
@@ -36,11 +36,11 @@ pub(crate) struct Marks {
     durable: AtomicU64,
     /// The device is far behind what is appended.
     nearly_behind: AtomicBool,
-    /// Somebody waits for `disk` behind more than a little.
+    /// A caller waits for `disk`, and the backlog is large enough to throttle weaker appends.
     in_the_way: AtomicBool,
-    /// Somebody asked for `disk`.
+    /// A caller requested `disk`.
     disk: AtomicBool,
-    /// Somebody asked for less, or nobody asked.
+    /// A caller requested a weaker level, or appended without requesting any.
     weaker: AtomicBool,
     /// The journal is about to be closed.
     closing: AtomicBool,
@@ -53,7 +53,7 @@ impl Marks {
     }
 
     pub(crate) fn set_held_back(&self, nearly_behind: bool, in_the_way: bool) {
-        // Looked at first: the line stays shared between those who append.
+        // Load before storing, so that the cache line stays shared between the appending threads.
         for (mark, now) in [(&self.nearly_behind, nearly_behind), (&self.in_the_way, in_the_way)] {
             if mark.load(Ordering::Relaxed) != now {
                 mark.store(now, Ordering::Relaxed);
@@ -81,10 +81,10 @@ impl Marks {
         }
     }
 
-    /// Notes what was asked for; true when it is the first since [`Marks::forget_use`].
+    /// Records a requested level. Returns true for the first request since [`Marks::forget_use`].
     pub(crate) fn ask(&self, level: Durability) -> bool {
         let wish = if level == Durability::Disk { &self.disk } else { &self.weaker };
-        // Looked at first, as above.
+        // Load before storing, so that the cache line stays shared.
         !wish.load(Ordering::Relaxed) && {
             let first = self.used().is_none();
             wish.store(true, Ordering::Relaxed);
@@ -111,7 +111,7 @@ impl Marks {
         self.closing.load(Ordering::Relaxed)
     }
 
-    /// Begins to gather wishes anew.
+    /// Clears the record of requested levels.
     pub(crate) fn forget_use(&self) {
         self.disk.store(false, Ordering::Relaxed);
         self.weaker.store(false, Ordering::Relaxed);

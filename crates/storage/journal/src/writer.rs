@@ -1,7 +1,7 @@
 //! The write buffer: where appended frames go, in order, before and while they are flushed.
 //!
-//! Everything here happens under the one short lock of the journal and does no I/O. What flushes
-//! and when is `flush`; the next file comes from `prepare`, full ones go to `seal`.
+//! Everything here happens under the journal's single, briefly held lock and does no I/O. `flush` decides what is
+//! flushed and when. The next file comes from `prepare`, and full files go to `seal`.
 //!
 //! All marks are journal positions (a file's base plus a byte in it):
 //!
@@ -10,10 +10,9 @@
 //! |  survives power loss |  survives the process |  in memory |
 //! ```
 //!
-//! `taken` is where the next flush begins. Frames in a mapped file are handed by being copied.
-//! Elsewhere, while direct flushes are in flight, nothing is handed
-//! that is not durable, and the other way round: the page cache and direct writes never both hold
-//! unwritten bytes.
+//! `taken` is where the next flush begins. "Handed" means passed to the operating system; for a mapped file, copying a
+//! frame does that. For other files, direct flushes are never in flight while handed bytes are not yet durable: the
+//! page cache and direct writes never both hold unwritten bytes.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -37,11 +36,11 @@ use crate::watermarks::Marks;
 /// Chunks kept for reuse; the rest goes back to the allocator.
 const POOL_CHUNKS_MAX: usize = 8;
 
-/// A file that fills in less has [`BUSY_AHEAD`] prepared behind it. One is ready when it is full unless the
-/// device or the processor was busy elsewhere, as both are now and then; more bridge that. An idle journal
-/// keeps the room of one.
+/// If a file fills in less than this time, [`BUSY_AHEAD`] files are prepared ahead. One is normally enough, but the
+/// device or the processor is sometimes busy, and the extra files cover those delays. An idle journal uses the space of
+/// only one prepared file.
 const BUSY_FILE_TIME: Duration = Duration::from_secs(2);
-/// Files. Where they fill faster than one is made, so many are made at once.
+/// Number of files prepared ahead in a busy journal. If files fill faster than one is made, they are made in parallel.
 const BUSY_AHEAD: usize = 3;
 
 /// Room kept for trim marks, in a file that is large.
@@ -58,29 +57,29 @@ pub(crate) struct Active {
     pub(crate) end: u64,
 }
 
-/// What appends say to the preparer, and it to them.
+/// The state of the request for a new file, shared by appends and the preparer.
 pub(crate) enum Next {
-    /// Nobody waits.
+    /// No append is waiting.
     Idle,
-    /// Somebody waits for a file with room for so many bytes of frames.
+    /// An append waits for a file with room for this many bytes of frames.
     Wanted(u64),
-    /// It could not be made, perhaps for want of room.
+    /// The file could not be created; `full` says whether the disk was out of space.
     Failed { full: bool, reason: Arc<str> },
 }
 
-/// What a callback is told.
+/// A callback that receives the result of a flush.
 pub(crate) type Then = Box<dyn FnOnce(Result<(), FlushError>) + Send>;
-/// A callback whose time has come.
+/// A callback that is ready to run, with its result.
 pub(crate) type Callback = (Then, Result<(), FlushError>);
 
-/// A direct flush under way. They end in any order and count in the order they began.
+/// A direct flush in progress. Flushes finish in any order, but advance `durable` in the order they began.
 pub(crate) struct Flight {
     pub(crate) number: u64,
     pub(crate) end: u64,
     pub(crate) done: bool,
 }
 
-/// Somebody waiting for a position.
+/// A thread or callback that waits for a position.
 pub(crate) struct Waiter {
     pub(crate) at: u64,
     pub(crate) level: Durability,
@@ -109,12 +108,12 @@ pub(crate) struct Writer {
     /// Files prepared ahead, and how many there should be.
     pub(crate) prepared: VecDeque<Arc<JournalFile>>,
     pub(crate) ahead: usize,
-    /// When the active file became so.
+    /// When the active file became active.
     since: Duration,
-    /// It did so in the append that holds the lock.
+    /// The append that holds the lock has switched to a new file.
     pub(crate) rolled_over: bool,
     pub(crate) next: Next,
-    /// Why the last file that was to be prepared had no room on the disk.
+    /// The error, if preparing the last file failed because the disk was full.
     pub(crate) full: Option<Arc<str>>,
     pub(crate) next_sequence: u64,
     pub(crate) next_base: u64,
@@ -123,17 +122,17 @@ pub(crate) struct Writer {
     pub(crate) taken: u64,
     pub(crate) handed: u64,
     pub(crate) durable: u64,
-    /// End of the last frame known durable: `durable`, unless that stepped over to the first byte
-    /// of frames in the next file. What frames carry as proof.
+    /// End of the last frame known to be durable, which new frames carry as proof. It equals `durable`, unless that has
+    /// moved on to the first frame of the next file.
     proven: u64,
-    /// The same, but zero until a frame was flushed since the open.
+    /// Like `proven`, but zero until a frame was flushed since the open.
     pub(crate) flushed: u64,
     pub(crate) lag: Lag,
     pub(crate) flights: VecDeque<Flight>,
     /// A write that shares the page cache is running; no other may start.
     pub(crate) exclusive: bool,
-    /// A sync of handed bytes is running; no other may start. When one of two fails, the kernel
-    /// may tell that one alone and call the pages clean for the other.
+    /// A sync of handed bytes is running; no other may start. With two concurrent syncs, the kernel may report a write
+    /// error to only one of them and let the other succeed.
     pub(crate) syncing: bool,
     pub(crate) waiters: VecDeque<Waiter>,
     pub(crate) ready: VecDeque<Callback>,
@@ -141,7 +140,7 @@ pub(crate) struct Writer {
     /// An event loop is to flush for the callbacks that wait for `disk`.
     pub(crate) is_in_loop: bool,
     pub(crate) gather: Gather,
-    /// The ticker sleeps until somebody appends.
+    /// The ticker sleeps until the next append.
     pub(crate) ticker_idle: bool,
 
     pub(crate) poisoned: Option<Arc<str>>,
@@ -152,10 +151,10 @@ pub(crate) struct Writer {
     cached: VecDeque<(Arc<JournalFile>, usize)>,
     cached_bytes_max: u64,
     pool: Vec<Arc<Chunk>>,
-    /// Windows of mapped files nobody will read here any more, to be let go of elsewhere, and the
-    /// byte of the file each begins at.
+    /// Windows of mapped files evicted from the tail cache, each with its offset in the file. The sealer releases them,
+    /// outside the lock.
     pub(crate) evicted: Vec<(Arc<JournalFile>, u64, Arc<Chunk>)>,
-    /// Mapped files that were appended to since somebody followed them ([`Mapping::follow`]), the active one last.
+    /// Mapped files with appends since their last [`Mapping::follow`]. The active file comes last.
     pub(crate) unfollowed: Vec<Arc<Mapping>>,
     marks: Arc<Marks>,
     pub(crate) appended_bytes: u64,
@@ -213,7 +212,7 @@ impl Writer {
         }
     }
 
-    /// Why nothing is appended any more, if that is so.
+    /// Returns an error if the journal accepts no more appends.
     pub(crate) fn refusal(&self) -> Result<(), AppendError> {
         match &self.poisoned {
             Some(reason) => Err(AppendError::Poisoned { reason: Arc::clone(reason) }),
@@ -225,30 +224,30 @@ impl Writer {
     /// Whether frames of at most `bytes` fit into the active file.
     pub(crate) fn fits(&self, bytes: u64) -> bool {
         self.active.as_ref().is_some_and(|active| {
-            // A pad may come behind; it ends on a block at the latest.
+            // Padding may follow, at most up to the next block boundary.
             active.end.saturating_add(BLOCK).saturating_add(bytes) <= active.file.header.bytes
         })
     }
 
-    /// Bytes of the active file that no caller's entry takes. On a full disk there is no other file, and without
+    /// Bytes of the active file that are reserved for trim marks. On a full disk there is no next file, and without
     /// trim marks nothing could be reclaimed.
     pub(crate) fn room_for_marks(&self) -> u64 {
         let used = self.active.as_ref().filter(|active| active.end > FRAMES_AT + HEADER as u64);
         used.map_or(0, |active| (active.file.header.bytes / 32).min(MARKS_BYTES_MAX))
     }
 
-    /// Whether a prepared file is mapped, the active one is not, and frames of at most `bytes` fit:
-    /// a weaker level than the active file was made for was asked for, so it is left early.
+    /// Whether to leave the active file early: it is not mapped, and a prepared file is mapped and has room for
+    /// `bytes`. This happens when callers request a weaker level than the active file was made for.
     pub(crate) fn has_better(&self, bytes: u64) -> bool {
         let mapped = self.active.as_ref().is_some_and(|active| active.mapping.is_some());
         !mapped && self.prepared.iter().any(|file| file.is_mapped() && has_room(file, bytes))
     }
 
-    /// Decides `now`, when the active file is left, how many are to be ready behind the next.
+    /// Decides how many files to keep prepared. Called at time `now`, when the active file is left.
     pub(crate) fn plan_ahead(&mut self, file_bytes: u64, now: Duration) {
         let took = now.saturating_sub(std::mem::replace(&mut self.since, now));
         let filled = self.active.as_ref().map_or(0, |active| active.end);
-        // Not after one that was small, or left early.
+        // A file that was small, or was left early, is no sign of a busy journal.
         let is_busy = filled >= file_bytes / 2 && took < BUSY_FILE_TIME;
         self.ahead = if is_busy { BUSY_AHEAD } else { 1 };
     }
@@ -267,8 +266,8 @@ impl Writer {
         self.ahead.saturating_sub(self.prepared.len()).max(1)
     }
 
-    /// The next prepared file in which frames of at most `bytes` fit, a mapped one when there is a
-    /// better one than the active. Those before it are passed over: files are used in their order.
+    /// Takes the next prepared file with room for `bytes` of frames; a mapped one if `has_better` is true. Prepared
+    /// files before it are discarded, because files must be used in sequence order.
     pub(crate) fn take_prepared(&mut self, bytes: u64) -> Option<Arc<JournalFile>> {
         let better = self.has_better(bytes);
         while let Some(file) = self.prepared.pop_front() {
@@ -341,7 +340,7 @@ impl Writer {
         self.flushed = end;
     }
 
-    /// Lets those who look without the lock see how far things are.
+    /// Publishes the watermarks to readers that do not take the lock.
     pub(crate) fn publish(&self) {
         self.marks.publish(self.handed.max(self.durable), self.durable);
         let undurable = self.undurable();
@@ -432,7 +431,7 @@ impl Writer {
     }
 
     /// Fills the last block up, so that a flush that ends here shares no block with the next one.
-    /// `fits` left room for it behind every append.
+    /// `fits` left room for the padding after every append.
     pub(crate) fn pad_block(&mut self) {
         let Some(active) = self.active.as_ref() else { return };
         let at = frame_at(active.end);
@@ -536,7 +535,8 @@ impl Writer {
         found.unwrap_or_else(Pen::new)
     }
 
-    /// Forgets the chunks of a file that is being deleted. Returns them, to be let go of without the lock.
+    /// Evicts the chunks of a file that is being deleted. Returns them, so that the caller can drop them outside the
+    /// lock.
     pub(crate) fn forget_chunks(&mut self, file: &Arc<JournalFile>) -> Vec<Arc<Chunk>> {
         let is_its = |other: &Arc<JournalFile>| Arc::ptr_eq(other, file);
         let cached = self.cached.iter().filter(|(other, _)| is_its(other));
@@ -567,7 +567,7 @@ impl Writer {
             .collect()
     }
 
-    /// Those of them before `end`.
+    /// Like `regions`, but only the bytes before `end`.
     pub(crate) fn within(&self, from: u64, end: u64) -> Vec<Region> {
         let mut regions = self.regions(from);
         regions.retain(|(file, start, _)| file.header.base + start < end);
@@ -583,8 +583,8 @@ fn has_room(file: &JournalFile, bytes: u64) -> bool {
     file_bytes_for(bytes) <= file.header.bytes
 }
 
-/// Bytes of a fresh file into which frames of at most `bytes` fit, as [`Writer::fits`] sees it: behind
-/// the frame that says which file it follows.
+/// The size that a new file needs so that [`Writer::fits`] accepts `bytes` of frames after the initial frame, which
+/// names the preceding file.
 pub(crate) fn file_bytes_for(bytes: u64) -> u64 {
     (FRAMES_AT + HEADER as u64 + BLOCK).saturating_add(bytes)
 }

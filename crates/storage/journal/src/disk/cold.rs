@@ -1,5 +1,5 @@
-//! Cold reads: what only the device has of a file, past the page cache. Many pieces are under way at once, through a
-//! ring. Owns the choice between that and the page cache.
+//! Cold reads: direct reads of data that is not in the page cache. Many pieces are read concurrently through io_uring.
+//! This module chooses between a cold read and the page cache.
 
 use std::fs;
 use std::io;
@@ -16,17 +16,17 @@ use super::device::Device;
 use super::ring::{READS_MAX, Rings, is_cached, open_direct};
 use crate::format::{BLOCK, block_ceil, block_floor, mem};
 
-/// Times its size that is read of a file past the page cache. That is as fast as reading it once through the page
-/// cache, where later readers find it.
+/// Cold reads of a file stop after this many times its size. They take about as long as reading it once through the
+/// page cache, where later readers would find it.
 const PASSES_MAX: u64 = 4;
 
-/// The most bytes and reads that a flush finds before it at the device.
+/// Limits on the bytes and reads in flight while the device is flushing, because a flush queues behind them.
 const BESIDE_FLUSHES_BYTES_MAX: usize = 512 << 10;
 const BESIDE_FLUSHES_READS_MAX: usize = 16;
 
 /// One file, as cold reads see it.
 pub(super) struct Cold {
-    /// Whether the file system reads and writes past the page cache.
+    /// Whether the file system supports direct I/O.
     is_direct: bool,
     rings: Option<Arc<Rings>>,
     pub(super) device: Arc<Device>,
@@ -80,10 +80,10 @@ impl Cold {
     }
 }
 
-/// Rings for the files in `dir`, once one has read a file there.
+/// Creates the rings for the files in `dir`, after a trial read of a file there.
 ///
 /// # Errors
-/// What the kernel has against it; in containers it is mostly forbidden.
+/// The kernel does not allow io_uring, as is usual in containers.
 pub(super) fn try_rings(dir: &Path) -> io::Result<Rings> {
     let path = dir.join("probe.prepare");
     let outcome = (|| {

@@ -1,7 +1,7 @@
-//! What all journals of the process on one device know of each other. Owns when cold reads make way for flushes.
+//! State shared by all journals of the process that are on one device. Decides when cold reads yield to flushes.
 //!
-//! A device serves its requests about in order, so a flush waits for all reads before it. One consumer that catches up asks
-//! for 16 partitions at once, up to 2 MiB of each.
+//! A device serves its requests roughly in order, so a flush waits for all earlier reads. A single consumer that
+//! catches up asks for 16 partitions at once, up to 2 MiB of each.
 
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ use thetis_types::sync::{Mutex, MutexGuard};
 /// How long after a flush another one is expected.
 const FLUSHING: Duration = Duration::from_millis(50);
 
-/// By the number that the system gives them.
+/// All devices in use, by device number.
 static DEVICES: Mutex<Vec<(u64, Weak<Device>)>> = Mutex::new(Vec::new());
 
 /// One device.
@@ -23,7 +23,7 @@ pub(super) struct Device {
 
 #[expect(clippy::disallowed_methods, reason = "this is the port's engine")]
 impl Device {
-    /// The one of this number.
+    /// The device with this number.
     pub(super) fn numbered(number: u64) -> Arc<Device> {
         let mut all = DEVICES.lock();
         all.retain(|(_, device)| device.strong_count() > 0);
@@ -40,7 +40,7 @@ impl Device {
         *self.flushed_at.lock() = Some(Instant::now());
     }
 
-    /// While flushes are expected: the right to read, which one thread has at a time. Blocks until it is free.
+    /// While flushes are expected, takes a lock that lets only one thread read at a time. Blocks until it is free.
     pub(super) fn turn_beside_flushes(&self) -> Option<MutexGuard<'_, ()>> {
         let flushed_at = *self.flushed_at.lock();
         flushed_at.filter(|at| at.elapsed() < FLUSHING).map(|_| self.reader.lock())

@@ -1,4 +1,4 @@
-//! A directory of the operating system: positioned writes, direct ones where they are taken.
+//! A directory of the operating system. Uses positioned writes, and direct I/O where the file system supports it.
 //!
 //! A new file is held by two descriptors. The buffered one serves reads, handed writes and syncs;
 //! the direct one serves durable writes with `RWF_DSYNC`, which on a prewritten file cost one
@@ -32,8 +32,8 @@ use crate::format::{BLOCK, mem};
 
 /// Name of the file the lock is taken on.
 const LOCK: &str = "lock";
-/// File systems that write changed blocks to a new place, by the number that `statfs` gives them. There a full disk
-/// refuses to change what is allocated and written, and ends a process that does so through a mapping (SIGBUS).
+/// Copy-on-write file systems, by their `statfs` magic number. When such a disk is full, even overwriting allocated
+/// blocks fails, and doing so through a mapping kills the process (SIGBUS).
 const COPY_ON_WRITE: [(FsWord, &str); 5] = [
     (0x9123_683e, "btrfs"),
     (0x2fc1_2fc1, "ZFS"),
@@ -41,10 +41,11 @@ const COPY_ON_WRITE: [(FsWord, &str); 5] = [
     (0xf2f5_2010, "F2FS"),
     (0x3434, "NILFS"),
 ];
-/// Files of the journal that are allocated and not yet filled, at most: one in use and three behind it. With
-/// copy-on-write the disk must have room for all of them once more.
+/// Maximum number of journal files that are allocated but not yet filled: the active one and three prepared ones. With
+/// copy-on-write the disk must have room for all of them a second time.
 const UNFILLED_FILES_MAX: u64 = 4;
-/// Bytes that must be free there for writes: more than are handed to the system between two looks at the free space.
+/// Free bytes that a copy-on-write file system needs for writes: more than is written between two checks of the free
+/// space.
 const ROOM_TO_COPY: u64 = 16 << 20;
 /// Parts in one system call; the kernel's own limit (`IOV_MAX`).
 const PARTS_MAX: usize = 1024;
@@ -54,7 +55,7 @@ pub struct OsDisk {
     path: PathBuf,
     direct: AtomicBool,
     mapped: AtomicBool,
-    /// Changed blocks go to a new place.
+    /// Whether the file system is copy-on-write.
     copies_on_write: AtomicBool,
     /// For cold reads, where the kernel allows them.
     rings: Mutex<Option<Arc<Rings>>>,
@@ -77,7 +78,7 @@ impl OsDisk {
     /// A disk over the directory `path`, which is created with its parents when missing.
     ///
     /// # Errors
-    /// Of the file system.
+    /// The directory cannot be created or read.
     pub fn new(path: impl AsRef<Path>) -> io::Result<OsDisk> {
         fs::create_dir_all(path.as_ref())?;
         OsDisk::over(path.as_ref())
@@ -115,17 +116,17 @@ impl OsDisk {
         self.reserve.open(|| options.open(self.path.join(name)))
     }
 
-    /// Has a new file keep its blocks where it can, and makes sure that there is room to copy them where not: a
-    /// snapshot has them copied once in any case.
+    /// Disables copy-on-write for a new file where possible. Also checks that there is room to copy its blocks, because
+    /// a snapshot forces one copy in any case.
     fn prepare_for_copies(&self, file: &fs::File, bytes: u64) -> io::Result<()> {
-        // Only btrfs knows the flag. It takes it for empty files.
+        // Only btrfs supports the flag, and only on empty files.
         let flags = rustix::fs::ioctl_getflags(file);
         let _ = flags.and_then(|flags| rustix::fs::ioctl_setflags(file, flags | IFlags::NOCOW));
         let needed = bytes.saturating_mul(1 + UNFILLED_FILES_MAX);
         if self.free_bytes()? < needed { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
-    /// How the next file is read when memory has nothing of it.
+    /// The strategy for cold reads of the next file that is opened.
     fn cold(&self) -> Cold {
         let rings = self.rings.lock().clone();
         Cold::new(self.direct.load(Ordering::Relaxed), rings, self.device.clone())
@@ -146,8 +147,8 @@ impl OsDisk {
     }
 }
 
-/// The locks that this process holds, each as device and number of its file: a refusal by the system
-/// does not say whose fault it is.
+/// The locks that this process holds, as device and inode number. When locking fails, the system does not say which
+/// process holds the lock.
 static HELD: Mutex<Vec<(u64, u64)>> = Mutex::new(Vec::new());
 
 /// The lock on a directory.
@@ -159,8 +160,8 @@ struct Lock {
 impl Drop for Lock {
     fn drop(&mut self) {
         let mut held = HELD.lock();
-        // Closing is not enough: a process being started elsewhere in this one holds a copy of the
-        // descriptor until it runs, and with it the lock.
+        // Closing is not enough: a child process that another thread is spawning holds a copy of the descriptor, and so
+        // the lock, until it calls `exec`.
         let _ = rustix::fs::flock(&self.file, FlockOperation::Unlock);
         held.retain(|id| *id != self.id);
     }
@@ -211,7 +212,7 @@ impl Disk for OsDisk {
         let mut options = fs::OpenOptions::new();
         options.read(true).write(true);
         let buffered = match self.reserve.open(|| options.open(&path)) {
-            // An operator may look at files that are not theirs to write.
+            // An operator may inspect files without having write permission.
             Err(error)
                 if matches!(
                     error.kind(),
@@ -329,7 +330,7 @@ impl OsFile {
         }
     }
 
-    /// Lets others have this thread's turn if it is about to wait for the device, or may be.
+    /// Yields this thread's turn to other threads if the read may have to wait for the device.
     fn end_turn(&self, at: u64, bytes: usize) {
         let range = at..at + bytes as u64;
         turn::end_if(|| !is_cached(&self.buffered, &range).unwrap_or(false));
@@ -368,7 +369,7 @@ impl File for OsFile {
         if !self.may_map {
             return Ok(None);
         }
-        // Whatever the reason: writes do the same, more slowly.
+        // Any error is tolerable: ordinary writes work too, only more slowly.
         let mapping = Mapping::of_file(&self.buffered, mem(self.len()?));
         if let Err(error) = &mapping {
             tracing::debug!(%error, "the file is written, not mapped");
@@ -397,14 +398,14 @@ impl File for OsFile {
         self.buffered.read_exact_at(into, at)
     }
 
-    /// PERF: memory that is filled at once is not filled with zeros first.
+    /// PERF: avoids zeroing memory that the read overwrites anyway.
     fn read_vec(&self, at: u64, bytes: usize) -> io::Result<Vec<u8>> {
         self.end_turn(at, bytes);
         read_behind(&self.buffered, Vec::with_capacity(bytes), at, bytes)
     }
 
-    /// PERF: some processors copy five times slower where the target lies less than 32 bytes behind the source,
-    /// counted within a page. Large memory begins 16 bytes behind the start of one, as does much that is read.
+    /// PERF: some processors copy five times slower if the target's offset within a page is less than 32 bytes past the
+    /// source's. Large allocations begin 16 bytes into a page, and many reads begin at the start of one.
     fn read_bytes(&self, at: u64, bytes: usize) -> io::Result<Bytes> {
         const SLOW: usize = 32;
         self.end_turn(at, bytes);

@@ -1,5 +1,5 @@
-//! File descriptors held back for the journal: when clients have taken all that the process may have, it can still open
-//! its next file. Owns the spare ones, and nothing that is opened in their place.
+//! File descriptors reserved for the journal, so that it can open its next file even when clients have used up the
+//! process's limit. This module owns the reserved descriptors, but not the files opened in their place.
 
 use std::fs::File;
 use std::io;
@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use rustix::io::Errno;
 use thetis_types::sync::Mutex;
 
-/// Descriptors held back. A new file takes two, its spare footer and a sync of the directory one each for a moment;
-/// three files may be made at once.
+/// Number of reserved descriptors. A new file needs two. Its spare footer and a sync of the directory briefly need one
+/// each. Three files may be created at once.
 const DESCRIPTORS: usize = 16;
 
 /// Descriptors that are given up when the process has no others.
@@ -21,7 +21,7 @@ pub(super) struct Reserve {
 }
 
 impl Reserve {
-    /// Opens a file, in the place of spare descriptors where there are no others.
+    /// Opens a file, releasing reserved descriptors if the process has no others.
     pub(super) fn open(&self, open: impl Fn() -> io::Result<File>) -> io::Result<File> {
         if self.is_used() {
             self.fill();
@@ -30,11 +30,11 @@ impl Reserve {
         if !outcome.as_ref().is_err_and(is_short) {
             return outcome;
         }
-        // Held to the end, so that `fill` does not take back what is given up here.
+        // Hold the lock to the end, so that `fill` does not take back the descriptors released here.
         let mut spare = self.spare.lock();
         loop {
             let outcome = open();
-            // Another thread may take the descriptor first: then the next one is given up.
+            // Another thread may take the released descriptor first. In that case, release the next one.
             if !outcome.as_ref().is_err_and(is_short) || spare.pop().is_none() {
                 return outcome;
             }
@@ -47,7 +47,7 @@ impl Reserve {
         self.used.load(Ordering::Relaxed)
     }
 
-    /// Takes as many as there should be, or as there are.
+    /// Refills the reserve, as far as descriptors are available.
     pub(super) fn fill(&self) {
         let mut spare = self.spare.lock();
         while spare.len() < DESCRIPTORS {

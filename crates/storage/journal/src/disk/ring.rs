@@ -1,8 +1,7 @@
-//! Many reads of one thread under way at once, through rings shared with the kernel (io_uring). What is read this way
-//! is for `cold` to say.
+//! Concurrent reads from one thread, using io_uring. `cold` decides what is read this way.
 //!
-//! The reads are direct. Past the page cache, a cold reader takes nothing from it that writers and other readers need,
-//! and a huge page is filled in a quarter of the time. Figures: `docs/design/journal-io.md#cold-reads`.
+//! The reads are direct. By bypassing the page cache, a cold reader evicts nothing that writers and other readers need,
+//! and fills a huge page in a quarter of the time. Measurements: `docs/design/journal-io.md#cold-reads`.
 #![expect(unsafe_code, reason = "the kernel writes to memory that it is given the address of")]
 
 use std::fs::{File, OpenOptions};
@@ -19,7 +18,7 @@ use thetis_types::sync::Mutex;
 use super::ReadBuffer;
 use crate::format::{block_ceil, block_floor, mem};
 
-/// Rings, and so threads that read this way at once. Four keep a device busy.
+/// Maximum number of rings, and so of threads that read this way at once. Four keep a device busy.
 const RINGS_MAX: usize = 4;
 /// Reads of one ring under way at once.
 pub(super) const READS_MAX: usize = 64;
@@ -43,10 +42,10 @@ struct Read {
 }
 
 impl Rings {
-    /// Rings, once one has read the beginning of `file`, which has a block.
+    /// Creates the rings, after a trial read of the first block of `file` has shown that io_uring works.
     ///
     /// # Errors
-    /// What the kernel has against them.
+    /// The kernel does not allow io_uring, or the trial read failed.
     pub(super) fn tried_on(file: &File) -> io::Result<Rings> {
         let (reads, _) = plan(std::slice::from_ref(&(0..1)));
         let into = &mut ReadBuffer::default();
@@ -91,13 +90,13 @@ impl Rings {
 }
 
 fn new_ring() -> io::Result<IoUring> {
-    // Nobody need interrupt the thread that waits: it looks when it wakes.
+    // The kernel need not interrupt the waiting thread, which collects completions when it wakes.
     IoUring::builder()
         .setup_coop_taskrun()
         .build(u32::try_from(READS_MAX).map_err(io::Error::other)?)
 }
 
-/// The reads that bring `ranges`, one for those whose blocks touch, and where each range begins in the buffer.
+/// Plans the reads for `ranges`, merging ranges whose blocks touch. Also returns where each range begins in the buffer.
 fn plan(ranges: &[Range<u64>]) -> (Vec<Read>, Vec<usize>) {
     let mut reads: Vec<Read> = Vec::with_capacity(ranges.len());
     let mut places = Vec::with_capacity(ranges.len());
@@ -117,10 +116,10 @@ fn plan(ranges: &[Range<u64>]) -> (Vec<Read>, Vec<usize>) {
     (reads, places)
 }
 
-/// Carries out `reads`, which have their places in `into`. Whether all bytes came.
+/// Runs `reads` into their places in `into`. Returns whether all bytes were read.
 ///
 /// # Errors
-/// The ring does not work any more. Reads may still be under way, so `into` is new memory, and the old is never freed.
+/// The ring has failed. Reads may still be in flight, so the old buffer is leaked and `into` gets a new one.
 fn read_all(
     ring: &mut IoUring,
     file: &File,
@@ -152,12 +151,12 @@ fn wait_for_all(
             let start = unsafe { memory.add(read.place) };
             let entry = opcode::Read::new(types::Fd(file.as_raw_fd()), start, bytes);
             let entry = entry.offset(read.from).build().user_data(next as u64);
-            // SAFETY: the file and the memory are there until every read has ended: this function returns before
+            // SAFETY: the file and the memory stay valid until every read has completed. This function returns earlier
             // only with an error, and then the memory is never freed.
             unsafe { ring.submission().push(&entry) }.map_err(io::Error::other)?;
             (next, under_way) = (next + 1, under_way + 1);
         }
-        // Half of them make room for others.
+        // While more reads are queued, wait for only half of those in flight, to make room.
         let awaited = if next < reads.len() { under_way.div_ceil(2) } else { under_way };
         match ring.submit_and_wait(awaited) {
             Err(error) if !is_passing(&error) => return Err(error),
@@ -175,7 +174,7 @@ fn wait_for_all(
 /// Whether the page cache has all of `range`. Unlike an attempt to read, this has the kernel read nothing.
 ///
 /// # Errors
-/// Of a kernel that does not say: before Linux 6.5.
+/// The kernel does not support the query (before Linux 6.5).
 pub(super) fn is_cached(file: &File, range: &Range<u64>) -> io::Result<bool> {
     /// `cachestat`, on all processors of 64 bits.
     const CACHESTAT: libc::c_long = 451;
@@ -194,7 +193,7 @@ pub(super) fn is_cached(file: &File, range: &Range<u64>) -> io::Result<bool> {
     }
 }
 
-/// Whether the call is to be made again.
+/// Whether the error is transient, so that the call should be retried.
 fn is_passing(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EINTR | libc::EAGAIN | libc::EBUSY))
 }

@@ -19,15 +19,15 @@ impl Shared {
         }
     }
 
-    /// Has another thread bring `at` to `level`. Unlike [`Shared::when`] it runs no callback, so the caller may hold a lock
-    /// that one needs.
+    /// Makes another thread flush `at` to `level`. Unlike [`Shared::when`] it runs no callback, so the caller may hold
+    /// a lock that a callback needs.
     pub(crate) fn start_flush(self: &Arc<Self>, at: u64, level: Durability) {
         if let Some(mut writer) = self.add_callback(at, level, Box::new(|_outcome| ())) {
             writer.ready.pop_back();
         }
     }
 
-    /// Returns the lock if `then` is ready to run, as the last of those that are.
+    /// Queues `then`. If it can run at once, it is the last entry of `ready` and the lock guard is returned.
     fn add_callback(
         self: &Arc<Self>,
         at: u64,
@@ -48,7 +48,7 @@ impl Shared {
         Some(writer)
     }
 
-    /// Queues a callback, and sees that a flush follows.
+    /// Queues a callback, and ensures that a flush follows.
     fn queue(self: &Arc<Self>, mut writer: MutexGuard<'_, Writer>, waiter: Waiter) {
         let Waiter { at, level, .. } = waiter;
         if level == Durability::Disk {
@@ -82,8 +82,8 @@ impl Shared {
         }
     }
 
-    /// Runs the callbacks that are ready, one thread at a time, so that their order holds. Called by
-    /// threads of our own, by an event loop that has flushed, and at the end.
+    /// Runs the callbacks that are ready. Only one thread does so at a time, which preserves their order. Called by the
+    /// journal's threads, by an event loop that has flushed, and at shutdown.
     pub(crate) fn run_callbacks<'a>(
         &'a self,
         mut writer: MutexGuard<'a, Writer>,
@@ -96,7 +96,7 @@ impl Shared {
             let ready = std::mem::take(&mut writer.ready);
             drop(writer);
             for (then, result) in ready {
-                // A panic of one would leave the others untold, and all later ones with them.
+                // An uncaught panic would prevent the remaining callbacks, and all later ones, from running.
                 let told = panic::catch_unwind(AssertUnwindSafe(|| then(result)));
                 if told.is_err() {
                     tracing::error!("a callback panicked; the journal goes on");

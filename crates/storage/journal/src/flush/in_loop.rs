@@ -1,5 +1,5 @@
-//! Flushes that the event loop of the appending task carries out, which saves waking a thread and being woken by it. Owns
-//! which flushes these are.
+//! Flushes that run on the event loop of the appending task, which saves two thread wakeups. This module decides which
+//! flushes qualify.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::writer::{Waiter, Who, Writer};
 /// A larger flush is left to a thread, so that the loop receives the next requests meanwhile.
 const BYTES_MAX: u64 = 256 << 10;
 
-/// So are all flushes while they take longer than this on average.
+/// All flushes are left to a thread while their average duration exceeds this.
 const TIME_MAX: Duration = Duration::from_millis(2);
 
 impl Writer {
@@ -25,7 +25,7 @@ impl Writer {
             && self.gather.flush_time() <= TIME_MAX
     }
 
-    /// Whether a loop sees to the flush for this waiter, so that no thread has to.
+    /// Whether an event loop will flush for this waiter, so that no thread has to.
     pub(super) fn leaves_to_loop(&self, waiter: &Waiter) -> bool {
         self.is_in_loop && waiter.is_callback_for_disk()
     }
@@ -42,7 +42,7 @@ impl Waiter {
     }
 }
 
-/// There is one while [`Writer::is_in_loop`].
+/// A flush assigned to an event loop. One exists exactly while [`Writer::is_in_loop`] is set.
 pub(super) struct LoopFlush(Weak<Shared>);
 
 impl LoopFlush {

@@ -1,4 +1,4 @@
-//! The header of a journal file: who it is, kept twice in its first block.
+//! The header of a journal file. It identifies the file, and is stored twice in the first block.
 
 use super::{BLOCK, Flaw, VERSION, mem, put, u16_at, u32_at, u64_at};
 
@@ -48,7 +48,7 @@ fn number(name: &str, suffix: &str) -> Option<u64> {
 /// A file header, decoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct FileHeader {
-    /// Random; salts every checksum in the file, so that bytes of another file never fit.
+    /// Random. Salts every checksum in the file, so that bytes of another file never pass.
     pub(crate) id: u64,
     /// Place in the order of files.
     pub(crate) sequence: u64,

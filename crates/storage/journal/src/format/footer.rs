@@ -1,4 +1,4 @@
-//! The footer of a sealed file: an index derived from its frames, never evidence about them.
+//! The footer of a sealed file. It is an index derived from the frames, which remain the source of truth.
 //!
 //! ```text
 //! head | rows, run by run | runs | trims | fences | trailer (ends the file)
@@ -53,9 +53,9 @@ impl Row {
     }
 }
 
-/// The rows of one run as its footer has them: checked, and each taken apart when it is looked at.
+/// The rows of one run in their on-disk encoding. They are verified, and each is decoded on access.
 ///
-/// PERF: a file of small records has so many rows that a second copy of them all takes longer than this.
+/// PERF: a file of small records has so many rows that decoding them all into a second copy is slower.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) struct SealedRows(Vec<u8>);
 
@@ -100,7 +100,7 @@ impl SealedRows {
         Row::decode(&self.encoded()[place])
     }
 
-    /// The place of the first row that ends behind `offset`.
+    /// The index of the first row that ends after `offset`.
     pub(crate) fn seek(&self, offset: Offset) -> usize {
         self.encoded().partition_point(|row| Row::decode(row).end() <= offset)
     }
@@ -264,7 +264,7 @@ pub(crate) fn decode_end(bytes: &[u8], file: u64) -> Result<Footer, Flaw> {
         return Err(Flaw::Incomplete { missing: (TRAILER - bytes.len()) as u64 });
     };
     let (tables, trailer) = bytes.split_at(tables);
-    // A trailer says where its tables stand, and with them it ends its file.
+    // The trailer holds the offset of the tables, and together they end the file. That gives the file's length.
     let file_bytes = u64_at(trailer, 40).saturating_add(bytes.len() as u64);
     Trailer::decode(trailer, file, file_bytes)?.tables(tables)
 }

@@ -22,7 +22,7 @@ pub enum Kind {
     Relocated = 2,
     /// Nothing: fills a block, so that two writes in flight never share one.
     Pad = 3,
-    /// Offsets of the stream below `base_offset` are dead by the owner's word.
+    /// The stream's owner has declared the offsets below `base_offset` dead.
     Trim = 4,
     /// The first frame of a file begun by rolling over: `version` is the sequence number of the
     /// file before, `stream_bytes` the byte of that file where its frames end.
@@ -79,7 +79,7 @@ pub struct FrameHeader {
     pub stream_bytes: u64,
 }
 
-/// The checksum salt: who the file is and where in it the frame stands.
+/// The checksum salt: the file's id and the frame's offset in it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Salt {
     pub(crate) file: u64,
@@ -277,8 +277,8 @@ impl FrameHeader {
         (self.kind == Kind::Follows).then_some((self.version.0, self.stream_bytes))
     }
 
-    /// The header `bytes` would be if exactly one of its bits had not been flipped. A torn write
-    /// loses whole sectors; one wrong bit in a header speaks of rot.
+    /// Decodes `bytes` as a header with exactly one flipped bit. A torn write loses whole sectors, so a single wrong
+    /// bit indicates bit rot.
     pub(crate) fn decode_one_bit_off(bytes: &[u8], salt: Salt) -> Option<FrameHeader> {
         let mut copy: [u8; HEADER] = bytes.get(..HEADER)?.try_into().ok()?;
         for bit in 0..HEADER * 8 {
@@ -307,7 +307,7 @@ pub(crate) fn one_bit_off(payload: &[u8], crc: u32) -> bool {
         }
         register = (register >> 1) ^ if register & 1 == 1 { POLYNOMIAL } else { 0 };
     }
-    // The stored checksum lies under the header's own, so it is not the one at fault.
+    // The header's checksum covers the stored payload checksum, so the flipped bit cannot be there.
     false
 }
 

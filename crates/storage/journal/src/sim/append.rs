@@ -6,7 +6,7 @@ use thetis_types::{AttemptId, Entry, Epoch};
 use crate::error::AppendError;
 use crate::journal::{Append, Log, Position};
 
-/// Appends the bytes that `payload` makes of the offset they get, as one record.
+/// Appends one record, whose bytes `payload` computes from its offset.
 ///
 /// # Errors
 /// As [`Log::append`].

@@ -1,4 +1,4 @@
-//! Files changed behind everybody's back, on the medium and in every cache.
+//! Silent corruption of files, on the medium and in every cache.
 
 use std::io;
 

@@ -1,6 +1,6 @@
-//! The faults a simulated disk can be told to have. When one strikes is the disk's.
+//! The faults that can be injected into a simulated disk. The disk decides when one occurs.
 
-/// Which calls a fault meets.
+/// Which calls a fault affects.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Call {
     /// Any write to a file.
@@ -28,7 +28,7 @@ pub enum Call {
 pub struct Fault {
     /// Which calls.
     pub call: Call,
-    /// How many of them succeed before.
+    /// How many of them succeed first.
     pub after: u64,
     /// Whether all later ones fail, too.
     pub sticky: bool,

@@ -1,5 +1,5 @@
-//! The end of a process while the machine goes on: nothing that was handed to the system is lost, and
-//! nothing more is durable than was.
+//! A process crash while the machine keeps running. Nothing that was handed to the system is lost, and nothing more
+//! becomes durable.
 
 use super::SimDisk;
 

@@ -1,5 +1,5 @@
-//! One call's turn on a simulated disk: threads may be held up around it, so that orders are seen that
-//! an idle machine would not show.
+//! Scheduling of the calls to a simulated disk. Threads may be delayed around a call, to produce interleavings that an
+//! idle machine would not.
 
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use thetis_types::thread;
 use super::{Sim, State};
 
 impl Sim {
-    /// The state for one call, before which the thread may be held up, and after which as well.
+    /// Locks the state for one call. The thread may be delayed before and after the call.
     pub(super) fn call(&self) -> Turn<'_> {
         let turns = {
             let mut state = self.state.lock();
