@@ -1,5 +1,6 @@
-//! Calls between nodes for threads that block: one request, one response (docs/design/peer-port.md#calls). Owns their
-//! connections at both ends, and not what they mean. They share the network of replication, so the simulation has them.
+//! Blocking calls between nodes: one request, one response (docs/design/peer-port.md#calls). This module manages the
+//! connections at both ends, but does not interpret the calls. They use the replication network, so the simulation
+//! covers them.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -14,7 +15,7 @@ use crate::wire::{self, DATA_BYTES_MAX, Data, Receiver, Refusal, Request, Respon
 /// How long a node may take to accept a connection, and for each piece of a response.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Unused connections that are kept to one node. The other end closes them after a while.
+/// Maximum number of idle connections to one node. The other end closes them after a while.
 const IDLE_MAX: usize = 4;
 
 /// Bytes of one response.
@@ -29,7 +30,7 @@ pub enum CallKind {
     EarlierPart = 1,
     /// The load of the node and of its partitions.
     Load = 2,
-    /// That the node reads some keys of metadata again.
+    /// Asks the node to read some metadata keys again.
     CatchUp = 3,
 }
 

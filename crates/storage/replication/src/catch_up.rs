@@ -1,11 +1,15 @@
-//! Catches up a replica that is new, was restarted or is far behind. The leader stages the missing files beside the
-//! replica's own, in rounds, while it goes on writing. When little is left, it starts to queue changes for the replica,
-//! stages the rest, and has the replica switch to the new contents. In the first round, the replica fetches some of the sealed
-//! files from another follower.
+//! Catches up a replica that is new, was restarted or lags far behind. While it continues to write, the leader stages
+//! the missing files beside the replica's own, in rounds. When little is left, it starts to queue changes for the
+//! replica, stages the rest, and tells the replica to switch to the new contents. In the first round, the replica
+//! fetches some of the sealed files from another follower.
 //!
-//! SUBTLE: the contents that a replica switches to are those after one change, `last`:
-//! 1. From `last` on, changes are kept for it. 2. Those up to `last` end on the local disk. 3. What they touched is
-//!    staged. It may have parts of later changes; those are sent again and change nothing.
+//! SUBTLE: a replica switches to the contents as of one change, `last`:
+//!
+//! 1. The changes after `last` are queued for the replica.
+//! 2. The changes up to `last` complete on the local disk.
+//! 3. The ranges that they touched are staged.
+//!
+//! The staged data may include parts of later changes. Those changes are sent again, which is harmless.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
@@ -28,19 +32,19 @@ use crate::network::Socket;
 use crate::split_write::shared_pieces;
 use crate::wire::{self, Change, Data, Fetch, Placed, Request, Sealed};
 
-/// Bytes left at which a replica begins to follow.
+/// The replica starts to follow when at most this many bytes are left to stage.
 const REST_BYTES_MAX: u64 = 4 << 20;
-/// Once rounds no longer get shorter, beside a leader that writes fast, it begins to follow if what is left fits so many
-/// times into its queue. About as much is queued while that rest is staged.
+/// With a fast leader, the rounds stop getting shorter. The replica then starts to follow if the remaining bytes fit
+/// this many times into its queue. About as many bytes are queued while they are staged.
 const STEADY_RESTS_PER_QUEUE: u64 = 2;
-/// Bytes from which on a file is worth a connection to another follower.
+/// Minimum size of a file that is worth fetching from another follower.
 const FETCHED_BYTES_MIN: u64 = 512 << 10;
 /// Fetches that may fail before the leader stages all other files itself.
 const FETCH_FAILURES_MAX: usize = 16;
 /// Pause between two pings that ask whether the last fetches have ended.
 const FETCH_LOOK_PAUSE: Duration = Duration::from_millis(20);
-/// Bytes that may be staged for each that the leader writes meanwhile, beyond the configured rate. With 1, a replica
-/// would gain on a fast leader only slowly.
+/// Bytes that may be staged, on top of the configured rate, for each byte that the leader writes in the meantime. With
+/// 1, a replica would gain on a fast leader only slowly.
 const STAGED_PER_WRITTEN: u64 = 2;
 /// Bytes read and sent at once.
 const STEP: u64 = 1 << 20;
@@ -51,17 +55,18 @@ struct Stager<'a> {
     stream: &'a dyn Socket,
     /// Files that the replica has already.
     kept: BTreeSet<u64>,
-    /// Bytes that may be staged without a pause, and the leader's written bytes that they were last raised for.
+    /// Bytes that may be staged without a pause, and the leader's `written_bytes` when that allowance was last raised.
     allowance: u64,
     written_bytes: u64,
     pace: Pace,
     /// Files that the replica is fetching from another follower, with their bytes.
     fetching: BTreeMap<u64, u64>,
-    /// Those that it could not fetch.
+    /// Files that the replica could not fetch.
     unfetched: Vec<u64>,
 }
 
-/// Brings up a replica that has the files `sealed`. Returns the last change that it has then; later ones are kept for it.
+/// Catches up a replica that has the files `sealed`. Returns the last change that it then has; later changes are
+/// queued.
 pub(crate) fn bring_up(
     mirror: &Mirror,
     replica: CopyId,
@@ -80,7 +85,8 @@ pub(crate) fn bring_up(
         fetching: BTreeMap::new(),
         unfetched: Vec::new(),
     };
-    // Only in the first round: later ones must keep pace with the leader's writes, and a fetch keeps to its rate.
+    // Fetch only in the first round: later rounds must keep pace with the leader's writes, and a fetch has a fixed
+    // rate.
     let mut may_fetch = version >= wire::FETCHES_SINCE;
     let steady_bytes_max = mirror.limits.queue_bytes_max / STEADY_RESTS_PER_QUEUE;
     let mut lacking = stager.begin(&sealed.into_iter().collect())?;
@@ -102,13 +108,13 @@ pub(crate) fn bring_up(
         lacking = stager.touched()?;
     }
     lacking.iter().try_for_each(|(file, range)| stager.verify(*file, range))?;
-    // Changes pile up for the replica from now on.
+    // From now on changes are queued for the replica, so stop throttling.
     stager.allowance = u64::MAX;
     stager.finish(lacking)
 }
 
 impl Stager<'_> {
-    /// Notes what changes from now on. Returns what the replica lacks.
+    /// Starts to track changes. Returns the ranges that the replica lacks.
     fn begin(&mut self, sealed: &HashMap<String, Sealed>) -> io::Result<Ranges> {
         // The last leader sealed its newest file. A replica that was restored from a snapshot since then lacks it.
         let is_left_equal = self.mirror.options.equal.contains(&self.replica)
@@ -153,7 +159,7 @@ impl Stager<'_> {
         Ok(lacking)
     }
 
-    /// What was changed since the last look.
+    /// The ranges that changed since the last call.
     fn touched(&mut self) -> io::Result<Ranges> {
         let mut order = self.mirror.order.lock();
         let touched = live(&mut order, self.replica)?.touched.as_mut().map(std::mem::take);
@@ -161,7 +167,7 @@ impl Stager<'_> {
         Ok(self.whole(touched.unwrap_or_default()))
     }
 
-    /// A file that the replica was to keep and that changed after all is staged from the beginning.
+    /// Widens `touched`: if a file that the replica was going to keep has changed after all, it is staged whole.
     fn whole(&mut self, mut touched: Ranges) -> Ranges {
         for (file, range) in &mut touched {
             if self.kept.remove(file) {
@@ -171,7 +177,7 @@ impl Stager<'_> {
         touched
     }
 
-    /// Bytes to be staged, for the report.
+    /// Computes the bytes left to stage, and records them for the status report.
     fn measure(&self, lacking: &Ranges) -> io::Result<u64> {
         let mut bytes_left = 0;
         for (file, range) in lacking {
@@ -196,7 +202,8 @@ impl Stager<'_> {
         Ok(())
     }
 
-    /// Has the replica fetch all of a file from another follower, if it can now. Returns whether it will try.
+    /// Tells the replica to fetch a whole file from another follower, if that is possible now. Returns whether it will
+    /// try.
     fn delegate(&mut self, file: u64) -> io::Result<bool> {
         self.note_fetched()?;
         if self.fetching.len() >= FETCHES_MAX || self.unfetched.len() >= FETCH_FAILURES_MAX {
@@ -219,7 +226,7 @@ impl Stager<'_> {
         Ok(true)
     }
 
-    /// Takes over what the replica has reported of its fetches.
+    /// Processes the results of fetches that the replica has reported.
     fn note_fetched(&mut self) -> io::Result<()> {
         let mut order = self.mirror.order.lock();
         let link = live(&mut order, self.replica)?;
@@ -236,7 +243,7 @@ impl Stager<'_> {
         Ok(())
     }
 
-    /// Waits until all fetches have ended, and stages the files of those that have failed.
+    /// Waits until all fetches have ended, and stages the files whose fetch failed.
     fn end_fetches(&mut self) -> io::Result<()> {
         while !self.fetching.is_empty() {
             wire::send(&mut &*self.stream, &Request::Ping, &Data::default())?;
@@ -262,8 +269,8 @@ impl Stager<'_> {
         })
     }
 
-    /// Reads all of a file that is to be copied whole, and mends it if it is damaged. The replica's own file is among the
-    /// sources, so it loses no sound frame.
+    /// Verifies a file that is to be copied whole, and repairs it if it is damaged. The replica's own file is among the
+    /// sources of the repair, so the replica loses no intact frame.
     fn verify(&self, file: u64, range: &Range<u64>) -> io::Result<()> {
         let inventory = &self.mirror.inventory;
         let name = self.mirror.names.lock().name(file).map(str::to_owned);
@@ -285,12 +292,12 @@ impl Stager<'_> {
         }
         match mend(inventory, &sealed, &self.mirror.remotes())?.integrity {
             Integrity::Broken(why) => Err(self.mirror.resign(&name, &why)),
-            // Most of its records are better than none. Both nodes go on trying to mend it.
+            // A file with most of its records is better than none. Both nodes keep trying to repair it.
             Integrity::Corrupt(_) | Integrity::Sound | Integrity::Replaced => Ok(()),
         }
     }
 
-    /// Stages a range of a file, and the file itself if that is empty.
+    /// Stages a range of a file. An empty range still stages the file itself.
     fn stage(&mut self, file: u64, io: &dyn File, range: Range<u64>) -> io::Result<()> {
         let mut at = range.start;
         loop {
@@ -298,7 +305,7 @@ impl Stager<'_> {
             let end = range.end.min(len).min(at.saturating_add(STEP)).max(at);
             let bytes = usize::try_from(end - at).map_err(io::Error::other)?;
             let bytes = match io.read_vec(at, bytes) {
-                // It was cut off meanwhile.
+                // The file was truncated in the meantime.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => continue,
                 other => Bytes::from(other?),
             };
@@ -335,12 +342,12 @@ impl Stager<'_> {
         Ok(())
     }
 
-    /// Stages the rest and has the replica switch to it.
+    /// Stages the rest and tells the replica to switch to the staged contents.
     fn finish(&mut self, mut lacking: Ranges) -> io::Result<u64> {
         let merge = |lacking: &mut Ranges, touched: Ranges| {
             touched.into_iter().for_each(|(file, range)| widen(lacking, file, range));
         };
-        // No name changes until each file that is left to stage is open: it may be removed then.
+        // Hold the names lock until every file that is left to stage is open. After that, removing a file is harmless.
         let names = self.mirror.names.lock();
         let mut order = self.mirror.order.lock();
         let last = order.last;

@@ -1,4 +1,4 @@
-//! The order of a leader's changes, and which of them count. Owns what is waiting for which replica; does no I/O.
+//! The order of a leader's changes, and which of them count as committed. Owns each replica's queue; does no I/O.
 //!
 //! ```text
 //! change:  done locally -+
@@ -17,17 +17,17 @@ use crate::ids::{CopyId, Member, quorum};
 use crate::network::Socket;
 use crate::wire::{Change, Data, Outgoing, Request};
 
-/// The change that stands for all that the directory held before the leader came.
+/// The number of a virtual first change, which stands for the directory's contents at the start of the term.
 pub(crate) const CONTENTS: u64 = 1;
-/// Bytes of changes kept for a follower however old they are. More are kept only while all are recent, so a follower that
-/// is gone costs a slow leader little memory, and one that pauses stays with a fast leader.
+/// Bytes of changes queued for a follower regardless of their age. More are queued only while all are recent. So a dead
+/// follower costs a slow leader little memory, and a follower that pauses briefly can stay with a fast leader.
 const OLD_QUEUE_BYTES_MAX: u64 = 64 << 20;
 /// A change is recent for this long, and at most twice as long.
 const RECENT_FOR: Duration = Duration::from_secs(2);
-/// Bytes that a change takes in memory besides its data, about.
+/// Approximate memory overhead of a change, besides its data.
 const CHANGE_BYTES: u64 = 256;
 
-/// A change in its place.
+/// A change with its sequence number.
 #[derive(Debug)]
 pub(crate) struct Numbered {
     pub(crate) number: u64,
@@ -40,9 +40,9 @@ pub(crate) struct Numbered {
 pub(crate) enum Ended {
     /// Its disk is no longer used.
     Stopped,
-    /// Somebody raised the epoch.
+    /// A higher epoch has fenced this leader.
     Fenced { epoch: u64 },
-    /// What its own disk holds is in doubt.
+    /// The contents of its own disk are uncertain.
     Local { why: String },
 }
 
@@ -52,9 +52,9 @@ pub(crate) enum Sender {
     /// The link's own thread.
     #[default]
     Own,
-    /// That thread has sent all changes up to this one, so the thread of the next write may send it.
+    /// The link's thread has sent all changes up to this one, so the next writing thread may send its change itself.
     Free(u64),
-    /// That is doing so.
+    /// A writing thread is sending its change.
     Writer,
     /// The socket did not take all of this change at once. The link's own thread sends the rest.
     Unfinished(u64, Outgoing),
@@ -65,27 +65,27 @@ pub(crate) enum Sender {
 pub(crate) struct Link {
     pub(crate) node: u64,
     pub(crate) address: String,
-    /// It has every change up to this one.
+    /// The replica has every change up to this one.
     pub(crate) acked: u64,
-    /// Changes that it does not have, if it `follows`.
+    /// Changes that the replica has not acknowledged, if it `follows`.
     pub(crate) queue: VecDeque<Arc<Numbered>>,
     queue_bytes: u64,
-    /// Changes are put into the queue.
+    /// Whether new changes are queued for the replica.
     pub(crate) follows: bool,
     /// The change after which the replica switches to what this connection has staged; else 0.
     pub(crate) switch_at: u64,
     /// During a catch-up: the bytes of each file that changed since the last round.
     pub(crate) touched: Option<Ranges>,
-    /// Files that it has ended fetching from another replica, and whether it has them now.
+    /// Files that the replica has finished fetching from another replica, and whether each fetch succeeded.
     pub(crate) fetched: Vec<(u64, bool)>,
-    /// Bytes to send, and the files that have them.
+    /// Bytes left to send during a catch-up, and the number of files that they are in.
     pub(crate) bytes_left: u64,
     pub(crate) files_left: usize,
     pub(crate) socket: Option<Arc<dyn Socket>>,
     pub(crate) sender: Sender,
     /// When it last responded.
     pub(crate) heard: Duration,
-    /// Since when it is away and why.
+    /// Since when the replica has been unavailable, and why.
     pub(crate) away: Option<(Duration, String)>,
 }
 
@@ -102,20 +102,20 @@ pub(crate) struct Order {
     queue_bytes_max: u64,
     /// The last change that is not recent.
     old_up_to: u64,
-    /// A recent moment, and the last change then.
+    /// A recent time, and the last change at that time.
     mark: (Duration, u64),
     /// Changes being made on the local disk that have no number yet.
     running: usize,
     /// A local change has failed, perhaps after writing a part that the followers do not have.
     has_failed: bool,
-    /// Those that have one, and their files.
+    /// Changes that have a number but are not yet done locally, each with its file.
     unfinished: BTreeMap<u64, u64>,
-    /// The sets of replicas of which each must have a quorum; the last is the newest.
+    /// The replica sets, oldest first. A change needs a quorum in each of them.
     pub(crate) sets: Vec<Vec<CopyId>>,
     /// The last change that needed no quorum of the newest set.
     replaced_at: u64,
-    /// A set that needs no quorum yet, and the last change before it was given. Changes must not wait until its
-    /// replicas have caught up.
+    /// A new set that needs no quorum yet, and the last change before it was added. Changes must not wait for its
+    /// replicas to catch up.
     joining: Option<(Vec<CopyId>, u64)>,
     pub(crate) links: BTreeMap<CopyId, Link>,
     pub(crate) ended: Option<Ended>,
@@ -124,7 +124,7 @@ pub(crate) struct Order {
 /// Files, and a range of each.
 pub(crate) type Ranges = BTreeMap<u64, Range<u64>>;
 
-/// Has `ranges` cover `range` of `file`, too. An empty range names the file and none of its bytes.
+/// Extends `ranges` to cover `range` of `file`. An empty range adds the file without any of its bytes.
 pub(crate) fn widen(ranges: &mut Ranges, file: u64, range: Range<u64>) {
     let hull = ranges.entry(file).or_insert(range.clone());
     if hull.is_empty() {
@@ -163,15 +163,15 @@ impl Order {
         Order { last, queue_bytes_max, ..Order::default() }
     }
 
-    /// Lets changes grow old.
+    /// Advances the clock that decides which changes are recent.
     pub(crate) fn note_time(&mut self, now: Duration) {
         if now.saturating_sub(self.mark.0) >= RECENT_FOR {
             (_, self.old_up_to) = std::mem::replace(&mut self.mark, (now, self.last));
         }
     }
 
-    /// Gives the shard another set of replicas. It must have a quorum as well once [`Order::may_settle`] finds that one
-    /// has caught up. Returns the replicas that nobody keeps up yet.
+    /// Gives the shard a new replica set. Changes need a quorum of the new set too, once [`Order::may_settle`] finds
+    /// that such a quorum has caught up. Returns the replicas that had no link yet.
     pub(crate) fn replace(&mut self, replicas: &[Member], now: Duration) -> Vec<CopyId> {
         let mut new = Vec::new();
         for Member { node, copy: replica, address } in
@@ -198,12 +198,12 @@ impl Order {
         self.replaced_at = self.last;
     }
 
-    /// Whether the set given last needs no quorum yet.
+    /// Whether the most recently added set needs no quorum yet.
     pub(crate) fn is_joining(&self) -> bool {
         self.joining.is_some()
     }
 
-    /// Whether the newest set alone has everything that counts.
+    /// Whether a quorum of the newest set has every committed change.
     pub(crate) fn may_settle(&mut self) -> bool {
         if let Some((set, last)) = self.joining.take() {
             if !self.has_quorum(&set, last) {
@@ -226,8 +226,8 @@ impl Order {
         self.links.values().any(|it| it.node == node && it.acked >= number)
     }
 
-    /// The replicas, this node's among them, that are equal byte for byte once nothing more is changed. What one was
-    /// staged with may have had parts of later changes, but it has all of these by now.
+    /// The replicas, including this node's, that are equal byte for byte once changes have stopped. Staged data may
+    /// have included parts of later changes, but these replicas have applied all of those by now.
     pub(crate) fn equal(&self) -> Vec<CopyId> {
         if !self.is_still() || self.has_failed || matches!(self.ended, Some(Ended::Local { .. })) {
             return Vec::new();
@@ -236,7 +236,7 @@ impl Order {
         whole.map(|(replica, _)| *replica).chain(self.own).collect()
     }
 
-    /// Whether nothing was changed since the leader came.
+    /// Whether nothing has changed since the term began.
     pub(crate) fn is_untouched(&self) -> bool {
         self.last == CONTENTS && self.is_still()
     }
@@ -263,7 +263,7 @@ impl Order {
         set.iter().filter(has).count() >= quorum(set.len())
     }
 
-    /// Whether enough replicas have the change, which is done locally.
+    /// Whether a quorum of each set has the change. The change must already be done locally.
     pub(crate) fn counts(&self, number: u64) -> bool {
         if planted("mirror: an owner serves before a quorum has its contents")
             && self.links.values().all(|link| link.acked == 0)
@@ -289,7 +289,7 @@ impl Order {
         }
     }
 
-    /// It is done, or has failed after any part of it. Returns the number of the last of `changes`.
+    /// Ends a local change, which has succeeded or failed at any point. Returns the number of the last of `changes`.
     pub(crate) fn done(
         &mut self,
         touched: Option<(u64, Range<u64>)>,
@@ -303,7 +303,7 @@ impl Order {
         self.submit(changes)
     }
 
-    /// A change to `file` that is done locally and by the replicas at the same time.
+    /// Begins a change to `file` that runs locally and on the replicas at the same time.
     pub(crate) fn begin_everywhere(
         &mut self,
         file: u64,
@@ -317,7 +317,7 @@ impl Order {
         Ok(number)
     }
 
-    /// It is done locally.
+    /// Records that a change from `begin_everywhere` is done locally.
     pub(crate) fn done_locally(&mut self, number: u64, touched: Range<u64>) {
         if let Some(file) = self.unfinished.remove(&number) {
             self.touch(file, touched);
@@ -335,7 +335,7 @@ impl Order {
     }
 
     fn touch(&mut self, file: u64, range: Range<u64>) {
-        // A truncation touches everything behind it.
+        // A truncation touches everything after it, but writes no bytes.
         if range.end < u64::MAX {
             self.written_bytes += range.end - range.start;
         }
@@ -385,7 +385,7 @@ impl Order {
         }
     }
 
-    /// Nothing more is written, for this reason or an earlier one.
+    /// Ends all writing. If it has already ended, the earlier reason is kept.
     pub(crate) fn end(&mut self, why: Ended) {
         self.ended.get_or_insert(why);
         self.links.values().for_each(Link::hang_up);
@@ -393,7 +393,7 @@ impl Order {
 }
 
 impl Link {
-    /// Changes are no longer kept for it.
+    /// Stops queueing changes for the replica, and drops its queue.
     pub(crate) fn unfollow(&mut self) {
         self.follows = false;
         self.queue.clear();
@@ -405,7 +405,7 @@ impl Link {
         self.acked < self.switch_at
     }
 
-    /// The change behind `number`, if there is one. Queued changes have consecutive numbers.
+    /// The change after `number`, if there is one. Queued changes have consecutive numbers.
     pub(crate) fn next(&self, number: u64) -> Option<&Arc<Numbered>> {
         let first = self.queue.front()?.number;
         let place = usize::try_from((number + 1).checked_sub(first)?).ok()?;

@@ -1,5 +1,5 @@
-//! What a leader can say of its followers: how many keep up, how many have a change, and whether a quorum still takes
-//! this node for the leader.
+//! A leader's view of its followers: how many are in sync, how many have a change, and whether a quorum still accepts
+//! this node as the leader.
 
 use std::time::Duration;
 
@@ -8,11 +8,12 @@ use crate::disk::MirrorDisk;
 use crate::ids::{CopyId, quorum};
 use crate::wire::{Change, Data};
 
-/// How long a follower may say nothing and still count as in sync. It is asked each second.
+/// How long a follower may be silent and still count as in sync. It is pinged every second.
 const QUIET_MAX: Duration = Duration::from_secs(5);
 
 impl Link {
-    /// Whether it is connected and not being brought up, but says nothing. Its connection is given up only much later.
+    /// Whether the follower is connected and not catching up, but does not respond. Its connection times out only much
+    /// later.
     fn is_silent(&self, now: Duration) -> bool {
         self.away.is_none() && self.touched.is_none() && now.saturating_sub(self.heard) > QUIET_MAX
     }
@@ -31,7 +32,7 @@ impl Order {
         set.iter().filter(counts).count()
     }
 
-    /// The same for the shard. While its replicas change, either set may be the one that a takeover asks.
+    /// The smallest such count among the sets. While the shard's replicas change, a takeover may ask either set.
     fn least(&self, is_so: impl Fn(&Link) -> bool) -> usize {
         self.sets.iter().map(|set| self.count(set, &is_so)).min().unwrap_or(0)
     }
@@ -44,7 +45,7 @@ impl Order {
 }
 
 impl MirrorDisk {
-    /// The replicas that get each change at once, this node's among them.
+    /// The number of in-sync replicas, which get each change immediately. Includes this node's.
     #[must_use]
     pub fn in_sync(&self) -> usize {
         let now = self.mirror.local.elapsed();
@@ -60,14 +61,14 @@ impl MirrorDisk {
         order.links.values().filter(|link| link.is_silent(now)).map(|link| link.node).collect()
     }
 
-    /// Whether enough followers respond for a change to count.
+    /// Whether enough followers respond to commit a change.
     #[must_use]
     pub fn reaches_quorum(&self) -> bool {
         self.mirror.order.lock().reaches_quorum(self.mirror.local.elapsed())
     }
 
-    /// Waits until `wanted` replicas have every change that counts now, but no longer than `timeout`. Returns how many
-    /// have them for certain.
+    /// Waits until `wanted` replicas have every change that is committed now, but no longer than `timeout`. Returns how
+    /// many are certain to have them.
     #[must_use]
     pub fn wait_for_replicas(&self, wanted: usize, timeout: Duration) -> usize {
         let order = self.mirror.order.lock();
@@ -82,11 +83,11 @@ impl MirrorDisk {
         having(&self.mirror.order.lock()).max(certain)
     }
 
-    /// Whether a quorum still obeyed this leader at some moment during the call. Then no later leader had served the
-    /// shard when the call began. Takes a round trip, and at most twice `timeout`.
+    /// Whether a quorum still accepted this leader at some moment during the call. If so, no later leader had served
+    /// the shard when the call began. Takes a round trip, and at most twice `timeout`.
     #[must_use]
     pub fn confirm(&self, timeout: Duration) -> bool {
-        // Otherwise each call would leave a change in the queue of a follower that is away.
+        // Wait for a quorum first. Otherwise each call would leave a change in the queue of an unavailable follower.
         let reaches_quorum = |order: &Order| order.reaches_quorum(self.mirror.local.elapsed());
         self.mirror.wait_until(timeout, reaches_quorum);
         let mut order = self.mirror.order.lock();

@@ -1,7 +1,7 @@
 //! The disk of a shard's leader: each change is made in the local directory and in the replicas on other nodes.
 //!
-//! Owns the term and the changes of the directory. The way of one change is in `mirror`, and how replicas are reached
-//! in `link`.
+//! Owns the term and the changes of the directory. `mirror` replicates a single change, and `link` manages the
+//! connections to the replicas.
 
 use std::any::Any;
 use std::io;
@@ -32,14 +32,14 @@ pub enum CopyState {
     Follows,
     /// Older changes are being copied to it.
     CatchesUp {
-        /// Bytes to go, about.
+        /// Approximate bytes left to copy.
         bytes_left: u64,
     },
     /// It does not respond, or refuses.
     Away {
         /// For how long.
         since: Duration,
-        /// What was the last to go wrong.
+        /// The most recent error.
         why: String,
     },
 }
@@ -118,11 +118,11 @@ impl MirrorDisk {
         Ok(Arc::new(disk))
     }
 
-    /// Gives the shard other replicas. From when a quorum of the new ones has caught up, a
-    /// change needs one of the old and one of the new.
+    /// Gives the shard a new replica set. Once a quorum of the new set has caught up, a change needs a quorum of both
+    /// the old and the new set.
     ///
-    /// Then: wait until [`MirrorDisk::may_settle`], write the set to metadata, and call [`MirrorDisk::settle`] once it
-    /// is certainly there.
+    /// The caller then waits until [`MirrorDisk::may_settle`] is true, writes the set to metadata, and calls
+    /// [`MirrorDisk::settle`] once that write is confirmed.
     ///
     /// # Errors
     /// No thread can be started.
@@ -138,12 +138,13 @@ impl MirrorDisk {
         let mut order = self.mirror.order.lock();
         for link in order.links.values_mut().filter(|it| it.node == node && it.address != address) {
             address.clone_into(&mut link.address);
-            // The process at the other end is gone, perhaps without a word.
+            // The process at the old address is gone, perhaps without closing the connection.
             link.hang_up();
         }
     }
 
-    /// Connects to `node` anew. A connection to a node that was cut off looks well for long, and recovers late.
+    /// Reconnects to `node`. After a network partition, the old connection looks healthy for a long time and recovers
+    /// late.
     pub fn reconnect(&self, node: u64) {
         self.mirror
             .order
@@ -160,28 +161,28 @@ impl MirrorDisk {
         self.mirror.order.lock().ended.is_some()
     }
 
-    /// Whether a quorum of the newest replicas has everything that was ever acknowledged. Before that, metadata must not
-    /// name them: they could be asked, and know less than those they replace.
+    /// Whether a quorum of the newest set has everything that was ever acknowledged. Until then, metadata must not name
+    /// that set: a takeover could ask its replicas, which may have less than the replicas they replace.
     #[must_use]
     pub fn may_settle(&self) -> bool {
         self.mirror.order.lock().may_settle()
     }
 
-    /// Whether the replicas given last are still brought up: others may be given instead.
+    /// Whether the newest set is still catching up. While it is, another set may be given instead.
     #[must_use]
     pub fn is_joining(&self) -> bool {
         self.mirror.order.lock().is_joining()
     }
 
-    /// Metadata names the replicas given last: earlier ones are no longer needed.
+    /// Drops the earlier replica sets. Call this once metadata names the newest set.
     pub fn settle(&self) {
         self.mirror.order.lock().settle();
         self.mirror.progressed.notify_all();
         self.mirror.work.notify_all();
     }
 
-    /// Waits until a quorum of the replicas has what this node's had when it became the leader. [`Disk::lock`] does, and
-    /// so does opening a journal: nothing is served that only one disk has.
+    /// Waits until a quorum has the contents that this node's replica had when it became the leader. [`Disk::lock`]
+    /// calls this, and so does opening a journal. Thus data that only one disk has is never served.
     ///
     /// # Errors
     /// Another leader was chosen, or the disk was stopped.
@@ -189,15 +190,15 @@ impl MirrorDisk {
         self.mirror.wait(CONTENTS)
     }
 
-    /// Fails every change from now on, those that wait included. Call it before dropping a journal that may wait for
-    /// a quorum.
+    /// Makes every change fail from now on, including changes that are waiting. Call it before dropping a journal that
+    /// may wait for a quorum.
     pub fn stop(&self) {
         self.mirror.stop_writing(Ended::Stopped);
     }
 
-    /// Waits until the replica on `node` has every change, but no longer than `timeout`; then fails every change. If the
-    /// replica has all that were ever made, its node may become the leader without a fence: returns the replicas that
-    /// are equal to it then.
+    /// Waits until the replica on `node` has every change, but no longer than `timeout`, and then stops the disk. If
+    /// the replica has every change ever made, its node may become the leader without a fence. In that case, returns
+    /// the replicas that are equal to it.
     #[must_use]
     pub fn end_with(&self, node: u64, timeout: Duration) -> Option<Vec<CopyId>> {
         self.mirror.wait_until(timeout, |order| order.is_whole(node));
@@ -213,7 +214,7 @@ impl MirrorDisk {
         self.mirror.wait_until(timeout, |order| order.has(node, last));
     }
 
-    /// Ends the leadership although somebody may still hold the disk, to read. The journal must have been closed.
+    /// Ends the leadership, even if the disk is still held for reading. The journal must have been closed.
     pub fn give_back(&self) {
         self.stop();
         if !self.is_released.swap(true, Ordering::AcqRel) {
@@ -249,7 +250,7 @@ impl MirrorDisk {
         (order.last, followers.chain([(self.replica.id(), order.last)]).collect())
     }
 
-    /// Files that not all replicas have as they are here.
+    /// The number of files that some replica lacks or has in an older state.
     #[must_use]
     pub fn underreplicated_files(&self) -> usize {
         let files = self.mirror.names.lock().all().count();
@@ -301,7 +302,8 @@ impl Disk for MirrorDisk {
         let file = names.number(name);
         self.mirror.inventory.watch.end(file);
         let act = || match self.mirror.inventory.remove(name) {
-            // A file that was lost here is still on the other replicas; and this node's own files come and go.
+            // Ignore a missing file: one that was lost here is still on the other replicas, and this node's private
+            // files come and go.
             outcome if file != 0 || !is_content(name) => found(outcome),
             outcome => outcome,
         };

@@ -1,5 +1,5 @@
-//! Deleting a replica that no shard needs. Whether that is so is decided above; here it is made sure that no leader has turned
-//! to the replica since.
+//! Deletes a replica that no shard needs. The caller makes that decision; this module checks that no leader has
+//! contacted the replica since.
 
 use std::io;
 
@@ -25,11 +25,11 @@ impl Copies {
         Ok(self.replica(shard)?.usage())
     }
 
-    /// Deletes the files of a replica and then calls `remove_directory`, unless its usage has changed or this node leads with
-    /// it. Returns whether it did. A later request for the shard finds a new, empty replica.
+    /// Deletes the files of a replica and then calls `remove_directory`, unless its usage has changed or this node
+    /// leads the shard. Returns whether it did. A later request for the shard finds a new, empty replica.
     ///
     /// # Errors
-    /// The disk failed. What is left is a new replica, too, which another call erases.
+    /// The disk failed. The remaining files also count as a new replica, and another call erases them.
     pub fn erase(
         &self,
         shard: ShardId,

@@ -1,6 +1,6 @@
-//! A replica that catches up copies some sealed files from another follower, while the leader stages the others. Owns the
-//! replica's end of that. A file counts only if every byte of it checks against the leader's description; otherwise the
-//! leader stages it, so the other follower need not be sound or up to date.
+//! During a catch-up, a replica copies some sealed files from another follower while the leader stages the others. This
+//! module is the replica's side of that. A fetched file is accepted only if every byte verifies against the leader's
+//! description; otherwise the leader stages it. So the other follower need not be intact or up to date.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

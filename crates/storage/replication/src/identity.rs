@@ -1,5 +1,5 @@
-//! The file by which a directory knows which replica it is, whom it obeys and whose contents it has:
-//! `docs/formats/shard-copy.md`.
+//! The identity file of a directory: which replica it is, which leader it accepts, and which leader's contents it has.
+//! See `docs/formats/shard-copy.md`.
 
 use std::io;
 
@@ -13,10 +13,11 @@ use crate::state_file::StateFile;
 /// Its name.
 pub(crate) const NAME: &str = "copy";
 pub(crate) const FILE: StateFile = StateFile { name: NAME, magic: *b"THTSCOPY" };
-/// The same once more. A replica that lost its identity would count for nothing, whatever records it has.
+/// A second copy of the file. A replica that lost its identity could not count towards a quorum, whatever records it
+/// has.
 pub(crate) const SPARE: StateFile = StateFile { name: "copy.spare", ..FILE };
 
-/// What a directory knows of itself.
+/// The stored identity of a replica's directory.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Identity {
     /// The number of the shard.
@@ -24,20 +25,20 @@ pub(crate) struct Identity {
     pub(crate) replica: CopyId,
     /// Changes of earlier epochs are refused.
     pub(crate) fence: u64,
-    /// The only leader of that epoch whose changes are taken; zero while there is none.
+    /// The only leader session of that epoch whose changes are accepted; zero while there is none.
     pub(crate) session: u64,
     /// The epoch whose leader's contents the directory has.
     pub(crate) contents: u64,
-    /// What is left to do of the last switch to new contents.
+    /// The renames and removals that remain from the last switch to new contents.
     pub(crate) moves: Vec<(String, String)>,
     pub(crate) removals: Vec<String>,
 }
 
 impl Identity {
-    /// Reads what a directory knows of itself; `None` if it knows nothing yet, or has lost both files.
+    /// Reads the identity of a directory; `None` if it has none yet, or has lost both files.
     ///
     /// # Errors
-    /// Of the disk; `Unsupported` when the file is of a newer release.
+    /// The disk failed; `Unsupported` when a newer release wrote the file.
     pub(crate) fn read(disk: &dyn Disk) -> io::Result<Option<Identity>> {
         let first: Option<Identity> = FILE.read_if_sound(disk)?;
         let spare = SPARE.read_if_sound(disk)?.filter(|spare: &Identity| {
@@ -46,7 +47,8 @@ impl Identity {
                 && !planted("replica: the identity has no spare")
         });
         let newest = spare.into_iter().chain(first).max_by_key(|it| {
-            // CRASH: of two with equal epochs, the one without a switch is from before its commit or after its end.
+            // CRASH: if the epochs are equal, prefer the file without a pending switch. It was written either before
+            // the switch committed or after it finished.
             (it.fence, it.contents, it.session != 0, it.moves.is_empty() && it.removals.is_empty())
         });
         if newest.is_none()
@@ -61,14 +63,14 @@ impl Identity {
     /// Replaces both files, durably: a crash leaves the old identity or the new one.
     ///
     /// # Errors
-    /// Of the disk. Then either may be there.
+    /// The disk failed. Either identity may then be stored.
     pub(crate) fn write(&self, disk: &dyn Disk) -> io::Result<()> {
         FILE.write(disk, self)?;
         SPARE.write(disk, self)?;
         disk.sync_dir()
     }
 
-    /// Writes both files again unless they have this identity. Returns the name of one that did not.
+    /// Rewrites both files unless both contain this identity. Returns the name of a file that did not.
     pub(crate) fn scrub(&self, disk: &dyn Disk) -> io::Result<Option<&'static str>> {
         for file in [FILE, SPARE] {
             if file.read_if_sound::<Identity>(disk)?.as_ref() != Some(self)

@@ -8,35 +8,36 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct CopyId(pub u64);
 
-/// How far a replica goes. The larger one has everything that the smaller one has and that was ever acknowledged.
+/// How far a replica's journal goes. A replica with a larger reach has all acknowledged data that one with a smaller
+/// has.
 ///
-/// The epoch decides first: a leader that was cut off may have written further than its successor, but nobody was
-/// told so.
+/// The epoch is compared first: a partitioned leader may have written further than its successor, but those writes were
+/// never acknowledged.
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize,
 )]
 pub struct Reach {
-    /// The last epoch whose leader the replica was equal to, up to where it goes. Zero for a replica that never was.
+    /// The last epoch whose leader's contents the replica matched, up to its own end. Zero if it never matched any.
     pub epoch: u64,
-    /// The journal position behind its last whole frame, or [`Reach::UNKNOWN`].
+    /// The journal position after its last complete frame, or [`Reach::UNKNOWN`].
     pub position: u64,
-    /// Whether its newest files are undamaged, and no check has found damage in older ones.
-    /// Of two that go equally far, the sound one is larger.
+    /// Whether its newest files are undamaged, and no check has found damage in older ones. This breaks ties between
+    /// replicas that go equally far.
     pub sound: bool,
 }
 
 impl Reach {
     /// The position of a replica that may have lost the end of its journal. If its node is chosen to lead, it first
-    /// mends its files and compares itself with the other replicas, and declines unless it has everything.
+    /// repairs its files and compares itself with the other replicas, and declines unless it has everything.
     pub const UNKNOWN: u64 = u64::MAX;
 }
 
 /// One of the replicas that metadata names for a shard.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Member {
-    /// The node that keeps it; only reported.
+    /// The node that holds the replica. Used only in reports.
     pub node: u64,
-    /// The replica. A node that has another one by now counts for nothing.
+    /// The replica's id. If the node now has a replica with another id, that replica does not count.
     pub copy: CopyId,
     /// Where the node's [`Copies`](crate::Copies) respond, as `host:port`.
     pub address: String,
@@ -60,10 +61,10 @@ impl fmt::Display for CopyId {
     }
 }
 
-/// Changes whenever a leader or a takeover turns to a replica.
+/// A value that changes whenever a leader or a takeover contacts a replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Usage {
-    /// The epoch that the replica obeys.
+    /// The epoch at which the replica is fenced.
     pub epoch: u64,
     pub(crate) connections: u64,
 }

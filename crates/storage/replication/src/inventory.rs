@@ -1,8 +1,8 @@
 //! The list of sealed journal files that a replica must have (`docs/formats/shard-copy.md`), and which of them are
 //! known to be damaged. It also holds what is known of the open files.
 //!
-//! The journal's files alone do not tell a lost file from a reclaimed one. The inventory does: a file leaves it,
-//! durably, before the file is removed.
+//! The journal's files alone cannot distinguish a lost file from a reclaimed one. The inventory can, because a file is
+//! durably removed from the inventory before it is deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -19,37 +19,37 @@ use crate::watch::Watch;
 
 pub(crate) const FILE: StateFile = StateFile { name: "copy.sealed", magic: *b"THTSSEAL" };
 
-/// Stands for the name of a file where a replica as a whole has lost data.
+/// Used in place of a file name when a replica as a whole has lost data.
 pub const WHOLE_REPLICA: &str = ".";
 
 const DOUBTFUL: &str = "it is missing or changed, or ends in a way that no crash explains";
 
-/// A file as it is stored: sequence number, id, checksum, end.
+/// A stored entry of the inventory: sequence number, id, checksum, end.
 pub(crate) type Row = (u64, u64, u32, u64);
 
 /// The inventory of one directory. Renames and removals of journal files go through it.
 pub(crate) struct Inventory {
     disk: Arc<dyn Disk>,
     state: Mutex<State>,
-    /// Has a lock of its own, which is never held while the disk is used: health checks take it.
+    /// Has its own lock, which is never held during disk I/O, because health checks take it.
     damage: Mutex<Damage>,
     tally: Arc<Tally>,
     pub(crate) open_list: OpenList,
     pub(crate) watch: Watch,
-    /// Held while a file is mended.
+    /// Held while a file is being repaired.
     pub(crate) mending: Mutex<()>,
 }
 
-/// Not stored: the next check finds it again.
+/// The known damage. It is not stored, because the next check would find it again.
 #[derive(Default)]
 struct Damage {
     /// Sealed files that a check found damaged, and why.
     sealed: BTreeMap<u64, String>,
-    /// Open files that were found doubtful when the node was to lead.
+    /// Open files that looked doubtful when the node was about to lead.
     open: BTreeSet<u64>,
     /// Files of which a read has failed.
     suspects: BTreeSet<String>,
-    /// Why the replica is known to lack what it once had.
+    /// Set if the replica is known to have lost data that it once had, with the reason.
     outdated: Option<String>,
 }
 
@@ -92,7 +92,7 @@ impl Inventory {
         &self.tally
     }
 
-    /// The bytes of a file; none if it cannot be opened.
+    /// The length of a file; zero if it cannot be opened.
     pub(crate) fn length(&self, name: &str) -> u64 {
         self.disk.open(name).and_then(|io| io.len()).unwrap_or(0)
     }
@@ -142,12 +142,12 @@ impl Inventory {
         self.damage.lock().outdated = Some(why);
     }
 
-    /// Ends that. Returns whether it was so.
+    /// Clears the mark of `set_outdated`. Returns whether it was set.
     pub(crate) fn take_outdated(&self) -> bool {
         self.damage.lock().outdated.take().is_some()
     }
 
-    /// Has the scrubber check a file soon.
+    /// Asks the scrubber to check a file soon.
     pub(crate) fn suspect(&self, name: &str) {
         self.damage.lock().suspects.insert(name.to_owned());
     }
@@ -175,7 +175,7 @@ impl Inventory {
         self.damage.lock().open.extend(sequences);
     }
 
-    /// The open files were mended, or are replaced by the leader's.
+    /// Records that the open files were repaired, or are being replaced by the leader's.
     pub(crate) fn open_files_repaired(&self) {
         let mut names = self.watch.repaired();
         names.extend(
@@ -225,8 +225,8 @@ impl Inventory {
         Ok(integrity)
     }
 
-    /// Gives the checked file `from` the name `to`, which is that of `file` or of its spare. Does nothing if `file` has
-    /// left the inventory, or if the name is taken and may not be replaced.
+    /// Renames the verified file `from` to `to`, which is the name of `file` or of its spare. Does nothing if `file`
+    /// has left the inventory, or if `to` exists and `replaces` is false.
     pub(crate) fn restore(
         &self,
         file: &SealedFile,
@@ -254,7 +254,8 @@ impl Inventory {
         if SealedFile::sequence_of_spare(to).is_none() {
             return Ok(());
         }
-        // The rename has happened and must not be reported as failed. `add_sealed` makes up for an error here.
+        // The rename has happened and must not be reported as failed. After an error here, `add_sealed` adds the file
+        // later.
         if let Ok(Some(file)) = SealedFile::from_spare(&*self.disk, to)
             && !self.was_reclaimed(&file)
         {
@@ -275,7 +276,7 @@ impl Inventory {
             && self.disk.open(&file.name()).is_err_and(|it| it.kind() == io::ErrorKind::NotFound)
     }
 
-    /// Removes a file on purpose.
+    /// Removes a file from the inventory, and then from the disk.
     pub(crate) fn remove(&self, name: &str) -> io::Result<()> {
         self.forget([name])?;
         self.disk.remove(name)
@@ -296,7 +297,7 @@ impl Inventory {
             return Ok(());
         }
         if self.store(&state).is_err() {
-            // A full disk must still be able to reclaim files, and no list is better than a wrong one.
+            // A full disk must still be able to reclaim files, and a missing list is safer than a wrong one.
             found(self.disk.remove(FILE.name))?;
         }
         self.disk.sync_dir()?;
@@ -319,7 +320,7 @@ impl Inventory {
         Ok(rewritten)
     }
 
-    /// Adds the sealed files that are not listed yet. Nobody may change the directory meanwhile.
+    /// Adds the sealed files that are not listed yet. The directory must not change during the call.
     pub(crate) fn add_sealed(&self) -> io::Result<()> {
         self.add_from_spares(false)?;
         self.add_by_footers()
@@ -340,7 +341,7 @@ impl Inventory {
         open.difference(&watched).try_for_each(|it| self.add_by_footer(*it, is_wanted))
     }
 
-    /// Adds a file if it has a footer. `is_wanted` is asked under the lock.
+    /// Adds a file if it has a footer. `is_wanted` is called under the lock.
     fn add_by_footer(&self, sequence: u64, is_wanted: impl Fn(u64) -> bool) -> io::Result<()> {
         let mut state = self.state.lock();
         if !state.files.contains_key(&sequence)

@@ -18,14 +18,14 @@ use crate::network::{SILENCE_MAX, Socket};
 use crate::request::{begin, unexpected};
 use crate::wire::{self, Data, Outgoing, Receiver, Refusal, Request, Response, Sealed};
 
-/// How often a replica that has nothing to do is asked whether it is there.
+/// How often an idle replica is pinged.
 const PING_EVERY: Duration = Duration::from_secs(1);
 /// The backoff between attempts to reach a replica. It grows while a replica cannot catch up, for instance because its
 /// disk is full.
 const BACKOFF_MIN: Duration = Duration::from_millis(200);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
-/// A larger change is sent by the threads of the links, side by side with the local write.
+/// Larger changes are sent by the links' threads, in parallel with the local write.
 const AT_ONCE_BYTES_MAX: usize = 256 << 10;
 
 /// Starts the thread that replicates to one follower.
@@ -65,14 +65,14 @@ fn keep(mirror: &Mirror, replica: CopyId) {
     }
 }
 
-/// A replica that takes this leader's changes.
+/// A connection to a replica that has accepted this leader.
 struct Attached {
     stream: Arc<dyn Socket>,
     /// The last change that it has applied, if it has followed this session.
     applied: Option<u64>,
-    /// Its sealed files, if it has not.
+    /// Its sealed files, if it has not followed this session.
     sealed: Vec<(String, Sealed)>,
-    /// Of the protocol.
+    /// The protocol version.
     version: u16,
 }
 
@@ -99,8 +99,8 @@ fn attach(mirror: &Mirror, replica: CopyId, address: &str) -> io::Result<Attache
     }
 }
 
-/// Has a replica forget how far it has followed, which any staging does. It names its sealed files only then; without
-/// them, a follower that is a little too far behind would be sent the whole shard.
+/// Makes a replica forget how far it has followed, by sending it an empty `Stage` request. Only then does it list its
+/// sealed files. Without that list, a follower that lags slightly too far would be sent the whole shard.
 fn end_following(mirror: &Mirror, replica: CopyId, mut stream: &dyn Socket) -> io::Result<()> {
     let nothing = Request::Stage { file: 0, len: 4096, at: 0, zeros: 0 };
     wire::send(&mut stream, &nothing, &Data::default())?;
@@ -147,13 +147,13 @@ fn follow(mirror: &Mirror, replica: CopyId, address: &str) -> io::Result<()> {
         };
         let sent = send();
         stream.hang_up();
-        // What the replica said last tells more than a broken connection.
+        // Prefer the receiver's error: the replica's last response says more than a broken connection.
         let received = receiver.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         received.and(sent)
     })
 }
 
-/// Whether the changes behind `applied` are all still here.
+/// Resumes replication if all changes after `applied` are still queued. Returns whether it did.
 fn resumes(mirror: &Mirror, replica: CopyId, applied: u64) -> bool {
     let mut order = mirror.order.lock();
     let last = order.last;
@@ -170,10 +170,10 @@ fn resumes(mirror: &Mirror, replica: CopyId, applied: u64) -> bool {
     true
 }
 
-/// Sends change `number` from the calling thread to each follower that has been sent all before it. Never waits for a
-/// socket: what is left is sent by the threads of the links.
+/// Sends change `number` from the calling thread to each follower that has been sent all earlier changes. Never blocks
+/// on a socket: the links' threads send whatever remains.
 ///
-/// PERF: waking such a thread costs as much as the sending.
+/// PERF: waking a link's thread costs as much as sending the change.
 pub(crate) fn send_at_once(mirror: &Mirror, number: u64) {
     let (mut taken, mut is_any_left) = (Vec::new(), false);
     for (replica, link) in &mut mirror.order.lock().links {
@@ -204,7 +204,7 @@ pub(crate) fn send_at_once(mirror: &Mirror, number: u64) {
     }
 }
 
-/// Sends changes as they come, from the one behind `sent` on, except those of [`send_at_once`].
+/// Sends the changes after `sent` as they arrive, except those that [`send_at_once`] sends.
 fn send_changes(
     mirror: &Mirror,
     replica: CopyId,
@@ -283,7 +283,7 @@ fn refused(mirror: &Mirror, replica: CopyId, refusal: Refusal) -> io::Error {
     match refusal {
         Refusal::Fenced { epoch } => mirror.end(Ended::Fenced { epoch }),
         Refusal::OtherCopy { .. } => {
-            // What it had is gone.
+            // The node has a different replica now, so the acknowledged changes are gone.
             if let Ok(link) = live(&mut mirror.order.lock(), replica) {
                 link.acked = 0;
             }

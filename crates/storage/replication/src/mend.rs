@@ -1,7 +1,9 @@
-//! Mends a sealed file from the other replicas, and its spare from the file. Runs beside readers and leaders.
+//! Repairs a sealed file from the other replicas, and its spare from the file. Runs concurrently with readers and
+//! leaders.
 //!
-//! A file is mended in place, so it cannot come back after a reclaim or replace a newer one. Only a file that is missing
-//! or cannot be written is built under another name; the inventory then decides whether it still gets its own.
+//! A file is repaired in place, so the repair cannot bring back a reclaimed file or replace a newer one. Only a file
+//! that is missing or cannot be written is rebuilt under a temporary name. The inventory then decides whether to rename
+//! it.
 
 use std::io::{self, IoSlice};
 
@@ -14,17 +16,17 @@ use crate::state_file::found;
 
 /// The name of a file while it is built.
 pub(crate) const BUILT: &str = "copy.mended.prepare";
-/// The length that it begins with: its header.
+/// The initial length of a rebuilt file: its header.
 const HEADER_BYTES: u64 = 4096;
 
-/// What became of a damaged file.
+/// The result of repairing a file.
 pub(crate) struct Outcome {
     pub(crate) integrity: Integrity,
     /// A replica was needed and could not be read.
     pub(crate) has_unasked: bool,
 }
 
-/// Mends `file` as far as `remotes` allow.
+/// Repairs `file` as far as the data of `remotes` allows.
 pub(crate) fn mend(
     inventory: &Inventory,
     file: &SealedFile,
@@ -61,7 +63,8 @@ fn build(inventory: &Inventory, file: &SealedFile, remotes: &Remotes) -> io::Res
     sources.extend(remotes.sources(file.sequence));
     let mended = file.mend(&disk.create(BUILT, HEADER_BYTES)?, sources)?;
     if mended.allocated.is_some() {
-        // The old file may have sound blocks in frames that are not complete yet.
+        // Replace the old file only with a fully intact one. The old file may have intact blocks of frames that are not
+        // complete yet.
         let replaces = file.check(disk, BUILT, Depth::Whole)? == Integrity::Sound;
         inventory.restore(file, BUILT, &file.name(), replaces)?;
     }
@@ -76,9 +79,9 @@ pub(crate) fn mend_spare(inventory: &Inventory, file: &SealedFile) -> io::Result
         return Ok(());
     }
     let _alone = inventory.mending.lock();
-    // A crash may take a spare, so a missing one is no sign of damage.
+    // A crash can lose a spare, so a missing one is no sign of damage.
     let is_damaged = disk.open(&name).is_ok();
-    // The last room of a disk is for footers, as in the journal.
+    // Leave the last free space of the disk for footers, as the journal does.
     let lacks_room = !is_damaged && disk.free_bytes()? < 2 * inventory.length(&file.name());
     if lacks_room
         || inventory.check(file, Depth::Footer)? != Integrity::Sound

@@ -10,7 +10,7 @@ use crate::wire::{Change, Level, Request};
 #[derive(Default)]
 pub(crate) struct MergedWrites {
     span: Option<Span>,
-    /// Made for the first one: most followers never fall behind.
+    /// Allocated on first use, because most followers never fall behind.
     buffer: Option<ReadBuffer>,
 }
 
@@ -26,7 +26,7 @@ impl MergedWrites {
         self.span.is_none()
     }
 
-    /// Takes `request` in if it is a durable write that continues the others. It may begin with their last block.
+    /// Adds `request` if it is a durable write that continues the earlier ones. It may overlap their last block.
     pub(crate) fn add(&mut self, request: &Request, data: &[u8]) -> bool {
         let Request::Change { number, ref change } = *request else { return false };
         let Change::Write { file, at, zeros: 0, level: Level::Durable } = *change else {
@@ -55,7 +55,7 @@ impl MergedWrites {
         true
     }
 
-    /// The numbers of the writes that were taken in, and the one write that stands for them.
+    /// Takes the merged write, with the numbers of the changes that it replaces.
     pub(crate) fn take(&mut self) -> Option<(RangeInclusive<u64>, Change, &[u8])> {
         let Span { numbers, file, at, bytes } = self.span.take()?;
         let change = Change::Write { file, at, zeros: 0, level: Level::Durable };

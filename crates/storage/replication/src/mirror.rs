@@ -1,5 +1,5 @@
-//! What a leader's disk, its files and its connections share during one term. Owns the way of one change, from the local
-//! disk to a quorum; what counts is decided in `change_order`.
+//! The state that a leader's disk, files and connections share during one term. This module takes a change from the
+//! local disk to a quorum; `change_order` decides when it is committed.
 
 use std::io;
 use std::ops::Range;
@@ -27,11 +27,12 @@ pub struct Options {
     pub equal: Vec<CopyId>,
 }
 
-/// What a leader spends on a follower that is behind.
+/// Limits on the resources that a leader spends on a lagging follower.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Bytes a second copied to a replica that was away or is new, beyond what makes up for the leader's writes
-    /// meanwhile. Less leaves more of the network and the disks to flushes; more has the replica back sooner.
+    /// Bytes per second copied to a replica that is new or was unavailable, on top of an allowance for the leader's
+    /// ongoing writes. A lower rate leaves more network and disk bandwidth to flushes; a higher one restores the
+    /// replica sooner.
     pub copied_bytes_per_second: u64,
     /// Bytes of changes kept for a follower that writers do not wait for. One that is further behind catches up by copying.
     pub queue_bytes_max: u64,
@@ -81,7 +82,8 @@ impl Mirror {
         self.work.notify_all();
     }
 
-    /// Ends the term because of a damaged file. The next leader has it undamaged, or mends it before it leads.
+    /// Ends the term because of a damaged file. The next leader has an intact replica of it, or repairs it before it
+    /// leads.
     pub(crate) fn resign(&self, file: &str, why: &str) -> io::Error {
         tracing::error!(shard = %self.shard, file, why, "a journal file is damaged; the leader resigns");
         let ended = Ended::Local { why: format!("{file} is damaged: {why}") };
@@ -89,7 +91,7 @@ impl Mirror {
         ended.error()
     }
 
-    /// The followers' replicas, those first that are most likely to have a file.
+    /// The followers' replicas, ordered by how likely they are to have a file.
     pub(crate) fn remotes(&self) -> Remotes {
         let order = self.order.lock();
         let mut links: Vec<&Link> = order.links.values().collect();
@@ -98,7 +100,7 @@ impl Mirror {
         Remotes { network: Arc::clone(&self.network), shard: self.shard, addresses }
     }
 
-    /// Waits until the change counts.
+    /// Waits until a quorum has the change.
     pub(crate) fn wait(&self, number: u64) -> io::Result<()> {
         let mut order = self.order.lock();
         loop {
@@ -125,8 +127,8 @@ impl Mirror {
         }
     }
 
-    /// Makes a change on the local disk, then on the followers. They get it only if it succeeded here, so a full disk
-    /// is left to the journal.
+    /// Makes a change on the local disk, then on the followers. They get it only if it succeeded here, so the journal
+    /// can handle a full disk as an ordinary error.
     pub(crate) fn first_here<T>(
         &self,
         touched: Option<(u64, Range<u64>)>,

@@ -61,11 +61,11 @@ impl File for MirrorFile {
         let file = self.number;
         let name = self.mirror.names.lock().name(file).map(str::to_owned);
         if let Some(name) = name.filter(|name| self.mirror.inventory.get(name).is_some()) {
-            // The journal's open would seal it again, on every replica, without what it has lost here.
+            // Otherwise recovery would seal the file again on every replica, without the data that was lost here.
             return Err(self.mirror.resign(&name, "it lost its footer while the journal opened"));
         }
         self.mirror.inventory.watch.end(file);
-        // What was cut off may come back as zeros.
+        // The truncated range may reappear as zeros, so it counts as touched.
         let touched = Some((file, bytes..u64::MAX));
         let change = Change::Truncate { file, bytes };
         let act = || self.local.truncate(bytes);

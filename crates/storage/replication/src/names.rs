@@ -17,7 +17,7 @@ impl Names {
         self.last
     }
 
-    /// Gives a file this name. Another one that had it is gone.
+    /// Gives a file this name, replacing any other file of that name.
     pub(crate) fn put(&mut self, file: u64, name: &str) {
         self.remove(name);
         if let Some(before) = self.names.insert(file, name.to_owned()) {

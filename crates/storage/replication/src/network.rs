@@ -8,17 +8,17 @@ use std::time::Duration;
 use thetis_types::sync::mpsc;
 use thetis_types::thread;
 
-/// How long the other side may say nothing, or take nothing. A leader asks each second whether a replica is there.
+/// How long the other side may send nothing, or accept nothing. A leader pings each replica every second.
 pub const SILENCE_MAX: Duration = Duration::from_secs(30);
 
-/// The way to other nodes.
+/// Opens connections to other nodes.
 pub trait Network: Send + Sync {
     /// Connects to the replicas at `address`.
     ///
     /// # Errors
     /// The node cannot be reached, or one of the two refuses the other.
     fn connect(&self, address: &str) -> io::Result<Arc<dyn Socket>>;
-    /// Whether the host is there and says that no process listens at `address`.
+    /// Whether the host is reachable and refuses connections to `address`, because no process listens there.
     fn is_refused(&self, address: &str) -> bool;
 }
 
@@ -37,7 +37,7 @@ pub(crate) fn connect_within(
     connected.recv_timeout(timeout).map_err(|_| io::ErrorKind::TimedOut)?
 }
 
-/// A connection. Bytes arrive in order and once, or it ends. One thread may receive while another one sends.
+/// A connection. Bytes arrive in order and exactly once, until it ends. One thread may receive while another one sends.
 pub trait Socket: Send + Sync + Debug {
     /// As [`Read::read`].
     ///
@@ -49,13 +49,14 @@ pub trait Socket: Send + Sync + Debug {
     /// # Errors
     /// The connection is broken, or took nothing for [`SILENCE_MAX`].
     fn send(&self, parts: &[IoSlice<'_>]) -> io::Result<usize>;
-    /// Sends as much of `parts` as needs no waiting. `None` if that was all. Otherwise the bytes that were taken: the caller
-    /// goes on with [`Socket::send`] and [`Socket::finish_sending`], which also report a failure.
+    /// Sends as much of `parts` as possible without blocking. Returns `None` if everything was sent. Otherwise returns
+    /// the bytes accepted; the caller continues with [`Socket::send`] and [`Socket::finish_sending`], which also report
+    /// any failure.
     fn try_send(&self, parts: &[IoSlice<'_>]) -> Option<usize> {
         let _ = parts;
         Some(0)
     }
-    /// Waits until all bytes that were taken are on their way.
+    /// Waits until all accepted bytes have been sent.
     ///
     /// # Errors
     /// As [`Socket::send`].

@@ -39,13 +39,13 @@ impl OpenList {
         self.state.lock().fields.1.clone()
     }
 
-    /// Whether a fence was told that the end of the journal is unknown. The replica may have been chosen to lead for
-    /// that alone, so it has to compare itself with the others first.
+    /// Whether the replica reported an unknown journal end in response to a fence. It may have been chosen to lead for
+    /// that reason alone, so it has to compare itself with the others first.
     pub(crate) fn must_compare(&self) -> bool {
         self.state.lock().fields.0
     }
 
-    /// Sets that, durably.
+    /// Sets the `must_compare` flag, durably.
     pub(crate) fn set_must_compare(&self, must_compare: bool) -> io::Result<()> {
         let mut state = self.state.lock();
         if state.fields.0 != must_compare {
@@ -56,7 +56,7 @@ impl OpenList {
         Ok(())
     }
 
-    /// A file has got its name. It is listed by the next [`OpenList::sync_dir`].
+    /// Records that a file has received its final name. The next [`OpenList::sync_dir`] adds it to the list.
     pub(crate) fn named(&self, sequence: u64) {
         self.state.lock().unsynced.insert(sequence);
     }
@@ -68,7 +68,7 @@ impl OpenList {
         state.is_stale |= state.fields.1.remove(&sequence);
     }
 
-    /// Syncs the directory, and then lists the files whose names that made durable.
+    /// Syncs the directory, and then adds the files whose names are now durable to the list.
     pub(crate) fn sync_dir(&self) -> io::Result<()> {
         let mut named = self.state.lock().unsynced.clone();
         self.disk.sync_dir()?;
@@ -94,7 +94,7 @@ impl OpenList {
             return Ok(());
         }
         if FILE.write(&*self.disk, &state.fields).is_err() {
-            // A full disk must still be able to reclaim files, and no list is better than a wrong one.
+            // A full disk must still be able to reclaim files, and a missing list is safer than a wrong one.
             found(self.disk.remove(FILE.name))?;
         }
         self.disk.sync_dir()?;

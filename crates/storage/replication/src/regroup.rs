@@ -1,5 +1,6 @@
-//! Regrouping on all replicas at once, each from its own files (`docs/design/regrouping.md`). Owns both ends of the connection
-//! that carries the plan. A follower that lacks a new file after all fails that change, and catches up as usual.
+//! Regrouping on all replicas at once, each from its own files (`docs/design/regrouping.md`). Owns both ends of the
+//! connection that carries the plan. If a follower turns out to lack a new file, it fails that change and catches up as
+//! usual.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -19,7 +20,7 @@ use crate::replica::Replica;
 use crate::request::unexpected;
 use crate::wire::{self, Change, Data, Receiver, Refusal, Request, Response};
 
-/// How long the leader waits for a follower. The others must be asked again before they give up.
+/// How long the leader waits for one follower. It must ping the other followers again before they time out.
 const FOLLOWER_WAIT_MAX: Duration = Duration::from_secs(SILENCE_MAX.as_secs() / 3);
 
 /// The leader's end.
@@ -30,7 +31,8 @@ pub(crate) struct Followers {
     bytes_per_second: u64,
 }
 
-/// The addresses of the followers. Fails unless all of them get each change at once: a new file would be copied to the others.
+/// The addresses of the followers. Fails unless all are in sync, because a lagging one would need a copy of each new
+/// file.
 fn in_sync(order: &Order) -> io::Result<BTreeMap<CopyId, String>> {
     let keeps_up = |link: &Link| link.follows && link.touched.is_none() && link.away.is_none();
     if order.ended.is_some() || !order.links.values().all(keeps_up) {
@@ -39,7 +41,7 @@ fn in_sync(order: &Order) -> io::Result<BTreeMap<CopyId, String>> {
     Ok(order.links.iter().map(|(replica, link)| (*replica, link.address.clone())).collect())
 }
 
-/// Waits a moment until the followers that are there have all changes so far. Returns whether they do.
+/// Waits briefly until the available followers have all changes so far. Returns whether they do.
 fn await_changes(mirror: &Mirror) -> bool {
     let last = mirror.order.lock().last;
     let is_done =
@@ -60,8 +62,8 @@ fn ask(mut socket: &dyn Socket, request: &Request, data: &Data) -> io::Result<Op
 }
 
 impl Followers {
-    /// Has all followers begin. A node holds about as many replicas for each shard that it leads as a shard has, so they share
-    /// the rate.
+    /// Starts the regrouping on all followers. The rate is divided by the number of replicas, because a node holds
+    /// about that many replicas for each shard that it leads.
     pub(crate) fn begin(mirror: &Arc<Mirror>, plan: &[u8], rate: u64) -> io::Result<Followers> {
         // A follower that has not yet sealed the newest of the files would take it for damaged.
         if !await_changes(mirror) {
@@ -151,11 +153,11 @@ pub(crate) struct Job {
     pub(crate) plan: Vec<u8>,
 }
 
-/// `None` while the files are built. Dropping it ends that, and removes them.
+/// The result of the build; `None` while it runs. Dropping this stops the build and removes its files.
 type Outcome = Mutex<Option<Result<Regrouped, RegroupError>>>;
 
 impl Job {
-    /// Builds the files in a thread of their own, and tells the leader how that goes until the connection ends.
+    /// Builds the files in a separate thread, and reports the progress to the leader until the connection ends.
     pub(crate) fn serve(
         self,
         replica: &Arc<Replica>,

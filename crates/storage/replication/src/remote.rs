@@ -24,7 +24,7 @@ pub(crate) struct Remotes {
 }
 
 impl Remotes {
-    /// Their files with this sequence number. Each connects when it is first read.
+    /// One source for each replica's file with this sequence number. Each connects when it is first read.
     pub(crate) fn sources(&self, sequence: u64) -> Vec<Box<dyn Source>> {
         // A node that was removed from the cluster has no address.
         let addresses = self.addresses.iter().filter(|address| !address.is_empty());

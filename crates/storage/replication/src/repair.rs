@@ -1,7 +1,7 @@
-//! Before a node leads, it checks its files and mends the damaged ones from other replicas. A leader makes the other
-//! replicas equal to itself, so its damage would otherwise replace their sound files.
+//! Before a node leads, it checks its files and repairs the damaged ones from other replicas. A leader makes the other
+//! replicas equal to itself, so its damage would otherwise replace their intact files.
 //!
-//! Decides whether the node may lead; `mend` and `tail` do the mending.
+//! This module decides whether the node may lead; `mend` and `tail` do the repairs.
 
 use std::io;
 use std::sync::Arc;
@@ -21,26 +21,27 @@ use crate::request::{FenceError, fence, survey};
 use crate::tail::Tail;
 use crate::wire::Refusal;
 
-/// Bytes of the newest sealed files that are read whole; of the others, header and footer are read. Clients wait
-/// meanwhile.
+/// Bytes of the newest sealed files that are verified whole. Of older files only the header and footer are read,
+/// because clients are waiting.
 const READ_WHOLE_BYTES_MAX: u64 = 16 << 20;
-/// Damaged files that a node mends without first offering the shard to a node that may have none.
+/// With more damaged files than this, a node first declines to lead, in case another node has no damage.
 const MENDED_AT_ONCE_MAX: usize = 8;
-/// How long to wait for the next replica to respond while the node cannot lead without it, and while it can.
+/// How long to wait for the next replica's response: if the node cannot lead without it, and if it can.
 const NEEDED_WAIT_MAX: Duration = Duration::from_secs(10);
 const OPTIONAL_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// A sealed file that failed its check.
 struct Damaged {
     file: SealedFile,
-    /// See [`Integrity::Broken`]. A corrupt file keeps its seal, so it replaces no other replica of it.
+    /// See [`Integrity::Broken`]. A file that is merely corrupt keeps its seal, so it never replaces another replica's
+    /// file.
     is_broken: bool,
 }
 
 /// A node that has responded.
 struct Responder {
     member: Member,
-    /// How far its replica goes; `None` if that is not the one that metadata names.
+    /// How far its replica goes; `None` if it is not the replica that metadata names.
     reach: Option<Reach>,
     /// It may have lost the end of its journal.
     is_doubtful: bool,
@@ -51,10 +52,10 @@ struct Repair<'a> {
     replica: &'a Replica,
     epoch: u64,
     network: &'a Arc<dyn Network>,
-    /// How many replicas a takeover must hear of.
+    /// How many replicas must respond to a takeover.
     needed: usize,
     damaged: Vec<Damaged>,
-    /// While the end of the journal is to be compared with the other replicas.
+    /// Set while the end of the journal has to be compared with the other replicas.
     tail: Option<Tail>,
     responders: Vec<Responder>,
     /// In the last attempt, a responder could not be read.
@@ -110,7 +111,7 @@ pub(crate) fn before_leading(
 }
 
 impl Repair<'_> {
-    /// Mends from each of `others` as it responds, until nothing is left to do.
+    /// Repairs from each of `others` as it responds, until nothing is left to do.
     fn ask(&mut self, others: &[Member]) -> Result<(), Refusal> {
         let shard = self.replica.shard();
         let responses = greet(others, shard, self.epoch, self.network)?;
@@ -188,7 +189,7 @@ impl Repair<'_> {
         self.tail.as_ref().is_none_or(|tail| tail.doubtful.is_empty() && is_enough)
     }
 
-    /// Returns whether a file was given up, because no replica has it.
+    /// Decides whether the node may lead. Returns whether a file was given up because no replica has it.
     fn decide(&self, others: &[Member]) -> Result<bool, Refusal> {
         let mut unasked: Vec<u64> = others.iter().map(|it| it.node).collect();
         unasked.retain(|node| self.responders.iter().all(|it| it.member.node != *node));

@@ -1,8 +1,8 @@
 //! One shard's directory on this node: applies the changes of its leader in their order, and obeys fences.
 //!
-//! Never decides what a journal's files mean: it neither cuts, seals nor removes one unless the leader did. Its
-//! contents are at each moment what the leader could have left by a crash. New contents are staged beside the old
-//! and take their place in one step.
+//! A replica never interprets the journal's files: it truncates, seals or removes one only if the leader did. Its
+//! contents are always a state that a crash of the leader could have left. New contents are staged beside the old ones
+//! and replace them atomically.
 
 mod damage;
 mod session;
@@ -35,7 +35,7 @@ use crate::verify::damaged_state_files;
 use crate::watch::written_end;
 use crate::wire::{Change, Placed, Refusal, Sealed};
 
-/// Ending of staged files. An open of the journal removes them, as all that end in `.prepare`.
+/// Suffix of staged files. Opening the journal removes them, like all files that end in `.prepare`.
 const STAGED: &str = ".staged.prepare";
 /// The file that a directory's lock is taken on.
 const LOCK: &str = "lock";
@@ -60,7 +60,7 @@ struct State {
     leader: Option<OnFence>,
     /// The connection whose session was ended because of damage.
     abandoned: Option<u64>,
-    /// How far the other replicas of these contents went when all of them were asked.
+    /// How far the other replicas with these contents went, when all of them were asked.
     bound: Option<u64>,
     /// Whether its files are being deleted. It refuses everything then.
     is_closed: bool,
@@ -145,7 +145,7 @@ impl Replica {
         let inventory = Arc::new(Inventory::open(shard, Arc::clone(&disk))?);
         state.finish_switch(&*disk, &inventory)?;
         if !damaged.is_empty() {
-            // Should it fail, the next scrub finds the lists again.
+            // If this fails, the next scrub finds the damaged lists again.
             let _ = inventory.scrub();
             damaged.iter().for_each(|(name, _)| inventory.tally().rewritten(name));
         }
@@ -197,7 +197,7 @@ impl Replica {
         self.fence_with(&mut self.state.lock(), epoch, Tail::claim)
     }
 
-    /// The same, with the position of the last frame found even if frames may be lost.
+    /// Like `fence`, but reports the position of the last frame found, even if frames may be lost.
     pub(crate) fn survey(&self, epoch: u64) -> Result<(CopyId, Reach), Refusal> {
         self.fence_with(&mut self.state.lock(), epoch, |tail, _| tail.position)
     }
@@ -220,8 +220,8 @@ impl Replica {
             state.obey(&*self.disk, epoch, 0)?;
             state.stop_leader(epoch);
         }
-        // CRASH: what is reported must be durable. Otherwise this replica becomes the leader, and its contents get the
-        // new epoch; the power fails and takes their end; and by its epoch it still wins over replicas that have more.
+        // CRASH: the reported position must be durable. Otherwise this replica could become the leader, get the new
+        // epoch, lose its tail in a power failure, and still win by its epoch over replicas that have more.
         let look =
             if planted("copy: it says more than is durable") { extent } else { durable_extent };
         let extent = look(&*self.disk).map_err(Refusal::failed)?;
@@ -243,8 +243,8 @@ impl Replica {
         Ok((state.identity.replica, reach))
     }
 
-    /// Begins to take changes of one leader. Returns the connection's number, and the last change applied when the
-    /// replica has followed this leader before.
+    /// Starts to accept the changes of one leader. Returns the connection, and the last change applied if the replica
+    /// has followed this leader before.
     pub(crate) fn attach(
         &self,
         replica: CopyId,
@@ -259,7 +259,7 @@ impl Replica {
         }
         state.admit(epoch, session)?;
         if state.leader.is_some() {
-            // It was replaced and does not know yet. The directory is free once it is done.
+            // The local leader was replaced and does not know yet. The directory is free once it has stopped.
             state.obey(&*self.disk, epoch, session)?;
             state.stop_leader(epoch);
             return Err(Refusal::Owner);
@@ -278,11 +278,11 @@ impl Replica {
         Ok((connection, applied))
     }
 
-    /// The files that never change again, and by what they are known.
+    /// The files that never change again, each with the seal that identifies it.
     pub(crate) fn sealed(&self) -> Result<Vec<(String, Sealed)>, Refusal> {
         let mut sealed = Vec::new();
         for name in self.disk.list()?.into_iter().filter(|name| is_content(name)) {
-            // A file with changed bytes is kept, too: it may have the blocks that are damaged on the leader.
+            // Keep a corrupt file too: it may have intact blocks that are damaged on the leader.
             match seal_of(&*self.disk, &name) {
                 Ok(seal) => sealed.extend(seal.map(|seal| (name, seal.into()))),
                 Err(error) if is_damage(&error) => {}
@@ -292,7 +292,7 @@ impl Replica {
         Ok(sealed)
     }
 
-    /// Takes part of a file that belongs to new contents.
+    /// Stages part of a file of the new contents.
     pub(crate) fn stage(
         &self,
         connection: Connection,
@@ -304,7 +304,7 @@ impl Replica {
     ) -> Result<(), Refusal> {
         let mut state = self.state.lock();
         if state.session(connection)?.applied.is_some() {
-            // The leader does not have all changes any more that the replica lacks.
+            // The leader no longer has all the changes that the replica lacks.
             state.begin_staging(&*self.disk)?;
         }
         let session = state.session(connection)?;
@@ -369,10 +369,10 @@ impl Replica {
         Ok(())
     }
 
-    /// Puts what was staged in the place of what the replica had.
+    /// Replaces the replica's contents with the staged files.
     ///
-    /// CRASH: the new identity is the commit. Before it is durable, staged files are nobody's; after it, the next open
-    /// does the rest of the moves and removals, each of which may have been done.
+    /// CRASH: writing the new identity is the commit point. Until it is durable, staged files are ignored. Afterwards,
+    /// the next open completes the moves and removals, any of which may already be done.
     pub(crate) fn switch(
         &self,
         connection: Connection,
@@ -400,7 +400,7 @@ impl Replica {
         }
         self.disk.sync_dir()?;
         if files.iter().all(|file| file.is_kept) {
-            // The newest one among them: it gets the epoch of a leader, as in a fence.
+            // Even the newest file is kept and gets the leader's epoch, so make it durable, as a fence does.
             durable_extent(&*self.disk).map_err(Refusal::failed)?;
         }
         let written =
@@ -423,7 +423,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Applies the next changes of the leader, for which `change` stands.
+    /// Applies `change`, which covers the leader's changes `numbers`. They must be the next ones.
     pub(crate) fn apply(
         &self,
         connection: Connection,
@@ -445,14 +445,14 @@ impl Replica {
                 Ok(())
             }
             Err(error) => {
-                // Part of the change may be there, as after a crash. What follows it must not be.
+                // The change may be partly applied, as after a crash. No later change may be applied on top of it.
                 state.session = None;
                 Err(error.into())
             }
         }
     }
 
-    /// Gives the directory to a leader on this node, of an epoch that nobody has used.
+    /// Gives the directory to a leader on this node, whose epoch must not have been used before.
     pub(crate) fn lend(&self, epoch: u64, session: u64, on_fence: OnFence) -> Result<(), Refusal> {
         let mut state = self.state.lock();
         state.admit(epoch, session)?;
@@ -462,7 +462,7 @@ impl Replica {
         state.hold(&*self.disk)?;
         state.finish_switch(&*self.disk, &self.inventory)?;
         if state.identity.fence < epoch {
-            // The last leader named this node without a fence. See there.
+            // The previous leader handed over without a fence. Make the end durable, as `fence_with` does.
             durable_extent(&*self.disk).map_err(Refusal::failed)?;
         }
         state.session = None;
@@ -491,7 +491,7 @@ impl Replica {
         self.state.lock().usage()
     }
 
-    /// Refuses all leaders from now on, if its usage is still this and none on this node has it.
+    /// Refuses all leaders from now on, unless its usage differs from `usage` or this node leads the shard.
     pub(crate) fn close_if(&self, usage: Usage) -> bool {
         let mut state = self.state.lock();
         if state.usage() != usage || state.leader.is_some() || state.is_closed {
@@ -525,7 +525,7 @@ impl State {
         Ok(())
     }
 
-    /// Obeys `epoch` from now on, durably.
+    /// Durably fences the replica at `epoch`.
     fn obey(&mut self, disk: &dyn Disk, epoch: u64, session: u64) -> Result<(), Refusal> {
         let new = Identity { fence: epoch, session, ..self.identity.clone() };
         if !planted("copy: a fence is not written") {
@@ -536,7 +536,7 @@ impl State {
         Ok(())
     }
 
-    /// Has a leader on this node write no more.
+    /// Stops the leader on this node, if there is one.
     fn stop_leader(&self, epoch: u64) {
         if let Some(on_fence) = &self.leader {
             on_fence(Ended::Fenced { epoch });

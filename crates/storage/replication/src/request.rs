@@ -11,7 +11,7 @@ use crate::ids::{CopyId, Reach};
 use crate::network::{Network, SILENCE_MAX, Socket};
 use crate::wire::{self, Data, Receiver, Refusal, Request, Response};
 
-/// Why a node's replica was not fenced, or perhaps was.
+/// Why fencing a node's replica failed, or has an unknown outcome.
 #[derive(Debug, thiserror::Error)]
 pub enum FenceError {
     /// It refuses.
@@ -22,8 +22,8 @@ pub enum FenceError {
     Unreached(#[source] io::Error),
 }
 
-/// Has the replica on another node refuse every epoch before `epoch` from now on. Says which replica it is and how far it
-/// goes. A node without the shard makes an empty replica and fences that.
+/// Makes the replica on another node refuse every epoch before `epoch` from now on. Returns the replica's id and how
+/// far it goes. A node without the shard creates an empty replica and fences that.
 ///
 /// # Errors
 /// [`FenceError`]. Fencing again does no harm.
@@ -36,7 +36,7 @@ pub fn fence(
     ask_reach(address, network, |version| Request::Fence { version, shard: shard.0, epoch })
 }
 
-/// The same for a replica that has reported [`Reach::UNKNOWN`]. Says where its last frame is.
+/// Like `fence`, for a replica that has reported [`Reach::UNKNOWN`]. Returns the position of its last frame.
 pub(crate) fn survey(
     address: &str,
     network: &dyn Network,
@@ -51,7 +51,7 @@ fn ask_reach(
     network: &dyn Network,
     first: impl Fn(u16) -> Request,
 ) -> Result<(CopyId, Reach), FenceError> {
-    // It may have to read the newest files first.
+    // Allow extra time: the replica may have to read its newest files first.
     let response = begin(address, network, wire::VERSIONS, 2 * SILENCE_MAX, first);
     match response.map_err(FenceError::Unreached)?.1 {
         Response::Fenced { replica, reach } => Ok((replica, reach)),

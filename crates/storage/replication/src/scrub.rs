@@ -1,4 +1,4 @@
-//! Scrubbing: a node reads all its replicas again and again, at a limited rate, and mends what it finds damaged. Between
+//! Scrubbing: a node reads all its replicas repeatedly, at a limited rate, and repairs the damage it finds. Between
 //! those passes it checks names and lengths, which is cheap.
 //!
 //! Has no thread and no clock. Its user calls [`Copies::scrub_step`] once every [`SCRUB_STEP`].
@@ -29,13 +29,13 @@ const CHECK_EVERY_STEPS: u64 = 3;
 const PAUSE_STEPS: u64 = 10;
 /// Steps until a repair that failed is tried again.
 const RETRY_STEPS: u64 = 10;
-/// Files of a replica whose length one check looks at.
+/// Maximum number of files of a replica whose length is compared in one check.
 const LENGTHS_MAX: usize = 256;
-/// What reading a file counts for at least.
+/// Minimum bytes charged against the rate for reading one file.
 const FILE_BYTES_MIN: u64 = 64 << 10;
 
-/// The shards of which metadata names a replica on this node, and all their replicas. Those that are likely to respond
-/// come first.
+/// The shards that have a replica on this node according to metadata, each with all its replicas. The replicas most
+/// likely to respond come first.
 pub type Shards = BTreeMap<ShardId, Vec<Member>>;
 
 /// A damaged file that is not repaired yet.
@@ -95,11 +95,11 @@ struct ShardProgress {
     lengths: BTreeMap<u64, u64>,
     /// The last file whose length was checked.
     checked: u64,
-    /// The step from which on a file whose repair failed is tried again.
+    /// For each file whose repair failed, the step at which it is retried.
     retry_steps: BTreeMap<u64, u64>,
 }
 
-/// One replica, and those that it is mended from.
+/// A replica to scrub, and the remote replicas to repair it from.
 struct Target {
     replica: Arc<Replica>,
     remotes: Remotes,
@@ -124,7 +124,7 @@ impl Copies {
         self.scrubber.bytes_per_second.store(bytes_per_second, Ordering::Relaxed);
     }
 
-    /// Does the scrubbing of one [`SCRUB_STEP`], and mends what it or a reader has found damaged. A repair may take long.
+    /// Scrubs for one [`SCRUB_STEP`], and repairs the damage that it or a reader has found. A repair may take long.
     pub fn scrub_step(&self, shards: &Shards) {
         if planted("replica: nothing is scrubbed") {
             return;
@@ -150,8 +150,8 @@ impl Copies {
         }
     }
 
-    /// Reads all replicas now, as fast as the disk allows, and mends the sealed files. Damaged open files are replaced a
-    /// moment later. [`Copies::damage`] says what is left.
+    /// Reads all replicas now, as fast as the disk allows, and repairs the sealed files. Damaged open files are
+    /// replaced a moment later. [`Copies::damage`] reports the remaining damage.
     ///
     /// # Errors
     /// A file could not be checked, for another reason than damage.
@@ -209,7 +209,8 @@ impl Progress {
                 let files = target.replica.inventory().files().into_iter().map(Some);
                 self.pass.extend(files.chain([None]).map(|file| (*shard, file)));
             }
-            // A node that restarts more often than a pass takes still gets to every file.
+            // Start at a random file, so that a node that restarts more often than a pass takes still reaches every
+            // file.
             if let Some(target) = targets.values().next() {
                 let first = target.replica.disk().random() % self.pass.len() as u64;
                 self.pass.rotate_left(usize::try_from(first).unwrap_or(0));
@@ -238,7 +239,7 @@ impl Target {
             .ok()
     }
 
-    /// Checks every byte of a sealed file, or of the open files. Returns how many there are.
+    /// Checks every byte of a sealed file, or of the open files. Returns the number of bytes.
     fn read(&self, file: Option<&SealedFile>) -> io::Result<u64> {
         let inventory = self.replica.inventory();
         let Some(file) = file else {
@@ -279,13 +280,13 @@ impl Target {
         self.replica.scrub_state_files()
     }
 
-    /// Checks the files of which a read has failed, and mends those that are damaged.
+    /// Checks the files on which a read has failed, and repairs the damaged files.
     fn repair(&self, progress: &mut ShardProgress, step: u64) {
         let inventory = self.replica.inventory();
         for name in inventory.take_suspects().iter().filter(|it| !inventory.is_damaged(it)) {
             self.log(self.read(inventory.get(name).as_ref()));
         }
-        // Without another replica, the open files are all that there is.
+        // Without another replica, keep the damaged open files: nothing could replace them.
         if self.remotes.addresses.iter().any(|address| !address.is_empty()) {
             self.replica.give_up_damaged_open_files();
         }

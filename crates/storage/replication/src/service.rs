@@ -25,7 +25,7 @@ use crate::{regroup, remote};
 /// Bytes read ahead: small messages arrive several at a time.
 const READ_BYTES: usize = 64 << 10;
 
-/// The same on a leader's connection. Writes are merged only if they were read together.
+/// Bytes read ahead on a leader's connection. Writes are merged only if they were read together.
 const FOLLOWER_READ_BYTES: usize = 256 << 10;
 
 type Directories = Box<dyn Fn(ShardId) -> io::Result<Arc<dyn Disk>> + Send + Sync>;
@@ -41,8 +41,9 @@ pub struct Copies {
 }
 
 impl Copies {
-    /// The replicas in the directories that `directory` gives. It is asked for each shard that somebody names, and
-    /// makes the directory where there is none. Only `Copies` and the journal opened over [`Copies::own`] may use it.
+    /// Creates the replicas of a node. `directory` is called for each shard that a request names; it returns the
+    /// shard's directory, and creates it if necessary. Only `Copies` and the journal opened over [`Copies::own`] may
+    /// use that directory.
     pub fn new(
         directory: impl Fn(ShardId) -> io::Result<Arc<dyn Disk>> + Send + Sync + 'static,
         network: Arc<dyn Network>,
@@ -62,7 +63,7 @@ impl Copies {
         *self.limits.lock() = limits;
     }
 
-    /// The way to other nodes.
+    /// The network that connects to other nodes.
     #[must_use]
     pub fn network(&self) -> &dyn Network {
         &*self.network
@@ -74,7 +75,7 @@ impl Copies {
         connect_within(&self.network, address, timeout).is_ok()
     }
 
-    /// Has `answer` respond to the calls of this kind, each on the thread of its connection.
+    /// Registers `answer` as the handler for calls of this kind. It runs on the thread of each call's connection.
     pub fn answer_calls(
         &self,
         kind: CallKind,
@@ -131,17 +132,19 @@ impl Copies {
         }
     }
 
-    /// Has this node's replica refuse every epoch before `epoch` from now on, also if the node leads the shard: then its
-    /// journal acknowledges nothing any more. Says which replica it is and how far it goes.
+    /// Makes this node's replica refuse every epoch before `epoch` from now on. If the node leads the shard, its
+    /// journal stops acknowledging writes. Returns the replica's id and how far it goes.
     ///
     /// # Errors
-    /// `Fenced` when it obeys a later epoch already; `Failed` when its disk fails, and then nothing is promised.
+    /// `Fenced` when it is already fenced at a later epoch; `Failed` when its disk fails, and then nothing is
+    /// guaranteed.
     pub fn fence(&self, shard: ShardId, epoch: u64) -> Result<(CopyId, Reach), Refusal> {
         self.replica(shard)?.fence(epoch)
     }
 
-    /// [`Copies::fence`] for a node that starts. Metadata names the replica `named`, which had `reached` this far on its disk.
-    /// If the directory has less, that is [damage](Copies::damage) until a leader has brought it up to date.
+    /// [`Copies::fence`] for a starting node. `named` is the replica that metadata names, and `reached` is how far it
+    /// had got on its disk. If the directory has less, that counts as [damage](Copies::damage) until a leader has
+    /// caught it up.
     ///
     /// # Errors
     /// As [`Copies::fence`].
@@ -161,7 +164,7 @@ impl Copies {
     ///
     /// # Errors
     /// `Fenced` when the epoch is too old or was used before; `Owner` while an earlier disk of the shard is in use;
-    /// `Failed` while a file is damaged that a replica out of reach may have, and when another replica turns out to go
+    /// `Failed` when a file is damaged and an unreachable replica may have it, or when another replica turns out to go
     /// further.
     pub fn own(
         self: &Arc<Self>,
@@ -178,7 +181,7 @@ impl Copies {
     /// Serves one connection until the other side closes it, or is refused.
     ///
     /// # Errors
-    /// The connection is broken, or brings something that is no message.
+    /// The connection is broken, or delivers an invalid message.
     pub fn answer(&self, socket: &dyn Socket) -> io::Result<()> {
         let mut receiver = Receiver::new(BufReader::with_capacity(READ_BYTES, socket));
         let mut out = socket;
@@ -281,7 +284,7 @@ impl Copies {
         }
     }
 
-    /// Responds to the first request of a connection. A leader's goes on.
+    /// Responds to the first request of a connection. For a leader's `Attach`, also returns the state to continue with.
     #[expect(
         clippy::type_complexity,
         reason = "the two halves of an attachment, named by the caller"

@@ -1,4 +1,4 @@
-//! One write as changes that fit into messages, without the zeros that need not travel.
+//! Splits one write into changes that fit into messages. Long runs of zeros are sent as a length only.
 
 use std::io::IoSlice;
 use std::ops::Deref;
@@ -8,19 +8,19 @@ use thetis_journal::disk::Promise;
 
 use crate::wire::{Change, DATA_BYTES_MAX, Data};
 
-/// So many zeros, at a multiple of it, travel as a length. Direct writes keep to whole blocks on both sides of them.
+/// An aligned run of this many zeros is sent as a length. Direct writes stay block-aligned on both sides of it.
 const RUN: usize = 64 << 10;
 static NOTHING: [u8; RUN] = [0; RUN];
 
 type Pieces = Vec<(Change, Data)>;
 
-/// What `parts`, written to byte `at` of `file`, are to the replicas. Only the last change keeps the promise; it does so
-/// for all.
+/// The changes that replicate a write of `parts` at byte `at` of `file`. If a durable write is split, only the last
+/// change syncs, and that covers all of them.
 pub(crate) fn shared_pieces(file: u64, parts: &[Bytes], at: u64, promise: Promise) -> Pieces {
     pieces(file, parts, Bytes::slice_ref, at, promise)
 }
 
-/// The same for parts that are only lent.
+/// Like `shared_pieces`, for borrowed parts, which have to be copied.
 pub(crate) fn copied_pieces(file: u64, parts: &[IoSlice<'_>], at: u64, promise: Promise) -> Pieces {
     pieces(file, parts, |_, slice| Bytes::copy_from_slice(slice), at, promise)
 }
@@ -55,7 +55,7 @@ struct Cut {
     /// Where the piece begins.
     at: u64,
     promise: Promise,
-    /// Its data, their bytes, and the zeros behind.
+    /// The piece's data, the length of that data, and the number of zeros after it.
     parts: Vec<Bytes>,
     bytes: usize,
     zeros: u64,

@@ -22,7 +22,7 @@ impl StateFile {
     /// Reads the fields; `None` if there is no such file.
     ///
     /// # Errors
-    /// Of the disk; `InvalidData` when the file is damaged, `Unsupported` when it is of a newer release.
+    /// The disk failed; `InvalidData` when the file is damaged, `Unsupported` when a newer release wrote it.
     pub(crate) fn read<T: DeserializeOwned>(&self, disk: &dyn Disk) -> io::Result<Option<T>> {
         let name = self.name;
         let file = match disk.open(name) {
@@ -49,10 +49,10 @@ impl StateFile {
         postcard::from_bytes(fields).map(Some).map_err(|_| damaged())
     }
 
-    /// The same for a file that can be rebuilt: `None` also if its contents cannot be had.
+    /// Like `read`, for a file that can be rebuilt: also returns `None` if the file is unreadable.
     ///
     /// # Errors
-    /// Those of the disk that say nothing about the file.
+    /// Disk errors that do not indicate damage to the file.
     pub(crate) fn read_if_sound<T: DeserializeOwned>(
         &self,
         disk: &dyn Disk,
@@ -69,7 +69,7 @@ impl StateFile {
     /// Replaces the file. A crash leaves the old one or the new one; after a sync of the directory, the new one.
     ///
     /// # Errors
-    /// Of the disk. Then either may be there.
+    /// The disk failed. Either the old or the new file may then be present.
     pub(crate) fn write(&self, disk: &dyn Disk, fields: &impl Serialize) -> io::Result<()> {
         let fields = postcard::to_allocvec(fields).map_err(io::Error::other)?;
         let mut head = [0; HEAD];
@@ -85,13 +85,13 @@ impl StateFile {
     }
 }
 
-/// Whether an error of [`StateFile::read`] means that the file's contents cannot be had.
+/// Whether an error of [`StateFile::read`] means that the file's contents are unreadable.
 pub(crate) fn is_unreadable(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::Unsupported)
         || is_damage(error)
 }
 
-/// Treats a file that is not there as done with.
+/// Treats `NotFound` as success.
 pub(crate) fn found(outcome: io::Result<()>) -> io::Result<()> {
     outcome
         .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })

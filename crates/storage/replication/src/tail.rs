@@ -1,9 +1,10 @@
-//! The end of a replica's journal: how far it goes, whether that is certain, and mending it before the node leads.
+//! The end of a replica's journal: how far it goes, whether that is certain, and its repair before the node leads.
 //!
 //! A takeover relies on each replica still having what it acknowledged. One whose open files are damaged may not:
 //!
-//! 1. The leader and this replica have a record, and the third replica lags. 2. The record rots here, and the leader
-//!    fails. 3. The two that are left agree on a journal without it, and cut it off the former leader when that returns.
+//! 1. The leader and this replica have a record, and the third replica lags.
+//! 2. The record is corrupted here, and the leader fails.
+//! 3. The remaining two agree on a journal without it, and truncate it from the former leader when that node returns.
 //!
 //! So such a replica reports [`Reach::UNKNOWN`] and wins the takeover, unless enough sound replicas respond. It then
 //! leads only when its files are whole again, or when it has asked every other replica.
@@ -20,17 +21,17 @@ use crate::mend::BUILT;
 use crate::remote::Remotes;
 use crate::state_file::found;
 
-/// The length that a missing file begins with: its header.
+/// The initial length of a missing file that is rebuilt: its header.
 const HEADER_BYTES: u64 = 4096;
 
-/// The newest files of a replica that nobody writes to.
+/// The newest files of a replica that is not being written.
 pub(crate) struct Tail {
-    /// Behind the last frame that an open would keep; if a file is doubtful, behind the last frame found.
+    /// The end of the last frame that recovery would keep; if a file is doubtful, the end of the last frame found.
     pub(crate) position: u64,
     proven: Position,
     /// The files that are not sealed, by sequence number. Some may be missing.
     open: BTreeSet<u64>,
-    /// Those that may have lost acknowledged frames.
+    /// The open files that may have lost acknowledged frames.
     pub(crate) doubtful: BTreeSet<u64>,
 }
 
@@ -39,14 +40,14 @@ impl Tail {
         Tail::of(inventory, &extent(inventory.disk()).map_err(io::Error::other)?)
     }
 
-    /// Adds what the replica knows of its files to what the files say.
+    /// Combines what the files contain (`extent`) with what the inventory records about them.
     pub(crate) fn of(inventory: &Inventory, extent: &Extent) -> io::Result<Tail> {
         let is_open = |sequence: &u64| inventory.get(&SealedFile::name_of(*sequence)).is_none();
         let mut doubtful: BTreeSet<u64> = extent.doubtful.iter().copied().collect();
         doubtful.extend(inventory.missing_open_files()?);
         doubtful.extend(inventory.watch.check(Depth::Footer)?);
         doubtful.retain(is_open);
-        // Mending would hide the second fault: a missing change looks like damage.
+        // A repair would hide the second planted fault, because a missing change looks like damage.
         if planted("replica: a damaged tail counts as torn")
             || planted("copy: changes may be missing")
         {
@@ -64,8 +65,8 @@ impl Tail {
         Ok(Tail { position: end.0, proven: extent.proven, open, doubtful })
     }
 
-    /// Gives the open files every frame that other replicas have of them. `current` followed the same leader as this
-    /// replica, `stale` are the rest. Returns whether a replica could not be read.
+    /// Restores every frame of the open files that other replicas have. `current` are the replicas that followed the
+    /// same leader as this one, and `stale` are the rest. Returns whether a replica could not be read.
     pub(crate) fn mend(
         &self,
         inventory: &Inventory,
@@ -105,7 +106,8 @@ impl Tail {
         Ok(has_unasked)
     }
 
-    /// What a fence is told. `bound` is how far the other replicas went when all of them were asked.
+    /// The position to report in response to a fence. `bound` is how far the other replicas went when all of them were
+    /// asked.
     pub(crate) fn claim(&self, bound: Option<u64>) -> u64 {
         if self.doubtful.is_empty() {
             return self.position;

@@ -23,7 +23,7 @@ const REFUSAL_WAIT: Duration = Duration::from_millis(200);
 pub struct Tcp(pub Peers);
 
 impl Tcp {
-    /// Has `copies` serve every connection of `incoming`, until the returned value is dropped.
+    /// Makes `copies` serve every connection of `incoming`, until the returned value is dropped.
     ///
     /// # Errors
     /// No thread can be started.
@@ -58,7 +58,7 @@ impl Network for Tcp {
             let connected = TcpStream::connect_timeout(address, REFUSAL_WAIT);
             connected.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
         };
-        // A name may stand for several, of which the node listens on one.
+        // A name may resolve to several addresses, and the node may listen on only one of them.
         !addresses.is_empty() && addresses.iter().all(is_refused)
     }
 }
@@ -93,7 +93,7 @@ impl Socket for BlockingConnection {
 #[derive(Default)]
 struct Connections {
     open: Mutex<HashMap<u64, TcpStream>>,
-    /// One was closed.
+    /// Notified when a connection is closed.
     closed: Condvar,
 }
 
@@ -104,7 +104,7 @@ impl Connections {
     }
 }
 
-/// Serves while it lives. Dropping it cuts every connection, and returns when none changes a directory any more.
+/// A running server. Dropping it closes every connection, and waits until none of them can change a directory any more.
 pub struct Serving {
     incoming: Incoming,
     connections: Arc<Connections>,

@@ -12,15 +12,15 @@ use crate::inventory::{self, Row};
 use crate::open_list::{self, Fields};
 use crate::state_file::{StateFile, is_unreadable};
 
-/// The names of the damaged or missing files of the replica on `disk`, each with what is wrong. None for a journal that is
-/// no replica.
+/// The names of the damaged or missing files of the replica on `disk`, each with the reason. Empty for a journal that
+/// is not a replica.
 ///
 /// # Errors
-/// Those of the disk that say nothing about a file.
+/// Disk errors that do not indicate damage to a file.
 pub fn verify_replica(disk: &dyn Disk) -> io::Result<Vec<(String, String)>> {
     let state_files = damaged_state_files(disk)?.into_iter();
     let mut damaged: Vec<_> = state_files.map(|(name, why)| (name.to_owned(), why)).collect();
-    // Before and after the listing, because a running node adds and reclaims files.
+    // Read the lists before and after listing the directory, because a running node adds and reclaims files.
     let before = listed(disk)?;
     let names = disk.list()?;
     let present: BTreeSet<u64> =

@@ -1,5 +1,5 @@
-//! Remembers how long each open journal file is and how far it was written, so that a running node notices when one
-//! shrinks, vanishes or goes back in time. Nothing of this is stored.
+//! Tracks the length of each open journal file and how far it was written, so that a running node notices when a file
+//! shrinks, vanishes or is rolled back. This state is only in memory.
 //!
 //! A file is watched from when it has its name until it is truncated for its footer, removed or replaced.
 
@@ -22,7 +22,7 @@ pub(crate) struct Watch {
 struct State {
     /// By the numbers that the leader gave them.
     files: BTreeMap<u64, Watched>,
-    /// Counts the times that all files were replaced. Their numbers then mean other files.
+    /// Incremented whenever all files are replaced. The same numbers then refer to other files.
     generation: u64,
 }
 
@@ -30,12 +30,12 @@ struct State {
 pub(crate) struct Watched {
     pub(crate) sequence: u64,
     pub(crate) len: u64,
-    /// Behind the last byte written that is not zero.
+    /// The end of the last non-zero byte written.
     pub(crate) written: u64,
     damage: Option<String>,
 }
 
-/// Behind the last byte of `parts`, written at `at`, that is not zero.
+/// The end of the last non-zero byte of `parts`, if they are written at `at`.
 pub(crate) fn written_end(parts: &[IoSlice<'_>], at: u64) -> Option<u64> {
     let mut end = at + parts.iter().map(|part| part.len() as u64).sum::<u64>();
     parts.iter().rev().find_map(|part| {
@@ -83,7 +83,7 @@ impl Watch {
         }
     }
 
-    /// A write has returned.
+    /// Records a completed write.
     pub(crate) fn wrote(&self, number: u64, parts: &[IoSlice<'_>], at: u64) {
         if let Some(file) = self.state.lock().files.get_mut(&number) {
             file.written = file.written.max(written_end(parts, at).unwrap_or(0));
@@ -102,7 +102,7 @@ impl Watch {
         state.generation += 1;
     }
 
-    /// The damage that was found is gone. Returns the names of the files that had it.
+    /// Clears the recorded damage. Returns the names of the files that were damaged.
     pub(crate) fn repaired(&self) -> BTreeSet<String> {
         let repair = |it: &mut Watched| it.damage.take().map(|_| SealedFile::name_of(it.sequence));
         self.state.lock().files.values_mut().filter_map(repair).collect()
@@ -118,13 +118,13 @@ impl Watch {
         self.files().into_iter().filter_map(describe).collect()
     }
 
-    /// Checks every file, and remembers the damage. Returns the sequence numbers of those that this check found damaged.
-    /// [`Depth::Footer`] looks at the length and the last byte.
+    /// Checks every file, and remembers the damage. Returns the sequence numbers of the files that this check found
+    /// damaged. [`Depth::Footer`] checks only the length and the last byte.
     pub(crate) fn check(&self, depth: Depth) -> io::Result<Vec<u64>> {
         self.check_some(depth, |_| true)
     }
 
-    /// The same for every byte of one file.
+    /// Like `check`, for every byte of one file.
     pub(crate) fn check_one(&self, number: u64) -> io::Result<()> {
         self.check_some(Depth::Whole, |it| it == number).map(drop)
     }
@@ -139,7 +139,7 @@ impl Watch {
         for (number, file) in files {
             let Some(why) = file.check(&*self.disk, depth)? else { continue };
             let mut state = self.state.lock();
-            // Otherwise it was changed on purpose meanwhile.
+            // If the file is no longer watched, it was changed on purpose in the meantime.
             if state.generation == generation
                 && let Some(file) = state.files.get_mut(&number)
             {

@@ -1,4 +1,4 @@
-//! What a leader and a replica tell each other: `docs/design/replication.md` is the text, this module its code.
+//! The messages between a leader and a replica, as specified in `docs/design/replication.md`.
 
 use std::io::{self, BufReader, IoSlice, Read, Write};
 use std::ops::RangeInclusive;
@@ -19,13 +19,13 @@ pub(crate) const VERSIONS: RangeInclusive<u16> = 1..=2;
 pub(crate) const CHECKED_SINCE: u16 = 2;
 /// The first version whose replicas fetch files from each other.
 pub(crate) const FETCHES_SINCE: u16 = 2;
-/// Bytes of files in one message.
+/// Maximum bytes of file data in one message.
 pub(crate) const DATA_BYTES_MAX: usize = 4 << 20;
-/// Bytes of the rest of a message. The longest is the list of all sealed files of a replica.
+/// Maximum bytes of a message's other fields. The longest is the list of all sealed files of a replica.
 const FIELDS_BYTES_MAX: usize = 16 << 20;
 /// Bytes before the fields.
 const HEAD: usize = 16;
-/// Memory that direct writes take begins on a block.
+/// The memory alignment that direct writes require.
 const BLOCK: usize = 4096;
 /// PERF: from this size on, a device takes data faster from a huge page (`docs/design/journal-io.md`).
 const LARGE_BYTES_MIN: usize = 16 << 10;
@@ -37,10 +37,10 @@ pub(crate) enum Request {
     Fence { version: u16, shard: u32, epoch: u64 },
     /// The changes of this leader follow. A session is one attempt of a node to lead.
     Attach { version: u16, shard: u32, epoch: u64, session: u64, replica: CopyId },
-    /// Part of a file that the replica is to have later: the data, then so many zeros, from `at` on. The file has `len`
-    /// bytes.
+    /// Stages part of a file for a later switch: the data, followed by `zeros` zero bytes, at offset `at`. The file has
+    /// `len` bytes.
     Stage { file: u64, len: u64, at: u64, zeros: u64 },
-    /// What was staged takes the place of what the replica had. It is now as the leader was after change `number`.
+    /// Replace the replica's contents with the staged files. It then equals the leader as of change `number`.
     Switch { number: u64, files: Vec<Placed> },
     /// The next change.
     Change { number: u64, change: Change },
@@ -54,7 +54,7 @@ pub(crate) enum Request {
     Call { kind: u8 },
     /// Stage a sealed file from another replica.
     Fetch(Fetch),
-    /// Build the files of the plan that the data are, and keep them while this connection lasts.
+    /// The data are a regrouping plan. Build its files, and keep them while this connection lasts.
     Regroup { shard: u32, epoch: u64, session: u64, bytes_per_second: u64 },
 }
 
@@ -80,7 +80,7 @@ pub(crate) struct Placed {
     /// The number that the leader gave it for this session.
     pub(crate) file: u64,
     pub(crate) name: String,
-    /// The replica had the same before, so it was not staged.
+    /// The replica already had an identical file, so it was not staged.
     pub(crate) is_kept: bool,
 }
 
@@ -92,7 +92,7 @@ pub(crate) enum Change {
         name: String,
         bytes: u64,
     },
-    /// The data of the message, then so many zeros.
+    /// Writes the data of the message, followed by `zeros` zero bytes.
     Write {
         file: u64,
         at: u64,
@@ -135,10 +135,10 @@ pub(crate) enum Level {
 pub(crate) enum Response {
     /// To [`Request::Fence`] and [`Request::Survey`].
     Fenced { replica: CopyId, reach: Reach },
-    /// To [`Request::Attach`]. With `applied`, the replica follows this session and has everything up to that change;
-    /// without, it wants to be told anew, but for the files that it has `sealed`.
+    /// To [`Request::Attach`]. With `applied`, the replica follows this session and has everything up to that change.
+    /// Without it, all files must be staged again, except for those listed in `sealed`.
     Attached { applied: Option<u64>, sealed: Vec<(String, Sealed)> },
-    /// The replica has all changes up to this one, each as safe as was asked.
+    /// The replica has all changes up to this one, each with the requested durability.
     Done { number: u64 },
     /// To [`Request::Ping`].
     Alive,
@@ -154,16 +154,16 @@ pub(crate) enum Response {
     Regrouped { digest: u32 },
 }
 
-/// Why a replica refuses. Nothing of what was refused happened.
+/// Why a replica refuses a request. The refused request had no effect.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
     /// A later leader, or a takeover, has fenced the replica.
     #[error("the replica is fenced by epoch {epoch}")]
     Fenced {
-        /// The epoch it obeys.
+        /// The epoch at which it is fenced.
         epoch: u64,
     },
-    /// The node has another replica of the shard than the one meant: its disk was replaced or emptied.
+    /// The node's replica of the shard is not the requested one: its disk was replaced or emptied.
     #[error(
         "the node has {copy} of the shard, not the one asked for; its disk was replaced or emptied"
     )]
@@ -183,7 +183,7 @@ pub enum Refusal {
         /// The highest that it speaks.
         version: u16,
     },
-    /// Its disk, or a request that makes no sense.
+    /// The replica's disk failed, or the request is invalid.
     #[error("{why}")]
     Failed {
         /// What happened.
@@ -288,8 +288,8 @@ impl Outgoing {
         std::iter::once(IoSlice::new(&self.head)).chain(parts).collect()
     }
 
-    /// Sends as much as needs no waiting. Returns the message if [`Outgoing::send`] has to send a rest, which is also how
-    /// a failure shows.
+    /// Sends as much as possible without blocking. Returns the message if [`Outgoing::send`] has to send the rest. A
+    /// failure also returns the message, and that call then reports the error.
     pub(crate) fn try_send(self, socket: &dyn Socket) -> Option<Outgoing> {
         let sent = socket.try_send(&self.slices())?;
         Some(Outgoing { sent, ..self })
@@ -314,7 +314,7 @@ impl Outgoing {
 pub(crate) struct Receiver<R> {
     from: R,
     fields: Vec<u8>,
-    /// Data begins on a block of it, because direct writes want that.
+    /// A buffer in which the data start at a block boundary, as direct writes require.
     data: Vec<u8>,
     /// For large data that fit.
     huge: Option<ReadBuffer>,
@@ -328,7 +328,7 @@ impl<R: Read> Receiver<R> {
     /// The next message and its data.
     ///
     /// # Errors
-    /// Of the connection; `InvalidData` for what is no message. Lengths are checked before memory is taken.
+    /// The connection failed; `InvalidData` for an invalid message. Lengths are checked before memory is allocated.
     pub(crate) fn receive<M: DeserializeOwned>(&mut self) -> io::Result<(M, &[u8])> {
         self.receive_with(|_| ()).map(|(message, data, ())| (message, data))
     }
@@ -338,7 +338,7 @@ impl<R: Read> Receiver<R> {
         Receiver::new(BufReader::with_capacity(bytes, self.from))
     }
 
-    /// Also returns what `look` says of the connection behind the message.
+    /// Like `receive`, but also calls `look` on the connection after the message was read, and returns its result.
     fn receive_with<M: DeserializeOwned, T>(
         &mut self,
         look: impl FnOnce(&R) -> T,

@@ -1,5 +1,4 @@
-//! What a replica does about damage to its open files and its state files while the node runs, and about having gone back
-//! in time.
+//! How a running replica handles damage to its open files and its state files, and being rolled back to an older state.
 
 use std::io;
 
@@ -13,8 +12,8 @@ use crate::tail::Tail;
 use crate::wire::Refusal;
 
 impl Replica {
-    /// Ends the use of open files that a check found damaged, since they cannot be mended while they are written. A
-    /// follower has them staged anew. A leader resigns, and mends them if it is to lead again.
+    /// Stops using open files that a check found damaged, because they cannot be repaired while they are written. A
+    /// follower has the leader stage them again. A leader resigns, and repairs them before it leads again.
     pub(crate) fn give_up_damaged_open_files(&self) {
         if self.inventory.watch.damage().is_empty() {
             return;
@@ -31,7 +30,7 @@ impl Replica {
         }
     }
 
-    /// Tells a leader that has nothing to send if the replica has to be staged anew.
+    /// Handles a ping. Refuses it if the replica has to be staged again, so that an idle leader learns of that too.
     pub(crate) fn ping(&self, connection: Connection) -> Result<(), Refusal> {
         if self.state.lock().abandoned == Some(connection.number) {
             return Err(Refusal::failed("an open file of the replica is damaged"));
@@ -47,14 +46,16 @@ impl Replica {
         Ok(())
     }
 
-    /// Fences, and counts it as damage if this is not the replica `named`, or goes less far than it is known to have `reached`.
+    /// Fences the replica. Records damage if it is not the replica `named`, or goes less far than it is known to have
+    /// `reached`.
     pub(crate) fn fence_and_compare(
         &self,
         epoch: u64,
         named: CopyId,
         reached: Reach,
     ) -> Result<(), Refusal> {
-        // One lock: the switch that ends the damage must not come between finding and noting it.
+        // Hold the lock throughout: a switch that repairs the damage must not happen between detecting and recording
+        // it.
         let mut state = self.state.lock();
         let (id, reach) = self.fence_with(&mut state, epoch, Tail::claim)?;
         if state.session.as_ref().is_some_and(|session| session.applied.is_some()) {
@@ -73,12 +74,12 @@ impl Replica {
         Ok(())
     }
 
-    /// No other replica of these contents goes beyond `position`, so nothing that can be had back does.
+    /// Records that no other replica with these contents goes beyond `position`, so no recoverable data does either.
     pub(crate) fn bound_doubt(&self, position: u64) {
         self.state.lock().bound = Some(position);
     }
 
-    /// A switch was committed: the damaged files that it replaces are repaired.
+    /// Counts the damaged files that a committed switch replaces as repaired.
     pub(super) fn count_replaced(&self, identity: &Identity) {
         let replaced = identity.moves.iter().filter(|(_, name)| self.inventory.is_damaged(name));
         replaced.for_each(|(_, name)| self.inventory.tally().repaired(name));
@@ -89,8 +90,8 @@ impl Replica {
         self.inventory.watch.end_all();
     }
 
-    /// A switch is done: lists and watches the open ones among the staged `files`, each a number, a name and how far it
-    /// was written.
+    /// After a switch, lists and watches the open files among the staged `files`. Each is given as its number, its name
+    /// and how far it was written.
     pub(super) fn watch_staged(&self, files: &[(u64, String, u64)]) -> io::Result<()> {
         let mut has_open_files = false;
         for (number, name, written) in files {

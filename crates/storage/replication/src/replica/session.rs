@@ -19,7 +19,7 @@ const ZEROS: usize = 64 << 10;
 /// Parts of a write of zeros.
 const PARTS_MAX: usize = 64;
 
-/// Zeros that direct writes take.
+/// A buffer of zeros, aligned for direct writes.
 #[repr(align(4096))]
 struct Zeros([u8; ZEROS]);
 static NOTHING: Zeros = Zeros([0; ZEROS]);
@@ -29,7 +29,8 @@ pub(super) struct Session {
     /// The last change applied; `None` while new contents are staged.
     pub(super) applied: Option<u64>,
     pub(super) files: BTreeMap<u64, Held>,
-    /// Behind the last byte staged in each file that is not zero. From there on it has the zeros that it was created with.
+    /// For each file, the end of the last non-zero byte staged. After it the file still has the zeros that it was
+    /// created with.
     pub(super) staged: BTreeMap<u64, u64>,
 }
 
@@ -111,7 +112,7 @@ impl Session {
         }
     }
 
-    /// Another file takes this name.
+    /// Forgets any other file with this name, because the file `taker` replaces it.
     fn forget(&mut self, name: &str, taker: u64) {
         self.files.retain(|file, held| held.name != name || *file == taker);
     }
@@ -128,13 +129,13 @@ impl Session {
         if open.count() >= OPEN_FILES_MAX
             && let Some(io) = oldest.and_then(|oldest| oldest.io.take())
         {
-            // Staged parts of it may not be durable, and nobody would see that a later sync fails.
+            // Sync before closing: staged data may not be durable yet, and a later writeback error would go unnoticed.
             io.sync()?;
         }
         Ok(())
     }
 
-    /// The open file; `None` for one that was removed, whose changes nobody can see.
+    /// The open file; `None` if it was removed, in which case changes to it have no visible effect.
     pub(super) fn io(&mut self, disk: &dyn Disk, file: u64) -> io::Result<Option<Arc<dyn File>>> {
         let Some(held) = self.files.get_mut(&file) else { return Ok(None) };
         if let Some(io) = &held.io {
@@ -147,7 +148,7 @@ impl Session {
     }
 }
 
-/// Writes `data` and `zeros` zeros behind it.
+/// Writes `data`, followed by `zeros` zero bytes.
 pub(super) fn write(
     io: &dyn File,
     mut at: u64,
