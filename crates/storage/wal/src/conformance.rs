@@ -1,4 +1,4 @@
-//! What every WAL engine must do, as one suite. Each engine's tests run it, the model first.
+//! The test suite that every WAL engine must pass, including the in-memory reference engine.
 
 use bytes::Bytes;
 use thetis_types::{
@@ -51,7 +51,7 @@ fn reads_back_in_order(wal: &dyn Wal) {
     let got: Vec<(u64, &[u8])> = all.iter().map(|e| (e.base_offset.0, &e.payload[..])).collect();
     assert_eq!(got, [(0, &b"zero"[..]), (1, b"one to three"), (4, b"")]);
     assert_eq!(all[1].attempt, AttemptId { since: Offset(1), nonce: 2 });
-    // Nothing at or above what the core vouches for.
+    // Entries at or above `until` are not returned.
     assert_eq!(log.read(Offset(0), Offset(1), usize::MAX).expect("readable").len(), 1);
     let headers = log.headers(Offset(2), Offset(5), 10).expect("readable");
     assert_eq!(headers.iter().map(|h| h.base_offset.0).collect::<Vec<_>>(), [1, 4]);
@@ -105,7 +105,7 @@ fn trims_and_discards(wal: &dyn Wal) {
     wal.reclaim().expect("the device works");
     let kept = log.read(Offset(2), Offset(4), 100).expect("readable");
     assert_eq!(kept.len(), 2);
-    // The owner's word reaches above the end: records of a weak durability were lost.
+    // The trim offset is past the end, as happens when records of a weak durability were lost.
     log.trim(Offset(9));
     let at = put(&*log, 9, 12, 0, &entry(1, 0, b"y"));
     log.wait(at, Durability::Disk).expect("the device works");

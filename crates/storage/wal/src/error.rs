@@ -1,4 +1,4 @@
-//! Errors of the WAL port. Each says whether the thing happened.
+//! Errors of the WAL interface. Each says whether the operation took effect.
 
 use thetis_types::{ErrorKind, Offset, Outcome, StreamId};
 
@@ -8,13 +8,13 @@ pub enum AppendError {
     /// The device has no room for another file.
     #[error("could not append: the device of the WAL is full ({detail}); free space, then retry")]
     Full {
-        /// What the device said.
+        /// The device's error message.
         detail: String,
     },
-    /// The device did not keep up with what is appended, for as long as an append waits.
+    /// The device did not catch up within the time that an append may wait.
     #[error("could not append: {detail}")]
     Behind {
-        /// What is behind, and by how much.
+        /// A description of the backlog.
         detail: String,
     },
     /// An entry is larger than the engine takes.
@@ -25,7 +25,7 @@ pub enum AppendError {
         /// The limit.
         max: u64,
     },
-    /// An earlier flush failed; what it covered is unknown, so nothing is taken on top of it.
+    /// An earlier flush failed. Its data may or may not be stored, so no append may follow it.
     #[error(
         "could not append: the WAL stopped after a failed flush ({detail}); restart to recover"
     )]
@@ -36,22 +36,22 @@ pub enum AppendError {
     /// The WAL was closed.
     #[error("could not append: the WAL is closed")]
     Closed,
-    /// Somebody else goes on with the log.
+    /// Another writer has taken over the log.
     #[error("could not append: {detail}; open again to see where it stands")]
     Fenced {
-        /// Who, as far as is known.
+        /// What is known about that writer.
         detail: String,
     },
-    /// The log does not go on there, or not with such entries.
+    /// The append does not continue the log, or its entries are invalid.
     #[error("could not append: {detail}")]
     Invalid {
         /// What is wrong.
         detail: String,
     },
-    /// The device refused.
+    /// The device reported an error.
     #[error("could not append: {detail}")]
     Io {
-        /// What the device said.
+        /// The device's error message.
         detail: String,
     },
 }
@@ -71,15 +71,15 @@ impl AppendError {
         }
     }
 
-    /// Whether it happened: never.
+    /// The append was not committed.
     #[must_use]
     pub fn outcome(&self) -> Outcome {
         Outcome::NotCommitted
     }
 }
 
-/// A flush failed. Whether what it covered will be there after a restart is unknown: the device
-/// may have kept some of it.
+/// A flush failed. Its data may or may not survive a restart, because the device may have stored
+/// part of it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "a flush of the WAL failed ({detail}); what it covered may have been kept; restart to recover"
@@ -90,24 +90,24 @@ pub struct FlushError {
 }
 
 impl FlushError {
-    /// Whether it happened: perhaps.
+    /// The append may have committed.
     #[must_use]
     pub fn outcome(&self) -> Outcome {
         Outcome::MayHaveCommitted
     }
 }
 
-/// A read that cannot give the bytes. Never means "end of stream".
+/// A failed read. Never means "end of stream".
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ReadError {
-    /// The bytes are there and wrong.
+    /// The bytes exist but are corrupt.
     #[error("stored bytes of {stream} at {offset} are damaged: {detail}")]
     Damaged {
         /// The stream.
         stream: StreamId,
         /// First offset that cannot be read.
         offset: Offset,
-        /// Where reading may go on, as far as is known.
+        /// Where reading may continue, as far as is known.
         next: Offset,
         /// Place and reason.
         detail: String,
@@ -119,17 +119,17 @@ pub enum ReadError {
         stream: StreamId,
         /// First offset that cannot be read.
         offset: Offset,
-        /// Where reading may go on, as far as is known.
+        /// Where reading may continue, as far as is known.
         next: Offset,
     },
-    /// The device refused.
+    /// The device reported an error.
     #[error("could not read {stream} at {offset}: {detail}")]
     Io {
         /// The stream.
         stream: StreamId,
         /// First offset asked for.
         offset: Offset,
-        /// What the device said.
+        /// The device's error message.
         detail: String,
     },
 }
@@ -144,8 +144,8 @@ impl ReadError {
         }
     }
 
-    /// The offset to go on at for whoever can do without what is lost; `None` where nothing is lost, and the same
-    /// read may go well later.
+    /// The offset at which a reader that accepts the loss can continue. `None` if nothing is lost
+    /// and the same read may succeed later.
     #[must_use]
     pub fn behind(&self) -> Option<Offset> {
         match self {
@@ -154,7 +154,7 @@ impl ReadError {
         }
     }
 
-    /// Nothing is known of what holds `offset`.
+    /// The error for an `offset` whose location is unknown.
     #[must_use]
     pub fn missing(stream: StreamId, offset: Offset) -> ReadError {
         let next = Offset(offset.0.saturating_add(1));

@@ -1,5 +1,5 @@
-//! The journal as a WAL engine: nothing but the port's words on one side and the journal's on the
-//! other. What a file looks like and when it is flushed is the journal's.
+//! Adapts the journal to the WAL interface. The journal itself decides the file format and when to
+//! flush.
 
 use std::io;
 use std::sync::Arc;
@@ -15,11 +15,11 @@ use crate::{
     Log, LogId, Patience, Position, ReadError, Reclaimed, RecoveredLog, Then, Wal,
 };
 
-/// What the journal's files lie on.
+/// The storage that holds the journal's files.
 pub struct Medium {
     /// The engine's name in reports.
     pub name: &'static str,
-    /// Appends count only at this level, even if their stream asks for less.
+    /// Appends must reach at least this level, even if their stream asks for less.
     pub level_min: Durability,
 }
 
@@ -27,7 +27,7 @@ pub struct Medium {
 pub struct JournalWal {
     medium: &'static Medium,
     journal: Journal,
-    /// Until it is asked for: with very many logs it would be a part of what each costs.
+    /// Kept only until the store takes it, because it costs memory for every log.
     recovered: Mutex<Vec<RecoveredLog>>,
 }
 
@@ -51,13 +51,13 @@ impl JournalWal {
         Ok((JournalWal { medium, journal, recovered }, recovery))
     }
 
-    /// The same for a disk that is not local.
+    /// Sets the medium, for a disk that is not local.
     #[must_use]
     pub fn on(self, medium: &'static Medium) -> JournalWal {
         JournalWal { medium, ..self }
     }
 
-    /// The journal beneath, for its figures.
+    /// The underlying journal, for its statistics.
     #[must_use]
     pub fn journal(&self) -> &Journal {
         &self.journal
@@ -70,7 +70,7 @@ impl Wal for JournalWal {
     }
 
     fn log(&self, log: LogId, stream: StreamId) -> Arc<dyn Log> {
-        // The journal calls a stream what is a log here.
+        // The journal uses the word "stream" for what this crate calls a log.
         Arc::new(JournalLog { log: self.journal.log(StreamId(log.0)), stream, medium: self.medium })
     }
 
@@ -161,7 +161,7 @@ fn candidate(engine: &'static str, file: FileUse) -> Candidate {
 struct JournalLog {
     medium: &'static Medium,
     log: thetis_journal::Log,
-    /// Whose segment it is, for errors.
+    /// The stream that owns the segment, for error messages.
     stream: StreamId,
 }
 
@@ -270,7 +270,7 @@ impl Log for JournalLog {
             bytes: place.bytes,
             range: place.range,
             checksum: place.sound.map(|(checksum, _)| checksum),
-            // A file that goes while it is read is read to the end.
+            // Readers are not counted: a read in progress finishes even if its file is deleted.
             readers: 0,
         }]
     }

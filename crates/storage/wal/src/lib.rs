@@ -28,16 +28,16 @@ pub use space::{Bill, Candidate, Hold, Spending};
 pub use thetis_journal::{Append, EntryHeader, EntrySummary, Patience, Position};
 pub use thetis_object::{Request, metered::Purpose};
 
-/// What to run when a position is safe, or when it is known that it never will be.
+/// A callback that runs when a position is safe, or when it can no longer become safe.
 pub type Then = Box<dyn FnOnce(Result<(), FlushError>) + Send>;
 
-/// Opens an engine that keeps records of its own in the metadata of its store.
+/// Opens an engine that keeps its own records in the given metadata store.
 pub type OpenWal =
     Arc<dyn Fn(Arc<dyn thetis_meta::MetaStore>) -> std::io::Result<Arc<dyn Wal>> + Send + Sync>;
 
-/// Names one log of a WAL: the bytes of one segment. The log of a stream's first segment has the
-/// number of the stream; later ones take fresh numbers from the same sequence, so that a stream which
-/// leaves an engine and comes back to it has two logs there.
+/// The id of a log in a WAL. A log holds the bytes of one segment. The log of a stream's first
+/// segment has the stream's number. Later logs take fresh numbers from the same sequence, so a
+/// stream that leaves an engine and returns has two logs there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogId(pub u64);
 
@@ -47,97 +47,98 @@ impl std::fmt::Display for LogId {
     }
 }
 
-/// What an engine found of one log when it was opened.
+/// The state of one log, as an engine found it at open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecoveredLog {
     /// The log.
     pub log: LogId,
     /// First offset the engine still holds.
     pub start: Offset,
-    /// Head after the last whole entry: what was fused into the engine's own writes.
+    /// The head after the last whole entry, as recovered from the engine's own writes.
     pub head: Head,
 }
 
-/// A write-ahead log for many streams. What is said of one log is in [`Log`].
+/// A write-ahead log for many streams. Operations on a single log are in [`Log`].
 pub trait Wal: Send + Sync {
-    /// The logs found at open, each with its head. MUST contain every entry for which
-    /// [`Log::wait`] returned at a level that survives what happened since. Asked once, by the store
-    /// that opens: an engine need not remember it afterwards.
+    /// The logs found at open, each with its head. MUST contain every entry for which [`Log::wait`]
+    /// returned at a level that survives the failures since then. The store calls this once, when
+    /// it opens, so an engine need not keep the list afterwards.
     fn recovered(&self) -> Vec<RecoveredLog>;
 
     /// The log `log`, which holds a segment of `stream`. Cheap; it need not exist yet.
     fn log(&self, log: LogId, stream: StreamId) -> Arc<dyn Log>;
 
-    /// Before an append that is to reach `level`: returns at once unless appends run far ahead of the
-    /// medium, or those who wait for more are to go first; then waits, a while. Whoever holds a lock that
-    /// others need while it appends asks before it takes the lock.
+    /// Throttles an append that must reach `level`. Blocks for a limited time if the device is far
+    /// behind, or if appends at a stronger level have priority. A caller that appends under a
+    /// shared lock calls this before it takes the lock.
     ///
     /// # Errors
-    /// The medium did not come after: a refusal that says how far it is behind.
+    /// The device did not catch up in time. The error says how far behind it is.
     fn keep_pace(&self, level: Durability) -> Result<(), AppendError> {
         let _ = level;
         Ok(())
     }
 
-    /// Gives back space that the owners of streams have declared dead by [`Log::trim`] and
-    /// [`Log::discard`], and nothing else (invariant COLLECT-SAFE).
+    /// Reclaims only the space that was released by [`Log::trim`] and [`Log::discard`] (invariant
+    /// COLLECT-SAFE).
     ///
     /// # Errors
-    /// Refused by the device; nothing that lives was touched, a later call goes on.
+    /// The device failed. No live data was touched, and a later call continues the work.
     fn reclaim(&self) -> Result<Reclaimed, AppendError>;
 
-    /// All trimmed streams, each with a head that ends at its trim offset. An engine that outlives the metadata stores them
-    /// with the next [`Wal::reclaim`] or [`Wal::close`].
+    /// Reports all trimmed streams, each with a head that ends at its trim offset. An engine whose
+    /// data can outlive the metadata stores them at the next [`Wal::reclaim`] or [`Wal::close`].
     fn note_starts(&self, starts: &[(StreamId, Head)]) {
         let _ = starts;
     }
 
-    /// What [`Wal::reclaim`] could give back, and what each waits for; at most `candidates_max`. For people:
-    /// it MAY wait for a round that is under way, and is true for a moment only.
+    /// Lists up to `candidates_max` files or objects that [`Wal::reclaim`] could free, and what
+    /// still holds each. The result is a snapshot for operators. MAY wait for a running round of
+    /// reclaiming.
     ///
     /// # Errors
-    /// Metadata did not answer.
+    /// The metadata store did not respond.
     fn candidates(&self, candidates_max: usize) -> Result<Vec<Candidate>, AppendError>;
 
     /// Reads and checks every file of an engine that keeps a journal; `None` for other engines. Takes long.
     ///
     /// # Errors
-    /// The medium could not be read, which says nothing about damage.
+    /// The medium could not be read. This does not imply damage.
     fn check_files(&self) -> std::io::Result<Option<thetis_journal::Checked>> {
         Ok(None)
     }
 
-    /// What a log costs. An engine whose requests cost nothing says nothing.
+    /// The cost of a log. Empty for an engine whose requests are free.
     ///
     /// # Errors
-    /// What the log has cannot be told for now.
+    /// The log's stored size cannot be read at the moment.
     fn bill(&self, log: LogId) -> Result<Bill, ReadError> {
         let _ = log;
         Ok(Bill::default())
     }
 
-    /// The memory that it keeps for later reads.
+    /// Bytes of memory in the read caches.
     fn cache_bytes(&self) -> usize {
         0
     }
 
-    /// Gives that back.
+    /// Empties the read caches.
     fn drop_caches(&self) {}
 
-    /// Adds what the engine counts. May walk all logs; for whoever looks, not for every append.
+    /// Adds the engine's metrics. May visit every log, so do not call it on the append path.
     fn measure(&self, into: &mut Samples);
 
-    /// What keeps the engine from making appends safe, if anything does.
+    /// The fault that prevents appends from becoming safe, if there is one.
     fn fault(&self) -> Option<Fault>;
 
-    /// Makes all entries safe at `disk` and lets go of the medium. Later appends are refused.
+    /// Makes all entries safe at `disk` and releases the medium. Later appends are refused.
     ///
     /// # Errors
     /// A failed flush, as in [`Log::wait`].
     fn close(&self) -> Result<(), FlushError>;
 }
 
-/// What one [`Wal::reclaim`] gave back.
+/// The space that one [`Wal::reclaim`] freed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Reclaimed {
     /// Files deleted.
@@ -146,14 +147,14 @@ pub struct Reclaimed {
     pub bytes: u64,
 }
 
-/// One physical form of a range of a log, as a person wants to see it.
+/// One stored representation of a range of a log, described for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Form {
     /// The engine that has it.
     pub engine: &'static str,
-    /// What it is there for.
+    /// Its role in reads.
     pub state: FormState,
-    /// How often it was written anew from earlier forms.
+    /// How many times the data was rewritten from earlier forms.
     pub generation: u32,
     /// Name of the file or object that holds it; empty in memory.
     pub place: String,
@@ -161,41 +162,41 @@ pub struct Form {
     pub bytes: std::ops::Range<u64>,
     /// The offsets it covers.
     pub range: OffsetRange,
-    /// What its bytes are checked by, where one number is kept for all of them.
+    /// The checksum, if a single one covers all of its bytes.
     pub checksum: Option<u32>,
-    /// Readers that hold it at this moment, about.
+    /// The approximate number of readers that hold it now.
     pub readers: usize,
 }
 
-/// What a form is there for.
+/// The role of a form in reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FormState {
     /// It waits in memory to be made safe.
     Waiting,
-    /// It is what readers get.
+    /// Reads are served from it.
     Read,
-    /// It is read when a better one fails, and goes after a while.
+    /// A fallback for when a preferred form fails. It is deleted after a while.
     Spare,
     /// It was found damaged or missing.
     Quarantined,
 }
 
-/// One segment's part of a WAL. Appends to it are made by one owner at a time, its stream's lane.
+/// The log of one segment. It has one writer at a time: its stream's lane.
 ///
-/// Order: entries of one log become safe in the order of their appends: if a position is safe at a
-/// level, every smaller one of the same log is. Positions of different logs cannot be compared.
+/// Entries of one log become safe in append order: if a position is safe at a level, so is every
+/// smaller position of that log. Positions of different logs cannot be compared.
 pub trait Log: Send + Sync {
-    /// Takes `entries` into the log, in order, right after one another. They are safe once
-    /// [`Log::wait`] says so for the returned position.
+    /// Appends `entries` to the log, contiguously and in order. They are safe once [`Log::wait`]
+    /// succeeds for the returned position.
     ///
     /// # Errors
     /// The entries were not taken (outcome `NotCommitted`): too large, device full, closed, or the
     /// engine is poisoned by a failed flush.
     fn append(&self, entries: &[Append<'_>]) -> Result<Position, AppendError>;
 
-    /// [`Log::append`] for a caller that must not block and will wait for `level`, also in place of [`Wal::keep_pace`]:
-    /// `None` when the entries would have to wait for the medium. They were not taken then; the caller tries again with
-    /// the same `patience` after its pause.
+    /// A non-blocking [`Log::append`] for a caller that will wait for `level`. It also replaces
+    /// [`Wal::keep_pace`]. Returns `None`, and appends nothing, if the entries would have to wait
+    /// for the medium. The caller then backs off and retries with the same `patience`.
     ///
     /// # Errors
     /// As [`Log::append`].
@@ -209,28 +210,30 @@ pub trait Log: Send + Sync {
         self.append(entries).map(Some)
     }
 
-    /// Blocks until everything up to `at` is safe at `level`. The caller may be made to do the
-    /// flush itself, for others too.
+    /// Blocks until everything up to `at` is safe at `level`. The calling thread may perform the
+    /// flush itself, also on behalf of other waiters.
     ///
     /// # Errors
     /// A failed flush: whether the entries are safe is unknown, and the log accepts no more
     /// until the engine is opened again.
     fn wait(&self, at: Position, level: Durability) -> Result<(), FlushError>;
 
-    /// Whether everything up to `at` is safe at `level` already. MUST NOT block and MAY say false
-    /// of what is safe: then [`Log::wait`] tells.
+    /// Whether everything up to `at` is already safe at `level`. MUST NOT block. MAY return false
+    /// for a position that is safe; [`Log::wait`] gives the definite result.
     fn reached(&self, at: Position, level: Durability) -> bool;
 
-    /// Runs `then` once everything up to `at` is safe at `level`, or cannot be made so. It MUST
-    /// run exactly once, perhaps on this call's own stack when nothing is to be waited for.
+    /// Runs `then` once everything up to `at` is safe at `level`, or can no longer become safe.
+    /// `then` MUST run exactly once. It may run inside this call if there is nothing to wait for.
     fn when(&self, at: Position, level: Durability, then: Then);
 
-    /// Whole entries covering `[from, until)` in offset order, the one containing `from` first:
-    /// at most `bytes_max` bytes of payload, but never fewer than one entry. `until` is what the
-    /// core vouches for as committed; entries at or above it are not returned.
+    /// Reads whole entries covering `[from, until)` in offset order, starting with the one that
+    /// contains `from`. Returns at most `bytes_max` bytes of payload, but at least one entry. The
+    /// stream core guarantees that offsets below `until` are committed; entries at or above it are
+    /// not returned.
     ///
     /// # Errors
-    /// Damaged or missing bytes, with their place. Never an early end in their stead.
+    /// Bytes are damaged or missing; the error gives their location. Such a loss is never reported
+    /// as the end of the log.
     fn read(
         &self,
         from: Offset,
@@ -238,7 +241,8 @@ pub trait Log: Send + Sync {
         bytes_max: usize,
     ) -> Result<Vec<StoredEntry>, ReadError>;
 
-    /// Whether [`Log::read`] from `from` on would wait for nothing. MUST NOT block, and MAY say false of what is in memory.
+    /// Whether [`Log::read`] at `from` would return without waiting. MUST NOT block, and MAY return
+    /// false for data that is in memory.
     fn is_at_hand(&self, from: Offset) -> bool {
         let _ = from;
         false
@@ -249,8 +253,9 @@ pub trait Log: Send + Sync {
         let _ = from;
     }
 
-    /// Where about the entries lie that [`Log::read`] would return, for another node that reads them itself. `None` if that
-    /// is not known, or only this node can read them.
+    /// The approximate location of the entries that [`Log::read`] would return, so that another
+    /// node can read them directly. `None` if the location is unknown or only this node can read
+    /// them.
     fn locate(
         &self,
         from: Offset,
@@ -272,7 +277,8 @@ pub trait Log: Send + Sync {
         entries_max: usize,
     ) -> Result<Vec<EntryHeader>, ReadError>;
 
-    /// The part of [`Log::headers`] that an index has. An engine with such an index reads no entry for it.
+    /// The fields of [`Log::headers`] that an index stores. An engine with such an index serves
+    /// this without reading entries.
     ///
     /// # Errors
     /// As [`Log::read`].
@@ -310,20 +316,21 @@ pub trait Log: Send + Sync {
     /// The largest epoch not above `epoch` that has entries, and the offset after its last one.
     fn epoch_end(&self, epoch: Epoch, from: Offset, until: Offset) -> Option<(Epoch, Offset)>;
 
-    /// Bytes of payload in `[from, until)`, to the precision of whole entries.
+    /// Bytes of payload in `[from, until)`, counted in whole entries.
     ///
     /// # Errors
     /// As [`Log::read`].
     fn bytes_between(&self, from: Offset, until: Offset) -> Result<u64, ReadError>;
 
-    /// Where the entry that covers `offset` lies in this engine, the form that is read first in front.
-    /// For people: it MAY leave out what takes long to find, and is true for a moment only.
+    /// The forms in this engine that hold the entry covering `offset`, in read order. The result is
+    /// a snapshot for operators, and MAY omit forms that are slow to find.
     fn forms(&self, offset: Offset) -> Vec<Form>;
 
-    /// Everything below `before` is dead. The core says so only after its metadata does. Where the
-    /// log ends below `before`, the next append begins there, with any version above the last.
+    /// Releases all offsets below `before`. The stream core calls this only after it has recorded
+    /// the trim in metadata. If the log ends below `before`, the next append starts at `before`,
+    /// with any version above the last one.
     fn trim(&self, before: Offset);
 
-    /// The segment is deleted: all of it is dead.
+    /// Releases the whole log, because its segment was deleted.
     fn discard(&self);
 }

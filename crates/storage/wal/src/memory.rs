@@ -1,5 +1,5 @@
-//! The model of a WAL: obviously right, slow, in memory. For tests and simulation, where it can be
-//! made to crash (what was not safe is gone) and to fail its next flush.
+//! A simple, slow reference implementation of a WAL in memory, for tests and simulation. It can
+//! simulate a crash, which loses entries that were not safe, and a failed flush.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::{
 #[derive(Clone, Default)]
 pub struct MemoryWal {
     inner: Arc<Mutex<Inner>>,
-    /// Somebody waits, or nothing is held back any more.
+    /// Notified when a thread starts to wait, and when the hold is released.
     moved: Arc<Condvar>,
 }
 
@@ -28,22 +28,22 @@ struct Inner {
     end: u64,
     /// Positions safe at each level, by its ordinal.
     safe: [u64; 3],
-    /// The level an append reaches by being taken.
+    /// The level that an append reaches immediately.
     at_once: Option<Durability>,
     fail_next_flush: bool,
     poisoned: bool,
     closed: bool,
     full: bool,
-    /// Nothing is said to be safe while this is so.
+    /// While this is set, no position is reported as safe.
     is_holding: bool,
-    /// But for what lies up to here.
+    /// Positions up to this one are exempt from the hold.
     released: Position,
-    /// How many wait meanwhile, and whom to call after it.
+    /// The number of threads that the hold blocks, and the callbacks that it defers.
     waiting: usize,
     held: Vec<(Position, Durability, Then)>,
     /// Calls of [`Log::read`].
     reads: usize,
-    /// What comes between a reader and what it is about to read.
+    /// A hook that runs just before the next read.
     interruption: Option<Box<dyn FnOnce() + Send>>,
 }
 
@@ -68,7 +68,7 @@ impl MemoryWal {
         inner.fail_next_flush = false;
     }
 
-    /// The first entry of every log is lost for good, as to a damaged medium.
+    /// Permanently loses the first entry of every log, as a damaged medium would.
     pub fn lose_first_entries(&self) {
         for entries in self.inner.lock().logs.values_mut() {
             entries.remove(0);
@@ -80,18 +80,18 @@ impl MemoryWal {
         self.inner.lock().fail_next_flush = true;
     }
 
-    /// An append is safe at `level` when it is taken, as with an engine that needs no flush for it;
-    /// with `None`, which is so at first, only once somebody waits.
+    /// Makes appends safe at `level` immediately, like an engine that needs no flush for that
+    /// level. With `None`, the default, an append becomes safe only when a caller waits for it.
     pub fn set_at_once(&self, level: Option<Durability>) {
         self.inner.lock().at_once = level;
     }
 
-    /// From now on nothing is said to be safe, until [`MemoryWal::release`].
+    /// Reports no position as safe until [`MemoryWal::release`].
     pub fn hold(&self) {
         self.inner.lock().is_holding = true;
     }
 
-    /// Lets those go on who wait since [`MemoryWal::hold`]; whoever is to be called is called here.
+    /// Ends [`MemoryWal::hold`]: wakes the blocked threads and runs the deferred callbacks.
     pub fn release(&self) {
         let held = {
             let mut inner = self.inner.lock();
@@ -105,7 +105,7 @@ impl MemoryWal {
         }
     }
 
-    /// Makes only the appends up to `until` safe, and calls whoever is to be called about them.
+    /// Makes only the appends up to `until` safe, and runs their callbacks.
     pub fn release_until(&self, until: Position) {
         let held: Vec<_> = {
             let mut inner = self.inner.lock();
@@ -116,12 +116,12 @@ impl MemoryWal {
         held.into_iter().for_each(|(_, _, then)| then(Ok(())));
     }
 
-    /// Returns once so many block in [`Log::wait`] because of [`MemoryWal::hold`].
+    /// Returns once `count` threads are blocked in [`Log::wait`] by [`MemoryWal::hold`].
     pub fn await_waiters(&self, count: usize) {
         self.moved.wait_while(&mut self.inner.lock(), |inner| inner.waiting < count);
     }
 
-    /// Runs `act` when somebody next reads, just before anything is looked up.
+    /// Runs `act` at the start of the next read, before any lookup.
     pub fn interrupt_next_read(&self, act: impl FnOnce() + Send + 'static) {
         self.inner.lock().interruption = Some(Box::new(act));
     }
@@ -132,7 +132,7 @@ impl MemoryWal {
         self.inner.lock().reads
     }
 
-    /// Appends are refused for want of room while `full`.
+    /// While `full` is set, appends fail as on a full device.
     pub fn set_full(&self, full: bool) {
         self.inner.lock().full = full;
     }
@@ -212,7 +212,7 @@ impl Wal for MemoryWal {
 struct MemoryLog {
     wal: MemoryWal,
     log: LogId,
-    /// Whose segment it is, for errors.
+    /// The stream that owns the segment, for error messages.
     stream: StreamId,
 }
 
@@ -261,7 +261,8 @@ impl Log for MemoryLog {
                 },
             };
             let log = inner.logs.entry(self.log).or_default();
-            // No engine takes a gap, or the same again; where all is trimmed any offset may follow.
+            // No engine accepts a gap or a duplicate. A fully trimmed log may restart at any
+            // offset.
             if let Some(Stored { entry: last, .. }) = log.last() {
                 assert_eq!(last.range().end, append.base_offset, "{}: out of order", self.log);
                 assert_eq!(last.version.next(), append.version, "{}: out of order", self.log);

@@ -1,32 +1,32 @@
-//! Logs made of objects: an engine whose bytes lie in an object store and whose index, which is also
-//! the authority over each log's head, lies in a metadata store (docs/design/object-log.md).
+//! The object log: an engine that stores entries in an object store and their index in a metadata
+//! store. The index is also the authority for each log's head (docs/design/object-log.md).
 //!
-//! Owns [`ObjectWal`], its limits and what its parts share. Knows neither the bytes of objects
-//! (`format`, `fetch`) nor those of the index (`record`).
+//! This module has [`ObjectWal`], its limits and its shared state. The object format is in `format`
+//! and `fetch`; the index format is in `record`.
 //!
 //! | part | owns |
 //! |---|---|
-//! | `gather` | what waits, and when an object is due |
-//! | `writer` | from there to the commit, in order; waiting for stores that are away |
-//! | `uploads` | how large objects are, and how many are made at once |
-//! | `commit` | the metadata write after which an object's slices count |
+//! | `gather` | pending appends, and when an object is due |
+//! | `writer` | uploading and committing in order; retries while a store is unavailable |
+//! | `uploads` | how large objects are, and how many are uploaded at once |
+//! | `commit` | the metadata write that adds an object's slices to their logs |
 //! | `checkpoint` | moving commit records into the indexes of their logs |
-//! | `log`, `access` | one log: what is known of it; appending to it and reading |
-//! | `index` | which piece answers for an offset |
+//! | `log`, `access` | one log: its state, appending and reading |
+//! | `index` | which piece serves an offset |
 //! | `by_reference` | reading on a node that does not lead the shard |
 //! | `collect` | what may be deleted |
-//! | `hollow` | which objects are emptied so that they can go |
-//! | `orphans` | objects that a listing finds and nothing names |
-//! | `tombstones` | logs that must never begin again |
-//! | `holds` | telling people what keeps space |
+//! | `hollow` | which objects are emptied so that they can be deleted |
+//! | `orphans` | unreferenced objects that a listing finds |
+//! | `tombstones` | deleted logs that must never be recreated |
+//! | `holds` | reporting what prevents reclaiming |
 //! | `spending` | which log caused what requests |
-//! | `regroup` | which pieces are merged, and when the result counts |
+//! | `regroup` | which pieces are merged, and publishing the result |
 //! | `marker` | whether this is the store that has the objects |
-//! | `trims` | what the bucket itself says is dead |
+//! | `trims` | the trim offsets stored in the bucket |
 //! | `erase` | deleting all logs of a retired shard |
-//! | `rebuild` | all of this again from the bucket alone |
+//! | `rebuild` | rebuilding the metadata from the bucket alone |
 //!
-//! Locks in this order: collector, checkpointing, publishing, a log, the queue.
+//! Lock order: collector, checkpointing, publishing, a log, the queue.
 
 mod access;
 mod by_reference;
@@ -92,13 +92,13 @@ use piece::ObjectId;
 use record::IndexHead;
 use spending::Ledger;
 
-/// Bytes of payload in one append: one object holds it, with room for what surrounds it.
+/// Maximum payload bytes of one append. It must fit in one object, together with its framing.
 pub const APPEND_BYTES_MAX: u64 = thetis_object::OBJECT_BYTES_MAX / 2;
 
 /// Why the engine did not open. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Metadata did not answer.
+    /// The metadata store did not respond.
     #[error("the index of the object log cannot be read: {0}")]
     Meta(#[from] MetaError),
     /// A record cannot be understood.
@@ -138,40 +138,40 @@ pub struct ObjectWal {
 
 /// What the parts of one engine share.
 pub(crate) struct Shared {
-    /// The store. Counts what is asked of it, by what for.
+    /// The object store, which counts requests by purpose.
     metered: MeteredObjects,
-    /// The same for each log.
+    /// Request counts for each log.
     ledger: Arc<Ledger>,
-    /// When that began, milliseconds since 1970.
+    /// When counting began, in milliseconds since 1970.
     opened_ms: i64,
     meta: Arc<dyn MetaStore>,
     clock: Arc<dyn Clock>,
     entropy: Arc<dyn Entropy>,
     options: Options,
     fetcher: Fetcher,
-    /// Names the objects of this opening.
+    /// The id of this run (one opening of the engine), used in object names.
     run: u64,
     sequence: AtomicU64,
-    /// Objects that got a number and have no record yet.
+    /// Objects that have a sequence number but no record yet.
     unprepared: Mutex<BTreeSet<u64>>,
     logs: RwLock<Logs>,
     queue: Mutex<Queue>,
     workers: Mutex<Vec<JoinHandle<()>>>,
-    /// Whether the bucket has the note of how many objects this run creates at once.
+    /// Whether the bucket has this run's note, which records its limit of concurrent uploads.
     has_note: Mutex<bool>,
-    /// An object is due, or will be.
+    /// Notified when an object is due, or will be.
     work: Condvar,
-    /// An object was committed, so it is the turn of the next.
+    /// Notified when an object was committed, so that the next one can commit.
     turn: Condvar,
-    /// The same, for those who wait for positions.
+    /// Notified on the same event, for threads that wait for a position.
     progress: Condvar,
-    /// Nobody; a wait that ends with the engine.
+    /// Used for retry backoff. Notified only when the engine closes or stops.
     retry: Condvar,
-    /// `Queue::past`, to be read without its lock.
+    /// A copy of `Queue::past` that can be read without the lock.
     past: AtomicU64,
-    /// Bytes of payload that were taken and are not committed.
+    /// Bytes of payload that were appended and are not committed yet.
     held_bytes: AtomicU64,
-    /// Held by whoever changes what metadata says of a log.
+    /// Held while changing a log's metadata.
     publishing: Mutex<()>,
     /// Set by [`ObjectWal::with_commit_records`].
     may_write_commit_records: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
@@ -179,47 +179,48 @@ pub(crate) struct Shared {
     commit_records: Mutex<Vec<Key>>,
     /// Held during a checkpoint.
     checkpointing: Mutex<()>,
-    /// What became of objects, to be written with the next one.
+    /// Updates of object records, to be written together with the next object's record.
     settled: Mutex<Vec<Write>>,
-    /// Objects with bytes that no log came to name, until the collector has seen what became of them.
+    /// Objects that contain slices which no log references. Kept until the collector has seen their
+    /// final state.
     unclaimed: Mutex<BTreeSet<ObjectId>>,
     collector: Mutex<Collector>,
     /// The trim offsets of streams, as last noted.
     starts: Mutex<Option<Arc<trims::Trims>>>,
     /// Logs that the collector is to look at.
     wanted: Mutex<BTreeSet<LogId>>,
-    /// Objects that are neither in use nor gone, and when to look at them again, milliseconds since
-    /// 1970.
+    /// Objects that are neither in use nor deleted, each with the time of its next check in
+    /// milliseconds since 1970.
     unfinished: Mutex<BTreeMap<ObjectId, i64>>,
     figures: Figures,
 }
 
-/// What is on its way to a commit, and who waits for it.
+/// Appends that are not committed yet, and their waiters.
 #[derive(Default)]
 pub(crate) struct Queue {
     waiting: Waiting,
-    /// Objects begun so far, and objects that had their turn.
+    /// The number of objects started, and the number whose commit has finished.
     taken: u64,
     done: u64,
-    /// Threads that make them.
+    /// The number of worker threads.
     workers: usize,
-    /// Everything up to here had its turn.
+    /// The commits of all appends up to here have finished, successfully or not.
     past: Position,
-    /// When one of the workers looks again, because the linger is over.
+    /// When the worker that times the linger will wake up.
     watched_until: Option<Duration>,
     calls: Vec<(Position, Then)>,
     is_telling: bool,
     /// Committed entries that are still in memory, oldest first.
     cached: VecDeque<Cached>,
     cached_bytes: u64,
-    /// Why appends wait for a store.
+    /// The store outage that is delaying appends, if any.
     away: Option<Fault>,
     is_closing: bool,
-    /// Nothing more is made safe.
+    /// Set when the engine has stopped; no further append becomes safe.
     stopped: Option<FlushError>,
 }
 
-/// Entries of one log up to `end`.
+/// The cached entries of one log up to `end`.
 struct Cached {
     log: LogId,
     end: Offset,
@@ -230,11 +231,11 @@ struct Cached {
 struct Figures {
     commits: Latency,
     adopted: AtomicU64,
-    /// Slices by what became of their conditional write.
+    /// Counts of slices by the outcome of their conditional write.
     committed: AtomicU64,
     repeated: AtomicU64,
     lost: AtomicU64,
-    /// Commit records written; it numbers them, too.
+    /// The number of commit records written. Also gives the next record its number.
     commit_records: AtomicU64,
     checkpoints: AtomicU64,
     /// All writes to metadata, and the bytes of their keys and values.
@@ -251,13 +252,13 @@ struct Figures {
 }
 
 impl ObjectWal {
-    /// Opens the logs that `meta` knows. Writes nothing, and asks nothing of the objects.
+    /// Opens the logs recorded in `meta`. Writes nothing and sends no request to the object store.
     ///
-    /// Another engine over the same stores may still be running: what it appends to a log is refused
-    /// once this one has written to that log, and the other way round.
+    /// Another engine may still be running on the same stores. Once either engine has written to a
+    /// log, the other engine's appends to that log are refused.
     ///
     /// # Errors
-    /// Metadata did not answer, or makes no sense.
+    /// The metadata store did not respond, or a record is invalid.
     pub fn open(
         objects: Arc<dyn ObjectStore>,
         meta: Arc<dyn MetaStore>,
@@ -333,10 +334,10 @@ impl ObjectWal {
 
 type Logs = HashMap<LogId, Arc<LogState>, FixedHasher>;
 
-/// What metadata knows.
+/// The state read from metadata.
 struct Found {
     logs: Logs,
-    /// Logs on which the collector broke off.
+    /// Logs whose collection was interrupted.
     wanted: BTreeSet<LogId>,
     commit_records: Vec<Key>,
 }
@@ -378,7 +379,8 @@ impl Shared {
         ObjectId { run: self.run, sequence }
     }
 
-    /// The last object of this run up to which all have records, once `object` has one.
+    /// The highest sequence number up to which all objects of this run have records, assuming that
+    /// `object` has one.
     fn prepared_up_to(&self, object: ObjectId) -> u64 {
         let unprepared = self.unprepared.lock();
         let first = unprepared.iter().find(|other| **other != object.sequence);
@@ -433,7 +435,7 @@ impl Wal for ObjectWal {
             offset: Offset(0),
             detail: error.to_string(),
         })?;
-        // A piece may stand in the head and, since a moment, in a record too.
+        // A piece that was just moved to an index record may still be in the head too.
         let stored: BTreeMap<_, _> =
             index.pieces().map(|piece| (piece.object, piece.bytes())).collect();
         Ok(Bill { spending, stored_bytes: stored.values().sum(), since_ms })
@@ -508,10 +510,11 @@ impl Wal for ObjectWal {
         let flushed = shared.await_turn_of(end);
         if flushed.is_ok() {
             shared.tell_last_starts();
-            // Only the next open would otherwise have to look at the last object.
+            // Write the pending object records now, so that the next open need not check the last
+            // object.
             let settled = std::mem::take(&mut *shared.settled.lock());
             if shared.write(settled).is_some() && shared.fault().is_none() {
-                // Without it, the next open reads the commit records.
+                // If this fails, the next open reads the commit records.
                 let _ = shared.checkpoint();
             }
         }
@@ -524,13 +527,13 @@ impl ObjectWal {
     fn stop(&self, why: &str) {
         let queue = self.shared.queue.lock();
         self.shared.stop(queue, FlushError { detail: why.to_owned() });
-        // A callback may hold the last of the engine, and then this is a worker. It must not wait for the others: they may
-        // wait for a lock that it holds.
+        // A callback may drop the last reference to the engine, so this thread may be a worker. A
+        // worker must not join the others: they may be waiting for a lock that it holds.
         let is_this = |worker: &JoinHandle<()>| worker.thread().id() == thread::current().id();
         if self.shared.workers.lock().iter().any(is_this) {
             return;
         }
-        // One at a time: a worker may start another one until it ends.
+        // Pop one at a time: a running worker may still start another one.
         for worker in std::iter::from_fn(|| self.shared.workers.lock().pop()) {
             if worker.join().is_err() {
                 tracing::error!("a thread of the object log had panicked");
@@ -540,7 +543,7 @@ impl ObjectWal {
 }
 
 impl Drop for ObjectWal {
-    /// What waits is gone, as in a crash; close first to keep it.
+    /// Uncommitted appends are lost, as in a crash. Close the engine first to keep them.
     fn drop(&mut self) {
         self.stop("the engine is gone");
     }

@@ -1,6 +1,7 @@
-//! Reading by reference: a shard's leader says where entries lie, and another node reads them from its own replica of the
-//! journal or from the object store. Owns the bytes of a reference (docs/design/relay.md) and the reading end. Which
-//! entries a reader may see is decided above.
+//! Reading by reference: a shard's leader returns the location of entries, and another node reads
+//! them from its own replica of the journal or from the object store. This module has the encoding
+//! of a reference (docs/design/relay.md) and the reading side. Higher layers decide which entries a
+//! reader may see.
 
 #[cfg(test)]
 mod tests;
@@ -22,7 +23,7 @@ use crate::object::{PieceReader, varint};
 const IN_JOURNAL: u8 = 1;
 pub(crate) const IN_OBJECTS: u8 = 2;
 
-/// Where some entries of a log lie, from the one that covers the offset that was asked for.
+/// The location of some entries of a log, starting with the one that covers the requested offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reference {
     /// The offset after the last of them.
@@ -46,7 +47,8 @@ pub type Replicas = Box<dyn Fn(ShardId) -> Option<Arc<dyn Disk>> + Send + Sync>;
 /// A shard's part of the object store.
 pub type Stores = Box<dyn Fn(ShardId) -> io::Result<Arc<dyn ObjectStore>> + Send + Sync>;
 
-/// Reads what references name, for shards that this node does not lead. Every function may block.
+/// Reads the entries that references point to, for shards that this node does not lead. Every
+/// function may block.
 pub struct Resolver {
     replicas: Replicas,
     stores: Option<Stores>,
@@ -67,8 +69,8 @@ impl Resolver {
         Resolver { replicas, stores, readers: Mutex::default() }
     }
 
-    /// Whether the reference names frames that have not reached this node's replica yet, or are damaged there. A commit needs
-    /// only a quorum, so the newest ones may be on their way.
+    /// Whether the reference names frames that have not reached this node's replica yet, or are
+    /// damaged there. A commit needs only a quorum, so the newest frames may still be in transit.
     #[must_use]
     pub fn is_behind(&self, shard: ShardId, reference: &[u8]) -> bool {
         let Ok((IN_JOURNAL, log, body)) = split(reference) else { return false };
@@ -83,7 +85,7 @@ impl Resolver {
     /// The first entries that a reference names, verified: the one that covers `from`, and more up to `bytes_max` of payload.
     ///
     /// # Errors
-    /// They are not here, or damaged. The leader has to send them.
+    /// The entries are missing here, or damaged. The leader has to send them.
     pub fn read(
         &self,
         shard: ShardId,
@@ -135,7 +137,7 @@ fn read_frames(
             count == 1 || bytes <= bytes_max
         });
         if !list.frames.is_empty() {
-            // The journal calls a stream what is a log here.
+            // The journal uses the word "stream" for what this crate calls a log.
             entries.extend(list.read(disk, StreamId(log.0))?);
         }
     }

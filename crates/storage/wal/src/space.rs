@@ -1,12 +1,11 @@
-//! What takes space and costs money, in words that all engines share. Plain values: who gives space back
-//! is each engine's affair.
+//! Types that all engines use to report space and cost. Each engine reclaims its own space.
 
 use thetis_object::Request;
 use thetis_object::metered::Purpose;
 
 use crate::LogId;
 
-/// A file or an object that could be given back, and what it waits for.
+/// A file or an object that could be reclaimed, and what still holds it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
     /// The engine that has it.
@@ -15,29 +14,29 @@ pub struct Candidate {
     pub place: String,
     /// Its bytes.
     pub bytes: u64,
-    /// How many of them live, about.
+    /// The approximate number of live bytes.
     pub live_bytes: u64,
-    /// What keeps it; empty when one of the next rounds gives it back. What still lives in such a one is
-    /// copied out before.
+    /// What holds it. If empty, one of the next rounds copies out any live data and reclaims it.
     pub holds: Vec<Hold>,
 }
 
-/// What keeps a file or an object.
+/// A reason why a file or an object cannot be reclaimed yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hold {
-    /// A log has something there that lives.
+    /// A log has live data in it.
     Log {
         /// The log.
         log: LogId,
-        /// How many bytes, about.
+        /// The approximate number of bytes.
         bytes: u64,
     },
-    /// Readers that began before it was left.
+    /// Readers that started before it was released.
     Readers {
-        /// How many, about.
+        /// Their approximate number.
         count: usize,
     },
-    /// A grace period: what takes its place may turn out to be damaged, or its writer to be alive.
+    /// A grace period, in case its replacement turns out to be damaged or its writer is still
+    /// running.
     Until {
         /// Its end, milliseconds since 1970.
         ms: i64,
@@ -51,11 +50,11 @@ pub enum Hold {
 /// What one log costs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Bill {
-    /// What was asked of the object store for it, by what for and by kind.
+    /// Its requests to the object store, by purpose and kind.
     pub spending: Vec<Spending>,
-    /// Bytes it has in the object store now, whatever is about to go included.
+    /// Its current bytes in the object store, including those about to be deleted.
     pub stored_bytes: u64,
-    /// Since when `spending` is counted, milliseconds since 1970; `None` where nothing is.
+    /// When counting of `spending` began, in milliseconds since 1970; `None` if nothing is counted.
     pub since_ms: Option<i64>,
 }
 
@@ -78,11 +77,11 @@ impl Bill {
     }
 }
 
-/// Requests of one kind to an object store, and what they were made for. One that served several logs is
-/// shared among them by bytes.
+/// Requests of one kind and purpose to an object store. A request that served several logs is split
+/// among them by bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Spending {
-    /// What for.
+    /// The purpose.
     pub purpose: Purpose,
     /// The kind.
     pub request: Request,

@@ -1,5 +1,6 @@
-//! Temporary objects, in which one node hands bytes to another without sending them. Owns their keys, and the removal of
-//! those that a crash has left. No metadata names them: a reader that finds one gone refuses what it was for.
+//! Temporary objects, through which one node passes bytes to another without sending them directly.
+//! This module names them and removes any that a crash has left. No metadata references them; if
+//! one is missing, its reader refuses the request that needed it.
 
 use std::io;
 use std::ops::Range;
@@ -14,7 +15,8 @@ use thetis_types::sync::Mutex;
 /// The first segment of their keys.
 const PREFIX: &str = "staging";
 
-/// The age at which an object counts as left behind, and the time between two searches for such.
+/// The age at which an object counts as abandoned, and the interval between searches for such
+/// objects.
 const ABANDONED_AFTER: Duration = Duration::from_secs(600);
 
 /// The temporary objects of a cluster. Every function blocks.
@@ -33,7 +35,7 @@ impl std::fmt::Debug for Staging {
 }
 
 impl Staging {
-    /// Those in `store`, which all nodes reach.
+    /// Uses `store`, which all nodes must be able to reach.
     #[must_use]
     pub fn new(
         store: Arc<dyn ObjectStore>,
@@ -46,7 +48,7 @@ impl Staging {
     /// Stores `parts` as a new object, and returns its name.
     ///
     /// # Errors
-    /// Of the store. The object may exist; [`Staging::collect`] removes it.
+    /// The store failed. The object may exist; [`Staging::collect`] removes it.
     pub fn create(&self, parts: &[Bytes]) -> io::Result<String> {
         let name = format!("{:016x}{:016x}", self.entropy.next_u64(), self.entropy.next_u64());
         self.store.create(&key(&name)?, parts).map_err(io::Error::other)?;
@@ -56,7 +58,7 @@ impl Staging {
     /// The bytes `range` of an object, not verified.
     ///
     /// # Errors
-    /// Of the store; also when the object is gone.
+    /// The store failed, or the object is gone.
     pub fn read(&self, name: &str, range: Range<u64>) -> io::Result<Bytes> {
         self.store.read(&key(name)?, range).map_err(io::Error::other)
     }
@@ -64,15 +66,15 @@ impl Staging {
     /// Deletes an object.
     ///
     /// # Errors
-    /// Of the store. [`Staging::collect`] tries again.
+    /// The store failed. [`Staging::collect`] tries again.
     pub fn delete(&self, name: &str) -> io::Result<()> {
         self.store.delete(&key(name)?).map_err(io::Error::other)
     }
 
-    /// Deletes the objects that were left behind. A listing costs a request, so most calls do nothing.
+    /// Deletes abandoned objects. A listing costs a request, so most calls do nothing.
     ///
     /// # Errors
-    /// Of the store.
+    /// The store failed.
     pub fn collect(&self) -> io::Result<()> {
         let now = self.clock.monotonic();
         {

@@ -1,5 +1,5 @@
-//! One log as its user sees it: appending, waiting, and reading from memory and from objects, the next
-//! best piece where one fails.
+//! The `Log` implementation of the object log: appending, waiting, and reading from memory or
+//! objects. If a piece cannot be read, the read falls back to the next best piece.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub(crate) struct ObjectLog {
 }
 
 impl ObjectLog {
-    /// Checks an append by itself; returns its entries as they are stored.
+    /// Validates an append without looking at the log, and returns its entries in stored form.
     fn admit(&self, entries: &[Append<'_>]) -> Result<Vec<StoredEntry>, AppendError> {
         let invalid = |detail: &str| AppendError::Invalid { detail: detail.to_owned() };
         if entries.is_empty() || entries.len() > limits::APPEND_ENTRIES_MAX {
@@ -48,16 +48,16 @@ impl ObjectLog {
                 max_timestamp: append.entry.max_timestamp,
                 attempt: append.attempt,
                 format: append.entry.format,
-                // A copy: a slice would keep whatever buffer it was cut from.
+                // Copy the payload: a slice would keep its whole source buffer alive.
                 payload: bytes::Bytes::copy_from_slice(&append.entry.payload),
             })
         });
         stored.collect()
     }
 
-    /// INVARIANT(DENSE): offsets and versions go on where they ended. One exception: when all that
-    /// was appended is dead by the owner's word, and more, the log goes on where the dead offsets
-    /// end, with any version above. Says whether it goes on without a gap.
+    /// INVARIANT(DENSE): offsets and versions continue where the log ended. There is one exception:
+    /// if the trim offset is past the end, the log continues at the trim offset with any higher
+    /// version. Returns whether the append continues without a gap.
     fn check_order(inner: &Inner, entries: &[StoredEntry]) -> Result<bool, AppendError> {
         let jumps = inner.appended.is_some_and(|head| head.end < inner.trim);
         let mut next = inner.appended.map(|head| (head.end, head.version.next()));
@@ -78,9 +78,9 @@ impl ObjectLog {
         Ok(!jumps)
     }
 
-    /// Asks the best piece for `at`; when it fails, the next best, until one answers or none is
-    /// left: then a failure is the answer (invariant SAME-VIEW: never silence), first of all one that may
-    /// pass. Returns where the piece ends, too.
+    /// Runs `ask` on the best piece for `at`, and falls back to the next best until one succeeds.
+    /// Returns the result and the end of that piece. If all pieces fail, returns an error, never an
+    /// empty result (invariant SAME-VIEW). A retryable error takes precedence over the others.
     fn ask<T>(
         &self,
         at: Offset,
@@ -93,8 +93,8 @@ impl ObjectLog {
         };
         let index = state.index(&*self.shared.meta).map_err(io)?;
         match self.ask_index(&index, at, &ask) {
-            // An owner that does not know that it was followed may have merged the log meanwhile, and
-            // given back what this index names.
+            // A former owner that has not noticed the takeover may have merged the log meanwhile
+            // and deleted the objects that this index references.
             Err(ReadError::Missing { .. }) => {
                 let index = self.shared.reload(state).map_err(io)?;
                 self.ask_index(&index, at, &ask)
@@ -139,8 +139,8 @@ impl ObjectLog {
         Err(failure)
     }
 
-    /// What there is from `at` on, before `until`, in one place: in the tail, or in a piece. `ask` is told where
-    /// the pieces end for this reader.
+    /// Reads from `at` towards `until` in a single source: the in-memory tail or one piece. `ask`
+    /// receives the offset at which this reader stops using pieces.
     fn part<T>(
         &self,
         at: Offset,
@@ -155,14 +155,15 @@ impl ObjectLog {
         Ok(self.ask(at, |fetcher, index, piece| ask(fetcher, index, piece, stop))?.0)
     }
 
-    /// The first offset of the tail at or above `from`, at most `until`: up to there objects are
-    /// asked.
+    /// The first offset of the tail, clamped to `from..=until`. Offsets below it are read from
+    /// objects.
     fn tail_start(&self, from: Offset, until: Offset) -> Offset {
         let first = self.state.lock().tail.front().map(|entry| entry.base_offset);
         first.map_or(until, |first| first.clamp(from, until))
     }
 
-    /// What `pick` makes of the entries of the tail that overlap `[from, until)`, if it covers `from`.
+    /// Applies `pick` to the tail's entries that overlap `[from, until)`, if the tail covers
+    /// `from`.
     fn in_tail<T>(
         &self,
         from: Offset,
@@ -245,7 +246,7 @@ impl Log for ObjectLog {
             );
             let found = match found {
                 Ok(found) => take_up_to(&mut found.iter(), left, must),
-                // What is wrong behind them meets whoever goes on.
+                // Return the entries read so far; the next read will hit the error.
                 Err(_) if !must => break,
                 Err(error) => return Err(error),
             };
@@ -392,7 +393,7 @@ impl Log for ObjectLog {
             }];
         }
         let Ok(index) = self.state.index(&*self.shared.meta) else { return Vec::new() };
-        // Besides the log and this call.
+        // Subtract the references held by the log and by this call.
         let readers = Arc::strong_count(&index).saturating_sub(2);
         let forms =
             index.all_at(offset).into_iter().enumerate().map(|(place, (generation, piece))| {
@@ -434,7 +435,8 @@ impl Log for ObjectLog {
     }
 }
 
-/// Entries of at most `bytes_max` bytes of payload; the first in any case if it `must` be.
+/// Takes entries up to `bytes_max` bytes of payload. With `must`, the first is taken even if it is
+/// larger.
 fn take_up_to(
     entries: &mut dyn DoubleEndedIterator<Item = &StoredEntry>,
     bytes_max: usize,
@@ -466,7 +468,7 @@ pub(crate) fn header(entry: &StoredEntry) -> EntryHeader {
     }
 }
 
-/// Of two entries in order, the one with the larger timestamp; the first of equals.
+/// Of two entries in offset order, the one with the larger timestamp; the first on a tie.
 fn earliest_largest(first: (Offset, i64), second: (Offset, i64)) -> (Offset, i64) {
     if second.1 > first.1 { second } else { first }
 }

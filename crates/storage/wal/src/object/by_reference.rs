@@ -1,5 +1,6 @@
-//! References to entries in objects: the pieces that have them, as the index records them. Owns both ends; the reading one
-//! needs neither metadata nor an open engine.
+//! References to entries in objects. A reference lists the pieces that hold the entries, encoded as
+//! in the index. This module creates and reads references; reading needs neither metadata nor an
+//! open engine.
 
 use std::io;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use super::record::{put_pieces, take_pieces};
 use crate::LogId;
 use crate::reference::{self, IN_OBJECTS, Reference};
 
-/// Pieces in one reference. Each may cost its reader a request.
+/// Maximum pieces in one reference. Each may cost its reader a request.
 const PIECES_MAX: usize = 32;
 
 /// Bytes of one shard's objects that a node keeps for readers while another node leads it.

@@ -1,13 +1,13 @@
-//! Checkpoints: the pieces that only commit records have are written to the indexes of their logs, and then the
-//! commit records are deleted. Owns when that is done, and reading the records when the engine opens; writing them
-//! is `commit`'s affair.
+//! Checkpoints. A checkpoint writes the pieces that exist only in commit records to the indexes of
+//! their logs, and then deletes the commit records. This module schedules checkpoints and reads the
+//! commit records at open; `commit` writes them.
 //!
 //! ```text
 //!  commit record --> unsaved pieces of each log --> index records, head --> the commit record is deleted
 //! ```
 //!
-//! The index of a log in memory always has its unsaved pieces, so every write of a head saves them. A crash at any
-//! step leaves pieces in two places, never in none.
+//! A log's index in memory always includes its unsaved pieces, so every write of a head saves them.
+//! A crash at any step may leave a piece in two places, but never loses it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,8 +24,9 @@ use super::{OpenError, Shared};
 use crate::error::refused;
 use crate::{AppendError, LogId};
 
-/// A checkpoint is due when a log that is in every object can fill so many index records: after 64 objects by
-/// default. An engine that opens reads all commit records, and none begins an object at twice as many.
+/// A checkpoint is due when a log with a slice in every object could fill this many index records:
+/// after 64 objects by default. Opening an engine reads all commit records, so no new object is
+/// started while twice that number exist.
 const INDEX_RECORDS_DUE: usize = 4;
 
 /// Logs that are saved in one step. Commits wait meanwhile.
@@ -41,8 +42,8 @@ pub(crate) struct Recorded {
 impl Recorded {
     /// Reads all commit records.
     ///
-    /// SUBTLE: before the heads. A record is deleted only after the heads have its pieces, so what is read later can
-    /// only say a thing twice.
+    /// SUBTLE: read these before the heads. A commit record is deleted only after the heads have
+    /// its pieces, so this order may see a piece twice but never misses one.
     pub(crate) fn read(meta: &dyn MetaStore) -> Result<Recorded, OpenError> {
         let mut recorded = Recorded::default();
         let mut range = Some(KeyRange::under(record::commits()));
@@ -73,7 +74,7 @@ impl Recorded {
         pieces.sort_by_key(|piece| piece.range.start);
         let mut before = head.head;
         for piece in &pieces {
-            // Offsets may jump over what was trimmed; bytes never do.
+            // Offsets may skip a trimmed range, but the byte count is always contiguous.
             let bytes = before.bytes.checked_add(piece.payload_bytes);
             if piece.range.start < before.end || bytes != Some(piece.head.bytes) {
                 let detail = format!(
@@ -89,7 +90,8 @@ impl Recorded {
 }
 
 impl Shared {
-    /// Makes a checkpoint if one is due and nobody else does. With too many commit records, waits until there was one.
+    /// Makes a checkpoint if one is due and no other thread is making one. With too many commit
+    /// records, blocks until a checkpoint has been made.
     pub(crate) fn checkpoint_if_due(&self) {
         let due = self.options.head_pieces_max.max(1).saturating_mul(INDEX_RECORDS_DUE);
         let records = || self.commit_records.lock().len();
@@ -131,7 +133,7 @@ impl Shared {
         logs.retain(|log| log.needs_saving(pieces_max));
         logs.sort_by_key(|log| log.id);
         for logs in logs.chunks(LOGS_AT_ONCE) {
-            // Loaded first, so that commits do not wait for the reads.
+            // Load the indexes first, so that commits do not wait for these reads.
             for log in logs {
                 log.index(&*self.meta).map_err(|error| refused(&error))?;
             }
@@ -147,8 +149,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Writes the heads of `logs`, each after index records for the pieces that it has no room for. Returns the logs
-    /// for which that must be repeated.
+    /// Writes the heads of `logs`. Pieces that do not fit in a head are written to index records
+    /// first. Returns the logs that must be retried.
     fn save(
         &self,
         logs: &[Arc<LogState>],
@@ -184,7 +186,8 @@ impl Shared {
                         log.lock().install(same);
                         again.push(Arc::clone(log));
                     }
-                    // The commit records stay: they may be all that names acknowledged records.
+                    // Keep the commit records: they may be the only reference to acknowledged
+                    // records.
                     None => {
                         let detail = taken_over(log, current.as_ref());
                         log.fence(detail.clone());

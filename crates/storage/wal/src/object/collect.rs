@@ -1,14 +1,15 @@
-//! Giving back space: what a log has left, and objects that no log names any more. Owns the proof
-//! that an object may go (invariant COLLECT-SAFE); what is dead is the owners' word.
+//! The collector reclaims space: the slices that a log has released, and objects that no log
+//! references any more. It proves that an object is safe to delete (invariant COLLECT-SAFE). Only
+//! trims and discards by the stream's owner make data dead.
 //!
 //! ```text
-//!  log     trim, discard --> the index leaves a slice --> no reader holds it --> its record forgets the log
+//!  log     trim, discard --> the index drops a slice --> no reader holds it --> its record forgets the log
 //!  object  prepared --> named by n logs --> ... by none: going --> deleted --> its record goes
-//!             \--> abandoned: perhaps its creation is under way; named after all, or deleted twice
+//!             \--> abandoned: its creation may be in flight; found to be named, or deleted twice
 //! ```
 //!
-//! Each arrow is one conditional write, and each can be made again: a crash leaves nothing that the
-//! next call does not find. No listing of the object store is asked; what one finds is `orphans`'s.
+//! Each arrow is one conditional write that can be repeated, so the next call finds whatever a
+//! crash has left. No step depends on listing the object store; `orphans` handles listings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,63 +34,63 @@ use super::trims::Told;
 use crate::error::refused;
 use crate::{AppendError, LogId, Reclaimed};
 
-/// How long the head of a discarded log stays, milliseconds: it is what fences an owner that does not
-/// know yet. After that a bit does (`gone`).
+/// How long the head of a discarded log is kept, in milliseconds. The head fences a former owner
+/// that has not noticed the discard. Afterwards, a bit in a `gone` record does that.
 const TOMBSTONE_KEPT_MS: i64 = 7 * 24 * 60 * 60 * 1000;
 
-/// Objects that could not be deleted before a round gives up: then the store is probably away.
+/// A round gives up after this many failed deletions, because the store is probably unavailable.
 const FAILURES_MAX: usize = 8;
 
 /// Logs whose heads are written in one batch.
 const LOGS_AT_ONCE: usize = 256;
 
-/// What the collector remembers from one call to the next.
+/// The collector's state between rounds.
 #[derive(Default)]
 pub(crate) struct Collector {
-    /// Left by an index; perhaps a reader still holds it.
+    /// Pieces and records that were removed from an index. A reader may still hold them.
     pub(crate) retired: Vec<Retired>,
-    /// Heads of discarded logs, and when each may go.
+    /// Heads of discarded logs, and when each may be deleted.
     pub(crate) tombstones: Vec<(i64, LogId, Version)>,
-    /// Logs with merged pieces, and when their sources may go.
+    /// Logs with merged pieces, and when the sources of the merge may be deleted.
     pub(crate) merged: Vec<(i64, LogId)>,
-    /// How far logs were trimmed, as the bucket knows it.
+    /// The trim offsets of logs that were last written to the bucket.
     told: Told,
-    /// The same for streams.
+    /// Likewise, the trim offsets of streams.
     pub(crate) told_starts: Told,
-    /// Whether the records of objects were looked through for what an earlier run left.
+    /// Whether the object records were scanned for the unfinished work of earlier runs.
     has_looked: bool,
-    /// Who left an object last, and so pays for its deletion.
+    /// The logs that released each object last. They are charged for its deletion.
     last: BTreeMap<ObjectId, Vec<(LogId, u64)>>,
-    /// Objects of which most is dead.
+    /// Objects that are mostly dead.
     pub(crate) hollow: Hollow,
     listing: Listing,
 }
 
-/// A log on its way to leave something.
+/// A log's pending release of pieces and records.
 struct Leaving {
     before: Arc<Index>,
     after: Index,
-    /// Of the head's write in its batch, if it needs one.
+    /// The position of the head write in its batch, if the head must be written.
     place: Option<usize>,
     retired: Retired,
 }
 
-/// What one log has left.
+/// The pieces and records that one log has released.
 pub(crate) struct Retired {
     pub(crate) log: Arc<LogState>,
     pieces: Vec<Arc<Piece>>,
     records: Vec<Arc<Filed>>,
-    /// Left before, and perhaps not forgotten.
+    /// Objects released by an earlier run, whose records may still list the log.
     left: Vec<ObjectId>,
 }
 
 impl Retired {
-    /// Whether no reader began before the log left this: nobody else holds it.
+    /// Whether all readers that started before the release have finished.
     fn is_free(&self) -> bool {
         self.readers() == 0
     }
 
-    /// Who holds it besides, about.
+    /// The approximate number of readers that still hold it.
     pub(crate) fn readers(&self) -> usize {
         let pieces = self.pieces.iter().map(Arc::strong_count);
         let records = self.records.iter().map(Arc::strong_count);
@@ -104,12 +105,12 @@ impl Retired {
 }
 
 impl Shared {
-    /// The log has something to give back, or to tidy up.
+    /// Marks the log for the collector's next round.
     pub(crate) fn wants_collecting(&self, log: &Arc<LogState>) {
         self.wanted.lock().insert(log.id);
     }
 
-    /// One round. What fails is tried again in the next.
+    /// Runs one round of collection. The next round retries any failures.
     pub(crate) fn collect(&self) -> Result<Reclaimed, AppendError> {
         if let Some(away) = self.fault() {
             return Err(AppendError::Io { detail: away.what });
@@ -118,8 +119,8 @@ impl Shared {
         let stopped = || AppendError::Closed;
         let settled = std::mem::take(&mut *self.settled.lock());
         self.write(settled).ok_or_else(stopped)?;
-        // SUBTLE: first. `still_naming` reads the stored indexes, and would take an object that only a commit record of
-        // an earlier run names for abandoned.
+        // SUBTLE: checkpoint first. `still_naming` reads the stored indexes, so it would treat an
+        // object as abandoned if only a commit record of an earlier run references it.
         self.checkpoint()?;
         if !collector.has_looked {
             self.look_for_unfinished(&mut collector.hollow)?;
@@ -151,12 +152,13 @@ impl Shared {
         finished.and(listed).map(|()| reclaimed)
     }
 
-    /// Takes up objects that a log was discarded or lost on its way into. No log will ever leave that part of them.
+    /// Checks objects that contain a slice of a log that was discarded or fenced before the commit.
+    /// No log will ever release such a slice.
     fn look_at_unclaimed(&self, hollow: &mut Hollow) -> Result<(), AppendError> {
         let unclaimed = self.unclaimed.lock().clone();
         for object in unclaimed {
             match self.object_record(object)? {
-                // What became of it is not written yet.
+                // The outcome of its commit is not written yet.
                 Some((record, _)) if record.state == ObjectState::Prepared => continue,
                 Some((record, _)) if record.state == ObjectState::Named => {
                     hollow.see(object, &record)
@@ -169,8 +171,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Does the next step for each object whose time has come. One that the store does not let go of is
-    /// no reason to keep the others.
+    /// Performs the next step for each object that is due. A failure to delete one object does not
+    /// stop the others.
     fn finish_due(
         &self,
         now: i64,
@@ -197,7 +199,7 @@ impl Shared {
         failures.into_iter().next().map_or(Ok(()), Err)
     }
 
-    /// Lets logs leave what is dead, and merges what they have to merge. Returns those that merged.
+    /// Releases the dead data of `logs` and merges their pieces. Returns the logs that were merged.
     fn tidy_up(
         &self,
         logs: &BTreeSet<LogId>,
@@ -225,8 +227,8 @@ impl Shared {
         i64::try_from(self.options.sources_kept.as_millis()).unwrap_or(i64::MAX)
     }
 
-    /// Finds objects on which an earlier run broke off, those that are hollow, and logs that may have merged
-    /// pieces.
+    /// Finds objects that an earlier run left unfinished, hollow objects, and logs that may have
+    /// merged pieces.
     fn look_for_unfinished(&self, hollow: &mut Hollow) -> Result<(), AppendError> {
         let mut range = Some(KeyRange::under(record::objects()));
         while let Some(part) = range {
@@ -257,13 +259,14 @@ impl Shared {
         Ok(())
     }
 
-    /// Records of a log that nobody needs: better ones have been there for a while, and are there.
+    /// The index records of a log that are no longer needed: their merged replacements are old
+    /// enough and are known to exist.
     fn unneeded(&self, log: LogId, index: &Index) -> Result<Vec<Arc<Filed>>, AppendError> {
         let since_ms = self.clock.wall_ms().saturating_sub(self.sources_kept_ms());
         let mut unneeded = Vec::new();
         for (filed, better) in index.superseded(since_ms) {
-            // SUBTLE: an owner that was gone for long may have named an object that was cleared away
-            // as abandoned. The object's own record tells.
+            // SUBTLE: an owner that was stalled for a long time may have referenced an object that
+            // was already deleted as abandoned. The object's own record shows that.
             let mut is_there = true;
             for object in better {
                 let record = self.object_record(object)?;
@@ -279,14 +282,15 @@ impl Shared {
         Ok(unneeded)
     }
 
-    /// Lets the indexes of logs leave what is dead by their owners' word, or has better forms.
+    /// Removes from the indexes of `logs` the data that is trimmed, discarded or replaced by a
+    /// merge.
     fn retire(&self, logs: &[Arc<LogState>], collector: &mut Collector) -> Result<(), AppendError> {
         let mut unneeded = Vec::new();
         for log in logs {
             let index = log.index(&*self.meta).map_err(|error| refused(&error))?;
             let its = self.unneeded(log.id, &index)?;
             if index.superseded(i64::MAX).len() > its.len() {
-                // Some have a better form that is too young, or not certainly there yet.
+                // Some replacements are too recent or not yet known to exist, so check again later.
                 let later = self.clock.wall_ms().saturating_add(self.sources_kept_ms());
                 collector.merged.push((later, log.id));
             }
@@ -334,7 +338,7 @@ impl Shared {
         Ok(())
     }
 
-    /// What one log leaves; adds the write of its head where that is needed.
+    /// Computes what one log releases, and adds a write of its head if one is needed.
     fn leave(
         &self,
         log: &Arc<LogState>,
@@ -354,7 +358,8 @@ impl Shared {
         let (pieces, mut records) = index.dead(before);
         let is_new_tombstone = is_discarded && index.head.discarded_ms == 0;
         let is_trimmed = !records.is_empty() && !is_discarded;
-        // What this run left is known with its readers; the rest an earlier run did.
+        // This run's releases are already tracked with their readers. The rest are from an earlier
+        // run.
         let known = collector.retired.iter().filter(|retired| retired.log.id == log.id);
         let known: BTreeSet<ObjectId> = known.flat_map(Retired::objects).collect();
         let left =
@@ -379,7 +384,8 @@ impl Shared {
         Ok(Some(Leaving { before: index, after, place, retired }))
     }
 
-    /// Strikes logs off the records of objects that they have left, where no reader is in the way.
+    /// Removes logs from the records of the objects that they released, once no reader holds the
+    /// pieces.
     fn release(&self, collector: &mut Collector) -> Result<(), AppendError> {
         let retired = std::mem::take(&mut collector.retired);
         let (free, held): (Vec<_>, Vec<_>) = retired.into_iter().partition(Retired::is_free);
@@ -405,7 +411,8 @@ impl Shared {
         for retired in done {
             let mut inner = retired.log.lock();
             if let Some(index) = inner.index.clone().filter(|index| !index.head.left.is_empty()) {
-                // The stored head says so with its next write; until then it is only said again.
+                // The next write of the head stores this. Until then, the release may only be
+                // repeated.
                 let objects = retired.objects();
                 let mut next = Index::clone(&index);
                 next.head.left.retain(|object| !objects.contains(object));
@@ -415,8 +422,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Takes logs off the records of the objects that they have left. Returns the objects whose records
-    /// somebody else changed meanwhile.
+    /// Removes logs from the records of the objects that they released. Returns the objects whose
+    /// records were changed concurrently.
     fn strike_off(
         &self,
         free: &[Retired],
@@ -425,7 +432,8 @@ impl Shared {
         let mut leaving: BTreeMap<ObjectId, BTreeSet<LogId>> = BTreeMap::new();
         for retired in free {
             let index = retired.log.index(&*self.meta).map_err(|error| refused(&error))?;
-            // SUBTLE: a reader may have had the index loaded again, and its records are still there.
+            // SUBTLE: a reader may have reloaded the index, and the retired records are still in
+            // metadata.
             let index = index.unfiled(&retired.records);
             // A crash can leave a piece in two places.
             for object in retired.objects().into_iter().filter(|object| !index.names(*object)) {
@@ -450,7 +458,7 @@ impl Shared {
                 Fate::Lost { .. } => drop(kept.insert(object)),
                 Fate::Done(_) if record.logs.is_empty() => {
                     self.unfinished.lock().insert(object, 0);
-                    // Of a deleted log nobody will ask what it costs.
+                    // A deleted log needs no cost accounting.
                     let alive = logs.into_iter().filter(|log| self.known(*log).is_some());
                     collector.last.insert(object, alive.map(|log| (log, 1)).collect());
                 }
@@ -460,8 +468,8 @@ impl Shared {
         Ok(kept)
     }
 
-    /// Does the next step for an object that may be neither in use nor gone. Returns when to look at
-    /// it again, if ever.
+    /// Performs the next step for an object that may be neither in use nor deleted. Returns when to
+    /// check it again, if at all.
     fn finish(
         &self,
         object: ObjectId,
@@ -509,13 +517,15 @@ impl Shared {
         Ok(None)
     }
 
-    /// Which of `logs` name an object whose writer is gone. The others never will: where a late
-    /// write still could, the head is written again as it is, and so gets another version.
+    /// Returns the `logs` that reference an object whose writer is gone, and ensures that the
+    /// others never will. Where a late commit could still succeed, it rewrites the head unchanged,
+    /// so that the new version makes that commit fail.
     fn still_naming(&self, object: ObjectId, logs: &[Share]) -> Result<Vec<Share>, AppendError> {
         let mut naming = Vec::new();
         for share in logs {
             let Share { log: id, from, .. } = share;
-            // A write of this engine whose answer was lost must still find its token in the head.
+            // If this engine is retrying a write whose response was lost, that write must still
+            // find its token in the head.
             let _publishing = self.publishing.lock();
             loop {
                 let stream = thetis_types::StreamId(0);
@@ -530,7 +540,7 @@ impl Shared {
                 if index.head.head.end > *from || index.head.discarded_ms != 0 || is_gone {
                     break;
                 }
-                // Of a log without a head nothing is known, its stream included.
+                // If the log has no head, its stream is unknown, so the new head has stream 0.
                 let same = self.head_write(*id, &index, &index.head);
                 match self.write(vec![same]).and_then(|mut fates| fates.pop()) {
                     None => return Err(AppendError::Closed),
@@ -552,7 +562,7 @@ impl Shared {
         Ok(Some((record, stored.version)))
     }
 
-    /// Replaces an object's record, unless somebody else did: then `None`.
+    /// Replaces an object's record. Returns `None` if another writer changed it first.
     fn replace(
         &self,
         object: ObjectId,
@@ -567,7 +577,7 @@ impl Shared {
         }
     }
 
-    /// Lets go of each index that nobody asked for since the last round.
+    /// Drops from memory each index that was not used since the last round.
     fn forget_idle(&self, collector: &Collector) {
         let _publishing = self.publishing.lock();
         let busy: BTreeSet<LogId> =

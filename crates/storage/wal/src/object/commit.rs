@@ -1,13 +1,14 @@
-//! The commit of an object: the metadata write after which its slices count. Owns the two forms of it; when an
-//! object has its turn is the writer's affair, and moving commit records into the indexes is `checkpoint`'s.
+//! Committing an object: the metadata write that makes its slices part of their logs. This module
+//! has the two ways to commit. `writer` orders the commits, and `checkpoint` moves commit records
+//! into the indexes.
 //!
 //! | form | writes | what keeps a former writer out |
 //! |---|---|---|
 //! | a commit record | one for the object | the metadata store ([`super::ObjectWal::with_commit_records`]) |
 //! | the head of each log | one for each log | the version of that head: only the log that was taken over stops |
 //!
-//! The first slice of a log is always committed by its head. So a commit record never begins a log, and one that
-//! arrives very late cannot bring a deleted log back.
+//! The first slice of a log is always committed by a write of its head. So a commit record never
+//! creates a log, and one that arrives very late cannot revive a deleted log.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,10 +24,10 @@ use super::record::{self, IndexHead, ObjectRecord, ObjectState, Share};
 use super::resend::Fate;
 use crate::{LogId, Position};
 
-/// An object that is there and not committed.
+/// An object that is uploaded but not committed.
 pub(crate) struct Made {
     pub(crate) object: ObjectId,
-    /// Of its record.
+    /// The version of its object record.
     pub(crate) version: Version,
     pub(crate) record: ObjectRecord,
     pub(crate) pieces: Vec<(LogId, Arc<Piece>)>,
@@ -61,8 +62,8 @@ impl Shared {
         let mut named = self.commit_by_record(&recorded, last)?;
         let in_doubt = self.commit_by_heads(&mut made, last, &mut named)?;
         self.figures.committed.fetch_add(named.len() as u64, Ordering::Relaxed);
-        // Who lost without doubt does not name the object. Where there is doubt its record stays as
-        // it is, and the collector finds out.
+        // A log whose write certainly lost does not reference the object. If any outcome is
+        // unknown, leave the object record unchanged for the collector to resolve.
         match in_doubt {
             true => drop(self.unfinished.lock().insert(made.object, 0)),
             false => {
@@ -88,7 +89,7 @@ impl Shared {
         for value in values {
             let number = self.figures.commit_records.fetch_add(1, Ordering::Relaxed);
             let key = record::commit_key(self.run, number);
-            // No other write has this key, so it needs no condition and may be made twice.
+            // No other write uses this key, so the put needs no condition and is safe to repeat.
             writes.push(Write::put(key.clone(), value));
             keys.push(key);
         }
@@ -96,13 +97,13 @@ impl Shared {
         for (log, piece) in slices {
             log.recorded(piece, last);
         }
-        // Only now: the checkpoint that deletes a record must find its pieces in the logs.
+        // Add the keys last: a checkpoint that deletes a record must find its pieces in the logs.
         self.commit_records.lock().extend(keys);
         Some(slices.iter().map(|(_, piece)| piece.share()).collect())
     }
 
-    /// Commits the slices that `made` still has, each by a conditional write of its log's head. Adds those that
-    /// count to `named`, and says whether it is unknown of any.
+    /// Commits the remaining slices of `made`, each by a conditional write of its log's head. Adds
+    /// the committed slices to `named`. Returns whether any outcome is unknown.
     fn commit_by_heads(
         &self,
         made: &mut Made,
@@ -132,9 +133,9 @@ impl Shared {
                         step.log.committed(step.after.stored(version), last);
                     }
                     Fate::Lost { current, in_doubt: doubt } => {
-                        // SUBTLE: who clears away abandoned objects writes heads again as they were.
-                        // That is no new owner, but this object may be the one cleared away: its
-                        // record tells, since that changes first.
+                        // SUBTLE: a collector that removes an abandoned object rewrites heads
+                        // unchanged. That is not a takeover, but the removed object may be this
+                        // one. Check the object's record, which the collector changes first.
                         let untouched = untouched(&step.log, &step.before, current.as_ref());
                         if let Some(same) = untouched
                             && self.is_prepared(made.object)?
@@ -154,7 +155,8 @@ impl Shared {
         Some(in_doubt)
     }
 
-    /// What a commit of `piece` writes; nothing when the log was lost. Its object was `announced`.
+    /// Adds the writes that commit `piece`, or none if the log was fenced. `announced` is the
+    /// version of the object's record.
     fn step(
         &self,
         log: LogId,
@@ -171,7 +173,7 @@ impl Shared {
                 Err(_) => {}
             }
         };
-        // What is discarded needs no commit: nobody will read it.
+        // A discarded log needs no commit, because it will never be read.
         if log.is_fenced() || log.lock().discarded {
             return Some(None);
         }
@@ -179,8 +181,9 @@ impl Shared {
             log.fence(format!("{} goes on elsewhere: {:?}", log.id, before.head.head));
             return Some(None);
         }
-        // SUBTLE: who clears away an abandoned object writes heads again, so that its maker's commit fails. One
-        // who has read the head since then would not notice; the object's record tells.
+        // SUBTLE: a collector that removes an abandoned object rewrites the heads, so that the
+        // uploader's commit fails. If we read the head after that rewrite, our commit would
+        // succeed, so check the object's record.
         if before.read_at > Some(announced) && !self.is_prepared(piece.object)? {
             log.fence(format!("{} was taken for abandoned, and given back", piece.object.key()));
             return Some(None);
@@ -200,13 +203,13 @@ impl Shared {
         Some(Some(Step { log, piece, before, after, place }))
     }
 
-    /// The conditional write that takes a log from `before` to `after`.
+    /// The conditional write that changes a log's head from `before` to `after`.
     pub(crate) fn head_write(&self, log: LogId, before: &Index, after: &IndexHead) -> Write {
         let condition = before.version.map_or(Condition::Absent, Condition::Version);
         self.with_token(Write::put(record::head_key(log), after.encode()).only_if(condition))
     }
 
-    /// Whether an object may still be named by those who made it.
+    /// Whether an object is still `Prepared`, so that its uploader may commit it.
     fn is_prepared(&self, object: ObjectId) -> Option<bool> {
         let mut tries = 0;
         loop {
@@ -222,13 +225,13 @@ impl Shared {
     }
 }
 
-/// Whether a log has a head, and takes more slices.
+/// Whether a log has a head and accepts more slices.
 fn goes_on(log: &LogState) -> bool {
     let inner = log.lock();
     inner.committed != Head::default() && inner.fenced.is_none() && !inner.discarded
 }
 
-/// The index as it was `before`, if the head that is there now still says the same.
+/// Returns `before` with the current version, if the stored head's content is unchanged.
 pub(crate) fn untouched(
     log: &LogState,
     before: &Index,
@@ -237,7 +240,7 @@ pub(crate) fn untouched(
     let current = current?;
     let mut now = IndexHead::decode(&current.value, log.id).ok()?;
     now.catch_up(&log.lock().unsaved);
-    // The stored head may still list objects that the log is known to have left.
+    // The stored head may still list objects whose release is complete, so ignore that field.
     let left = before.head.left.clone();
     let is_same = IndexHead { stream: before.head.stream, left, ..now } == before.head;
     is_same.then(|| before.clone().read_again(current.version))

@@ -32,11 +32,12 @@ pub fn has_logs(objects: &dyn ObjectStore) -> io::Result<bool> {
 
 /// Deletes the objects, and then their records in `meta`.
 ///
-/// INVARIANT(COLLECT-SAFE): `check_retired` is called after each listing, and must fail once the shard is served again. What
-/// was listed before that is dead, however late it is deleted.
+/// INVARIANT(COLLECT-SAFE): `check_retired` is called after each listing, and must fail once the
+/// shard is served again. Objects listed before a successful check are dead, however late they are
+/// deleted.
 ///
 /// # Errors
-/// One of the three failed; call again.
+/// A store or `check_retired` failed; call again.
 pub fn erase(
     objects: &dyn ObjectStore,
     meta: &dyn MetaStore,

@@ -1,13 +1,12 @@
-//! Reading the slices of objects: as few and as small requests as will do, a bounded cache of blocks,
-//! and readahead for those who go on. Decides neither which piece is read nor what to do when one is
-//! damaged.
+//! Reads the slices of objects with few and small requests, a bounded block cache, and readahead
+//! for sequential readers. The caller chooses the piece and handles damage.
 //!
 //! ```text
 //!  offset --> index of the slice --> block --> frames, from the first one on --> entries
-//!             one request, once      one request, also for the blocks behind it
+//!             one request, once      one request, also for the following blocks
 //! ```
 //!
-//! Small slices come whole, with their index. Frames are verified as they are handed out.
+//! A small slice is fetched whole, with its index. Frames are verified as they are returned.
 
 mod ahead;
 mod cache;
@@ -31,22 +30,23 @@ use super::piece::{ObjectId, Piece};
 use super::spending::Ledger;
 use crate::EntryHeader;
 
-/// Bytes asked for at once, unless one entry is larger. A reader waits for all of them.
+/// Maximum bytes of one request, unless a single entry is larger. A reader waits for the whole
+/// response.
 const REQUEST_BYTES_MAX: u64 = 4 << 20;
 
-/// Finds the piece in which a reader will go on at an offset, if it will.
+/// Returns the piece that a reader will read at an offset, if it will read that far.
 pub(crate) type Later<'a> = &'a dyn Fn(Offset) -> Option<&'a Piece>;
 
-/// A part of a piece that cannot be given. Another object may have the same range.
+/// Why part of a piece cannot be read. Another object may hold the same range.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FetchError {
-    /// The bytes are there and wrong.
+    /// The bytes exist but are corrupt.
     #[error("{key} is damaged at byte {at}: {why}", key = object.key())]
     Damaged { object: ObjectId, at: u64, why: String },
     /// There is no such object.
     #[error("{key} is missing", key = object.key())]
     Missing { object: ObjectId },
-    /// The store did not give the bytes, or they are of a format this build does not know.
+    /// The store did not return the bytes, or their format is unknown to this build.
     #[error("{key} could not be read at byte {at}: {why}", key = object.key())]
     Unavailable { object: ObjectId, at: u64, why: String },
 }
@@ -75,18 +75,18 @@ impl Fetcher {
         Fetcher::with(objects, cache_bytes_max, None, Arc::default())
     }
 
-    /// The bytes that it keeps in memory.
+    /// Bytes in the memory cache.
     pub(crate) fn cache_bytes(&self) -> usize {
         usize::try_from(self.store.cache.bytes()).unwrap_or(usize::MAX)
     }
 
-    /// Lets go of them.
+    /// Empties the cache in memory.
     pub(crate) fn drop_cache(&self) {
         self.store.cache.clear();
     }
 
-    /// [`Fetcher::new`] with a cache on a local disk below the one in memory, and a `ledger` where it is put down
-    /// for which log something was read.
+    /// [`Fetcher::new`] with an optional disk cache below the memory cache, and a `ledger` that
+    /// counts reads for each log.
     pub(crate) fn with(
         objects: Arc<dyn ObjectStore>,
         cache_bytes_max: u64,
@@ -101,12 +101,12 @@ impl Fetcher {
         Fetcher { store, ahead }
     }
 
-    /// Adds what was counted.
+    /// Adds the fetcher's metrics.
     pub(crate) fn measure(&self, into: &mut Samples) {
         self.store.measure(into);
     }
 
-    /// As [`crate::Log::read`], of what lies in `piece`.
+    /// Like [`crate::Log::read`], limited to `piece`.
     pub(crate) fn entries(
         &self,
         piece: &Piece,
@@ -146,7 +146,7 @@ impl Fetcher {
         let Some(last) = entries.last() else {
             return walked.map(|()| entries);
         };
-        // What was wrong behind them meets whoever goes on.
+        // If the walk failed after these entries, the next read will hit the error.
         let next = last.range().end;
         let read = Read {
             piece,
@@ -158,8 +158,8 @@ impl Fetcher {
         Ok(entries)
     }
 
-    /// Visits all entries of `piece` in order, verified, in large requests. They are not kept: who
-    /// copies a log does not take the place of those who read it.
+    /// Visits and verifies all entries of `piece` in order, using large requests. Bypasses the
+    /// cache, so that copying a log does not evict the blocks of readers.
     pub(crate) fn pass(
         &self,
         piece: &Piece,
@@ -168,7 +168,7 @@ impl Fetcher {
         self.store.pass(piece, visit)
     }
 
-    /// As [`crate::Log::headers`], of what lies in `piece`.
+    /// Like [`crate::Log::headers`], limited to `piece`.
     pub(crate) fn headers(
         &self,
         piece: &Piece,
@@ -192,7 +192,7 @@ impl Fetcher {
         Ok(headers)
     }
 
-    /// As [`crate::Log::first_at_time`], of what lies in `piece`.
+    /// Like [`crate::Log::first_at_time`], limited to `piece`.
     pub(crate) fn first_at_time(
         &self,
         piece: &Piece,
@@ -222,7 +222,7 @@ impl Fetcher {
         Ok(None)
     }
 
-    /// As [`crate::Log::max_time`], of what lies in `piece`.
+    /// Like [`crate::Log::max_time`], limited to `piece`.
     pub(crate) fn max_time(
         &self,
         piece: &Piece,
@@ -238,7 +238,8 @@ impl Fetcher {
         }
         let index = self.store.index(piece)?;
         let blocks = index.block_of(from)..=index.block_of(Offset(until.0 - 1));
-        // From the most promising on: all but the first and the last have what their row says.
+        // Visit the blocks by descending timestamp. A row's maximum is exact, except for the first
+        // and the last block, which may lie partly outside the range.
         let mut blocks: Vec<usize> = blocks.collect();
         blocks.sort_by_key(|block| std::cmp::Reverse(index.row(*block).max_timestamp));
         let mut best: Option<(Offset, i64)> = None;
@@ -258,7 +259,7 @@ impl Fetcher {
         Ok(best)
     }
 
-    /// As [`crate::Log::bytes_between`], of what lies in `piece`.
+    /// Like [`crate::Log::bytes_between`], limited to `piece`.
     pub(crate) fn bytes_between(
         &self,
         piece: &Piece,

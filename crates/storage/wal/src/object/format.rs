@@ -1,6 +1,5 @@
-//! The bytes of an object: `docs/formats/object.md` is the text, this module its code. Encode and
-//! decode stand side by side, one submodule a structure. No I/O here, and no word about which object
-//! is the right one to read.
+//! The object format, as specified in `docs/formats/object.md`. Each structure has a submodule with
+//! its encoder and decoder. This module does no I/O and does not choose which object to read.
 
 pub(crate) mod directory;
 pub(crate) mod frame;
@@ -20,11 +19,11 @@ pub(crate) use writer::ObjectWriter;
 /// First bytes of an object.
 pub(crate) const MAGIC: [u8; 8] = *b"THTSOBJT";
 
-/// Bytes of frames that a row of the index leads to, unless one entry is larger: what one record
-/// costs to read when nothing is cached.
+/// Maximum bytes of frames for one index row, unless a single entry is larger. This is the cost of
+/// reading one record that is not cached.
 pub(crate) const BLOCK_BYTES: usize = 64 << 10;
 
-/// Entries of one log on their way into an object: at least one, right after one another.
+/// One or more consecutive entries of a log, to be written to an object.
 pub(crate) struct Slice<'a> {
     pub(crate) log: LogId,
     pub(crate) stream: StreamId,
@@ -33,8 +32,8 @@ pub(crate) struct Slice<'a> {
     pub(crate) bytes_before: u64,
 }
 
-/// One object: its bytes in parts, to be stored one after the other, and a piece for each slice, in
-/// their order. Larger payloads are not copied.
+/// Encodes an object. Returns its bytes as parts to be concatenated, and a piece for each slice, in
+/// order. Large payloads are not copied.
 pub(crate) fn encode(object: ObjectId, slices: &[Slice<'_>]) -> (Vec<Bytes>, Vec<Piece>) {
     let mut writer = ObjectWriter::new(object);
     for slice in slices {

@@ -1,5 +1,5 @@
-//! What waits to become objects: appends of all logs, in order, and when the next object is due.
-//! Plain functions over plain values; who makes the objects is the writer's affair.
+//! Batches the appends of all logs into objects, in order, and decides when the next object is due.
+//! Pure functions; `writer` creates the objects.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -8,33 +8,34 @@ use thetis_types::{StoredEntry, StreamId};
 
 use crate::{LogId, Position};
 
-/// What an entry takes besides its payload, about: in an object, and in memory.
+/// The approximate overhead of an entry: in an object, and in memory.
 const FRAME_BYTES: u64 = 16;
 const HELD_BYTES: u64 = 160;
 
-/// Logs with a slice in one object: its record in metadata names them all, in half of what a value may
-/// have.
+/// Maximum slices in one object. Its metadata record lists them all, and must fit within the size
+/// limit of a value.
 pub(crate) const SLICES_MAX: usize = thetis_meta::VALUE_BYTES_MAX / 32;
 
-/// How long a writer waits for others that have not come lately: the rest of its request may still arrive.
+/// The linger for a writer that appears to be alone. It is not zero, because the rest of its
+/// request may still arrive.
 const LONE_LINGER: Duration = Duration::from_millis(1);
-/// A longer linger than this is there to save requests, and is never cut short.
+/// A linger longer than this is meant to save requests, so it is never shortened.
 const ADAPTED_LINGER_MAX: Duration = Duration::from_millis(250);
-/// From this rate on, a log that appends again before its last append is committed lingers like many.
+/// Above this rate, a single log that pipelines its appends gets the full linger.
 const LONE_BYTES_PER_MILLISECOND_MAX: u128 = 1 << 10;
 
-/// When an object is made.
+/// The conditions under which an object is due.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Due {
-    /// How long the first entry waits for others.
+    /// How long the first entry waits for more appends.
     pub(crate) linger: Duration,
-    /// Bytes that end the wait.
+    /// The size that ends the wait early.
     pub(crate) bytes: u64,
     /// Whether an earlier object is not committed yet.
     pub(crate) is_uploading: bool,
 }
 
-/// The entries of one log in one object, right after one another.
+/// Consecutive entries of one log in one object.
 #[derive(Debug)]
 pub(crate) struct Gathered {
     pub(crate) stream: StreamId,
@@ -43,25 +44,25 @@ pub(crate) struct Gathered {
     pub(crate) bytes_before: u64,
 }
 
-/// What entries take in memory, about.
+/// The approximate memory size of `entries`.
 pub(crate) fn held_bytes(entries: &[StoredEntry]) -> u64 {
     entries.iter().map(|entry| entry.payload.len() as u64 + HELD_BYTES).sum()
 }
 
-/// One object to be.
+/// The appends gathered for one object.
 #[derive(Debug, Default)]
 pub(crate) struct Gather {
     pub(crate) slices: BTreeMap<LogId, Gathered>,
-    /// What its entries take in memory.
+    /// The memory size of its entries.
     pub(crate) held_bytes: u64,
-    /// Where it ends among all appends.
+    /// The position of its last append.
     pub(crate) last: Position,
-    /// It did not wait for its linger.
+    /// It was closed before its linger ended.
     pub(crate) is_full: bool,
     bytes: u64,
     appends: usize,
     since: Duration,
-    /// Its first append did not wait for the object before it.
+    /// Its first append arrived while an earlier object was still being uploaded.
     began_during_upload: bool,
 }
 
@@ -71,7 +72,7 @@ impl Gather {
     }
 }
 
-/// What the last object says about the load.
+/// Statistics of the last object, for estimating the load.
 #[derive(Debug)]
 struct Last {
     only_log: Option<LogId>,
@@ -81,10 +82,10 @@ struct Last {
     made: Duration,
 }
 
-/// All that waits.
+/// All appends that wait for an object.
 #[derive(Debug, Default)]
 pub(crate) struct Waiting {
-    /// Takes more.
+    /// The object that accepts further appends.
     open: Gather,
     /// Due, oldest first.
     full: VecDeque<Gather>,
@@ -97,14 +98,14 @@ pub(crate) struct Waiting {
 pub(crate) enum Next {
     /// Make this object.
     Make(Gather),
-    /// Nothing is due before so much time has passed.
+    /// Nothing is due until this much time has passed.
     In(Duration),
     /// Nothing waits.
     Idle,
 }
 
 impl Waiting {
-    /// After the last append.
+    /// The position after the last append.
     pub(crate) fn end(&self) -> Position {
         self.end
     }
@@ -114,12 +115,12 @@ impl Waiting {
         self.full.is_empty() && self.open.slices.is_empty()
     }
 
-    /// Objects that are due whatever the time.
+    /// The number of full objects, which are due at once.
     pub(crate) fn full(&self) -> usize {
         self.full.len()
     }
 
-    /// Takes an append of one log; `slice` is not empty. `goes_on`: it begins where the log ended.
+    /// Adds a non-empty append of one log. `goes_on` says that it begins where the log ended.
     pub(crate) fn add(
         &mut self,
         log: LogId,
@@ -131,7 +132,8 @@ impl Waiting {
         let payload = slice.entries.iter().map(|entry| entry.payload.len() as u64).sum::<u64>();
         let bytes = payload + slice.entries.len() as u64 * FRAME_BYTES;
         let is_new = !self.open.slices.contains_key(&log);
-        // What is larger than an object is one of its own; a slice has no gaps.
+        // Start a new object if the append does not fit, would leave a gap in its slice, or would
+        // add too many slices. An oversized append gets an object to itself.
         let is_over = self.open.bytes + bytes > due.bytes;
         if is_over || (!is_new && !goes_on) || (is_new && self.open.slices.len() >= SLICES_MAX) {
             self.close();
@@ -164,9 +166,9 @@ impl Waiting {
         }
     }
 
-    /// The next object that is due at `now`; with `at_once`, whatever waits is.
+    /// The next object that is due at `now`. With `at_once`, any waiting append is due.
     pub(crate) fn next(&mut self, due: Due, now: Duration, at_once: bool) -> Next {
-        // The size of objects falls with the load.
+        // The target size shrinks when the load drops, so the open object may be full now.
         if self.open.bytes >= due.bytes {
             self.close();
         }
@@ -185,8 +187,10 @@ impl Waiting {
         Next::In(left)
     }
 
-    /// Whether waiting would bring nobody else into the open object: nothing came for a whole linger before it, or one log
-    /// writes by itself and slowly, or appends come one after the other. A producer with keys sends those to different logs.
+    /// Whether lingering is unlikely to add appends to the open object. That is so if nothing
+    /// arrived for a whole linger before it, if a single log writes slowly, or if appends arrive
+    /// strictly one at a time. In the last case they may go to different logs, as with a producer
+    /// that uses keys.
     fn is_lone(&self, due: Due, now: Duration) -> bool {
         if due.is_uploading || due.linger > ADAPTED_LINGER_MAX {
             return false;

@@ -1,5 +1,5 @@
-//! Telling people which objects are on their way out, and what still holds each. Changes nothing, and
-//! decides nothing: it looks at what the collector is going to look at.
+//! Reports which objects are about to be deleted, and what still holds each. It only reads the
+//! collector's state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,21 +11,21 @@ use super::record::Share;
 use crate::error::refused;
 use crate::{AppendError, Candidate, Hold, LogId};
 
-/// What is known of an object that somebody has left or is about to leave.
+/// An object that a log has released or is about to release.
 #[derive(Default)]
 struct Leaving {
-    /// Logs that do not name it any more, or will not after the next round.
+    /// Logs that no longer reference it, or will not after the next round.
     by: BTreeSet<LogId>,
     readers: usize,
-    /// Not before then, milliseconds since 1970.
+    /// The earliest time of deletion, in milliseconds since 1970.
     until_ms: i64,
 }
 
 type Objects = BTreeMap<ObjectId, Leaving>;
 
 impl Shared {
-    /// At most so many objects; more could only be told after these are gone. Waits for a round that is
-    /// under way.
+    /// Lists at most `candidates_max` objects; any others appear once these are deleted. Waits for
+    /// a running round.
     pub(crate) fn candidates(&self, candidates_max: usize) -> Result<Vec<Candidate>, AppendError> {
         let collector = self.collector.lock();
         let mut objects = Objects::new();
@@ -73,7 +73,7 @@ impl Shared {
         Ok(candidates)
     }
 
-    /// Adds what `log` leaves in one of the next rounds.
+    /// Adds the objects that `log` will release in one of the next rounds.
     fn about_to_leave(
         &self,
         log: &LogState,

@@ -1,8 +1,9 @@
-//! Objects of which most is dead: what little lives in them is written again elsewhere, so that they can
-//! go. Owns which these are and what is moved; the copying is `regroup`'s, and giving back the collector's.
+//! Hollow objects are mostly dead. Their live slices are rewritten elsewhere, so that the objects
+//! can be deleted. This module chooses the objects and the slices; `regroup` copies them, and the
+//! collector deletes the objects.
 //!
-//! Many logs share an object. When the large ones among them are trimmed or deleted, a few bytes of an idle
-//! one would keep megabytes for as long as they live.
+//! Many logs share an object. After the large ones are trimmed or deleted, a few bytes of an idle
+//! log would otherwise pin megabytes for as long as they are retained.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,19 +20,20 @@ use super::resend::Fate;
 use crate::error::refused;
 use crate::{AppendError, LogId};
 
-/// At most so much of a hollow object lives, in percent, as with files of the journal.
+/// An object is hollow if at most this percentage of it is live. Journal files use the same
+/// threshold.
 const LIVE_PERCENT_MAX: u64 = 25;
 
-/// Slices in hollow objects that are remembered, some 50 bytes each. The others are found when one of these
-/// is gone, or by the next opening.
+/// Maximum tracked slices of hollow objects, at about 50 bytes each. Others are found after tracked
+/// ones are gone, or at the next open.
 const SLICES_MAX: usize = 1 << 18;
 
-/// Slices in hollow objects, each with the dead bytes that moving it helps to give back.
+/// Slices in hollow objects, each with its share of the dead bytes that moving it would free.
 #[derive(Default)]
 pub(crate) struct Hollow(BTreeMap<(LogId, ObjectId), u64>);
 
 impl Hollow {
-    /// Event: `record` is what metadata says of `object`.
+    /// Event: `record` is the current metadata record of `object`.
     pub(crate) fn see(&mut self, object: ObjectId, record: &ObjectRecord) {
         let live = record.live_bytes();
         let is_hollow = live.saturating_mul(100) <= record.bytes.saturating_mul(LIVE_PERCENT_MAX);
@@ -43,14 +45,15 @@ impl Hollow {
         self.0.extend(record.logs.iter().take(room).map(|share| ((share.log, object), dead)));
     }
 
-    /// Event: `logs` have left `object`.
+    /// Event: `logs` have released `object`.
     pub(crate) fn leave(&mut self, object: ObjectId, logs: &BTreeSet<LogId>) {
         for log in logs {
             self.0.remove(&(*log, object));
         }
     }
 
-    /// Takes the logs for which it pays to write a new object: each moves out of all these at once.
+    /// Removes and returns the logs whose move would free at least `bytes_min`. Each log moves out
+    /// of all its hollow objects at once.
     fn take_worthy(&mut self, bytes_min: u64) -> Vec<(LogId, BTreeSet<ObjectId>)> {
         let mut worth: BTreeMap<LogId, u64> = BTreeMap::new();
         for ((log, _), dead) in &self.0 {
@@ -70,7 +73,8 @@ impl Hollow {
 }
 
 impl Shared {
-    /// Moves logs out of hollow objects until the round has read enough; adds those that moved to `moved`.
+    /// Moves logs out of hollow objects until the round's byte limit is reached. Adds the logs that
+    /// moved to `moved`.
     pub(crate) fn empty_some(
         &self,
         hollow: &mut Hollow,
@@ -91,8 +95,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Writes again what a log has in `hollow` objects, and what shares an index record with that. Says
-    /// whether there was anything.
+    /// Rewrites a log's pieces in the `hollow` objects, and the pieces that share an index record
+    /// with them. Returns whether anything was moved.
     fn move_out(
         &self,
         log: &Arc<LogState>,
@@ -109,7 +113,7 @@ impl Shared {
             let Some((generation, sources)) = index.to_move(hollow, self.options.merged()) else {
                 return Ok(has_moved);
             };
-            // The index is held meanwhile, and with it the sources.
+            // Holding the index keeps the sources from being deleted during the merge.
             if !self.merge(log, generation + 1, &sources, round)? {
                 return Ok(has_moved);
             }
@@ -117,8 +121,8 @@ impl Shared {
         }
     }
 
-    /// Moves the pieces of a log's head to a record where one of them lies in a `hollow` object: only what
-    /// records have can be replaced.
+    /// Moves the pieces of a log's head to an index record if one of them is in a `hollow` object.
+    /// Only pieces in index records can be replaced.
     fn file_head(
         &self,
         log: &Arc<LogState>,

@@ -1,6 +1,5 @@
-//! The index of a log at one moment: which piece answers for an offset, and what follows from a
-//! commit or a trim. Plain functions over plain values; who loads and writes it is the log's and the
-//! writer's affair.
+//! A snapshot of a log's index: which piece serves each offset, and how a commit or a trim changes
+//! that. Pure functions; `log` loads the index and the writer stores it.
 
 use std::collections::{BTreeSet, BinaryHeap};
 use std::sync::Arc;
@@ -11,17 +10,17 @@ use thetis_types::{Epoch, Head, Offset, StreamId};
 use super::piece::{ObjectId, Piece};
 use super::record::{IndexHead, IndexRecord};
 
-/// Pieces that are merged into one.
+/// The usual number of pieces that are merged into one.
 const MERGED_AT_ONCE: usize = 16;
-/// The same, of pieces so small that a request for sixteen would not pay.
+/// The limit for pieces so small that merging sixteen is not worth a request.
 const MERGED_AT_ONCE_MAX: usize = 256;
 
-/// Bytes of an object that pieces are merged into.
+/// Size limits for a merged object.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Merged {
-    /// What is worth a request.
+    /// The smallest size that is worth a request.
     pub(crate) bytes_min: u64,
-    /// The most it has.
+    /// The largest size.
     pub(crate) bytes_max: u64,
 }
 
@@ -32,7 +31,7 @@ pub(crate) struct Filed {
     pub(crate) record: IndexRecord,
 }
 
-/// The piece that answers from an offset on, and the record that has it.
+/// The piece that serves reads from an offset on, and its index record.
 #[derive(Clone, Debug)]
 struct Best {
     from: Offset,
@@ -41,33 +40,33 @@ struct Best {
 }
 
 impl Best {
-    /// Whether `next` goes on where this ends, and is of the same generation.
+    /// Whether `next` starts where this ends, and is of the same generation.
     fn is_alike(&self, next: &Best) -> bool {
         self.filed.record.generation == next.filed.record.generation
             && self.piece.range.end == next.piece.range.start
     }
 }
 
-/// What metadata says of a log, and what was learnt about it. Never changed: a change makes another.
-/// Whoever reads holds the one it planned with, and so keeps the objects that it names.
+/// An immutable snapshot of a log's metadata, and of the damage found in its objects. A reader
+/// holds the snapshot that it started with, which keeps the referenced objects from being deleted.
 #[derive(Clone, Debug)]
 pub(crate) struct Index {
     /// The version of the index head; `None` when there is none yet.
     pub(crate) version: Option<Version>,
-    /// The one it had when it was last read. Since then only this engine has written it.
+    /// The head's version when it was last read. Only this engine has written the head since then.
     pub(crate) read_at: Option<Version>,
     /// The index head, with the pieces that only commit records have so far.
     pub(crate) head: IndexHead,
     records: Arc<Vec<Arc<Filed>>>,
-    /// Objects whose slice was found damaged or missing: asked no more, and no reason to let go of
-    /// what was merged into them.
+    /// Objects whose slice was found damaged or missing. Normal reads avoid them, and the sources
+    /// that were merged into them are kept.
     shunned: Arc<Vec<ObjectId>>,
     /// The best piece of the records from each offset on, in order.
     cover: Arc<Vec<Best>>,
 }
 
 impl Index {
-    /// The index of a log that metadata does not know.
+    /// The index of a log that has no metadata yet.
     pub(crate) fn absent(stream: StreamId) -> Index {
         let head = IndexHead {
             stream,
@@ -93,7 +92,7 @@ impl Index {
         index.with_records(records)
     }
 
-    /// This index, whose head was read again, under `version`.
+    /// This index, after its head was read again and found at `version`.
     pub(crate) fn read_again(self, version: Version) -> Index {
         Index { version: Some(version), read_at: Some(version), ..self }
     }
@@ -108,8 +107,8 @@ impl Index {
         Index { records: Arc::new(records), cover, ..self.clone() }
     }
 
-    /// The piece to ask for the entry that covers `offset`: the newest generation that was not found
-    /// wanting.
+    /// The piece to read for `offset`: the newest generation that is not known to be damaged or
+    /// missing.
     pub(crate) fn at(&self, offset: Offset) -> Option<&Arc<Piece>> {
         let newest = self.head.pieces.iter();
         let mut newest = newest.filter(|piece| !self.shunned.contains(&piece.object));
@@ -120,8 +119,8 @@ impl Index {
         })
     }
 
-    /// The next best piece for `offset`, when those of the objects `tried` have failed. One that was
-    /// found damaged before comes last: nobody knows what was wrong, the medium or the way.
+    /// The next best piece for `offset`, after the objects in `tried` have failed. A piece that was
+    /// found damaged earlier is still tried last, since the damage may have occurred in transit.
     pub(crate) fn another(&self, offset: Offset, tried: &[ObjectId]) -> Option<(u32, &Arc<Piece>)> {
         let newest = self.head.pieces.iter().map(|piece| (0, piece));
         let filed = self.records.iter().flat_map(|filed| {
@@ -148,7 +147,7 @@ impl Index {
         self.shunned.contains(&object)
     }
 
-    /// This index, where nobody asks the log's slice of `object`.
+    /// This index, with the log's slice of `object` marked as damaged or missing.
     pub(crate) fn without(&self, object: ObjectId) -> Index {
         if self.shunned.contains(&object) {
             return self.clone();
@@ -158,8 +157,8 @@ impl Index {
         Index { shunned: Arc::new(shunned), ..self.clone() }.with_records(self.records.to_vec())
     }
 
-    /// The index after a commit of `piece`, and the record that must be written before the head when
-    /// that has no more room.
+    /// The index after a commit of `piece`. If the head was full, also returns the index record
+    /// that must be written before the head.
     pub(crate) fn appended(
         &self,
         piece: Arc<Piece>,
@@ -183,7 +182,7 @@ impl Index {
         self.with_filed(self.head.pieces.len(), number, now_ms)
     }
 
-    /// The same for the oldest `count` of them.
+    /// Like `with_head_filed`, for only the oldest `count` pieces.
     pub(crate) fn with_filed(&self, count: usize, number: u64, now_ms: i64) -> (Index, Arc<Filed>) {
         let mut next = self.clone();
         let pieces = next.head.pieces.drain(..count).collect();
@@ -197,8 +196,8 @@ impl Index {
         let mut records = self.records.to_vec();
         let start = new.record.range().start;
         let place = records.partition_point(|filed| filed.record.range().start <= start);
-        // PERF: nearly always the record goes on where the others end. To look at all pieces again
-        // for each would take longer the longer the log.
+        // PERF: a new record nearly always starts where the others end, so extend the cover.
+        // Recomputing it would take time proportional to the length of the log.
         let ends = self.cover.last().map_or(Offset(0), |best| best.piece.range.end);
         if start >= ends && new.record.pieces.iter().all(|it| !self.is_shunned(it.object)) {
             let mut cover = self.cover.to_vec();
@@ -221,16 +220,16 @@ impl Index {
         self.with_records(kept.cloned().collect())
     }
 
-    /// What lies wholly below `before`: pieces of the head, and records.
+    /// The pieces of the head, and the records, that lie wholly below `before`.
     pub(crate) fn dead(&self, before: Offset) -> (Vec<Arc<Piece>>, Vec<Arc<Filed>>) {
         let pieces = self.head.pieces.iter().filter(|piece| piece.range.end <= before);
         let records = self.records.iter().filter(|filed| filed.record.range().end <= before);
         (pieces.cloned().collect(), records.cloned().collect())
     }
 
-    /// Neighbours that are to become one piece, and their generation: sixteen of the same, and more of
-    /// small ones, or fewer when that makes a whole object. So the pieces of a log grow in number with
-    /// its bytes, not with its appends.
+    /// Adjacent pieces to merge, and their generation. Normally these are sixteen pieces of one
+    /// generation: more if they are small, fewer if they fill an object. So a log's piece count
+    /// grows with its bytes, not with its appends.
     pub(crate) fn to_merge(&self, size: Merged) -> Option<(u32, Vec<Arc<Piece>>)> {
         let mut group: Vec<&Best> = Vec::new();
         let mut bytes = 0;
@@ -239,7 +238,7 @@ impl Index {
         };
         for best in self.cover.iter() {
             let adds = best.piece.frames_bytes;
-            // What is large already is not copied for the sake of something small.
+            // Do not copy a large piece just to merge a small one into it.
             let is_small = adds <= size.bytes_max / 4;
             let goes_on = is_small && group.last().is_none_or(|last| last.is_alike(best));
             if goes_on && bytes + adds > size.bytes_max {
@@ -264,8 +263,8 @@ impl Index {
         Some((generation, group.iter().map(|best| Arc::clone(&best.piece)).collect()))
     }
 
-    /// The next neighbours to be written again, and their generation, so that no record needs the `hollow`
-    /// objects any more: all that is in use of the records that name one.
+    /// The next adjacent pieces to rewrite, and their generation. All pieces in use are rewritten
+    /// from any record that references a `hollow` object, so that the record can be dropped.
     pub(crate) fn to_move(
         &self,
         hollow: &BTreeSet<ObjectId>,
@@ -295,8 +294,8 @@ impl Index {
         Some((generation, group.iter().map(|best| Arc::clone(&best.piece)).collect()))
     }
 
-    /// Records whose pieces all have a better one, written before `since_ms`; and the objects of those
-    /// better ones, without which they are needed.
+    /// Records whose pieces were all replaced by better ones no later than `since_ms`. Each comes
+    /// with the objects of its replacements, which must exist before the record is dropped.
     pub(crate) fn superseded(&self, since_ms: i64) -> Vec<(Arc<Filed>, Vec<ObjectId>)> {
         let in_use: BTreeSet<u64> = self.cover.iter().map(|best| best.filed.number).collect();
         let unused = self.records.iter().filter(|filed| !in_use.contains(&filed.number));
@@ -317,13 +316,13 @@ impl Index {
         better.collect()
     }
 
-    /// All pieces that the log names, of every generation.
+    /// All pieces that the log references, of every generation.
     pub(crate) fn pieces(&self) -> impl Iterator<Item = &Arc<Piece>> {
         let records = self.records.iter().flat_map(|filed| &filed.record.pieces);
         self.head.pieces.iter().chain(records)
     }
 
-    /// Whether the log still names a slice of `object`.
+    /// Whether the log still references a slice of `object`.
     pub(crate) fn names(&self, object: ObjectId) -> bool {
         self.pieces().any(|piece| piece.object == object)
     }
@@ -353,8 +352,8 @@ impl Index {
     }
 }
 
-/// The best piece for each offset that records have one for: of those that cover it, one of the
-/// newest generation. The records are in the order of their first offsets.
+/// For each offset in `records`, the piece of the newest generation that covers it. `records` must
+/// be sorted by first offset.
 fn cover(records: &[Arc<Filed>], shunned: &[ObjectId]) -> Vec<Best> {
     let pieces = records
         .iter()

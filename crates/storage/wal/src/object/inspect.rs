@@ -1,5 +1,5 @@
-//! An object decoded for people, from its bytes alone: what it holds, and what is wrong with it. Plain
-//! values; who prints them decides how. Reads no metadata, so it cannot say whether an object counts.
+//! Decodes an object for inspection, from its bytes alone: its content and its flaws. The caller
+//! formats the result. It reads no metadata, so it cannot tell whether the object was committed.
 
 use bytes::Bytes;
 use thetis_journal::Flaw;
@@ -10,14 +10,14 @@ use super::format::directory::{Directory, Listed};
 use super::format::index::Index;
 use crate::{EntryHeader, LogId};
 
-/// What an object says of itself.
+/// The decoded content of an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObjectReport {
-    /// Which opening of an engine made it.
+    /// The run (one opening of an engine) that created it.
     pub run: u64,
-    /// Its number there.
+    /// Its sequence number in that run.
     pub sequence: u64,
-    /// Its slices, in the order of their places.
+    /// Its slices, in the order of their byte positions.
     pub slices: Vec<SliceReport>,
 }
 
@@ -40,16 +40,16 @@ pub struct SliceReport {
     pub bytes: u64,
     /// Bytes of its payloads.
     pub payload_bytes: u64,
-    /// What could be read, with what each payload is.
+    /// The readable entries, each with its payload format.
     pub entries: Vec<(EntryHeader, EntryFormat)>,
-    /// What could not, and why.
+    /// The flaws that made other entries unreadable.
     pub flaws: Vec<Flaw>,
 }
 
 /// Decodes a whole object and checks every byte of it.
 ///
 /// # Errors
-/// The object cannot even say what slices it has. What is wrong within a slice is in its report.
+/// The object's magic or directory is unreadable. Flaws within a slice are in that slice's report.
 pub fn describe(object: &Bytes) -> Result<ObjectReport, Flaw> {
     let Directory { object: id, slices } = Directory::decode(object, object.len() as u64)?;
     if !object.starts_with(&MAGIC) {

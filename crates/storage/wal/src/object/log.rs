@@ -1,6 +1,5 @@
-//! One log as the engine knows it: what was appended and is still in memory, and the index once it was
-//! asked for. What its user may do with it is `access`'s affair, what makes appends safe the writer's,
-//! what gives space back the collector's.
+//! The in-memory state of one log: its newest entries, and its index once that is loaded. `access`
+//! implements the operations, `writer` commits appends, and `collect` reclaims space.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,7 +13,7 @@ use super::piece::{ObjectId, Piece};
 use super::record::{self, IndexHead, IndexRecord, RecordError};
 use crate::{FlushError, LogId, Position, RecoveredLog};
 
-/// One log. What an idle one holds is small: there may be very many.
+/// One log. An idle log must stay small, because there may be very many.
 pub(crate) struct LogState {
     pub(crate) id: LogId,
     pub(crate) stream: StreamId,
@@ -22,26 +21,26 @@ pub(crate) struct LogState {
 }
 
 pub(crate) struct Inner {
-    /// The head of what is committed, as this opening found and moved it.
+    /// The committed head, as loaded at open and advanced since.
     pub(crate) committed: Head,
-    /// The head of all that was appended; `None` when nothing ever was.
+    /// The head including uncommitted appends; `None` if nothing was ever appended.
     pub(crate) appended: Option<Head>,
     /// The newest entries: all that are not committed, and some that are.
     pub(crate) tail: VecDeque<StoredEntry>,
-    /// Everything below is dead by the owner's word.
+    /// The trim offset; everything below it is dead.
     pub(crate) trim: Offset,
-    /// All of it is.
+    /// The whole log is dead.
     pub(crate) discarded: bool,
-    /// What was appended up to here is safe.
+    /// Appends up to this position are safe.
     pub(crate) safe: Position,
-    /// Why nothing behind that will be: somebody else goes on with the log.
+    /// Set if another writer has taken over the log. No append after `safe` will become safe.
     pub(crate) fenced: Option<Box<str>>,
-    /// What metadata says, once it was asked for. Follows what is published under
+    /// The index, loaded on first use. Kept in step with the metadata writes made under
     /// `Shared::publishing`.
     pub(crate) index: Option<Arc<Index>>,
     /// Committed pieces that only commit records have, in order: the stored head ends before them.
     pub(crate) unsaved: Vec<Arc<Piece>>,
-    /// Somebody asked for the index since the last round of the collector.
+    /// The index was used since the collector's last round.
     is_index_used: bool,
     /// Objects whose slice of this log was found damaged or missing.
     quarantined: Vec<ObjectId>,
@@ -60,7 +59,7 @@ pub(crate) enum LoadError {
 }
 
 impl LogState {
-    /// A log whose index head, if it has one, says `found`.
+    /// A log with the stored index head `found`, if it has one.
     pub(crate) fn new(id: LogId, stream: StreamId, found: Option<&IndexHead>) -> LogState {
         let inner = Inner {
             committed: found.map(|found| found.head).unwrap_or_default(),
@@ -78,14 +77,14 @@ impl LogState {
         LogState { id, stream, inner: Mutex::new(inner) }
     }
 
-    /// What the log was found with.
+    /// The log's state for recovery; `None` if it is discarded.
     pub(crate) fn recovered(&self) -> Option<RecoveredLog> {
         let inner = self.lock();
         let found = RecoveredLog { log: self.id, start: inner.trim, head: inner.committed };
         (!inner.discarded).then_some(found)
     }
 
-    /// Everything below is dead by the owner's word.
+    /// The offset below which everything is trimmed or discarded.
     pub(crate) fn dead_before(&self) -> Offset {
         let inner = self.lock();
         if inner.discarded { Offset(u64::MAX) } else { inner.trim }
@@ -105,7 +104,7 @@ impl LogState {
         self.lock().index.as_ref().map_or(0, |index| Arc::strong_count(index) - 1)
     }
 
-    /// What is not committed never will be: somebody else goes on.
+    /// Stops the log because another writer has taken it over. Drops the uncommitted entries.
     pub(crate) fn fence(&self, detail: String) {
         tracing::error!(log = %self.id, stream = %self.stream, %detail, "a log stops");
         let mut inner = self.lock();
@@ -141,7 +140,7 @@ impl LogState {
         !inner.unsaved.is_empty() || inner.index.as_ref().is_some_and(is_long)
     }
 
-    /// What became of an append whose object had its turn.
+    /// The outcome of an append whose object has finished its commit.
     pub(crate) fn verdict(&self, at: Position) -> Result<(), FlushError> {
         let inner = self.lock();
         match &inner.fenced {
@@ -150,7 +149,7 @@ impl LogState {
         }
     }
 
-    /// What metadata says of the log, asked for only the first time.
+    /// The log's index, loaded from metadata on first use.
     pub(crate) fn index(&self, meta: &dyn MetaStore) -> Result<Arc<Index>, LoadError> {
         let mut inner = self.lock();
         inner.is_index_used = true;
@@ -162,16 +161,18 @@ impl LogState {
         Ok(inner.install(index))
     }
 
-    /// What metadata says of the log now. It is not kept.
+    /// Loads the log's current index from metadata, without caching it.
     pub(crate) fn load(&self, meta: &dyn MetaStore) -> Result<Index, LoadError> {
-        // First, because a checkpoint may move them to a head that is newer than the one read.
+        // Copy these first: a concurrent checkpoint may move them to a newer head than the one we
+        // read.
         let unsaved = self.lock().unsaved.clone();
         let mut index = load(meta, self.id, self.stream)?;
         index.head.catch_up(&unsaved);
         Ok(index)
     }
 
-    /// Nobody asks for the log's slice of `object` any more.
+    /// Marks the log's slice of `object` as damaged or missing. Returns whether it was not marked
+    /// before.
     pub(crate) fn quarantine(&self, object: ObjectId) -> bool {
         let mut inner = self.lock();
         let is_new = !inner.quarantined.contains(&object);
@@ -184,7 +185,7 @@ impl LogState {
         is_new
     }
 
-    /// Lets go of committed entries that end at or below `before`.
+    /// Drops the cached entries that end at or below `before`.
     pub(crate) fn forget_tail(&self, before: Offset) {
         let mut inner = self.lock();
         inner.forget_tail(before);
@@ -192,7 +193,7 @@ impl LogState {
 }
 
 impl Inner {
-    /// From now on metadata says `index`.
+    /// Replaces the cached index, keeping the quarantine marks.
     pub(crate) fn install(&mut self, index: Index) -> Arc<Index> {
         let index = self.quarantined.iter().fold(index, |index, object| index.without(*object));
         let index = Arc::new(index);
@@ -200,13 +201,13 @@ impl Inner {
         index
     }
 
-    /// The same, where the head of `index` was just stored.
+    /// Like `install`, for an index whose head was just stored.
     pub(crate) fn saved(&mut self, index: Index) {
         self.unsaved = Vec::new();
         self.install(index);
     }
 
-    /// Lets go of the index if nobody asked for it since the last call, nor holds it.
+    /// Drops the index if it was not used since the last call and no reader holds it.
     pub(crate) fn forget_index(&mut self) {
         let was_used = std::mem::replace(&mut self.is_index_used, false);
         if !was_used && self.index.as_ref().is_some_and(|index| Arc::strong_count(index) == 1) {
@@ -223,7 +224,8 @@ impl Inner {
         }
     }
 
-    /// Places in the tail of the entries that overlap `[from, until)`, if it covers `from`.
+    /// The indices in the tail of the entries that overlap `[from, until)`, if the tail covers
+    /// `from`.
     pub(crate) fn places(&self, from: Offset, until: Offset) -> Option<std::ops::Range<usize>> {
         let first = self.tail.partition_point(|entry| entry.range().end <= from);
         self.tail.get(first).filter(|entry| entry.base_offset <= from)?;
@@ -234,15 +236,15 @@ impl Inner {
 
 /// Reads the head and the index records of a log. Commit records may have newer pieces.
 ///
-/// SUBTLE: the head first. Pieces that it forgets stand in a record before it does, so what is read
-/// later can only say a thing twice.
+/// SUBTLE: read the head first. A piece is written to an index record before it leaves the head, so
+/// this order may see a piece twice but never misses one.
 pub(crate) fn load(meta: &dyn MetaStore, log: LogId, stream: StreamId) -> Result<Index, LoadError> {
     let failed = |source| LoadError::Meta { log, source };
     let damaged = |source| LoadError::Record { log, source };
     let (version, head) = match meta.get(&record::head_key(log)).map_err(failed)? {
         Some(stored) => {
             let head = IndexHead::decode(&stored.value, log).map_err(damaged)?;
-            // A head that only fences does not know whose log it is.
+            // A head that was written only for fencing has no stream id.
             let stream = if head.stream == StreamId(0) { stream } else { head.stream };
             (Some(stored.version), IndexHead { stream, ..head })
         }

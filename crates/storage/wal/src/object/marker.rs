@@ -1,6 +1,7 @@
-//! By its marker a data directory recognises its object store (docs/formats/store-marker.md): a file system
-//! that is not mounted, or a wrong bucket, looks like an empty store. Owns the marker, its record in metadata,
-//! and the store that answers nothing until it is recognised.
+//! The marker object by which a data directory recognises its object store
+//! (docs/formats/store-marker.md). Without it, an unmounted file system or a wrong bucket would
+//! look like an empty store. This module has the marker, its metadata record, and a wrapper that
+//! refuses requests until the store is verified.
 
 use std::ops::Range;
 use std::sync::{Arc, OnceLock, Weak, mpsc};
@@ -22,16 +23,17 @@ use super::record::{self, IndexHead, ObjectRecord, ObjectState};
 const MARKER: Envelope = Envelope { magic: *b"THTSMARK", version: 1 };
 const STORE: RecordKind = RecordKind { kind: 0x0706, schema: 1 };
 
-/// How long an opening waits for a store that does not answer. The check then comes before the first request.
+/// How long opening waits for an unresponsive store. After that, the store is verified before the
+/// first request.
 const OPENING_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Objects that are looked for before all are taken for gone.
+/// How many objects to probe before concluding that all are gone.
 const SAMPLE: usize = 8;
 
-/// Why a store is not used.
+/// Why an object store is rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// It is empty, and was not.
+    /// It should have this data directory's objects, but has none.
     #[error(
         "{place} does not have the objects that this data directory keeps there; {}. If they are lost for \
          good, create an empty object `{}` there: the node then starts without them",
@@ -59,10 +61,10 @@ pub enum StoreError {
         /// Why not.
         flaw: EnvelopeError,
     },
-    /// It does not answer, or cannot be used.
+    /// The store does not respond, or cannot be used.
     #[error(transparent)]
     Objects(#[from] ObjectError),
-    /// Metadata does not answer, or cannot be understood.
+    /// The metadata store does not respond, or its record cannot be decoded.
     #[error("it is not known which object store this data directory has: {0}")]
     Meta(String),
 }
@@ -86,7 +88,7 @@ impl StoreError {
         }
     }
 
-    /// Whether the store may turn out to be the right one once it answers.
+    /// Whether the store may still turn out to be the right one when it responds.
     fn is_undecided(&self) -> bool {
         match self {
             StoreError::Objects(
@@ -96,7 +98,7 @@ impl StoreError {
         }
     }
 
-    /// The same as the answer to another request, which was not sent.
+    /// Converts this into the error for a request that was not sent.
     fn refusing(self, request: Request, key: &ObjectKey) -> ObjectError {
         let (cause, detail) = match self {
             StoreError::Objects(
@@ -124,7 +126,7 @@ fn record_key() -> Key {
     Key::of("object-log").word("store")
 }
 
-/// What metadata says of the store.
+/// The metadata record of the object store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Known {
     is_created: bool,
@@ -156,10 +158,10 @@ impl Known {
     }
 }
 
-/// What a store has for a marker.
+/// The marker found in a store.
 enum Marker {
     None,
-    /// An operator says that the objects are lost.
+    /// An empty marker, by which an operator declares the objects lost.
     Empty,
     Of(u128),
 }
@@ -180,10 +182,10 @@ fn find(objects: &dyn ObjectStore, place: &Place) -> Result<Marker, StoreError> 
     id.map(Marker::Of).map_err(|flaw| StoreError::Marker { place: place.clone(), flaw })
 }
 
-/// Whether nobody keeps records, topics or other metadata in a store.
+/// Whether a store holds no records, topics or other metadata.
 ///
 /// # Errors
-/// The store did not answer.
+/// The store did not respond.
 pub fn is_unused(objects: &dyn ObjectStore) -> Result<bool, ObjectError> {
     for prefix in ["log", "topics", "metadata"] {
         let prefix = ObjectKey::new(prefix).expect("one short segment");
@@ -197,13 +199,13 @@ pub fn is_unused(objects: &dyn ObjectStore) -> Result<bool, ObjectError> {
 /// Whether the part of a store that belongs to a shard was ever opened.
 ///
 /// # Errors
-/// The store did not answer.
+/// The store did not respond.
 pub fn is_used_by_shard(objects: &dyn ObjectStore) -> Result<bool, ObjectError> {
     Ok(objects.head(&key())?.is_some() || !is_unused(objects)?)
 }
 
-/// [`recognise`] for a node that shares `objects` with the one that keeps the marker. It writes no marker, and refuses
-/// requests until the marker is that of `meta`.
+/// [`recognise`] for a node that shares `objects` with the node that maintains the marker. It
+/// writes no marker, and refuses requests until the marker matches the one in `meta`.
 #[must_use]
 pub fn follow(objects: Arc<dyn ObjectStore>, meta: &Arc<dyn MetaStore>) -> Arc<dyn ObjectStore> {
     let Some(place) = objects.place() else { return objects };
@@ -212,18 +214,19 @@ pub fn follow(objects: Arc<dyn ObjectStore>, meta: &Arc<dyn MetaStore>) -> Arc<d
     Arc::new(Marked { objects, meta, entropy: None, place, is_known, looking })
 }
 
-/// Gives `objects` back once it is known that they are those of the data directory that has `meta`, and that the
-/// store does what every store must. If it does not answer now, it is asked again before the first request.
+/// Returns a wrapper of `objects` after verifying that the store belongs to the data directory of
+/// `meta` and behaves as required. If the store does not respond now, it is verified before the
+/// first request.
 ///
 /// # Errors
-/// They are others, or the store cannot be used.
+/// The store is not this data directory's, or cannot be used.
 pub fn recognise(
     objects: Arc<dyn ObjectStore>,
     meta: Arc<dyn MetaStore>,
     entropy: Arc<dyn Entropy>,
 ) -> Result<Arc<dyn ObjectStore>, StoreError> {
     let Some(place) = objects.place() else { return Ok(objects) };
-    // A directory answers at once.
+    // Only a bucket can be temporarily unavailable; a directory responds at once.
     let may_be_away = matches!(place, Place::Bucket(_));
     let (is_known, looking) = (OnceLock::new(), Mutex::new(()));
     let meta = Arc::downgrade(&meta);
@@ -246,10 +249,10 @@ pub fn recognise(
     Ok(marked)
 }
 
-/// Has `meta`, made again from `objects`, know these by their marker.
+/// Records the marker of `objects` in `meta`, which was rebuilt from them.
 ///
 /// # Errors
-/// One of the two did not answer, or the marker cannot be understood.
+/// One of the two stores did not respond, or the marker cannot be decoded.
 pub fn adopt(objects: &dyn ObjectStore, meta: &dyn MetaStore) -> Result<(), StoreError> {
     let Some(place) = objects.place() else { return Ok(()) };
     if let Marker::Of(id) = find(objects, &place)? {
@@ -272,12 +275,12 @@ struct Marked {
     entropy: Option<Arc<dyn Entropy>>,
     place: Place,
     is_known: OnceLock<()>,
-    /// Held by the one who finds out.
+    /// Held while verifying the store.
     looking: Mutex<()>,
 }
 
 impl Marked {
-    /// Finds out whether this is the right store, as the table in the format's document says.
+    /// Verifies that this is the right store, following the table in docs/formats/store-marker.md.
     fn look(&self) -> Result<(), StoreError> {
         let _alone = self.looking.lock();
         if self.is_known.get().is_some() {
@@ -322,10 +325,10 @@ impl Marked {
         if !is_there {
             note(meta, &Known { is_created: false, ..now.clone() })?;
         }
-        // Where it is there already, this finds out whether the store refuses to write over it.
+        // If the marker exists, this tests that the store refuses to overwrite it.
         match objects.create(&key(), &[seal(id)]) {
             Err(ObjectError::Exists { .. }) if is_there => {}
-            // An earlier try may have been carried out: ours, or one that a gateway has repeated.
+            // An earlier try may have succeeded: our own, or a retry by a gateway.
             Err(error @ (ObjectError::Exists { .. } | ObjectError::Unknown { .. })) => {
                 match find(objects, &place)? {
                     Marker::Of(found) if found == id => {}
@@ -342,7 +345,8 @@ impl Marked {
         Ok(())
     }
 
-    /// Whether the store has objects that metadata names; `None` where it names none.
+    /// Whether the store has any of a sample of the objects that metadata references; `None` if
+    /// metadata references none.
     fn has_named(&self, meta: &dyn MetaStore) -> Result<Option<bool>, StoreError> {
         let mut found = named(meta, record::heads(), |key, value| {
             let (_, log) = record::numbers_in(key).ok()?;

@@ -1,6 +1,5 @@
-//! Merging: what lies in many small slices is written again as one, so that it is read by few requests
-//! and named by one piece. Owns the copy; which pieces are merged, and when the result counts, is
-//! decided by whoever calls.
+//! Merging rewrites many small slices as one, which needs fewer read requests and a single piece in
+//! the index. This module does the copy. The caller chooses the pieces and publishes the result.
 
 use bytes::Bytes;
 use thetis_object::{ObjectError, ObjectStore};
@@ -13,29 +12,29 @@ use super::format::{Flaw, ObjectWriter};
 use super::piece::{ObjectId, Piece};
 use crate::LogId;
 
-/// How often an object is created whose creation had no answer and which is not there.
+/// Maximum tries to create an object when the response is lost and the object does not exist.
 const CREATE_TRIES_MAX: usize = 3;
 
-/// Why pieces were not merged. Nothing names the new object, whether it is there or not.
+/// Why a merge failed. The new object may exist, but nothing references it.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MergeError {
     /// One of the sources cannot be read. No object was created.
     #[error("could not merge: {0}")]
     Source(FetchError),
-    /// The store did not take the new object, or does not give it back.
+    /// The store failed to create the new object, or to read it back.
     #[error("could not store what was merged: {0}")]
     Store(#[from] ObjectError),
-    /// What the store gives back is not what was written.
+    /// The bytes read back differ from those written.
     #[error("what was merged is stored wrongly: {0}")]
     Stored(Flaw),
 }
 
-/// Writes the entries of `sources`, neighbours in `log` and in their order, as the one slice of the
-/// object `into`, and looks at what was stored. Every entry is verified on its way. Takes as much
-/// memory as the new object has bytes.
+/// Writes the entries of `sources` as the single slice of the object `into`, and checks the stored
+/// result. The sources must be adjacent pieces of `log`, in order. Every entry is verified as it is
+/// read. Holds the whole new object in memory.
 ///
 /// # Panics
-/// When the sources are none, or no neighbours.
+/// If `sources` is empty, or its pieces are not adjacent.
 pub(crate) fn merge(
     fetcher: &Fetcher,
     objects: &dyn ObjectStore,
@@ -61,8 +60,8 @@ pub(crate) fn merge(
     Ok(written.piece)
 }
 
-/// Creates an object. After a lost answer the key is looked at: what is there is ours, because no name
-/// is given twice.
+/// Creates an object. After a lost response, checks whether the key exists. If so, the object is
+/// ours, because names are never reused.
 fn create(objects: &dyn ObjectStore, object: ObjectId, parts: &[Bytes]) -> Result<(), ObjectError> {
     let key = object.key();
     let mut tries = 1;

@@ -1,5 +1,5 @@
-//! Objects read whole, and kept for one round of merging: the many logs that share an object are merged
-//! one after the other, and would each pay for a request to it.
+//! A cache of whole objects for one round of merging. The logs that share an object are merged one
+//! after the other, and would otherwise each pay for a request.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -9,7 +9,7 @@ use bytes::Bytes;
 use thetis_object::{ObjectError, ObjectInfo, ObjectKey, ObjectStore, Page};
 use thetis_types::sync::Mutex;
 
-/// Bytes of an object that is read whole; of a larger one only what is asked for.
+/// Objects up to this size are read whole. Larger ones are read by range.
 const WHOLE_BYTES_MAX: u64 = 8 << 20;
 
 /// Bytes kept at a time.
@@ -18,7 +18,7 @@ const KEPT_BYTES_MAX: usize = 96 << 20;
 /// A store that reads whole objects.
 pub(crate) struct WholeObjects {
     inner: Arc<dyn ObjectStore>,
-    /// The last ones, oldest first.
+    /// The most recently fetched objects, oldest first.
     kept: Mutex<VecDeque<(ObjectKey, Bytes)>>,
 }
 
@@ -39,7 +39,7 @@ impl WholeObjects {
     }
 }
 
-/// The part of a whole object, if it has one there.
+/// The bytes `range` of an object, if the range is within its bounds.
 fn part(whole: &Bytes, range: &Range<u64>) -> Option<Bytes> {
     let (start, end) = (usize::try_from(range.start).ok()?, usize::try_from(range.end).ok()?);
     (start <= end && end <= whole.len()).then(|| whole.slice(start..end))

@@ -5,13 +5,13 @@ use std::time::Duration;
 use super::DiskCache;
 use super::index::Merged;
 
-/// What an [`ObjectWal`](super::ObjectWal) keeps to.
+/// The settings of an [`ObjectWal`](super::ObjectWal).
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// How long the first entry of an object waits for others. Each object costs a request. With 250 ms or less, a
-    /// lone writer does not wait.
+    /// How long the first entry of an object waits for more appends. Each object costs a request.
+    /// With 250 ms or less, a lone writer does not wait.
     pub linger: Duration,
-    /// Bytes of an object that end that wait; one append may have more.
+    /// The object size that ends the wait early. A single append may be larger.
     pub object_bytes: u64,
     /// Bytes up to which objects grow while many are waiting or being created.
     pub object_bytes_max: u64,
@@ -19,29 +19,31 @@ pub struct Options {
     pub creates_in_flight_max: usize,
     /// Pieces in an index head, and in an index record. A checkpoint is due after four times as many commit records.
     pub head_pieces_max: usize,
-    /// Bytes of the newest entries that are kept for readers after they were committed. While more
-    /// than this waits to be committed, an append is not safe at `memory` either.
+    /// Bytes of the newest entries that stay in memory for readers after they are committed. While
+    /// more than this is uncommitted, new appends are not safe even at `memory`.
     pub tail_bytes_max: u64,
-    /// Bytes of older entries that are kept for readers.
+    /// The size of the read cache for older entries.
     pub cache_bytes_max: u64,
-    /// More room for them on a local disk.
+    /// An additional read cache on a local disk.
     pub disk_cache: Option<DiskCache>,
-    /// How long to wait before a store that did not answer is asked again; doubled each time.
+    /// The initial backoff after a store has failed. It doubles with each retry.
     pub retry_after: Duration,
-    /// The longest such wait.
+    /// The maximum backoff.
     pub retry_after_max: Duration,
-    /// Bytes for which it pays to merge sixteen slices into an object; smaller ones wait for more.
+    /// The smallest total size at which sixteen slices are merged. Smaller slices wait until there
+    /// are more.
     pub merged_bytes_min: u64,
-    /// Bytes of an object that several were merged into.
+    /// The maximum size of a merged object.
     pub merged_bytes_max: u64,
-    /// Bytes that one [`Wal::reclaim`](crate::Wal::reclaim) reads to merge them, about: it takes that long at most.
+    /// The approximate bytes that one [`Wal::reclaim`](crate::Wal::reclaim) reads for merging. This
+    /// bounds its duration.
     pub round_bytes_max: u64,
-    /// How long what was merged stays, for readers who find the result damaged or missing.
+    /// How long the sources of a merge are kept, as a fallback if the result is damaged or missing.
     pub sources_kept: Duration,
-    /// After this time nobody is believed to go on with an object that is not named yet. An owner who
-    /// does loses the append, never a committed one.
+    /// After this time, an uncommitted object counts as abandoned. A writer that resumes later
+    /// loses those appends, but never a committed one.
     pub abandoned_after: Duration,
-    /// How often the objects are listed, to find those that nothing names. Costs a request for a
+    /// How often the bucket is listed to find unreferenced objects. Costs one request for each
     /// thousand objects.
     pub listed_every: Duration,
 }

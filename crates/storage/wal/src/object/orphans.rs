@@ -1,12 +1,13 @@
-//! Objects that are there and that nothing names. Owns the listing that finds them and the proof without
-//! which none is deleted: a listing alone authorises nothing (invariant COLLECT-SAFE).
+//! Orphans: objects that exist but that metadata does not reference. This module finds them by
+//! listing, and deletes one only with further proof, since a listing alone authorises nothing
+//! (invariant COLLECT-SAFE).
 //!
 //! The record of an object is written before the object and deleted after it. So an object without a
 //! record is
-//! - *late*: its creation took effect after it had been deleted for the last time. The record of its run
-//!   tells: it counts the objects that had records. Such a one goes, a day old at least;
-//! - or a *stranger*: made under metadata that was lost or set back to an older copy, or by somebody else.
-//!   It may hold the only copy of something: it stays, and is told.
+//! - *late*: its creation took effect after its final deletion. The run record proves this, because
+//!   it counts the objects that had records. A late object is deleted once it is a day old;
+//! - or a *stranger*: it was created by another program, or under metadata that was lost or
+//!   restored from a backup. It may hold the only copy of some data, so it is kept and reported.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -23,27 +24,27 @@ use super::uploads;
 use crate::error::refused;
 use crate::{AppendError, Reclaimed};
 
-/// How long after its opening an engine lists for the first time, at most.
+/// The longest delay between opening an engine and its first listing.
 const FIRST_AFTER: Duration = Duration::from_secs(60 * 60);
 
-/// Pages listed in one round, each of a thousand objects; the next round goes on.
+/// Pages listed in one round, each of a thousand objects. The next round continues the listing.
 const PAGES_AT_ONCE: usize = 100;
 
-/// A listing between two rounds.
+/// The progress of a listing, kept between rounds.
 #[derive(Default)]
 pub(crate) struct Listing {
     /// When the next one begins, milliseconds since 1970.
     due_ms: Option<i64>,
-    /// Where the one under way goes on.
+    /// The key after which the current listing continues.
     after: Option<ObjectKey>,
-    /// Runs that were met on the way.
+    /// The runs whose objects the current listing has seen.
     runs: BTreeSet<u64>,
-    /// How many strangers, and their bytes.
+    /// The number of strangers, and their bytes.
     strangers: (u64, u64),
 }
 
 impl Shared {
-    /// Goes on with the listing, if it is time, and deletes what is late.
+    /// Continues the listing if it is due, and deletes late objects.
     pub(crate) fn list_some(
         &self,
         listing: &mut Listing,
@@ -76,8 +77,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Whether an object is late, and old enough. Asks for its record after it was listed: whoever names
-    /// it had written that before.
+    /// Whether an object is late and old enough to delete. Reads its record after the listing: a
+    /// record is written before its object, so a live object always has one by then.
     fn is_late(
         &self,
         info: &ObjectInfo,
@@ -101,7 +102,7 @@ impl Shared {
         Ok(had_record && info.created_ms.saturating_add(grace) <= now)
     }
 
-    /// All was listed: runs of which nothing is left need no record any more.
+    /// Ends a listing, and deletes the records of old runs that have no objects left.
     fn end_listing(&self, listing: &mut Listing, next_ms: i64) -> Result<(), AppendError> {
         let grace = millis(self.options.abandoned_after).saturating_mul(2);
         let old = self.clock.wall_ms().saturating_sub(grace);
@@ -136,7 +137,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Deletes what `runs` noted of their uploads.
+    /// Deletes the upload notes of `runs`.
     fn delete_notes(&self, runs: &BTreeSet<u64>) -> Result<(), ObjectError> {
         if runs.is_empty() {
             return Ok(());

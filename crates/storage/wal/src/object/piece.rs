@@ -1,5 +1,5 @@
-//! Where a range of a log lies among objects. Owns the words that the format, the index and the
-//! reader share; who writes and who reads them is theirs.
+//! The types that locate a range of a log in objects. The format, the index and the reader share
+//! them.
 
 use thetis_object::ObjectKey;
 use thetis_types::{Epoch, Head, Offset, OffsetRange};
@@ -7,13 +7,12 @@ use thetis_types::{Epoch, Head, Offset, OffsetRange};
 use super::record::Share;
 use crate::LogId;
 
-/// Names an object of this engine: which opening of which engine made it, and its number there.
-/// Never given twice.
+/// The id of an object: the run that created it, and its number in that run. Never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ObjectId {
-    /// Random, of one opening of the engine.
+    /// A random id for one opening of the engine.
     pub(crate) run: u64,
-    /// Counted within it, from one.
+    /// The number within the run, starting at one.
     pub(crate) sequence: u64,
 }
 
@@ -40,10 +39,10 @@ impl ObjectId {
     }
 }
 
-/// One slice of an object: dense entries of one log, right after one another.
+/// One slice of an object: consecutive entries of one log, without gaps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Piece {
-    /// Whose entries they are.
+    /// The log that owns the entries.
     pub(crate) log: LogId,
     /// The object.
     pub(crate) object: ObjectId,
@@ -53,7 +52,7 @@ pub(crate) struct Piece {
     pub(crate) at: u64,
     /// Bytes of its frames, from there on.
     pub(crate) frames_bytes: u64,
-    /// Bytes of its sparse index, right behind the frames.
+    /// Bytes of its sparse index, which directly follows the frames.
     pub(crate) index_bytes: u32,
     /// Checksum of the sparse index.
     pub(crate) index_crc: u32,
@@ -69,12 +68,12 @@ pub(crate) struct Piece {
 }
 
 impl Piece {
-    /// Bytes that the slice has of the object, its index included.
+    /// The size of the slice in the object, including its index.
     pub(crate) fn bytes(&self) -> u64 {
         self.frames_bytes + u64::from(self.index_bytes)
     }
 
-    /// What the object's record says of it.
+    /// The slice's entry in the object's record.
     pub(crate) fn share(&self) -> Share {
         Share { log: self.log, from: self.range.start, bytes: self.bytes() }
     }

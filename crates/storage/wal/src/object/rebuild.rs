@@ -1,6 +1,6 @@
-//! Metadata made again from the objects of a bucket, for when the machine that had it is lost. Owns
-//! reading what objects say of themselves and writing the records of an empty metadata store; which
-//! slices count is `chain`'s affair, whose the logs are is said by whoever calls.
+//! Rebuilds lost metadata from the objects in a bucket. This module reads the objects' directories
+//! and writes the records into an empty metadata store. `chain` decides which slices count, and the
+//! caller decides which logs to restore.
 
 mod chain;
 
@@ -23,11 +23,11 @@ use super::uploads;
 use crate::LogId;
 use chain::{Chain, Present, chain};
 
-/// Objects whose ends are read at once.
+/// The number of object directories that are read concurrently.
 const READS_AT_ONCE: usize = 16;
 
-/// Bytes read of the end of an object at first: the directory of a merged one, or of some hundred
-/// slices.
+/// Bytes first read from the end of an object. Enough for the directory of a merged object, or of
+/// about a hundred slices.
 const END_BYTES: u64 = 16 << 10;
 
 /// Pieces in an index record.
@@ -36,7 +36,7 @@ const RECORD_PIECES_MAX: usize = 1024;
 /// Why a bucket could not be surveyed.
 #[derive(Debug, thiserror::Error)]
 pub enum SurveyError {
-    /// The store did not answer: the survey can be made again.
+    /// The store did not respond. The survey can be repeated.
     #[error("the objects cannot be read: {0}")]
     Objects(#[from] ObjectError),
     /// An object is of a newer format: use a newer version.
@@ -49,21 +49,21 @@ pub enum SurveyError {
     },
 }
 
-/// What the objects of a bucket say of themselves.
+/// The logs and objects found in a bucket.
 #[derive(Debug, Default)]
 pub struct Survey {
     /// Objects looked at.
     pub objects: usize,
     /// Their bytes.
     pub bytes: u64,
-    /// Objects that cannot even say what slices they have. They are left alone.
+    /// Objects whose directory is unreadable. They are left untouched.
     pub damaged: Vec<Finding>,
     found: Vec<Found>,
     logs: BTreeMap<LogId, Surveyed>,
     starts: BTreeMap<StreamId, Head>,
 }
 
-/// One log as its objects have it, and what the bucket was told.
+/// One log, as derived from its objects and from the trim offsets in the bucket.
 #[derive(Debug)]
 struct Surveyed {
     stream: StreamId,
@@ -74,7 +74,7 @@ struct Surveyed {
     chain: Chain,
 }
 
-/// An object with what it has.
+/// An object and its slices.
 #[derive(Debug)]
 struct Found {
     object: ObjectId,
@@ -82,7 +82,7 @@ struct Found {
     slices: Vec<Share>,
 }
 
-/// What is left of a log.
+/// The surviving data of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SurveyedLog {
     /// Its number.
@@ -91,7 +91,7 @@ pub struct SurveyedLog {
     pub stream: StreamId,
     /// Its first offset that was not trimmed.
     pub start: Offset,
-    /// Whether it was ever trimmed, and with it all that came before it in the stream.
+    /// Whether it was ever trimmed. If so, all earlier segments of the stream are trimmed too.
     pub is_trimmed: bool,
     /// Its head.
     pub head: Head,
@@ -99,11 +99,11 @@ pub struct SurveyedLog {
     pub gaps: Vec<OffsetRange>,
 }
 
-/// Reads the end of every object that the engine ever made in `objects`. Tells `progress` the number
-/// of objects and their bytes now and then. Changes nothing.
+/// Reads the directory of every object of the engine in `objects`. Periodically calls `progress`
+/// with the number of objects and their bytes. Changes nothing.
 ///
 /// # Errors
-/// The store did not answer, or has objects of a newer version.
+/// The store did not respond, or has objects of a newer version.
 pub fn survey(
     objects: &dyn ObjectStore,
     mut progress: impl FnMut(usize, u64),
@@ -156,7 +156,7 @@ pub fn survey(
     Ok(survey)
 }
 
-/// What the end of an object says.
+/// The result of reading an object's directory.
 enum End {
     Read(Directory),
     Damaged(Flaw),
@@ -217,7 +217,8 @@ impl Survey {
         self.starts.get(&stream).copied().unwrap_or_default()
     }
 
-    /// Has `log` begin at `start`: the offsets below are trimmed, or belong to another log.
+    /// Makes `log` begin at `start`, because the offsets below are trimmed or belong to another
+    /// log.
     pub fn begin_at(&mut self, log: LogId, start: Offset) {
         if let Some(surveyed) = self.logs.get_mut(&log) {
             surveyed.start = surveyed.start.max(start);
@@ -231,12 +232,13 @@ impl Survey {
         })
     }
 
-    /// Writes the records of the logs that are `wanted` into `meta`, which must know no log made of
-    /// objects. What else these logs have in the bucket is given back in a day, as what an owner left
-    /// who broke off. An object with a slice of any other log is left alone for good, unless that log is trimmed whole.
+    /// Writes the records of the `wanted` logs into `meta`, which must have no object logs yet.
+    /// Objects with only unused slices of these logs are deleted a day later, like those of an
+    /// interrupted writer. An unused object with a slice of any other log is kept forever, unless
+    /// that log is fully trimmed.
     ///
     /// # Errors
-    /// Metadata did not take them: a part may be there, so begin anew with another store.
+    /// The write failed and may be partial. Start again with another metadata store.
     pub fn write(
         &self,
         wanted: &BTreeSet<LogId>,
@@ -297,7 +299,7 @@ impl Surveyed {
     }
 
     fn write(&self, log: LogId, now: i64, entropy: &dyn Entropy, writes: &mut Vec<Write>) {
-        // A record says that it covers all from its first offset to its last.
+        // An index record must cover a contiguous range, so split at the gaps.
         let whole = self.chain.pieces.chunk_by(|one, next| one.range.end == next.range.start);
         for pieces in whole.flat_map(|part| part.chunks(RECORD_PIECES_MAX)) {
             let pieces = pieces.iter().cloned().map(Arc::new).collect();

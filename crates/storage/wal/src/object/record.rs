@@ -1,6 +1,6 @@
-//! The records by which metadata knows logs made of objects: index heads, index records, commit records
-//! and object records (docs/formats/object-index.md), their bytes and their keys. Who writes them when is
-//! the writer's and the collector's affair.
+//! The encodings and keys of the object log's metadata: index heads, index records, commit records
+//! and object records (docs/formats/object-index.md). The writer and the collector decide when to
+//! write them.
 
 pub(crate) mod commit;
 
@@ -27,7 +27,7 @@ const RUN: RecordKind = RecordKind { kind: 0x0704, schema: 1 };
 /// The envelope of records of gone logs.
 const GONE: RecordKind = RecordKind { kind: 0x0705, schema: 1 };
 
-/// Logs that share one record of those that are gone.
+/// The number of logs that one `gone` record covers.
 pub(crate) const GONE_LOGS: u64 = GONE_BYTES as u64 * 8;
 /// Bytes of that record.
 const GONE_BYTES: usize = 512;
@@ -35,27 +35,28 @@ const GONE_BYTES: usize = 512;
 /// Bytes of a piece without its epochs.
 const PIECE_BYTES: usize = 104;
 
-/// What metadata says of a log: where it stands, and its newest pieces.
+/// A log's main metadata record: its head, and its newest pieces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct IndexHead {
-    /// Whose segment it is.
+    /// The stream that owns the segment.
     pub(crate) stream: StreamId,
     /// Offsets below are dead.
     pub(crate) start: Offset,
-    /// The head of the log: ONE-HEAD is the compare-and-set of this record, or a commit record of the only writer.
+    /// The head of the log. ONE-HEAD holds because it advances only by a compare-and-set of this
+    /// record, or by a commit record of the only writer.
     pub(crate) head: Head,
     /// When the log was discarded, milliseconds since 1970; zero while it lives.
     pub(crate) discarded_ms: i64,
-    /// Objects the log has left, whose records may still say otherwise.
+    /// Objects that the log has released, but whose records may still list it.
     pub(crate) left: Vec<ObjectId>,
     /// The newest pieces, in order.
     pub(crate) pieces: Vec<Arc<Piece>>,
 }
 
-/// Pieces that the index head has no room for, or one that took the place of many.
+/// Pieces that no longer fit in the index head, or a single piece produced by a merge.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct IndexRecord {
-    /// Zero for pieces as they were appended; one more than what was merged.
+    /// Zero for appended pieces. For a merged piece, one more than the generation of its sources.
     pub(crate) generation: u32,
     /// When it was written, milliseconds since 1970.
     pub(crate) since_ms: i64,
@@ -63,36 +64,37 @@ pub(crate) struct IndexRecord {
     pub(crate) pieces: Vec<Arc<Piece>>,
 }
 
-/// How far an object has come.
+/// The lifecycle state of an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum ObjectState {
-    /// About to be created and named, by the run in its id.
+    /// The run in its id is about to create and commit it.
     Prepared = 1,
-    /// Named by the logs of its record, or by fewer.
+    /// Referenced by some or all of the logs in its record.
     Named = 2,
-    /// No log names it: it is being deleted.
+    /// No log references it, and it is being deleted.
     Going = 3,
-    /// Nobody will name it, but its creation may still be under way: it is deleted twice.
+    /// No log will reference it, but its creation may still be in flight, so it is deleted twice.
     Abandoned = 4,
 }
 
-/// What metadata says of an object, from before it can be named until after it is deleted.
+/// An object's metadata record. It is written before the object is created and removed after the
+/// object is deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ObjectRecord {
-    /// How far it has come.
+    /// Its lifecycle state.
     pub(crate) state: ObjectState,
-    /// A try to create it had no answer, and may take effect after the object was deleted.
+    /// A create request got no response, and may take effect after the object was deleted.
     pub(crate) may_come_late: bool,
-    /// When it came so far, milliseconds since 1970.
+    /// When it entered this state, in milliseconds since 1970.
     pub(crate) since_ms: i64,
     /// Its bytes.
     pub(crate) bytes: u64,
-    /// Logs that have a slice of it and may name it.
+    /// The logs that have a slice in it and may reference it.
     pub(crate) logs: Vec<Share>,
 }
 
-/// What a log has of an object.
+/// One log's slice of an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Share {
     pub(crate) log: LogId,
@@ -102,8 +104,8 @@ pub(crate) struct Share {
     pub(crate) bytes: u64,
 }
 
-/// What metadata says of one opening of an engine: proof that an object which has no record any more had
-/// one.
+/// The record of a run (one opening of an engine). It proves that an object without a record once
+/// had one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RunRecord {
     /// Every object of the run up to this one had a record.
@@ -112,7 +114,7 @@ pub(crate) struct RunRecord {
     pub(crate) since_ms: i64,
 }
 
-/// Which of [`GONE_LOGS`] neighbours are over for ever, a bit for each.
+/// A bitmap of [`GONE_LOGS`] consecutive logs. A set bit means that the log is permanently deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct GoneLogs([u8; GONE_BYTES]);
 
@@ -122,7 +124,7 @@ pub(crate) enum RecordError {
     /// Not such a record, or one of a newer schema.
     #[error(transparent)]
     Envelope(#[from] EnvelopeError),
-    /// Its payload makes no sense.
+    /// Its payload is invalid.
     #[error("{what}")]
     Damaged {
         /// What is wrong.
@@ -130,12 +132,13 @@ pub(crate) enum RecordError {
     },
 }
 
-/// Under it lie all index heads.
+/// The key prefix of all index heads.
 pub(crate) fn heads() -> Key {
     Key::of("object-log").word("head")
 }
 
-/// Under it lie all commit records: among the heads, before the first.
+/// The key prefix of all commit records. It is inside the prefix of the heads, and sorts before the
+/// first head.
 pub(crate) fn commits() -> Key {
     heads().word("commit")
 }
@@ -144,7 +147,7 @@ pub(crate) fn commit_key(run: u64, number: u64) -> Key {
     commits().number(run).number(number)
 }
 
-/// Under it lie all object records.
+/// The key prefix of all object records.
 pub(crate) fn objects() -> Key {
     Key::of("object-log").word("object")
 }
@@ -153,17 +156,17 @@ pub(crate) fn head_key(log: LogId) -> Key {
     heads().number(log.0)
 }
 
-/// Under it lie all index records.
+/// The key prefix of all index records.
 pub(crate) fn records() -> Key {
     Key::of("object-log").word("record")
 }
 
-/// Under it lie the index records of a log.
+/// The key prefix of one log's index records.
 pub(crate) fn records_of(log: LogId) -> Key {
     records().number(log.0)
 }
 
-/// Records are told apart by a random number, so that none is ever written over another.
+/// The key of an index record. `number` is random, so that no record overwrites another.
 pub(crate) fn record_key(log: LogId, number: u64) -> Key {
     records_of(log).number(number)
 }
@@ -172,7 +175,7 @@ pub(crate) fn object_key(object: ObjectId) -> Key {
     objects().number(object.run).number(object.sequence)
 }
 
-/// Under it lie all run records.
+/// The key prefix of all run records.
 pub(crate) fn runs() -> Key {
     Key::of("object-log").word("run")
 }
@@ -181,7 +184,7 @@ pub(crate) fn run_key(run: u64) -> Key {
     runs().number(run)
 }
 
-/// Of the logs from `part` times [`GONE_LOGS`] on.
+/// The key of the bitmap for the logs from `part` times [`GONE_LOGS`] on.
 pub(crate) fn gone_key(part: u64) -> Key {
     Key::of("object-log").word("gone").number(part)
 }
@@ -207,7 +210,7 @@ impl IndexHead {
         self.discarded_ms == 0 && piece.range.end > self.head.end
     }
 
-    /// Adds the next piece. Where it does not begin at the end, the owner said that everything before it is dead.
+    /// Adds the next piece. If it does not begin at the end, everything before it was trimmed.
     pub(crate) fn append(&mut self, piece: Arc<Piece>) {
         if piece.range.start != self.head.end {
             self.start = self.start.max(piece.range.start);
@@ -301,13 +304,13 @@ impl ObjectState {
 }
 
 impl ObjectRecord {
-    /// Bytes that somebody may still name.
+    /// Bytes that a log may still reference.
     pub(crate) fn live_bytes(&self) -> u64 {
         let shares = self.logs.iter().map(|share| share.bytes);
         shares.fold(0, u64::saturating_add).min(self.bytes)
     }
 
-    /// This record at `now_ms`, once none but `logs` may name the object.
+    /// This record at `now_ms`, after all logs except `logs` have released the object.
     pub(crate) fn left_to(self, logs: Vec<Share>, now_ms: i64) -> ObjectRecord {
         let is_sure = !self.may_come_late && self.state == ObjectState::Named;
         match logs.is_empty() {
@@ -348,7 +351,7 @@ impl ObjectRecord {
         let mut logs = Vec::new();
         for _ in 0..take_count(&mut bytes, if has_bytes { 24 } else { 16 })? {
             let (log, from) = (LogId(take_u64(&mut bytes)?), Offset(take_u64(&mut bytes)?));
-            // Where it is not known how much is whose, all of it is everybody's.
+            // Schema 1 has no slice sizes, so attribute the whole object to each log.
             let bytes = if has_bytes { take_u64(&mut bytes)? } else { size };
             logs.push(Share { log, from, bytes });
         }
@@ -458,7 +461,8 @@ fn take_u64(bytes: &mut &[u8]) -> Result<u64, RecordError> {
     bytes.try_get_u64_le().map_err(short)
 }
 
-/// A count of things of at least `each` bytes, of which so many can still come.
+/// Reads a count of items that have at least `each` bytes, and checks that so many fit in the
+/// remaining input.
 fn take_count(bytes: &mut &[u8], each: usize) -> Result<usize, RecordError> {
     let count = usize::try_from(bytes.try_get_u32_le().map_err(short)?).unwrap_or(usize::MAX);
     if count > bytes.len() / each {
@@ -478,7 +482,7 @@ pub(crate) fn take_head(bytes: &mut &[u8]) -> Result<Head, RecordError> {
         end: Offset(take_u64(bytes)?),
         bytes: take_u64(bytes)?,
     };
-    // Each commit adds to these; no log lives to see more.
+    // Commits only increment these counters, so no real log reaches the limit.
     if [head.version.0, head.end.0, head.bytes].iter().any(|count| *count > OFFSET_MAX) {
         return Err(damaged("has a head beyond what a stream reaches"));
     }

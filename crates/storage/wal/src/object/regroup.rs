@@ -1,6 +1,6 @@
-//! Fewer and larger pieces: neighbours of a log are merged into one object, which counts once an index
-//! record of the next generation names it (invariant PUBLISH). Which pieces are neighbours is `index`'s
-//! affair, the copying `merge`'s, and when the sources may go the collector's.
+//! Regrouping merges adjacent pieces of a log into one object. The result takes effect when an
+//! index record of the next generation references it (invariant PUBLISH). `index` chooses the
+//! pieces, `merge` copies them, and the collector deletes the sources.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,18 +19,18 @@ use super::record::{self, IndexRecord, ObjectRecord, ObjectState, Share};
 use super::resend::Fate;
 use crate::{AppendError, LogId};
 
-/// What one round of merging has in hand.
+/// The state of one round of merging.
 #[derive(Default)]
 pub(crate) struct Round {
     /// Bytes read so far.
     pub(crate) bytes: u64,
-    /// Made with the first merge: most rounds have none.
+    /// Created at the first merge, because most rounds have none.
     means: Option<Means>,
     /// Bytes merged of each log.
     merged: Vec<(LogId, u64)>,
 }
 
-/// What a round merges with.
+/// The reader and the store that a round uses.
 struct Means {
     /// Reads objects that many logs share only once.
     fetcher: Fetcher,
@@ -45,15 +45,15 @@ impl Means {
 }
 
 impl Shared {
-    /// Puts down what a round has asked of the store, for the logs that it merged.
+    /// Charges a round's requests to the logs that it merged.
     pub(crate) fn account(&self, round: &Round) {
         if let Some(means) = &round.means {
             self.ledger.share(Purpose::Merge, &means.act.asked(), &round.merged);
         }
     }
 
-    /// Merges what a log has to merge, until the round has read enough; then the log is looked at again
-    /// in the next one. Says whether anything was merged.
+    /// Merges a log's pieces until the round's byte limit is reached; the next round continues.
+    /// Returns whether anything was merged.
     pub(crate) fn merge_some(
         &self,
         log: &Arc<LogState>,
@@ -73,7 +73,7 @@ impl Shared {
                 self.wants_collecting(log);
                 return Ok(has_merged);
             }
-            // The index is held meanwhile, and with it the sources.
+            // Holding the index keeps the sources from being deleted during the merge.
             if !self.merge(log, generation + 1, &sources, round)? {
                 return Ok(has_merged);
             }
@@ -97,7 +97,7 @@ impl Shared {
         let object = self.next_object();
         let record = ObjectRecord {
             state: ObjectState::Prepared,
-            // Answers that were lost on the way are not told.
+            // `merge` does not report lost responses, so assume that there was one.
             may_come_late: true,
             since_ms: self.clock.wall_ms(),
             bytes,
@@ -119,7 +119,7 @@ impl Shared {
                     FetchError::Damaged { object, .. } | FetchError::Missing { object },
                 ) = error
                 {
-                    // It is no neighbour of the others any more.
+                    // Exclude the unreadable piece from future merges.
                     self.quarantine(log, object);
                 }
                 self.wants_collecting(log);
@@ -136,7 +136,8 @@ impl Shared {
         Ok(is_published)
     }
 
-    /// Writes the index record that makes a merged piece count, unless the log was lost or discarded.
+    /// Writes the index record that publishes a merged piece, unless the log was fenced or
+    /// discarded.
     fn publish(
         &self,
         log: &Arc<LogState>,
@@ -166,9 +167,10 @@ impl Shared {
         Ok(is_done)
     }
 
-    /// What metadata says of a log now, whatever it said when it was asked first.
+    /// Reloads a log's index from metadata.
     pub(crate) fn reload(&self, log: &LogState) -> Result<Arc<Index>, LoadError> {
-        // Under a commit on its way the answer could be the one before it, and must not stay.
+        // During a commit, the loaded index may already be stale. Cache it only if we hold the
+        // lock.
         let publishing = self.publishing.try_lock();
         let index = log.load(&*self.meta)?;
         Ok(match publishing {
@@ -177,7 +179,7 @@ impl Shared {
         })
     }
 
-    /// Nobody asks for the log's slice of `object` any more.
+    /// Marks the log's slice of `object` as damaged or missing, and counts that.
     pub(crate) fn quarantine(&self, log: &LogState, object: ObjectId) {
         let is_new = log.quarantine(object);
         self.figures.quarantined.fetch_add(u64::from(is_new), Ordering::Relaxed);

@@ -1,9 +1,9 @@
-//! Metadata writes whose fate is known when they return. Owns sending them again until it is; how long
-//! to try is the caller's word.
+//! Metadata writes with a definite outcome. This module resends a write until its outcome is known;
+//! the caller decides how long to try.
 
 use thetis_meta::{Change, MetaError, MetaStore, Version, Versioned, Write, WriteOutcome, batches};
 
-/// What became of one write.
+/// The outcome of one write.
 #[derive(Debug)]
 pub(crate) enum Fate {
     /// It happened.
@@ -12,17 +12,18 @@ pub(crate) enum Fate {
     Lost {
         /// What the key held instead.
         current: Option<Versioned>,
-        /// An earlier sending had no answer: it may have happened, and been replaced since.
+        /// An earlier try got no response. It may have succeeded and been overwritten since.
         in_doubt: bool,
     },
 }
 
-/// Makes `writes`, in order, each under its own condition, and tells the fate of each. `again` is
-/// asked after each failure, and waits; `None` once it refuses: then any of them may have happened.
+/// Performs `writes` in order, each under its own condition, and returns their outcomes. After each
+/// failure it calls `again`, which backs off. If `again` returns false, the result is `None`, and
+/// any of the writes may have taken effect.
 ///
-/// Each put has a condition and a token of its own, unless it may be made twice. So a write can be sent
-/// again as it is: of two that arrive at most one wins, and the other finds the token of the first (invariant
-/// CERTAIN).
+/// Each put that is not idempotent has a condition and a unique token, so it can be resent
+/// unchanged. If both tries arrive, at most one wins, and the other finds the first one's token
+/// (invariant CERTAIN).
 pub(crate) fn write(
     meta: &dyn MetaStore,
     writes: Vec<Write>,

@@ -1,6 +1,5 @@
-//! What was asked of the object store for which log, since the engine was opened. Owns sharing what
-//! served several logs, and how much is remembered; what a request costs is the affair of whoever
-//! knows the prices.
+//! Counts each log's requests to the object store since the engine was opened. This module splits
+//! shared requests among logs and bounds its own memory. It knows no prices.
 
 use std::collections::BTreeMap;
 
@@ -10,13 +9,14 @@ use thetis_types::sync::Mutex;
 
 use crate::{LogId, Spending};
 
-/// Kinds of requests of all logs that are remembered, some 50 bytes each: enough for 100 000 logs that
-/// are written, merged and read. What comes on top is in the figures of the engine alone.
+/// Maximum counters, one for each log, purpose and kind of request, at about 50 bytes each. Enough
+/// for 100 000 logs that are written, merged and read. Further requests appear only in the engine's
+/// metrics.
 const ENTRIES_MAX: usize = 1 << 19;
 
 const MILLION: u64 = 1_000_000;
 
-/// Who has caused what.
+/// Request counts for each log.
 #[derive(Default)]
 pub(crate) struct Ledger {
     entries: Mutex<BTreeMap<(LogId, Purpose, Request), Spent>>,
@@ -29,14 +29,14 @@ struct Spent {
 }
 
 impl Ledger {
-    /// Puts down what was `asked` for several logs at once: each bears as much as it has of their bytes.
+    /// Splits the requests in `asked` among `logs`, in proportion to their bytes.
     pub(crate) fn share(&self, purpose: Purpose, asked: &[Asked], logs: &[(LogId, u64)]) {
         let all: u64 = logs.iter().map(|(_, bytes)| bytes).sum();
         let mut entries = self.entries.lock();
         let mut before = 0;
         for (log, bytes) in logs.iter().filter(|(_, bytes)| *bytes > 0) {
             let after = before + bytes;
-            // Cut at the borders of the shares, so that nothing is lost to rounding.
+            // Round the cumulative shares, so that the parts add up to the whole.
             let part = |whole: u64| part(whole, after, all) - part(whole, before, all);
             for Asked { request, requests, bytes } in asked {
                 let key = (*log, purpose, *request);
@@ -51,7 +51,7 @@ impl Ledger {
         }
     }
 
-    /// What was asked for one log.
+    /// The requests charged to one log.
     pub(crate) fn of(&self, log: LogId) -> Vec<Spending> {
         let entries = self.entries.lock();
         let from = (log, Purpose::FIRST, Request::ALL[0]);
@@ -65,7 +65,7 @@ impl Ledger {
         spending.collect()
     }
 
-    /// Nobody will ask for this log any more.
+    /// Drops the counters of a deleted log.
     pub(crate) fn forget(&self, log: LogId) {
         for Spending { purpose, request, .. } in self.of(log) {
             self.entries.lock().remove(&(log, purpose, request));

@@ -1,8 +1,10 @@
-//! Logs that are over for ever. Owns what takes the place of a discarded log's head once that has fenced
-//! for a while: one bit, so that an owner who comes back even later cannot begin the log again.
+//! Permanently deleted logs. The head of a discarded log fences former owners for a while. This
+//! module then replaces the head with one bit, so that an owner that returns even later cannot
+//! recreate the log.
 //!
-//! 1. The bit is set. 2. The head is deleted. 3. Whoever begins a log without a head looks for the bit
-//!    before anybody is told: if the head was gone when he wrote his, the bit was there.
+//! 1. The bit is set before the head is deleted. A writer that creates a head checks the bit before
+//!    it acknowledges anything. If the old head was already gone, the writer therefore sees the
+//!    bit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +19,7 @@ use crate::error::refused;
 use crate::{AppendError, LogId};
 
 impl Shared {
-    /// Which of `logs` are over; `None` when the engine stops.
+    /// Which of `logs` are permanently deleted; `None` when the engine stops.
     pub(crate) fn gone_among(&self, logs: impl Iterator<Item = LogId>) -> Option<BTreeSet<LogId>> {
         let mut gone = BTreeSet::new();
         let mut known: Option<(u64, GoneLogs)> = None;
@@ -38,7 +40,8 @@ impl Shared {
         Some(gone)
     }
 
-    /// Takes back the head of a log that was over, and stops who wrote it. `None` when the engine stops.
+    /// Deletes a head that was just created for a permanently deleted log, and fences the log.
+    /// `None` when the engine stops.
     pub(crate) fn undo_beginning(&self, log: &LogState, version: Version) -> Option<()> {
         let head = Write::delete(record::head_key(log.id)).only_if(Condition::Version(version));
         self.write(vec![head])?;
@@ -46,7 +49,7 @@ impl Shared {
         Some(())
     }
 
-    /// Deletes the heads of discarded logs whose time has come.
+    /// Deletes the heads of discarded logs that have been kept long enough.
     pub(crate) fn drop_tombstones(&self, collector: &mut Collector) -> Result<(), AppendError> {
         let now = self.clock.wall_ms();
         let busy: BTreeSet<LogId> =

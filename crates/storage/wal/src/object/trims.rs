@@ -1,5 +1,6 @@
-//! The trim offsets of logs and streams in the bucket, which a recovery from the bucket alone needs
-//! (docs/formats/trims.md). Owns their bytes, and that they are written before any trimmed object is deleted.
+//! The trim offsets of logs and streams, stored in the bucket for a recovery without metadata
+//! (docs/formats/trims.md). This module encodes them, and writes them before any trimmed object is
+//! deleted.
 
 use std::collections::BTreeMap;
 
@@ -20,30 +21,30 @@ const TRIMS: Envelope = Envelope { magic: *b"THTSTRIM", version: 1 };
 /// Bytes of a trim.
 const TRIM: usize = 52;
 
-/// What the bucket is told of a log that was trimmed.
+/// The trim state of a log, as stored in the bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Trim {
     /// The stream whose segment the log is.
     pub(crate) stream: StreamId,
     /// Offsets below are dead.
     pub(crate) start: Offset,
-    /// The head of the log at that time: it may be all that is left of it.
+    /// The log's head at that time. It may be the only remaining trace of the log.
     pub(crate) head: Head,
 }
 
 pub(crate) type Trims = BTreeMap<LogId, Trim>;
 
-/// What the bucket was told by this opening.
+/// What this run has written to the bucket.
 #[derive(Default)]
 pub(crate) struct Told {
     /// The [`digest`] of the last object.
     digest: u64,
-    /// What is out of date, once it was looked for.
+    /// The objects that the next write makes obsolete; `None` until they have been listed.
     old: Option<Vec<ObjectKey>>,
 }
 
-/// Whose trim offsets an object has. Those of logs do not show records that were trimmed before they were copied, or
-/// segments that were trimmed whole.
+/// Whether an object has the trim offsets of logs or of streams. The offsets of logs miss records
+/// that were trimmed before they were copied, and segments that were fully trimmed.
 #[derive(Clone, Copy)]
 pub(super) enum Of {
     Logs,
@@ -101,7 +102,7 @@ fn decode(object: &Bytes) -> Result<Trims, EnvelopeError> {
     trims.ok_or(EnvelopeError::Damaged { what: "a log of it ends before it begins" })
 }
 
-/// All trims that the bucket was told, and what of them cannot be read.
+/// All trims stored in the bucket, and the objects that cannot be decoded.
 pub(super) fn load(
     objects: &dyn ObjectStore,
     of: Of,
@@ -109,7 +110,7 @@ pub(super) fn load(
     let mut trims = Trims::new();
     let mut flawed = Vec::new();
     for key in listed(objects, of)? {
-        // One that went since it was listed was followed by a later one.
+        // If it was deleted after the listing, a newer object has replaced it.
         let Some(info) = objects.head(&key)? else { continue };
         match decode(&objects.read(&key, 0..info.size)?) {
             Err(flaw) => flawed.push((key, flaw)),
@@ -126,7 +127,7 @@ pub(super) fn load(
 }
 
 fn listed(objects: &dyn ObjectStore, of: Of) -> Result<Vec<ObjectKey>, ObjectError> {
-    // There are one or two, and one more for each time that somebody broke off.
+    // Normally there are one or two, plus one for each interrupted update.
     let mut keys = Vec::new();
     for page in pages(objects, &of.prefix()) {
         keys.extend(page?.into_iter().map(|info| info.key));
@@ -135,13 +136,13 @@ fn listed(objects: &dyn ObjectStore, of: Of) -> Result<Vec<ObjectKey>, ObjectErr
 }
 
 impl Shared {
-    /// Tells the bucket how far all logs are trimmed, if it does not know. Nothing that a log has left
-    /// may go before.
+    /// Writes the trim offsets of all logs to the bucket, if they have changed. This must precede
+    /// the deletion of any released object.
     pub(crate) fn tell_trims(&self, told: &mut Told) -> Result<(), AppendError> {
         let logs = self.logs.read();
         let trims = logs.values().map(|log| {
             let inner = log.lock();
-            // Of a log that is trimmed farther than it goes here, the rest lies elsewhere.
+            // If the trim offset is past this log's end, the remaining offsets are in another log.
             let start = inner.trim.min(inner.committed.end);
             (log.id, Trim { stream: log.stream, start, head: inner.committed })
         });
@@ -150,13 +151,14 @@ impl Shared {
         self.replace_trims(Of::Logs, &trims, told)
     }
 
-    /// The same for streams.
+    /// Like `tell_trims`, for the trim offsets of streams.
     pub(crate) fn tell_starts(&self, told: &mut Told) -> Result<(), AppendError> {
         let starts = self.starts.lock().clone();
         starts.map_or(Ok(()), |starts| self.replace_trims(Of::Streams, &starts, told))
     }
 
-    /// The same when the engine closes. It deletes no older object: that needs metadata, which may have stopped already.
+    /// Writes the streams' trim offsets when the engine closes. It deletes no older object, because
+    /// that needs metadata, which may have stopped already.
     pub(crate) fn tell_last_starts(&self) {
         let Some(starts) = self.starts.lock().take() else { return };
         let told = self.collector.try_lock().map(|collector| collector.told_starts.digest);
@@ -179,8 +181,9 @@ impl Shared {
             Some(old) => old,
             unknown => {
                 let old = listed(objects, of).map_err(|error| refused(&error))?;
-                // SUBTLE: in a cluster another node may have taken over, and told the bucket more. What it told is
-                // in the list only if this write, which deletes nothing, is refused.
+                // SUBTLE: another node may have taken over and written newer trims, which we must
+                // not delete. So make a no-op metadata write after the listing. If the listing
+                // includes that node's object, this write is fenced.
                 let nothing = ObjectId { run: self.run, sequence: 0 };
                 self.write(vec![Write::delete(record::object_key(nothing))])
                     .ok_or(AppendError::Closed)?;
@@ -190,7 +193,8 @@ impl Shared {
         let key = of.key(self.entropy.next_u64());
         let created = objects.create(&key, &[encode(trims)]);
         let outdated = std::mem::replace(old, vec![key]);
-        // After a lost answer it may be there or not: the next one is to replace both.
+        // After a lost response the new object may exist, so the next write must replace it and the
+        // old ones.
         if let Err(error) = created {
             old.extend(outdated);
             return Err(refused(&error));

@@ -1,5 +1,6 @@
-//! How the engine grows with its load: objects get larger while many are outstanding, and more are created at once.
-//! Owns both rules, and the note in the bucket that tells a recovery how many that were (docs/formats/object.md).
+//! Adapts uploads to the load: objects get larger while many are outstanding, and more are uploaded
+//! at once. This module also writes the note in the bucket that tells a recovery the concurrency
+//! limit (docs/formats/object.md).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,13 +12,14 @@ use thetis_types::thread;
 use super::gather::Due;
 use super::{Options, Queue, Shared};
 
-/// Objects that a run creates at once, at most, unless its note says more.
+/// The maximum concurrent uploads of a run, unless its note gives a higher limit.
 pub(crate) const CREATES_WITHOUT_NOTE: usize = 4;
 
-/// Objects double in size with every so many that are outstanding.
+/// The object size doubles each time this many more objects are outstanding.
 const OUTSTANDING_PER_DOUBLING: usize = 4;
 
-/// Bytes at which an object is full, while so many others are due or on their way to a commit.
+/// The size at which an object is full, given the number of `outstanding` objects that are due or
+/// in flight.
 fn object_bytes(options: &Options, outstanding: usize) -> u64 {
     let doublings = (outstanding / OUTSTANDING_PER_DOUBLING).min(32);
     let grown = options.object_bytes.saturating_mul(1 << doublings);
@@ -28,7 +30,7 @@ pub(crate) fn prefix() -> ObjectKey {
     ObjectKey::new("uploads").expect("one short segment")
 }
 
-/// The note that `run` creates up to `at_once` objects at once. It is empty.
+/// The key of the empty object which records that `run` uploads up to `at_once` objects at once.
 pub(crate) fn note_key(run: u64, at_once: u64) -> ObjectKey {
     ObjectKey::new(format!("uploads/{run:016x}-{at_once:x}.tht")).expect("two short segments")
 }
@@ -62,7 +64,7 @@ impl Shared {
         Due { linger: self.options.linger, bytes, is_uploading: queue.in_flight() > 0 }
     }
 
-    /// Starts one more worker if each has an object, unless that is because a store is away.
+    /// Starts another worker if all are busy, unless the cause is an unavailable store.
     pub(crate) fn add_worker_if_busy(self: &Arc<Self>) {
         let number = {
             let mut queue = self.queue.lock();

@@ -1,5 +1,5 @@
-//! Reading all slices that metadata names and believing nothing: whether each is there and whole, and
-//! whether together they are what the head of each log says. Changes nothing, repairs nothing.
+//! Verifies the object log: reads every slice that metadata references, and checks that it is
+//! intact and that the slices match each log's head. Read-only.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,15 +28,16 @@ pub struct Report {
     pub logs: usize,
     /// Slices read.
     pub slices: usize,
-    /// Good entries, each as often as there are forms of it.
+    /// Intact entries. An entry counts once for each of its forms.
     pub entries: u64,
     /// Bytes of the slices.
     pub bytes: u64,
-    /// What is wrong, log by log. The file is an object's name; a missing one is a gap.
+    /// The problems found, log by log. `file` is an object's name. A missing object is reported as
+    /// a gap.
     pub findings: Vec<Finding>,
 }
 
-/// Why a verification could not be finished. What was found until then is lost.
+/// Why a verification could not finish. Its findings so far are discarded.
 #[derive(Debug, thiserror::Error)]
 pub enum VerifyError {
     /// Metadata cannot be read.
@@ -47,7 +48,7 @@ pub enum VerifyError {
     Unavailable(String),
 }
 
-/// Logs that metadata knows to be made of objects, discarded ones not counted.
+/// The number of object logs in metadata, excluding discarded ones.
 ///
 /// # Errors
 /// Metadata cannot be read.
@@ -55,11 +56,11 @@ pub fn logs(meta: &dyn MetaStore) -> Result<usize, OpenError> {
     Ok(living(meta)?.len())
 }
 
-/// Verifies the logs of `meta` against `objects`. An engine in use may move bytes meanwhile: verify
-/// what is closed. Tells `progress` after each log, with the number of all.
+/// Verifies the logs of `meta` against `objects`. Close the engine first, because a running engine
+/// may move data. Calls `progress` after each log, with the total number of logs.
 ///
 /// # Errors
-/// Metadata or the object store cannot be read: that says nothing of what is stored.
+/// Metadata or the object store cannot be read. This does not imply damage.
 pub fn verify(
     objects: Arc<dyn ObjectStore>,
     meta: &dyn MetaStore,
@@ -75,7 +76,7 @@ pub fn verify(
         let mut seen = BTreeSet::new();
         let mut pieces = Vec::new();
         for piece in index.pieces() {
-            // A piece may stand in the head and, since a moment, in a record too.
+            // A piece that was just moved to an index record may still be in the head too.
             if seen.insert((piece.object, piece.at)) && !is_gone(meta, log.id, &index, piece)? {
                 pieces.push(piece);
             }
@@ -95,11 +96,12 @@ fn living(meta: &dyn MetaStore) -> Result<Vec<Arc<LogState>>, OpenError> {
     Ok(logs)
 }
 
-/// Whether a piece is there by mistake: it is trimmed, or has another form and metadata says that its
-/// object was given back.
+/// Whether a piece is a stale index entry. That is so if it is trimmed, or if another form covers
+/// it and metadata says that its object was reclaimed.
 ///
-/// Index records can come late: one whose put had no answer and was sent again, after it was deleted; or the
-/// last one of an owner who is being replaced, whose commit fails. The collector finds and deletes them.
+/// An index record can arrive late: a resent put may land after the record was deleted, or an owner
+/// that is being replaced may write one and then fail to commit. The collector finds and deletes
+/// such records.
 fn is_gone(
     meta: &dyn MetaStore,
     log: LogId,
@@ -109,7 +111,7 @@ fn is_gone(
     if piece.range.end <= index.head.start {
         return Ok(true);
     }
-    // What a replaced owner merged late may call itself the newest form.
+    // A late merge by a former owner may appear to be the newest generation.
     let others = index.without(piece.object);
     let mut at = piece.range.start.max(index.head.start);
     while at < piece.range.end {
@@ -124,7 +126,7 @@ fn is_gone(
     Ok(matches!(object.state, ObjectState::Going | ObjectState::Abandoned))
 }
 
-/// Reads many slices, several at once: most of the time goes by waiting for the store.
+/// Reads slices concurrently, because most of the time is spent waiting for the store.
 fn verify_pieces(
     fetcher: &Fetcher,
     index: &Index,
@@ -195,7 +197,7 @@ fn verify_piece(
     Ok(())
 }
 
-/// Whether metadata names a slice for each offset, up to the head of the log.
+/// Checks that metadata has a slice for every offset up to the head of the log.
 fn verify_head(index: &Index, report: &mut Report) {
     let head = index.head.head;
     let mut find = |kind, range, why: &str| {

@@ -1,14 +1,15 @@
-//! From appends to commits: objects are made from what was gathered, several at a time, and
-//! committed in order. Owns the waits in between and trying again while a store is away; what is due
-//! is `gather`'s, how many objects are made at once `uploads`'s, what a commit writes `commit`'s.
+//! The write path. Workers build objects from gathered appends, upload several at a time, and
+//! commit them in order. This module has the waits between these steps and the retries while a
+//! store is unavailable. `gather` decides when an object is due, `uploads` how many are uploaded at
+//! once, and `commit` what a commit writes.
 //!
 //! ```text
 //!  take --> prepare --> create --> wait for the turn --> commit --> advance
-//!           (record)    (object)                         (metadata) (those who wait)
+//!           (record)    (object)                         (metadata) (waiters)
 //! ```
 //!
-//! No log is written to twice for one append: what was sent without an answer is found again, the
-//! object by its key and bytes, the heads by their tokens.
+//! An append is never written to a log twice. After a lost response, the writer recognises its
+//! object by key and content, and its head writes by their tokens.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -31,10 +32,10 @@ use super::resend::{self, Fate};
 use super::{Cached, Queue, Shared};
 use crate::{AppendError, FlushError, LogId, Position, Then};
 
-/// Bytes compared at a time when an object is looked at whose creation had no answer.
+/// Bytes compared at a time when verifying an object whose create request got no response.
 const COMPARED_BYTES: u64 = 8 << 20;
 
-/// How often a store that is away is asked again while the engine closes.
+/// The number of tries for an unavailable store while the engine closes.
 const CLOSING_TRIES_MAX: u32 = 5;
 
 impl Shared {
@@ -61,8 +62,8 @@ impl Shared {
         Ok(at)
     }
 
-    /// Makes and commits objects until the engine stops. An object is there, whole, before metadata
-    /// hears of it (invariant OBJECT-FIRST).
+    /// Uploads and commits objects until the engine stops. An object is stored completely before
+    /// any log's index references it (invariant OBJECT-FIRST).
     pub(crate) fn work(self: &Arc<Self>) {
         while let Some((turn, gather)) = self.next_gather() {
             if gather.is_full {
@@ -80,7 +81,7 @@ impl Shared {
         }
     }
 
-    /// Waits for what is due next; sleeps without an alarm while nothing waits.
+    /// Waits until the next object is due. Sleeps without a timeout while no append is pending.
     fn next_gather(&self) -> Option<(u64, Gather)> {
         let mut queue = self.queue.lock();
         loop {
@@ -93,11 +94,12 @@ impl Shared {
                 Next::Make(gather) => {
                     let turn = queue.taken;
                     queue.taken += 1;
-                    // Somebody else watches what came meanwhile.
+                    // Wake another worker to handle the appends that arrived meanwhile.
                     self.work.notify_one();
                     return Some((turn, gather));
                 }
-                // One of the workers looks again in time. The end of an upload may make that time earlier.
+                // One worker sleeps until the linger ends. A finished upload may move that deadline
+                // earlier.
                 Next::In(left) if queue.watched_until.is_none_or(|until| now + left < until) => {
                     let until = Some(now + left);
                     queue.watched_until = until;
@@ -149,11 +151,11 @@ impl Shared {
         }
     }
 
-    /// Writes the record of an object that is about to be created, and what became of earlier ones.
-    /// Returns its version; `Some(None)` when another object has its random name.
+    /// Writes the record of an object that is about to be created, with the pending updates for
+    /// earlier objects. Returns the record's version, or `Some(None)` if the random name is taken.
     ///
-    /// SUBTLE: the run's record comes last. Whoever finds an object that it counts, and no record of the
-    /// object, knows that there was one.
+    /// SUBTLE: the run record is written last. So if it counts an object that has no record, that
+    /// object's record existed and was deleted.
     pub(crate) fn prepare(
         &self,
         object: ObjectId,
@@ -174,8 +176,8 @@ impl Shared {
         })
     }
 
-    /// Creates an object, however long that takes. False: others' bytes are there. Notes whether a
-    /// try that had no answer `may_come_late`.
+    /// Creates an object, retrying without limit. Returns false if the key holds different bytes.
+    /// Sets `may_come_late` if a try got no response.
     pub(crate) fn create(
         &self,
         objects: &dyn ObjectStore,
@@ -190,7 +192,8 @@ impl Shared {
                 Err(error) => error,
             };
             *may_come_late |= matches!(error, ObjectError::Unknown { .. });
-            // Bytes may be there from a try whose answer was lost: ours are adopted.
+            // A try whose response was lost may have succeeded. Adopt the object if its bytes are
+            // ours.
             if matches!(error, ObjectError::Exists { .. } | ObjectError::Unknown { .. }) {
                 match is_there(objects, key, parts) {
                     Ok(Some(is_ours)) => {
@@ -218,7 +221,8 @@ impl Shared {
         queue.stopped.is_none()
     }
 
-    /// Notes which logs name an object; written along with the next one, or by the collector.
+    /// Queues the update that records which logs reference an object. It is written with the next
+    /// object's record, or by the collector.
     pub(crate) fn settle(&self, object: ObjectId, version: Version, record: ObjectRecord) {
         let logs = record.logs.clone();
         let named = ObjectRecord { state: ObjectState::Named, ..record };
@@ -240,7 +244,7 @@ impl Shared {
         self.with_token(put.only_if(Condition::Version(version)))
     }
 
-    /// Everything of `gather` has had its turn: those who wait are told.
+    /// Marks the commit of `gather` as finished and notifies its waiters.
     fn advance(&self, gather: Gather) {
         let ends = gather.slices.iter().filter_map(|(log, slice)| {
             let end = slice.entries.last()?.range().end;
@@ -271,7 +275,8 @@ impl Shared {
         }
     }
 
-    /// Runs what waited for positions that had their turn, one thread at a time, in order.
+    /// Runs the callbacks for positions whose commit has finished, in order and on one thread at a
+    /// time.
     fn tell<'a>(&'a self, mut queue: MutexGuard<'a, Queue>) {
         if queue.is_telling {
             return;
@@ -292,7 +297,7 @@ impl Shared {
                     Some(stopped) if at > past => Err(stopped.clone()),
                     _ => Ok(()),
                 };
-                // A panic of one would leave the others untold.
+                // A panic in one callback must not prevent the others from running.
                 if catch_unwind(AssertUnwindSafe(|| then(result))).is_err() {
                     tracing::error!("a callback panicked; the engine goes on");
                 }
@@ -302,7 +307,7 @@ impl Shared {
         queue.is_telling = false;
     }
 
-    /// Blocks until everything up to `at` had its turn.
+    /// Blocks until the commits up to `at` have finished, successfully or not.
     pub(crate) fn await_turn_of(&self, at: Position) -> Result<(), FlushError> {
         if self.is_past(at) {
             return Ok(());
@@ -317,7 +322,7 @@ impl Shared {
         }
     }
 
-    /// Runs `then` once everything up to `at` had its turn, or will have none.
+    /// Runs `then` once the commits up to `at` have finished, or the engine has stopped.
     pub(crate) fn call_after(&self, at: Position, then: Then) {
         let mut queue = self.queue.lock();
         queue.calls.push((at, then));
@@ -326,20 +331,20 @@ impl Shared {
         }
     }
 
-    /// Whether everything up to `at` had its turn. Takes no lock.
+    /// Whether the commits up to `at` have finished. Takes no lock.
     pub(crate) fn is_past(&self, at: Position) -> bool {
         self.past.load(Ordering::Acquire) >= at.0
     }
 
-    /// Whether an append is safe at `level` by being in memory. Where too much waits there, nothing
-    /// is: so that whoever bounds what is in flight bounds this.
+    /// Whether being in memory makes an append safe at `level`. False while too many bytes are
+    /// uncommitted, so that the caller's limit on appends in flight also bounds this memory.
     pub(crate) fn is_held(&self, level: Durability) -> bool {
         level == Durability::Memory
             && self.held_bytes.load(Ordering::Relaxed) <= self.options.tail_bytes_max
     }
 
-    /// Writes metadata, however long that takes; `None` when the engine stops. It does where another node of the
-    /// cluster has taken over: nothing of this one counts any more.
+    /// Writes metadata, retrying without limit. Returns `None` when the engine stops. The engine
+    /// stops if another node has taken over, because this node's writes are then fenced.
     pub(crate) fn write(&self, writes: Vec<Write>) -> Option<Vec<Fate>> {
         let bytes = writes.iter().map(|write| match &write.change {
             Change::Put { value, .. } => write.key.as_bytes().len() + value.len(),
@@ -365,13 +370,13 @@ impl Shared {
         write.with_token(self.entropy.next_u64() | 1)
     }
 
-    /// A store did not answer: waits, longer each time. False when the engine stops, or closes and
-    /// has waited long enough.
+    /// Backs off exponentially after a store has failed. Returns false if the engine has stopped,
+    /// or is closing and has used up its tries.
     pub(crate) fn pause(&self, tries: &mut u32, error: &dyn std::fmt::Display) -> bool {
         self.pause_until(tries, error, true)
     }
 
-    /// The same for an error that perhaps never `passes` by itself.
+    /// Like `pause`. `passes` says whether the error is transient.
     fn pause_until(&self, tries: &mut u32, error: &dyn std::fmt::Display, passes: bool) -> bool {
         let options = &self.options;
         let factor = 1_u32 << (*tries).min(16);
@@ -401,7 +406,7 @@ impl Shared {
         self.queue.lock().away = None;
     }
 
-    /// Nothing more is made safe.
+    /// Stops the engine: no further append becomes safe.
     pub(crate) fn stop<'a>(&'a self, mut queue: MutexGuard<'a, Queue>, why: FlushError) {
         queue.stopped.get_or_insert(why);
         for waiting in [&self.work, &self.turn, &self.progress, &self.retry] {

@@ -1,5 +1,5 @@
-//! Readahead: who goes on where a read ended, and what to fetch for them meanwhile, also of the pieces that follow. Decides
-//! what, not how: that is handed in.
+//! Readahead: detects sequential readers and chooses the ranges to prefetch, including those in
+//! later pieces. The caller supplies the function that fetches.
 
 use std::cmp::Ordering as Order;
 use std::hash::BuildHasher as _;
@@ -17,26 +17,28 @@ use super::{Later, REQUEST_BYTES_MAX};
 use crate::LogId;
 use crate::object::piece::Piece;
 
-/// Threads that fetch ahead, for all readers together. They start when they are needed.
+/// Maximum prefetch threads, shared by all readers. They start on demand.
 const THREADS_MAX: usize = 16;
-/// Requests that wait for them. What does not fit is fetched when it is read.
+/// Maximum queued prefetch jobs. A range that does not fit in the queue is fetched when it is read.
 const JOBS_MAX: usize = 64;
-/// Pieces that one reader has ahead of it, however small they are.
+/// Maximum pieces prefetched for one reader, however small they are.
 const PIECES_MAX: usize = THREADS_MAX;
-/// Readers that are remembered; a newer one may take the place of an older.
+/// The number of readers tracked. A new reader may replace an older one.
 const TRAILS: usize = 512;
-/// Bytes fetched ahead of a reader: at first, and after it has gone on for a while.
+/// The initial and the maximum size of a reader's prefetch window, in bytes.
 const WINDOW_MIN: u64 = 256 << 10;
 const WINDOW_MAX: u64 = 64 << 20;
-/// In between, the window is so many times what the reader has read. That bounds what is fetched in vain.
+/// Between those limits, the window is this multiple of the bytes read so far. That bounds wasted
+/// prefetching.
 const WINDOW_PER_BYTE_READ: u64 = 4;
-/// So many reads in a row are a reader who goes on. Two may be one who sees whether more fits.
+/// This many consecutive reads mark a sequential reader. Two are not enough: a caller may only be
+/// checking whether more data fits.
 const READS_MIN: u32 = 3;
 
-/// A part of a piece that somebody will soon want.
+/// A range to prefetch.
 pub(super) struct Job {
     pub(super) piece: Piece,
-    /// Among its frames. A block belongs to the job that has its last byte.
+    /// A byte range within the piece's frames. A block belongs to the job that has its last byte.
     pub(super) bytes: Range<u64>,
 }
 
@@ -49,26 +51,28 @@ pub(super) struct Read<'a> {
     pub(super) fetched_bytes: u64,
 }
 
-/// Where a read ended.
+/// The state of one sequential reader, found by the offset at which its last read ended.
 #[derive(Clone, Copy)]
 pub(super) struct Trail {
     log: LogId,
     next: Offset,
-    /// Reads in a row so far, and their bytes.
+    /// The number of consecutive reads so far, and their bytes.
     reads: u32,
     bytes: u64,
-    /// What this reader, and all readers, have read lately.
+    /// Bytes read recently by this reader, and by all readers.
     own_bytes: u64,
     all_bytes: u64,
     /// [`Ahead::read_bytes`] at its last read.
     seen_bytes: u64,
-    /// Up to where everything was asked for: the end of a piece, and bytes of its frames.
+    /// How far prefetching was requested: the end offset of a piece, and a byte count within its
+    /// frames.
     asked: (Offset, u64),
 }
 
 impl Trail {
-    /// Counts a read, after which all readers have had `read_bytes`. Returns the reader's share of `room`: what is fetched
-    /// for it must stay in the cache while the others read too.
+    /// Counts a read of `bytes`; `read_bytes` is the new total of all readers. Returns this
+    /// reader's share of `room`, so that its prefetched blocks stay cached while the others read
+    /// too.
     fn share(&mut self, bytes: u64, read_bytes: u64, room: u64) -> u64 {
         self.own_bytes += bytes;
         self.all_bytes += read_bytes.saturating_sub(self.seen_bytes).max(bytes);
@@ -93,7 +97,7 @@ struct Work {
 pub(super) struct Ahead {
     trails: Box<[Mutex<Option<Trail>>]>,
     hasher: FixedHasher,
-    /// Bytes that all readers have got so far.
+    /// Total bytes returned to all readers.
     read_bytes: AtomicU64,
     jobs: SyncSender<Job>,
     work: Arc<Work>,
@@ -124,12 +128,13 @@ impl Ahead {
         &self.trails[usize::try_from(hash % TRAILS as u64).expect("a small number")]
     }
 
-    /// The trail of a read that ended at `from`, if there was one.
+    /// The state of the reader whose last read ended at `from`, if there is one.
     pub(super) fn follow(&self, log: LogId, from: Offset) -> Option<Trail> {
         self.trail(log, from).lock().filter(|trail| (trail.log, trail.next) == (log, from))
     }
 
-    /// Fetches ahead for who goes on, as the trail says; for who began with the piece, within that. `room` is for all readers.
+    /// Records a read and starts prefetching. A sequential reader is prefetched across pieces; a
+    /// reader that began at the start of a piece, only within that piece. All readers share `room`.
     pub(super) fn leave<'a>(
         &self,
         read: &Read<'a>,
@@ -162,7 +167,7 @@ impl Ahead {
         *self.trail(trail.log, trail.next).lock() = Some(trail);
     }
 
-    /// Asks for what lacks of the `window` bytes behind `read`.
+    /// Requests the part of the `window` bytes after `read` that was not requested yet.
     fn ask<'a>(&self, read: &Read<'a>, trail: &mut Trail, window: u64, later: Later<'a>) {
         let step = (window / 2).clamp(WINDOW_MIN / 2, REQUEST_BYTES_MAX);
         let (mut room, mut from) = (window, read.fetched_bytes);
@@ -176,7 +181,7 @@ impl Ahead {
             room = room.saturating_sub(asked - from);
             while asked < piece.frames_bytes {
                 let left = piece.frames_bytes - asked;
-                // A short rest is not worth a request.
+                // Include a short remainder, which is not worth its own request.
                 let bytes = if left <= step + step / 4 { left } else { step };
                 if bytes > room
                     || !self.send(Job { piece: piece.clone(), bytes: asked..asked + bytes })
@@ -191,7 +196,7 @@ impl Ahead {
         }
     }
 
-    /// False if too many jobs wait.
+    /// Queues a job. Returns false if the queue is full.
     fn send(&self, job: Job) -> bool {
         let unfinished = self.work.unfinished.fetch_add(1, Ordering::Relaxed) + 1;
         if self.jobs.try_send(job).is_err() {
@@ -207,7 +212,7 @@ impl Ahead {
                 (work.fetch)(&job);
                 work.unfinished.fetch_sub(1, Ordering::Relaxed);
             };
-            // Without it reads are slower, not wrong.
+            // If the thread cannot be started, reads are only slower.
             let _ = thread::Builder::new().name("object-ahead".into()).spawn(run);
         }
         true

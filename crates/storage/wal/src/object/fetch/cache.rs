@@ -1,9 +1,9 @@
-//! Blocks in memory, up to a number of bytes, and who is fetching one. Knows neither streams nor
-//! stores.
+//! A size-limited cache of blocks in memory, which also tracks the fetches in progress. It knows
+//! neither streams nor stores.
 //!
-//! What was asked for once leaves first; what was asked for again is kept, and gives way only when a
-//! quarter of the room is not enough for the rest. So who reads a long log once does not push out
-//! what many read.
+//! The cache is scan-resistant. Blocks that were used once are evicted first. Blocks that were used
+//! again are evicted only when new blocks occupy at most a quarter of the cache. So a single pass
+//! over a long log does not evict popular blocks.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -14,20 +14,20 @@ use thetis_types::sync::{Condvar, Mutex};
 use crate::object::format::index::Index;
 use crate::object::piece::ObjectId;
 
-/// Names a block: its object and first byte there.
+/// The key of a block: its object and its first byte there.
 pub(super) type Key = (ObjectId, u64);
 
-/// What is kept.
+/// A cached block.
 #[derive(Clone)]
 pub(super) enum Block {
     Frames(Bytes),
-    /// Decoded, with the bytes it had.
+    /// A decoded index, and its encoded size.
     Index(Arc<Index>, u32),
 }
 
 impl Block {
     fn bytes(&self) -> u64 {
-        /// What is held beside the bytes themselves.
+        /// The bookkeeping overhead of a block.
         const AROUND: u64 = 160;
         let bytes = match self {
             Block::Frames(bytes) => bytes.len() as u64,
@@ -40,7 +40,7 @@ impl Block {
 pub(super) struct Cache {
     bytes_max: u64,
     state: Mutex<State>,
-    /// Somebody has ended fetching.
+    /// Notified when a fetch ends.
     fetched: Condvar,
 }
 
@@ -52,7 +52,7 @@ struct State {
     kept: Queue,
 }
 
-/// Blocks in the order in which they came.
+/// Blocks in insertion order.
 #[derive(Default)]
 struct Queue {
     keys: VecDeque<Key>,
@@ -61,22 +61,23 @@ struct Queue {
 
 struct Held {
     block: Block,
-    /// Asked for so often, up to [`USES_MAX`], since it came into its queue.
+    /// The number of uses since it entered its queue, at most [`USES_MAX`].
     uses: u8,
     is_kept: bool,
 }
 
 const USES_MAX: u8 = 3;
 
-/// The answer to a question for some blocks.
+/// The result of looking up a run of blocks.
 pub(super) enum Found<'a> {
-    /// The first of them.
+    /// The first block is cached.
     Held(Block),
-    /// The first few of them are not here, and the asker is to fetch them.
+    /// The first few blocks are not cached, and the caller must fetch them.
     Missing(Claim<'a>),
 }
 
-/// The right to fetch some blocks. Who wants the first of them waits until it is dropped.
+/// The exclusive right to fetch some blocks. A lookup that starts at one of them waits until this
+/// is dropped.
 pub(super) struct Claim<'a> {
     cache: &'a Cache,
     keys: &'a [Key],
@@ -93,14 +94,15 @@ impl Cache {
         state.new.bytes + state.kept.bytes
     }
 
-    /// Bytes that may come in before a block that nobody has asked for leaves again.
+    /// Bytes that can be inserted before an unused new block is evicted.
     pub(super) fn room_for_new(&self) -> u64 {
         let kept_bytes = self.state.lock().kept.bytes;
         self.bytes_max.saturating_sub(kept_bytes).max(self.bytes_max / 4)
     }
 
-    /// The first block of `keys`, or the right to fetch it and those missing right behind it. Waits
-    /// while another fetches the first. `is_use`: the asker did not just have it.
+    /// Returns the first block of `keys`, or a claim on it and on the missing blocks directly after
+    /// it. Waits while another thread fetches the first block. `is_use` is false if the lookup
+    /// should not count as a use, as when the caller has just read the block.
     pub(super) fn find<'a>(&'a self, keys: &'a [Key], is_use: bool) -> Found<'a> {
         let mut state = self.state.lock();
         loop {
@@ -132,7 +134,7 @@ impl Cache {
         *state = State { fetching: std::mem::take(&mut state.fetching), ..State::default() };
     }
 
-    /// Forgets a block that turned out to be damaged: the store may give better bytes.
+    /// Evicts a damaged block, so that it is fetched from the store again.
     pub(super) fn forget(&self, key: &Key) {
         let mut state = self.state.lock();
         if let Some(held) = state.blocks.remove(key) {
@@ -177,7 +179,7 @@ impl State {
         }
     }
 
-    /// Looks at the oldest block of one queue: it goes, or it goes to the end of the kept ones.
+    /// Takes the oldest block of one queue, and evicts it or moves it to the end of the kept queue.
     fn make_room(&mut self, bytes_max: u64) {
         let is_kept = self.new.bytes <= bytes_max / 4;
         let queue = self.queue(is_kept);

@@ -1,9 +1,9 @@
-//! Parts of objects on a local disk, below the cache in memory: what was fetched once is not paid for
-//! again, also after a restart. Owns the directory and its room. Trusts nothing that it reads: whoever
-//! decodes the bytes checks them, and has a part forgotten that is damaged.
+//! A cache of object ranges on a local disk, below the memory cache. It avoids paying twice for a
+//! fetch, even across restarts. This module manages the directory and its size. It does not verify
+//! what it reads: the decoder checks the bytes and evicts a damaged part.
 //!
-//! A part is a file of exactly those bytes; its name says which (docs/formats/object.md). A disk that is
-//! full or fails turns the cache off until the next start, and nothing else.
+//! Each part is a file with exactly the cached bytes, and its name gives the range
+//! (docs/formats/object.md). A full or failing disk only disables the cache until the next start.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -30,19 +30,20 @@ const SUFFIX: &str = ".part";
 /// Where parts of objects are kept on a local disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskCache {
-    /// A directory for this alone: files in it come and go. It is made when it is not there.
+    /// A dedicated directory, in which the cache creates and deletes files. It is created if it
+    /// does not exist.
     pub directory: PathBuf,
-    /// Bytes of its files.
+    /// The maximum total size of its files.
     pub bytes_max: u64,
 }
 
-/// The first byte of a part, and its object.
+/// The object of a part, and its first byte there.
 type Place = (ObjectId, u64);
 
 pub(super) struct Disk {
     settings: DiskCache,
     state: Mutex<State>,
-    /// Why nothing is read or written any more.
+    /// The error that disabled the cache.
     fault: OnceLock<String>,
     hits: AtomicU64,
     misses: AtomicU64,
@@ -51,7 +52,7 @@ pub(super) struct Disk {
 #[derive(Default)]
 struct State {
     parts: BTreeMap<Place, Part>,
-    /// By when they were last read.
+    /// The parts, ordered by their last read.
     order: BTreeMap<u64, Place>,
     last_read: u64,
     bytes: u64,
@@ -64,7 +65,7 @@ struct Part {
 }
 
 impl Disk {
-    /// Goes on with what is in the directory.
+    /// Opens the cache with the parts that are already in the directory.
     pub(super) fn open(settings: DiskCache) -> Disk {
         let disk = Disk {
             settings,
@@ -77,7 +78,7 @@ impl Disk {
         disk
     }
 
-    /// Names what is there, and removes what was not written to its end.
+    /// Indexes the existing parts, and removes incomplete files.
     fn find_parts(&self) -> io::Result<()> {
         fs::create_dir_all(&self.settings.directory)?;
         let mut found: Vec<(SystemTime, Place, u64)> = Vec::new();
@@ -100,7 +101,7 @@ impl Disk {
         self.make_room(&mut state)
     }
 
-    /// How far the object is here from byte `at` on; `at` itself when it is not.
+    /// The end of the cached range that contains byte `at`; `at` itself if there is none.
     pub(super) fn end(&self, (object, at): Place) -> u64 {
         if self.is_off() {
             return at;
@@ -122,7 +123,7 @@ impl Disk {
                 .and_then(|file| file.read_exact_at(&mut bytes, range.start - place.1));
             match read {
                 Ok(()) => return Some(Bytes::from(bytes)),
-                // Somebody removed it, or cut it off.
+                // The file was removed or truncated.
                 Err(error) if matches!(error.kind(), NotFound | UnexpectedEof) => {
                     self.forget(place);
                 }
@@ -135,8 +136,8 @@ impl Disk {
         bytes
     }
 
-    /// Keeps bytes of an object that were just fetched. Writes them on the caller's time, which waited
-    /// for the store: into the system's cache, not to the medium.
+    /// Caches bytes that were just fetched. Writes synchronously, which is cheap next to the fetch
+    /// because the file is not flushed.
     pub(super) fn keep(&self, place: Place, bytes: &Bytes) {
         let length = bytes.len() as u64;
         if self.is_off() || length > self.settings.bytes_max {
@@ -152,7 +153,7 @@ impl Disk {
             self.make_room(&mut state)
         });
         if kept.is_err() {
-            // What was written of it takes room as well.
+            // A partly written file still takes space.
             let _ = remove(path);
         }
         self.note(kept);
@@ -191,8 +192,8 @@ impl Disk {
         self.fault.get().is_some()
     }
 
-    /// Turns the cache off at the first error, and says so. A full disk gets its room back: others
-    /// write there what is needed.
+    /// Disables the cache at the first error, and logs that. If the disk is full, also deletes the
+    /// cached files, because other data on the disk needs the space.
     fn note(&self, done: io::Result<()>) {
         let Err(error) = done else { return };
         if self.fault.set(error.to_string()).is_err() {
@@ -208,7 +209,7 @@ impl Disk {
         }
     }
 
-    /// Removes what was not read for longest.
+    /// Evicts the least recently read parts until the cache is within its limits.
     fn make_room(&self, state: &mut State) -> io::Result<()> {
         while state.bytes > self.settings.bytes_max || state.parts.len() > FILES_MAX {
             let (_, place) = state.order.first_key_value().expect("what has bytes has parts");
@@ -234,7 +235,7 @@ impl State {
         self.bytes += (end - place.1).next_multiple_of(UNIT);
     }
 
-    /// Returns where it ended.
+    /// Removes a part and returns its end.
     fn remove(&mut self, place: Place) -> Option<u64> {
         let part = self.parts.remove(&place)?;
         self.order.remove(&part.read);
@@ -242,7 +243,7 @@ impl State {
         Some(part.end)
     }
 
-    /// The part that holds a byte, which was read now, and where it ends.
+    /// Marks the part that holds byte `at` as just read, and returns its place and its end.
     fn touch(&mut self, (object, at): Place) -> Option<(Place, u64)> {
         let (place, part) = self.parts.range_mut((object, 0)..=(object, at)).next_back()?;
         if part.end <= at {
@@ -256,7 +257,7 @@ impl State {
     }
 }
 
-/// What a file's name says: the place of its first byte, and where it ends.
+/// Parses a file name into the part's place and end.
 fn parse(name: &str) -> Option<(Place, u64)> {
     let mut numbers = name.strip_suffix(SUFFIX)?.split('-').map(|hex| u64::from_str_radix(hex, 16));
     let mut next = || numbers.next()?.ok();

@@ -1,5 +1,4 @@
-//! Parts of objects from the store: how many are asked for at once, what that took, and what went
-//! wrong.
+//! Range reads from the object store, with a concurrency limit, request counting and error mapping.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,13 +15,13 @@ use crate::LogId;
 use crate::object::piece::ObjectId;
 use crate::object::spending::Ledger;
 
-/// Requests under way at once. Whoever reads more waits here, so that those who write find the
-/// store's connections free.
+/// Maximum concurrent reads. Further readers wait, so that connections to the store stay free for
+/// writers.
 const REQUESTS_MAX: usize = 32;
 
 pub(super) struct Source {
     objects: Arc<dyn ObjectStore>,
-    /// Where it is put down for whom something was read.
+    /// Counts the reads of each log.
     ledger: Arc<Ledger>,
     under_way: Mutex<usize>,
     ended: Condvar,

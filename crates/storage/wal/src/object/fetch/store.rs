@@ -1,4 +1,4 @@
-//! The store with the cache in front of it: indexes, blocks, and a walk over the entries in them.
+//! The object store with its caches: reads indexes and blocks, and walks over their entries.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub(super) struct Store {
     misses: AtomicU64,
 }
 
-/// What a walk over entries goes over.
+/// The range that a walk over entries visits.
 pub(super) struct Walk<'a> {
     pub(super) index: &'a Index,
     /// Not empty, and within the slice.
@@ -40,11 +40,11 @@ pub(super) struct Walk<'a> {
     pub(super) until: Offset,
     /// Blocks before this one are worth fetching together.
     pub(super) enough: usize,
-    /// The reader has just been here.
+    /// This continues a read that ended at `from`.
     pub(super) goes_on: bool,
 }
 
-/// What is done with an entry, whose payload lies in the block; says whether to go on.
+/// The callback for each entry, whose payload lies in the block. Returns whether to continue.
 type Visit<'a> = &'a mut dyn FnMut(&Frame, &Bytes) -> Result<bool, Flaw>;
 
 impl Store {
@@ -79,7 +79,7 @@ impl Store {
         }
     }
 
-    /// Visits the entries of a walk in order, until one visit says that it was the last.
+    /// Visits the entries of a walk in order, until `visit` returns false.
     pub(super) fn walk(&self, walk: &Walk<'_>, visit: Visit<'_>) -> Result<(), FetchError> {
         let Walk { index, mut from, until, enough, goes_on } = *walk;
         let mut number = index.block_of(from);
@@ -94,7 +94,8 @@ impl Store {
                     Err(flaw) => {
                         let place = index.place(number);
                         self.forget(place);
-                        // What was kept may have rotted here, or on its way: the store is asked once more.
+                        // The bytes may have been corrupted in the cache or in transit, so fetch
+                        // them once more.
                         if again.replace(number) == Some(number) {
                             return Err(FetchError::of(flaw, place));
                         }
@@ -128,7 +129,8 @@ impl Store {
         self.index_as_found(piece, self.find(&[index_place(piece)], true), SMALL_BYTES)
     }
 
-    /// An index that is missing is fetched, and the frames with it if both have at most `whole_max` bytes.
+    /// Returns the index from `found`, or fetches it. Fetches the frames too if both together have
+    /// at most `whole_max` bytes.
     fn index_as_found(
         &self,
         piece: &Piece,
@@ -151,7 +153,7 @@ impl Store {
         };
         let (index, frames) = fetched?;
         let index = Arc::new(index);
-        // First, so that whoever finds the index does not fetch them again.
+        // Cache the frames first, so that a reader that finds the index does not fetch them again.
         if let Some(frames) = frames {
             self.keep(&index, 0..index.blocks(), &frames, false);
         }
@@ -160,7 +162,7 @@ impl Store {
         Ok(index)
     }
 
-    /// Visits all entries of a piece in order. They are read for this alone and not kept.
+    /// Visits all entries of a piece in order, bypassing the caches.
     pub(super) fn pass(
         &self,
         piece: &Piece,
@@ -188,7 +190,7 @@ impl Store {
         Ok(())
     }
 
-    /// The first of `blocks`, at least; more when they were fetched with it.
+    /// Returns the first of `blocks`, and any others that were fetched with it.
     fn blocks(
         &self,
         index: &Index,
@@ -203,7 +205,7 @@ impl Store {
         }
     }
 
-    /// As [`Cache::find`], for a reader.
+    /// [`Cache::find`], counting hits and misses.
     fn find<'a>(&'a self, keys: &'a [Key], is_use: bool) -> Found<'a> {
         let found = self.cache.find(keys, is_use);
         match &found {
@@ -213,12 +215,13 @@ impl Store {
         found
     }
 
-    /// Bytes that all readers together may have ahead of them. The other half of the room is for what comes in unforeseen.
+    /// The prefetch budget of all readers together. The other half of the space is for blocks that
+    /// are fetched on demand.
     pub(super) fn room_ahead(&self) -> u64 {
         self.cache.room_for_new() / 2
     }
 
-    /// Fetches what a reader will want. What goes wrong here meets the reader there.
+    /// Prefetches a range. Errors are left to the actual read.
     pub(super) fn fetch_ahead(&self, job: &Job) {
         let Job { piece, bytes } = job;
         let whole_max = if *bytes == (0..piece.frames_bytes) { u64::MAX } else { SMALL_BYTES };
@@ -240,7 +243,8 @@ impl Store {
         }
     }
 
-    /// Fetches the claimed blocks, of which `first` is the first; or fewer, if those are on disk.
+    /// Fetches the claimed blocks, starting at `first`. If the disk cache has only the leading
+    /// ones, returns just those.
     fn fetch(
         &self,
         index: &Index,
@@ -258,7 +262,8 @@ impl Store {
         Ok(self.keep(index, first..until, &bytes, is_use))
     }
 
-    /// Keeps `blocks`, whose bytes these are, each by itself, so that one can go without the others.
+    /// Splits `bytes` into `blocks` and caches each in its own buffer, so that they can be evicted
+    /// separately.
     fn keep(&self, index: &Index, blocks: Range<usize>, bytes: &Bytes, is_use: bool) -> Vec<Bytes> {
         let (first, is_one) = (blocks.start, blocks.len() == 1);
         let keep = |number| {
@@ -270,7 +275,7 @@ impl Store {
         blocks.map(keep).collect()
     }
 
-    /// Bytes of an object, from the disk or, and then also to the disk, from the store.
+    /// Reads from the disk cache. On a miss, reads from the store and fills the disk cache.
     fn read(&self, log: LogId, object: ObjectId, range: Range<u64>) -> Result<Bytes, FetchError> {
         let Some(disk) = &self.disk else { return self.source.read(log, object, range) };
         if let Some(bytes) = disk.read(object, range.clone()) {
@@ -281,7 +286,7 @@ impl Store {
         Ok(bytes)
     }
 
-    /// Forgets what turned out to be damaged: the store may give better bytes.
+    /// Evicts damaged bytes from both caches, so that they are fetched from the store again.
     fn forget(&self, place: Key) {
         self.cache.forget(&place);
         if let Some(disk) = &self.disk {
@@ -316,20 +321,20 @@ fn within(index: &Index, first: usize, number: usize) -> Range<usize> {
     mem(index.bytes(first..number))..mem(index.bytes(first..number + 1))
 }
 
-/// Names of the first of `blocks`, as many as are asked for at once.
+/// The cache keys of as many leading `blocks` as fit in one request.
 fn keys(index: &Index, blocks: Range<usize>) -> Vec<Key> {
     let end = index.within(blocks.start, REQUEST_BYTES_MAX).clamp(blocks.start + 1, blocks.end);
     (blocks.start..end).map(|block| index.place(block)).collect()
 }
 
-/// Two pieces contradict each other.
+/// The error for two pieces that disagree about the same bytes.
 fn confused((object, at): Key) -> FetchError {
     let why = "one piece has frames where another has its index".to_owned();
     FetchError::Damaged { object, at, why }
 }
 
-/// Visits the entries of a block that overlap `[from, until)` and moves `from` behind them; says
-/// whether to go on.
+/// Visits the entries of a block that overlap `[from, until)`, and advances `from` past them.
+/// Returns whether to continue.
 fn visit_block(
     index: &Index,
     number: usize,

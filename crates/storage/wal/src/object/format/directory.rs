@@ -1,4 +1,4 @@
-//! The end of an object: what slices it has, whose they are, and whose the object is itself.
+//! The directory at the end of an object: its slices, their logs, and the object's own id.
 
 use bytes::{Buf, BufMut};
 use thetis_types::limits::OFFSET_MAX;
@@ -17,7 +17,7 @@ pub(crate) const TRAILER: usize = 48;
 const FIXED: usize = 100;
 const EPOCH: usize = 12;
 
-/// A slice as the object itself names it.
+/// A slice as listed in the object's directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Listed {
     pub(crate) log: LogId,
@@ -25,15 +25,15 @@ pub(crate) struct Listed {
     pub(crate) piece: Piece,
 }
 
-/// What an object says of itself.
+/// The decoded directory of an object.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Directory {
     pub(crate) object: ObjectId,
-    /// In the order of their places.
+    /// In the order of their byte positions.
     pub(crate) slices: Vec<Listed>,
 }
 
-/// Ends an object, whose directory begins at byte `at`.
+/// Writes the directory and the trailer of an object. The directory begins at byte `at`.
 pub(crate) fn encode(object: ObjectId, at: u64, slices: &[Listed], out: &mut Vec<u8>) {
     for slice in slices {
         encode_slice(slice, out);
@@ -73,10 +73,11 @@ fn encode_slice(Listed { log, stream, piece }: &Listed, out: &mut Vec<u8>) {
 }
 
 impl Directory {
-    /// Decodes the directory of an object of `object_bytes` bytes, of which `bytes` are the last.
+    /// Decodes the directory from `bytes`, the tail of an object that has `object_bytes` bytes in
+    /// all.
     ///
     /// # Errors
-    /// `Incomplete` when the directory begins earlier.
+    /// `Incomplete` if the directory begins before `bytes`.
     pub(crate) fn decode(bytes: &[u8], object_bytes: u64) -> Result<Directory, Flaw> {
         let Some((before, mut trailer)) =
             bytes.split_last_chunk::<TRAILER>().map(|(a, b)| (a, &b[..]))
@@ -128,12 +129,13 @@ impl Directory {
     }
 }
 
-/// First byte behind a slice and its index.
+/// The first byte after a slice and its index.
 fn end_of(piece: &Piece) -> Option<u64> {
     piece.at.checked_add(piece.frames_bytes)?.checked_add(piece.index_bytes.into())
 }
 
-/// Takes a slice off the directory, if it is one that lies between the bytes `from` and `until`.
+/// Decodes the next slice of the directory, if it is valid and lies between the bytes `from` and
+/// `until`.
 fn take_slice(bytes: &mut &[u8], object: ObjectId, from: u64, until: u64) -> Option<Listed> {
     let mut fixed = bytes.split_off(..FIXED)?;
     let (log, stream) = (LogId(fixed.get_u64_le()), StreamId(fixed.get_u64_le()));

@@ -1,4 +1,4 @@
-//! Frames: an entry in an object, with no more in front of it than its place does not say.
+//! A frame is an entry in an object. Its header omits the fields that follow from its position.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use thetis_types::limits::{ENTRY_BYTES_MAX, ENTRY_RECORDS_MAX};
@@ -13,14 +13,14 @@ use crate::object::piece::ObjectId;
 pub(crate) const HEADER_MAX: usize = FIXED + 4 * VARINT_MAX + 8;
 /// Checksums and shape.
 const FIXED: usize = 9;
-/// What the checksum covers beside the header.
+/// Bytes of the implicit fields that the checksum covers in addition to the header.
 const PLACE: usize = 52;
 
 const FORMAT_BITS: u8 = 0x0f;
 const HAS_RECORD_COUNT: u8 = 0x10;
 const HAS_ATTEMPT: u8 = 0x20;
 
-/// What a frame does not hold, but its checksum covers.
+/// The fields that a frame does not store, but that its checksum covers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Place {
     pub(crate) object: ObjectId,
@@ -53,8 +53,8 @@ impl Place {
     }
 }
 
-/// Writes what comes before the payload of `entry`, which is to stand at byte `at` of the object.
-/// `time` is the timestamp of the frame before it in the block.
+/// Writes the frame header of `entry`, which will start at byte `at` of the object. `time` is the
+/// timestamp of the previous frame in the block.
 pub(crate) fn encode(
     entry: &StoredEntry,
     object: ObjectId,
@@ -127,15 +127,15 @@ impl Frame {
     }
 }
 
-/// What a header says, whether it is true or not.
+/// A parsed header that is not verified yet.
 struct Header {
     shape: u8,
     payload_bytes: u32,
     payload_crc: u32,
     record_count: u32,
-    /// Less that of the frame before.
+    /// The timestamp, as a difference from the previous frame's.
     time: i64,
-    /// How far `since` is behind the base offset, and the nonce.
+    /// The base offset minus `since`, and the nonce.
     attempt: Option<(u64, u64)>,
     length: usize,
 }
@@ -173,15 +173,15 @@ impl Header {
     }
 }
 
-/// The frames of a block that end behind `from`. After an error there is nothing more.
+/// Iterates over the frames of a block that end after `from`. Stops after the first error.
 ///
-/// Those before are walked over without a look at their checksums: if they led astray, the next
-/// checksum, which covers where they led, would not fit.
+/// Earlier frames are skipped without verifying their checksums. If one is corrupt, the next
+/// verified checksum fails, because it covers the position that the skipping computed.
 pub(crate) struct Frames<'a> {
     pub(crate) block: &'a [u8],
     /// First byte not walked over, in the block.
     pub(crate) at: usize,
-    /// Where the next frame stands. Its epoch is looked up.
+    /// The position of the next frame. Its epoch is looked up when the frame is verified.
     pub(crate) place: Place,
     pub(crate) from: Offset,
     /// The offset at which the block ends.
@@ -191,12 +191,12 @@ pub(crate) struct Frames<'a> {
 }
 
 impl Frames<'_> {
-    /// Goes one frame on; returns it unless it ends before `from`.
+    /// Advances by one frame, and returns it if it ends after `from`.
     fn step(&mut self) -> Result<Option<Frame>, Flaw> {
         let at = self.place.at;
         let bytes = &self.block[self.at..];
         let header = match Header::parse(bytes) {
-            // The block is whole: what reaches beyond it is wrong.
+            // We have the whole block, so a header that extends past it is corrupt.
             Err(Flaw::Incomplete { .. }) => return corrupt(at, "a frame outgrows its block"),
             Err(Flaw::Corrupt { why, .. }) => return corrupt(at, why),
             parsed => parsed?,
@@ -219,7 +219,7 @@ impl Frames<'_> {
         Ok(frame)
     }
 
-    /// The frame at the current place, if `header` was written for it.
+    /// Verifies `header` against the current position, and returns the frame.
     fn check(&mut self, header: &Header) -> Result<Frame, Flaw> {
         let place = &mut self.place;
         let begun = self.epochs.partition_point(|(_, first)| *first <= place.offset);

@@ -1,4 +1,4 @@
-//! The sparse index of a slice: where its blocks begin, and what is in them as a whole.
+//! The sparse index of a slice: the position and a summary of each block.
 
 use std::ops::Range;
 
@@ -23,7 +23,7 @@ pub(crate) struct Row {
     pub(crate) version: HeadVersion,
     /// Its first byte, from the beginning of the slice.
     pub(crate) at: u64,
-    /// Bytes of payload of the slice before it.
+    /// Payload bytes of the slice before this block.
     pub(crate) payload_before: u64,
     /// Largest timestamp of its entries.
     pub(crate) max_timestamp: i64,
@@ -32,7 +32,7 @@ pub(crate) struct Row {
 /// The index of one slice, with what is needed to decode its frames.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Index {
-    /// Whose slice it is.
+    /// The log that owns the slice.
     pub(crate) log: LogId,
     object: ObjectId,
     /// First byte of the slice in the object.
@@ -59,7 +59,8 @@ impl Index {
     /// Decodes the index of `piece`.
     ///
     /// # Errors
-    /// `Incomplete` when the piece says that it has more bytes; `Corrupt` when it is another's.
+    /// `Incomplete` if the piece gives a larger size; `Corrupt` if the index does not match the
+    /// piece.
     pub(crate) fn decode(mut bytes: &[u8], piece: &Piece) -> Result<Index, Flaw> {
         let place = piece.at + piece.frames_bytes;
         let missing = u64::from(piece.index_bytes).saturating_sub(bytes.len() as u64);
@@ -111,17 +112,17 @@ impl Index {
         self.rows.len() - 1
     }
 
-    /// What is known of a block; of the one behind the last, where the slice ends.
+    /// The row of a block. The row after the last block gives the end of the slice.
     pub(crate) fn row(&self, block: usize) -> &Row {
         &self.rows[block]
     }
 
-    /// The object, and the first byte there of a block.
+    /// The object, and the block's first byte in it.
     pub(crate) fn place(&self, block: usize) -> (ObjectId, u64) {
         (self.object, self.at + self.rows[block].at)
     }
 
-    /// The block with the entry that holds `offset`; the one behind the last for the end.
+    /// The block whose entries contain `offset`. For the end offset, one past the last block.
     pub(crate) fn block_of(&self, offset: Offset) -> usize {
         self.rows.partition_point(|row| row.base <= offset).saturating_sub(1)
     }
@@ -131,17 +132,17 @@ impl Index {
         self.rows[blocks.end].at - self.rows[blocks.start].at
     }
 
-    /// The block before which all from `first` on have at most `bytes` bytes together.
+    /// The exclusive end of the longest run of blocks from `first` that fits in `bytes`.
     pub(crate) fn within(&self, first: usize, bytes: u64) -> usize {
         let end = self.rows[first].at.saturating_add(bytes);
         self.rows.partition_point(|row| row.at <= end) - 1
     }
 
-    /// The block before which there probably are `bytes` of payload from `from` on.
+    /// The estimated exclusive end of the blocks needed to read `bytes` of payload at `from`.
     pub(crate) fn block_after_payload(&self, from: Offset, bytes: u64) -> usize {
         let block = self.block_of(from);
         let (row, next) = (&self.rows[block], &self.rows[block + 1]);
-        // As if its records were of one size.
+        // Assume that all records in the block have the same size.
         let skipped = u128::from(next.payload_before - row.payload_before)
             * u128::from(from.since(row.base))
             / u128::from(next.base.since(row.base));
@@ -149,13 +150,14 @@ impl Index {
         self.rows.partition_point(|row| u128::from(row.payload_before) < end)
     }
 
-    /// The block before which there are `count` entries from the block of `from` on.
+    /// The exclusive end of the blocks that hold `count` entries, counted from the start of the
+    /// block of `from`.
     pub(crate) fn block_after_entries(&self, from: Offset, count: u64) -> usize {
         let end = self.rows[self.block_of(from)].version.0.saturating_add(count);
         self.rows.partition_point(|row| row.version.0 < end)
     }
 
-    /// The frames of `block`, whose bytes these are, that end behind `from`.
+    /// The frames of `block` that end after `from`. `bytes` is the content of the block.
     pub(crate) fn frames<'a>(&'a self, block: usize, bytes: &'a [u8], from: Offset) -> Frames<'a> {
         let row = &self.rows[block];
         let (object, at) = self.place(block);

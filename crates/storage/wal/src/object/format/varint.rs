@@ -1,10 +1,10 @@
-//! Numbers in as few bytes as they need, seven bits in each, lowest first.
+//! Variable-length integers: seven bits in each byte, lowest first.
 
 use bytes::BufMut;
 
 use super::{Flaw, corrupt};
 
-/// Bytes of the largest.
+/// The maximum length of a varint.
 pub(crate) const VARINT_MAX: usize = 10;
 
 pub(crate) fn put(out: &mut impl BufMut, mut value: u64) {
@@ -18,7 +18,7 @@ pub(crate) fn put(out: &mut impl BufMut, mut value: u64) {
 /// Takes one off the front of `bytes`.
 ///
 /// # Errors
-/// `Incomplete` when the bytes end before it does, `Corrupt` when it is none.
+/// `Incomplete` if the bytes end too early, `Corrupt` if the encoding is invalid.
 pub(crate) fn take(bytes: &mut &[u8]) -> Result<u64, Flaw> {
     let mut value = 0;
     for (index, byte) in bytes.iter().take(VARINT_MAX).enumerate() {
@@ -39,7 +39,7 @@ pub(crate) fn take(bytes: &mut &[u8]) -> Result<u64, Flaw> {
     }
 }
 
-/// A difference of either sign as a number that is small when the difference is.
+/// Zigzag encoding: maps signed values of small magnitude to small unsigned values.
 pub(crate) fn zigzag(value: i64) -> u64 {
     (value.cast_unsigned() << 1) ^ (value >> 63).cast_unsigned()
 }

@@ -1,4 +1,4 @@
-//! Laying out an object: entries come in, parts and pieces go out.
+//! Lays out entries as an object, and returns its parts and pieces.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use thetis_types::{Head, Offset, OffsetRange, StoredEntry, StreamId};
@@ -10,13 +10,13 @@ use super::{BLOCK_BYTES, MAGIC};
 use crate::LogId;
 use crate::object::piece::{ObjectId, Piece};
 
-/// Payloads up to so many bytes are copied behind their headers: a part of its own costs whoever
-/// sends it more.
+/// Payloads up to this size are copied after their headers, because sending a separate part costs
+/// more than the copy.
 const COPIED_MAX: usize = 4 << 10;
-/// Bytes of memory taken at once for headers and what is copied.
+/// The allocation size of the buffer for headers and copied payloads.
 const PART_BYTES: usize = 64 << 10;
 
-/// An object in the making. Slices come one after the other: begin, push, end.
+/// An object being built. For each slice, call `begin`, `push` and `end`.
 pub(crate) struct ObjectWriter {
     object: ObjectId,
     /// Finished parts and their bytes.
@@ -25,7 +25,7 @@ pub(crate) struct ObjectWriter {
     /// The part being written.
     open: BytesMut,
     slices: Vec<Listed>,
-    /// Of the last slice: its index, and the last timestamp of its last block.
+    /// The index rows of the current slice, and the last timestamp in its current block.
     rows: Vec<Row>,
     time: i64,
 }
@@ -50,8 +50,8 @@ impl ObjectWriter {
         self.parts_bytes + self.open.len() as u64
     }
 
-    /// The following entries are of `log`, the first of them at `start`, and the stream had
-    /// `bytes_before` before.
+    /// Starts a slice of `log` at the offset `start`. `bytes_before` is the stream's byte count
+    /// before it.
     pub(crate) fn begin(&mut self, log: LogId, stream: StreamId, start: Offset, bytes_before: u64) {
         let piece = Piece {
             log,

@@ -1,9 +1,9 @@
-//! Which slices of a log were committed, as far as the objects themselves can tell. Plain functions
-//! over plain values; who reads the objects and writes the result is `rebuild`'s affair.
+//! Decides from the objects alone which slices of a log were committed. Pure functions; `rebuild`
+//! reads the objects and writes the result.
 //!
-//! There may be more slices than committed ones: the sources of a merge, what an owner wrote who had
-//! been followed by another, and what was on its way when the machine was lost. Taking over the last of
-//! these harms nobody: whoever appended it was never told that it failed.
+//! The bucket may also hold other slices: the sources of a merge, the writes of a former owner
+//! after a takeover, and uploads that were in flight when the machine was lost. Adopting the last
+//! kind is harmless, because those appends were never reported as failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use thetis_types::{Epoch, Offset, OffsetRange};
 use crate::object::piece::{ObjectId, Piece};
 use crate::object::uploads::CREATES_WITHOUT_NOTE;
 
-/// What is there of each run.
+/// The objects found for each run.
 #[derive(Debug, Default)]
 pub(super) struct Present {
     /// The sequences of its objects.
@@ -21,10 +21,10 @@ pub(super) struct Present {
     at_once: BTreeMap<u64, u64>,
 }
 
-/// What is left of a log.
+/// The surviving slices of a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Chain {
-    /// Slices that go on where the one before ends, but for the gaps.
+    /// Contiguous slices, except at the gaps.
     pub(super) pieces: Vec<Piece>,
     /// Committed offsets that no object has any more.
     pub(super) gaps: Vec<OffsetRange>,
@@ -39,9 +39,10 @@ impl Present {
         self.sequences.entry(object.run).or_default().insert(object.sequence);
     }
 
-    /// Whether nothing behind a gap was committed: the object that is missing between `before` and
-    /// `next` was still on its way. Objects are committed in order, and only so many are made at once:
-    /// so a later one than those proves that the missing one was committed.
+    /// Whether the object missing between `before` and `next` may still have been in flight, so
+    /// that nothing after the gap counts as committed. Objects commit in order, and only a limited
+    /// number are uploaded at once. So an object beyond that limit proves that the missing one was
+    /// committed.
     fn was_on_its_way(&self, before: &Piece, next: &Piece) -> bool {
         let Some(run) = self.sequences.get(&next.object.run) else { return false };
         let is_same_run = before.object.run == next.object.run;
@@ -55,15 +56,16 @@ impl Present {
     }
 }
 
-/// Puts together what is left of a log whose offsets below `dead_below` were trimmed.
+/// Assembles the surviving slices of a log whose offsets below `dead_below` were trimmed.
 ///
-/// Where slices disagree, the one of the newest epoch is right: its owner had seen what was committed,
-/// and whoever wrote the other was refused. Of those that agree the longest is the fewest requests.
+/// Where slices conflict, the one with the newest epoch wins: its owner had seen what was
+/// committed, and the other writer was fenced. Among slices that agree, the longest wins, because
+/// it needs the fewest requests.
 pub(super) fn chain(mut slices: Vec<Piece>, dead_below: Offset, present: &Present) -> Chain {
     slices.retain(|piece| piece.range.end > dead_below);
     slices.sort_by_key(|piece| piece.range.start);
     let Some(first) = slices.first() else { return Chain::default() };
-    // With nothing before it, this is where the log began.
+    // If no bytes precede the slice, the log began here.
     let is_first = first.head.bytes == first.payload_bytes;
     let starts = first.range.start;
     let mut at = if is_first { starts } else { starts.min(dead_below) };

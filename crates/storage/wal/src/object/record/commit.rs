@@ -1,5 +1,5 @@
-//! The bytes of a commit record (docs/formats/object-index.md): the pieces of one object, one for each log. Every
-//! object has one, so its numbers take only the bytes that they need.
+//! The encoding of a commit record (docs/formats/object-index.md): the pieces of one object, one
+//! for each log. One is written for every object, so it uses varints.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use thetis_meta::VALUE_BYTES_MAX;
@@ -12,8 +12,8 @@ use crate::LogId;
 use crate::object::format::varint;
 use crate::object::piece::{ObjectId, Piece};
 
-/// The envelope of commit records. It is a newer schema of the index head, and the records lie among the heads: so a
-/// release that does not know them refuses to open, instead of overlooking acknowledged records.
+/// The envelope of commit records. It is a newer schema of the index head, stored among the heads.
+/// So an older release refuses to open, instead of overlooking acknowledged records.
 const COMMIT: RecordKind = RecordKind { kind: HEAD.kind, schema: 2 };
 
 /// Bytes of pieces after which a record ends and another one begins: some 20 000 logs.
