@@ -1,6 +1,6 @@
-//! Reading what a stream wrote before it moved here (docs/design/moves.md). Owns both ends of such a read: a read-only log
-//! that asks the leader of the earlier part's shard, and that leader's response. How the two reach each other is not known
-//! here.
+//! Reading what a stream wrote before it moved to this shard (docs/design/moves.md). This module
+//! has both sides: a read-only log that sends requests to the leader of the earlier part's shard,
+//! and that leader's handler. The caller provides the transport.
 
 mod wire;
 
@@ -21,20 +21,21 @@ const READ_BYTES_MAX: usize = 4 << 20;
 /// Headers of one response.
 const HEADERS_MAX: usize = 16_384;
 
-/// The way to the leaders of other shards.
+/// The transport to the leaders of other shards.
 pub trait ShardCalls: Send + Sync {
     /// What [`answer_earlier`] returns for `request` on the node that leads `shard`. Blocks.
     ///
     /// # Errors
-    /// The shard has no leader, or that did not respond.
+    /// The shard has no leader, or the leader did not respond.
     fn call(&self, shard: ShardId, request: &[u8]) -> std::io::Result<Vec<u8>>;
 }
 
 /// Set once the store is part of a cluster.
 pub(crate) type SharedCalls = Arc<OnceLock<Arc<dyn ShardCalls>>>;
 
-/// The response to a request for records of an earlier part, which `find` looks up. A loss is reported only if `is_leader`
-/// holds afterwards: readers may skip what is lost, and a former leader's files prove nothing.
+/// Handles a request for records of an earlier part, which `find` looks up. Reports a loss only if
+/// `is_leader` is still true after the read. Readers may skip lost records, and a former leader's
+/// files are no proof of a loss.
 pub fn answer_earlier(
     request: &[u8],
     find: impl FnOnce(StreamId) -> Option<Stream>,
@@ -57,7 +58,7 @@ pub fn answer_earlier(
 /// Decodes `bytes` as a request and as a response.
 ///
 /// # Panics
-/// If what is decoded does not read back.
+/// If a decoded value does not survive encoding and decoding again.
 #[doc(hidden)]
 pub fn fuzz_earlier(bytes: &[u8]) {
     if let Some(request) = Request::decode(bytes) {
@@ -76,7 +77,7 @@ fn answer(part: &Stream, request: Request) -> Result<Answer, ReadError> {
         let detail = "they are trimmed there, or their storage is away".to_owned();
         return Err(ReadError::Io { stream, offset: from, detail });
     }
-    // A forced election may have cost the part its last records.
+    // The part may have lost its last records in a forced election.
     if from >= end {
         return Err(ReadError::Missing { stream, offset: from, next: until });
     }
@@ -127,7 +128,7 @@ impl EarlierLog {
         ReadError::Io { stream: self.stream, offset, detail }
     }
 
-    /// What `take` makes of the response to a question.
+    /// Sends `question` and converts the response with `take`.
     fn ask<T>(
         &self,
         from: Offset,
@@ -215,7 +216,8 @@ impl Log for EarlierLog {
         self.find(from, until, Question::MaxTime)
     }
 
-    /// Without a response, the latest end that is possible: an earlier one would tell a consumer of a truncation.
+    /// If the request fails, returns the latest possible end. A consumer would take an earlier end
+    /// for a truncation.
     fn epoch_end(&self, epoch: Epoch, from: Offset, until: Offset) -> Option<(Epoch, Offset)> {
         match self.find(from, until, Question::EpochEnd { epoch }) {
             Ok(found) => found.map(|(end, at)| (u32::try_from(at).map_or(epoch, Epoch), end)),
@@ -249,9 +251,9 @@ impl Log for EarlierLog {
         }]
     }
 
-    /// Its shard reads the trim offset in the stream's record.
+    /// Does nothing: the part's shard reads the trim offset from the stream's record.
     fn trim(&self, _: Offset) {}
 
-    /// Its shard sees that the record does not name it any more.
+    /// Does nothing: the part's shard notices when the stream's record no longer lists it.
     fn discard(&self) {}
 }

@@ -1,5 +1,5 @@
-//! The WAL engines of a store, and what stands in for one that is not configured: a log that gives
-//! and takes nothing, and says why.
+//! The WAL engines of a store, and a placeholder log for an engine that is not configured. The
+//! placeholder fails reads and appends with an error that gives the remedy.
 
 use std::sync::Arc;
 
@@ -13,7 +13,8 @@ use crate::error::Refusal;
 /// The engines of a store. Each holds forms of segments; a segment has the same log number in all.
 #[derive(Clone)]
 pub struct Engines {
-    /// The journal of this node. A shard of a cluster may be served without it while that is empty.
+    /// The journal of this node. In a cluster, a shard whose journal is empty may be served without
+    /// it.
     pub journal: Option<Arc<dyn Wal>>,
     /// The journal in BookKeeper, where that is configured.
     pub bookkeeper: Option<Arc<dyn Wal>>,
@@ -50,13 +51,13 @@ impl Engines {
         }
     }
 
-    /// Those that are configured.
+    /// The configured engines.
     pub(crate) fn all(&self) -> impl Iterator<Item = (Home, &Arc<dyn Wal>)> {
         let homes = [Home::Journal, Home::BookKeeper, Home::Object].into_iter();
         homes.filter_map(|home| Some((home, self.get(home)?)))
     }
 
-    /// The log `log` of `stream` in an engine; a stand-in where that is not configured.
+    /// The log `log` of `stream` in an engine; a placeholder if that engine is not configured.
     pub(crate) fn log(&self, home: Home, log: LogId, stream: StreamId) -> Arc<dyn Log> {
         match self.get(home) {
             Some(engine) => engine.log(log, stream),
@@ -86,7 +87,7 @@ impl Engines {
     }
 }
 
-/// A log of the engine that is not there.
+/// A placeholder log for an engine that is not configured.
 struct Absent {
     home: Home,
     stream: StreamId,
@@ -155,7 +156,7 @@ impl Log for Absent {
         Vec::new()
     }
 
-    /// Told again at every open, from the record.
+    /// Does nothing: every open repeats the trim from the stream's record.
     fn trim(&self, _: Offset) {}
 
     /// As [`Log::trim`].

@@ -1,5 +1,4 @@
-//! Refusals and failures of the stream core. Each says of what kind it is and whether the thing
-//! happened.
+//! Errors of the stream core. Each has a kind and says whether the operation took effect.
 
 use thetis_meta::MetaError;
 use thetis_types::limits::{ENTRY_BYTES_MAX, ENTRY_RECORDS_MAX};
@@ -8,7 +7,7 @@ use thetis_types::{Epoch, ErrorKind, Offset, OffsetRange, Outcome, Profile, Stre
 use crate::materialize::Lag;
 use crate::record::{EARLIER_MAX, SEGMENTS_MAX};
 
-/// Why a stream did not take an append. It certainly did not happen.
+/// Why a stream refused an append. The append was certainly not committed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Refusal {
     /// The end of the stream is not where the caller expected it.
@@ -19,7 +18,7 @@ pub enum Refusal {
         /// Where the next record goes.
         actual: Offset,
     },
-    /// The session was taken over, released or has lapsed.
+    /// The session was taken over, was released or has expired.
     #[error("the session of {epoch} is fenced; the stream is at {current}: take a new session")]
     Fenced {
         /// Epoch of the caller's session.
@@ -42,13 +41,13 @@ pub enum Refusal {
     /// The stream is deleted.
     #[error("the stream is deleted")]
     Deleted,
-    /// An earlier append of this stream was caught in a failed flush.
+    /// A flush failed while an earlier append of this stream was in flight.
     #[error("the WAL failed under an earlier append; restart to recover the stream")]
     Broken,
-    /// A seal, a deletion, a takeover or a change of profile is on its way.
+    /// A seal, a deletion, a takeover or a change of profile is in progress.
     #[error("the stream is being sealed, deleted, taken over or moved; retry")]
     Paused,
-    /// The stream goes on in another shard.
+    /// The stream has moved to another shard.
     #[error("the stream has moved; look its leader up again")]
     Moved,
     /// The stream has moved too often since it was last drained.
@@ -146,7 +145,7 @@ impl Refusal {
     }
 }
 
-/// An append that has no receipt.
+/// A failed append.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum AppendError {
     /// The stream refused it.
@@ -165,8 +164,8 @@ pub enum AppendError {
         /// The reason.
         source: thetis_wal::AppendError,
     },
-    /// It is committed, but no object has it yet, as its profile promises. It is copied later; never
-    /// append it again.
+    /// The append is committed, but was not published in objects in time, as its profile requires.
+    /// It will be copied later; do not append it again.
     #[error(
         "{range} of {stream} is committed and safe, but was not published in objects in time (they \
          are behind by {lag}); it will be, so do not append it again"
@@ -179,7 +178,7 @@ pub enum AppendError {
         /// How far objects are behind.
         lag: Lag,
     },
-    /// The WAL took it and could not make it safe.
+    /// The WAL accepted the append but could not make it safe.
     #[error("an append to {stream} may or may not have been kept: {source}")]
     Unknown {
         /// The stream.
@@ -200,7 +199,7 @@ impl AppendError {
         }
     }
 
-    /// Whether it happened.
+    /// Whether the append was committed.
     #[must_use]
     pub fn outcome(&self) -> Outcome {
         match self {
@@ -214,7 +213,7 @@ impl AppendError {
 
 pub use thetis_wal::ReadError;
 
-/// Why nothing is told of where a record lives.
+/// Why a record's location cannot be reported.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ExplainError {
     /// It is not readable any more.
@@ -234,7 +233,7 @@ pub enum ExplainError {
     Record(#[from] StreamError),
 }
 
-/// An act on a stream other than append and read: create, trim, seal, delete, sessions, recovery.
+/// A failed operation other than append and read: create, trim, seal, delete, sessions, recovery.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum StreamError {
     /// No such stream, or it is deleted.
@@ -261,7 +260,7 @@ pub enum StreamError {
         /// The reason.
         why: Refusal,
     },
-    /// The metadata store did not do it, or its answer was lost.
+    /// The metadata write failed, or its response was lost.
     #[error("metadata of {stream}: {source}")]
     Meta {
         /// The stream.
@@ -269,7 +268,7 @@ pub enum StreamError {
         /// The reason.
         source: MetaError,
     },
-    /// Someone else keeps changing the stream's record.
+    /// Another writer keeps changing the stream's record.
     #[error("the record of {stream} changed {tries} times while it was to be updated; retry")]
     Contended {
         /// The stream.
@@ -285,7 +284,7 @@ pub enum StreamError {
         /// What is wrong with it.
         detail: String,
     },
-    /// The WAL did not do it.
+    /// The WAL failed.
     #[error("{stream}: {source}")]
     Flush {
         /// The stream.

@@ -1,5 +1,6 @@
-//! The invariants of ARCHITECTURE.md that can be seen on one stream's state, one predicate each.
-//! Checked after every event in debug builds; those that guard an acknowledgement, always.
+//! One predicate for each invariant of ARCHITECTURE.md that can be checked on a single stream's
+//! state. Debug builds check them after every event. The predicates that guard an acknowledgement
+//! are checked in all builds.
 
 use thetis_types::{Durability, Head};
 
@@ -15,8 +16,8 @@ pub fn one_head(old: &Head, new: &Head) -> bool {
         && (new.version == old.version) == (new.end == old.end)
 }
 
-/// DENSE: what is in flight continues the committed head without a gap, in order, and ends at
-/// what was accepted.
+/// DENSE: the appends in flight continue the committed head in order and without a gap, and end at
+/// the accepted head.
 #[must_use]
 pub fn dense(state: &StreamState) -> bool {
     let mut at = state.head;
@@ -29,14 +30,14 @@ pub fn dense(state: &StreamState) -> bool {
     at == state.accepted
 }
 
-/// The ruler: `trim <= committed <= accepted`.
+/// The order of a stream's offsets: `trim <= committed <= accepted`.
 #[must_use]
 pub fn ruler(state: &StreamState) -> bool {
     state.trim <= state.head.end && state.head.end <= state.accepted.end
 }
 
-/// ACK-DURABLE: a receipt leaves only when the head covers its range, and for no weaker level than
-/// the append asked for.
+/// ACK-DURABLE: a receipt is returned only when the head covers its range, at the requested level
+/// or a stronger one.
 #[must_use]
 pub fn ack_durable(head: &Head, made: &Head, reached: Durability, asked: Durability) -> bool {
     head.end >= made.end && head.version >= made.version && reached >= asked

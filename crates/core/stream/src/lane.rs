@@ -1,7 +1,8 @@
-//! One stream: the shell around its [`StreamState`]. Owns the lock under which the state is asked
-//! and the entry handed to the WAL, so that order in the WAL is order in the stream; wakes those who
-//! wait for the head. Decides nothing itself. A process holds its directory by a lock, and a stream
-//! has one lane, so there is one place that advances its head (invariant ONE-AUTHORITY).
+//! A lane is the I/O and locking around one stream's [`StreamState`], which makes all decisions.
+//! The lane consults the state and passes the entry to the WAL under one lock, so the WAL's order
+//! is the stream's order. It also wakes the tasks that wait for the head. A process locks its
+//! directory and a stream has one lane, so only one place advances the head (invariant
+//! ONE-AUTHORITY).
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -45,8 +46,8 @@ pub use read::{Fate, Read};
 pub use rewrite::Rewriting;
 pub use usage::{Extent, Traffic};
 
-/// How long an append waits for an act on its stream, such as a change of profile, before it is
-/// asked to come back: some writes of metadata.
+/// How long an append waits for another operation on its stream, such as a change of profile,
+/// before it is refused with a retryable error. Long enough for a few metadata writes.
 pub const PAUSE_WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// One append.
@@ -63,7 +64,7 @@ pub struct Append {
 }
 
 impl Append {
-    /// `entry` at whatever the end is, by an attempt nobody will ask about.
+    /// An append of `entry` at the current end, without a session or an attempt id.
     #[must_use]
     pub fn of(entry: Entry) -> Append {
         Append { entry, expected: None, session: None, attempt: AttemptId::NONE }
@@ -79,13 +80,13 @@ pub struct Stream {
 /// What a lane's lock guards.
 pub(crate) struct Open {
     pub(crate) state: StreamState,
-    /// The log of the open segment: the positions in `state` are its.
+    /// The log of the open segment. The positions in `state` refer to this log.
     pub(crate) log: Arc<dyn Log>,
-    /// What lies elsewhere. Most streams have nothing there, and pay nothing for it.
+    /// The stream's other logs. Boxed, because most streams have none.
     pub(crate) forms: Option<Box<Forms>>,
 }
 
-/// A position to wait for, with the log it is of: those of different logs cannot be compared.
+/// A position to wait for, together with its log. Positions of different logs cannot be compared.
 #[derive(Clone)]
 struct Mark {
     log: Arc<dyn Log>,
@@ -110,12 +111,12 @@ pub(crate) struct Lane {
     committed: AtomicU64,
     durability: AtomicU8,
     profile: AtomicU8,
-    /// Notified when the head advances or the lifecycle moves on. Shared, so that whoever notifies
-    /// may let go of the lane first.
+    /// Notified when the head advances or the lifecycle changes. It is an `Arc` so that the
+    /// notifier can drop the lane first.
     moved: Arc<Signal>,
-    /// Serialises the acts that write the stream's record.
+    /// Serialises the operations that write the stream's record.
     acts: Mutex<()>,
-    /// Appends that nobody blocks for; made with the first, since most streams are idle.
+    /// Tracks appends that wait for a callback. Created on first use, since most streams are idle.
     calls: OnceLock<Arc<Calls>>,
     /// How many [`Hold`]s there are.
     holds: AtomicU32,
@@ -125,7 +126,8 @@ pub(crate) struct Lane {
     traffic: usage::Counters,
     /// See [`Stream::rewrites`].
     rewrites: AtomicU64,
-    /// See [`Stream::oldest`]: the trim offset and the rewrites for which it holds.
+    /// The cached result of [`Stream::oldest`], with the trim offset and the rewrite count for
+    /// which it is valid.
     oldest: Mutex<Option<((Offset, u64), EntrySummary)>>,
 }
 
@@ -165,8 +167,8 @@ impl Lane {
         Profile::from_ordinal(ordinal).expect("stored from a profile")
     }
 
-    /// Everything up to `at` is safe at `level`: the head advances. Says whether it did; then those
-    /// who wait are to be told.
+    /// Advances the head, given that everything up to `at` is safe at `level`. Returns whether it
+    /// moved; if so, the caller must wake the waiters.
     #[inline]
     fn advance(&self, open: &mut Open, at: Position, level: Durability) -> bool {
         let Open { state, forms, .. } = open;
@@ -183,7 +185,8 @@ impl Lane {
         advances
     }
 
-    /// What the WAL said of `mark`: the head advances, or the stream stops. Those who wait are told.
+    /// Applies the WAL's result for `mark`: advances the head and wakes the waiters, or stops the
+    /// stream on an error.
     fn settle(&self, mark: &Mark, result: Result<&(), &FlushError>) -> Head {
         let (head, advances) = self.settle_quietly(mark, result);
         if advances {
@@ -192,14 +195,14 @@ impl Lane {
         head
     }
 
-    /// [`Lane::settle`], but for telling those who wait; says whether there is something to tell.
+    /// [`Lane::settle`] without waking the waiters. Also returns whether they must be woken.
     fn settle_quietly(&self, mark: &Mark, result: Result<&(), &FlushError>) -> (Head, bool) {
         let mut open = self.open.lock();
         let is_open = Arc::ptr_eq(&open.log, &mark.log);
         let mut advances = false;
         match result {
-            // A segment is sealed when all that was in flight there has settled: nothing is left to
-            // do, and its positions say nothing of the log that is open now.
+            // The mark belongs to a sealed segment. Its appends settled before it was sealed, and
+            // its positions are meaningless in the current log.
             _ if !is_open => {}
             Ok(&()) => advances = self.advance(&mut open, mark.at, mark.level),
             Err(error) => {
@@ -222,7 +225,8 @@ impl Stream {
         self.lane.stream
     }
 
-    /// The number of what the stream writes in this shard, by which the store knows it. Until it moves, that is its id.
+    /// The id of the stream's part in this shard, by which the store looks it up. It equals the
+    /// stream's id until the stream moves.
     #[must_use]
     pub fn part(&self) -> StreamId {
         self.lane.id
@@ -246,7 +250,7 @@ impl Stream {
         Offset(self.lane.committed.load(Ordering::Acquire))
     }
 
-    /// The time by which things are old; see [`crate::Store::believed_ms`].
+    /// The trusted time for expiry by age; see [`crate::Store::believed_ms`].
     #[must_use]
     pub fn believed_ms(&self) -> i64 {
         self.lane.shared.believed_ms()
@@ -271,24 +275,24 @@ impl Stream {
         Durability::ALL[usize::from(ordinal)]
     }
 
-    /// Where its bytes live and when its producers are answered.
+    /// Where its bytes are stored and when appends are acknowledged.
     #[must_use]
     pub fn profile(&self) -> Profile {
         self.lane.profile()
     }
 
-    /// Names an attempt to append, so that [`Stream::recover_append`] can tell its fate later, also
-    /// after a crash.
+    /// Creates an id for an append, so that [`Stream::recover_append`] can find its outcome later,
+    /// even after a crash.
     #[must_use]
     pub fn attempt(&self) -> AttemptId {
         let nonce = self.lane.shared.entropy.next_u64() | 1;
         AttemptId { since: self.committed_end(), nonce }
     }
 
-    /// Hands an entry to the stream. It has its place, and is not committed, when this returns:
-    /// wait for the [`Appending`]. Appends of one stream commit in the order of these calls.
-    /// Blocks only where the WAL must open a new file, a refusal must wait (REFUSE-DURABLE), or
-    /// another act on the stream is about to end ([`PAUSE_WAIT_MAX`]).
+    /// Appends an entry. On return the entry has its offsets, but the caller must wait for the
+    /// [`Appending`] to know that it is committed. Appends to one stream commit in the order of
+    /// these calls. Blocks only if the WAL throttles appends or must open a new file, a refusal
+    /// must wait (REFUSE-DURABLE), or another operation has paused the stream ([`PAUSE_WAIT_MAX`]).
     ///
     /// # Errors
     /// Refused by the stream or by the WAL: certainly not committed.
@@ -299,7 +303,7 @@ impl Stream {
 
     fn append_uncounted(&self, append: &Append) -> Result<Appending, AppendError> {
         let lane = &self.lane;
-        // Before the lock, which readers need: an engine that is behind makes appends wait.
+        // Throttle before taking the lock, so that a slow engine does not block readers.
         let pace = lane.shared.engines.keep_pace(self.profile().home(), self.durability());
         pace.map_err(|source| AppendError::Wal { stream: lane.id, source })?;
         let placed = self.place(append, None);
@@ -312,7 +316,8 @@ impl Stream {
         Ok(placed?.expect("it has waited for its place"))
     }
 
-    /// Gives an entry its place. With `patience` it does not wait for that, and returns `None` instead.
+    /// Assigns offsets to an entry and passes it to the WAL. With `patience`, returns `None`
+    /// instead of blocking.
     fn place(
         &self,
         append: &Append,
@@ -371,7 +376,7 @@ impl Stream {
             drop(guard);
             return Ok(Some(Appending::placed(lane.clone(), placement, mark, asked)));
         }
-        // Safe by being copied: committed under the lock that is held anyway.
+        // The entry is already safe, so commit it while we still hold the lock.
         let advances = lane.advance(&mut guard, at, level);
         let head = guard.state.head;
         drop(guard);
@@ -381,14 +386,14 @@ impl Stream {
         Ok(Some(Appending::safe(lane.clone(), placement, level, asked, head)))
     }
 
-    /// A refusal leaves when what it speaks of is safe (invariant REFUSE-DURABLE).
+    /// Delays a refusal until the state that it reports is safe (invariant REFUSE-DURABLE).
     #[cold]
     fn refused(&self, why: Refusal, after: Option<Mark>) -> Refusal {
         if let Some(mark) = after.filter(|_| !planted("a refusal does not wait")) {
-            // If the flush fails, what the refusal speaks of may not be so; and then the stream
-            // takes nothing more, which is a refusal that needs no waiting.
+            // If the flush fails, the reported state may be lost. The stream is then broken, and
+            // that refusal needs no wait.
             let safe = mark.wait();
-            // Whoever is told of an end may read up to it: the head advances first.
+            // Advance the head first: a caller that learns an end offset may read up to it.
             self.lane.settle(&mark, safe.as_ref());
             if safe.is_err() {
                 return Refusal::Broken;
@@ -397,13 +402,14 @@ impl Stream {
         why
     }
 
-    /// Waits a little for the act that has paused the stream. Whether it ended.
+    /// Waits briefly for the operation that paused the stream. Returns whether to try again.
     fn pause_ends(&self) -> bool {
         self.find_open_segment();
         self.await_move() || self.lane.acts.try_lock_for(PAUSE_WAIT_MAX).is_some()
     }
 
-    /// Whether both are the same opening of a stream. In a cluster it is opened anew wherever it moves.
+    /// Whether both handles refer to the same opening of a stream. In a cluster, a stream is
+    /// reopened after each move.
     #[must_use]
     pub fn is_same(&self, other: &Stream) -> bool {
         Arc::ptr_eq(&self.lane, &other.lane)
@@ -416,8 +422,8 @@ impl Stream {
         self.lane.moved.listen()
     }
 
-    /// Waits until something at or above `offset` is committed, or the stream takes no more, or the
-    /// store ends ([`crate::Store::close`]). Returns the committed end. Cancel safe.
+    /// Waits until a record at or above `offset` is committed, the stream stops accepting appends,
+    /// or the store closes ([`crate::Store::close`]). Returns the committed end. Cancel safe.
     pub async fn wait_beyond(&self, offset: Offset) -> Offset {
         loop {
             let listener = self.listen();
@@ -449,7 +455,7 @@ impl Stream {
         }
     }
 
-    /// Tells those who wait to look.
+    /// Wakes the stream's listeners.
     pub(crate) fn tell(&self) {
         self.lane.moved.raise();
     }

@@ -1,18 +1,18 @@
-//! The materializer: copies what the journal has committed into objects, so that the journal can give
-//! the space back. Owns when a stream is copied, how far it is, and when it is too far behind; reading
-//! and handing over the bytes is `crate::lane`'s.
+//! The materializer copies committed entries from the journal to objects, so that the journal can
+//! reclaim their space. This module schedules the copying, tracks its progress and detects
+//! excessive lag. `crate::lane` does the I/O.
 //!
 //! ```text
 //! offset  0          60          90          120          131
 //! journal            |-----------------------|------------|
 //! objects |----------------------|  handed   |  to come   |
 //!                    ^           ^           ^            ^
-//!                    given back  published   handed       committed
-//! trim <= published (the mark `materialized` of the ruler) <= handed <= committed
+//!                    reclaimed   published   handed       committed
+//! trim <= published (the `materialized` offset) <= handed <= committed
 //! ```
 //!
-//! What the object engine has published says where to go on, also after a
-//! crash. An idle stream is on no list and costs nothing.
+//! Copying resumes where the object engine's published entries end, also after a crash. An idle
+//! stream is not scheduled and costs nothing.
 
 mod agenda;
 
@@ -26,32 +26,32 @@ use thetis_wal::{Log, LogId};
 
 pub(crate) use agenda::Agenda;
 
-/// How often it is noted where a stream that is behind ends: the precision of its lag in time.
+/// How often the end offset of a lagging stream is sampled. This is the precision of the lag's age.
 const SEEN_EVERY: Duration = Duration::from_secs(1);
 
-/// Notes of one stream; with more, its lag in time is told too high.
+/// Maximum samples for one stream. Beyond that, the age of its lag is overestimated.
 const SEEN_MAX: usize = 4_096;
 
-/// How long after a failure the same range is tried again; twice as long each time, five times.
+/// The backoff after a failed copy. It doubles with each failure, up to five times.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 const RETRY_DOUBLINGS_MAX: u32 = 5;
 
-/// Bytes of one stream that may be on their way to objects at once, in steps.
+/// The bytes of one stream that may be in flight to objects, as a multiple of the step size.
 const STEPS_IN_FLIGHT_MAX: u64 = 4;
 
 /// How streams are copied to objects.
 #[derive(Clone, Debug)]
 pub struct Materializing {
-    /// Threads for all streams. With none, whoever owns the store calls
+    /// Threads shared by all streams. With zero, the store's owner must call
     /// [`crate::Store::materialize`].
     pub threads: usize,
     /// Bytes copied at once, unless a single entry is larger.
     pub step_bytes: usize,
-    /// Under `WAL_ASYNC_OBJECT`, the longest that committed bytes wait until a step is full.
+    /// Under `WAL_ASYNC_OBJECT`, the longest that committed bytes wait for a step to fill up.
     pub step_age: Duration,
     /// Under `WAL_SYNC_OBJECT`, the longest that a committed append waits for its publication.
     pub publish_timeout: Duration,
-    /// A stream that is farther behind takes no appends.
+    /// A stream with a larger lag refuses appends.
     pub lag_max: Lag,
 }
 
@@ -74,7 +74,7 @@ pub struct Lag {
     pub records: u64,
     /// Their bytes, to the precision of whole entries.
     pub bytes: u64,
-    /// Time since the oldest of them was committed; at most a second more.
+    /// Time since the oldest of them was committed, overestimated by at most a second.
     pub age: Duration,
 }
 
@@ -105,7 +105,7 @@ pub(crate) fn is_copied(profile: Profile) -> bool {
     profile.home().is_journal() && profile.needs_objects()
 }
 
-/// A place in a stream, counted in records and in bytes.
+/// A position in a stream, as an offset and a byte count.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Point {
     pub(crate) offset: Offset,
@@ -118,37 +118,39 @@ impl From<Head> for Point {
     }
 }
 
-/// The copy of a segment.
+/// The progress of copying one segment to objects.
 pub(crate) struct Copying {
     /// The number of the segment's log, in the journal and in objects.
     pub(crate) id: LogId,
     /// Its log in objects.
     pub(crate) log: Arc<dyn Log>,
-    /// First offset that log holds, and the first one it does not: what comes next may lie behind a
-    /// gap, when the owner trimmed faster than was copied.
+    /// The first offset that this log holds, and its end. The next entry may follow a gap, if the
+    /// stream was trimmed faster than it was copied.
     pub(crate) held_from: Offset,
     pub(crate) log_end: Offset,
     /// Everything below is published, or trimmed.
     pub(crate) published: Point,
     /// Everything below was handed to the object engine.
     handed: Point,
-    /// Up to there the object engine has all, but it counts only once it was read back; and when to try that.
+    /// The point that the object engine has stored but that must be read back before it is
+    /// published, and when to try the read.
     pub(crate) unread: Option<(Point, Duration)>,
-    /// Whoever waits for the publication of anything below is told that it did not come in time.
+    /// Waits for the publication of offsets below this have timed out.
     pub(crate) late: Offset,
-    /// Where the stream ended at some moments, oldest first; the first says how old the lag is.
+    /// Samples of the stream's end offset and time, oldest first. The first gives the age of the
+    /// lag.
     seen: VecDeque<(Offset, Duration)>,
     /// When the last step began.
     stepped_at: Duration,
-    /// Not before then, after so many failures in a row.
+    /// The earliest time for the next try, and the number of consecutive failures.
     retry_at: Duration,
     failures: u32,
-    /// Somebody copies at this moment.
+    /// A thread is copying a step now.
     is_busy: bool,
 }
 
 impl Copying {
-    /// Nothing beyond `from` was copied to `log`, which ends at `log_end`.
+    /// The progress of a copy that has reached `from`. Its `log` ends at `log_end`.
     pub(crate) fn new(
         id: LogId,
         log: Arc<dyn Log>,
@@ -189,7 +191,7 @@ impl Copying {
         }
     }
 
-    /// Event: the stream ended at `end` until `now`, or still does.
+    /// Event: the stream's end was `end` at the time `now`. Records a sample if one is due.
     pub(crate) fn see(&mut self, end: Offset, now: Duration) {
         let is_news = self
             .seen
@@ -201,7 +203,7 @@ impl Copying {
         }
     }
 
-    /// Event: time has passed. Whether somebody who waits must be told that he waits in vain.
+    /// Event: time has passed. Returns whether more waits for publication have timed out.
     pub(crate) fn is_late(&mut self, now: Duration, timeout: Duration) -> bool {
         let before = self.late;
         let overdue = self.seen.iter().take_while(|(_, at)| now.saturating_sub(*at) >= timeout);
@@ -209,7 +211,7 @@ impl Copying {
         self.late > before
     }
 
-    /// When the stream wants to be looked at next.
+    /// When the materializer should next visit the stream.
     pub(crate) fn next_look(
         &self,
         head: Head,
@@ -229,7 +231,8 @@ impl Copying {
         copies.into_iter().chain(tells).chain(self.unread.map(|(_, at)| at)).min()
     }
 
-    /// When the next step of a segment that was sealed at `head` may begin: nothing more will come to fill it.
+    /// When the next step of a segment that was sealed at `head` may begin. It does not wait for a
+    /// full step, since the segment cannot grow.
     pub(crate) fn next_step_of_sealed(
         &self,
         head: Head,
@@ -244,12 +247,12 @@ impl Copying {
         !self.is_busy && self.handed.offset < head.end && on_their_way < max
     }
 
-    /// Since when something waits that no step has taken.
+    /// Since when entries have been waiting for a step.
     fn waits_since(&self) -> Duration {
         self.seen.front().map_or(Duration::ZERO, |(_, at)| *at).max(self.stepped_at)
     }
 
-    /// When somebody who waits for a publication may have to be told that it is late.
+    /// When to check next whether a wait for publication has timed out.
     fn next_news(&self, head: Head, timeout: Duration) -> Option<Duration> {
         let last = self.seen.back().filter(|(offset, _)| *offset < head.end);
         let told = self.late.max(self.published.offset);
@@ -259,7 +262,8 @@ impl Copying {
         noted.into_iter().chain(late).min()
     }
 
-    /// Event: somebody begins to copy. Where, unless nothing is to be done or somebody else does it.
+    /// Event: a thread wants to copy a step. Returns where to start, or `None` if no step may begin
+    /// now.
     pub(crate) fn begin(
         &mut self,
         head: Head,
@@ -274,8 +278,8 @@ impl Copying {
         Some(self.handed)
     }
 
-    /// Event: what was read from `from` on was handed over: entries that begin at `start` and end at
-    /// the point returned.
+    /// Event: the entries read at `from` were passed to the object engine. They cover `start..end`.
+    /// Returns the point after them.
     pub(crate) fn hand_over(
         &mut self,
         from: Point,
@@ -308,14 +312,14 @@ impl Copying {
         }
     }
 
-    /// Event: the object engine did not take what was to be handed over.
+    /// Event: a step could not be passed to the object engine.
     pub(crate) fn refuse(&mut self, now: Duration) {
         self.is_busy = false;
         self.retry_later(now);
     }
 
-    /// Event: what was handed over is perhaps not there. It is handed over again, and refused if it
-    /// is there after all.
+    /// Event: the entries passed to the object engine may not have been stored. They are passed
+    /// again, and the engine refuses them if it has them after all.
     pub(crate) fn lose(&mut self, now: Duration) {
         self.handed = self.unread.map_or(self.published, |(point, _)| point.max(self.published));
         self.log_end = self.log_end.min(self.handed.offset);

@@ -1,5 +1,5 @@
-//! Where to read: a pure choice among the physical forms of a stream. Owns the order of preference;
-//! who fetches, and what follows when that fails, is `crate::lane`'s.
+//! Read planning: a pure function that chooses among the stored forms of a stream. This module
+//! defines the order of preference; `crate::lane` performs the reads and handles failures.
 //!
 //! ```text
 //! offset   0          60           120          140
@@ -10,7 +10,7 @@
 
 use thetis_types::{Home, Offset, OffsetRange};
 
-/// What one engine holds of a stream.
+/// The range of a stream that one engine holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Held {
     /// The engine.
@@ -19,17 +19,17 @@ pub(crate) struct Held {
     pub(crate) range: OffsetRange,
 }
 
-/// What to ask next.
+/// The next read to perform.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Piece {
-    /// Which of the forms, by its place among them.
+    /// The index of the chosen form.
     pub(crate) form: usize,
-    /// Ask it for offsets below this alone: behind them it ends, or something nearer begins.
+    /// Read only below this offset. There the form ends, or a preferred form begins.
     pub(crate) until: Offset,
 }
 
-/// The nearest of `forms` that holds `at`, among those that have not `failed` there. `None` when
-/// nothing is left, which for a committed offset is a loss and never the end of the stream (invariant
+/// Chooses the preferred form that holds `at`, excluding the `failed` ones. `None` if no form is
+/// left. For a committed offset that means a loss, never the end of the stream (invariant
 /// SAME-VIEW).
 ///
 /// ```text

@@ -1,6 +1,5 @@
-//! Records of streams made again from what objects have of their logs, for when the machine that had
-//! the metadata is lost. Owns how segments follow from logs; which streams there were, and what each is
-//! to be, is said by whoever calls.
+//! Rebuilds stream records from the logs found in the bucket, after the metadata was lost. This
+//! module derives segments from logs. The caller supplies the streams and their settings.
 
 use std::collections::BTreeSet;
 
@@ -16,10 +15,10 @@ use crate::record::{
 };
 use crate::store::{StreamSpec, store_key, stream_key, view_key};
 
-/// The record that names a stream of the server's own, as [`Store::own`](crate::Store::own) writes it.
+/// The record that names an internal stream, as [`Store::own`](crate::Store::own) writes it.
 const OWN: RecordKind = RecordKind { kind: 0x0106, schema: 1 };
 
-/// The stream that a record names, if it is that of a stream of the server's own; with what it is to be.
+/// If the record names an internal stream, returns that stream and the settings to rebuild it with.
 #[must_use]
 pub fn own_stream(key: &Key, value: &Bytes, profile: Profile) -> Option<(StreamId, StreamSpec)> {
     let id = StreamId(number_in(OWN, value)?);
@@ -43,9 +42,9 @@ fn number_in(kind: RecordKind, value: &Bytes) -> Option<u64> {
 pub struct LostStream {
     /// Its number.
     pub id: StreamId,
-    /// What it is to be from now on.
+    /// The settings to rebuild it with.
     pub spec: StreamSpec,
-    /// What is left of it, in any order.
+    /// Its surviving logs, in any order.
     pub logs: Vec<SurveyedLog>,
     /// None if it is the first part of its stream.
     origin: Option<Origin>,
@@ -64,13 +63,14 @@ struct Before {
 }
 
 impl LostStream {
-    /// A stream, or a part of one, of which these logs are left.
+    /// A stream, or a part of one, of which only `logs` have survived.
     #[must_use]
     pub fn new(id: StreamId, spec: StreamSpec, logs: Vec<SurveyedLog>) -> LostStream {
         LostStream { id, spec, logs, origin: None, before: Before::default(), trim: Offset(0) }
     }
 
-    /// The same, trimmed up to the end of `start`. It does not end before that, even if no object has those records.
+    /// Marks the stream as trimmed up to the end of `start`. It then ends there or later, even if
+    /// no object has those records.
     #[must_use]
     pub fn trimmed_to(mut self, start: Head) -> LostStream {
         self.before.head = start;
@@ -84,15 +84,16 @@ impl LostStream {
         self.logs.iter_mut().for_each(|log| begin_at(log, trim));
     }
 
-    /// The same as a part of `stream`.
+    /// Marks this as a part of `stream`.
     #[must_use]
     pub fn part_of(self, stream: StreamId) -> LostStream {
         let origin = (stream != self.id).then(|| Origin { stream, earlier: Vec::new() });
         LostStream { origin, ..self }
     }
 
-    /// The same as the part that began with the record `first`, which names the `earlier` parts in this order. Also returns
-    /// those of them that it still needs: it may have drained or trimmed others since.
+    /// Marks this as the part that began with the record `first`, which lists the `earlier` parts
+    /// in the same order. Also returns the earlier parts that it still needs; it may have drained
+    /// or trimmed the others since.
     #[must_use]
     pub fn continuing(
         mut self,
@@ -106,7 +107,8 @@ impl LostStream {
         for log in self.logs.iter_mut().filter(|log| held_from(log) >= began) {
             begin_at(log, reached.min(began));
         }
-        // A copy of earlier parts that does not reach what follows was never finished.
+        // A copy of earlier parts that does not connect to the following records was never
+        // finished.
         let reach = |from: Offset, log: &SurveyedLog| {
             if log.head.end >= from { from.min(log.start) } else { from }
         };
@@ -150,7 +152,8 @@ impl LostStream {
         self.trim
     }
 
-    /// The offsets that it has again, and those within them that are lost: reading them is an error.
+    /// The recovered offset range, and the gaps of lost offsets within it. Reading a gap is an
+    /// error.
     #[must_use]
     pub fn left(&self) -> (OffsetRange, Vec<OffsetRange>) {
         let logs = self.in_order();
@@ -170,8 +173,8 @@ impl LostStream {
         (OffsetRange::new(ranges[0].start, ranges[ranges.len() - 1].end), gaps)
     }
 
-    /// The logs that it goes on with, by their offsets. Objects that are shared with other streams also keep slices of
-    /// logs that were replaced or trimmed whole.
+    /// The logs to keep, in offset order. Others must be filtered out, because shared objects still
+    /// contain slices of logs that were replaced or fully trimmed.
     #[must_use]
     pub fn in_order(&self) -> Vec<SurveyedLog> {
         let mut logs: Vec<SurveyedLog> = self.living().into_iter().cloned().collect();
@@ -187,8 +190,8 @@ impl LostStream {
         logs.split_off(surplus)
     }
 
-    /// Its logs without those whose offsets a later one has, which was written in their place, and without later ones that
-    /// never got so far.
+    /// Its logs, excluding those that a later rewrite replaced and those of rewrites that never
+    /// finished.
     fn living(&self) -> Vec<&SurveyedLog> {
         let mut latest_first: Vec<&SurveyedLog> = self.logs.iter().collect();
         // The first log has the number of its stream. If another node created the stream, later logs may have lower ones.
@@ -208,7 +211,7 @@ impl LostStream {
         living
     }
 
-    /// Its record. What is left is sealed, and it goes on in `log`.
+    /// The rebuilt record. The surviving logs become sealed segments, and `log` is the open one.
     fn record(&self, log: LogId) -> StreamRecord {
         let (left, _) = self.left();
         let mut head = self.before.head;
@@ -242,24 +245,26 @@ impl LostStream {
     }
 }
 
-/// The first offset that `log` certainly had. Without its first object, a log does not show where it began.
+/// The first offset that `log` certainly had. If its first object is lost, its true start is
+/// unknown.
 fn held_from(log: &SurveyedLog) -> Offset {
     let gap = log.gaps.first().filter(|gap| gap.start <= log.start);
     gap.map_or(log.start, |gap| Offset(gap.end.0.saturating_sub(1)))
 }
 
-/// Takes the offsets below `start` from `log`.
+/// Removes the offsets below `start` from `log`.
 fn begin_at(log: &mut SurveyedLog, start: Offset) {
     log.start = log.start.max(start);
     log.gaps.retain(|gap| gap.end > start);
     log.gaps.iter_mut().for_each(|gap| gap.start = gap.start.max(start));
 }
 
-/// Writes the records of `streams` into `meta`, which has none yet, such that nobody's epoch and no
-/// number of theirs, of the logs `known`, or that `meta` says was used is given again.
+/// Writes the records of `streams` into `meta`, which must have no stream records yet. Sets the
+/// counters so that no epoch or number is reused: neither those of `streams`, nor those of the
+/// `known` logs, nor those that `meta` records as used.
 ///
 /// # Errors
-/// Metadata did not take them: a part may be there, so begin anew with another store.
+/// The write failed and may be partial. Start again with another metadata store.
 pub fn rebuild(
     streams: &[LostStream],
     known: &BTreeSet<LogId>,

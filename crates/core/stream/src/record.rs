@@ -1,6 +1,6 @@
-//! A stream's record in the metadata store: what must be known before its WAL is read. Owns the
-//! encoding (docs/formats/stream-record.md) inside the envelope of `thetis_meta::record`; who writes it
-//! when is `crate::lane`'s affair.
+//! A stream's record in the metadata store: what must be known before its WAL is read. This module
+//! has the encoding (docs/formats/stream-record.md) inside the envelope of `thetis_meta::record`.
+//! `crate::lane` decides when to write it.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use thetis_meta::record::{RecordError as EnvelopeError, RecordKind};
@@ -13,10 +13,11 @@ use thetis_wal::LogId;
 /// Longest label a stream may carry, in bytes.
 pub const LABEL_BYTES_MAX: usize = 1_024;
 
-/// Segments a stream may have: changes of its home since what is still there was written.
+/// Maximum segments of a stream. Each change of its home adds one, until the older data is trimmed.
 pub const SEGMENTS_MAX: usize = 256;
 
-/// Earlier parts that a stream may read from. With so many it does not move again before it is drained.
+/// Maximum earlier parts that a stream may read from. At this limit it cannot move until it is
+/// drained.
 pub const EARLIER_MAX: usize = 64;
 
 /// The envelope of stream records.
@@ -25,11 +26,12 @@ pub const STREAM: RecordKind = RecordKind { kind: 0x0101, schema: 4 };
 /// The envelope of the number of times the store was opened.
 pub const INCARNATION: RecordKind = RecordKind { kind: 0x0102, schema: 1 };
 
-/// The envelope of the smallest number never given to a stream or a log.
+/// The envelope of the next unused id for a stream or a log.
 pub const NEXT_STREAM: RecordKind = RecordKind { kind: 0x0103, schema: 1 };
 
-/// What a stream allows. Trimming, sealing and deleting are acts of their own, each with its own
-/// field here; an acknowledgement touches none of them (invariant ACK-IS-NOT-TRIM).
+/// The operations that a stream allows. Trimming, sealing and deleting are explicit operations
+/// recorded in the stream's record; an acknowledgement never causes one (invariant
+/// ACK-IS-NOT-TRIM).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Lifecycle {
@@ -37,8 +39,8 @@ pub enum Lifecycle {
     Active = 1,
     /// Reads.
     Sealed = 2,
-    /// Nothing: its bytes are being given back. The record stays until the WAL has forgotten the
-    /// stream, so that its frames are never taken for those of an unknown stream.
+    /// No operations; its space is being reclaimed. The record stays until the WAL has forgotten
+    /// the stream, so that its frames are never mistaken for those of an unknown stream.
     Deleting = 3,
 }
 
@@ -48,7 +50,7 @@ pub enum Lifecycle {
 pub struct Segment {
     /// Its log, in whatever engine holds a form of it.
     pub log: LogId,
-    /// The engine its appends go to, or went.
+    /// The engine that receives, or received, its appends.
     pub home: Home,
     /// Its first offset.
     pub start: Offset,
@@ -56,7 +58,7 @@ pub struct Segment {
     pub bytes: u64,
 }
 
-/// Offsets that a stream wrote before it moved, and that are still where it wrote them.
+/// Offsets that a stream wrote before it moved, and that are still stored in the old shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Earlier {
     /// The part that has them. Its number names its shard.
@@ -65,7 +67,7 @@ pub struct Earlier {
     pub range: OffsetRange,
 }
 
-/// Where a part comes from that is not the first of its stream.
+/// The origin of a part that is not the first of its stream.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Origin {
     /// The stream's id, which is the number of its first part.
@@ -83,20 +85,21 @@ pub struct StreamRecord {
     pub profile: Profile,
     /// What an acknowledged record survives; `None` takes the store's default.
     pub durability: Option<Durability>,
-    /// Takeovers by sessions; the stream's epoch is this plus the store's incarnation.
+    /// The number of takeovers by sessions. The stream's epoch is this plus the store's
+    /// incarnation.
     pub takeovers: u32,
     /// First offset that may be read.
     pub trim: Offset,
-    /// A committed head, at least as far as `trim`. Where the WAL has nothing left of a stream
-    /// whose records are all trimmed, this is what remembers its end.
+    /// A committed head that ends at or after `trim`. It preserves the end of a fully trimmed
+    /// stream, of which the WAL has nothing left.
     pub checkpoint: Head,
     /// Whether the object engine may hold a log of the stream.
     pub in_objects: bool,
-    /// The segments, oldest first; empty for a stream with but one, see [`StreamRecord::chain`].
+    /// The segments, oldest first. May be empty if there is only one; see [`StreamRecord::chain`].
     pub segments: Vec<Segment>,
     /// None unless the stream has moved here from another shard.
     pub origin: Option<Origin>,
-    /// Whose stream it is, in the words of the layer that made it; the core does not read it.
+    /// Identifies the stream for the layer that created it. The core does not interpret it.
     pub label: String,
 }
 
@@ -106,7 +109,7 @@ pub enum RecordError {
     /// Not such a record, or one of a newer schema.
     #[error(transparent)]
     Envelope(#[from] EnvelopeError),
-    /// Its payload makes no sense.
+    /// Its payload is invalid.
     #[error("{what}")]
     Damaged {
         /// What is wrong.
@@ -125,7 +128,7 @@ impl StreamRecord {
         self.segments.clone()
     }
 
-    /// What is read from earlier parts, without what is trimmed.
+    /// The ranges that are read from earlier parts, excluding trimmed offsets.
     pub fn earlier(&self) -> impl Iterator<Item = Earlier> + '_ {
         let all = self.origin.iter().flat_map(|origin| &origin.earlier);
         all.filter(|it| it.range.end > self.trim).map(|&Earlier { part, range }| Earlier {
@@ -139,7 +142,8 @@ impl StreamRecord {
         Some(OffsetRange::new(self.earlier().next()?.range.start, self.earlier().last()?.range.end))
     }
 
-    /// The segments have everything from `start` on.
+    /// Removes the offsets from `start` on from the earlier parts, because the segments now hold
+    /// them.
     pub(crate) fn cut_earlier(&mut self, start: Offset) {
         let before = self.earlier().filter(|it| it.range.start < start);
         let cut = |Earlier { part, range }| Earlier {
@@ -152,8 +156,8 @@ impl StreamRecord {
         }
     }
 
-    /// The open segment of the stream `id` is sealed where `next` begins. One in which nothing was
-    /// ever committed leaves no trace.
+    /// Seals the open segment of the stream `id` where `next` begins. A segment without committed
+    /// entries is dropped.
     pub(crate) fn roll_over(&mut self, id: StreamId, next: Segment) {
         self.segments = self.chain(id);
         self.segments.retain(|segment| segment.start < next.start);
@@ -163,8 +167,8 @@ impl StreamRecord {
     /// The bytes of the record.
     ///
     /// # Panics
-    /// When the label is over [`LABEL_BYTES_MAX`] or there are more than [`SEGMENTS_MAX`] segments,
-    /// which is refused before.
+    /// If the label is over [`LABEL_BYTES_MAX`] or there are more than [`SEGMENTS_MAX`] segments.
+    /// Callers check both beforehand.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         assert!(self.label.len() <= LABEL_BYTES_MAX, "label too long");
@@ -198,7 +202,8 @@ impl StreamRecord {
         }
         out.put_u16_le(label_len);
         out.put_slice(self.label.as_bytes());
-        // The lowest schema that can say it, so that earlier releases read as much as they can.
+        // Use the lowest schema that can represent the record, so that earlier releases can read
+        // it.
         let mut homes = self.segments.iter().map(|it| it.home).chain([self.profile.home()]);
         let schema = match self.origin {
             Some(_) => STREAM.schema,
@@ -211,7 +216,7 @@ impl StreamRecord {
     /// The record in `value`.
     ///
     /// # Errors
-    /// A newer version, or bytes that are no record.
+    /// The record has a newer version, or the bytes are not a valid record.
     pub fn decode(value: &Bytes) -> Result<StreamRecord, RecordError> {
         let (schema, payload) = STREAM.open(value)?;
         let mut bytes = &payload[..];
@@ -265,9 +270,9 @@ impl StreamRecord {
         record.fault().map_or(Ok(record), |what| Err(damaged(what)))
     }
 
-    /// What makes no sense about it.
+    /// Why the record is invalid, if it is.
     fn fault(&self) -> Option<&'static str> {
-        // Each commit adds a version, an offset and bytes to these; no stream lives to see this.
+        // Commits only increment these counters, so no real stream reaches the limit.
         let Head { version, end, bytes, .. } = self.checkpoint;
         let is_beyond = |count: u64| count > OFFSET_MAX;
         if [version.0, end.0, bytes].into_iter().any(is_beyond) {

@@ -1,5 +1,5 @@
-//! What a store finds when it opens: each stream's record put together with what the engines hold
-//! of its logs. The rows named here are those of docs/formats/stream-record.md.
+//! Recovery when a store opens: combines each stream's record with the logs that the engines found.
+//! The rows cited here are those of docs/formats/stream-record.md.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
@@ -20,13 +20,13 @@ use crate::store::log_list::UNCOPIED;
 #[derive(Default)]
 pub(crate) struct FoundLogs(Vec<FoundIn>);
 
-/// Those of one engine, in order. There may be very many: nothing is copied.
+/// The logs of one engine, sorted. There may be very many, so they are not copied.
 struct FoundIn {
     home: Home,
     logs: Vec<RecoveredLog>,
     is_claimed: Vec<bool>,
-    /// PERF: streams are opened in the order of their numbers, as most logs have them, so the next log is mostly the one
-    /// that is asked for.
+    /// PERF: streams are opened in order of their numbers, and most logs have their stream's
+    /// number. So the next log is usually the one requested.
     next: usize,
 }
 
@@ -67,7 +67,7 @@ impl FoundLogs {
         self.0.iter().filter_map(|found| Some(found.logs.last()?.log)).max()
     }
 
-    /// How many there are, of streams and of nobody.
+    /// The number of logs, claimed or not.
     pub(crate) fn len(&self) -> usize {
         self.0.iter().map(|found| found.logs.len()).sum()
     }
@@ -83,8 +83,8 @@ impl FoundLogs {
     }
 }
 
-/// Tells every engine that holds one of `segments` that it is dead; says which were held. Without
-/// an engine that may hold one, all of them count as held.
+/// Discards `segments` in every engine that holds them, and returns the logs that were held. A
+/// segment also counts as held if an engine that might have it is not configured.
 pub(crate) fn discard(
     shared: &Shared,
     id: StreamId,
@@ -107,7 +107,7 @@ pub(crate) fn discard(
     held
 }
 
-/// The part `id` as its record and the engines have it.
+/// Recovers the part `id` from its record and the engines' logs.
 pub(crate) fn recover(
     shared: &Arc<Shared>,
     id: StreamId,
@@ -127,12 +127,13 @@ pub(crate) fn recover(
         && (own.start..own.head.end).contains(&copy.head.end)
         && let Ok(behind) = log.bytes_between(copy.head.end, own.head.end)
     {
-        // The journal goes on with its own count also where a crash had left it behind the copy.
+        // Take the byte count from the copy. The journal's own count is too low if a crash once
+        // left the journal behind the copy.
         head.bytes = copy.head.bytes.saturating_add(behind).saturating_add(open.bytes);
     }
     let start = record.trim.max(open.start);
     let is_behind = own.is_some_and(|own| own.head.end < head.end);
-    // What was given back is the journal's to keep until it is told again.
+    // After a restart, the journal keeps the copied range until it is trimmed again.
     let copied = copy.filter(|copy| copy.start <= start && is_copied(record.profile));
     let dead_below = match copied {
         _ if is_behind => head.end,
@@ -155,7 +156,7 @@ pub(crate) fn recover(
             let target = shared.engines.log(Home::Object, open.log, id);
             let (held_from, log_end) = match copy {
                 Some(copy) => (copy.start, copy.head.end),
-                // What the journal has given back lies there, and cannot be had.
+                // The range that the journal has reclaimed is in objects, which are unavailable.
                 None if !shared.engines.has(Home::Object) => (start, forms.held_from),
                 None => (start, start),
             };
@@ -194,7 +195,7 @@ fn head(
     let heads = [own, copy].into_iter().flatten().map(|found| found.head);
     let farthest = heads.max_by_key(|head| (head.end, head.version));
     let held = farthest.unwrap_or_default();
-    // A log counts its own bytes.
+    // A log counts only its own bytes, so add those of the earlier segments.
     let bytes = held.bytes.saturating_add(open.bytes);
     if farthest.is_some() && held.end >= start {
         return Head { bytes, ..held };
@@ -217,7 +218,7 @@ fn unfinished(
     if !record.in_objects || !shared.engines.has(Home::Object) {
         return Vec::new();
     }
-    // Few streams have a sealed segment that objects lack.
+    // Read the list lazily: few streams have a sealed segment that is not fully copied.
     let listed = LazyCell::new(|| {
         UNCOPIED.read(&*shared.meta, id).unwrap_or_else(|error| {
             tracing::warn!(stream = %id, %error, "sealed segments are not copied until the next start");
@@ -236,7 +237,8 @@ fn unfinished(
         let source = shared.engines.log(segment.home, segment.log, id);
         let target = shared.engines.log(Home::Object, segment.log, id);
         if copy.is_some() {
-            // Not beyond its end: it goes on with a whole entry, perhaps below the trim offset.
+            // Do not trim the copy past its end: its next entry is copied whole and may start below
+            // the trim offset.
             target.trim(record.trim.min(log_end));
         }
         let head = Head { end, bytes: source.bytes_between(from, end).unwrap_or(0), ..own.head };
@@ -247,8 +249,8 @@ fn unfinished(
     record.segments.iter().zip(record.segments.iter().skip(1)).filter_map(resume).collect()
 }
 
-/// What the engines hold of the sealed segments of `chain` that are not trimmed whole. The journal
-/// gives back what objects have.
+/// The forms of the sealed segments of `chain` that are not fully trimmed. Also trims from the
+/// journal the ranges that objects hold.
 fn sealed_forms(
     shared: &Shared,
     id: StreamId,
@@ -282,10 +284,11 @@ fn sealed_forms(
             None => {}
         }
         match copy {
-            // Its form follows the copying.
+            // `follow_unfinished` maintains the form of this copy.
             _ if unfinished.iter().any(|it| it.copy.id == segment.log) => {}
             Some(copy) => form(Home::Object, copy.start, copy.head.end, trim),
-            // Perhaps they have it; without them, that is said when it is asked for.
+            // The missing object store may hold the segment. Add a placeholder, so that reads
+            // report the cause.
             None if !shared.engines.has(Home::Object) => form(Home::Object, start, end, trim),
             None => {}
         }
@@ -300,7 +303,8 @@ pub(crate) fn trimmed_whole(id: StreamId, record: &StreamRecord) -> Vec<Segment>
     chain.iter().zip(ends).filter(|(_, end)| *end <= record.trim).map(|(it, _)| *it).collect()
 }
 
-/// Whether the record of a deleted stream has done its work (row @D).
+/// Whether the record of a deleted stream can be removed, because no engine holds its logs (row
+/// @D).
 pub(crate) fn is_forgotten(
     shared: &Shared,
     id: StreamId,

@@ -1,8 +1,9 @@
 //! A signal that wakes all of its listeners, and wakes them only when it is raised.
 //!
-//! SUBTLE: `event_listener` is made for locks. A listener that is dropped after it was notified passes its notification
-//! on to the next one. Two tasks that each replace their listener when it wakes them then wake each other without end.
-//! A [`Listener`] passes nothing on, which loses nothing because a signal always notifies all.
+//! SUBTLE: `event_listener` is designed for locks. A listener that is dropped after it was notified
+//! passes its notification to the next one. Two tasks that each replace their listener when they
+//! wake would then wake each other forever. A [`Listener`] does not pass notifications on. None is
+//! lost, because a signal always notifies all listeners.
 
 use std::future::Future;
 use std::pin::Pin;

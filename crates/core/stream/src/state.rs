@@ -1,8 +1,7 @@
-//! What a stream is, and what it may do next: plain functions over a plain value, no I/O, no locks,
-//! no time of its own. `crate::lane` performs what they decide; tests and simulation drive them
-//! directly.
+//! The state machine of a stream: pure functions without I/O, locks or a clock. `crate::lane`
+//! carries out their decisions; tests and simulation drive them directly.
 //!
-//! Each method is one event; its result is the effect the shell must perform.
+//! Each method handles one event, and returns the effect that the lane must perform.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -18,18 +17,18 @@ use crate::record::Lifecycle;
 /// Appends of one stream that may wait for the WAL at once.
 pub const IN_FLIGHT_MAX: usize = 65_536;
 
-/// Room for so many is kept by a stream that has none in flight any more.
+/// The capacity that the in-flight queue may keep when it is empty.
 const IN_FLIGHT_KEPT: usize = 64;
 
-/// In debug builds a queue longer than this is walked at every such length only.
+/// Debug builds validate a queue longer than this only when its length is a multiple of this.
 const WALK_EVERY: usize = 256;
 
-/// The right to append that one holder has taken, to the exclusion of all others.
+/// An exclusive right to append to a stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Session {
     /// The epoch it was taken at.
     pub epoch: Epoch,
-    /// Random; who knows it is the holder.
+    /// A random secret that identifies the holder.
     pub token: u64,
 }
 
@@ -62,30 +61,31 @@ pub struct Placement {
     pub head: Head,
 }
 
-/// A refusal and what it was computed from.
+/// A refusal, and the in-flight state that it depends on.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Refused {
     /// The reason.
     pub why: Refusal,
-    /// The refusal MUST NOT leave before this is safe, because it speaks of state that is still in
-    /// flight (invariant REFUSE-DURABLE).
+    /// The refusal MUST NOT be returned before this position is safe, because it reports state that
+    /// is still in flight (invariant REFUSE-DURABLE).
     pub after: Option<(Position, Durability)>,
 }
 
-/// How far a stream is on its way to another shard.
+/// The progress of a stream's move to another shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Presence {
-    /// It stays.
+    /// It is not moving.
     Here,
     /// It is about to leave, and takes no appends.
     Paused,
-    /// It may have left: nothing is changed or said on its behalf.
+    /// The move may have committed, so this part must not change the stream or report on its
+    /// behalf.
     Closed,
     /// It has left.
     Gone,
 }
 
-/// All that decides the next step of one stream.
+/// The state on which all decisions about one stream are based.
 ///
 /// ```text
 /// offset  0          40            120          131          140
@@ -99,7 +99,8 @@ pub struct StreamState {
     pub lifecycle: Lifecycle,
     /// Whether it is leaving. Written by [`StreamState::present`] alone.
     pub presence: Presence,
-    /// What `trim` was when it left. Its shard trims it further once other parts have those records.
+    /// The value of `trim` when the stream left. The shard trims this part further once other parts
+    /// have its records.
     pub trim_when_left: Option<Offset>,
     /// The epoch appends are made under.
     pub epoch: Epoch,
@@ -112,13 +113,14 @@ pub struct StreamState {
     /// The exclusive holder of the right to append, if any. Few streams ever have one.
     pub held: Option<Box<Held>>,
     in_flight: VecDeque<InFlight>,
-    /// How many of them wait for each level.
+    /// The number of appends in flight that wait for each level.
     waiting: [u32; 3],
-    /// Positions known to be safe, by level. Like those in flight, of the open segment's log.
+    /// The safe position for each level. Like those in `in_flight`, they refer to the open
+    /// segment's log.
     safe: [Position; 3],
-    /// The WAL failed under something in flight: what became of it is known after reopening.
+    /// The WAL failed with appends in flight. Their outcome is known only after reopening.
     broken: bool,
-    /// A seal, a deletion, a takeover or a change of profile is on its way to metadata.
+    /// A seal, a deletion, a takeover or a change of profile is being written to metadata.
     paused: bool,
     /// Whether the open segment was sealed is not known.
     is_lost: bool,
@@ -148,29 +150,29 @@ impl StreamState {
         state
     }
 
-    /// What waits for the WAL, oldest first.
+    /// The appends that wait for the WAL, oldest first.
     pub fn in_flight(&self) -> impl Iterator<Item = &InFlight> {
         self.in_flight.iter()
     }
 
-    /// The last append in flight: where to wait for all of them.
+    /// The position and level to wait for so that all appends in flight are safe.
     #[must_use]
     pub fn last_in_flight(&self) -> Option<(Position, Durability)> {
         let last = self.in_flight.back()?;
         Some((last.at, self.strongest_in_flight(last.level)))
     }
 
-    /// The WAL failed under something in flight.
+    /// Whether the WAL failed with appends in flight.
     #[must_use]
     pub fn is_broken(&self) -> bool {
         self.broken
     }
 
-    /// Event: someone wants to append `entry`. Checks everything, assigns offsets; changes nothing
-    /// until [`StreamState::placed`].
+    /// Event: a caller wants to append `entry`. Validates it and assigns offsets, but changes
+    /// nothing until [`StreamState::placed`].
     ///
     /// # Errors
-    /// A refusal, perhaps one that has to wait.
+    /// A refusal, which the caller may have to delay.
     pub fn place(
         &self,
         entry: &Entry,
@@ -230,8 +232,8 @@ impl StreamState {
         Ok(())
     }
 
-    /// While a session is held, only its holder appends; a session that was taken over or has
-    /// lapsed appends nothing, ever (invariant FENCE).
+    /// While a session is held, only its holder may append. A session that was taken over or has
+    /// expired can never append again (invariant FENCE).
     fn authorise(&self, session: Option<Session>, now: Duration) -> Result<(), Refusal> {
         let live = self.held.as_ref().filter(|held| now < held.lapses_at).map(|held| held.session);
         match (session, live) {
@@ -243,15 +245,16 @@ impl StreamState {
         }
     }
 
-    /// Event: the WAL took the entry of `placement`, ending at `at`. Returns the level to wait for:
-    /// the append's own, or a stronger one that an earlier append of this stream waits for, since
-    /// they commit in order.
+    /// Event: the WAL accepted the entry of `placement`, ending at `at`. Returns the level to wait
+    /// for. Appends commit in order, so this is the strongest level of any append in flight,
+    /// including this one.
     pub fn placed(&mut self, placement: Placement, at: Position, level: Durability) -> Durability {
         assert_eq!(placement.head.version, self.accepted.version.next(), "placed out of order");
         let wait_for = self.strongest_in_flight(level);
         self.waiting[level as usize] += 1;
         if self.in_flight.capacity() == 0 {
-            // Many streams never have two in flight; room for four would cost each 150 bytes.
+            // Many streams never have two appends in flight. The default capacity of four would
+            // cost each 150 bytes.
             self.in_flight.reserve_exact(1);
         }
         self.in_flight.push_back(InFlight { head: placement.head, at, level });
@@ -265,8 +268,8 @@ impl StreamState {
         Durability::ALL.into_iter().filter(waited_for).fold(level, Durability::max)
     }
 
-    /// Event: everything up to `at` is safe at `level`. The head advances over what that covers
-    /// (invariant ONE-HEAD: the compare-and-set); returns whether it did.
+    /// Event: everything up to `at` is safe at `level`. Advances the head over the appends that
+    /// this covers (invariant ONE-HEAD: the compare-and-set). Returns whether the head moved.
     pub fn safe(&mut self, at: Position, level: Durability) -> bool {
         for weaker in Durability::ALL.into_iter().filter(|other| *other <= level) {
             let mark = &mut self.safe[weaker as usize];
@@ -320,7 +323,7 @@ impl StreamState {
         self.trim_when_left.unwrap_or(self.trim)
     }
 
-    /// Event: a move gets further, or fails. A stream that has left never comes back to the same part.
+    /// Event: a move progresses or fails. A stream that has left never returns to the same part.
     pub fn present(&mut self, presence: Presence) {
         if self.presence != Presence::Gone {
             self.presence = presence;
@@ -328,14 +331,14 @@ impl StreamState {
         }
     }
 
-    /// Event: a change of owner or lifecycle begins or ends; until it is durable nobody is told of
-    /// it, so appends are asked to come back.
+    /// Event: a change of owner or lifecycle begins or ends. The change must not be reported before
+    /// it is durable, so appends get a retryable refusal meanwhile.
     pub fn pause(&mut self, paused: bool) {
         self.paused = paused;
     }
 
-    /// Event: nobody knows whether metadata says that the open segment is sealed. An append to it
-    /// could lie behind its recorded end, so there is none before [`StreamState::rolled_over`].
+    /// Event: it is unknown whether metadata has sealed the open segment. An append could land past
+    /// the segment's recorded end, so appends are refused until [`StreamState::rolled_over`].
     pub fn lost_track(&mut self) {
         self.is_lost = true;
     }
@@ -346,8 +349,8 @@ impl StreamState {
         self.is_lost
     }
 
-    /// Event: metadata says that the open segment is sealed at the head and another one open.
-    /// Positions are of its log from now on, and cannot be compared with those before.
+    /// Event: metadata has sealed the open segment at the head and opened another. Positions now
+    /// refer to the new log, and cannot be compared with earlier ones.
     pub fn rolled_over(&mut self) {
         assert!(self.in_flight.is_empty(), "a segment is sealed when all has settled");
         self.safe = [Position::default(); 3];
@@ -368,8 +371,8 @@ impl StreamState {
     }
 
     fn validate(&self) {
-        // PERF: walking a long queue at every event is quadratic, 44 s for a full one. Each event
-        // adds or takes at an end, so a fault it makes is still there at the next walk.
+        // PERF: checking the whole queue at every event is quadratic, 44 s for a full one. Events
+        // change only the ends of the queue, so a later check still finds the fault.
         if self.in_flight.len().is_multiple_of(WALK_EVERY) || self.in_flight.len() < WALK_EVERY {
             debug_assert!(invariants::dense(self), "DENSE broken: {self:?}");
         }

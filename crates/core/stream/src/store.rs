@@ -1,6 +1,6 @@
-//! All streams of one process. Owns opening (putting WAL and metadata together), look-up, and what
-//! lanes share. Making streams is in `create`, ending them in `delete`, what happens on one stream is
-//! `crate::lane`'s.
+//! All streams of one process. This module has opening (combining the WAL with metadata), lookup,
+//! and the state that lanes share. `create` and `delete` create and delete streams; `crate::lane`
+//! operates on a single stream.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -48,17 +48,18 @@ use outcomes::Outcomes;
 pub use parts::{NextPart, earlier_parts, reserve_parts};
 pub(crate) use views::view_key;
 
-/// Times an update of a record is tried while someone else changes it.
+/// Maximum tries to update a record that another writer keeps changing.
 const UPDATE_TRIES_MAX: u32 = 16;
 
-/// What a store keeps to.
+/// The settings and limits of a store.
 #[derive(Clone, Debug)]
 pub struct Limits {
     /// The shard whose streams these are.
     pub shard: ShardId,
     /// Durability of streams that do not choose their own.
     pub durability: Durability,
-    /// Bytes of all streams that may wait for the WAL at once; one append is always let in.
+    /// Bytes of all streams that may wait for the WAL at once. A single append is always admitted,
+    /// even if it is larger.
     pub in_flight_bytes_max: u64,
     /// How streams are copied to objects.
     pub materializing: Materializing,
@@ -82,7 +83,7 @@ pub struct OpenReport {
     pub streams: usize,
     /// How often the store was opened before.
     pub incarnation: u32,
-    /// Logs that no stream names. Kept, not served.
+    /// Logs that no stream references. They are kept but not served.
     pub unknown: Vec<LogId>,
     /// Deleted streams whose bytes an engine still holds.
     pub deleting: usize,
@@ -92,11 +93,12 @@ pub struct OpenReport {
 pub struct Store {
     shared: Arc<Shared>,
     streams: Arc<Streams>,
-    /// Until all streams are loaded.
+    /// The state of loading; `None` once all streams are loaded.
     unloaded: Mutex<Option<Unloaded>>,
-    /// Deleted, and not in their records yet; see `delete`.
+    /// Streams that are deleted in memory but not yet in their records; see `delete`.
     abandoned: Mutex<Vec<Stream>>,
-    /// Their numbers, so that [`Store::find`] does not load them again, each with whether its record says so by now.
+    /// The ids of abandoned streams, so that [`Store::find`] does not load them again. The flag
+    /// says whether the deletion has been written.
     unfindable: Mutex<HashMap<StreamId, bool>>,
     materializers: Vec<JoinHandle<()>>,
 }
@@ -110,19 +112,19 @@ pub(crate) struct Shared {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) entropy: Arc<dyn Entropy>,
     pub(crate) limits: Limits,
-    /// What the materializer looks at.
+    /// The materializer's schedule.
     pub(crate) agenda: Arc<Agenda>,
     pub(crate) outcomes: Outcomes,
     /// How earlier parts of streams are reached.
     pub(crate) calls: SharedCalls,
     calendar: Mutex<Calendar>,
     incarnation: u32,
-    /// Numbers that are reserved and not given.
+    /// Ids that are reserved and not yet assigned.
     free_ids: Mutex<Range<u64>>,
     /// The smallest number above all logs that were found.
     above_logs: u64,
     in_flight_bytes: AtomicU64,
-    /// Nothing more will be committed: nobody is to wait for it.
+    /// The store has closed, so waits for further commits must end.
     is_ended: AtomicBool,
 }
 
@@ -153,12 +155,12 @@ impl Shared {
         Ok(())
     }
 
-    /// The opposite of [`Shared::take_off`].
+    /// Removes `bytes` from the count in flight; the opposite of [`Shared::take_off`].
     pub(crate) fn landed(&self, bytes: u64) {
         self.in_flight_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// Applies `change` to the record of `stream`, durably, whoever else changes it.
+    /// Durably applies `change` to the record of `stream`, retrying on concurrent changes.
     pub(crate) fn update_record(
         &self,
         stream: StreamId,
@@ -199,8 +201,9 @@ impl Shared {
     }
 }
 
-/// Whether `write` happened; with another write in front of it, which happens if this one does. A lost answer is
-/// resolved by reading back the write's token (invariant CERTAIN).
+/// Performs `write` and returns whether it took effect. `first` precedes it in the same batch, and
+/// takes effect if `write` does. A lost response is resolved by reading back the write's token
+/// (invariant CERTAIN).
 fn is_done(meta: &dyn MetaStore, first: Option<Write>, write: Write) -> Result<bool, MetaError> {
     let batch = first.into_iter().chain([write.clone()]).collect();
     let outcome = meta.batch(batch).map(|mut outcomes| outcomes.pop());
@@ -212,7 +215,7 @@ fn is_done(meta: &dyn MetaStore, first: Option<Write>, write: Write) -> Result<b
         Err(MetaError::Unknown { cause }) => match resolve(meta, &write) {
             Ok(Resolved::Done { .. } | Resolved::Gone) => Ok(true),
             Ok(Resolved::Overtaken { .. }) => Ok(false),
-            // That a read was refused says nothing of the write.
+            // A failed read-back leaves the outcome of the write unknown.
             Ok(Resolved::NotDone { .. }) | Err(_) => Err(MetaError::Unknown { cause }),
         },
         Err(refused) => Err(refused),
@@ -223,7 +226,7 @@ pub(crate) fn stream_key(stream: StreamId) -> Key {
     streams_key().number(stream.0)
 }
 
-/// Under which all streams are.
+/// The key prefix of all stream records.
 fn streams_key() -> Key {
     Key::of("stream")
 }
@@ -241,7 +244,7 @@ pub enum OpenError {
     /// A record cannot be understood.
     #[error("the record of {what} cannot be read: {detail}")]
     Record {
-        /// Whose.
+        /// The stream or store that the record belongs to.
         what: String,
         /// Why.
         detail: String,
@@ -249,12 +252,11 @@ pub enum OpenError {
 }
 
 impl Store {
-    /// Puts together what the engines and the metadata store know. Appends nothing; writes down that it was
-    /// opened and when, so that this opening has epochs of its own. The journal alone is enough for
-    /// `engines`.
+    /// Opens a store from its engines and its metadata. Appends nothing, but records the opening
+    /// and its time, so that this opening gets new epochs. `engines` may be just a journal.
     ///
     /// # Errors
-    /// Metadata failed or cannot be understood; nothing was changed but perhaps that.
+    /// Metadata failed or cannot be decoded. At most the record of the opening was written.
     pub fn open(
         engines: impl Into<Engines>,
         meta: Arc<dyn MetaStore>,
@@ -267,9 +269,9 @@ impl Store {
         Ok((store, report))
     }
 
-    /// [`Store::open`] without its streams, of which there may be very many: [`Store::find`] finds them, and
-    /// [`Store::load`] MUST be called next. Until it has returned, [`Store::get`] and what concerns all streams know
-    /// only a part of them.
+    /// [`Store::open`] without loading the streams, which may be very many. [`Store::load`] MUST be
+    /// called next. Until it returns, [`Store::find`] works for every stream, but [`Store::get`]
+    /// and operations on all streams see only the loaded ones.
     ///
     /// # Errors
     /// As [`Store::open`].
@@ -318,7 +320,7 @@ impl Store {
     /// Whether streams of `profile` can be written here.
     ///
     /// # Errors
-    /// What is missing.
+    /// The engine that is missing.
     pub fn admit(&self, profile: Profile) -> Result<(), Refusal> {
         self.shared.engines.admit(profile)
     }
@@ -352,13 +354,14 @@ impl Store {
         Ok(labels)
     }
 
-    /// Makes everything safe at `disk` and lets go of the media. Later appends are refused, and every
-    /// wait for more ends, now and later. What is not in objects yet is copied by the next opening.
+    /// Makes everything safe at `disk` and releases the media. Later appends are refused, and all
+    /// current and future waits for new records return. The next opening copies what is not in
+    /// objects yet.
     ///
     /// # Errors
     /// The last flush failed: what was acknowledged at a weaker level may not survive.
     pub fn close(&self) -> Result<(), FlushError> {
-        // A stop waits for one write, not for many: the next open finds the rest.
+        // Delay shutdown by at most one write. The next open finds any remaining abandoned streams.
         if self.abandoned.lock().len() <= BATCH_WRITES_MAX {
             self.delete_abandoned();
         }
@@ -369,14 +372,14 @@ impl Store {
         closed.into_iter().collect()
     }
 
-    /// Nothing more is committed: nobody is to wait for it.
+    /// Ends all waits for further commits.
     fn end_waits(&self) {
         self.shared.is_ended.store(true, Ordering::Release);
-        // Whoever made a listener and looked before that is told now.
+        // Wake the listeners that checked the flag before it was set.
         self.streams.read().values().for_each(Stream::tell);
     }
 
-    /// Copies to objects what is due, for a store without threads of its own for that
+    /// Performs the copies to objects that are due. For a store without materializer threads
     /// ([`Materializing::threads`]).
     pub fn materialize(&self) {
         while let Some(id) = self.shared.agenda.take(self.shared.clock.monotonic()) {
@@ -386,7 +389,7 @@ impl Store {
         }
     }
 
-    /// What keeps the store from its work; empty when it is well.
+    /// The current faults of the engines; empty when the store is healthy.
     #[must_use]
     pub fn faults(&self) -> Vec<Fault> {
         self.shared.engines.all().filter_map(|(_, engine)| engine.fault()).collect()
@@ -404,7 +407,7 @@ impl Store {
         self.len() == 0
     }
 
-    /// The limits it keeps to.
+    /// The store's settings and limits.
     #[must_use]
     pub fn limits(&self) -> &Limits {
         &self.shared.limits
@@ -429,7 +432,7 @@ impl Store {
     }
 }
 
-/// Nothing of the store lives on in threads of its own.
+/// Stops and joins the store's threads.
 impl Drop for Store {
     fn drop(&mut self) {
         self.shared.agenda.close();
@@ -441,7 +444,8 @@ impl Drop for Store {
     }
 }
 
-/// Threads that copy to objects, where there are any. They hold a stream only while they copy it.
+/// Starts the threads that copy to objects, if there is an object store. They hold a stream only
+/// while they copy it.
 fn start_materializers(shared: &Shared, streams: &Arc<Streams>) -> Vec<JoinHandle<()>> {
     let threads = match shared.engines.objects {
         Some(_) => shared.limits.materializing.threads,
@@ -459,13 +463,13 @@ fn start_materializers(shared: &Shared, streams: &Arc<Streams>) -> Vec<JoinHandl
             }
         };
         let thread = thread::Builder::new().name("thetis-objects".into()).spawn(work);
-        // Without them streams fall behind, and are refused for that in the end.
+        // Without these threads, streams lag and eventually refuse appends.
         thread.inspect_err(|error| tracing::error!(%error, "cannot copy to objects")).ok()
     };
     (0..threads).filter_map(start).collect()
 }
 
-/// The number of times the store was opened before, made durable as one more.
+/// Durably increments the count of openings, and returns its previous value.
 fn next_incarnation(shared: &Shared) -> Result<u32, OpenError> {
     let key = store_key("incarnation");
     let before = match shared.meta.get(&key)? {
@@ -494,7 +498,7 @@ fn id_in(key: &Key) -> Result<StreamId, OpenError> {
     })
 }
 
-/// Segments that were trimmed whole leave the record once no engine has them any more.
+/// Removes fully trimmed segments from the record once no engine holds them.
 fn forget_trimmed(shared: &Shared, id: StreamId, record: &StreamRecord, found: &mut FoundLogs) {
     if record.segments.is_empty() {
         return;

@@ -1,5 +1,6 @@
-//! Acts on a stream that go through its record in metadata: trim, seal, delete, durability, and
-//! sessions; a change of profile is in `super::roll`. One at a time for each stream; each is durable before anyone is told of it.
+//! Operations that change a stream's record in metadata: trim, seal, delete, durability and
+//! sessions. A change of profile is in `super::roll`. They run one at a time for each stream, and
+//! each is durable before its effect is reported.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -14,11 +15,11 @@ use crate::record::{Lifecycle, StreamRecord};
 use crate::state::{Held, Session};
 
 impl Stream {
-    /// Everything below `before` may no longer be read, for ever. Durable when it returns;
-    /// idempotent; never moves back. Returns the trim offset.
+    /// Permanently trims all offsets below `before` and returns the trim offset. Durable when it
+    /// returns, and idempotent. The trim offset never decreases.
     ///
     /// # Errors
-    /// Past the committed end, or metadata failed; after a lost answer, simply call again.
+    /// `before` is past the committed end, or metadata failed. After a lost response, call again.
     pub fn trim(&self, before: Offset) -> Result<Offset, StreamError> {
         let lane = &self.lane;
         let _act = lane.acts.lock();
@@ -40,7 +41,7 @@ impl Stream {
         Ok(record.trim)
     }
 
-    /// Metadata says that everything below `trim` is trimmed.
+    /// Applies a trim that is already recorded in metadata to the state and the logs.
     pub(super) fn follow_trim(&self, trim: Offset) {
         let (log, forms) = {
             let mut open = self.lane.open.lock();
@@ -50,14 +51,15 @@ impl Stream {
         log.trim(trim);
         let (dead, live) = forms.unwrap_or_default();
         dead.iter().for_each(|form| form.log.discard());
-        // Not beyond its end: what goes on there begins with a whole entry, perhaps below the trim.
+        // Do not trim a log past its end: its next entry is copied whole and may start below
+        // `trim`.
         live.iter().for_each(|form| form.log.trim(trim.min(form.held.range.end)));
         self.skip_copying(trim);
         self.tell();
     }
 
-    /// The stream takes no more, for ever; what is in flight commits first, and is made safe at `disk`, so
-    /// that the final end stays what it is. Returns that end. Idempotent.
+    /// Permanently closes the stream for appends and returns its final end. Appends in flight are
+    /// first committed and made safe at `disk`, so that the end cannot change. Idempotent.
     ///
     /// # Errors
     /// Metadata or the WAL failed; the stream is as it was, call again.
@@ -70,7 +72,7 @@ impl Stream {
         Ok(self.head().end)
     }
 
-    /// Deletes the stream: durable when it returns; its bytes are given back later.
+    /// Deletes the stream. Durable when it returns; the space is reclaimed later.
     ///
     /// # Errors
     /// Metadata failed; the stream is as it was, call again.
@@ -88,32 +90,33 @@ impl Stream {
         self.tell();
     }
 
-    /// Keeps other acts on the stream away; `None` when one does not end within `wait`.
+    /// Locks out other operations on the stream. `None` if a running one does not finish within
+    /// `wait`.
     pub(crate) fn begin_act(&self, wait: Duration) -> Option<MutexGuard<'_, ()>> {
         self.lane.acts.try_lock_for(wait)
     }
 
-    /// `record` of a stream that has ended, once nothing is in flight.
+    /// Waits for the appends in flight of an ended stream, then returns `record` marked as deleted.
     pub(crate) fn deleted(&self, record: StreamRecord) -> StreamRecord {
-        // A broken WAL must not keep a stream from being deleted.
+        // A broken WAL must not prevent the deletion of a stream.
         let _ = self.drain();
         StreamRecord { lifecycle: Lifecycle::Deleting, checkpoint: self.head(), ..record }
     }
 
-    /// The engines give back what they hold of the stream: its record says that it is deleted.
+    /// Discards the stream's logs in all engines. Its record must already say that it is deleted.
     pub(crate) fn discard(&self) {
         let open = self.lane.open.lock();
         open.log.discard();
         open.forms.iter().flat_map(|forms| forms.all()).for_each(|form| form.log.discard());
     }
 
-    /// Pauses appends, lets what is in flight settle, and makes `next` durable before anyone is
-    /// refused on account of it (invariant REFUSE-DURABLE).
+    /// Pauses appends, waits for the appends in flight, and makes `next` durable before any append
+    /// is refused because of it (invariant REFUSE-DURABLE).
     fn move_to(&self, next: Lifecycle) -> Result<(), StreamError> {
         let lane = &self.lane;
         let paused = Pause::of(lane)?;
         match self.drain() {
-            // A broken WAL must not keep a stream from being deleted.
+            // A broken WAL must not prevent the deletion of a stream.
             Err(_) if next == Lifecycle::Deleting => {}
             settled => settled?,
         }
@@ -131,8 +134,7 @@ impl Stream {
         Ok(())
     }
 
-    /// From now on an acknowledged record survives what `durability` says; `None` takes the
-    /// store's default.
+    /// Sets the durability of future appends. `None` selects the store's default.
     ///
     /// # Errors
     /// Metadata failed; call again.
@@ -144,8 +146,8 @@ impl Stream {
         Ok(())
     }
 
-    /// Takes the exclusive right to append, for `lease` unless renewed. A session held by someone
-    /// else is taken over: its holder appends nothing more (invariant FENCE).
+    /// Acquires the exclusive right to append. It expires after `lease` unless renewed. Any
+    /// existing session is taken over, and its holder can no longer append (invariant FENCE).
     ///
     /// # Errors
     /// The stream takes no appends, or metadata or the WAL failed; call again.
@@ -162,8 +164,8 @@ impl Stream {
         }
         let paused = Pause::of(lane)?;
         self.drain()?;
-        // The WAL or the checkpoint may know a higher epoch than metadata counts, when metadata was
-        // restored from an older copy; a new session must be above that, too (invariant FENCE).
+        // If metadata was restored from a backup, the WAL or the checkpoint may have a higher epoch
+        // than metadata. The new session's epoch must be above that one too (invariant FENCE).
         let least = lane.shared.takeovers_beyond(self.epoch());
         let record = self.update(|record| {
             record.takeovers = record.takeovers.saturating_add(1).max(least);
@@ -178,19 +180,19 @@ impl Stream {
         Ok(session)
     }
 
-    /// Holds `session` for `lease` from now.
+    /// Extends `session` until `lease` from now.
     ///
     /// # Errors
-    /// It was taken over, released or has lapsed.
+    /// The session was taken over, was released or has expired.
     pub fn renew(&self, session: Session, lease: Duration) -> Result<(), StreamError> {
         let now = self.lane.shared.clock.monotonic();
         self.with_session(session, |held| held.lapses_at = now.saturating_add(lease))
     }
 
-    /// Lets go of `session`: anyone may append again.
+    /// Releases `session`, so that any caller may append again.
     ///
     /// # Errors
-    /// It was taken over, released or has lapsed.
+    /// The session was taken over, was released or has expired.
     pub fn release(&self, session: Session) -> Result<(), StreamError> {
         self.with_session(session, |held| held.lapses_at = Duration::ZERO)
     }
@@ -225,7 +227,8 @@ impl Stream {
         })
     }
 
-    /// A write of the record has failed. If it may still happen, [`Stream::settle`] has work to do.
+    /// Handles a failed write of the record. If the write may still take effect, marks the stream
+    /// for [`Stream::settle`].
     pub(super) fn doubt(&self, error: &MetaError) {
         if matches!(error, MetaError::Unknown { .. }) {
             self.lane.is_unsure.store(true, Ordering::Release);
@@ -233,7 +236,7 @@ impl Stream {
     }
 }
 
-/// While it lives, appends to the lane are told to come back.
+/// While this guard exists, appends to the lane are refused as paused.
 pub(super) struct Pause<'a>(&'a Lane);
 
 impl Pause<'_> {

@@ -17,8 +17,8 @@ use crate::invariants;
 use crate::signal::Listener;
 use crate::state::Placement;
 
-/// An append that has its place and is not yet known to be committed. Wait for it as a future or
-/// with [`Appending::wait`]. Dropping it undoes nothing: the append commits all the same.
+/// An append that has its offsets and is not yet known to be committed. Await it, or call
+/// [`Appending::wait`]. Dropping it does not cancel the append.
 #[must_use = "the append is not acknowledged before this is waited for"]
 pub struct Appending {
     lane: Arc<Lane>,
@@ -30,13 +30,13 @@ pub struct Appending {
 }
 
 enum Step {
-    /// Nobody waits for the WAL yet.
+    /// No wait or callback has been started yet.
     Placed(Mark),
-    /// Safe when it was placed; the head after that.
+    /// The append was safe as soon as it was placed. Holds the resulting head.
     Safe(Head),
-    /// The WAL will call back about it, or about a later one.
+    /// A WAL callback for this append, or for a later one, will complete it.
     Called(Mark),
-    /// The answer was taken.
+    /// The result was taken.
     Done,
 }
 
@@ -49,11 +49,11 @@ impl Wake for Unpark {
     }
 }
 
-/// Blocks until `listener` is told, or about for `most`. Whether it was told.
+/// Blocks until `listener` fires, or for about `most`. Returns whether it fired.
 pub(super) fn block_on(mut listener: Listener, most: Option<Duration>) -> bool {
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
     let mut context = Context::from_waker(&waker);
-    // A wake-up may be left from an earlier wait.
+    // Consume a wake-up left over from an earlier wait.
     thread::park_timeout(Duration::ZERO);
     let mut is_over = false;
     while Pin::new(&mut listener).poll(&mut context).is_pending() {
@@ -72,7 +72,7 @@ impl Lane {
         self.calls.get_or_init(Arc::default)
     }
 
-    /// Has the WAL call back.
+    /// Registers a callback with the WAL.
     fn call(self: &Arc<Self>, ask: Ask) {
         let lane = self.clone();
         let Mark { log, at, level } = ask.mark.clone();
@@ -83,13 +83,14 @@ impl Lane {
         let Ask { mark, mut end } = ask;
         let (mut head, mut advances) = lane.settle_quietly(&mark, result.as_ref());
         let (calls, moved) = (lane.calls().clone(), lane.moved.clone());
-        // Also when that is safe already: the WAL calls in order, so whoever is answered is
-        // answered by the last call that holds the lane for it.
+        // Register the next callback even if its position is already safe. The WAL runs callbacks
+        // in order, so each append is completed by the last callback that holds the lane for it.
         if let Some(next) = calls.called(end) {
             lane.call(next);
         }
-        // PERF: the next call may come with a later flush. The appends before its own have no call, and those that this
-        // flush made safe would wait for that one too. Its own append is left to it, because it holds the lane.
+        // PERF: the next callback may need a later flush. Earlier appends have no callback of their
+        // own, so complete the ones that this flush made safe now. The next callback's own append
+        // is left to that callback, because it holds the lane.
         if let Some(next) = calls.first_owed().filter(|next| result.is_ok() && *next > end) {
             if let Some(safe) = lane.last_safe_before(next) {
                 let settled = lane.settle_quietly(&safe, Ok(&()));
@@ -97,8 +98,8 @@ impl Lane {
             }
             end = Offset(next.0 - 1);
         }
-        // Before anyone is told, who waits for the answer or follows the stream: they may drop the
-        // last handle of the store and open its directory again, which these would still hold.
+        // Drop these before waking any waiter or listener. A woken task may drop the last handle of
+        // the store and reopen its directory, which these references would keep locked.
         drop((lane, mark));
         calls.answer(head.end.min(end), result.err());
         if advances {
@@ -106,7 +107,8 @@ impl Lane {
         }
     }
 
-    /// Of the appends in flight that end before `end`, the last of those in a row that are safe already.
+    /// Among the appends in flight that end before `end`, the last one of the leading run that is
+    /// already safe.
     fn last_safe_before(&self, end: Offset) -> Option<Mark> {
         let open = self.open.lock();
         let before = open.state.in_flight().take_while(|it| it.head.end < end);
@@ -141,8 +143,8 @@ impl Appending {
         OffsetRange::new(self.placement.base_offset, self.placement.head.end)
     }
 
-    /// Blocks until the append is committed and safe, and whatever else its profile promises. The
-    /// caller may be made to flush for others.
+    /// Blocks until the append is committed and safe, and published in objects if its profile
+    /// requires that. The calling thread may perform a flush on behalf of other waiters.
     ///
     /// # Errors
     /// The WAL failed: it may or may not have committed. Or it is committed, and not yet in objects.
@@ -171,7 +173,8 @@ impl Appending {
         mark: &Mark,
         result: Result<(), FlushError>,
     ) -> Result<Receipt, AppendError> {
-        // It waited for the stronger level of an earlier append, and may be answered as soon as that one has it.
+        // This append waited for an earlier append's stronger level. It may complete as soon as the
+        // earlier one reaches that level, so report only the requested level.
         if self.level > self.asked && !mark.log.reached(mark.at, self.level) {
             self.level = self.asked;
         }
@@ -197,8 +200,8 @@ impl Appending {
         }
     }
 
-    /// Has the WAL make the append safe and the head advance, whether anyone waits or not. A caller
-    /// that waits later, or in another order, starts its appends first. Idempotent.
+    /// Makes the append commit in the background, even if no caller waits for it. Call this first
+    /// if you will wait for appends later or out of order. Idempotent.
     pub fn start(&mut self) {
         if let Step::Placed(mark) = &self.step {
             let mark = mark.clone();

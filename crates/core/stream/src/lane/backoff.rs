@@ -1,5 +1,5 @@
-//! Appends by tasks, which share their thread with others: instead of waiting for their place with a lock held, they
-//! are tried again until they have it.
+//! Non-blocking appends for async tasks. A task shares its thread, so it backs off and retries
+//! instead of blocking with a lock held.
 
 use std::time::Duration;
 
@@ -9,15 +9,15 @@ use thetis_types::thread;
 use super::{Append, Appending, MOVE_WAIT_MAX, PAUSE_WAIT_MAX, Stream};
 use crate::error::{AppendError, Refusal};
 
-/// How one append has fared so far: the same value for each of its tries ([`Stream::try_append`]).
+/// The backoff state of one append. Pass the same value to each try of [`Stream::try_append`].
 #[derive(Debug, Default)]
 pub struct Patience {
     pub(super) medium: thetis_wal::Patience,
-    /// A refusal, and where the stream's committed records must end before it may leave.
+    /// A pending refusal, and the offset that the committed end must reach before it is returned.
     refusal: Option<(Refusal, Offset)>,
     /// How long it had waited when it first found the stream paused.
     paused_since: Option<Duration>,
-    /// It waits for a move, which takes longer than other acts.
+    /// The append is waiting for a move, which takes longer than other operations.
     pub(super) has_met_move: bool,
 }
 
@@ -28,13 +28,13 @@ impl Patience {
         self.medium.pause()
     }
 
-    /// Something else than the stream was in the way; the next pause is longer.
+    /// Lengthens the next pause, for a try that was blocked by something other than the stream.
     pub fn wait_longer(&mut self) {
         self.medium.wait_longer();
     }
 
-    /// The stream refused the append, on account of what ends at `until` if that is not committed. `Ok` when another
-    /// try is due first.
+    /// Handles a refusal. `until` is the end of the uncommitted appends that the refusal depends
+    /// on, if any. Returns `Ok` if the caller should retry.
     pub(super) fn refused(
         &mut self,
         why: Refusal,
@@ -57,10 +57,11 @@ impl Patience {
 }
 
 impl Stream {
-    /// [`Stream::append`] for tasks: `None` when the append would have to wait, for the device, for the next file, for
-    /// another act on the stream, or because a refusal may not leave yet (invariant REFUSE-DURABLE). The caller tries again
-    /// after [`Patience::pause`]. Nothing is held in between, and the append has no place: appends that must keep their
-    /// order are tried one after the other. Whoever holds appendings that nobody has started starts them before.
+    /// [`Stream::append`] for async tasks. Returns `None` if the append would have to wait for the
+    /// device, the next file, another operation on the stream, or a delayed refusal (invariant
+    /// REFUSE-DURABLE). The caller retries after [`Patience::pause`]. No lock or offset is reserved
+    /// between tries, so appends that must stay in order must be tried one after the other. Start
+    /// any earlier `Appending` before retrying.
     ///
     /// # Errors
     /// As [`Stream::append`].
@@ -95,7 +96,7 @@ impl Stream {
         if self.lane.open.lock().state.is_lost() {
             let stream = self.clone();
             let finds = thread::Builder::new().name("find-segment".into());
-            // Without a thread the next append tries again.
+            // If the thread cannot be started, the next append tries again.
             let _ = finds.spawn(move || stream.find_open_segment());
         }
     }

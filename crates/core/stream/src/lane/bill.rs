@@ -1,5 +1,5 @@
-//! What one stream costs, put together from its logs. Owns what the engines cannot know: whether a log in
-//! objects was written there first or copied. Prices are nobody's here.
+//! The cost of one stream, summed over its logs. This module adds what the engines cannot know:
+//! whether a log was written to objects directly or copied there. It has no prices.
 
 use thetis_wal::{Bill, Purpose};
 
@@ -7,10 +7,10 @@ use super::Stream;
 use crate::error::StreamError;
 
 impl Stream {
-    /// What the stream costs in the object store. What its journal segments wrote there are copies.
+    /// The stream's usage of the object store. Writes for journal segments are counted as copying.
     ///
     /// # Errors
-    /// Metadata did not answer.
+    /// The metadata store did not respond.
     pub fn bill(&self) -> Result<Bill, StreamError> {
         let (stream, shared) = (self.lane.id, &self.lane.shared);
         let mut total = Bill::default();

@@ -1,7 +1,7 @@
-//! Who waits for appends that nobody blocks for, and what the WAL was asked to call back about. One
-//! call answers for every append before its position, so appends in flight cost no call each.
+//! Tracks the appends that wait for a WAL callback, and the callbacks that are registered. One
+//! callback completes all appends up to its position, so each append does not need its own.
 //!
-//! Owns order and bookkeeping; asking the WAL and moving the head are `appending`'s.
+//! This module only does the bookkeeping. `appending` calls the WAL and advances the head.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,26 +13,25 @@ use thetis_wal::FlushError;
 
 use super::Mark;
 
-/// Calls the WAL may owe one stream. As many as flushes run at once and one to come, so that the
-/// next flush begins before the call for the last.
+/// Maximum pending callbacks for one stream: one for each concurrent flush, plus one, so that the
+/// next flush can start before the previous callback runs.
 const OWED_MAX: usize = 3;
 
-/// Places for those who wait that are kept while nobody does.
+/// The capacity that the queue of waiters keeps when it is empty.
 const WAITING_KEPT: usize = 64;
 
 #[derive(Default)]
 pub(super) struct Calls {
-    /// Appends that end here or before are answered.
+    /// Appends that end at or before this offset are complete.
     answered: AtomicU64,
     inner: Mutex<Inner>,
 }
 
-/// What the WAL is to call back about.
+/// A request for a WAL callback.
 #[derive(Clone)]
 pub(super) struct Ask {
     pub(super) mark: Mark,
-    /// Where the append that lies before the mark ends. It tells which of two asks is the farther one, also when their
-    /// logs differ.
+    /// The end offset of the append at the mark. It orders two requests even if their logs differ.
     pub(super) end: Offset,
 }
 
@@ -40,12 +39,12 @@ pub(super) struct Ask {
 struct Inner {
     /// The ends of the appends that the WAL will call back about, in order.
     owed: Vec<Offset>,
-    /// The farthest append the WAL was asked about.
+    /// The end of the latest append for which a callback was registered.
     asked: Offset,
-    /// The farthest that somebody wants to be told of, if the WAL was not asked about it.
+    /// The latest append that needs a callback and has none registered yet.
     wanted: Option<Ask>,
     failed: Option<FlushError>,
-    /// Whom to wake when the head passes the offset; sorted by it.
+    /// Wakers, each with the offset that the head must reach. Sorted by offset.
     waiting: VecDeque<(Offset, Waker)>,
 }
 
@@ -62,8 +61,7 @@ impl Inner {
 }
 
 impl Calls {
-    /// An append is to be answered once it is safe. What the WAL is to be asked about now, if
-    /// anything.
+    /// Notes that an append needs a callback. Returns the callback to register now, if any.
     pub(super) fn want(&self, ask: Ask) -> Option<Ask> {
         let mut inner = self.inner.lock();
         let farthest = inner.wanted.as_ref().map_or(inner.asked, |wanted| wanted.end);
@@ -73,7 +71,8 @@ impl Calls {
         inner.ask()
     }
 
-    /// The WAL called back about the append that ends at `end`. What it is to be asked about next.
+    /// Notes that the callback for the append ending at `end` has run. Returns the next callback to
+    /// register, if any.
     pub(super) fn called(&self, end: Offset) -> Option<Ask> {
         let mut inner = self.inner.lock();
         inner.owed.retain(|owed| *owed != end);
@@ -85,7 +84,7 @@ impl Calls {
         self.inner.lock().owed.first().copied()
     }
 
-    /// Appends up to `end` are committed; after a failure, no other will be.
+    /// Completes the appends up to `end` as committed. If `failed` is set, all later appends fail.
     pub(super) fn answer(&self, end: Offset, failed: Option<FlushError>) {
         let mut inner = self.inner.lock();
         self.answered.fetch_max(end.0, Ordering::Release);
@@ -106,8 +105,8 @@ impl Calls {
         }
     }
 
-    /// What became of the append that ends at `end`; while that is not known, `waker` is woken
-    /// when it is. One waker for each append.
+    /// The result of the append that ends at `end`. If there is none yet, registers `waker` to be
+    /// woken when there is. Each append has at most one waker.
     pub(super) fn poll(
         &self,
         end: Offset,

@@ -1,5 +1,5 @@
-//! Copying what the journal has committed into objects, and waiting for that. When a stream is copied
-//! is decided in [`crate::materialize`]; here it is done.
+//! Copies committed entries from the journal to objects, and waits for the copy.
+//! [`crate::materialize`] decides when to copy.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,13 +13,14 @@ use crate::error::{AppendError, Refusal};
 use crate::materialize::{Copying, Lag, Point, is_copied};
 use crate::record::Lifecycle;
 
-/// How long a new segment waits until objects have the one before, where appends wait for them, too.
+/// How long a new segment waits for the previous one to be published in objects, under a profile
+/// whose appends wait for publication.
 const PUBLISH_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Pause between two tries to read a copy back.
 const READ_BACK_PAUSE: Duration = Duration::from_millis(500);
 
-/// A part of a stream on its way from the journal to objects.
+/// One range to copy from the journal to objects.
 struct Step {
     id: LogId,
     from: Point,
@@ -30,7 +31,8 @@ struct Step {
 }
 
 impl Lane {
-    /// Whether a stream that has other forms takes an append: refused before any I/O.
+    /// Checks, before any I/O, that the profile's engines exist and that the copy is not too far
+    /// behind.
     pub(super) fn admit(&self, forms: &Forms, head: Head) -> Result<(), Refusal> {
         let profile = self.profile();
         self.shared.engines.admit(profile)?;
@@ -40,7 +42,7 @@ impl Lane {
         if lag.exceeds(&max) { Err(Refusal::Behind { lag, max }) } else { Ok(()) }
     }
 
-    /// The head of a stream that has other forms has moved on from `before`.
+    /// Schedules copying after the head has advanced from `before` to `head`.
     #[cold]
     pub(super) fn copy_later(&self, forms: &mut Forms, before: Head, head: Head) {
         let Some(copy) = forms.copy.as_mut().filter(|_| is_copied(self.profile())) else { return };
@@ -49,7 +51,7 @@ impl Lane {
         self.put_on_agenda(forms, head);
     }
 
-    /// What an earlier opening left to copy goes on.
+    /// Resumes the copying that was unfinished when the stream was last open.
     pub(super) fn begin_copying(&self) {
         let Open { state, forms: Some(forms), .. } = &mut *self.open.lock() else { return };
         for (copy, head) in forms.copies(state.head) {
@@ -63,7 +65,7 @@ impl Lane {
     pub(super) fn put_on_agenda(&self, forms: &mut Forms, head: Head) {
         let rules = &self.shared.limits.materializing;
         let open = forms.copy.as_ref().and_then(|copy| copy.next_look(head, self.profile(), rules));
-        // One sealed segment at a time, which bounds the bytes on their way.
+        // Copy one sealed segment at a time, to bound the bytes in flight.
         let sealed =
             forms.unfinished.first().and_then(|it| it.copy.next_step_of_sealed(it.head, rules));
         let due = open.into_iter().chain(sealed).min();
@@ -72,7 +74,7 @@ impl Lane {
         forms.due = due;
     }
 
-    /// Has everything up to `point` read back from the copy `id`, on a thread that may wait for that.
+    /// Schedules a read-back of the copy `id` up to `point`, on a thread that may block.
     fn read_back_soon(&self, id: LogId, point: Point) {
         let mut open = self.open.lock();
         let Open { state, forms: Some(forms), .. } = &mut *open else { return };
@@ -85,7 +87,7 @@ impl Lane {
         self.put_on_agenda(forms, state.head);
     }
 
-    /// What the object engine said of everything up to `point` of the copy `id`.
+    /// Handles the object engine's result for the copy `id` up to `point`.
     fn heard_of(&self, id: LogId, point: Point, result: Result<(), FlushError>) {
         let mut open = self.open.lock();
         let Open { state, log, forms: Some(forms) } = &mut *open else { return };
@@ -93,7 +95,7 @@ impl Lane {
         let Some((copy, head)) = forms.copy_of(id, state.head) else { return };
         match result {
             Ok(()) => {
-                // One step behind, so that those who read the tail find it in the journal.
+                // Trim the journal one step late, so that readers of the tail still find it there.
                 let given_back = copy.published.offset.min(point.offset);
                 copy.publish(point, head.end);
                 // Never true of a sealed segment, which ends where the open one begins, or earlier.
@@ -115,7 +117,8 @@ impl Lane {
 }
 
 impl Stream {
-    /// Hands the next steps to the object engine, and wakes the producers whose wait for the copy has timed out.
+    /// Passes the next ranges to the object engine, and wakes the producers whose wait for the copy
+    /// has timed out.
     pub(crate) fn copy_some(&self) {
         self.read_back();
         for step in self.next_steps() {
@@ -140,7 +143,7 @@ impl Stream {
         lane.put_on_agenda(forms, state.head);
         drop(open);
         let Some((at, point)) = handed else { return };
-        // Not to hold the directory open for as long as the objects take.
+        // A weak reference, so that a slow upload does not keep the directory open.
         let (lane, id) = (Arc::downgrade(lane), step.id);
         let then = move |result| {
             let Some(lane) = lane.upgrade() else { return };
@@ -159,7 +162,7 @@ impl Stream {
         (copy.published.offset < open.state.head.end).then_some(copy.id)
     }
 
-    /// Publishes what waits to be read back, if readers can get it from objects.
+    /// Reads back the uploaded entries, and publishes them if they are readable.
     fn read_back(&self) {
         let lane = &self.lane;
         let mut open = lane.open.lock();
@@ -181,7 +184,8 @@ impl Stream {
         lane.heard_of(id, point, Ok(()));
     }
 
-    /// A step of the oldest unfinished segment and one of the open segment, as far as they may begin.
+    /// Starts a step for the oldest unfinished segment and one for the open segment, if each is
+    /// ready.
     fn next_steps(&self) -> Vec<Step> {
         let lane = &self.lane;
         let rules = &lane.shared.limits.materializing;
@@ -219,7 +223,7 @@ impl Stream {
         steps
     }
 
-    /// Position, range and bytes of what the object engine took.
+    /// Appends one step to the object engine. Returns its position, its offset range and its bytes.
     fn hand_over(&self, step: &Step) -> Result<(Position, Offset, Offset, u64), String> {
         let bytes_max = self.lane.shared.limits.materializing.step_bytes;
         let stored = step.source.read(step.from.offset, step.until, bytes_max);
@@ -229,7 +233,7 @@ impl Stream {
             return Err("the journal gave nothing where something is committed".into());
         };
         if first.base_offset > step.log_end {
-            // What lies between was trimmed before it was copied.
+            // The offsets in the gap were trimmed before they were copied.
             step.target.trim(first.base_offset);
         }
         let entries: Vec<Entry> = stored.iter().map(entry).collect();
@@ -239,11 +243,12 @@ impl Stream {
         Ok((at, first.base_offset, last.range().end, bytes))
     }
 
-    /// Everything below `start` is trimmed, so it need not be copied.
+    /// Advances the copy to `start`, because the offsets below are trimmed and need not be copied.
     pub(super) fn skip_copying(&self, start: Offset) {
         let (id, log, head) = {
             let Open { state, log, forms: Some(forms) } = &*self.lane.open.lock() else { return };
-            // Segments that end at `start` or earlier are gone, so only the oldest copy can be behind it.
+            // Segments that end at or before `start` are gone, so only the oldest copy can lag
+            // `start`.
             let sealed = forms.unfinished.first().map(|it| (&it.copy, &it.source, it.head));
             match sealed.or(forms.copy.as_ref().map(|copy| (copy, log, state.head))) {
                 Some((copy, log, head)) if copy.published.offset < start => {
@@ -268,7 +273,8 @@ impl Stream {
             .then_some(Head { end: state.trim, ..state.head })
     }
 
-    /// Whether all that is committed is in objects, or need not be, for those who wait for it. Gives that a while.
+    /// Waits a limited time until all committed records are in objects, if the profile requires
+    /// that before an acknowledgement. Returns false on a timeout or if the store has closed.
     pub(super) fn is_published_soon(&self) -> bool {
         let lane = &self.lane;
         let deadline = lane.shared.clock.monotonic().saturating_add(PUBLISH_WAIT_MAX);
@@ -287,7 +293,7 @@ impl Stream {
         }
     }
 
-    /// How far objects are behind, where the stream is copied to them.
+    /// How far the copy in objects lags. `None` if the stream is not being copied.
     #[must_use]
     pub fn lag(&self) -> Option<Lag> {
         let open = self.lane.open.lock();
@@ -298,9 +304,9 @@ impl Stream {
         sealed.chain(copy.map(|copy| copy.lag(open.state.head, now))).reduce(Lag::and)
     }
 
-    /// Waits until whoever appended what is committed before `end` may be told that it is safe: at
-    /// once, except under `WAL_SYNC_OBJECT`, where objects must have it, however late. False when the
-    /// store ends before that. Cancel safe.
+    /// Waits until the committed records before `end` may be acknowledged. Returns at once, except
+    /// under `WAL_SYNC_OBJECT`, where it waits without a timeout until objects have them. Returns
+    /// false if the store closes first. Cancel safe.
     pub async fn published(&self, end: Offset) -> bool {
         let lane = &self.lane;
         loop {
@@ -315,8 +321,8 @@ impl Stream {
         }
     }
 
-    /// Up to where everything is published in objects or trimmed: the mark `materialized` of the
-    /// ruler. `None` for a stream that is not copied.
+    /// The `materialized` offset, below which everything is published in objects or trimmed. `None`
+    /// for a stream that is not copied.
     #[must_use]
     pub fn materialized(&self) -> Option<Offset> {
         let open = self.lane.open.lock();
@@ -327,15 +333,16 @@ impl Stream {
 }
 
 impl Lane {
-    /// The copy that has to reach `end` before anyone is told that it is safe, if one has.
+    /// The copy that must still reach `end` before those records may be acknowledged, if any.
     fn unpublished<'a>(&self, open: &'a Open, end: Offset) -> Option<&'a Copying> {
         let copy = open.forms.as_ref()?.copy.as_ref();
-        // Under another profile the promise is another, and what is deleted is copied no more.
+        // Stop waiting if the profile has changed, or if the stream is deleted and so no longer
+        // copied.
         let awaits = self.awaits_objects() && open.state.lifecycle != Lifecycle::Deleting;
         copy.filter(|copy| awaits && copy.published.offset < end)
     }
 
-    /// Whether `receipt` may leave as far as objects are concerned; `None` while that is open.
+    /// The result of waiting for the publication of `receipt`; `None` while the wait continues.
     fn settled_in_objects(&self, receipt: &Receipt) -> Option<Result<(), AppendError>> {
         let open = self.open.lock();
         let end = receipt.range.end;
@@ -351,7 +358,7 @@ impl Lane {
         self.profile().awaits_copy()
     }
 
-    /// Blocks until the receipt of a committed append may leave.
+    /// Blocks until a committed append is published in objects, or that wait fails.
     #[cold]
     pub(super) fn wait_published(&self, receipt: Receipt) -> Result<Receipt, AppendError> {
         loop {

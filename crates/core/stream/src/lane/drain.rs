@@ -1,5 +1,6 @@
-//! What a stream that has moved still has in earlier parts, and copying that here (docs/design/moves.md). Owns that memory
-//! follows the record in this: the other shards delete what the record does not name.
+//! Draining: copying a moved stream's records from its earlier parts into this one
+//! (docs/design/moves.md). This module keeps the in-memory state in line with the stream's record,
+//! because the other shards delete what the record no longer lists.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,14 +23,14 @@ const UNFLUSHED_BYTES_MAX: usize = 32 << 20;
 pub(crate) fn earlier_forms(shared: &Shared, stream: StreamId, record: &StreamRecord) -> Vec<Form> {
     let form = |Earlier { part, range }| {
         let log = Arc::new(EarlierLog::new(shared.calls.clone(), stream, part, range));
-        // As far away as objects, for the choice of what to read.
+        // For read planning, an earlier part ranks like objects.
         Form { part: Some(part), ..Form::new(Home::Object, range.start, range.end, log) }
     };
     record.earlier().map(form).collect()
 }
 
 impl Stream {
-    /// What is still read from earlier parts, oldest first.
+    /// The ranges that are still read from earlier parts, oldest first.
     #[must_use]
     pub fn earlier(&self) -> Vec<Earlier> {
         let open = self.lane.open.lock();
@@ -42,11 +43,12 @@ impl Stream {
         open.forms.iter().flat_map(|forms| forms.sealed.iter()).filter_map(earlier).collect()
     }
 
-    /// Copies about `step_bytes` of the earlier parts into this one: the newest, since the oldest may expire meanwhile.
-    /// `goes_on` is told the bytes of each read, and may wait; if it returns false, nothing changes. Blocks.
+    /// Copies about `step_bytes` from the earlier parts into this one. It takes the newest records,
+    /// since the oldest may expire meanwhile. `goes_on` receives the size of each read and may
+    /// block; if it returns false, the step is cancelled without effect. Blocks.
     ///
     /// # Errors
-    /// Metadata, the WAL or the other shard failed. Readers go on as before.
+    /// Metadata, the WAL or the other shard failed. Reads are not affected.
     pub fn drain_step(
         &self,
         step_bytes: u64,
@@ -57,7 +59,7 @@ impl Stream {
         if record.segments.len() >= SEGMENTS_MAX {
             return Err(StreamError::Refused { stream: self.id(), why: Refusal::Segments });
         }
-        // Each step makes a segment. Half of them are left for other purposes.
+        // Each step adds a segment. Leave half of the segment limit for other uses.
         let steps_max = (SEGMENTS_MAX / 2).saturating_sub(record.segments.len()).max(1);
         let steps = self.bytes_between(left.start, left.end)?.div_ceil(step_bytes);
         let records = left.count().div_ceil(steps.clamp(1, steps_max as u64));
@@ -89,8 +91,8 @@ impl Stream {
         copy.finish().map(drop)
     }
 
-    /// After a write of the record whose outcome is unknown, makes sure that it cannot happen later, and follows what the
-    /// record says. Free otherwise.
+    /// Resolves a write of the record whose outcome is unknown: ensures that it cannot take effect
+    /// later, then applies the stored record. Does nothing if there was no such write.
     ///
     /// # Errors
     /// Metadata failed: call again.
@@ -102,7 +104,7 @@ impl Stream {
         self.settle_record()
     }
 
-    /// [`Stream::settle`] for a caller that keeps other acts away.
+    /// [`Stream::settle`] for a caller that holds the `acts` lock.
     pub(super) fn settle_record(&self) -> Result<(), StreamError> {
         if self.lane.is_unsure.load(Ordering::Acquire) {
             let record = self.update(|_| {})?;
@@ -113,7 +115,7 @@ impl Stream {
         Ok(())
     }
 
-    /// Reads from this part what `record` does not name earlier parts for any more.
+    /// Switches reads to this part for the ranges that `record` no longer assigns to earlier parts.
     pub(super) fn follow_earlier(&self, record: &StreamRecord) {
         let lane = &self.lane;
         let mut open = lane.open.lock();
@@ -139,7 +141,7 @@ impl Stream {
         self.lane.open.lock().state.trim
     }
 
-    /// For a part that the stream has left: nobody reads it below `before` any more.
+    /// Trims a part that the stream has left, once its offsets below `before` are no longer read.
     ///
     /// # Errors
     /// Metadata failed: call again.

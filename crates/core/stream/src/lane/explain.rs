@@ -1,5 +1,5 @@
-//! Telling people where a record lives at this moment. Changes nothing, and decides nothing: the order
-//! of the forms is the one in which [`plan`] asks them.
+//! Reports to operators where a record is stored. Read-only; the forms are listed in the order in
+//! which [`plan`] tries them.
 
 use thetis_types::{Durability, Offset, Profile, StreamId};
 use thetis_wal::{EntryHeader, Form, FormState, LogId};
@@ -14,26 +14,26 @@ use crate::record::{Earlier, Segment};
 pub struct Explained {
     /// The stream.
     pub stream: StreamId,
-    /// Where the stream's bytes are to live.
+    /// The stream's storage profile.
     pub profile: Profile,
     /// What an acknowledged record survives.
     pub durability: Durability,
     /// The segment that has the record.
     pub segment: Segment,
-    /// Where that was sealed; `None` while it is open.
+    /// The offset at which the segment was sealed; `None` while it is open.
     pub segment_end: Option<Offset>,
-    /// The entry that has it, or why that cannot be read from any form.
+    /// The header of the entry that contains the record, or the error if no form is readable.
     pub entry: Result<EntryHeader, ReadError>,
-    /// What there is of the entry, the form that is read first in front.
+    /// The stored forms of the entry, in read order.
     pub forms: Vec<Form>,
 }
 
 impl Stream {
-    /// Where the record at `offset` lives. For people: it reads the entry and the stream's record, and
-    /// is true for a moment only.
+    /// Where the record at `offset` is stored, as a snapshot for operators. Reads the entry and the
+    /// stream's metadata record.
     ///
     /// # Errors
-    /// There is no such record, or the stream's own cannot be read.
+    /// There is no record at `offset`, or the stream's metadata record cannot be read.
     pub fn explain(&self, offset: Offset) -> Result<Explained, ExplainError> {
         let view = self.view();
         if offset < view.trim {

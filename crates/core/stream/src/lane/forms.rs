@@ -1,4 +1,4 @@
-//! What a stream has besides the log of its open segment: sealed segments, and copies in objects.
+//! A stream's logs other than that of its open segment: sealed segments, and copies in objects.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,7 @@ impl Form {
         Form { held: Held { home, range: OffsetRange::new(start.min(end), end) }, log, part: None }
     }
 
-    /// What is published of `copy`.
+    /// The published range of `copy`.
     fn of(copy: &Copying) -> Form {
         let end = copy.log_end.min(copy.published.offset);
         Form::new(Home::Object, copy.held_from, end, copy.log.clone())
@@ -46,18 +46,18 @@ pub(crate) struct Forms {
     pub(crate) start: Offset,
     /// First offset that the open segment's own log still holds.
     pub(crate) held_from: Offset,
-    /// Of sealed segments. Replaced as a whole, so that readers share it.
+    /// The forms of sealed segments. Replaced as a whole, so that readers can share the list.
     pub(crate) sealed: Arc<[Form]>,
-    /// The open segment's copy in objects; also one that is not continued.
+    /// The open segment's copy in objects, even if copying has stopped.
     pub(crate) copy: Option<Copying>,
     /// Oldest first. Each has its copy among the sealed forms, even while that is empty.
     pub(crate) unfinished: Vec<Unfinished>,
-    /// When the stream is on the agenda.
+    /// The time for which the stream is scheduled on the agenda.
     pub(super) due: Option<Duration>,
 }
 
 impl Forms {
-    /// A stream whose open segment begins at `start` and of which nothing is known to lie elsewhere.
+    /// The forms of a stream whose open segment begins at `start` and that has no other known log.
     pub(crate) fn from(start: Offset) -> Forms {
         Forms {
             start,
@@ -72,7 +72,7 @@ impl Forms {
     /// The open segment, which was written to `log` under `profile`, is sealed at `head`; the next begins there.
     pub(super) fn roll_over(&mut self, profile: Profile, log: Arc<dyn Log>, head: Head) {
         let copy = self.copy.take();
-        // One in which nothing was ever committed leaves no trace.
+        // A segment without committed entries is dropped.
         if self.start < head.end {
             let mut sealed = self.sealed.to_vec();
             sealed.push(Form::new(profile.home(), self.held_from, head.end, log.clone()));
@@ -90,7 +90,7 @@ impl Forms {
         (self.start, self.held_from) = (head.end, head.end);
     }
 
-    /// What is published of the open segment's copy.
+    /// The published range of the open segment's copy.
     pub(super) fn copied(&self) -> Option<Form> {
         self.copy.as_ref().map(Form::of)
     }
@@ -106,7 +106,8 @@ impl Forms {
         self.copies(head).find(|(copy, _)| copy.id == id)
     }
 
-    /// Shows readers how far the copies of sealed segments have come, and forgets those that are complete.
+    /// Updates the sealed forms with the progress of unfinished copies, and drops the completed
+    /// ones from `unfinished`.
     pub(crate) fn follow_unfinished(&mut self) {
         for Unfinished { copy, .. } in &self.unfinished {
             let others = self.sealed.iter().filter(|form| !Arc::ptr_eq(&form.log, &copy.log));
@@ -115,7 +116,8 @@ impl Forms {
         self.unfinished.retain(|it| it.copy.published.offset < it.head.end);
     }
 
-    /// Takes out the chosen sealed forms that lie wholly below `before`, and will not grow beyond it.
+    /// Removes and returns the chosen sealed forms that lie wholly below `before` and will not grow
+    /// past it.
     pub(super) fn take_below(
         &mut self,
         before: Offset,
@@ -133,12 +135,13 @@ impl Forms {
         taken
     }
 
-    /// Lets go of sealed forms that lie wholly below `before`; returns them, and those that remain.
+    /// Removes the sealed forms that lie wholly below `before`. Returns them and the remaining
+    /// forms.
     pub(super) fn bury(&mut self, before: Offset) -> (Vec<Form>, Vec<Form>) {
         (self.take_below(before, |_| true), self.all().collect())
     }
 
-    /// All of them, but for the open segment's own log.
+    /// All forms except the open segment's own log.
     pub(super) fn all(&self) -> impl Iterator<Item = Form> {
         self.sealed.iter().cloned().chain(self.copied())
     }

@@ -1,5 +1,6 @@
-//! How a stream leaves its shard (docs/design/moves.md). Owns the steps up to the record with which it goes on elsewhere,
-//! and who may still act for it meanwhile. The write that commits the move is the catalog's.
+//! The source side of moving a stream to another shard (docs/design/moves.md). This module has the
+//! steps up to building the next part's record, and decides which operations are allowed meanwhile.
+//! The catalog performs the write that commits the move.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,13 +15,15 @@ use crate::error::{Refusal, StreamError};
 use crate::record::{EARLIER_MAX, Earlier, Lifecycle, Origin, Segment, StreamRecord};
 use crate::state::Presence;
 
-/// How long an append or an act waits for a move before it is asked to come back, and a move for those that hold the stream.
+/// How long an append or another operation waits for a move before it is refused with a retryable
+/// error. Also how long a move waits for holds to be dropped.
 pub const MOVE_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Pause between two looks at who holds the stream.
+/// The interval at which a move polls the number of holds.
 const HOLDS_LOOK_PAUSE: Duration = Duration::from_millis(1);
 
-/// Keeps a stream from leaving. For changes of what a protocol hands over with it; to be held briefly.
+/// Prevents a stream from moving. Hold it briefly, while changing protocol state that moves with
+/// the stream.
 #[must_use = "it holds the stream only while it lives"]
 pub struct Hold(Arc<Lane>);
 
@@ -30,14 +33,16 @@ impl Drop for Hold {
     }
 }
 
-/// A stream that takes no appends because it is about to leave. Dropped before [`Stream::leave`], the stream goes on here.
+/// A stream that is paused for a move. If this is dropped before [`Stream::leave`], the stream
+/// resumes in this shard.
 pub struct Departure {
     stream: Stream,
     record: StreamRecord,
 }
 
 impl Stream {
-    /// Whether the stream goes on in another part. This handle takes nothing any more, and hears of no new records.
+    /// Whether the stream has moved to another part. If so, this handle accepts no appends and sees
+    /// no new records.
     #[must_use]
     pub fn has_left(&self) -> bool {
         self.presence() == Presence::Gone
@@ -61,7 +66,8 @@ impl Stream {
     /// Keeps the stream from leaving. Does not block.
     ///
     /// # Errors
-    /// [`Refusal::Moved`]; [`Refusal::Paused`] while it may have left, and listeners are told when that is known.
+    /// [`Refusal::Moved`] if it has left. [`Refusal::Paused`] while the outcome of a move is
+    /// unknown; listeners are woken when it is known.
     pub fn try_hold(&self) -> Result<Hold, Refusal> {
         let open = self.lane.open.lock();
         match open.state.presence {
@@ -101,7 +107,7 @@ impl Stream {
         }
     }
 
-    /// Refuses an act on a stream that has left, or still may.
+    /// Refuses an operation on a stream that has moved or is moving.
     pub(super) fn check_present(&self) -> Result<(), StreamError> {
         self.await_move();
         let why = match self.presence() {
@@ -112,10 +118,11 @@ impl Stream {
         Err(StreamError::Refused { stream: self.id(), why })
     }
 
-    /// Pauses appends and acts, and makes all that is committed as safe as a later leader needs it. Blocks.
+    /// Pauses appends and other operations, and makes all committed records as durable as the next
+    /// leader requires. Blocks.
     ///
     /// # Errors
-    /// The stream cannot move now, and goes on here.
+    /// The stream cannot move now, and stays in this shard.
     pub fn depart(&self) -> Result<Departure, StreamError> {
         let refuse = |why| StreamError::Refused { stream: self.id(), why };
         let act = self.lane.acts.lock();
@@ -140,7 +147,7 @@ impl Stream {
         if !planted("move: the source does not flush") {
             self.flush()?;
         }
-        // The next leader takes a repeated append for one that was acknowledged.
+        // The next leader treats a retried append as already acknowledged, so it must be published.
         if !self.is_published_soon() {
             return Err(refuse(Refusal::Paused));
         }
@@ -160,7 +167,7 @@ impl Departure {
         &self.stream
     }
 
-    /// Gives no more [`Hold`]s, and waits for those that there are.
+    /// Refuses new [`Hold`]s, and waits until the existing ones are dropped.
     ///
     /// # Errors
     /// One was kept for longer than [`MOVE_WAIT_MAX`].
@@ -175,8 +182,8 @@ impl Departure {
         Err(StreamError::Refused { stream: self.stream.id(), why: Refusal::Paused })
     }
 
-    /// The first record of `part`, in which the stream is to go on. In place of the takeovers it has the epoch here, which
-    /// [`Store::arrive`](crate::Store::arrive) goes beyond.
+    /// The first record of `part`, in which the stream will continue. Its `takeovers` field carries
+    /// the current epoch; [`Store::arrive`](crate::Store::arrive) chooses a higher one.
     #[must_use]
     pub fn next_record(&self, part: StreamId) -> StreamRecord {
         let Departure { stream, record } = self;

@@ -7,8 +7,9 @@ use super::Stream;
 use crate::plan::plan;
 
 impl Stream {
-    /// A reference to about the entries that [`Stream::read`] would return, and the shard whose journal or objects have them.
-    /// `None` if nothing can be read at `from`, or only this node can read it.
+    /// A reference to approximately the entries that [`Stream::read`] would return, and the shard
+    /// whose journal or objects hold them. `None` if nothing can be read at `from`, or only this
+    /// node can read it.
     #[must_use]
     pub fn locate(&self, from: Offset, bytes_max: usize) -> Option<(ShardId, Reference)> {
         let view = self.view();

@@ -1,5 +1,5 @@
-//! Reading a stream, wherever its bytes lie. [`plan`] chooses whom to ask; here they are asked, and
-//! whoever fails is left out and the plan made again.
+//! Reading a stream from any of its forms. [`plan`] chooses a form and this module reads it. If the
+//! read fails, it plans again without that form.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,21 +11,21 @@ use super::{Form, Stream};
 use crate::error::{ReadError, StreamError};
 use crate::plan::plan;
 
-/// Headers read at a time while the fate of an attempt is looked up.
+/// Headers read at a time while looking up the outcome of an attempt.
 const RECOVER_PAGE_ENTRIES: usize = 1_024;
 
-/// What a read gives.
+/// The result of a read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Read {
     /// Whole entries; the first covers the offset asked for.
     Entries(Vec<StoredEntry>),
     /// Nothing committed there yet; this is the committed end.
     End(Offset),
-    /// Trimmed; reading goes on at this offset.
+    /// The range is trimmed; continue reading at this offset.
     Trimmed(Offset),
 }
 
-/// What became of an attempt.
+/// The outcome of an attempt to append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
     /// It committed at these offsets.
@@ -36,7 +36,7 @@ pub enum Fate {
     Trimmed(Offset),
 }
 
-/// What may be read at one moment, and where it lies.
+/// A snapshot of the readable range and of the forms that store it.
 pub(super) struct View {
     stream: StreamId,
     pub(super) trim: Offset,
@@ -45,7 +45,7 @@ pub(super) struct View {
     open: Form,
     copy: Option<Form>,
     sealed: Option<Arc<[Form]>>,
-    /// The engine of the open segment is not there, so the true end is unknown.
+    /// The engine of the open segment is unavailable, so the true end is unknown.
     pub(super) is_blind: bool,
 }
 
@@ -54,11 +54,12 @@ impl View {
         std::iter::once(&self.open).chain(&self.copy).chain(self.sealed.iter().flat_map(|it| &**it))
     }
 
-    /// Shows `ask` the logs that hold `[from, until)`, piece after piece, each with the part of the
-    /// range to look at, until it answers. A piece is shown again in another form when one fails.
+    /// Calls `ask` for each piece of `[from, until)`, with its log and its offset range, until a
+    /// call returns a value. If a call fails, retries the piece in another form.
     ///
     /// # Errors
-    /// When no form is left, the failure that passes over least.
+    /// All forms of a piece failed. Returns the error that makes the reader skip the fewest
+    /// offsets.
     fn ask<T>(
         &self,
         from: Offset,
@@ -84,7 +85,8 @@ impl View {
                 Err(error) => {
                     failed.push(piece.form);
                     tracing::debug!(stream = %self.stream, %error, "another form is asked");
-                    // What is away may come back, and one form may have what follows where another has not.
+                    // Keep the error that skips least: an unavailable form may recover, and one
+                    // form's damage may end earlier than another's.
                     failure = match failure {
                         Some(before) if before.behind() <= error.behind() => Some(before),
                         _ => Some(error),
@@ -100,7 +102,7 @@ impl View {
         self.forms().map(|form| (form.held.range.start, Arc::as_ptr(&form.log).cast()))
     }
 
-    /// Never silence where something is committed (invariant SAME-VIEW).
+    /// Turns an empty result for a committed offset into an error (invariant SAME-VIEW).
     fn some<T>(&self, items: Vec<T>, at: Offset) -> Result<Option<Vec<T>>, ReadError> {
         match items.is_empty() {
             true => Err(ReadError::missing(self.stream, at)),
@@ -110,8 +112,8 @@ impl View {
 }
 
 impl Stream {
-    /// False while the engine of its open segment is missing. [`Stream::committed_end`] may be too small then, so nothing
-    /// that was saved about later offsets may be given up.
+    /// False while the engine of the open segment is missing. [`Stream::committed_end`] may then be
+    /// too small, so callers must not discard saved state that refers to later offsets.
     #[must_use]
     pub fn is_end_known(&self) -> bool {
         self.lane.shared.engines.has(self.profile().home())
@@ -137,13 +139,13 @@ impl Stream {
         }
     }
 
-    /// What `look` finds in all that may be read.
+    /// Runs `look` on the current view, and retries if it lost this race:
     ///
-    /// 1. A reader learns that the journal has what it wants.
-    /// 2. That is copied to objects, or trimmed, and the journal gives it back.
-    /// 3. The reader finds nothing there.
+    /// 1. The view says that the journal has the range.
+    /// 2. The range is copied to objects, or trimmed, and the journal reclaims it.
+    /// 3. The read from the journal fails.
     ///
-    /// So a failure counts only if everything lies where it did.
+    /// So an error is returned only if the trim offset and the forms have not changed.
     fn look<T>(&self, mut look: impl FnMut(&View) -> Result<T, ReadError>) -> Result<T, ReadError> {
         loop {
             let view = self.view();
@@ -158,8 +160,9 @@ impl Stream {
         }
     }
 
-    /// What a client is told of `found`. A part that was left is trimmed and deleted once other parts have its records, so what
-    /// it lacks is neither trimmed nor lost.
+    /// Replaces `found` with a "moved" error if the stream has left this part, and the read failed
+    /// or the part was trimmed since. Such a part is trimmed and deleted once other parts have its
+    /// records, so clients must not see those records as trimmed or lost.
     fn unless_moved<T>(&self, at: Offset, found: Result<T, ReadError>) -> Result<T, ReadError> {
         let is_moved = {
             let state = &self.lane.open.lock().state;
@@ -198,15 +201,16 @@ impl Stream {
         Ok(read)
     }
 
-    /// Whether [`Stream::read`] from `from` on would wait for no device and no other machine, so that a task may call it.
+    /// Whether [`Stream::read`] at `from` would return without disk or network I/O, so that an
+    /// async task may call it.
     #[must_use]
     pub fn is_at_hand(&self, from: Offset) -> bool {
         let View { end, open, is_blind, .. } = self.view();
         !is_blind && (from >= end || (open.held.range.contains(from) && open.log.is_at_hand(from)))
     }
 
-    /// A hint: [`Stream::read`] is about to be called from `from` on. Streams that are read together share large reads of the
-    /// journal if all of them say so first. May block to read an index.
+    /// A hint that [`Stream::read`] is about to be called at `from`. Streams that are read together
+    /// share large journal reads if they all give this hint first. May block to read an index.
     pub fn will_read(&self, from: Offset) {
         let view = self.view();
         let form =
@@ -226,7 +230,7 @@ impl Stream {
         self.lane.rewrites.load(Ordering::Acquire)
     }
 
-    /// Entries of `[from, until)`, which is committed and not trimmed.
+    /// The entries of `[from, until)`. The range must be committed and not trimmed.
     pub(crate) fn entries_in(
         &self,
         from: Offset,
@@ -262,7 +266,8 @@ impl Stream {
         self.unless_moved(Offset(0), self.first_at_time_in(Offset(0), Offset(u64::MAX), timestamp))
     }
 
-    /// [`Stream::first_at_time`] among the entries that touch `[from, until)`, also of a part that was left.
+    /// [`Stream::first_at_time`] among the entries that overlap `[from, until)`. Also works on a
+    /// part that the stream has left.
     ///
     /// # Errors
     /// As [`Stream::read`].
@@ -332,7 +337,7 @@ impl Stream {
     ) -> Result<Option<(Epoch, Offset)>, ReadError> {
         self.look(|view| {
             let mut last = None;
-            // Epochs never go back, so the last piece that has one has the largest.
+            // Epochs never decrease, so the last piece with a match has the largest one.
             view.ask::<()>(view.trim.max(from), view.end.min(until), |log, from, until| {
                 last = log.epoch_end(epoch, from, until).or(last);
                 Ok(None)
@@ -341,8 +346,8 @@ impl Stream {
         })
     }
 
-    /// Headers of entries from `from` on, at most `entries_max`; none only where none is committed.
-    /// They may end early where another segment or form begins.
+    /// Up to `entries_max` entry headers from `from` on; empty only if nothing is committed there.
+    /// The list may end early where another segment or form begins.
     ///
     /// # Errors
     /// As [`Stream::read`].
@@ -350,7 +355,7 @@ impl Stream {
         self.unless_moved(from, self.headers_in(from, entries_max))
     }
 
-    /// The same of a part that may have been left.
+    /// Like `headers`, but also works on a part that the stream has left.
     pub(crate) fn headers_in(
         &self,
         from: Offset,
@@ -419,8 +424,8 @@ impl Stream {
         })
     }
 
-    /// What became of `attempt`, certainly: waits for what is in flight, then looks from the
-    /// attempt's own lower bound on.
+    /// The definite outcome of `attempt`. Waits for the appends in flight, then searches from the
+    /// attempt's lower bound.
     ///
     /// # Errors
     /// The stored bytes cannot be read, or the WAL has failed: ask again after reopening.

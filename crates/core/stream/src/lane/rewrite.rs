@@ -1,5 +1,5 @@
-//! Writing the sealed segments of a stream anew, as one segment in which fewer bytes stand for the same offsets: that of a
-//! log without records that were overwritten since.
+//! Rewrites the sealed segments of a stream as one segment that covers the same offsets with fewer
+//! bytes. Compaction uses this to drop records that were overwritten.
 //!
 //! ```text
 //! before    | segment 1 | segment 2 | open segment ->
@@ -7,9 +7,10 @@
 //! finished  |======= new log =======|===========| open ->
 //! ```
 //!
-//! Readers see the old form or the new one, never a mix: the stream's record names the one log instead of the others in a
-//! single write (invariant PUBLISH). What a crash leaves are logs that no stream names; the next start knows them by a record that was
-//! written before them.
+//! Readers see the old form or the new one, never a mix, because a single write of the stream's
+//! record replaces the old logs with the new one (invariant PUBLISH). A crash can leave logs that
+//! no stream references. The next start recognises them from a list that was written before the
+//! rewrite.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -27,34 +28,36 @@ use crate::error::StreamError;
 use crate::record::{Segment, StreamRecord};
 use crate::store::log_list::REWRITTEN;
 
-/// Segments of a stream that counts as fragmented.
+/// A stream with this many segments counts as fragmented.
 const FRAGMENTED_SEGMENTS_MIN: usize = 8;
 
-/// A new form of what a stream had when this was made. Dropped before it is finished, it changes nothing.
+/// A rewrite in progress, of the records that the stream had when it began. Dropping it before it
+/// is finished changes nothing.
 pub struct Rewriting {
     stream: Stream,
     log: Arc<dyn Log>,
     segment: Segment,
-    /// The logs whose place it takes.
+    /// The logs that it replaces.
     replaced: Vec<LogId>,
     /// Where the next entry begins.
     next: Offset,
     until: Offset,
     version: HeadVersion,
     at: Option<Position>,
-    /// Metadata may name the log.
+    /// The stream's record may reference the new log, so a drop must not discard it.
     may_be_named: bool,
 }
 
 impl Stream {
-    /// First offset of the open segment: what lies before it was rewritten, or written before the last change of home.
+    /// The first offset of the open segment. Earlier records were rewritten, or were written before
+    /// the last change of home.
     #[must_use]
     pub fn open_from(&self) -> Offset {
         self.lane.open.lock().forms.as_ref().map_or(Offset(0), |forms| forms.start)
     }
 
-    /// Begins a new form of everything that is committed, and a new segment for what follows. Producers are asked to come
-    /// back for as long as one write of metadata takes. `None` when there is nothing to rewrite.
+    /// Starts a rewrite of all committed records, and opens a new segment for later appends.
+    /// Appends are paused for one metadata write. `None` if there is nothing to rewrite.
     ///
     /// # Errors
     /// Metadata or the WAL failed, or objects are too far behind: try again later.
@@ -65,8 +68,8 @@ impl Stream {
         self.rewrite_sealed()
     }
 
-    /// Whether rewritings that failed have left many segments. The number of segments is limited, so the next try should be
-    /// [`Stream::rewrite_sealed`].
+    /// Whether failed rewrites have left many segments. The number of segments is limited, so the
+    /// next try should use [`Stream::rewrite_sealed`].
     ///
     /// # Errors
     /// Metadata failed.
@@ -75,7 +78,7 @@ impl Stream {
         Ok(record.segments.len() >= FRAGMENTED_SEGMENTS_MIN && record.trim < self.open_from())
     }
 
-    /// Begins a new form of what lies before [`Stream::open_from`], and adds no segment.
+    /// Starts a rewrite of the records before [`Stream::open_from`], without adding a segment.
     ///
     /// # Errors
     /// Metadata failed: try again later.
@@ -93,7 +96,7 @@ impl Stream {
         self.begin_rewriting(&record, OffsetRange::new(from, open.start), replaced).map(Some)
     }
 
-    /// Begins a new form of `range`, which is in earlier parts and in the `replaced` logs.
+    /// Starts a rewrite of `range`, which is stored in earlier parts and in the `replaced` logs.
     pub(super) fn begin_rewriting(
         &self,
         record: &StreamRecord,
@@ -126,15 +129,15 @@ impl Rewriting {
         OffsetRange::new(self.next, self.until)
     }
 
-    /// Adds the next entry, which stands for the offsets behind those before it.
+    /// Adds the next entry, whose offsets must directly follow those of the previous one.
     ///
     /// # Errors
-    /// The WAL does not take it.
+    /// The WAL refused the entry.
     pub fn append(&mut self, epoch: Epoch, base: Offset, entry: &Entry) -> Result<(), StreamError> {
         self.append_as(AttemptId::NONE, epoch, base, entry)
     }
 
-    /// Adds the next entry as it is, so that the fate of its attempt can still be found.
+    /// Adds the next entry unchanged, so that the outcome of its attempt can still be looked up.
     pub(super) fn append_stored(&mut self, stored: &StoredEntry) -> Result<(), StreamError> {
         self.append_as(stored.attempt, stored.epoch, stored.base_offset, &copy::entry(stored))
     }
@@ -174,14 +177,14 @@ impl Rewriting {
         Ok(())
     }
 
-    /// Puts the new form in the place of the old one, once it is safe. False when the stream has changed too much since:
-    /// then it stays as it was.
+    /// Flushes the new form and replaces the old one with it. Returns false, and changes nothing,
+    /// if the stream has changed too much since the rewrite began.
     ///
     /// # Errors
-    /// Metadata or the WAL failed. Readers go on with the old form.
+    /// Metadata or the WAL failed. Readers keep using the old form.
     ///
     /// # Panics
-    /// When offsets are left that no entry stands for.
+    /// If the entries do not cover all offsets of the rewrite.
     pub fn finish(mut self) -> Result<bool, StreamError> {
         assert!(self.next == self.until, "{:?} are left", self.left());
         if self.at.is_none() {
@@ -217,7 +220,8 @@ impl Rewriting {
         Ok(true)
     }
 
-    /// Names the new log in `record` instead of the logs and earlier parts that it replaces; false if there are others by now.
+    /// Puts the new log in `record` in place of the logs and earlier parts that it replaces.
+    /// Returns false if those have changed meanwhile.
     fn take_place(&self, record: &mut StreamRecord) -> bool {
         let (old, later): (Vec<_>, Vec<_>) =
             record.segments.iter().copied().partition(|segment| segment.start < self.until);

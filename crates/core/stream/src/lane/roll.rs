@@ -1,6 +1,6 @@
-//! A change of profile, which may seal the open segment and open the next one in another engine; a new segment without one.
-//! Readers notice nothing; producers are asked to come back for as long as one write of metadata
-//! takes. What each crash leaves is in docs/formats/stream-record.md.
+//! Changing a stream's profile, and starting a new segment. A change of profile may seal the open
+//! segment and open the next one in another engine. Readers are not affected; appends are paused
+//! for one metadata write. docs/formats/stream-record.md lists the state after each possible crash.
 
 use std::sync::atomic::Ordering;
 
@@ -15,24 +15,25 @@ use crate::record::{SEGMENTS_MAX, Segment};
 use crate::store::log_list::UNCOPIED;
 
 impl Stream {
-    /// From now on bytes live, and producers are answered, as `profile` says. Durable when it
-    /// returns; moves no byte that is there. Idempotent.
+    /// Sets the profile, which decides where new records are stored and when they are acknowledged.
+    /// Existing records are not moved. Durable when it returns, and idempotent.
     ///
     /// # Errors
     /// The profile needs an engine that is not configured, or metadata or the WAL failed: call
-    /// again. After a lost answer of metadata the stream takes no appends until that was done or an
-    /// append has done it.
+    /// again. If a metadata response was lost, the stream refuses appends until a retry succeeds.
+    /// An append triggers such a retry too.
     pub fn set_profile(&self, profile: Profile) -> Result<(), StreamError> {
         let _act = self.lane.acts.lock();
         self.change(profile, false)
     }
 
-    /// [`Stream::set_profile`] for a caller that keeps other acts away. It may ask for a new segment whatever the profile.
+    /// [`Stream::set_profile`] for a caller that holds the `acts` lock. `begins_segment` forces a
+    /// new segment.
     pub(super) fn change(&self, profile: Profile, begins_segment: bool) -> Result<(), StreamError> {
         let lane = &self.lane;
         let refuse = |why| StreamError::Refused { stream: lane.id, why };
         let before = self.profile();
-        // Of the profile before, too: without its engine nobody knows where the stream ends.
+        // The old profile's engine is needed too: without it the end of the stream is unknown.
         lane.shared.engines.admit(profile).map_err(refuse)?;
         lane.shared.engines.admit(before).map_err(refuse)?;
         let is_lost = lane.open.lock().state.is_lost();
@@ -48,8 +49,9 @@ impl Stream {
         let head = self.head();
         let uncopied = self.uncopied_log();
         let mut next = None;
-        // A copy reaches from the start of its segment to the end. So copying begins with a segment, and ends with one if it
-        // is behind: bytes that were never to be copied stay where they are.
+        // A copy always covers a whole segment. So start a new segment when copying starts, and
+        // when it stops while the copy still lags. Records that were written without copying stay
+        // where they are.
         let begins_to_copy = is_copied(profile) && !is_copied(before);
         let ends_early = uncopied.is_some() && !is_copied(profile);
         if profile.home() != before.home()
@@ -69,7 +71,8 @@ impl Stream {
             next = Some(Segment { log, home: profile.home(), start: head.end, bytes: head.bytes });
         }
         let written = self.update(|record| {
-            // First: the home of an only segment is that of the profile until now.
+            // Roll over before changing the profile: a stream's only segment takes its home from
+            // the old profile.
             if let Some(next) = next {
                 record.roll_over(lane.id, next);
             }
@@ -90,7 +93,8 @@ impl Stream {
         Ok(())
     }
 
-    /// Metadata says that the profile is another, and `next` perhaps the open segment.
+    /// Applies a change that is already recorded in metadata: the new profile, and `next` as the
+    /// open segment if there is one.
     fn follow(&self, profile: Profile, next: Option<Segment>) {
         let lane = &self.lane;
         let before = self.profile();
@@ -113,12 +117,12 @@ impl Stream {
             lane.put_on_agenda(forms, state.head);
         }
         drop(guard);
-        // Who waits for a publication may have nothing to wait for now.
+        // Appends that wait for publication may not need it under the new profile.
         self.tell();
     }
 
-    /// Makes what is committed to the open segment safe at `disk`: behind a sealed end nothing can
-    /// be appended again, so nothing before it may be lost. Blocks.
+    /// Makes the committed entries of the open segment safe at `disk`. This must precede sealing,
+    /// because entries lost from a sealed segment could not be appended again. Blocks.
     ///
     /// # Errors
     /// The WAL failed.
@@ -131,8 +135,8 @@ impl Stream {
         mark.wait().map_err(|source| StreamError::Flush { stream: self.lane.id, source })
     }
 
-    /// After a change of profile whose outcome is unknown, finds out which segment is open, by
-    /// opening another.
+    /// After a change of profile with an unknown outcome, the open segment is uncertain. This
+    /// resolves that by opening a new one.
     pub(super) fn find_open_segment(&self) {
         if self.lane.open.lock().state.is_lost()
             && let Err(error) = self.set_profile(self.profile())

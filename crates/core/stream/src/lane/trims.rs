@@ -1,5 +1,6 @@
-//! Trimming many streams with one read and one write of metadata. Owns only the common case: a stream that is busy with
-//! another act, or whose write does not succeed, is left to [`Stream::trim`].
+//! Trims many streams with one read and one write of metadata. It handles only the common case: a
+//! stream that is busy with another operation, or whose write fails, falls back to
+//! [`Stream::trim`].
 
 use std::sync::Arc;
 
@@ -33,7 +34,7 @@ impl Stream {
 fn trim_batch(shared: &Shared, cuts: &[(&Stream, Offset)]) -> Result<(), MetaError> {
     let (mut acts, mut due) = (Vec::new(), Vec::new());
     for &(stream, before) in cuts {
-        // It waits for no stream while it holds others.
+        // Never wait for one stream's lock while holding the locks of others.
         let Some(act) = stream.lane.acts.try_lock() else { continue };
         let is_here = !stream.is_leaving() && !stream.has_left();
         if is_here && stream.trim_offset() < before && before <= stream.head().end {

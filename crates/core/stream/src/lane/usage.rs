@@ -1,4 +1,4 @@
-//! What a stream stores where, and what passes through it. For operators: nothing is decided by it.
+//! Storage and traffic statistics of a stream. They are for operators and affect no decision.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -48,7 +48,7 @@ impl Counters {
     }
 }
 
-/// Readable offsets that one log has.
+/// A range of readable offsets in one log.
 pub struct Extent {
     /// The engine; `None` in a shard that the stream has left.
     pub home: Option<Home>,
@@ -58,7 +58,8 @@ pub struct Extent {
 }
 
 impl Extent {
-    /// The payload bytes of its entries. Blocks, and may ask another machine unless it is in [`Home::Journal`].
+    /// The payload bytes of its entries. Blocks, and may use the network unless the extent is in
+    /// [`Home::Journal`].
     ///
     /// # Errors
     /// As [`Stream::read`], or it has been trimmed meanwhile.
@@ -68,7 +69,8 @@ impl Extent {
 }
 
 impl Stream {
-    /// The traffic since the last call, if there was any. For one caller. Takes no lock of an idle stream.
+    /// Takes the traffic since the last call, if there was any. Meant for a single caller. Does not
+    /// lock an idle stream.
     #[must_use]
     pub fn take_traffic(&self) -> Option<Traffic> {
         let Counters { records_in, bytes_in, records_out, bytes_out } = &self.lane.traffic;

@@ -1,4 +1,4 @@
-//! Which streams the materializer looks at, and when. Streams that are not behind are not on it.
+//! The materializer's schedule. It contains only streams whose copy lags.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use thetis_types::StreamId;
 use thetis_types::clock::Clock;
 use thetis_types::sync::{Condvar, Mutex};
 
-/// Streams by the time at which they want to be looked at.
+/// Streams, ordered by the time at which they are due.
 #[derive(Default)]
 pub(crate) struct Agenda {
     inner: Mutex<Inner>,
@@ -22,7 +22,7 @@ struct Inner {
 }
 
 impl Agenda {
-    /// `stream` is moved from `before` to `due`.
+    /// Reschedules `stream` from the time `before` to the time `due`.
     pub(crate) fn set(&self, stream: StreamId, before: Option<Duration>, due: Option<Duration>) {
         if before == due {
             return;
@@ -39,7 +39,7 @@ impl Agenda {
         }
     }
 
-    /// A stream that is due at `now`; it is on the agenda no more.
+    /// Removes and returns a stream that is due at `now`.
     pub(crate) fn take(&self, now: Duration) -> Option<StreamId> {
         let mut inner = self.inner.lock();
         inner.due.first().filter(|(due, _)| *due <= now)?;
@@ -56,7 +56,7 @@ impl Agenda {
             let now = clock.monotonic();
             match inner.due.first() {
                 Some((due, _)) if *due <= now => {
-                    // Somebody else sees to the next one.
+                    // Wake another thread for the next stream.
                     self.changed.notify_one();
                     return inner.due.pop_first().map(|(_, stream)| stream);
                 }
@@ -69,7 +69,7 @@ impl Agenda {
         }
     }
 
-    /// Nobody looks at anything any more.
+    /// Closes the agenda and wakes all waiting threads.
     pub(crate) fn close(&self) {
         self.inner.lock().is_closed = true;
         self.changed.notify_all();

@@ -1,10 +1,11 @@
-//! The time by which things are old: what retention and every other expiry by date compare with. Owns when
-//! the system clock is believed. One that is set ahead by a year, or starts a year ahead, would otherwise let
-//! every record go at once.
+//! The trusted time, which retention and every other expiry by date use. This module decides when
+//! to trust the system clock. Otherwise a clock that jumps a year ahead, or starts a year ahead,
+//! would expire all records at once.
 //!
-//! A clock that jumps is believed after it has gone on from there for as long as the jump is wide, a day at
-//! most. Until then the time goes on from where it was, so nothing is deleted early and nothing is kept for
-//! ever. The time a store knew last stands in its metadata, so a jump is noticed across restarts, too.
+//! After a jump, the clock is trusted again once it has run for as long as the jump was wide, or
+//! for a day at most. Until then, the trusted time continues from its old value, so nothing is
+//! deleted early and nothing is kept forever. The store saves the trusted time in metadata, so it
+//! also detects a jump across a restart.
 
 use thetis_meta::record::RecordKind;
 use thetis_meta::{MetaError, Write};
@@ -17,40 +18,40 @@ use crate::lane::Stream;
 /// The envelope of [`Known`].
 const CALENDAR: RecordKind = RecordKind { kind: 0x0104, schema: 1 };
 
-/// The longest that a clock which jumped has to go on before it is believed. A node that was off for less is
-/// believed at once.
+/// The longest that the clock must run after a jump before it is trusted. After a downtime shorter
+/// than this, the clock is trusted at once.
 const DOUBTED_MAX_MS: i64 = 24 * 60 * 60 * 1000;
 
-/// Time between two writes of what is known.
+/// The interval at which the trusted time is saved.
 const WRITE_EVERY_MS: i64 = 60 * 60 * 1000;
 
 /// What the store's metadata says about time, in milliseconds since 1970.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Known {
-    /// The time that was believed when this was written.
+    /// The trusted time when this was written.
     believed_ms: i64,
-    /// What the system clock said instead; the same where it was believed.
+    /// The system clock's time; the same value if the clock was trusted.
     clock_ms: i64,
-    /// Since when it has differed so, by itself.
+    /// When the system clock began to differ, by its own time.
     differs_since_ms: i64,
 }
 
-/// When the system clock is believed. Clock readings are kept as milliseconds by which the wall clock is ahead
-/// of the monotonic one, which only a jump changes.
+/// Decides when the system clock is trusted. A reading is stored as the wall clock minus the
+/// monotonic clock, in milliseconds, so only a jump changes it.
 #[derive(Default)]
 pub(crate) struct Calendar {
-    /// The last reading that was believed; `None` until there is something to compare the clock with.
+    /// The last trusted reading; `None` until there is a time to compare the clock with.
     believed: Option<i64>,
     doubt: Option<Doubt>,
     /// When [`Known`] was written last, by the monotonic clock, and whether the clock was in doubt.
     written: Option<(i64, bool)>,
 }
 
-/// The clock says something else than what is believed.
+/// A period in which the system clock differs from the trusted time.
 struct Doubt {
-    /// Since when, by the monotonic clock; below zero if an earlier process began to doubt.
+    /// Its start, by the monotonic clock; negative if it began in an earlier process.
     since: i64,
-    /// The reading nearest to the believed one since then.
+    /// The reading closest to the trusted one in this period.
     nearest: i64,
     is_told: bool,
 }
@@ -62,7 +63,7 @@ fn read(clock: &dyn Clock) -> (i64, i64) {
 }
 
 impl Calendar {
-    /// Goes on from what an earlier process knew.
+    /// Resumes from the time that an earlier process saved.
     fn resume(&mut self, known: Known, clock: &dyn Clock) {
         let (passed, ahead) = read(clock);
         let now = ahead.saturating_add(passed);
@@ -81,7 +82,7 @@ impl Calendar {
         }
     }
 
-    /// Milliseconds since 1970, as far as `clock` is believed; the distant past while that is not known.
+    /// The trusted time in milliseconds since 1970; the distant past while it is unknown.
     fn now_ms(&mut self, clock: &dyn Clock) -> i64 {
         let (passed, ahead) = read(clock);
         let Some(believed) = self.believed else { return i64::MIN };
@@ -120,7 +121,7 @@ impl Calendar {
         ahead.min(believed).saturating_add(passed)
     }
 
-    /// What the next process needs to know, if it is time to write it.
+    /// The write that saves the trusted time for the next process, if one is due.
     fn due_write(&mut self, clock: &dyn Clock) -> Option<Write> {
         let (passed, _) = read(clock);
         let believed = self.believed?;
@@ -174,8 +175,8 @@ impl Shared {
         self.calendar.lock().now_ms(&*self.clock)
     }
 
-    /// Reads what earlier processes knew of the time; returns what is to be written about it now. A store
-    /// that `is_new` has nothing that could be deleted early, so it believes the clock.
+    /// Loads the saved time, and returns the write that updates it, if any. A store that `is_new`
+    /// has nothing that could be deleted early, so it trusts the clock.
     pub(super) fn open_calendar(&self, is_new: bool) -> Result<Option<Write>, MetaError> {
         let stored = self.meta.get(&store_key("calendar"))?;
         let known = stored.and_then(|stored| Known::decode(&CALENDAR.open(&stored.value).ok()?.1));
@@ -191,16 +192,16 @@ impl Shared {
 }
 
 impl Store {
-    /// The time by which things are old, in milliseconds since 1970: the system clock's, as far as that is
-    /// believed, and never ahead of it. In the distant past until [`Store::keep_calendar`] was called once,
-    /// where no earlier process left a time to compare with.
+    /// The trusted time for expiry by age, in milliseconds since 1970. It follows the system clock
+    /// while that is trusted, and is never ahead of it. If no earlier process saved a time, it is
+    /// in the distant past until the first call of [`Store::keep_calendar`].
     #[must_use]
     pub fn believed_ms(&self) -> i64 {
         self.shared.believed_ms()
     }
 
-    /// [`Store::believed_ms`], and writes down now and then what the next process compares its clock with.
-    /// To be called at intervals.
+    /// Returns [`Store::believed_ms`], and occasionally saves it for the next process to compare
+    /// its clock with. Call this periodically.
     pub fn keep_calendar(&self) -> i64 {
         let clock = &*self.shared.clock;
         if self.shared.calendar.lock().believed.is_none() {
@@ -219,7 +220,8 @@ impl Store {
         now
     }
 
-    /// The date of the newest record, or of any that makes `now` credible.
+    /// The timestamp of the newest record, or of the first one found that is recent enough to make
+    /// `now` plausible.
     fn newest_record_ms(&self, now: i64) -> Option<i64> {
         let streams: Vec<Stream> = self.streams.read().values().cloned().collect();
         let mut newest = None;

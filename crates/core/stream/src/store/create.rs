@@ -1,5 +1,5 @@
-//! Making streams: their numbers and their first records. Owns the numbers of streams and of logs. Who
-//! names a stream in a record of its own may write that together with the stream's.
+//! Creating streams: allocating ids for streams and logs, and building a stream's first record. A
+//! caller that references the stream in its own record may write both records together.
 
 use std::ops::Range;
 
@@ -15,17 +15,19 @@ use crate::lane::Stream;
 use crate::record::{LABEL_BYTES_MAX, Lifecycle, NEXT_STREAM, Segment, StreamRecord};
 use crate::recover::{FoundLogs, recover};
 
-/// Numbers reserved by one write of metadata. Those not given when the store closes never are.
+/// Ids reserved by one metadata write. Any that are unused when the store closes are never
+/// assigned.
 const IDS_AT_ONCE: u64 = 1_000;
 
-/// What a new stream is to be.
+/// The settings of a new stream.
 #[derive(Clone, Debug, Default)]
 pub struct StreamSpec {
     /// Where its bytes live.
     pub profile: Profile,
     /// What an acknowledged record survives; `None` takes the store's default.
     pub durability: Option<Durability>,
-    /// Whose stream it is; at most [`LABEL_BYTES_MAX`] bytes, not read by the core.
+    /// Identifies the stream for its creator. At most [`LABEL_BYTES_MAX`] bytes; the core does not
+    /// interpret it.
     pub label: String,
     /// The final head of the stream that this one continues: it begins at that end. The default begins at 0.
     pub after: Head,
@@ -45,7 +47,7 @@ impl NewStream {
         self.id
     }
 
-    /// The write that makes it exist; then [`Store::begin`] serves it.
+    /// The metadata write that creates the stream. Call [`Store::begin`] afterwards to serve it.
     #[must_use]
     pub fn write(&self) -> Write {
         Write::put(stream_key(self.id), self.record.encode())
@@ -53,7 +55,7 @@ impl NewStream {
 }
 
 impl Store {
-    /// Gives new streams their numbers. Nothing exists of them before their writes are made.
+    /// Assigns ids to new streams. The streams do not exist until their writes are performed.
     ///
     /// # Errors
     /// Metadata failed.
@@ -78,8 +80,8 @@ impl Store {
         begun.map(|stream| streams.entry(stream.part()).or_insert(stream).clone()).collect()
     }
 
-    /// Creates streams, all or, after an error, perhaps some that nobody is told of; those are
-    /// found again by their label.
+    /// Creates streams. After an error, some may exist although they were not returned; their
+    /// labels identify them.
     ///
     /// # Errors
     /// Metadata failed.
@@ -138,7 +140,7 @@ fn new_streams(first: u64, specs: &[StreamSpec]) -> Vec<NewStream> {
 }
 
 impl Shared {
-    /// The first of `count` numbers that no other stream or log gets.
+    /// Allocates `count` consecutive ids for streams or logs, and returns the first.
     pub(super) fn reserve_ids(&self, count: u64) -> Result<u64, MetaError> {
         let mut free = self.free_ids.lock();
         if free.end - free.start < count {
@@ -150,7 +152,8 @@ impl Shared {
     }
 }
 
-/// The smallest number from `from` on above all streams that metadata has: a new one would take the place of another.
+/// The smallest id, at least `from`, that is above all streams in metadata. A lower id could
+/// overwrite an existing stream.
 fn above_streams(meta: &dyn MetaStore, from: u64) -> Result<u64, MetaError> {
     let mut free = from;
     let mut range = Some(KeyRange::under(streams_key()).starting_at(stream_key(StreamId(from))));
@@ -163,8 +166,9 @@ fn above_streams(meta: &dyn MetaStore, from: u64) -> Result<u64, MetaError> {
     Ok(free)
 }
 
-/// At least `count` numbers from `above` on that were never reserved. Metadata alone does not know them all: it may be an older
-/// copy, put back after damage, and a new stream would find the records of another one in its log.
+/// Reserves at least `count` unused ids, none below `above`. The counter in metadata is not enough:
+/// metadata may have been restored from a backup, and a new stream would then find another stream's
+/// records in its log.
 pub(super) fn reserve(
     meta: &dyn MetaStore,
     entropy: &dyn Entropy,

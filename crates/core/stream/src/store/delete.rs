@@ -1,6 +1,6 @@
-//! Deleting streams. Owns the two steps: a stream takes nothing more, which is a matter of memory, and its
-//! record says so, which takes a flush for each batch of streams. Who has made sure that nobody can ask for
-//! the streams any more needs not wait for the second.
+//! Deleting streams, in two steps. First the stream refuses further operations, which only changes
+//! memory. Then its record is marked as deleted, which costs one flush for each batch of streams. A
+//! caller that has made the streams unreachable need not wait for the second step.
 
 use std::time::Duration;
 
@@ -11,11 +11,12 @@ use super::{Store, stream_key};
 use crate::error::StreamError;
 use crate::lane::Stream;
 
-/// How long the deletion of a stream waits for another act on it; then it is left for the next round.
+/// How long a deletion waits for another operation on the stream before it is deferred to the next
+/// round.
 const ACT_WAIT_MAX: Duration = Duration::from_millis(100);
 
 impl Store {
-    /// Deletes a stream. Durable when it returns; its bytes are given back later.
+    /// Deletes a stream. Durable when it returns; the space is reclaimed later.
     ///
     /// # Errors
     /// No such stream, or metadata failed: call again.
@@ -26,10 +27,11 @@ impl Store {
         Ok(())
     }
 
-    /// Deletes streams that nobody can ask for any more, also after a crash: from now on they take nothing and
-    /// are found by nobody. Writes nothing, so that it takes no time for very many of them. The next
-    /// [`Store::delete_abandoned`] writes that they are deleted. After a crash their owner finds them by their
-    /// labels ([`Store::labels`]) and calls this again. Those that do not exist are passed over.
+    /// Deletes streams that the caller has already made unreachable, durably. From now on they
+    /// refuse appends and lookups do not find them. This writes nothing, so it is fast for many
+    /// streams; the next [`Store::delete_abandoned`] records the deletion. After a crash, the
+    /// caller finds the streams by their labels ([`Store::labels`]) and calls this again. Unknown
+    /// ids are ignored.
     pub fn abandon(&self, ids: &[StreamId]) {
         let loaded: Vec<StreamId> =
             ids.iter().copied().filter(|id| self.get(*id).is_some()).collect();
@@ -46,17 +48,18 @@ impl Store {
         }
         let mut streams = self.streams.write();
         let gone: Vec<Stream> = ids.iter().filter_map(|id| streams.remove(id)).collect();
-        // Under the lock: the figure of all must not go back.
+        // Do this under the lock, so that the metric of committed appends never decreases.
         for stream in &gone {
             self.shared.outcomes.delete(stream.head().version.0);
         }
         gone
     }
 
-    /// Writes that abandoned streams are deleted, and lets the engines know. What fails is tried again by the
-    /// next call. [`Store::reclaim`] begins with it.
+    /// Records the deletion of abandoned streams and discards their logs. The next call retries any
+    /// failures. [`Store::reclaim`] calls this first.
     pub fn delete_abandoned(&self) {
-        // A round later, for a lookup that has read the record before it was written.
+        // Remove these one round late: a concurrent lookup may have read the record before the
+        // deletion was written.
         self.unfindable.lock().retain(|_, is_written| !*is_written);
         let mut left = std::mem::take(&mut *self.abandoned.lock());
         let mut kept = Vec::new();
@@ -84,12 +87,14 @@ impl Store {
         self.unfindable.lock().insert(stream.part(), true);
     }
 
-    /// Deletes `streams` with one write of metadata; returns those on which another act is under way.
+    /// Deletes `streams` with one metadata write. Returns the streams that are busy with another
+    /// operation.
     fn delete_batch(&self, streams: &[Stream]) -> Result<Vec<Stream>, MetaError> {
         let mut contended = Vec::new();
         let (mut deleted, mut writes) = (Vec::new(), Vec::new());
         for stream in streams {
-            // Held until the engines know: an act that began before must not give the stream a new log.
+            // Hold the lock until the logs are discarded, so that an earlier operation cannot add a
+            // log to the stream.
             let Some(act) = stream.begin_act(ACT_WAIT_MAX) else {
                 contended.push(stream.clone());
                 continue;
@@ -101,7 +106,7 @@ impl Store {
                     writes.push(write.only_if(Condition::Version(version)));
                     deleted.push((stream, act));
                 }
-                // Its first write never happened.
+                // The stream's record was never created.
                 Err(StreamError::NotFound { .. }) => self.note_written(stream),
                 Err(StreamError::Meta { source, .. }) => return Err(source),
                 Err(error) => tracing::error!(%error, "a deleted stream keeps its space"),

@@ -1,5 +1,6 @@
-//! The records of a shard that is retired (docs/formats/cluster-records.md#retirement), for callers that have no store open.
-//! Owns which of them can go with the shard's journal.
+//! Deleting the stream records of a retired shard (docs/formats/cluster-records.md#retirement),
+//! without an open store. This module decides which records can be deleted with the shard's
+//! journal.
 
 use thetis_meta::{Component, Item, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, delete_under};
 
@@ -7,7 +8,8 @@ use super::log_list::{REWRITTEN, UNCOPIED};
 use super::{own, streams_key};
 use crate::record::{Lifecycle, StreamRecord};
 
-/// Whether a stream record can go with its shard: the stream is deleted, or has the server's notes about the shard.
+/// Whether a stream record can be deleted with its shard: the stream is deleted, or is an internal
+/// stream with the server's notes about the shard.
 fn is_dispensable(item: &Item) -> bool {
     StreamRecord::decode(&item.stored.value).is_ok_and(|record| {
         let is_own = record.label.strip_prefix("own/").is_some_and(|name| name != "view");
@@ -15,7 +17,7 @@ fn is_dispensable(item: &Item) -> bool {
     })
 }
 
-/// Whether the shard whose metadata is `meta` has a stream that somebody may still need.
+/// Whether the shard whose metadata is `meta` has a stream that may still be needed.
 ///
 /// # Errors
 /// Metadata failed.
@@ -31,8 +33,8 @@ pub fn has_streams(meta: &dyn MetaStore) -> Result<bool, MetaError> {
     Ok(false)
 }
 
-/// Deletes the records that refer to the journal of a retired shard. The counters stay, so no number is given again. So do
-/// streams that were created after the retirement: they have no records yet.
+/// Deletes the records that refer to the journal of a retired shard. Keeps the counters, so that no
+/// id is reused. Also keeps streams that were created after the retirement, which hold no data yet.
 ///
 /// # Errors
 /// Metadata failed; call again.

@@ -1,5 +1,5 @@
-//! Loading the streams of a store that was opened: one when it is asked for, the others in pages, while the store is
-//! used already. Owns that each is loaded once, with its own logs.
+//! Loads the streams of an opened store while it is already in use: single streams on demand, the
+//! rest in pages. Each stream is loaded exactly once, with its own logs.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -14,17 +14,19 @@ use crate::lane::Stream;
 use crate::record::{Lifecycle, StreamRecord};
 use crate::recover::{FoundLogs, is_forgotten, recover};
 
-/// What is known of streams that are not loaded. Its lock is held while one is loaded.
+/// The recovery state of the streams that are not loaded yet. Its lock is held while a stream is
+/// loaded.
 #[derive(Default)]
 pub(super) struct Unloaded {
     pub(super) logs: FoundLogs,
-    /// Streams that were deleted since. A record that was read before may say that they are there.
+    /// Streams deleted since the store opened. A record that was read earlier may still show them
+    /// as existing.
     pub(super) deleted: HashSet<StreamId, IdHashes>,
 }
 
 impl Store {
-    /// The stream, unless it does not exist or is deleted. Reads its record if it is not loaded, because
-    /// [`Store::load`] has not come to it or because another node has made it with
+    /// The stream, unless it does not exist or is deleted. Reads its record if the stream is not
+    /// loaded: [`Store::load`] may not have reached it, or another node may have created it with
     /// [`plan_elsewhere`](super::plan_elsewhere).
     ///
     /// # Errors
@@ -40,8 +42,8 @@ impl Store {
         }
     }
 
-    /// Loads those of `ids` that [`Store::find`] would find, with one look into metadata for many whose numbers follow one
-    /// another.
+    /// Loads each of `ids` that [`Store::find`] would find. Consecutive ids share one metadata
+    /// read.
     ///
     /// # Errors
     /// As [`Store::find`].
@@ -66,7 +68,7 @@ impl Store {
                     self.load_found(id, &record)?;
                 }
             }
-            // What the page has passed over does not exist.
+            // Ids that the page skipped do not exist.
             let Some(last) = last.filter(|_| page.next.is_some()) else { return Ok(()) };
             missing = missing.split_off(&StreamId(last.0.saturating_add(1)));
         }
@@ -89,14 +91,15 @@ impl Store {
             });
         }
         let mut unloaded = self.unloaded.lock();
-        // What another node has made has no logs here.
+        // A stream that another node created has no logs here.
         let mut made_elsewhere = Unloaded::default();
         let unloaded = unloaded.as_mut().unwrap_or(&mut made_elsewhere);
         let is_deleted = unloaded.deleted.contains(&id) || self.unfindable.lock().contains_key(&id);
         Ok((!is_deleted).then(|| self.load_one(id, record, unloaded)))
     }
 
-    /// Such a stream is not loaded: it would seem shorter than it is, and its readers would lose their positions.
+    /// Whether the stream needs BookKeeper, which is not configured. Such a stream is not loaded:
+    /// it would seem shorter than it is, and its readers would lose their positions.
     fn lacks_bookkeeper(&self, record: &StreamRecord) -> bool {
         record.profile.home() == Home::BookKeeper && !self.shared.engines.has(Home::BookKeeper)
     }
@@ -116,7 +119,7 @@ impl Store {
             }
             let page = self.shared.meta.range(&part, PAGE_ITEMS_MAX)?;
             let gone = self.load_all(page.items, &mut report)?;
-            // Together: of a topic that was deleted there may be very many.
+            // Delete these in batches, because a deleted topic may leave very many.
             write_all(&*self.shared.meta, gone)?;
             range = page.next;
         }
@@ -130,11 +133,12 @@ impl Store {
         Ok(report)
     }
 
-    /// Loads those of `items` that are streams; returns the writes that forget the others.
+    /// Loads the live streams among `items`. Returns the writes that remove the records of deleted
+    /// streams whose logs are gone.
     fn load_all(&self, items: Vec<Item>, report: &mut OpenReport) -> Result<Vec<Write>, OpenError> {
         let mut gone = Vec::new();
         let mut unloaded = self.unloaded.lock();
-        // Without it, another call has loaded them.
+        // `None` means that another call has finished loading.
         let Some(unloaded) = unloaded.as_mut() else { return Ok(gone) };
         for item in items {
             let id = id_in(&item.key)?;
@@ -169,8 +173,8 @@ impl Store {
             forget_trimmed(&self.shared, id, record, &mut unloaded.logs);
             recover(&self.shared, id, record, &mut unloaded.logs)
         };
-        // Loaded under the lock: a stream that is behind goes on the agenda, and the copier that takes it from there
-        // must find it.
+        // Load under the lock: a lagging stream goes on the agenda, and the materializer must then
+        // find it in the table.
         self.streams.write().entry(id).or_insert_with(load).clone()
     }
 }

@@ -13,19 +13,20 @@ use crate::record::SEGMENTS_MAX;
 pub(crate) struct LogList {
     name: &'static str,
     envelope: RecordKind,
-    /// Older logs are forgotten.
+    /// The maximum length; older logs are dropped from the list.
     logs_max: usize,
 }
 
-/// Logs that took part in a rewrite, and so may be without a stream. The engines have long forgotten those beyond the limit.
+/// Logs that took part in a rewrite, and so may no longer belong to a stream. By the time a log
+/// drops off the list, the engines have long discarded it.
 pub(crate) const REWRITTEN: LogList = LogList {
     name: "rewritten",
     envelope: RecordKind { kind: 0x0105, schema: 1 },
     logs_max: 1_000,
 };
 
-/// Logs of segments that were sealed before their copy in objects was complete. The stream's record does not tell them from
-/// segments that were never to be copied.
+/// Logs of segments that were sealed before their copy in objects was complete. The stream's record
+/// does not distinguish them from segments that were never meant to be copied.
 pub(crate) const UNCOPIED: LogList = LogList {
     name: "uncopied",
     envelope: RecordKind { kind: 0x0107, schema: 1 },
@@ -61,7 +62,7 @@ impl LogList {
         let failed = |source| StreamError::Meta { stream, source };
         let mut known = self.read(meta, stream).map_err(failed)?;
         known.extend(logs);
-        // A step that fails again and again must not push the others out.
+        // Repeated failures of one step must not push other logs off the list.
         known.dedup();
         let latest = &known[known.len().saturating_sub(self.logs_max)..];
         let put = Write::put(self.all().number(stream.0), self.encode(latest));
@@ -74,7 +75,7 @@ impl LogList {
         self.envelope.seal(&bytes)
     }
 
-    /// What cannot be read is no proof.
+    /// Treats an unreadable list as empty, because it proves nothing about any log.
     pub(super) fn decode(&self, value: &Bytes) -> Vec<LogId> {
         let payload = self.envelope.open(value).map(|(_, payload)| payload).unwrap_or_default();
         payload.chunks_exact(8).map(|mut log| LogId(log.get_u64_le())).collect()

@@ -1,4 +1,4 @@
-//! Figures of a store, for operators. Owns their names; counts nothing itself.
+//! The metrics of a store. This module names them; other modules count.
 
 use std::sync::atomic::Ordering;
 
@@ -9,7 +9,7 @@ use crate::lane::Stream;
 use crate::materialize::Lag;
 
 impl Store {
-    /// Adds what the core and what lies beneath it count. Walks all streams.
+    /// Adds the metrics of the stream core and its engines. Visits all streams.
     pub fn measure(&self, into: &mut Samples) {
         into.gauge("streams", "Streams that are not deleted", self.len() as u64);
         let in_flight = self.shared.in_flight_bytes.load(Ordering::Relaxed);

@@ -1,8 +1,9 @@
-//! Takes stream records back to what an older journal has, after a forced election (row @K of
+//! Rolls stream records back to match an older journal, after a forced election (row @K of
 //! docs/formats/stream-record.md).
 //!
-//! Metadata has gone on without that journal, so a record may name the result of a compaction that the journal never got.
-//! Opened as it is, the stream could not be read, and the logs that the compaction replaced would be deleted.
+//! Metadata is newer than that journal, so a record may reference a compacted log that the journal
+//! never received. Without the rollback the stream would be unreadable, and the logs that the
+//! compaction replaced would be deleted.
 
 use thetis_meta::{KeyRange, PAGE_ITEMS_MAX};
 use thetis_types::{Home, Offset, StreamId};
@@ -15,8 +16,9 @@ use crate::record::{Lifecycle, Segment, StreamRecord};
 use crate::recover::FoundLogs;
 
 impl Store {
-    /// Has each stream end where the journal's records of it end; later offsets are given again. Only for a journal that is
-    /// known to be older than the metadata, not for a damaged one, and before any stream is loaded. Can be repeated.
+    /// Truncates each stream to the records that the journal has; later offsets will be assigned
+    /// again. Call this before any stream is loaded, and only for a journal that is known to be
+    /// older than the metadata, not for a damaged one. Idempotent.
     ///
     /// # Errors
     /// Metadata failed or cannot be understood. Some streams may be done; call it again at the next open.
@@ -71,7 +73,8 @@ impl Store {
             let log = self.shared.new_log().map_err(failed)?;
             segments.push(Segment { log, start: end, ..*open });
         } else {
-            // The journal has later records, so it is not just older. Reads of the gap say so.
+            // The journal has later records, so it is not merely older. Reads of the gap report an
+            // error.
             return Ok(());
         }
         self.shared.update_record(id, |record| {

@@ -1,12 +1,12 @@
-//! What became of appends, counted where that costs an append nothing: what fails is counted as it
-//! fails, and what is committed is in the version of each head anyway.
+//! Counts the outcomes of appends at no cost to a successful append. Failures are counted when they
+//! occur; the count of commits comes from the head versions.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use thetis_types::ErrorKind;
 use thetis_types::measure::{Figure, Samples};
 
-/// Appends that have no receipt, and those of streams that are gone.
+/// Counts of failed appends, and of the commits of deleted streams.
 #[derive(Default)]
 pub(crate) struct Outcomes {
     refused: [AtomicU64; ErrorKind::ALL.len()],
@@ -22,17 +22,17 @@ impl Outcomes {
         self.refused[kind as usize].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// `count` appends were caught in a failure of their WAL.
+    /// `count` appends have an unknown outcome, because their WAL failed.
     pub(crate) fn lose(&self, count: usize) {
         self.unknown.fetch_add(count as u64, Ordering::Relaxed);
     }
 
-    /// A stream is deleted to which `entries` were committed.
+    /// Counts the `entries` that were committed to a stream that is now deleted.
     pub(crate) fn delete(&self, entries: u64) {
         self.deleted.fetch_add(entries, Ordering::Relaxed);
     }
 
-    /// Adds all; the streams that are left have `committed` entries.
+    /// Adds the metrics. `committed` is the number of entries committed to the existing streams.
     pub(crate) fn measure(&self, committed: u64, into: &mut Samples) {
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let mut add = |outcome, count| {
@@ -43,7 +43,7 @@ impl Outcomes {
         add("committed", committed + count(&self.deleted));
         add("unknown", count(&self.unknown));
         for (kind, refused) in ErrorKind::ALL.into_iter().zip(&self.refused) {
-            // Of what never happened nothing is said.
+            // Omit the kinds of refusal that never occurred.
             if count(refused) > 0 {
                 add(kind.word(), count(refused));
             }

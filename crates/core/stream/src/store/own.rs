@@ -1,5 +1,5 @@
-//! Streams that no topic names: those in which the server keeps notes beside the streams of a store. Owns their names
-//! (docs/formats/stream-record.md).
+//! Internal streams, which belong to no topic and hold the server's own notes. This module manages
+//! their names (docs/formats/stream-record.md).
 
 use bytes::Bytes;
 use thetis_meta::record::RecordKind;
@@ -37,7 +37,7 @@ fn failed(source: MetaError) -> StreamError {
 }
 
 impl Store {
-    /// The stream of the server's own that has this name; made with `profile` if there is none.
+    /// The internal stream with this name. Creates it with `profile` if it does not exist.
     ///
     /// # Errors
     /// Metadata failed or cannot be understood.
@@ -53,7 +53,7 @@ impl Store {
         self.create_own(key, spec)
     }
 
-    /// Whether there is a stream of the server's own with this name.
+    /// Whether an internal stream with this name exists.
     ///
     /// # Errors
     /// Metadata failed or cannot be understood.

@@ -1,5 +1,5 @@
-//! Parts of streams that move between shards (docs/design/moves.md). Owns how a part begins here, and what the record of a
-//! stream's current part tells the shards that have its earlier ones.
+//! Parts of streams that move between shards (docs/design/moves.md). This module starts a new part,
+//! and reports which earlier parts the current part's record still references.
 
 use std::sync::Arc;
 
@@ -23,12 +23,13 @@ pub struct NextPart {
 }
 
 impl Store {
-    /// From now on earlier parts are read through `calls`. The first call counts.
+    /// Sets the transport for reading earlier parts. Only the first call has an effect.
     pub fn set_calls(&self, calls: Arc<dyn ShardCalls>) {
         self.shared.calls.get_or_init(|| calls);
     }
 
-    /// Begins a part of a stream that has moved here, and that of its view, unless they have begun. Returns the first.
+    /// Starts the part of a stream that has moved here, and the part of its view, unless they
+    /// already exist. Returns the stream's part.
     ///
     /// # Errors
     /// Metadata failed: call again.
@@ -40,7 +41,7 @@ impl Store {
         };
         let put = |next: &NextPart| Write::put(stream_key(next.part), record(next).encode());
         let name = |view: &NextPart| Write::put(views::key(stream), own::seal(view.part));
-        // The stream's own record comes last: with it there are the others.
+        // Write the stream's own record last, so that its existence implies the others.
         let writes = view.map(put).into_iter().chain(view.map(name)).chain([put(next)]);
         let condition = match planted("move: a part is created although it exists") {
             true => Condition::Any,
@@ -58,7 +59,7 @@ impl Store {
         found.ok_or(StreamError::NotFound { stream })
     }
 
-    /// What the layer that made a stream calls it.
+    /// The label that the stream's creator gave it.
     ///
     /// # Errors
     /// There is no such part, or metadata failed.
@@ -66,14 +67,15 @@ impl Store {
         Ok(self.shared.record(part)?.0.label)
     }
 
-    /// All parts that are loaded, also those that their stream has left.
+    /// All loaded parts, including the parts that their stream has left.
     #[must_use]
     pub fn parts(&self) -> Vec<Stream> {
         self.streams.read().values().cloned().collect()
     }
 }
 
-/// Two numbers in the `shard` whose metadata is `meta`: for the next part of a stream, and for that of its view.
+/// Reserves two ids in `shard`, whose metadata is `meta`: one for a stream's next part, and one for
+/// its view's.
 ///
 /// # Errors
 /// Metadata failed.
@@ -86,8 +88,9 @@ pub fn reserve_parts(
     Ok([first, first + 1].map(StreamId))
 }
 
-/// What `part` still reads from earlier parts, and `with_view` its view, too. `meta` is that of its shard. `None` if the part
-/// has not begun or is deleted, which proves nothing about the earlier ones.
+/// The ranges that `part` still reads from earlier parts, including those of its view if
+/// `with_view` is set. `meta` is the metadata of the part's shard. `None` if the part has not begun
+/// or is deleted, which proves nothing about the earlier parts.
 ///
 /// # Errors
 /// Metadata failed or cannot be understood.

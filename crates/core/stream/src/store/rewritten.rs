@@ -1,5 +1,6 @@
-//! Which logs took part when streams were written anew ([`crate::lane::Rewriting`]): the new ones and those whose place they
-//! took. One of them that no stream names when a store opens is dead. Of any other log without a stream nobody knows that.
+//! Cleans up the logs that took part in a rewrite ([`crate::lane::Rewriting`]): the new ones and
+//! the replaced ones. If no stream references such a log when the store opens, it is dead. That
+//! cannot be assumed for any other unreferenced log.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,7 @@ use super::log_list::REWRITTEN;
 use super::{OpenError, Store};
 
 impl Store {
-    /// Tells the engines which of these logs, that no stream names, are dead; returns the others.
+    /// Discards the unreferenced `logs` that took part in a rewrite, and returns the others.
     pub(super) fn discard_rewritten(&self, logs: Vec<LogId>) -> Result<Vec<LogId>, OpenError> {
         let mut unknown: BTreeSet<LogId> = logs.into_iter().collect();
         let mut range = Some(KeyRange::under(REWRITTEN.all()));

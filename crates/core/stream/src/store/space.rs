@@ -1,5 +1,5 @@
-//! Giving space back, and telling people what keeps it: asks the engines and puts together what they say.
-//! What may go is their affair.
+//! Reclaiming space, and reporting what prevents it. This module combines the results of the
+//! engines, which decide what may be deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,11 +18,11 @@ impl Store {
         &self.shared.engines
     }
 
-    /// Gives back the space of what was trimmed, deleted, or copied elsewhere.
+    /// Reclaims the space of data that was trimmed, deleted, or copied elsewhere.
     ///
     /// # Errors
-    /// A device or metadata failed; nothing that lives was touched, a later call goes on. What another
-    /// engine has to give was given.
+    /// A device or metadata failed. No live data was touched, and a later call continues the work.
+    /// The other engines have still reclaimed their space.
     pub fn reclaim(&self) -> Result<Reclaimed, AppendError> {
         self.delete_abandoned();
         self.note_starts();
@@ -40,7 +40,7 @@ impl Store {
         failed.map_or(Ok(total), Err)
     }
 
-    /// The memory that its engines keep for later reads.
+    /// Bytes of memory in the engines' read caches.
     #[must_use]
     pub fn cache_bytes(&self) -> usize {
         self.shared.engines.all().map(|(_, engine)| engine.cache_bytes()).sum()
@@ -62,10 +62,11 @@ impl Store {
         }
     }
 
-    /// What [`Store::reclaim`] could give back, and what each waits for; at most so many of each engine.
+    /// What [`Store::reclaim`] could free, and what still holds each item. At most `candidates_max`
+    /// for each engine.
     ///
     /// # Errors
-    /// Metadata did not answer.
+    /// The metadata store did not respond.
     pub fn candidates(&self, candidates_max: usize) -> Result<Vec<Candidate>, AppendError> {
         let engines = self.shared.engines.all();
         let found = engines.map(|(_, engine)| engine.candidates(candidates_max));

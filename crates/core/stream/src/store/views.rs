@@ -1,6 +1,7 @@
-//! Views: a stream of the server's own that keeps some records of another stream at their offsets, also when that one is
-//! trimmed. Owns their names (docs/formats/stream-record.md), and not what they keep. A view
-//! belongs to one part of its stream, and is asked for by that.
+//! A view is an internal stream that keeps some records of another stream at their original
+//! offsets, even after that stream is trimmed. This module manages the names of views
+//! (docs/formats/stream-record.md), not their content. A view belongs to one part of its stream,
+//! and is looked up by that part.
 
 use thetis_meta::{Component, Key, KeyRange, MetaError, PAGE_ITEMS_MAX, Write, write_all};
 use thetis_types::{Durability, Profile, StreamId};
@@ -50,7 +51,7 @@ impl Store {
     /// # Errors
     /// Metadata failed: call again.
     pub fn delete_view(&self, source: StreamId) -> Result<(), StreamError> {
-        // The name goes last, so that the next call finds what a crash has left.
+        // Delete the name last, so that a retry after a crash still finds the view.
         match self.view_of(source) {
             Ok(Some(view)) => self.delete(view.part())?,
             Ok(None) | Err(StreamError::NotFound { .. }) => {}
