@@ -29,6 +29,7 @@ mod deployment;
 mod device_errors;
 mod directory;
 mod drills;
+mod examples;
 mod experiment;
 mod fetch;
 mod files;
