@@ -1,4 +1,13 @@
-# docs/operations/kubernetes.md explains how to use the chart.
+# docs/operations/kubernetes.md explains how to use the chart. docs/reference/chart.md has the details.
+
+# For the `condition` of a parent chart. This chart does not read it.
+enabled: true
+
+# Set these two only at installation: under another name, the nodes start with empty volumes.
+# Replaces "thetis" in the names of resources and in the label app.kubernetes.io/name.
+nameOverride: ""
+# The name of the StatefulSet and the Service, and the prefix of all other names. Empty: RELEASE-thetis.
+fullnameOverride: ""
 
 image:
   # Where you pushed the image of `cargo xtask package`.
@@ -57,8 +66,49 @@ external:
   # Of those Services.
   annotations: {}
 
+# Listen on IPv6 as well as IPv4. Required if the first address of a pod is an IPv6 address.
+ipv6: false
+# Of all Services: SingleStack, PreferDualStack or RequireDualStack. Empty: the default of Kubernetes.
+ipFamilyPolicy: ""
+
+# An Ingress for the admin port: the console, the HTTP API and the metrics.
+ingress:
+  enabled: false
+  # Required.
+  host: ""
+  # Empty: the default class.
+  className: ""
+  # A Secret with the certificate for the host. Empty: passwords may reach the ingress controller unencrypted.
+  tlsSecret: ""
+  annotations: {}
+  # Allows the Ingress without auth.secret. Set it only if the ingress controller authenticates users.
+  allowAnonymous: false
+
+# Restricts the connections to the pods. The nodes can always reach each other.
+networkPolicy:
+  enabled: false
+  # The next three are lists of sources, as in `from` of a NetworkPolicy. An empty list allows no source.
+  # For the Kafka, Pulsar and registry ports. The default is all pods of this namespace.
+  clients:
+    - podSelector: {}
+  # For the admin port. Add your ingress controller and Prometheus.
+  admin:
+    - podSelector: {}
+  # For the port of external.domain.
+  external:
+    - ipBlock: {cidr: 0.0.0.0/0}
+    - ipBlock: {cidr: "::/0"}
+  # Further ingress rules, for example for a listener that you add in `settings`.
+  extraRules: []
+
+liveness:
+  # false: Kubernetes restarts a node only if it exits or stops responding.
+  # true: also if /health reports `failing` for a minute. A fault that all nodes share may then restart them all at once.
+  restartFailing: false
+
 rollout:
   # How long a pod must be ready before the next one is stopped. Clients reconnect meanwhile.
+  # Some versions of Kubernetes do not wait: see docs/reference/chart.md#rollouts.
   minReadySeconds: 15
   # How long a node may take to hand over its shards and flush.
   terminationGracePeriodSeconds: 120
@@ -80,6 +130,8 @@ monitoring:
 
 # Whether each pod needs a machine of its own. Turn it off only for trials.
 onePodPerMachine: true
+# The affinity of the pods. The chart adds the rule of onePodPerMachine to it.
+affinity: {}
 
 # These go into the pod as they are.
 serviceAccountName: ""

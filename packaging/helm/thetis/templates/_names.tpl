@@ -1,9 +1,17 @@
 {{/* Names, labels and ports that several resources share. */}}
 
+{{/* Templates write (.Values.section).key where a section may be missing: `--reuse-values` keeps the defaults of an older chart. */}}
+
+{{/* Not the chart's name: an alias changes that, and would rename an installed release. */}}
+{{- define "thetis.appName" -}}
+{{ .Values.nameOverride | default "thetis" }}
+{{- end }}
+
 {{/* Short enough for the suffixes that Kubernetes and this chart append. */}}
 {{- define "thetis.name" -}}
-{{- $name := ternary .Release.Name (printf "%s-thetis" .Release.Name) (contains "thetis" .Release.Name) -}}
-{{- $name | trunc 48 | trimSuffix "-" -}}
+{{- $app := include "thetis.appName" . -}}
+{{- $name := ternary .Release.Name (printf "%s-%s" .Release.Name $app) (contains $app .Release.Name) -}}
+{{- .Values.fullnameOverride | default $name | trunc 48 | trimSuffix "-" -}}
 {{- end }}
 
 {{/* The DNS domain of the pods. */}}
@@ -18,7 +26,7 @@
 
 {{/* Without a version: selectors and volume templates cannot change. */}}
 {{- define "thetis.selector" -}}
-app.kubernetes.io/name: thetis
+app.kubernetes.io/name: {{ include "thetis.appName" . | quote }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 

@@ -7,11 +7,12 @@ The seeds are always the first three pods, so that scaling restarts no pod.
 {{- $domain := include "thetis.domain" . }}
 {{- $ports := include "thetis.ports" . | fromYaml }}
 {{- $protocols := list "kafka" "admin" }}
+{{- $any := ternary "[::]" "0.0.0.0" (not (empty .Values.ipv6)) }}
 data.dir: /data
-kafka.listen: 0.0.0.0:9092
+kafka.listen: '{{ $any }}:9092'
 kafka.advertised: $(POD_NAME).{{ $domain }}:9092
-admin.listen: 0.0.0.0:9600
-cluster.listen: 0.0.0.0:9300
+admin.listen: '{{ $any }}:9600'
+cluster.listen: '{{ $any }}:9300'
 cluster.advertised: $(POD_NAME).{{ $domain }}:9300
 cluster.rack: $(POD_ZONE)
 cluster.secret_file: /etc/thetis/cluster/secret
@@ -28,13 +29,13 @@ cluster.tls_ca_file: /etc/thetis/cluster-tls/ca.crt
 {{- if .Values.pulsar.enabled }}
 {{- $protocols = append $protocols "pulsar" }}
 pulsar.advertised_host: $(POD_NAME).{{ $domain }}
-pulsar.{{ if .Values.tls.secret }}tls_listen{{ else }}listen{{ end }}: 0.0.0.0:{{ $ports.pulsar }}
-pulsar.{{ if .Values.tls.secret }}https_listen{{ else }}http_listen{{ end }}: 0.0.0.0:{{ get $ports "pulsar-http" }}
+pulsar.{{ if .Values.tls.secret }}tls_listen{{ else }}listen{{ end }}: '{{ $any }}:{{ $ports.pulsar }}'
+pulsar.{{ if .Values.tls.secret }}https_listen{{ else }}http_listen{{ end }}: '{{ $any }}:{{ get $ports "pulsar-http" }}'
 {{- end }}
 
 {{- if .Values.registry.enabled }}
 {{- $protocols = append $protocols "registry" }}
-registry.listen: 0.0.0.0:{{ $ports.registry }}
+registry.listen: '{{ $any }}:{{ $ports.registry }}'
 {{- end }}
 
 {{- if .Values.tls.secret }}
@@ -52,10 +53,17 @@ access.enforce_acls: true
 {{- end }}
 {{- end }}
 
+{{- /* Without a login or TLS, a node refuses a browser that uses an unknown name. The list then applies to all clients. */}}
+{{- $hasHosts := or (hasKey .Values.settings "http.allowed_hosts") (dig "http" "allowed_hosts" "" .Values.settings) }}
+{{- if and (.Values.ingress).enabled (not (or .Values.auth.secret .Values.tls.secret $hasHosts)) }}
+{{- $service := printf "%s.%s" $name .Release.Namespace }}
+http.allowed_hosts: {{ .Values.ingress.host }},{{ $service }},{{ $service }}.svc,{{ include "thetis.host" . }}
+{{- end }}
+
 {{- if .Values.external.domain }}
 {{- $sasl := ternary "" "SASL_" (empty .Values.auth.secret) }}
 {{- $transport := ternary "PLAINTEXT" "SSL" (empty .Values.tls.secret) }}
-kafka.listeners: EXTERNAL={{ $sasl }}{{ $transport }}://0.0.0.0:9094?advertised=$(POD_NAME).{{ .Values.external.domain }}:9094
+kafka.listeners: EXTERNAL={{ $sasl }}{{ $transport }}://{{ $any }}:9094?advertised=$(POD_NAME).{{ .Values.external.domain }}:9094
 {{- end }}
 {{- end }}
 

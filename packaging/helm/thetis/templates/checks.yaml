@@ -1,4 +1,4 @@
-{{- /* Refuses upgrades that could take two nodes out at once. Renders nothing. */}}
+{{- /* Refuses upgrades that could take two nodes out at once, or leave the volumes behind. Renders nothing. */}}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "thetis.name" .) }}
   {{- $present := int .spec.replicas }}
   {{- $wanted := int $.Values.replicas }}
@@ -11,5 +11,16 @@
 
   {{- if lt $wanted (sub $present 1) }}
     {{- fail (printf "going from %d to %d replicas stops several nodes at once; decommission and remove one at a time" $present $wanted) }}
+  {{- end }}
+{{- end }}
+
+{{- /* The names of the volumes follow from the name of the StatefulSet. */}}
+{{- if .Release.IsUpgrade }}
+  {{- $name := include "thetis.name" . }}
+  {{- $selector := include "thetis.selector" . | fromYaml }}
+  {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
+    {{- if and (ne .metadata.name $name) (deepEqual .spec.selector.matchLabels $selector) }}
+      {{- fail (printf "renaming %s to %s would start an empty cluster; set fullnameOverride=%s" .metadata.name $name .metadata.name) }}
+    {{- end }}
   {{- end }}
 {{- end }}

@@ -1,5 +1,8 @@
 {{- $name := include "thetis.name" . }}
 {{- $job := printf "thetis/%s/%s" .Release.Namespace .Release.Name }}
+{{- with .Values.nameOverride }}
+{{- $job = printf "%s/%s" $job . }}
+{{- end }}
 {{- $labels := merge (include "thetis.labels" . | fromYaml) .Values.monitoring.labels }}
 {{- if .Values.monitoring.podMonitor }}
 ---

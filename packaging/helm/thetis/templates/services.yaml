@@ -1,3 +1,6 @@
+{{- if and (contains "DualStack" (.Values.ipFamilyPolicy | default "")) (not .Values.ipv6) }}
+{{- fail "with a dual-stack ipFamilyPolicy, clients may connect over IPv6; set ipv6=true" }}
+{{- end }}
 {{- $name := include "thetis.name" . -}}
 # Clients connect here first, and reach a pod that is ready.
 apiVersion: v1
@@ -6,6 +9,9 @@ metadata:
   name: {{ $name }}
   labels: {{- include "thetis.labels" . | nindent 4 }}
 spec:
+  {{- with .Values.ipFamilyPolicy }}
+  ipFamilyPolicy: {{ . }}
+  {{- end }}
   selector: {{- include "thetis.selector" . | nindent 4 }}
   ports:
     {{- range $protocol, $port := include "thetis.ports" . | fromYaml }}
@@ -20,6 +26,9 @@ metadata:
   labels: {{- include "thetis.labels" . | nindent 4 }}
 spec:
   clusterIP: None
+  {{- with .Values.ipFamilyPolicy }}
+  ipFamilyPolicy: {{ . }}
+  {{- end }}
   # Nodes need each other to become ready.
   publishNotReadyAddresses: true
   selector: {{- include "thetis.selector" . | nindent 4 }}
@@ -40,6 +49,9 @@ metadata:
     {{- end }}
 spec:
   type: LoadBalancer
+  {{- with $.Values.ipFamilyPolicy }}
+  ipFamilyPolicy: {{ . }}
+  {{- end }}
   # Keeps the addresses of clients, which ACLs can name.
   externalTrafficPolicy: Local
   # A node may lead one shard while it catches up on another.

@@ -1,5 +1,7 @@
 {{- $secrets := include "thetis.secrets" . | fromYaml }}
 {{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.tls.secret) }}
+{{- /* /health also fails for faults that all nodes share, and a liveness probe ignores the disruption budget. */}}
+{{- $alive := ternary "/ready" "/health" (empty (.Values.liveness).restartFailing) }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -41,13 +43,8 @@ spec:
         - name: {{ quote . }}
         {{- end }}
       {{- end }}
-      {{- if .Values.onePodPerMachine }}
-      affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: {{- include "thetis.selector" . | nindent 18 }}
+      {{- with include "thetis.affinity" . | fromYaml }}
+      affinity: {{- toYaml . | nindent 8 }}
       {{- end }}
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
@@ -92,14 +89,14 @@ spec:
             {{- if .Values.external.domain }}
             - {name: external, containerPort: 9094}
             {{- end }}
-          # /health succeeds while a node recovers or waits for others, however long that takes.
           startupProbe:
-            httpGet: {path: /health, port: admin, scheme: {{ $scheme }}}
+            httpGet: {path: {{ $alive }}, port: admin, scheme: {{ $scheme }}}
             periodSeconds: 2
             timeoutSeconds: 5
-            failureThreshold: 150
+            # A node may recover or wait for others for any time. Meanwhile /health succeeds, but /ready fails.
+            failureThreshold: {{ if (.Values.liveness).restartFailing }}150{{ else }}1000000000{{ end }}
           livenessProbe:
-            httpGet: {path: /health, port: admin, scheme: {{ $scheme }}}
+            httpGet: {path: {{ $alive }}, port: admin, scheme: {{ $scheme }}}
             periodSeconds: 10
             timeoutSeconds: 10
             failureThreshold: 6

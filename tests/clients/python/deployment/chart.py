@@ -10,9 +10,10 @@ import pulsar
 from clients import Load, subscribe
 from control_plane import CORE, NAMESPACE, api, request, start_control_plane
 from kubelet import DOMAIN, Kubelet
-from sandbox import CHART, SERVER, attempt, basic, http, make_certificate, run, sandbox, until
+from sandbox import CHART, SERVER, basic, http, make_certificate, refused, run, sandbox, until
+from subchart import run_subchart
+from values import SETS, check_resources, make_parent_chart
 
-SETS = f"/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets"
 HOST = f"thetis.{DOMAIN}"
 USER, PASSWORD = "admin", "a-password-for-tests"
 KAFKA = {
@@ -35,11 +36,6 @@ VALUES = {
     "rollout": {"minReadySeconds": 0},
 }
 UPGRADE = "helm upgrade thetis chart --values values.json"
-
-
-def refused(line: str, reason: str) -> None:
-    done = attempt(line)
-    assert done.returncode != 0 and reason in done.stderr, f"{line}: {done.stderr}"
 
 
 def is_rolled_out(name: str) -> bool:
@@ -142,7 +138,10 @@ def main() -> None:
     shutil.copytree(CHART, "chart")
     check_values()
     start_control_plane()
+    make_parent_chart()
+    check_resources()
     install_with_defaults()
+    run_subchart()
     kubelet = Kubelet("thetis")
     install(kubelet)
     check_monitoring()

@@ -10,8 +10,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-# The libraries are for the debug binary, which is not static.
-SHARED = ["/proc", "/dev", "/etc/hosts", "/etc/nsswitch.conf", "/lib", "/lib64"]
+# The libraries are for the debug binary, which is not static. The image has the certificates, too.
+SHARED = ["/proc", "/dev", "/etc/hosts", "/etc/nsswitch.conf", "/etc/ssl/certs/ca-certificates.crt", "/lib", "/lib64"]
 PR_SET_SECCOMP, SECCOMP_MODE_FILTER = 22, 2
 LOAD, JUMP_IF_EQUAL, RETURN = 0x20, 0x15, 0x06
 FAIL_WITH, ALLOW = 0x0005_0000, 0x7FFF_0000

@@ -9,13 +9,13 @@ from collections.abc import Callable
 from pathlib import Path
 
 from control_plane import CORE, NAMESPACE, Json, api
-from sandbox import HOME, Container, T, http, publish, until, volume
+from sandbox import HOME, IPV4, Container, Network, T, http, publish, until, volume
 
 DOMAIN = f"{NAMESPACE}.svc.cluster.local"
 
 
 class Pod:
-    def __init__(self, pod: Json) -> None:
+    def __init__(self, pod: Json, network: Network) -> None:
         self.metadata, self.spec = pod["metadata"], pod["spec"]
         (self.container_spec,) = self.spec["containers"]
         self.name = self.metadata["name"]
@@ -24,7 +24,7 @@ class Pod:
         api("POST", f"{self.path}/binding", {"metadata": {"name": self.name}, "target": {"name": "machine"}})
         volumes = {source["name"]: self.directory(source) for source in self.spec["volumes"]}
         mounts = {mount["mountPath"]: volumes[mount["name"]] for mount in self.container_spec["volumeMounts"]}
-        self.container = Container(self.name, self.container_spec["args"], self.environment(), mounts)
+        self.container = Container(self.name, self.container_spec["args"], self.environment(), mounts, network)
         self.report()
 
     def field(self, source: Json) -> str:
@@ -58,7 +58,7 @@ class Pod:
     def probe(self, kind: str) -> int:
         get = self.container_spec[kind]["httpGet"]
         ports = {port["name"]: port["containerPort"] for port in self.container_spec["ports"]}
-        return http(f"{get['scheme']}://{self.container.address}:{ports[get['port']]}{get['path']}")[0]
+        return http(f"{get['scheme']}://{self.container.host}:{ports[get['port']]}{get['path']}")[0]
 
     def report(self) -> None:
         now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
@@ -87,7 +87,8 @@ class Pod:
 
 
 class Kubelet:
-    def __init__(self, release: str) -> None:
+    def __init__(self, release: str, network: Network = IPV4) -> None:
+        self.network = network
         self.path = f"{CORE}/pods?labelSelector=app.kubernetes.io/instance={release}"
         self.pods: dict[str, Pod] = {}
         self.stopped: list[str] = []
@@ -107,7 +108,7 @@ class Kubelet:
         for found in api("GET", self.path)["items"]:
             name = found["metadata"]["name"]
             if name not in self.pods:
-                self.pods[name] = Pod(found)
+                self.pods[name] = Pod(found, self.network)
             elif "deletionTimestamp" not in found["metadata"]:
                 self.pods[name].check()
             elif self.pods[name].stop():

@@ -14,6 +14,7 @@ import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
 
@@ -44,6 +45,11 @@ def run(line: str) -> str:
     done = attempt(line)
     assert done.returncode == 0, f"{line}\n{done.stdout}{done.stderr}"
     return done.stdout
+
+
+def refused(line: str, reason: str) -> None:
+    done = attempt(line)
+    assert done.returncode != 0 and reason in done.stderr, f"{line}: {done.stderr}"
 
 
 def start(name: str, command: list[str]) -> subprocess.Popen[bytes]:
@@ -115,6 +121,7 @@ def sandbox() -> Iterator[None]:
     # Without an address of its own, a bridge changes its address when containers come and go.
     run("ip link add name bridge0 address 02:00:00:00:00:01 up type bridge")
     run("ip address add 192.0.2.1/24 dev bridge0")
+    run("ip address add 2001:db8::1/64 dev bridge0 nodad")
     try:
         yield
     except BaseException:
@@ -134,19 +141,41 @@ def volume(name: str) -> Path:
     return path
 
 
+@dataclass(frozen=True)
+class Network:
+    """A container has either an IPv4 or an IPv6 address. `prepare` gets the name of its namespace before it starts."""
+
+    is_ipv6: bool = False
+    prepare: Callable[[str], None] | None = None
+
+
+IPV4 = Network()
+
+
 class Container:
     """The server as the image runs it, at an address that no container had before."""
 
     numbers = itertools.count(2)
 
-    def __init__(self, name: str, arguments: list[str], environment: dict[str, str], mounts: dict[str, Path]) -> None:
+    def __init__(
+        self,
+        name: str,
+        arguments: list[str],
+        environment: dict[str, str],
+        mounts: dict[str, Path],
+        kind: Network = IPV4,
+    ) -> None:
         number = next(self.numbers)
-        self.address = f"192.0.2.{number}"
+        self.address = f"2001:db8::{number}" if kind.is_ipv6 else f"192.0.2.{number}"
+        self.host = f"[{self.address}]" if kind.is_ipv6 else self.address
+        subnet = f"{self.address}/64 nodad" if kind.is_ipv6 else f"{self.address}/24"
         network = f"container{number}"
         run(f"ip netns add {network}")
         run(f"ip link add name {network} master bridge0 up type veth peer name eth0 netns {network}")
-        for step in (f"address add {self.address}/24 dev eth0", "link set eth0 up", "link set lo up"):
+        for step in (f"address add {subnet} dev eth0", "link set eth0 up", "link set lo up"):
             run(f"ip -netns {network} {step}")
+        if kind.prepare:
+            kind.prepare(network)
         mounts = mounts | {"/usr/bin/thetis": SERVER}
         plan = {"user": IMAGE_USER, "environment": IMAGE_ENVIRONMENT | environment, "mounts": mounts}
         self.enter = ["nsenter", f"--net=/run/netns/{network}", "unshare", "--mount"]
