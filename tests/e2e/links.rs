@@ -182,7 +182,7 @@ fn a_site_is_lost_and_comes_back() {
 #[ignore = "ci: java"]
 fn the_manual_moves_groups_and_streams_from_apache_kafka() {
     let apache = Apache::start().expect("Apache Kafka is installed");
-    let sites = Sites::of([("west", three(node()))]);
+    let sites = Sites::of([("west", three(node().flags(["--topic-min-insync-replicas=2"])))]);
     run("from_kafka", Sites { apache: vec![apache.address.clone()], ..sites });
 }
 

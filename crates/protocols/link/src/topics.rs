@@ -248,6 +248,7 @@ fn settings(
 ) -> BTreeMap<String, String> {
     let (topic, mut configs) = (&result.resource_name, BTreeMap::new());
     let nodes = here.catalog.view().nodes.len().max(1);
+    let count = |text: &str| text.parse::<usize>().unwrap_or(0);
     for config in result.configs.iter().filter(|it| it.name != LINK) {
         let (name, Some(value)) = (&config.name, &config.value) else { continue };
         let key = ConfigKey::find(name);
@@ -258,9 +259,14 @@ fn settings(
         let why = match key {
             Some(key) if FOLLOWED_SETTINGS.contains(&key.name) => match key.check(value) {
                 _ if !is_set && !is_other => continue,
-                Ok(())
-                    if name == MIN_IN_SYNC && value.parse().is_ok_and(|it: usize| it > nodes) =>
+                // A default of the source must not make writes less safe than this cluster's own.
+                _ if !is_set
+                    && name == MIN_IN_SYNC
+                    && count(value) < count(here.catalog.defaults().get(key).0) =>
                 {
+                    continue;
+                }
+                Ok(()) if name == MIN_IN_SYNC && count(value) > nodes => {
                     "this cluster has fewer nodes".to_owned()
                 }
                 Ok(()) => {

@@ -75,6 +75,7 @@ def run(sites):
     west.await_copy("move", records.ends(apache, "orders", "stamped", "counts"))
     manual.run("link status")
     manual.run("link verify")
+    same([it.setting("orders", "min.insync.replicas") for it in [apache, west.kafka]], ["1", "2"])
     records.compare_with_both_clients(sites, apache, west.kafka, ["orders", "stamped", "counts"], [])
 
     read += consume(apache, 20)
