@@ -1,6 +1,8 @@
 //! The commands for daily work on topics and groups. Real clients see what they change, and are in their way.
 
 use serde_json::{Value, json};
+use thetis_e2e::api::send_empty;
+use thetis_e2e::builder::Listener::{Admin, Pulsar, PulsarHttp};
 use thetis_e2e::driver::Driver;
 use thetis_e2e::server::{Server, run};
 use thetis_e2e::wire::batch::{self, Codec, Producer, Record};
@@ -42,6 +44,31 @@ fn produce(server: &Server, topic: &str, partition: i32, times: std::ops::Range<
 /// The words of `group reset billing`.
 fn reset<'a>(more: &[&'a str]) -> Vec<&'a str> {
     [&["group", "reset", "billing"], more].concat()
+}
+
+#[test]
+fn commands_take_several_topics_and_pulsars_names() {
+    let server = Server::builder().listen(&[Admin, Pulsar, PulsarHttp]).start();
+    let (full, other) = ("persistent://public/default/orders", "persistent://public/eu/events");
+    let create =
+        ["topic", "create", "--if-not-exists", "-p", "2", "--admin", server.admin(), full, other];
+    let (exit, created, messages) = thetis(&server, &create);
+    assert_eq!((exit, &created[0]["topic"]), (Some(1), &json!("orders")), "{messages}");
+    assert!(messages.contains("there is no namespace public/eu"), "{messages}");
+    assert_eq!(send_empty(server.pulsar_http(), "PUT", "/admin/v2/namespaces/public/eu").0, 204);
+    assert_eq!(done(&server, &create)[1]["topic"], "public/eu/events");
+    let path = "/admin/v2/persistent/public/eu/events/partitions";
+    assert!(send_empty(server.pulsar_http(), "GET", path).1.contains(r#""partitions":2"#));
+
+    produce(&server, "orders", 0, 0..5);
+    let last = done(&server, &["consume", full, "-o", "-2"]);
+    assert_eq!(Vec::from_iter(last.iter().map(|it| &it["offset"])), [3, 4]);
+    refused(&server, &["topic", "trim", full, "--before=-1"], 2, "end-10");
+    done(&server, &reset(&["--topic", &format!("{full}/0"), "--topic", other, "--to", "end"]));
+
+    refused(&server, &["topic", "delete", full, "typo"], 1, "typo");
+    let deleted = done(&server, &["topic", "delete", full, other, "orders"]);
+    assert_eq!(Vec::from_iter(deleted.iter().map(|it| &it["records"])), [5, 0]);
 }
 
 #[test]

@@ -46,6 +46,7 @@ pub(crate) struct AclArgs {
     user: Option<String>,
     /// A topic; '*' is all of them. May be repeated.
     #[arg(long, value_name = "NAME")]
+    #[arg(value_parser = crate::values::topic)]
     topic: Vec<String>,
     /// A consumer group or a subscription; '*' is all of them. May be repeated.
     #[arg(long, value_name = "NAME")]

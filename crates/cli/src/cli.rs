@@ -37,7 +37,7 @@ enum Command {
     /// Create, list, describe, alter, trim and delete topics.
     #[command(subcommand)]
     Topic(topic::TopicCommand),
-    /// List consumer groups, show how far they are behind, reset and delete their offsets.
+    /// List consumer groups, show their lag, reset and delete their offsets.
     #[command(subcommand)]
     Group(group::GroupCommand),
     /// List Pulsar's subscriptions, show their backlog, reset and delete them.
@@ -82,17 +82,17 @@ enum Command {
     Search(search::SearchArgs),
     /// Run a load test, and report rates and latencies.
     Load(load::LoadArgs),
-    /// Speak the text protocol with a node, typed or piped.
+    /// Send commands of the text protocol to a node, typed or piped.
     Repl(repl::ReplArgs),
     /// Show the busiest clients, topics, connections and nodes.
     Top(top::TopArgs),
-    /// Tell where a record lives: segment, entry, files and objects.
+    /// Show where a record is stored: segment, entry, files and objects.
     Explain(explain::ExplainArgs),
-    /// Give back space now, or tell what keeps it.
+    /// Reclaim space now, or show what holds it.
     Gc(gc::GcArgs),
     /// Show the nodes of a cluster and what they serve.
     Cluster(cluster::ClusterArgs),
-    /// Tell what a topic costs in the object store.
+    /// Show what a topic costs in the object store.
     Cost(cost::CostArgs),
     /// Show the files and frames of a data directory's journal, or the slices of an object.
     Inspect(inspect::InspectArgs),
@@ -238,6 +238,22 @@ mod tests {
         harmless.sort_unstable();
         without.sort_unstable();
         assert_eq!(without, harmless);
+    }
+
+    #[test]
+    fn every_command_that_prints_a_result_has_json() {
+        let mut without = Vec::new();
+        let mut commands = vec![(String::new(), Cli::command())];
+        while let Some((name, command)) = commands.pop() {
+            let has_json = command.get_arguments().any(|it| it.get_long() == Some("json"));
+            // A command with subcommands passes the flag on to them.
+            let below = command.get_subcommands().filter(|_| !has_json);
+            commands.extend(below.map(|it| (format!("{name} {}", it.get_name()), it.clone())));
+            without
+                .extend((!command.has_subcommands() && !has_json).then(|| name.trim().to_owned()));
+        }
+        without.sort_unstable();
+        assert_eq!(without, ["completions", "manual"]);
     }
 
     /// Helps are wrapped to the terminal, so a line that ends inside a sentence looks ragged in all but one width.

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use serde_json::json;
 use thetis_admin::{Cluster, ClusterElection, ClusterShard};
 
 use crate::admin::AdminArgs;
@@ -29,7 +30,7 @@ pub(crate) struct ClusterArgs {
 enum Command {
     /// Show the nodes, and for each shard its leader and the state of its replicas
     Status(StatusArgs),
-    /// Have a node that was started with --join take its full part: it votes unless five others do, and gets its shards
+    /// Make a node that was started with --join a full member: it gets shards, and a vote unless five other nodes have one
     Add(NodeArgs),
     /// Even out load, partitions and replicas now, and move shards to the nodes that should lead them; waits until it is done
     Balance(moves::BalanceArgs),
@@ -39,7 +40,7 @@ enum Command {
     Decommission(moves::DecommissionArgs),
     /// Have a node hand over what it serves, so that it can be stopped without a pause; waits until it is done
     Drain(NodeArgs),
-    /// Have a node that was drained or decommissioned serve again, without starting it anew
+    /// Have a node that was drained or decommissioned serve again, without a restart
     Resume(NodeArgs),
     /// Remove a node that is gone for good: it has no vote any more, and its replicas are made elsewhere
     Remove(RemoveArgs),
@@ -64,6 +65,9 @@ struct StatusArgs {
 struct NodeArgs {
     /// Number of the node.
     node: u32,
+    /// Print one line of JSON.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     admin: AdminArgs,
 }
@@ -85,6 +89,9 @@ struct UpgradeArgs {
     /// Show the level that the cluster would have, and change nothing.
     #[arg(long)]
     dry_run: bool,
+    /// Print one line of JSON.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     admin: AdminArgs,
 }
@@ -99,8 +106,19 @@ struct ElectArgs {
     /// Show what may be lost, and change nothing, also with --force.
     #[arg(long)]
     dry_run: bool,
+    /// Print one line of JSON for each shard.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     admin: AdminArgs,
+}
+
+impl NodeArgs {
+    /// Prints the `change` under `--json`, and otherwise the `state` of the node.
+    fn finish(&self, change: &str, state: &str) -> Result<Exit, Failure> {
+        let changed = json!({ "node": self.node, "change": change });
+        finish(self.json, &changed, &format!("node {} {state}", self.node))
+    }
 }
 
 /// Runs it.
@@ -110,7 +128,7 @@ pub(crate) fn run(config: Option<&Path>, args: &ClusterArgs) -> Result<Exit, Fai
         Command::Add(args) => {
             act(config, args, "add")?;
             balance_shards(config, &args.admin)?;
-            say(&format!("node {} takes its full part", args.node))
+            args.finish("added", "is a full member of the cluster")
         }
         Command::Balance(args) => moves::balance(config, args),
         Command::Move(args) => moves::move_partitions(config, args),
@@ -119,11 +137,11 @@ pub(crate) fn run(config: Option<&Path>, args: &ClusterArgs) -> Result<Exit, Fai
             act(config, args, "drain")?;
             let node = args.admin.node(config)?;
             await_shards(|| node.get("/cluster"), |shard| shard.owner != Some(args.node))?;
-            say(&format!("node {} serves nothing any more; it can be stopped", args.node))
+            args.finish("drained", "serves nothing any more; it can be stopped")
         }
         Command::Resume(args) => {
             act(config, args, "resume")?;
-            say(&format!("node {} takes part again", args.node))
+            args.finish("resumed", "takes part again")
         }
         Command::Remove(args) => remove(config, args),
         Command::Elect(args) => elect(config, args),
@@ -133,7 +151,7 @@ pub(crate) fn run(config: Option<&Path>, args: &ClusterArgs) -> Result<Exit, Fai
 }
 
 fn remove(config: Option<&Path>, args: &RemoveArgs) -> Result<Exit, Failure> {
-    let RemoveArgs { node: NodeArgs { node, admin }, force, dry_run } = args;
+    let RemoveArgs { node: NodeArgs { node, json, admin }, force, dry_run } = args;
     let admin = admin.node(config)?;
     let query = format!("node={node}&force={force}");
     // A path of its own: an older node would pass over a parameter, and remove the node.
@@ -144,9 +162,16 @@ fn remove(config: Option<&Path>, args: &RemoveArgs) -> Result<Exit, Failure> {
     if !dry_run {
         let _: Cluster = admin.post(&format!("/cluster/remove?{query}"))?;
     }
-    say(&format!("{} node {node}", if *dry_run { "would remove" } else { "removed" }))?;
     let shards =
         before.shards.iter().filter(|shard| shard.copies.iter().any(|it| it.node == *node));
+    if *json {
+        let shards = Vec::from_iter(shards.map(|it| it.shard));
+        output::json([
+            json!({ "node": node, "change": "removed", "shards": shards, "dry_run": dry_run }),
+        ])?;
+        return Ok(Exit::Done);
+    }
+    say(&format!("{} node {node}", if *dry_run { "would remove" } else { "removed" }))?;
     let replicas = output::counted(shards.count(), "shard");
     if let Some(known) = before.nodes.iter().find(|it| it.node == *node) {
         say(&format!("  it was at {}, and has replicas of {replicas}", known.kafka))?;
@@ -159,11 +184,16 @@ fn upgrade(config: Option<&Path>, args: &UpgradeArgs) -> Result<Exit, Failure> {
     let node = args.admin.node(config)?;
     if !args.dry_run {
         let Cluster { level, .. } = node.post("/cluster/upgrade")?;
-        return say(&format!("the cluster is at level {level}; older releases cannot join it"));
+        let text = format!("the cluster is at level {level}; older releases cannot join it");
+        return finish(args.json, &json!({ "level": level, "dry_run": false }), &text);
     }
     let Cluster { node: asked, level, level_available, .. } = node.get("/cluster")?;
     if asked.is_none() {
         return Err(Failure::new(Exit::Failed, "the node runs alone, and has no level"));
+    }
+    if args.json {
+        output::json([json!({ "level": level.max(level_available), "dry_run": true })])?;
+        return Ok(Exit::Done);
     }
     if level_available <= level {
         return say(&format!(
@@ -183,13 +213,16 @@ fn elect(config: Option<&Path>, args: &ElectArgs) -> Result<Exit, Failure> {
     let path = format!("/cluster/elect?force={is_done}{only}");
     let elections: Vec<ClusterElection> = args.admin.node(config)?.post(&path)?;
     if elections.is_empty() {
-        return say("no election is needed: there is a leader, or enough replicas to choose one");
+        let text = "no election is needed: there is a leader, or enough replicas to choose one";
+        return if args.json { Ok(Exit::Done) } else { say(text) };
     }
     let verb = if is_done { "goes" } else { "would go" };
-    for ClusterElection { shard, leader, given_up, loss } in elections {
-        say(&format!(
+    for election in &elections {
+        let ClusterElection { shard, leader, given_up, loss } = election;
+        let text = format!(
             "shard {shard} {verb} on from node {leader}, without nodes {given_up:?}: {loss}"
-        ))?;
+        );
+        finish(args.json, election, &text)?;
     }
     if args.dry_run {
         output::note("nothing was changed; write --force without --dry-run to do it");
@@ -232,6 +265,15 @@ fn act(config: Option<&Path>, args: &NodeArgs, what: &str) -> Result<Cluster, Fa
     args.admin.node(config)?.post(&format!("/cluster/{what}?node={}", args.node))
 }
 
+fn finish(is_json: bool, result: &impl serde::Serialize, text: &str) -> Result<Exit, Failure> {
+    if !is_json {
+        text.lines().try_for_each(output::line)?;
+        return Ok(Exit::Done);
+    }
+    output::json([result])?;
+    Ok(Exit::Done)
+}
+
 fn say(what: &str) -> Result<Exit, Failure> {
     output::line(what)?;
     Ok(Exit::Done)
@@ -245,7 +287,7 @@ fn status(config: Option<&Path>, args: &StatusArgs) -> Result<Exit, Failure> {
     }
     let Some(asked) = cluster.node else {
         output::text(
-            "the node runs alone; start it with --cluster HOST:PORT to found a cluster\n",
+            "the node runs alone; start it with --cluster HOST:PORT to create a cluster\n",
         )?;
         return Ok(Exit::Done);
     };
@@ -277,7 +319,7 @@ fn status(config: Option<&Path>, args: &StatusArgs) -> Result<Exit, Failure> {
             None => replica.node.to_string(),
         };
         let replicas: Vec<String> = shard.copies.iter().map(replica).collect();
-        let leader = shard.owner.map_or("nobody yet".to_owned(), |node| node.to_string());
+        let leader = shard.owner.map_or("none yet".to_owned(), |node| node.to_string());
         let (number, epoch) = (shard.shard.to_string(), shard.epoch.to_string());
         let files = shard.underreplicated_files.map_or("-".to_owned(), |files| files.to_string());
         table.row([number, leader, epoch, replicas.join(", "), files]);

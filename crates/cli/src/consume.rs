@@ -36,6 +36,7 @@ Formats:
 Examples:
   thetis consume greetings
   thetis consume greetings --from end --follow
+  thetis consume greetings -o -10
   thetis consume greetings --from @2026-01-31T12:00:00Z --json | jq .value
   thetis consume orders payments --from @-2h --until @-1h
   thetis consume orders --decode
@@ -44,13 +45,16 @@ Examples:
 pub(crate) struct ConsumeArgs {
     /// Names of the topics.
     #[arg(value_name = "TOPIC", required_unless_present = "topic")]
+    #[arg(value_parser = crate::values::topic)]
     topics: Vec<String>,
     /// The same as TOPIC.
     #[arg(long, short, hide = true)]
+    #[arg(value_parser = crate::values::topic)]
     topic: Vec<String>,
-    /// Where to start: beginning, end, end-COUNT, an offset, or @TIME (RFC 3339, milliseconds since
-    /// 1970, or -2h for two hours ago).
+    /// Where to start: beginning, end, an offset, -COUNT or end-COUNT for the last records of each partition, or @TIME
+    /// (RFC 3339, milliseconds since 1970, or -2h for two hours ago).
     #[arg(long, short = 'o', alias = "offset", value_name = "PLACE", default_value = "beginning")]
+    #[arg(allow_negative_numbers = true, value_parser = Place::for_reading)]
     from: Place,
     /// The default, as Apache Kafka's consumer asks for it.
     #[arg(long, hide = true, conflicts_with = "from")]
@@ -102,7 +106,7 @@ pub(crate) struct ConsumeArgs {
     server: ServerArgs,
 }
 
-/// Prints records until the end, the count or the reader's patience is reached.
+/// Prints records until the end or the count is reached, or the output is closed.
 pub(crate) fn run(config: Option<&Path>, args: &ConsumeArgs) -> Result<Exit, Failure> {
     let topics = [&args.topics[..], &args.topic[..]].concat();
     // In kcat and rpk, -f takes a format.

@@ -21,6 +21,7 @@ bytes.")]
 pub(crate) struct CostArgs {
     /// The topic.
     #[arg(value_name = "TOPIC")]
+    #[arg(value_parser = crate::values::topic)]
     topic: String,
     #[command(flatten)]
     admin: AdminArgs,

@@ -34,7 +34,7 @@ Exit codes:
   1  refused or failed; it did not happen
   2  wrong command line or configuration
   3  damage found in a data directory, or a copy differs from its source
-  4  no server answers at the address
+  4  no server responds at the address
   5  uncertain: records may or may not have been written, or a change made";
 
 impl From<Exit> for ExitCode {

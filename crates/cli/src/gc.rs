@@ -27,7 +27,7 @@ the whole cluster, and then the files and objects of the shards that one node le
 With --data it opens the directory of a stopped node. Otherwise it asks the node at the admin \
 address, if one is named or configured.")]
 pub(crate) struct GcArgs {
-    /// Only tell what could be reclaimed, and what keeps it.
+    /// Only show what could be reclaimed, and what holds the rest.
     #[arg(long)]
     dry_run: bool,
     /// Print JSON: a line for each file and object, or one for the round.

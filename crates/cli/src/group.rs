@@ -122,12 +122,15 @@ impl std::str::FromStr for Part {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Part, String> {
-        let (topic, partition) = match text.split_once('/') {
-            None => (text, Some(None)),
-            Some((topic, number)) => {
-                (topic, number.parse().ok().filter(|number| *number >= 0).map(Some))
-            }
-        };
+        let text = thetis_admin::api::topics::stored_name(text);
+        // A name in a namespace has two slashes of its own.
+        let (topic, partition) =
+            match text.rsplit_once('/').filter(|_| text.matches('/').count() != 2) {
+                None => (text, Some(None)),
+                Some((topic, number)) => {
+                    (topic, number.parse().ok().filter(|number| *number >= 0).map(Some))
+                }
+            };
         let partition = partition.filter(|_| !topic.is_empty());
         let partition =
             partition.ok_or("write TOPIC or TOPIC/PARTITION, such as orders or orders/3")?;
@@ -545,7 +548,9 @@ mod tests {
     fn parts_are_read() {
         assert_eq!("orders".parse(), Ok(part("orders", None)));
         assert_eq!("orders/3".parse(), Ok(part("orders", Some(3))));
-        for wrong in ["", "/3", "orders/", "orders/-1", "orders/x", "orders/3/4"] {
+        assert_eq!("shop/eu/4".parse(), Ok(part("shop/eu/4", None)));
+        assert_eq!("persistent://shop/eu/orders/3".parse(), Ok(part("shop/eu/orders", Some(3))));
+        for wrong in ["", "/3", "orders/", "orders/-1", "orders/x", "a/b/c/d"] {
             assert!(wrong.parse::<Part>().is_err(), "{wrong}");
         }
     }

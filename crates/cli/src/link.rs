@@ -107,6 +107,7 @@ pub(crate) struct ResumeArgs {
 pub(crate) struct SwitchArgs {
     /// Only these topics, separated by commas; * stands for any text. Without this flag the link finishes.
     #[arg(long, alias = "topic", value_name = "NAMES", value_delimiter = ',')]
+    #[arg(value_parser = crate::values::topic)]
     topics: Vec<String>,
     /// Check, and change nothing.
     #[arg(long)]

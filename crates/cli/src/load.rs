@@ -68,6 +68,7 @@ pub(crate) struct LoadArgs {
     compression: Codec,
     /// Write to this existing topic instead of a new one. The records stay in it.
     #[arg(long, short, value_name = "TOPIC", conflicts_with_all = ["partitions", "set"])]
+    #[arg(value_parser = crate::values::topic)]
     topic: Option<String>,
     /// Partitions of the new topic [default: the server's topic.partitions].
     #[arg(long, short, value_name = "COUNT", value_parser = positive::<i32>)]

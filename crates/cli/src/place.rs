@@ -48,6 +48,14 @@ impl FromStr for Place {
 }
 
 impl Place {
+    /// Also takes `-10` for `end-10`, as kcat does. Commands that change something do not: to Kafka's tools, -1 is the end.
+    pub(crate) fn for_reading(text: &str) -> Result<Place, String> {
+        match bare(text).strip_prefix('-') {
+            Some(count) => format!("end-{count}").parse(),
+            None => text.parse(),
+        }
+    }
+
     /// Refuses a range that ends before it begins.
     pub(crate) fn precedes(self, until: Place) -> Result<(), Failure> {
         let is_reversed = match (self.0, until.0) {

@@ -39,7 +39,7 @@ const READ_BYTES: usize = 256 << 10;
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Every record is acknowledged before the summary is printed. Batches carry a producer id and a \
-sequence, so that one whose answer was lost is resolved and never written twice.
+sequence, so a batch whose response was lost is never written twice.
 Lines in UTF-16, as Windows saves them, are written in UTF-8, and a byte-order mark is not part \
 of the first line. --raw keeps every byte but the LF that ends a line; --whole and --length-prefixed keep all.
 
@@ -55,9 +55,11 @@ Examples:
 pub(crate) struct ProduceArgs {
     /// Name of the topic.
     #[arg(group = "destination")]
+    #[arg(value_parser = crate::values::topic)]
     topic: Option<String>,
     /// The same as TOPIC.
     #[arg(long = "topic", short = 't', value_name = "TOPIC", hide = true, group = "destination")]
+    #[arg(value_parser = crate::values::topic)]
     named_topic: Option<String>,
     /// Read this file instead of stdin.
     #[arg(long, short, value_name = "FILE")]

@@ -51,7 +51,7 @@ enum ProfileCommand {
     Delete {
         /// Name of the profile.
         name: String,
-        /// Only tell what would be deleted.
+        /// Only show what would be deleted.
         #[arg(long)]
         dry_run: bool,
     },
@@ -71,7 +71,7 @@ struct SetArgs {
     #[arg(long, value_name = "HOST:PORT", group = "values")]
     #[arg(value_parser = |it: &str| admin::Addresses::parse(it).map(|_| it.to_owned()))]
     admin: Option<String>,
-    /// Speak TLS, and trust the certificates in this PEM file.
+    /// Use TLS, and trust the certificates in this PEM file.
     #[arg(long, value_name = "FILE", group = "values")]
     tls_ca: Option<PathBuf>,
     /// File with the line NAME:PASSWORD.

@@ -80,6 +80,7 @@ struct Selection<K: Kinds> {
     kinds: K,
     /// Only in this topic.
     #[arg(long)]
+    #[arg(value_parser = crate::values::topic)]
     topic: Option<String>,
     /// Print lines of JSON.
     #[arg(long)]

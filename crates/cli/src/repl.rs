@@ -56,10 +56,10 @@ pub(crate) struct ReplArgs {
     /// Only send commands that read; show the others as they were understood.
     #[arg(long)]
     dry_run: bool,
-    /// When piped: go on after an ERR, and tell by the exit code at the end.
+    /// When piped: go on after an ERR, and report it in the exit code.
     #[arg(long)]
     keep_going: bool,
-    /// Longest wait for an answer; FOLLOW waits for records as long as it takes.
+    /// Longest wait for a response; FOLLOW waits for records as long as it takes.
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = wait)]
     timeout: Duration,
     /// File whose first line is said with AUTH before anything else.
@@ -127,7 +127,7 @@ fn unconnected(address: &Address, has_tls: bool, wait: Duration, error: Error) -
                 false => probe::wrong_listener(address, Protocol::Text, "--addr", wait),
             };
             Some(wrong_listener.unwrap_or_else(|| {
-                Failure::new(Exit::Failed, format!("{address} does not answer the text protocol"))
+                Failure::new(Exit::Failed, format!("{address} does not speak the text protocol"))
                     .hint(
                         "name the text listener of a node, its text.listen, with --addr HOST:PORT",
                     )
@@ -155,7 +155,7 @@ impl From<Error> for Failure {
         };
         let message = match &error {
             Error::Broken(error) if is_late(error) => {
-                "no answer came within the --timeout".to_owned()
+                "no response came within the --timeout".to_owned()
             }
             error => error.to_string(),
         };

@@ -101,7 +101,7 @@ pub(crate) struct Target {
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     subject: Option<String>,
     /// In place of a subject, the Pulsar schema of this topic.
-    #[arg(long, value_name = "TOPIC", conflicts_with = "subject", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long, value_name = "TOPIC", conflicts_with = "subject", value_parser = crate::values::topic)]
     topic: Option<String>,
     /// Print lines of JSON.
     #[arg(long)]

@@ -28,6 +28,7 @@ Examples:
   thetis search logs timeout --ignore-case --from end --count 10")]
 pub(crate) struct SearchArgs {
     /// Name of the topic.
+    #[arg(value_parser = crate::values::topic)]
     topic: String,
     /// The text to find.
     text: String,

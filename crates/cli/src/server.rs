@@ -33,7 +33,7 @@ pub(crate) struct ServerArgs {
     /// The name of this client in quotas and in the list of clients [default: thetis-cli].
     #[arg(long, value_name = "NAME")]
     client_id: Option<String>,
-    /// Longest wait for an answer, beyond what a request asks the server to wait itself.
+    /// Longest wait for a response, beyond what a request asks the server to wait itself.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = wait)]
     timeout: Duration,
     #[command(flatten)]

@@ -38,6 +38,7 @@ pub(crate) struct RequestArgs {
 #[derive(Args, Debug)]
 pub(crate) struct NamedArgs {
     /// The table's topic.
+    #[arg(value_parser = crate::values::topic)]
     topic: String,
     #[command(flatten)]
     request: RequestArgs,

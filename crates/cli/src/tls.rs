@@ -13,7 +13,7 @@ use crate::exit::{Exit, Failure};
 /// How a server is believed.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct TlsArgs {
-    /// Speak TLS, and believe servers whose certificate is in this PEM file or signed by one in it.
+    /// Use TLS, and trust servers whose certificate is in this PEM file or signed by one in it.
     #[arg(long, value_name = "FILE")]
     tls_ca: Option<PathBuf>,
 }

@@ -9,12 +9,15 @@ use std::path::Path;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
+use serde_json::json;
+use thetis_admin::api::topics::{TopicChanged, stored_name};
 use thetis_catalog::Applied;
 use thetis_kafka::wire::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
 use thetis_types::ErrorKind;
 use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
 use thetis_types::quantity::bare;
 
+use crate::admin::{Addresses, Method};
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Table};
 use crate::server::ServerArgs;
@@ -26,7 +29,7 @@ use thetis_link::client::NewTopic;
 /// Subcommands of `thetis topic`.
 #[derive(Subcommand, Debug)]
 pub(crate) enum TopicCommand {
-    /// Create a topic.
+    /// Create topics.
     Create(CreateArgs),
     /// List the topics and how many partitions each has.
     List(ListArgs),
@@ -36,7 +39,7 @@ pub(crate) enum TopicCommand {
     Alter(alter::AlterArgs),
     /// Delete the oldest records of a topic.
     Trim(delete::TrimArgs),
-    /// Delete a topic and every record in it.
+    /// Delete topics and all their records.
     Delete(delete::DeleteArgs),
     /// The same as `thetis produce`.
     #[command(hide = true)]
@@ -49,13 +52,14 @@ pub(crate) enum TopicCommand {
 /// Arguments of `thetis topic create`.
 #[derive(Args, Debug)]
 pub(crate) struct CreateArgs {
-    /// Name: letters, digits, dot, underscore and dash; at most 249 of them.
-    #[arg(value_parser = topic_name)]
-    name: String,
+    /// Names: up to 249 letters, digits, dots, underscores and dashes, or persistent://TENANT/NAMESPACE/NAME.
+    #[arg(value_name = "NAME", required = true, value_parser = topic_name)]
+    #[expect(clippy::doc_markdown, reason = "this is the text of --help")]
+    names: Vec<String>,
     /// Number of partitions [default: the server's topic.partitions].
     #[arg(long, short, value_name = "COUNT", value_parser = positive::<i32>)]
     partitions: Option<i32>,
-    /// Copies of each partition [default: as many as the cluster keeps].
+    /// Replicas of each partition [default: as many as the cluster keeps].
     #[arg(long, short, alias = "replicas", value_name = "COUNT", value_parser = positive::<i16>)]
     replication_factor: Option<i16>,
     /// A setting of the topic by its Kafka name, such as retention.ms=7d; repeatable.
@@ -64,9 +68,12 @@ pub(crate) struct CreateArgs {
     /// Succeed without a change if there is a topic of this name.
     #[arg(long)]
     if_not_exists: bool,
-    /// Print one line of JSON.
+    /// Print one line of JSON for each topic.
     #[arg(long)]
     json: bool,
+    /// For a topic in a namespace: the admin address of a node [env: THETIS_ADMIN] [default: admin.listen, or 127.0.0.1:9600].
+    #[arg(long, value_name = "HOST:PORT", value_parser = Addresses::parse)]
+    admin: Option<Addresses>,
     #[command(flatten)]
     server: ServerArgs,
 }
@@ -88,6 +95,7 @@ pub(crate) struct ListArgs {
 #[derive(Args, Debug)]
 pub(crate) struct DescribeArgs {
     /// Name of the topic.
+    #[arg(value_parser = crate::values::topic)]
     name: String,
     /// Show all settings, also those that follow the server's defaults.
     #[arg(long)]
@@ -166,23 +174,56 @@ pub(crate) fn run(config: Option<&Path>, command: &TopicCommand) -> Result<Exit,
 
 fn create(config: Option<&Path>, args: &CreateArgs) -> Result<Exit, Failure> {
     let settings = alter::in_kafkas_form(&args.set)?;
-    let mut client = args.server.connect(config)?;
-    let created = client.create_topic(&NewTopic {
-        name: args.name.clone(),
+    if args.replication_factor.is_some() && args.names.iter().any(|name| name.contains('/')) {
+        let why = "--replication-factor does not apply to a topic in a namespace";
+        return Err(Failure::new(Exit::Usage, why).hint("leave it out"));
+    }
+    args.names.iter().try_for_each(|name| create_one(config, args, name, &settings).map(drop))?;
+    Ok(Exit::Done)
+}
+
+/// Returns its partitions; `None` if it exists and may.
+fn request_creation(
+    config: Option<&Path>,
+    args: &CreateArgs,
+    name: &str,
+    settings: &BTreeMap<String, String>,
+) -> Result<Option<i32>, Failure> {
+    // Kafka's protocol cannot create a name with a slash.
+    if name.contains('/') {
+        if args.if_not_exists && args.server.connect(config)?.topic(name, false).is_ok() {
+            return Ok(None);
+        }
+        let node = args.server.admin(args.admin.as_ref()).node(config)?;
+        let body = json!({ "name": name, "partitions": args.partitions, "settings": settings });
+        let created: TopicChanged = node.api_send(Method::POST, "/topics", &[], Some(body))?;
+        return Ok(Some(created.partitions.cast_signed()));
+    }
+    let created = args.server.connect(config)?.create_topic(&NewTopic {
+        name: name.to_owned(),
         partitions: args.partitions,
         replication_factor: args.replication_factor,
         configs: settings.clone().into_iter().collect(),
     });
-    let partitions = match created {
-        Err(error) if args.if_not_exists && error.kind() == ErrorKind::Exists => {
-            return unchanged(&args.name, "exists already", args.json);
-        }
-        created => created?,
+    match created {
+        Err(error) if args.if_not_exists && error.kind() == ErrorKind::Exists => Ok(None),
+        created => Ok(Some(created?)),
+    }
+}
+
+fn create_one(
+    config: Option<&Path>,
+    args: &CreateArgs,
+    name: &str,
+    settings: &BTreeMap<String, String>,
+) -> Result<Exit, Failure> {
+    let Some(partitions) = request_creation(config, args, name, settings)? else {
+        return unchanged(name, "exists already", args.json);
     };
     let partitions = Some(partitions).filter(|count| *count > 0).or(args.partitions);
     if args.json {
         output::json([Changed {
-            topic: &args.name,
+            topic: name,
             change: "created",
             partitions,
             ..Changed::default()
@@ -193,8 +234,8 @@ fn create(config: Option<&Path>, args: &CreateArgs) -> Result<Exit, Failure> {
             Some(count) => format!(" with {count} partitions"),
             None => String::new(),
         };
-        output::line(&format!("created {}{with}", args.name))?;
-        for (name, value) in &settings {
+        output::line(&format!("created {name}{with}"))?;
+        for (name, value) in settings {
             output::note(&format!("{name}: {}", alter::shown(name, value)));
         }
     }
@@ -320,6 +361,11 @@ fn unchanged(topic: &str, why: &str, json: bool) -> Result<Exit, Failure> {
 
 /// Refuses a name before the server does, with the rule it breaks.
 fn topic_name(name: &str) -> Result<String, String> {
+    let name = stored_name(name);
+    // The server checks a name in a namespace.
+    if name.matches('/').count() >= 2 {
+        return Ok(name.to_owned());
+    }
     let strange = |c: char| !(c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-'));
     if name.is_empty() || name == "." || name == ".." {
         return Err("a topic needs a name other than . and ..".to_owned());

@@ -34,6 +34,7 @@ pub(crate) enum ProducerCommand {
 pub(crate) struct TopicArgs {
     /// Only those of this topic.
     #[arg(long)]
+    #[arg(value_parser = crate::values::topic)]
     topic: Option<String>,
     /// Print one line of JSON for each.
     #[arg(long)]

@@ -34,6 +34,9 @@ pub(crate) struct AddArgs {
     /// File with the password on a line.
     #[arg(long, value_name = "FILE")]
     password_file: PathBuf,
+    /// Print one line of JSON.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     server: ServerArgs,
 }
@@ -56,6 +59,9 @@ pub(crate) struct RemoveArgs {
     /// Show what would be deleted, and change nothing.
     #[arg(long)]
     dry_run: bool,
+    /// Print one line of JSON.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     server: ServerArgs,
 }
@@ -65,6 +71,14 @@ pub(crate) struct RemoveArgs {
 struct Listed<'a> {
     user: &'a str,
     mechanisms: &'a [&'static str],
+}
+
+/// What `add` and `remove` print under `--json`. Fields are only added.
+#[derive(Serialize)]
+struct Changed<'a> {
+    user: &'a str,
+    change: &'a str,
+    dry_run: bool,
 }
 
 /// Runs one of them.
@@ -79,6 +93,9 @@ pub(crate) fn run(config: Option<&Path>, command: &UserCommand) -> Result<Exit, 
                 ));
             }
             args.server.connect(config)?.add_user(&args.name, &password)?;
+            if args.json {
+                output::json([Changed { user: &args.name, change: "added", dry_run: false }])?;
+            }
         }
         UserCommand::List(args) => {
             let users = args.server.connect(config)?.users()?;
@@ -95,6 +112,14 @@ pub(crate) fn run(config: Option<&Path>, command: &UserCommand) -> Result<Exit, 
         }
         UserCommand::Remove(args) => {
             args.server.connect(config)?.remove_user(&args.name, args.dry_run)?;
+            if args.json {
+                output::json([Changed {
+                    user: &args.name,
+                    change: "removed",
+                    dry_run: args.dry_run,
+                }])?;
+                return Ok(Exit::Done);
+            }
             output::deleted(
                 args.dry_run,
                 &format!("user {}; its ACLs and its open connections stay", args.name),

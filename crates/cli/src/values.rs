@@ -34,3 +34,11 @@ pub(crate) fn signed(text: &str) -> Result<i64, quantity::QuantityError> {
         None => quantity::count(text),
     }
 }
+
+/// The name of a topic, which may be Pulsar's full name of it.
+pub(crate) fn topic(text: &str) -> Result<String, String> {
+    if text.is_empty() {
+        return Err("write the name of a topic".to_owned());
+    }
+    Ok(thetis_admin::api::topics::stored_name(text).to_owned())
+}

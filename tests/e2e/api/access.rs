@@ -158,8 +158,10 @@ fn acls(cluster: &Guarded) {
         (&other.get("/acls")["items"][3], &Value::Null)
     );
 
-    let full_name = "acl add --user alice --topic persistent://a/b/c --operation read --deny";
-    assert_eq!(cluster.command("root", full_name).status.code(), Some(1), "it would deny nothing");
+    let full_name = "--user alice --topic persistent://a/b/c --operation read --deny";
+    assert!(cluster.command("root", &format!("acl add {full_name}")).status.success());
+    assert_eq!(other.get("/acls?name=a/b/c")["items"][0]["name"], "a/b/c");
+    assert!(cluster.command("root", &format!("acl delete {full_name}")).status.success());
 
     let delete = |query: &str| other.send("DELETE", &format!("/acls?{query}"), None);
     assert_refused(delete(""), (422, "invalid"), "all ACLs");

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use clap::Args;
+use serde_json::{Value, json};
 use thetis_admin::loss_text;
 use thetis_cluster::{Loss, Survival};
 use thetis_meta::MetaError;
@@ -26,6 +27,9 @@ pub(super) struct ForceNewArgs {
     /// Show what may be lost, and change nothing, also with --force.
     #[arg(long)]
     dry_run: bool,
+    /// Print one line of JSON.
+    #[arg(long)]
+    json: bool,
 }
 
 pub(super) fn run(config: Option<&Path>, args: &ForceNewArgs) -> Result<Exit, Failure> {
@@ -40,7 +44,11 @@ pub(super) fn run(config: Option<&Path>, args: &ForceNewArgs) -> Result<Exit, Fa
     let name = survey.member.0;
     let survival = thetis_cluster::survival(&*survey.metadata, name);
     let survival = survival.map_err(|error| unchanged(error.to_string()))?;
-    explain(&survey, &survival)?;
+    if args.json {
+        output::json([plan(&survey, &survival, args.dry_run || !args.force)])?;
+    } else {
+        explain(&survey, &survival)?;
+    }
     // It holds the directory's files.
     drop(survey);
     if args.dry_run {
@@ -63,6 +71,9 @@ pub(super) fn run(config: Option<&Path>, args: &ForceNewArgs) -> Result<Exit, Fa
         Failure::new(Exit::Failed, format!("the new cluster may not be complete: {error}"))
             .hint("run the same command again")
     })?;
+    if args.json {
+        return Ok(Exit::Done);
+    }
     say(&format!(
         "node {} is a cluster of its own now; start it, and let other nodes join with empty directories. Never start \
          their old directories again: a majority of them would run the old cluster beside this one",
@@ -72,6 +83,19 @@ pub(super) fn run(config: Option<&Path>, args: &ForceNewArgs) -> Result<Exit, Fa
         say("shards without a replica here get a leader only from `thetis cluster elect`")?;
     }
     Ok(Exit::Done)
+}
+
+/// What `--json` prints. Fields are only added.
+fn plan(survey: &Survey, Survival { node, removed, shards }: &Survival, dry_run: bool) -> Value {
+    let shards =
+        shards.iter().map(|(shard, loss)| json!({ "shard": shard.0, "loss": loss_text(*loss) }));
+    json!({
+        "node": node,
+        "removed": removed,
+        "shards": Value::from_iter(shards),
+        "metadata_fault": survey.log_fault.as_ref().map(ToString::to_string),
+        "dry_run": dry_run,
+    })
 }
 
 fn explain(survey: &Survey, survival: &Survival) -> Result<(), Failure> {

@@ -7,6 +7,7 @@ use std::path::Path;
 use clap::Args;
 use thetis_admin::{Cluster, ClusterPlan, ClusterShard, Moved, PartitionMove, Purpose};
 
+use super::finish;
 use super::{LOOK_EVERY, NodeArgs, balance_shards};
 use crate::admin::{AdminArgs, Node, escaped};
 use crate::exit::{Exit, Failure};
@@ -28,6 +29,7 @@ const MOVES_SHOWN_MAX: usize = 10;
 pub(super) struct MoveArgs {
     /// The partition, such as orders/3; without a number, all of the topic.
     #[arg(value_name = "TOPIC[/PARTITION]")]
+    #[arg(value_parser = crate::values::topic)]
     partition: String,
     /// Number of the node that is to lead it.
     #[arg(long, value_name = "NODE")]
@@ -238,15 +240,6 @@ fn watch(
             shown = what;
         }
     }
-}
-
-fn finish(is_json: bool, result: &impl serde::Serialize, text: &str) -> Result<Exit, Failure> {
-    if !is_json {
-        text.lines().try_for_each(output::line)?;
-        return Ok(Exit::Done);
-    }
-    output::json([result])?;
-    Ok(Exit::Done)
 }
 
 fn move_cells(moved: &PartitionMove) -> [String; 3] {

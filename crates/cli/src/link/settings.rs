@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 use thetis_admin::api::links::{LinkMechanism, LinkSettings};
+use thetis_admin::api::topics::stored_name;
 use thetis_input::encoding;
 use thetis_net::tls;
 use thetis_node::config::seeds::Seeds;
@@ -78,7 +79,9 @@ impl SettingArgs {
             tls::client(file).map_err(|error| Failure::new(Exit::Usage, error.to_string()))?;
         }
         let names = |all: &Vec<String>| {
-            Vec::from_iter(all.iter().map(|it| it.trim().to_owned()).filter(|it| !it.is_empty()))
+            Vec::from_iter(
+                all.iter().map(|it| stored_name(it.trim()).to_owned()).filter(|it| !it.is_empty()),
+            )
         };
         let mut body = json!(LinkSettings {
             source: self.source.as_ref().map(|it| it.0.iter().map(ToString::to_string).collect()),

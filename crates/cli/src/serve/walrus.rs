@@ -1,4 +1,4 @@
-//! The command line and the variables of the Walrus node, as settings (docs/operations/from-walrus.md). Owns only that
+//! The command line and the variables of the Walrus node, as settings (docs/reference/walrus.md). Owns only that
 //! translation: the node is the one of `thetis serve`.
 
 use std::collections::BTreeMap;

@@ -32,6 +32,7 @@ Examples:
   thetis topic alter orders -p 12")]
 pub(crate) struct AlterArgs {
     /// Name of the topic.
+    #[arg(value_parser = crate::values::topic)]
     name: String,
     /// A setting by its Kafka name and its new value; repeatable.
     #[arg(long, value_name = "NAME=VALUE", value_parser = name_and_value)]

@@ -11,12 +11,12 @@ use crate::exit::{Exit, Failure};
 use crate::output::{self, Table};
 use crate::place::Place;
 use crate::server::ServerArgs;
-use thetis_link::client::{ClientError, Start};
+use thetis_link::client::{Client, ClientError, Start, Topic};
 
 /// Arguments of `thetis topic trim`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-What is deleted is gone for every reader at once; its space is given back a little later.
+Deleted records are gone for all readers at once. Their disk space is reclaimed a little later.
 
 Examples:
   thetis topic trim orders --before @2026-01-31 --dry-run
@@ -24,6 +24,7 @@ Examples:
   thetis topic trim orders --before end")]
 pub(crate) struct TrimArgs {
     /// Name of the topic.
+    #[arg(value_parser = crate::values::topic)]
     name: String,
     /// The first record to keep: end, end-COUNT, an offset, or @TIME (RFC 3339, milliseconds since
     /// 1970, or -2h for two hours ago).
@@ -45,15 +46,16 @@ pub(crate) struct TrimArgs {
 /// Arguments of `thetis topic delete`.
 #[derive(Args, Debug)]
 pub(crate) struct DeleteArgs {
-    /// Name of the topic.
-    name: String,
+    /// Names of the topics.
+    #[arg(value_name = "NAME", required = true, value_parser = crate::values::topic)]
+    names: Vec<String>,
     /// Succeed without a change if there is no such topic.
     #[arg(long)]
     if_exists: bool,
     /// Show what would be deleted, and change nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Print one line of JSON.
+    /// Print one line of JSON for each topic.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -108,23 +110,44 @@ pub(super) fn trim(config: Option<&Path>, args: &TrimArgs) -> Result<Exit, Failu
 
 pub(super) fn delete(config: Option<&Path>, args: &DeleteArgs) -> Result<Exit, Failure> {
     let mut client = args.server.connect(config)?;
-    let topic = match client.topic(&args.name, false) {
-        Err(ClientError::UnknownTopic { .. }) if args.if_exists => {
-            return unchanged(&args.name, "does not exist", args.json);
+    // All are looked up first, so that a mistyped name deletes nothing.
+    let mut found = Vec::<(&str, Option<Topic>)>::new();
+    for name in &args.names {
+        let topic = match client.topic(name, false) {
+            Err(ClientError::UnknownTopic { .. }) if args.if_exists => None,
+            topic => Some(topic?),
+        };
+        if found.iter().all(|(other, _)| other != name) {
+            found.push((name, topic));
         }
-        found => found?,
-    };
+    }
+    for (name, topic) in &found {
+        match topic {
+            Some(topic) => delete_one(&mut client, args, name, topic),
+            None => unchanged(name, "does not exist", args.json),
+        }?;
+    }
+    output::end_dry_run(args.dry_run && !args.json && found.iter().any(|it| it.1.is_some()));
+    Ok(Exit::Done)
+}
+
+fn delete_one(
+    client: &mut Client,
+    args: &DeleteArgs,
+    name: &str,
+    topic: &Topic,
+) -> Result<Exit, Failure> {
     // A topic that cannot be read can still be deleted.
-    let positions = client.positions(&topic, &topic.indexes(), Start::End).ok();
+    let positions = client.positions(topic, &topic.indexes(), Start::End).ok();
     let records = positions.map(|all| all.values().map(|it| it.end - it.start).sum());
     if !args.dry_run
-        && let Some(warning) = client.delete_topic(&args.name)?
+        && let Some(warning) = client.delete_topic(name)?
     {
         output::note(&format!("thetis: warning: {warning}"));
     }
     if args.json {
         output::json([Changed {
-            topic: &args.name,
+            topic: name,
             change: "deleted",
             records,
             dry_run: args.dry_run,
@@ -134,7 +157,6 @@ pub(super) fn delete(config: Option<&Path>, args: &DeleteArgs) -> Result<Exit, F
     }
     let partitions = output::counted(topic.partitions.len(), "partition");
     let records = records.map_or("all records".to_owned(), |it| output::counted(it, "record"));
-    output::deleted(args.dry_run, &format!("{}: {records} in {partitions}", args.name))?;
-    output::end_dry_run(args.dry_run);
+    output::deleted(args.dry_run, &format!("{name}: {records} in {partitions}"))?;
     Ok(Exit::Done)
 }

@@ -130,6 +130,10 @@ impl Admin {
             producer: Box::new(BrokerProducer(broker.clone())),
             tables: None,
             links,
+            topic_in_namespace: {
+                let pulsar = pulsar.clone();
+                Box::new(move |name, partitions| pulsar.new_topic(name, partitions))
+            },
             sources: thetis_admin::api::readers::Sources {
                 kafka: broker.clone(),
                 pulsar: pulsar.clone(),

@@ -21,6 +21,10 @@ use crate::{Lags, Prices, Reclaimed, Traffic, Verified};
 /// The number of a node that runs alone. It keeps that when it founds a cluster.
 const LONE_NODE: u32 = 1;
 
+type TopicInNamespace = Box<
+    dyn Fn(&str, u32) -> Result<thetis_catalog::TopicSpec, thetis_report::Failure> + Send + Sync,
+>;
+
 /// The parts of a node that operators can look at and change.
 pub struct Backend {
     /// All topics.
@@ -53,6 +57,8 @@ pub struct Backend {
     pub tables: Option<Arc<dyn thetis_report::Tables>>,
     /// The links that copy topics from other clusters.
     pub links: Arc<dyn thetis_report::links::Links>,
+    /// Checks a new topic in one of Pulsar's namespaces, by its name and partitions.
+    pub topic_in_namespace: TopicInNamespace,
     /// The subjects of the schema registry.
     pub registry: Arc<thetis_schema::registry::Registry>,
     /// Finds the schemas of records.

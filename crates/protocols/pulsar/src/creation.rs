@@ -86,12 +86,12 @@ impl Creator {
         self.create_by(Catalog::create, name, partitions)
     }
 
-    fn create_by(
+    /// A new topic, if its namespace exists and has room for it.
+    pub(crate) fn spec(
         &self,
-        create: fn(&Catalog, TopicSpec) -> Result<Arc<Topic>, CatalogError>,
         name: &TopicName,
         partitions: Option<u32>,
-    ) -> Result<Option<Arc<Topic>>, Refused> {
+    ) -> Result<TopicSpec, Refused> {
         self.policies.check_namespace(name)?;
         self.configurations.check_room(name, partitions.unwrap_or(1))?;
         let mut configs = Vec::new();
@@ -104,12 +104,21 @@ impl Creator {
         if self.topics.may_have_released_leaders() {
             configs.push((RETENTION_MS.to_owned(), "-1".to_owned()));
         }
-        let spec = TopicSpec {
+        Ok(TopicSpec {
             name: name.stored(),
             partitions: partitions.unwrap_or(1),
             format: Format::Pulsar,
             configs: configs.into_iter().collect(),
-        };
+        })
+    }
+
+    fn create_by(
+        &self,
+        create: fn(&Catalog, TopicSpec) -> Result<Arc<Topic>, CatalogError>,
+        name: &TopicName,
+        partitions: Option<u32>,
+    ) -> Result<Option<Arc<Topic>>, Refused> {
+        let spec = self.spec(name, partitions)?;
         match tokio::task::block_in_place(|| create(&self.topics.catalog, spec)) {
             Err(CatalogError::Exists { .. }) => Ok(None),
             made => Ok(Some(made?)),

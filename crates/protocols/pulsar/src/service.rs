@@ -11,12 +11,18 @@ use thetis_schema_records::Resolver;
 use thetis_types::measure::Samples;
 
 use crate::compaction;
+use thetis_catalog::TopicSpec;
+use thetis_report::Failure;
+
+use crate::error::Refused;
 use crate::front::Front;
 use crate::leading;
+use crate::names::TopicName;
 use crate::reload;
 use crate::report;
 use crate::settings::Settings;
 use crate::upkeep;
+use crate::wire::ServerError;
 
 impl Front {
     /// The front over the topics of `catalog`. Needs tokio's runtime of several threads.
@@ -54,6 +60,20 @@ impl Front {
     #[must_use]
     pub fn schema_policies(&self) -> Arc<dyn SchemaPolicies> {
         self.schemas.clone()
+    }
+
+    /// The topic that an administrator would get for the name `TENANT/NAMESPACE/TOPIC`. Creates nothing. Blocks.
+    ///
+    /// # Errors
+    /// The name has another form, or its namespace is missing or full.
+    pub fn new_topic(&self, name: &str, partitions: u32) -> Result<TopicSpec, Failure> {
+        let wrong = || format!("{name:?} is not a topic name; write NAME or TENANT/NAMESPACE/NAME");
+        let name = TopicName::parse(name).ok_or_else(|| Failure::Invalid(wrong()))?;
+        let spec = self.creator.spec(&name, Some(partitions).filter(|it| *it > 1));
+        spec.map_err(|Refused { error, message }| match error {
+            ServerError::TopicNotFound | ServerError::NotAllowedError => Failure::Invalid(message),
+            _ => Failure::Unavailable(message),
+        })
     }
 
     /// Does the maintenance that is due at intervals. Blocks: it is for tokio's blocking threads.

@@ -21,6 +21,13 @@ use super::{Call, Error, Listed, Page, Paging, Request, Routes, Unanswered};
 use crate::Backend;
 pub use types::*;
 
+/// The name under which a topic is stored, if `name` is Pulsar's full name of it. Any other name is returned as it is.
+#[must_use]
+pub fn stored_name(name: &str) -> &str {
+    let path = name.strip_prefix("persistent://").filter(|it| it.matches('/').count() >= 2);
+    path.map_or(name, |path| path.strip_prefix("public/default/").unwrap_or(path))
+}
+
 pub(super) fn routes(routes: &mut Routes) {
     routes.add("GET /api/v1/topics", "List the topics with their sizes and rates", list);
     routes.add("GET /api/v1/topics/{topic}", "Describe a topic and its settings", describe);

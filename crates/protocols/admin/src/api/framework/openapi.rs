@@ -35,7 +35,7 @@ fn document(routes: &Routes) -> Value {
         "info": {
             "title": "Thetis",
             "version": "1",
-            "description": "Any node answers for the whole cluster. A node that has no authentication needs no login.",
+            "description": "Any node responds for the whole cluster. A node that has no authentication needs no login.",
             "license": { "name": "Apache-2.0", "identifier": "Apache-2.0" },
         },
         "security": [{ "password": [] }, { "token": [] }],

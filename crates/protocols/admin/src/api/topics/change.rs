@@ -31,7 +31,7 @@ struct DryRun {
 
 #[derive(Deserialize, JsonSchema)]
 struct NewTopic {
-    /// Its name: letters, digits, `.`, `_` and `-`.
+    /// Its name: letters, digits, `.`, `_` and `-`. In another of Pulsar's namespaces, `persistent://TENANT/NAMESPACE/NAME`.
     #[schemars(length(min = 1, max = TOPIC_NAME_BYTES_MAX))]
     name: String,
     /// How many partitions it gets; the node's `topic.partitions` if not given.
@@ -74,15 +74,32 @@ fn create(
     new: NewTopic,
 ) -> Result<TopicChanged, Error> {
     let NewTopic { name, partitions, settings } = new;
+    let name = super::stored_name(&name).to_owned();
     let catalog = &request.backend.catalog;
     request.check(Resource::Topic, &name)?;
     let partitions = partitions.unwrap_or(request.backend.default_partitions);
     let settings = Changes::parse(settings.into_iter().map(|(key, value)| (key, Some(value))))?;
     let detail = format!("partitions={partitions} {}", settings.text());
     request.audit(Resource::Topic, &name, detail.trim_end());
-    check_name(catalog, &name)?;
-    let configs = settings.apply(BTreeMap::new());
-    let spec = TopicSpec { name: name.clone(), partitions, format: Format::Kafka, configs };
+    let mut spec = if name.contains('/') {
+        (request.backend.topic_in_namespace)(&name, partitions)?
+    } else {
+        check_name(catalog, &name)?;
+        TopicSpec {
+            name: name.clone(),
+            partitions,
+            format: Format::Kafka,
+            configs: BTreeMap::new(),
+        }
+    };
+    // The right was checked for this name.
+    if spec.name != name {
+        return Err(Error::invalid(format!(
+            "{name:?} means the topic {:?}; use that name",
+            spec.name
+        )));
+    }
+    spec.configs = settings.apply(spec.configs);
     // Another node may have deleted it a moment ago.
     catalog.look(&name)?;
     catalog.check(&spec)?;
