@@ -14,7 +14,8 @@ use crate::{command, compile, site, tools};
 /// before, so that none is compiled twice.
 const AN_EXAMPLE: [&str; 2] = ["--example", "seed"];
 /// Directories of Java clients, and the jars that each is compiled with.
-const JAVA_CLIENTS: [(&str, &str); 7] = [
+const JAVA_CLIENTS: [(&str, &str); 8] = [
+    ("docs/clients/examples/java", ".tools/kafka/*"),
     ("tests/clients/java", ".tools/kafka/*"),
     ("tests/clients/avro", ".tools/avro/*"),
     ("tests/clients/bookkeeper", ".tools/bookkeeper/*"),
@@ -83,7 +84,7 @@ fn python(repository: &Path) -> Result<()> {
 fn python_types(repository: &Path) -> Result<()> {
     let mut mypy = Command::new(tools::linter(repository, "mypy")?);
     mypy.args(["--strict", "--ignore-missing-imports", "--cache-dir=.tools/linters/cache"]);
-    for directory in ["bench", "bench/tables"] {
+    for directory in ["bench", "bench/tables", "docs/clients/examples/python"] {
         mypy.args(sources(&repository.join(directory), "py")?);
     }
     command::run(mypy.current_dir(repository))
@@ -91,8 +92,10 @@ fn python_types(repository: &Path) -> Result<()> {
 
 fn javascript(repository: &Path) -> Result<()> {
     tools::node()?;
-    for script in sources(&repository.join("tests/clients/js"), "js")? {
-        command::run(Command::new("node").arg("--check").arg(script))?;
+    for directory in ["tests/clients/js", "docs/clients/examples/node"] {
+        for script in sources(&repository.join(directory), "js")? {
+            command::run(Command::new("node").arg("--check").arg(script))?;
+        }
     }
     Ok(())
 }

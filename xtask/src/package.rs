@@ -98,7 +98,7 @@ fn archive(release: &Release<'_>) -> Result<PathBuf> {
     for file in ["CHANGELOG.md", "LICENSE", "README.md"] {
         place(&release.repository.join(file), &root.join(file), FILE)?;
     }
-    for file in ["thetis.service", "thetis.toml"] {
+    for file in ["production.toml", "thetis.service", "thetis.toml"] {
         place(&release.repository.join("packaging").join(file), &root.join(file), FILE)?;
     }
     place(&release.notices, &root.join("THIRD-PARTY"), FILE)?;

@@ -32,6 +32,14 @@ fn unknown(env: &[(&str, &str)]) -> Vec<String> {
 }
 
 #[test]
+fn the_packaged_files_are_valid() {
+    for name in ["thetis.toml", "production.toml"] {
+        let file = std::fs::read_to_string(Path::new("../../packaging").join(name)).unwrap();
+        config(&file, &[], &[]).unwrap();
+    }
+}
+
+#[test]
 fn nothing_set_gives_the_documented_defaults() {
     let config = config("", &[], &[]).unwrap();
     let settings = &config.settings;
