@@ -1,5 +1,5 @@
 //! Ways in which one Walrus node is known to lose what it acknowledged, under the same stimulus: see
-//! docs/operations/from-walrus.md. What needs several nodes is not here.
+//! docs/reference/walrus.md. What needs several nodes is not here.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;

@@ -20,7 +20,7 @@ pub enum Error {
         source: std::io::Error,
     },
     /// Space was not reclaimed; a later call tries again.
-    #[error("could not give back space: {detail}")]
+    #[error("could not reclaim space: {detail}")]
     Space {
         /// What failed.
         detail: String,

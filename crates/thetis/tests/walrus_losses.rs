@@ -1,6 +1,6 @@
 //! Every way in which the Walrus engine is known to lose, repeat, invent or leak: one test for each,
 //! named by what holds here, with the engine's probe and the stimulus in its first line. In the
-//! order of docs/operations/from-walrus.md, where they are listed.
+//! order of docs/reference/walrus.md, where they are listed.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
 use std::path::Path;

@@ -46,7 +46,7 @@ pub enum Error {
     )]
     NeverJoined,
     /// No node can be part of a cluster before the one that has founded it.
-    #[error("the node that founded the cluster has not finished its first start")]
+    #[error("the node that created the cluster has not finished its first start")]
     NoFounder,
     /// A new node asks for a number that another one has or had.
     #[error(

@@ -230,7 +230,7 @@ impl Running {
         let _ =
             self.environment.meta.batch(writes.map(|it| it.guarded_by(guard.clone())).into())?;
         if self.write_term(shard, &Term::new(epoch, None), version)?.is_some() {
-            tracing::info!(%shard, "founded a retired shard again, for a partition that came late");
+            tracing::info!(%shard, "created a retired shard again, for a partition that came late");
         }
         Ok(())
     }

@@ -123,7 +123,7 @@ impl Running {
             Write::put(records::term_key(shard), records::seal_term(&term)),
         ];
         let _ = meta.batch(writes.map(|write| write.only_if(Condition::Absent)).into())?;
-        tracing::info!(%shard, home = record.home, purpose = ?record.purpose, "founded a shard");
+        tracing::info!(%shard, home = record.home, purpose = ?record.purpose, "created a shard");
         Ok(shard)
     }
 

@@ -11,7 +11,7 @@ const HEAD: &str = "\
 <!-- Generated from crates/node/src/config/settings.rs by `THETIS_RECORD=1 cargo test -p thetis-node reference`. -->
 
 Each setting is a key of the configuration file, a flag of `thetis serve` and an environment variable. The variable is the
-key in capitals behind `THETIS_`, with `_` for the dot: `data.dir` is `THETIS_DATA_DIR`. A flag overrides a variable, and a
+key in capitals after `THETIS_`, with `_` for the dot: `data.dir` is `THETIS_DATA_DIR`. A flag overrides a variable, and a
 variable [the file](../operations/running.md#settings). `thetis config explain` shows the values in effect.
 
 [values.md](values.md) says how sizes, durations, lists and paths are written.

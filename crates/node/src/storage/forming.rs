@@ -70,7 +70,7 @@ pub(super) fn member(
                     Standing::HasData => Origin::FoundedWithData.write(data)?,
                     _ => Origin::FoundedEmpty.write(data)?,
                 }
-                tracing::info!("founding a new cluster");
+                tracing::info!("creating a new cluster");
                 Member::found(data, options)
             }
             Forming::Join { .. } if standing == Standing::HasData => {
@@ -180,11 +180,11 @@ fn not_formed(settings: &Settings, standing: Standing, error: &FormingError) -> 
     let data = settings.data_dir.display();
     match error {
         FormingError::EarlierCluster if standing == Standing::KnowsCluster => failed(format!(
-            "no cluster was founded: {data} has files of an earlier node, but not its {EMBEDDED_FILE}"
+            "no cluster was created: {data} has files of an earlier node, but not its {EMBEDDED_FILE}"
         ))
         .hint("restore that file, or start with --join and the addresses of the other nodes"),
         FormingError::EarlierCluster => failed(
-            "no cluster was founded: the nodes of another one look for a member at this address",
+            "no cluster was created: the nodes of another one look for a member at this address",
         )
         .hint(
             "to take its place, start with --join and the addresses of those nodes; if their cluster is abandoned, \
@@ -193,7 +193,7 @@ fn not_formed(settings: &Settings, standing: Standing, error: &FormingError) -> 
         FormingError::TwoWithData { .. } => failed(error)
             .hint("only one node can bring data; start the other one with an empty directory"),
         FormingError::NoFounder => failed(format!(
-            "its number is to be {}, and only node 1 founds a cluster",
+            "its number is to be {}, and only node 1 creates a cluster",
             settings.cluster_node_id
         ))
         .hint("name node 1 with --join HOST:PORT"),

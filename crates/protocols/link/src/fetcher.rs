@@ -386,7 +386,7 @@ impl Fetcher {
         let starts = self.source.offsets_on(BROKER, &names, EARLIEST_TIMESTAMP, false)?;
         for (seat, name) in out_of_range.into_iter().zip(&names) {
             self.follow(seat, |follower, partition, asked| {
-                let start = *starts.get(name).ok_or_else(|| Obstacle::passing("the source tells no start"))?;
+                let start = *starts.get(name).ok_or_else(|| Obstacle::passing("the source reports no start"))?;
                 if let Some(lost) = follower.out_of_range(asked, start, now_ms)? {
                     let (topic, index) = (&partition.topic, partition.index);
                     tracing::warn!(topic, partition = index, offsets = %lost, "a link skips records that its source has deleted");

@@ -152,8 +152,9 @@ impl Cluster for &Here {
         let (tell, response) = mpsc::sync_channel(1);
         let asked = self.broker.clone().ask_node(node, version, request);
         self.runtime.spawn(async move { drop(tell.send(asked.await)) });
-        let failed =
-            |why: &dyn std::fmt::Display| format!("node {node} did not answer {}: {why}", R::API);
+        let failed = |why: &dyn std::fmt::Display| {
+            format!("node {node} did not respond to {}: {why}", R::API)
+        };
         Ok(response
             .recv_timeout(RESPONSE_WAIT_MAX)
             .map_err(|it| failed(&it))?

@@ -144,7 +144,7 @@ fn with_remedy(remote: &Remote, fault: &Fault) -> String {
     let (has_tls, has_login) = (remote.target.tls.is_some(), remote.target.login.is_some());
     let remedy = match fault.downcast_ref::<ClientError>() {
         Some(ClientError::Unreachable { named_by: Some(_), .. }) => {
-            "the source tells this address to its clients, so all nodes here must reach it"
+            "the source advertises this address, so all nodes here must reach it"
         }
         Some(ClientError::Unreachable { .. }) if has_tls => {
             "check the address, and --source-tls-ca"

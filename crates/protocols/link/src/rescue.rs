@@ -53,7 +53,7 @@ pub(crate) fn find(run: &Run, source: &mut Source, compares: bool) -> Result<All
         let (mut cuts, mut is_stranded) = (Vec::new(), false);
         for (place, partition) in topic.partitions.iter().enumerate() {
             let at = (name.clone(), partition.partition_index);
-            let untold = || format!("the source tells no end of {name}/{place}");
+            let untold = || format!("the source reports no end of {name}/{place}");
             let (start, end) = starts.get(&at).zip(ends.get(&at)).ok_or_else(untold)?;
             let mut from = *start;
             if let Some((switch, Cut { end: cut, last, .. })) = switch.zip(switched.get(place)) {

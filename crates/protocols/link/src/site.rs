@@ -21,7 +21,7 @@ pub(crate) fn copy_schemas(
     let (Some(site), part) = (here.catalog.site_state(), SitePart::Schemas) else { return Ok(()) };
     let names = Vec::from_iter(copies.keys().copied());
     source.describe(node, &names, Some(&[part.key()]), |result| {
-        let schemas = told(&result, part.key())?.ok_or("the source tells no schemas")?;
+        let schemas = told(&result, part.key())?.ok_or("the source reports no schemas")?;
         copies
             .get(&result.resource_name[..])
             .map_or(Ok(()), |it| site.import(it, part, &schemas, None))

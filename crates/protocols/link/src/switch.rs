@@ -419,7 +419,7 @@ fn source_ends(source: &mut Source, topics: &[Arc<Topic>]) -> Result<Ends, Fault
                     return Err(format!("a transaction is open in {name}/{index} at the source, from offset {stable}; let its producer end it, or wait for its timeout").into());
                 }
                 (Some(_), Some(_)) => return Err(still_written(&format!("{name}/{index}"))),
-                _ => return Err(format!("the source tells no end of {name}/{index}").into()),
+                _ => return Err(format!("the source reports no end of {name}/{index}").into()),
             }
         }
     }

@@ -52,7 +52,7 @@
 //! | `writer` | the write buffer |
 //! | `shared` | the state that all threads share |
 //! | `flush` | group commit |
-//! | `background_flush` | flushes that nobody waits for, and appends that wait for them |
+//! | `background_flush` | background flushes, and the throttling of appends until they are done |
 //! | `prepare` | the next file, made ahead |
 //! | `seal` | the footers of full files |
 //! | `progress` | telling how far an open is |
@@ -60,7 +60,7 @@
 //! | `journal` | the journal as its callers see it |
 //! | `extent` | how far a directory goes, told without opening it |
 //! | `integrity` | checking one sealed file |
-//! | `mend` | mending a file from its replicas |
+//! | `mend` | repairing a file from its replicas |
 //! | `check` | checking all files of an open journal |
 //! | `append` | appends to a stream |
 //! | `fetch` | the bytes of frames, from memory or file |

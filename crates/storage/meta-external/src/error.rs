@@ -46,7 +46,7 @@ pub enum Trouble {
         message: String,
     },
     /// The answer is over the limit.
-    #[error("sent an answer of {0} bytes, which is over the limit of 160 MiB or 262144 items")]
+    #[error("sent a response of {0} bytes, which is over the limit of 160 MiB or 262144 items")]
     TooLarge(usize),
     /// The marker is gone, or is another one.
     #[error("does not have the metadata of this cluster: it was emptied, or is another store")]
@@ -93,7 +93,7 @@ impl Trouble {
     }
 
     pub(crate) fn incomplete() -> Trouble {
-        Trouble::Unanswered("a part of the answer is missing".to_owned())
+        Trouble::Unanswered("a part of the response is missing".to_owned())
     }
 }
 

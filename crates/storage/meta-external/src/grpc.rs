@@ -264,7 +264,7 @@ impl Answers {
 
     fn decode<M: Answer>(&self, bytes: Bytes, spent: &mut Spent) -> Result<M, Trouble> {
         let items = M::shape().count(&bytes);
-        spent.items += 1 + items.ok_or_else(|| self.link.broke("its answer is garbled"))?;
+        spent.items += 1 + items.ok_or_else(|| self.link.broke("its response is garbled"))?;
         spent.bytes += bytes.len();
         if spent.items > ITEMS_MAX || spent.bytes > ANSWER_BYTES_MAX {
             return Err(Trouble::TooLarge(spent.bytes));
@@ -293,7 +293,7 @@ impl Answers {
                 return Ok(None);
             }
             let frame = self.body.frame().await;
-            let frame = frame.ok_or_else(|| self.link.broke("the answer breaks off"))?;
+            let frame = frame.ok_or_else(|| self.link.broke("the response is cut short"))?;
             let frame = frame.map_err(|error| self.link.broke(&explain(&error)))?;
             if let Some(data) = frame.data_ref() {
                 self.buffer.extend_from_slice(data);

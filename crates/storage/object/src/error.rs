@@ -90,7 +90,7 @@ pub enum ObjectError {
     },
     /// The answer was lost: it may have been done, or be done in a moment.
     #[error(
-        "the answer to {what} {key} was lost: {detail}; it may have been done: look, then retry"
+        "the response to {what} {key} was lost: {detail}; it may have been done: look, then retry"
     )]
     Unknown {
         /// What was asked, as a verb.

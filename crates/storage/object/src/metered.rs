@@ -140,7 +140,7 @@ impl MeteredObjects {
                     ("object_requests", "Requests to the object store", &counts.requests),
                     (
                         "object_failures",
-                        "Requests that the object store refused or did not answer",
+                        "Requests that the object store refused or did not respond to",
                         &counts.failures,
                     ),
                     (
@@ -159,7 +159,7 @@ impl MeteredObjects {
         for (request, times) in Request::ALL.iter().zip(self.times.iter()) {
             let times = times.snapshot();
             if times.buckets.iter().any(|count| *count > 0) {
-                let help = "How long the object store took to answer";
+                let help = "How long the object store took to respond";
                 let labels = [("request", request.word())];
                 into.add("object_request_seconds", help, &labels, Figure::Latency(times));
             }

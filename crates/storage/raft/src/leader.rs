@@ -48,7 +48,7 @@ impl Leader {
     pub(crate) async fn answer(&self, call: Call) -> Result<Reply, Failure> {
         let is_harmless = call.is_harmless();
         timeout(WORK_MAX, self.work(call)).await.unwrap_or_else(|_| {
-            let what = format!("no quorum of the members answered within {WORK_MAX:?}");
+            let what = format!("no quorum of the members responded within {WORK_MAX:?}");
             Err(if is_harmless { Failure::Refused(what) } else { Failure::Unknown(what) })
         })
     }

@@ -156,7 +156,7 @@ impl Router {
             () = replaced => Err(io::Error::other("another member leads by now")),
         };
         let answer = answer.map_err(|error| {
-            Failure::Unknown(format!("the answer of the leader at {address} was lost: {error}"))
+            Failure::Unknown(format!("the response of the leader at {address} was lost: {error}"))
         })?;
         self.links.put_back(address, link);
         answer

@@ -121,7 +121,7 @@ impl Host {
                     return Ok(answer);
                 }
                 // Only what writes were lost to can be that long; they can be read one by one.
-                let what = format!("the answer has {} bytes; send smaller batches", answer.len());
+                let what = format!("the response has {} bytes; send smaller batches", answer.len());
                 encode(&Err::<Reply, _>(Failure::Unknown(what)))
             }
             Request::Follow => unreachable!("followed changes are told, not answered"),

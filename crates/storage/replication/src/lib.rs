@@ -19,7 +19,7 @@
 //! through all four steps.
 //!
 //! A reader of the journal gets what the local file has lost from another replica. [`Copies::scrub_step`] finds and
-//! mends damage in all replicas of the node.
+//! repairs damage in all replicas of the node.
 //!
 //! The messages are described in `docs/design/replication.md`, what a directory knows of itself in
 //! `docs/formats/shard-copy.md`.

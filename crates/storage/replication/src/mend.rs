@@ -47,7 +47,7 @@ pub(crate) fn mend(
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => {
-            tracing::warn!(shard = %remotes.shard, file = name, %error, "a journal file cannot be mended in place");
+            tracing::warn!(shard = %remotes.shard, file = name, %error, "a journal file cannot be repaired in place");
         }
     }
     let built = build(inventory, file, remotes);

@@ -458,7 +458,7 @@ impl Wal for ObjectWal {
         into.counter("object_deleted", "Objects deleted", count(&figures.deleted));
         let strangers = "Objects in the store that metadata never knew, at the last listing";
         into.gauge("object_strangers", strangers, count(&figures.strangers));
-        let adopted = "Objects found to be there after an answer was lost";
+        let adopted = "Objects found to exist after a response was lost";
         into.counter("object_adopted", adopted, count(&figures.adopted));
         for (outcome, counter) in [
             ("committed", &figures.committed),

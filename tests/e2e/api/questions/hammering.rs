@@ -1,4 +1,4 @@
-//! Which client is hammering us?
+//! Which client causes the load?
 
 use serde_json::json;
 use thetis_e2e::console;

@@ -4,7 +4,7 @@ macro_rules! rows {
     ($($earlier:tt)*) => { settings! {
         $($earlier)*
 
-        /// Address that the node accepts other nodes on. Without cluster.join the node founds a cluster with
+        /// Address that the node accepts other nodes on. Without cluster.join the node creates a cluster with
         /// what it has stored; with it, the default is 1000 above the port of kafka.listen. Both empty: it
         /// runs alone, unless metadata.url is set.
         cluster_listen: Listen { key: "cluster.listen", flag: "cluster", default: "" }
@@ -16,7 +16,7 @@ macro_rules! rows {
         }
 
         /// The seeds: addresses of nodes, separated by commas; the flag may be repeated. A new node joins their
-        /// cluster. If it is among them and none of them has a cluster, they found one.
+        /// cluster. If it is among them and none of them has a cluster, they create one.
         cluster_join: Seeds { key: "cluster.join", flag: "join", default: "" }
 
         /// The number that a new node asks its cluster for; 0 for the next one. The founder is node 1, and no

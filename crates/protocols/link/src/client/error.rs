@@ -31,7 +31,7 @@ pub enum ClientError {
         is_silent: bool,
     },
     /// The connection ended before the answer; the request may have been carried out.
-    #[error("{address} went away before it answered {api}: {error}")]
+    #[error("{address} closed the connection before it responded to {api}: {error}")]
     Lost {
         /// Where.
         address: Address,
@@ -41,7 +41,7 @@ pub enum ClientError {
         error: io::Error,
     },
     /// The answer is not one.
-    #[error("the answer of {address} to {api} makes no sense: {error}")]
+    #[error("the response of {address} to {api} makes no sense: {error}")]
     Garbled {
         /// Where.
         address: Address,
@@ -51,7 +51,7 @@ pub enum ClientError {
         error: DecodeError,
     },
     /// A frame that cannot be an answer.
-    #[error("the answer of {address} to {api} cannot be read: {error}")]
+    #[error("the response of {address} to {api} cannot be read: {error}")]
     Frame {
         /// Where.
         address: Address,
@@ -61,7 +61,7 @@ pub enum ClientError {
         error: FrameError,
     },
     /// An answer to something else.
-    #[error("{address} answered request {found} where {expected} was asked")]
+    #[error("{address} responded to request {found} where {expected} was asked")]
     OutOfStep {
         /// Where.
         address: Address,

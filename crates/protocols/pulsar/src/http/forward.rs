@@ -126,7 +126,7 @@ async fn ask_at(front: &Front, node: u32, name: &TopicName, asked: &Asked<'_>) -
         // Not sent again: a skip, for one, must not happen twice.
         Err(error) => Err(Failure::new(
             StatusCode::BAD_GATEWAY,
-            format!("the node that serves {name} did not answer, and may have done it: {error}"),
+            format!("the node that serves {name} did not respond, and may have done it: {error}"),
         )),
     })
 }

@@ -69,7 +69,7 @@ impl Client {
             }
         }
         Err(Error::Away(format!(
-            "too few bookies answer to fence ledger {}; {}",
+            "too few bookies respond to fence ledger {}; {}",
             ledger.id,
             self.troubles().join("; ")
         )))

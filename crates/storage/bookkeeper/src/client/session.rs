@@ -150,7 +150,7 @@ impl Session {
             -102 | -115 | -124 => {
                 Err(denied("it does not accept this client; check zookeeper_login_file"))
             }
-            code => Err(io::Error::other(format!("it answers with error {code}"))),
+            code => Err(io::Error::other(format!("it responds with error {code}"))),
         }
     }
 
@@ -172,7 +172,7 @@ pub(super) fn is_denied(error: &io::Error) -> bool {
 }
 
 pub(super) fn garbled() -> io::Error {
-    io::Error::other("its answer is not that of ZooKeeper; check the port and the option tls")
+    io::Error::other("its response is not that of ZooKeeper; check the port and the option tls")
 }
 
 /// Bytes after their length.

@@ -25,7 +25,7 @@ pub(super) fn complaint(status: i32) -> Option<String> {
         502 => "it does not accept this client; check login_file and certificate".into(),
         505 => "it is read-only; is its disk full?".into(),
         506 => "it has too many requests".into(),
-        status => format!("it answers with status {status}"),
+        status => format!("it responds with status {status}"),
     })
 }
 

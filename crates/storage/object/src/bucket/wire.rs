@@ -49,7 +49,7 @@ pub(super) enum Failure {
     #[error("{detail}")]
     Lost { detail: String },
     /// No answer came in the time it was given.
-    #[error("no answer after {seconds} s")]
+    #[error("no response after {seconds} s")]
     Late { seconds: u64 },
 }
 

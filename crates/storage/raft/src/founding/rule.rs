@@ -73,14 +73,14 @@ pub(super) fn next_step(me: Unformed, responses: &[Response]) -> Step {
     };
     let choice = founder.token;
     if choice != me.token {
-        return Step::Wait { choice, what: format!("the seed {address} to found the cluster") };
+        return Step::Wait { choice, what: format!("the seed {address} to create the cluster") };
     }
     let undecided = seeds.iter().find(|(_, seed)| seed.choice != choice);
     match undecided {
         None if me.choice == choice => Step::Found,
         _ => {
             let address = undecided.map_or(*address, |(address, _)| *address);
-            let what = format!("the seed {address} to agree that this node founds the cluster");
+            let what = format!("the seed {address} to agree that this node creates the cluster");
             Step::Wait { choice, what }
         }
     }

@@ -60,7 +60,7 @@ pub enum FormingError {
         seeds: String,
     },
     /// Members of some cluster have called, or the standing was [`Standing::KnowsCluster`] from the start.
-    #[error("no cluster was founded: there is an earlier cluster, and no seed is a member of it")]
+    #[error("no cluster was created: there is an earlier cluster, and no seed is a member of it")]
     EarlierCluster,
     /// Only the founder can bring data.
     #[error("this node and the seed {seed} both have data from running alone")]
@@ -130,7 +130,7 @@ async fn rounds(
             Step::Found if Instant::now() >= earliest_founding && *published.lock() == me => {
                 return Ok(Forming::Found);
             }
-            Step::Found => "calls of an earlier cluster, before it founds a new one".to_owned(),
+            Step::Found => "calls of an earlier cluster, before it creates a new one".to_owned(),
             Step::Join(cluster, members) => match check_leader(options, cluster, &members).await {
                 Ok(()) => return Ok(Forming::Join { cluster, members }),
                 Err(MetaError::Refused(Refusal::Unavailable { cause })) => {

@@ -244,7 +244,7 @@ pub fn recognise(
             tracing::warn!(%error, "the object store is not checked yet");
         }
         Ok(Err(error)) => return Err(error),
-        Err(_) => tracing::warn!("the object store does not answer; it is not checked yet"),
+        Err(_) => tracing::warn!("the object store does not respond; it is not checked yet"),
     }
     Ok(marked)
 }

@@ -178,9 +178,9 @@ impl Disk {
 
     pub(super) fn measure(&self, into: &mut Samples) {
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let help = "Reads of objects that the local disk answered";
+        let help = "Reads of objects that the local disk served";
         into.counter("object_disk_cache_hits", help, count(&self.hits));
-        let help = "Reads of objects that the local disk could not answer";
+        let help = "Reads of objects that the local disk could not serve";
         into.counter("object_disk_cache_misses", help, count(&self.misses));
         let help = "Bytes of objects kept on the local disk";
         into.gauge("object_disk_cache_bytes", help, self.state.lock().bytes);
