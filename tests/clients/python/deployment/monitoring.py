@@ -99,6 +99,9 @@ def main() -> None:
     table = {"settings": {"thetis.table": "raw"}}
     url, headers = f"https://{ADMINS[0]}/api/v1/topics/{TOPIC}", {"content-type": "application/json"}
     until("the topic has a table", lambda: http(url, "PATCH", table, headers)[0] == 200)
+    start("source", [str(SERVER), "serve", "--data=source", "--kafka=127.0.0.1:9210", "--admin=127.0.0.1:9610"])
+    link, url = {"name": "up", "source": ["127.0.0.1:9210"]}, f"https://{ADMINS[0]}/api/v1/links"
+    until("there is a link", lambda: http(url, "POST", link, headers)[0] == 200)
     subscribe("pulsar://127.0.0.1:6651")
     admin = AdminClient(KAFKA)
     until("a group has an offset", lambda: commit_offset(admin))
