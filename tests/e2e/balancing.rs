@@ -168,6 +168,15 @@ fn a_new_node_takes_load_and_a_decommissioned_one_leaves_nothing() {
     );
     let said = nodes[0].await_command("cluster decommission 1 --dry-run");
     assert!(said.contains("would decommission node 1, which has"), "{said}");
+    for (command, field, value) in [
+        ("drain 4", "change", "\"drained\""),
+        ("resume 4", "change", "\"resumed\""),
+        ("add 4", "change", "\"added\""),
+        ("upgrade --dry-run", "dry_run", "true"),
+    ] {
+        let said = nodes[0].await_command(&format!("cluster {command} --json"));
+        assert!(said.contains(&format!("\"{field}\":{value}")), "{said}");
+    }
     // It founded the cluster, plans, and has the shard whose records have no prefix.
     decommission(&mut nodes, 0, 1);
     await_whole(&nodes);

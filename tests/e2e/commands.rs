@@ -47,7 +47,7 @@ fn reset<'a>(more: &[&'a str]) -> Vec<&'a str> {
 }
 
 #[test]
-fn commands_take_several_topics_and_pulsars_names() {
+fn commands_take_several_topics_and_pulsars_names_and_print_json() {
     let server = Server::builder().listen(&[Admin, Pulsar, PulsarHttp]).start();
     let (full, other) = ("persistent://public/default/orders", "persistent://public/eu/events");
     let create =
@@ -65,6 +65,12 @@ fn commands_take_several_topics_and_pulsars_names() {
     assert_eq!(Vec::from_iter(last.iter().map(|it| &it["offset"])), [3, 4]);
     refused(&server, &["topic", "trim", full, "--before=-1"], 2, "end-10");
     done(&server, &reset(&["--topic", &format!("{full}/0"), "--topic", other, "--to", "end"]));
+
+    let password = tempfile::NamedTempFile::new().expect("there is room");
+    std::fs::write(&password, "secret").expect("there is room");
+    let add = ["user", "add", "ann", "--password-file", &password.path().to_string_lossy()];
+    assert_eq!(done(&server, &add)[0]["change"], "added");
+    assert_eq!(done(&server, &["user", "remove", "ann"])[0]["change"], "removed");
 
     refused(&server, &["topic", "delete", full, "typo"], 1, "typo");
     let deleted = done(&server, &["topic", "delete", full, other, "orders"]);

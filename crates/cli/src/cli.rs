@@ -245,7 +245,9 @@ mod tests {
         let mut without = Vec::new();
         let mut commands = vec![(String::new(), Cli::command())];
         while let Some((name, command)) = commands.pop() {
-            let has_json = command.get_arguments().any(|it| it.get_long() == Some("json"));
+            let count = command.get_arguments().filter(|it| it.get_long() == Some("json")).count();
+            assert!(count <= 1, "{name} has --json twice, and cannot be run");
+            let has_json = count == 1;
             // A command with subcommands passes the flag on to them.
             let below = command.get_subcommands().filter(|_| !has_json);
             commands.extend(below.map(|it| (format!("{name} {}", it.get_name()), it.clone())));

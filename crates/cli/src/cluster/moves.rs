@@ -69,9 +69,6 @@ pub(super) struct DecommissionArgs {
     /// Show what the node would give up, and change nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Print JSON.
-    #[arg(long)]
-    json: bool,
 }
 
 /// The query for `TOPIC/PARTITION`. What follows the last slash is a partition if it is a number.
@@ -168,14 +165,14 @@ pub(super) fn decommission(
         let was_out =
             before.iter().any(|it| it.node == leaving && (it.decommissioned || it.draining));
         let state = if was_out { "takes part again" } else { "takes part; it was not leaving" };
-        return finish(args.json, &cluster, &format!("node {leaving} {state}"));
+        return finish(args.node.json, &cluster, &format!("node {leaving} {state}"));
     }
     let path = format!("/cluster/decommission?node={leaving}");
     if args.dry_run {
         let cluster: Cluster = node.get(&path)?;
         let held = holdings(leaving, &cluster).unwrap_or_else(|| "nothing".to_owned());
         finish(
-            args.json,
+            args.node.json,
             &cluster,
             &format!("would decommission node {leaving}, which has {held}"),
         )?;
@@ -199,7 +196,7 @@ pub(super) fn decommission(
         ));
     }
     let done = format!("node {leaving} has nothing any more; stop it, and the cluster removes it");
-    finish(args.json, &cluster, &done)
+    finish(args.node.json, &cluster, &done)
 }
 
 /// What keeps a node from leaving, as text.
