@@ -96,7 +96,7 @@ fn classify_file(
     let name = candidate.file.name();
     let base = candidate.file.header.base;
     if let Some(Footer { data_end: at, .. }) = candidate.spare {
-        // It had a footer when its spare was written.
+        // The spare, a copy of the footer in a file of its own, shows that this file once had a footer.
         recovery.rows.insert(CrashRow::G);
         let bytes = scan.bytes.saturating_sub(at);
         recovery.damage.push(damage(&name, at, bytes, "the footer is damaged or lost".to_owned()));

@@ -106,7 +106,7 @@ impl Shared {
         // Charge the demand even if the section is in memory. Otherwise a later, lone reader would read it whole.
         let pay = || demand.lock().pay(sequence, section);
         let bytes = buffers.find(base + range.start).inspect(|_| pay()).or_else(|| {
-            // A longer read would evict its own sections before other readers reach them.
+            // Do not cache for a read of many sections: its later ones would evict its first before other readers reach them.
             let is_short = rows.last()?.at < section.end_of_read();
             (is_short && demand.lock().is_high(sequence, section)).then_some(())?;
             buffers.keep(&*self.io(file).ok()?, base, range.clone(), pay)
