@@ -210,6 +210,25 @@ mod tests {
 
     use super::*;
 
+    /// The commands without a flag, sorted. Subcommands inherit a global flag.
+    fn commands_without(flag: &str) -> Vec<String> {
+        let mut without = Vec::new();
+        let mut commands = vec![(String::new(), Cli::command())];
+        while let Some((name, command)) = commands.pop() {
+            let found =
+                Vec::from_iter(command.get_arguments().filter(|it| it.get_long() == Some(flag)));
+            assert!(found.len() <= 1, "{name} has --{flag} twice, and cannot be run");
+            if found.is_empty() && !command.has_subcommands() {
+                without.push(name.trim().to_owned());
+            } else if !found.iter().any(|it| it.is_global_set()) {
+                let below = command.get_subcommands();
+                commands.extend(below.map(|it| (format!("{name} {}", it.get_name()), it.clone())));
+            }
+        }
+        without.sort_unstable();
+        without
+    }
+
     /// A new command needs `--dry-run`, or a place in this list.
     #[test]
     fn every_command_that_deletes_or_discards_has_a_dry_run() {
@@ -224,38 +243,14 @@ mod tests {
                              acl add, quota set, schema compatibility, schema mode, \
                              serve, topic create, user add, produce, verify, manual, cluster add, cluster move, \
                              cluster drain, cluster resume, link create, link alter, link pause, link resume, link sync, link rescue";
-        let mut without = Vec::new();
-        let mut commands = vec![(String::new(), Cli::command())];
-        while let Some((name, command)) = commands.pop() {
-            let below = command.get_subcommands();
-            commands.extend(below.map(|it| (format!("{name} {}", it.get_name()), it.clone())));
-            let has_dry_run = command.get_arguments().any(|it| it.get_long() == Some("dry-run"));
-            if !command.has_subcommands() && !has_dry_run {
-                without.push(name.trim().to_owned());
-            }
-        }
         let mut harmless = Vec::from_iter(only_reads.split(", ").chain(loses_nothing.split(", ")));
         harmless.sort_unstable();
-        without.sort_unstable();
-        assert_eq!(without, harmless);
+        assert_eq!(commands_without("dry-run"), harmless);
     }
 
     #[test]
     fn every_command_that_prints_a_result_has_json() {
-        let mut without = Vec::new();
-        let mut commands = vec![(String::new(), Cli::command())];
-        while let Some((name, command)) = commands.pop() {
-            let count = command.get_arguments().filter(|it| it.get_long() == Some("json")).count();
-            assert!(count <= 1, "{name} has --json twice, and cannot be run");
-            let has_json = count == 1;
-            // A command with subcommands passes the flag on to them.
-            let below = command.get_subcommands().filter(|_| !has_json);
-            commands.extend(below.map(|it| (format!("{name} {}", it.get_name()), it.clone())));
-            without
-                .extend((!command.has_subcommands() && !has_json).then(|| name.trim().to_owned()));
-        }
-        without.sort_unstable();
-        assert_eq!(without, ["completions", "manual"]);
+        assert_eq!(commands_without("json"), ["completions", "manual"]);
     }
 
     /// Helps are wrapped to the terminal, so a line that ends inside a sentence looks ragged in all but one width.
