@@ -88,7 +88,7 @@ pub(crate) fn warning(run: &Run) -> Option<String> {
     let switches = here.records.switches(link);
     let is_covered = |name: &str, partitions: usize| {
         let rescued = format!("{name}{RESCUED}");
-        // An operator who has deleted it does not want its records.
+        // If the topic of rescued records was deleted, the operator does not want them.
         switches.rescued_in(&rescued).is_some()
             && here.catalog.get(&rescued).is_none_or(|it| it.partitions.len() >= partitions)
     };
