@@ -1,6 +1,5 @@
 """Connects a Pulsar client to Thetis with TLS and a password."""
 
-import logging
 import os
 
 import pulsar
@@ -15,5 +14,6 @@ def connect() -> pulsar.Client:
         tls_trust_certs_file_path=os.environ["PULSAR_CA_FILE"],
         # By default, the client does not verify the host name.
         tls_validate_hostname=True,
-        logger=logging.getLogger("pulsar"),
+        # Not a logger of Python's: the client's threads would call it while the interpreter exits, and abort.
+        logger=pulsar.FileLogger(pulsar.LoggerLevel.Warn, "/dev/stderr"),
     )
