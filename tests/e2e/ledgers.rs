@@ -206,7 +206,7 @@ fn a_former_owner_is_refused(client: &Arc<Client>) {
     append(&*first, 1, "first again").expect("it is still the owner");
     let second = take_over(client, &meta);
     append(&*first, 2, "too late").expect_err("the bookies refuse it");
-    assert!(first.fault().is_some_and(|fault| !fault.passes));
+    assert!(first.fault().is_some_and(|fault| fault.is_stopped()));
     append(&*second, 2, "second").expect("it is the owner");
     let _refused = (first.reclaim(), first.close());
     let third = take_over(client, &meta);

@@ -115,7 +115,7 @@ impl Cluster {
             .into_iter()
             .chain([without_quorum, unserved, nodes_away, unfit, underreplicated].concat())
             .chain(self.damage_faults());
-        all.map(|what| Fault { what, passes: true }).collect()
+        all.map(Fault::transient).collect()
     }
 
     /// Adds the same as metrics.

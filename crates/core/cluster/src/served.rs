@@ -12,7 +12,7 @@ use thetis_meta::{Guard, MetaStore, ScopedStore, Version, Write};
 use thetis_replication::{CopyId, CopyState, Member, MirrorDisk, quorum};
 use thetis_stream::{Engines, Limits, Store};
 use thetis_types::sync::{Mutex, mpsc};
-use thetis_types::{ShardId, planted, thread};
+use thetis_types::{Fault, ShardId, planted, thread};
 use thetis_wal::journal::JournalWal;
 use thetis_wal::{FlushError, Wal};
 
@@ -96,7 +96,7 @@ impl Served {
     /// Whether its journal takes no more until it is opened again, for instance after an error of the disk.
     pub(crate) fn has_stopped(&self) -> bool {
         let faults = self.store.lock().as_ref().map(|store| store.faults()).unwrap_or_default();
-        self.disk.is_stopped() || faults.iter().any(|fault| !fault.passes)
+        self.disk.is_stopped() || faults.iter().any(Fault::is_stopped)
     }
 
     /// Whether nodes came or went, so that it would be opened in another way now.

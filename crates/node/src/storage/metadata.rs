@@ -102,7 +102,7 @@ impl Metadata {
             Metadata::BuiltIn(member) => member.faults(),
             Metadata::External(membership) => {
                 let fault =
-                    |error| Fault { what: format!("the metadata store {error}"), passes: true };
+                    |error| Fault::transient(format!("the metadata store {error}"));
                 membership.store.fault().map(fault).into_iter().collect()
             }
         }

@@ -153,7 +153,7 @@ impl Backend {
         };
         let of_tables = self.tables.as_ref().map(|it| it.warnings()).unwrap_or_default();
         let warnings = [shown(of_tables, "table"), shown(self.links.warnings(), "link")].concat();
-        let warnings = warnings.into_iter().map(|what| Fault { what, passes: true });
+        let warnings = warnings.into_iter().map(Fault::transient);
         self.node.faults().into_iter().chain(warnings).collect()
     }
 

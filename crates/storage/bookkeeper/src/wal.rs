@@ -154,17 +154,14 @@ impl Wal for LedgerWal {
 
     fn fault(&self) -> Option<Fault> {
         if let Some(why) = self.owned.failure.get() {
-            return Some(Fault {
-                what: format!("the journal in BookKeeper stopped: {why}; restart"),
-                passes: false,
-            });
+            return Some(Fault::stopped(format!("the journal in BookKeeper stopped: {why}; restart")));
         }
         let fault = self.journal.fault();
         if let Some(why) = self.owned.client.full()
-            && fault.as_ref().is_none_or(|fault| fault.passes)
+            && fault.as_ref().is_none_or(Fault::is_transient)
         {
             let what = format!("BookKeeper is full, and producers are refused: {why}");
-            return Some(Fault { what, passes: true });
+            return Some(Fault::transient(what));
         }
         fault.or_else(|| {
             let awaited = self.owned.awaited.lock().clone();
@@ -172,7 +169,7 @@ impl Wal for LedgerWal {
                 awaited.map(|why| format!("the journal in BookKeeper waits (ACK-DURABLE): {why}"));
             let what = awaited.or_else(|| self.checked.lock().clone());
             let what = what.unwrap_or_else(|| self.owned.client.troubles().join("; "));
-            (!what.is_empty()).then_some(Fault { what, passes: true })
+            (!what.is_empty()).then_some(Fault::transient(what))
         })
     }
 

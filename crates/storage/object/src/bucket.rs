@@ -224,8 +224,18 @@ impl BucketObjects {
         match self.meta(self.path(key.as_str())) {
             Ok(meta) => Ok(Some(info(key.clone(), &meta))),
             Err(failure) if failure.is_missing() => Ok(None),
+            Err(failure @ Failure::Answered { status: 400 | 401 | 403, .. }) => {
+                Err(self.expiry(key).unwrap_or(failure))
+            }
             Err(failure) => Err(failure),
         }
+    }
+
+    /// The failure of a read, if the credentials have expired. The response to HEAD has no body that could say so.
+    fn expiry(&self, key: &ObjectKey) -> Option<Failure> {
+        let (client, path) = (self.client.clone(), self.path(key.as_str()));
+        let read = self.wait(async move { client.repeat(1, || client.read(&path, 0..1)).await });
+        read.err().filter(|failure| matches!(failure, Failure::Expired { .. }))
     }
 
     /// What to say of a range that the store has no bytes for: an empty one, or one beyond the end.

@@ -82,7 +82,7 @@ impl Findings {
     pub(crate) fn faults(&self, run: &Run) -> Vec<Fault> {
         let tally = self.state.lock();
         let what = if let Some(failure) = &*self.failure.borrow() {
-            return vec![Fault { what: failure.clone(), passes: false }];
+            return vec![Fault::stopped(failure.clone())];
         } else if let Some(outage) = &tally.outage {
             format!(
                 "this node cannot keep the cluster's metadata: {outage}; it resumes by itself when its disk has room and works"
@@ -100,7 +100,7 @@ impl Findings {
         } else {
             return Vec::new();
         };
-        vec![Fault { what, passes: true }]
+        vec![Fault::transient(what)]
     }
 
     pub(crate) fn measure(&self, into: &mut Samples) {

@@ -127,16 +127,15 @@ impl Wal for JournalWal {
     }
 
     fn fault(&self) -> Option<Fault> {
-        let (what, passes) = match self.journal.refusal()? {
+        Some(match self.journal.refusal()? {
             Refusal::Poisoned { reason } => {
-                (format!("the journal stopped: {reason}; restart"), false)
+                Fault::stopped(format!("the journal stopped: {reason}; restart"))
             }
             Refusal::Full { reason } => {
                 let why = "the disk has no room for the next journal file";
-                (format!("{why} ({reason}): producers are refused until it has"), true)
+                Fault::transient(format!("{why} ({reason}): producers are refused until it has"))
             }
-        };
-        Some(Fault { what, passes })
+        })
     }
 
     fn close(&self) -> Result<(), FlushError> {

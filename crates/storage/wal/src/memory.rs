@@ -196,7 +196,7 @@ impl Wal for MemoryWal {
     }
 
     fn fault(&self) -> Option<Fault> {
-        let fault = || Fault { what: "the flush was made to fail".to_owned(), passes: false };
+        let fault = || Fault::stopped("the flush was made to fail".to_owned());
         self.inner.lock().poisoned.then(fault)
     }
 

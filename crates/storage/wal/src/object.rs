@@ -395,7 +395,7 @@ impl Shared {
         let queue = self.queue.lock();
         if let Some(FlushError { detail }) = &queue.stopped {
             let what = format!("the object log stopped: {detail}; restart");
-            return Some(Fault { what, passes: false });
+            return Some(Fault::stopped(what));
         }
         queue.away.clone()
     }

@@ -5,6 +5,7 @@ import re
 import threading
 import time
 import urllib.parse
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
@@ -13,6 +14,7 @@ URL = f"s3://bucket/streams?endpoint=http://127.0.0.1:{PORT}&region=test"
 CREDENTIALS = {"AWS_ACCESS_KEY_ID": "dummy", "AWS_SECRET_ACCESS_KEY": "dummy", "AWS_SESSION_TOKEN": "dummy"}
 
 has_expired = threading.Event()
+refused_writes: Counter[str] = Counter()
 objects: dict[str, bytes] = {}
 lock = threading.Lock()
 
@@ -49,6 +51,7 @@ class Handler(BaseHTTPRequestHandler):
         url = urllib.parse.urlsplit(self.path)
         key = url.path.removeprefix("/bucket").lstrip("/")
         if has_expired.is_set():
+            refused_writes[key] += self.command == "PUT" and key.endswith(".tho")
             return 400, b"<Error><Code>ExpiredToken</Code><Message>The token has expired.</Message></Error>"
         if not key:
             return 200, listing(dict(urllib.parse.parse_qsl(url.query)))

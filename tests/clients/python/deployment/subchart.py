@@ -33,17 +33,13 @@ def is_failing(pod: Pod) -> bool:
     return status == 503 and "expired" in text
 
 
-def is_alive_while_failing(pod: Pod) -> bool:
-    """A node fails only until it has closed the shard, so /health is asked before and after the liveness probe."""
-    was_failing = is_failing(pod)
-    assert pod.probe("livenessProbe") == 200, f"the liveness probe of {pod.name} fails"
-    return was_failing and is_failing(pod)
-
-
 def expire_token(kubelet: Kubelet) -> None:
+    """Neither a restart nor a failover would help, so the nodes stay alive and keep their shards."""
     bucket.has_expired.set()
-    pods = kubelet.pods.values()
-    until("a node is alive although it reports the expired token", lambda: any(map(is_alive_while_failing, pods)))
+    # A node that closed its shard would give up the object earlier.
+    until("a node keeps retrying one object", lambda: max(bucket.refused_writes.copy().values(), default=0) >= 7)
+    failing = until("a node reports the expired token", lambda: list(filter(is_failing, kubelet.pods.values())))
+    assert all(pod.probe("livenessProbe") == 200 for pod in failing)
     bucket.has_expired.clear()
 
 

@@ -75,7 +75,7 @@ pub struct NodeHealth {
 fn problems(backend: &Backend, (): ()) -> Result<Vec<Problem>, Error> {
     let node = backend.node_id();
     let faults = backend.faults_with(true).into_iter().map(|fault| {
-        let severity = if fault.passes { Severity::Degraded } else { Severity::Failing };
+        let severity = if fault.is_transient() { Severity::Degraded } else { Severity::Failing };
         Problem { node, severity, message: fault.what }
     });
     let warnings = backend.member.iter().flat_map(|member| member.warnings());

@@ -101,7 +101,7 @@ async fn health(State(backend): State<Arc<Backend>>) -> Response {
 
 /// A supervisor restarts a node that fails, so a fault that a restart would not mend only degrades it.
 fn verdict(faults: &[Fault]) -> (StatusCode, &'static str) {
-    match faults.iter().all(|fault| fault.passes) {
+    match faults.iter().all(Fault::is_transient) {
         true if faults.is_empty() => (StatusCode::OK, "ok"),
         true => (StatusCode::OK, "degraded"),
         false => (StatusCode::SERVICE_UNAVAILABLE, "failing"),
@@ -113,11 +113,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_does_not_pass_is_a_failure() {
-        let fault = |passes| Fault { what: "a store".to_owned(), passes };
+    fn only_a_fault_that_is_not_transient_is_a_failure() {
+        let transient = || Fault::transient(String::new());
         assert_eq!(verdict(&[]), (StatusCode::OK, "ok"));
-        assert_eq!(verdict(&[fault(true)]), (StatusCode::OK, "degraded"));
+        assert_eq!(verdict(&[transient()]), (StatusCode::OK, "degraded"));
         let failing = (StatusCode::SERVICE_UNAVAILABLE, "failing");
-        assert_eq!(verdict(&[fault(true), fault(false)]), failing);
+        for other in [Fault::lasting, Fault::stopped] {
+            assert_eq!(verdict(&[transient(), other(String::new())]), failing);
+        }
     }
 }

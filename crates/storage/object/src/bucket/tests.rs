@@ -231,6 +231,8 @@ fn expired_credentials_are_renewed_where_that_can_be() {
     let expired = fixed.create(&key("a"), &[]).unwrap_err();
     assert!(matches!(expired, ObjectError::Refused { cause: Cause::Expired, .. }), "{expired}");
     assert!(expired.to_string().ends_with("restart with new ones"), "{expired}");
+    let expired = fixed.head(&key("a")).unwrap_err();
+    assert!(matches!(expired, ObjectError::Refused { cause: Cause::Expired, .. }), "{expired}");
 
     let file = tempfile::NamedTempFile::new().unwrap();
     let write = |id: &str| {

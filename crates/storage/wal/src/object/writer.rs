@@ -376,21 +376,21 @@ impl Shared {
         self.pause_until(tries, error, true)
     }
 
-    /// Like `pause`. `passes` says whether the error is transient.
-    fn pause_until(&self, tries: &mut u32, error: &dyn std::fmt::Display, passes: bool) -> bool {
+    /// Like `pause`. `is_transient` says whether the error can end without an operator.
+    fn pause_until(&self, tries: &mut u32, error: &dyn std::fmt::Display, is_transient: bool) -> bool {
         let options = &self.options;
         let factor = 1_u32 << (*tries).min(16);
         let delay = options.retry_after.saturating_mul(factor).min(options.retry_after_max);
         *tries = tries.saturating_add(1);
         let mut queue = self.queue.lock();
-        let was_told = queue.away.as_ref().is_some_and(|fault| fault.passes == passes);
-        match passes {
-            _ if was_told => {}
+        let was_logged = queue.away.as_ref().is_some_and(|it| it.is_transient() == is_transient);
+        match is_transient {
+            _ if was_logged => {}
             true => tracing::warn!(%error, "a store is away; appends wait in memory"),
             false => tracing::error!(%error, "appends wait in memory until this is repaired"),
         }
         let what = format!("appends to objects wait in memory: {error}");
-        queue.away = Some(Fault { what, passes });
+        queue.away = Some(if is_transient { Fault::transient(what) } else { Fault::lasting(what) });
         if queue.is_closing && *tries >= CLOSING_TRIES_MAX && queue.stopped.is_none() {
             let detail = format!("closed while a store was away: {error}");
             self.stop(queue, FlushError { detail });

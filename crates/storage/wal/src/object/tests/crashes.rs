@@ -231,7 +231,7 @@ fn while_a_store_is_away_nothing_is_acknowledged_and_nothing_lost() {
         }
     }
     eventually("a fault is reported", || wal.fault().is_some());
-    assert!(wal.fault().is_some_and(|fault| fault.passes), "a restart would not help");
+    assert!(wal.fault().is_some_and(|fault| fault.is_transient()), "a restart would not help");
     assert!(!owners[0].log.reached(last, Durability::Disk));
     assert!(!owners[0].log.reached(last, Durability::Memory), "what waits has a limit");
     assert!(wal.reclaim().is_err());
@@ -243,7 +243,7 @@ fn while_a_store_is_away_nothing_is_acknowledged_and_nothing_lost() {
 
 /// A supervisor restarts the node then, with new credentials.
 #[test]
-fn expired_credentials_are_no_fault_that_passes() {
+fn expired_credentials_are_a_lasting_fault() {
     let world = World::new(1);
     let wal = world.open();
     let mut owner = Owner::new(&wal, 1, 0);
@@ -251,7 +251,8 @@ fn expired_credentials_are_no_fault_that_passes() {
     world.faulty_objects.set_away(true);
     let at = owner.put(1).unwrap();
     let fault = eventually("a fault is reported", || wal.fault());
-    assert!(!fault.passes && fault.what.contains("injected fault"), "{fault:?}");
+    assert!(!fault.is_stopped(), "a cluster would reopen the shard again and again");
+    assert!(!fault.is_transient() && fault.what.contains("injected fault"), "{fault:?}");
     world.faulty_objects.set_away(false);
     owner.log.wait(at, Durability::Disk).unwrap();
     assert_eq!(wal.fault(), None);
