@@ -174,6 +174,16 @@ async function search(page) {
   await page.unrouteAll();
   await press(page, "Continue");
   await shows(page, ["80 matches", "searched 80 of 80", "parcel 40.", "parcel 119."]);
+
+  await visit(page, "#/topics/orders/records");
+  await enter(page, { "Filter by fields": "price = 1.1" });
+  await press(page, "Show");
+  await shows(page, ["expected a field such as"]);
+  await enter(page, { "Filter by fields": "value.price = 1.1 and value.id > 18446744073709551614" });
+  await press(page, "Show");
+  await shows(page, ["1 match", "18446744073709551615"]);
+  await page.reload();
+  await shows(page, ["1 match", "18446744073709551615"]);
 }
 
 /** @param {Page} page */

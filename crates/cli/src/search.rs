@@ -1,5 +1,5 @@
-//! `thetis search`: the records of a topic that contain a text. The leaders search; this asks for page after page, and owns
-//! the printing and the progress bar.
+//! `thetis search`: the records of a topic that contain a text or meet conditions. The leaders search; this asks for page
+//! after page, and owns the printing and the progress bar.
 
 use std::io;
 use std::path::Path;
@@ -24,6 +24,7 @@ clients are not held up. Ctrl-C ends the search.
 
 Examples:
   thetis search orders 4711
+  thetis search orders --where 'value.total > 100 and headers.source = web'
   thetis search orders --regex 'status.:.(failed|lost)' --in value --from @-2h
   thetis search logs timeout --ignore-case --from end --count 10")]
 pub(crate) struct SearchArgs {
@@ -31,14 +32,19 @@ pub(crate) struct SearchArgs {
     #[arg(value_parser = crate::values::topic)]
     topic: String,
     /// The text to find.
-    text: String,
+    #[arg(required_unless_present = "conditions")]
+    text: Option<String>,
+    /// Conditions on the fields key, value, value.PATH, key.PATH and headers.NAME, with =, !=, <, <=, >, >= or contains,
+    /// joined by `and` and `or`.
+    #[arg(long = "where", value_name = "CONDITIONS")]
+    conditions: Option<String>,
     /// Take the text as a regular expression.
-    #[arg(long, short = 'E')]
+    #[arg(long, short = 'E', requires = "text")]
     regex: bool,
-    /// Take upper and lower case as the same.
-    #[arg(long, short)]
+    /// Ignore the case of letters in the text.
+    #[arg(long, short, requires = "text")]
     ignore_case: bool,
-    /// Where to look.
+    /// Where to look for the text.
     #[arg(long = "in", value_name = "FIELD", default_value = "all")]
     #[arg(value_parser = ["all", "key", "value", "headers"])]
     field: String,
@@ -111,12 +117,13 @@ fn query_of(args: &SearchArgs) -> Result<Vec<(&'static str, String)>, Failure> {
     };
     let mut query = vec![
         start,
-        ("query", args.text.clone()),
         ("regex", args.regex.to_string()),
         ("ignore_case", args.ignore_case.to_string()),
         ("field", args.field.clone()),
         ("preview_bytes", PREVIEW_BYTES_MAX.to_string()),
     ];
+    query.extend(args.text.clone().map(|text| ("query", text)));
+    query.extend(args.conditions.clone().map(|conditions| ("where", conditions)));
     query.extend(args.partition.map(|partition| ("partition", partition.to_string())));
     Ok(query)
 }

@@ -151,6 +151,7 @@ fn any_node_serves_the_records_of_all_protocols() {
     }
     exchange_with_other_protocols(&nodes[0], &apis);
     search(&apis[2], nodes[1].admin());
+    filter(&apis, nodes[1].admin());
     page(&apis[1]);
     follow_across_a_failover(&mut nodes);
     download_a_large_record(&nodes[..2], &apis);
@@ -236,6 +237,28 @@ fn search(api: &Api, admin: &str) {
     let printed = String::from_utf8_lossy(&output.stdout);
     let last_fields = Vec::from_iter(printed.lines().filter_map(|it| it.rsplit('\t').next()));
     assert_eq!(last_fields, ["late needle", "trace=a needle"], "{output:?}");
+}
+
+fn filter(apis: &[Api; 3], admin: &str) {
+    for (conditions, expected) in [
+        ("value>9007199254740992", &["9007199254740993"][..]),
+        ("headers.trace+contains+needle+or+key=k", &["9007199254740993", "Pulsar"]),
+        ("key!=null&query=needle&from=latest", &["Pulsar", "Kafka"]),
+        ("value+contains+z", &["/wB6"]),
+    ] {
+        let path = format!("mixed/search?limit=1&where={conditions}").replace('>', "%3E");
+        assert_eq!(values(&all(&apis[0], &path)), expected, "{conditions}");
+    }
+    let order = |n: u32| json!({ "partition": n % 6, "value": json!({ "total": n }).to_string() });
+    append(&apis[1], "keyed", (0..30).map(order));
+    let words = ["keyed", "--where", "value.total >= 9 and value.total < 15", "--admin", admin];
+    let output = run("search").args(words).output().expect("the program runs");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(
+        BTreeSet::from_iter(printed.lines().filter_map(|it| Some(it.rsplit_once('\t')?.1.into()))),
+        BTreeSet::from_iter((9..15).map(|n| json!({ "total": n }).to_string())),
+        "{output:?}"
+    );
 }
 
 /// Pages end at their limit or at their size, inside batches and between nodes.
@@ -363,6 +386,9 @@ fn refuse_bad_requests(api: &Api) {
     let foreign = format!("small/follow?cursor={cursor}");
     for (path, status, words) in [
         ("table/search?query=(&regex=true", 422, "not a regular expression"),
+        ("table/search?where=total=1", 422, "expected a field"),
+        ("table/search?where=key=1&regex=true", 422, "need query"),
+        ("table/search", 422, "needs query, where, or both"),
         ("small/records?cursor=1", 422, "no cursor"),
         (&foreign, 409, "another topic"),
         ("small/records?offset=1&from=latest", 422, "only one"),

@@ -19,8 +19,11 @@ const SKIPPED_SHOWN_MAX = 3;
 const PREVIEW_BYTES = 256;
 const DRAW_PAUSE_MS = 100;
 const RETRY_MS = 1000;
+const WHERE_EXAMPLE = "value.total > 100 and headers.source = web";
 /** The values of the URL that choose records, apart from the partition. */
-const NO_FILTER = { search: null, field: null, regex: null, case: null, from: null, offset: null, time_ms: null };
+const NO_FILTER = Object.fromEntries(
+  ["search", "where", "field", "regex", "case", "from", "offset", "time_ms"].map((name) => [name, null]),
+);
 
 /** One read, search or live tail, as the URL described it when it began. */
 class Scan {
@@ -42,7 +45,9 @@ class Scan {
   found = 0;
   scannedBytes = 0;
   request = new AbortController();
-  search = query("search");
+  text = query("search");
+  where = query("where");
+  isSearch = Boolean(this.text ?? this.where);
   isTail = Boolean(query("tail"));
 
   /** @param {string} topic @param {() => void} onChange */
@@ -57,14 +62,14 @@ class Scan {
     const from = queryChoice("from", ["earliest", "latest"]) ?? "latest";
     const start = (place.offset ?? place.time_ms) === undefined ? { from } : place;
     const params = { ...this.source, ...start, limit, cursor: this.cursor };
-    if (!this.search) return get("/topics/{topic}/records", params, signal);
-    const search = {
-      query: this.search,
+    if (!this.isSearch) return get("/topics/{topic}/records", params, signal);
+    const text = this.text && {
+      query: this.text,
       field: queryChoice("field", ["key", "value", "headers"]),
       regex: Boolean(query("regex")),
       ignore_case: !query("case"),
     };
-    return get("/topics/{topic}/search", { ...params, ...search }, signal);
+    return get("/topics/{topic}/search", { ...params, ...text, where: this.where }, signal);
   }
 
   /** @param {number} goal records to have found @param {AbortSignal} signal */
@@ -147,21 +152,21 @@ function control(scan) {
 function status(scan) {
   const { done, total } = scan.progress;
   const facts = [
-    scan.search ? plural(scan.found, "match", "matches") : plural(scan.found, "record"),
+    scan.isSearch ? plural(scan.found, "match", "matches") : plural(scan.found, "record"),
     scan.found > scan.records.length && `the last ${scan.records.length} are shown`,
-    scan.search && `searched ${count(done)} of ${plural(total, "offset")} (${bytes(scan.scannedBytes)})`,
+    scan.isSearch && `searched ${count(done)} of ${plural(total, "offset")} (${bytes(scan.scannedBytes)})`,
   ];
   const text = row(
     scan.state === "following" && (scan.waiting ? badge("Waiting", "warn") : badge("Live", "good")),
     scan.state === "cancelled" && badge(scan.isTail ? "Paused" : "Cancelled"),
-    scan.search && h("progress", { value: done, max: total || 1, ariaLabel: "Progress of the search" }),
+    scan.isSearch && h("progress", { value: done, max: total || 1, ariaLabel: "Progress of the search" }),
     facts.filter(Boolean).join(" · "),
   );
   return h("footer", "", text, control(scan));
 }
 
 /** @param {Scan} scan */
-function results({ records, state, search, source }) {
+function results({ records, state, isSearch, source }) {
   if (records.length > 0) {
     /** @param {Schemas["Record"]} record */
     const open = ({ partition, offset }) =>
@@ -178,7 +183,7 @@ function results({ records, state, search, source }) {
   if (state === "reading") return loading();
   if (state === "following") return empty("Waiting for records", "They appear here when they are committed.");
   if (state !== "done") return null;
-  return search ? empty("No matches") : empty("No records", "There are no committed records from this start.");
+  return isSearch ? empty("No matches") : empty("No records", "There are no committed records from this start.");
 }
 
 /** @param {Scan} scan */
@@ -202,6 +207,8 @@ function filterFields() {
     choiceField("In", "field", { "": "Everything", key: "Keys", value: "Values", headers: "Headers" }, query("field")),
     checkField("Regex", "regex", Boolean(query("regex"))),
     checkField("Match case", "case", Boolean(query("case"))),
+    h("div", "line-break"),
+    field("Filter by fields", "where", { type: "search", value: query("where") ?? "", placeholder: WHERE_EXAMPLE }),
     partitionField("All", query("partition")),
     placeFields(
       "Start at",
@@ -249,7 +256,7 @@ export function recordBrowser(topic) {
     restart();
   };
   // Shows a record that the user has just appended, but does not repeat a search.
-  addEventListener("refresh", () => scan.isTail || scan.search || restart(), { signal: pageSignal() });
+  addEventListener("refresh", () => scan.isTail || scan.isSearch || restart(), { signal: pageSignal() });
   scan.run();
   const linked = query("record")?.match(/^(\d+)-(\d+)$/);
   if (linked) showRecord(topic, Number(linked[1]), Number(linked[2]));

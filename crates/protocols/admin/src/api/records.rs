@@ -6,6 +6,7 @@
 //! | `append`, `read`, `follow`, `download` | the routes; a search is a read with a filter |
 //! | `leaders` | which node is asked for which partition |
 //! | `bounds`, `scan` | a leader's part of reading |
+//! | `filter`, `conditions`, `fields` | which records a search returns |
 //! | `found`, `cursor`, `preview` | pages, positions, and how a record is shown |
 //! | `decode`, `encode` | between JSON and the bytes of a schema |
 //! | `budget`, `pace` | what requests may take of connections, memory, quotas and time |
@@ -14,10 +15,13 @@
 mod append;
 mod bounds;
 mod budget;
+mod conditions;
 mod cursor;
 mod decode;
 mod download;
 mod encode;
+mod fields;
+mod filter;
 mod follow;
 mod found;
 mod kept;
@@ -63,5 +67,6 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.serve(&append::APPEND);
     routes.serve(&bounds::BOUNDS);
     routes.serve(&scan::SCAN);
+    routes.serve(&scan::SCAN_WHERE);
     routes.serve(&download::PIECE);
 }

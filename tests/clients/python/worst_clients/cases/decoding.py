@@ -127,13 +127,29 @@ def tabulate(node: Node, costly: Costly) -> None:
 def view(node: Node, costly: Costly) -> None:
     topic = f"viewed-{costly.language}"
     store(node, topic, costly, 50_000)
-    pages = [
-        f"{it}&from={end}" for it in ("records?limit=1000", "search?query=absent") for end in ("earliest", "latest")
-    ]
+    conditions = "+or+".join(["value.parts.n=1"] * 16)
+    reads = ("records?limit=1000", "search?query=absent", f"search?where={conditions}")
+    pages = [f"{it}&from={end}" for it in reads for end in ("earliest", "latest")]
     values = [f"partitions/0/records/{it}/value?decoded=true" for it in (0, 1)]
     paths = [*pages, *values, "follow?from=earliest"]
     statuses = at_once(lambda it: call(node, "admin", "GET", f"/api/v1/topics/{topic}/{it}")[0], paths * 2)
     expect(set(statuses) - {200, 422, 429, 503}, set(), "other statuses")
+
+
+def case_conditions(node: Node) -> None:
+    """The most conditions on the largest values without a schema, and each limit of `where` exceeded."""
+    client(node).create_topic("t")
+    for value in (b'{"a":[' + b"0," * 30 * MIB + b"0]}", b'{"a":' + b"[" * 60 * MIB, b'{"a":"' + b"\\n" * 30 * MIB + b'"}'):
+        expect(client(node).produce("t", batch([value])), 0, "the error of a batch")
+
+    def search(conditions: str, offset: int = 0) -> int:
+        return call(node, "admin", "GET", f"/api/v1/topics/t/search?offset={offset}&where={conditions}")[0]
+
+    most = "+or+".join(["value.a=1"] * 16)
+    statuses = at_once(lambda offset: search(most, offset), [0, 1, 2] * 2)
+    expect(set(statuses) - {200, 429, 503}, set(), "other statuses")
+    too_much = (f"{most}+or+key=1", "value" + ".a" * 17 + "=1", "key=" + "x" * 4_096)
+    eventually("they are refused", lambda: [search(it) for it in too_much] == [422, 422, 400])
 
 
 USES = (validate, translate, tabulate, view)

@@ -9,8 +9,9 @@ use thetis_pattern::Finder;
 use super::bounds::{Selection, Start};
 use super::cursor::{Cursor, Kind};
 use super::decode::Viewer;
+use super::filter::Filter;
 use super::found::{Found, Shape};
-use super::scan::{self, Filter, Wanted};
+use super::scan::{self, Wanted};
 use super::{RecordPage, ScanProgress, budget, leaders};
 use crate::api::{Error, PAGE_ITEMS_MAX, Request};
 

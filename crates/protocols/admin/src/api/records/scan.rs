@@ -3,25 +3,28 @@
 use std::ops::{ControlFlow, Range};
 use std::time::Duration;
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thetis_catalog::Topic;
 use thetis_net::Presence;
-use thetis_pattern::{Finder, PatternError};
-use thetis_schema_records::{Record as Visited, Side};
+use thetis_pattern::Finder;
+use thetis_schema_records::Record as Visited;
 use thetis_stream::{Read, Stream};
 use thetis_types::{Offset, StoredEntry};
 
 use super::budget::{self, STEP_BYTES, now, stored_bytes};
 use super::decode::{self, Decoder, Viewer};
+use super::filter::{Filter, Matcher};
 use super::found::{Found, PAGE_BYTES_MAX, Shape};
 use super::leaders::{self, ByPartition, Reply, TopicRef};
 use super::pace::Pace;
-use super::{Decoded, Record, SearchField, SkippedOffsets};
+use super::{Record, SkippedOffsets};
 use crate::Backend;
 use crate::api::{Call, Error};
 
 pub(super) static SCAN: Call<Scan, Found> = Call::new("records.scan", scan).waiting(REPLY_WAIT_MAX);
+/// The same with conditions. A node of 0.3.0 would ignore them, so it must not recognise the call.
+pub(super) static SCAN_WHERE: Call<Scan, Found> =
+    Call::new("records.scan-where", scan).waiting(REPLY_WAIT_MAX);
 
 /// How long one request searches, and how long one reads. A read needs that long only to pass aborted records.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(1);
@@ -35,74 +38,6 @@ pub(super) const REPLY_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Pages that are in memory at a time: of a step, of its partition, and of all partitions.
 const PAGES_HELD: usize = 3;
-
-/// Characters of what is searched for.
-const QUERY_CHARS_MAX: usize = 4_096;
-
-/// What a search looks for.
-#[derive(Clone, Serialize, Deserialize, JsonSchema)]
-pub(super) struct Filter {
-    /// The text to find, anywhere in a field. A key or value with a schema is also searched as JSON.
-    #[schemars(length(min = 1, max = QUERY_CHARS_MAX))]
-    query: String,
-    /// Take `query` as a regular expression, without look-around or backreferences.
-    #[serde(default)]
-    regex: bool,
-    /// Take upper and lower case as the same.
-    #[serde(default)]
-    ignore_case: bool,
-    /// Where to look.
-    #[serde(default)]
-    field: SearchField,
-}
-
-impl Filter {
-    pub(super) fn compile(&self) -> Result<Matcher, Error> {
-        let finder = Finder::new(&self.query, self.regex, self.ignore_case);
-        Ok(Matcher { finder: finder.map_err(Error::invalid)?, field: self.field })
-    }
-}
-
-pub(super) struct Matcher {
-    finder: Finder,
-    field: SearchField,
-}
-
-impl Matcher {
-    fn matches(&mut self, record: &Visited, decoder: &mut Decoder<'_>) -> Result<bool, Error> {
-        if self.matches_bytes(record).map_err(Error::invalid)? {
-            return Ok(true);
-        }
-        for (field, side) in [(SearchField::Key, Side::Key), (SearchField::Value, Side::Value)] {
-            let search = |it: Decoded| self.finder.is_in(it.json.as_bytes());
-            if [SearchField::All, field].contains(&self.field)
-                && let Some(Ok(is_found)) = decoder.decode(record, side, search)?
-                && is_found.map_err(Error::invalid)?
-            {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    fn matches_bytes(&mut self, record: &Visited) -> Result<bool, PatternError> {
-        let mut is_in = |field, bytes: Option<&[u8]>| match bytes {
-            Some(bytes) if [SearchField::All, field].contains(&self.field) => {
-                self.finder.is_in(bytes)
-            }
-            _ => Ok(false),
-        };
-        for header in &record.headers {
-            if is_in(SearchField::Headers, Some(&header.key))?
-                || is_in(SearchField::Headers, header.value.as_deref())?
-            {
-                return Ok(true);
-            }
-        }
-        Ok(is_in(SearchField::Key, record.key.as_deref())?
-            || is_in(SearchField::Value, record.value.as_deref())?)
-    }
-}
 
 /// What is wanted of every partition.
 #[derive(Clone, Serialize, Deserialize)]
@@ -127,8 +62,10 @@ pub(super) fn ask(
     wanted: &Wanted,
 ) -> Vec<Reply<Found>> {
     offsets.retain(|_, it| !it.is_empty());
+    let has_conditions = wanted.filter.as_ref().is_some_and(Filter::has_conditions);
+    let call = if has_conditions { &SCAN_WHERE } else { &SCAN };
     leaders::ask_each(backend, topic, offsets, |node, offsets| {
-        SCAN.on(
+        call.on(
             backend,
             node,
             &Scan { topic: TopicRef::of(topic), offsets, wanted: wanted.clone() },
