@@ -1,4 +1,5 @@
-//! The console in headless Chromium, on three nodes with logins and ACLs. The steps are in `console/tour.js`.
+//! The console in headless Chromium, on three nodes with logins and ACLs. The steps are in `console/tour.js` and
+//! `console/sign-on.js`.
 
 use serde_json::json;
 use tempfile::TempDir;
@@ -67,4 +68,43 @@ fn an_operator_uses_every_page() {
     tour.await_word("kill node 3");
     nodes[2].stop(Stop::Kill);
     tour.finish();
+}
+
+#[test]
+#[ignore = "ci: browser"]
+fn users_log_in_at_an_identity_provider() {
+    let files = TempDir::new().expect("there is room");
+    let login = files.path().join("root");
+    std::fs::write(&login, "root:secret\n").expect("there is room");
+    let mut browser = Driver::spawn(&mut console::command("sign-on.js"));
+    let issuer = browser.await_word("issuer");
+    let node = Server::builder().login("root", "secret").flags([
+        &format!("--access-admin-file={}", login.display()),
+        "--admin-authenticate=true",
+        "--access-enforce-acls=true",
+        &format!("--access-token-issuer={issuer}"),
+        &format!("--access-token-keys-url={issuer}/jwks"),
+        "--access-token-audience=thetis",
+        "--access-console-client-id=console",
+    ]);
+    let nodes = node.cluster(3);
+    let api = nodes[1].api();
+    eventually("the cluster has settled", || has_settled(&api));
+    for name in ["orders", "payments"] {
+        api.ok("POST", "/topics", Some(&json!({ "name": name, "partitions": 1 })));
+    }
+    let records = [50, 150].map(|total| json!({ "value": json!({ "total": total }).to_string() }));
+    eventually("the records are stored", || {
+        let (status, body) =
+            api.send("POST", "/topics/orders/records", Some(&json!({ "records": records })));
+        assert_ne!(body["outcome"], "unknown");
+        status == 200
+    });
+    let acl = json!({
+        "resource": "topic", "pattern": "literal", "name": "orders", "principal": "User:alice", "host": "*",
+        "operation": "read", "permission": "allow",
+    });
+    api.ok("POST", "/acls", Some(&json!({ "acls": [acl] })));
+    browser.send(&Vec::from_iter(nodes.iter().map(Server::admin)).join(" "));
+    browser.finish();
 }

@@ -5,13 +5,19 @@ use std::process::Command;
 use crate::driver::Driver;
 use crate::{repository, tool};
 
-/// Starts a script of `tests/console` on the console at `admin_address`, which is `host:port`.
+/// The command that runs a script of `tests/console`.
 #[must_use]
-pub fn script(name: &str, admin_address: &str, arguments: &[&str]) -> Driver {
+pub fn command(name: &str) -> Command {
     let mut command = Command::new("node");
     command.env("NODE_PATH", tool("console/node_modules", "THETIS_E2E_BROWSER_MODULES"));
     command.arg(repository().join("tests/console").join(name));
-    Driver::spawn(command.arg(format!("http://{admin_address}/")).args(arguments))
+    command
+}
+
+/// Starts a script of `tests/console` on the console at `admin_address`, which is `host:port`.
+#[must_use]
+pub fn script(name: &str, admin_address: &str, arguments: &[&str]) -> Driver {
+    Driver::spawn(command(name).arg(format!("http://{admin_address}/")).args(arguments))
 }
 
 /// Opens a page such as `#/clients`, logs in with a user and a password if they are given, and waits until the page shows

@@ -1,5 +1,6 @@
 //! Opens the users and ACLs as the settings say. All services share them.
 
+pub(crate) mod console;
 mod provider;
 
 use std::sync::{Arc, OnceLock, Weak};
@@ -63,8 +64,9 @@ pub(crate) fn open(
 }
 
 /// Reads the files that [`open`] would. Blocks.
-pub(crate) fn check(settings: &Settings, reloads: &Reloads) -> [Result<(), Error>; 2] {
-    [admin(settings, reloads, Arc::default()).map(drop), provider::check(settings, reloads)]
+pub(crate) fn check(settings: &Settings, reloads: &Reloads) -> [Result<(), Error>; 3] {
+    let admin = admin(settings, reloads, Arc::default()).map(drop);
+    [admin, provider::check(settings, reloads), console::provider(settings).map(drop)]
 }
 
 /// The user of `access.admin_file`. Later versions of the file go to `access`, which is weak because it keeps the

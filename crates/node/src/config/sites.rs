@@ -62,7 +62,7 @@ fn is_name(text: &str) -> bool {
 }
 
 /// Browsers leave out the scheme's own port.
-fn origin(word: &str) -> Option<String> {
+pub(crate) fn origin(word: &str) -> Option<String> {
     let (scheme, rest) = word.trim_end_matches('/').split_once("://")?;
     let own_port = match scheme {
         "http" => 80,

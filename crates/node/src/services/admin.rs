@@ -53,6 +53,7 @@ impl Admin {
         reloads: &Reloads,
         tasks: &mut Tasks,
     ) -> Result<Option<Admin>, Error> {
+        let provider = crate::access::console::provider(settings)?;
         let (socket, bound, host) = match &settings.admin_listen {
             Listen::At(listen) => {
                 let (socket, bound) = bind(listen, "admin").await?;
@@ -73,7 +74,7 @@ impl Admin {
             );
         }
         let authenticates = settings.admin_authenticate;
-        let options = Options { authenticates, tls, sites: sites(settings), clients };
+        let options = Options { authenticates, tls, sites: sites(settings), provider, clients };
         let served = thetis_admin::serve(phase, options, socket, tasks.stop());
         tasks.spawn("the admin listener", served);
         Ok(Some(Admin { bound, host, has_tls }))
@@ -182,7 +183,7 @@ pub(super) async fn bind_default(
 }
 
 /// The API reads records and changes users, so it must be no way around the login of another listener.
-pub(super) fn authenticates_anywhere(settings: &Settings) -> bool {
+pub(crate) fn authenticates_anywhere(settings: &Settings) -> bool {
     let proofs = [
         &settings.kafka_tls_client_ca_file,
         &settings.text_token_file,

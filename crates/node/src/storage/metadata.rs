@@ -101,8 +101,7 @@ impl Metadata {
         match self {
             Metadata::BuiltIn(member) => member.faults(),
             Metadata::External(membership) => {
-                let fault =
-                    |error| Fault::transient(format!("the metadata store {error}"));
+                let fault = |error| Fault::transient(format!("the metadata store {error}"));
                 membership.store.fault().map(fault).into_iter().collect()
             }
         }

@@ -1,6 +1,9 @@
 // The client of /api/v1: URLs, the login token, errors and server-sent events. Its types come from the OpenAPI file.
 
+import { Refusal, renew } from "./provider.js";
+
 /** @import { components, paths } from "openapi" */
+/** @import { Renewal, Tokens } from "./provider.js" */
 /** @typedef {components["schemas"]} Schemas */
 /** @typedef {"get" | "post" | "put" | "patch" | "delete"} Method */
 /** @typedef {keyof paths extends `/api/v1${infer Rest}` ? Rest : never} Path */
@@ -17,8 +20,10 @@
 
 /** With the path, because a proxy may serve several clusters under one origin. */
 const TOKEN_KEY = `thetis.token:${location.pathname}`;
+const RENEWAL_KEY = `thetis.renewal:${location.pathname}`;
 /** A node that hangs must not leave old figures on the page as if they were current. */
 const GET_TIMEOUT_MS = 30_000;
+const SESSION_ENDED = "Your session has ended. Log in again.";
 
 /** A request that failed. */
 export class ApiError extends Error {
@@ -63,8 +68,49 @@ function noResponse() {
   throw new ApiError("The node does not respond.", 0, "unknown");
 }
 
+/** @param {Tokens} tokens */
+export function keep({ token, renewal }) {
+  sessionStorage.setItem(TOKEN_KEY, token);
+  sessionStorage.setItem(RENEWAL_KEY, JSON.stringify(renewal ?? null));
+}
+
+/** @returns {Renewal | null} how the identity provider's token is renewed */
+export function keptRenewal() {
+  return JSON.parse(sessionStorage.getItem(RENEWAL_KEY) ?? "null");
+}
+
+/** @type {Promise<unknown> | undefined} One at a time, because a provider may accept each refresh token only once. */
+let renewing;
+
+/** @param {Renewal} renewal @returns {Promise<unknown>} the error, if the provider is unavailable */
+async function tryToRenew(renewal) {
+  // The user may have logged out meanwhile.
+  const isCurrent = () => keptRenewal()?.token === renewal.token;
+  try {
+    const tokens = await renew(renewal);
+    if (isCurrent()) keep(tokens);
+  } catch (error) {
+    if (!(error instanceof Refusal)) return error;
+    if (isCurrent()) logOut(SESSION_ENDED);
+  } finally {
+    renewing = undefined;
+  }
+}
+
+/** Renews the provider's token when that is due. Only a request whose token has expired waits for it. */
+async function renewIfDue() {
+  const renewal = keptRenewal();
+  if (!renewal || Date.now() < renewal.dueMs) return;
+  renewing ??= tryToRenew(renewal);
+  if (Date.now() < renewal.expiresMs) return;
+  const error = await renewing;
+  if (error instanceof Error) throw new ApiError(error.message, 0, "not_done");
+  if (!keptRenewal()) throw new ApiError(SESSION_ENDED, 401, "not_done");
+}
+
 /** @param {string} target @param {RequestInit} options */
 async function request(target, options) {
+  await renewIfDue();
   const headers = new Headers(options.headers);
   const isLogin = headers.has("authorization");
   const token = sessionStorage.getItem(TOKEN_KEY);
@@ -72,7 +118,7 @@ async function request(target, options) {
   const response = await fetch(target, { ...options, headers, cache: "no-store" }).catch(noResponse);
   if (response.ok) return response;
   if (response.status === 401 && !isLogin && token === sessionStorage.getItem(TOKEN_KEY)) {
-    logOut(token ? "Your session has ended. Log in again." : "");
+    logOut(token ? SESSION_ENDED : "");
   }
   // A proxy in between does not respond in our format.
   const body = await response.json().catch(() => ({}));
@@ -158,7 +204,20 @@ export async function logIn(user, password) {
   const headers = { authorization: `Basic ${btoa(String.fromCharCode(...bytes))}` };
   /** @type {Result<Operation<"post", "/session">>} */
   const session = await requestJson(url("/session", {}), { method: "POST", headers });
-  sessionStorage.setItem(TOKEN_KEY, session.token);
+  keep(session);
+}
+
+/**
+ * Logs in with tokens of the identity provider, if the node accepts them.
+ * @param {Tokens} tokens
+ */
+export async function logInWith(tokens) {
+  await request(url("/session", {}), { headers: { authorization: `Bearer ${tokens.token}` } }).catch((error) => {
+    if (error.status !== 401) return;
+    const remedy = "It must be a JWT for the node's access.token_audience. The node's log has the exact reason.";
+    throw new ApiError(`The node does not accept the provider's access token. ${remedy}`, 401, "not_done");
+  });
+  keep(tokens);
 }
 
 /**
@@ -167,5 +226,6 @@ export async function logIn(user, password) {
  */
 export function logOut(reason) {
   sessionStorage.removeItem(TOKEN_KEY);
+  sessionStorage.removeItem(RENEWAL_KEY);
   dispatchEvent(new CustomEvent("logout", { detail: reason }));
 }

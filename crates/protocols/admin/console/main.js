@@ -1,7 +1,8 @@
-// The entry point: the login, the frame with the navigation, the theme, and which page a URL shows.
+// The entry point: the frame with the navigation, the theme, and which page a URL shows.
 
-import { ApiError, get, logIn, logOut, send } from "./api.js";
+import { ApiError, get, logInWith, logOut } from "./api.js";
 import { capital } from "./format.js";
+import { endSession, loginForm } from "./login.js";
 import { accessPage } from "./pages/access.js";
 import { clientsPage } from "./pages/clients.js";
 import { clusterPage } from "./pages/cluster.js";
@@ -16,9 +17,9 @@ import { tablesPage } from "./pages/tables.js";
 import { topicPage } from "./pages/topic.js";
 import { topicsPage } from "./pages/topics.js";
 import { transactionsPage } from "./pages/transactions.js";
+import { finishLogin } from "./provider.js";
 import { href, leavePage, segments } from "./route.js";
 import { fill, h, patch } from "./ui/dom.js";
-import { field, valuesOf } from "./ui/form.js";
 import { refreshSwitch } from "./ui/live.js";
 import { button, heading, icon, link, messageOf, note, notice, row } from "./ui/parts.js";
 
@@ -78,16 +79,6 @@ function focus(selector) {
   if (element instanceof HTMLElement) element.focus();
 }
 
-async function endSession() {
-  leavePage();
-  try {
-    await send("delete", "/session", {});
-    logOut("");
-  } catch (error) {
-    logOut(`This browser is logged out, but the node did not confirm it. ${messageOf(error)}`);
-  }
-}
-
 /** @param {import("./api.js").Got<"/session">} session */
 function showFrame({ user, version, node }) {
   const skip = h("button", { className: "skip", onclick: () => focus("h1") }, "Skip to content");
@@ -112,21 +103,7 @@ function showAlone(title, content) {
 
 /** @param {string} reason */
 function showLogin(reason) {
-  const result = h("div", { className: "optional", role: "alert" }, reason !== "" && notice("warn", reason));
-  const form = h(
-    "form",
-    "stack",
-    field("User", "user", { required: true, autocomplete: "username", autocapitalize: "none" }),
-    field("Password", "password", { required: true, type: "password", autocomplete: "current-password" }),
-    result,
-    h("button", "primary", "Log in"),
-  );
-  form.onsubmit = (event) => {
-    event.preventDefault();
-    const { user, password } = valuesOf(form);
-    logIn(user, password).then(start, (error) => fill(result, notice("bad", messageOf(error))));
-  };
-  showAlone("Log in", form);
+  showAlone("Log in", loginForm(reason, start));
   focus("input");
 }
 
@@ -156,4 +133,6 @@ addEventListener("keydown", (event) => {
 });
 
 document.documentElement.dataset.theme = localStorage.getItem(THEME_KEY) ?? "system";
-start();
+finishLogin()
+  .then((tokens) => tokens && logInWith(tokens))
+  .then(start, (error) => logOut(messageOf(error)));

@@ -19,13 +19,14 @@ use crate::api::{Code, Error, PREFIX, ROUTES, session};
 use crate::iceberg;
 use crate::phase::{Current, Unready};
 use crate::routes::{error_response, no_such_page};
-use crate::{Backend, Phase, console};
+use crate::{Backend, ConsoleProvider, Phase, console};
 
 /// Checks passwords against the node's users.
 pub(crate) struct Passwords {
     pub(crate) phase: Phase,
     /// Whether a client has to be a user.
     pub(crate) are_required: bool,
+    pub(crate) provider: Option<ConsoleProvider>,
 }
 
 /// A request that gets a response, with the phase in which that was decided.
@@ -49,7 +50,7 @@ impl Authenticator for Passwords {
 
     fn authenticate(&self, path: &str, credentials: &Credentials) -> Option<Admitted> {
         let openapi = || (path == openapi::PATH).then(|| openapi::response(&ROUTES));
-        if let Some(file) = console::file(path).or_else(openapi) {
+        if let Some(file) = console::file(path, self.provider.as_ref()).or_else(openapi) {
             return Some(Admitted::File(file));
         }
         #[cfg(feature = "tables")]

@@ -36,6 +36,7 @@ use tower_service::Service as _;
 use authenticator::{Admitted, Passwords, authorize};
 
 pub use backend::{Backend, ClusterMember, Node};
+pub use console::ConsoleProvider;
 #[cfg(feature = "tables")]
 pub use iceberg::OpenWarehouse;
 pub use operations::cluster::{
@@ -76,6 +77,8 @@ pub struct Options {
     pub tls: Option<Tls>,
     /// Its names, and the web pages that may use it.
     pub sites: http::Sites,
+    /// Where users of the console can log in without a password.
+    pub provider: Option<ConsoleProvider>,
     /// Counts the connections.
     pub clients: Clients,
 }
@@ -92,8 +95,8 @@ pub fn serve(
     listener: TcpListener,
     stop: watch::Receiver<bool>,
 ) -> Serving {
-    let Options { authenticates, tls, sites, clients } = options;
-    let authenticator = Passwords { phase: phase.clone(), are_required: authenticates };
+    let Options { authenticates, tls, sites, provider, clients } = options;
+    let authenticator = Passwords { phase: phase.clone(), are_required: authenticates, provider };
     let options = http::Options {
         protocol: "admin",
         connections_max: CONNECTIONS_MAX,

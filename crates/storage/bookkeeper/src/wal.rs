@@ -154,7 +154,9 @@ impl Wal for LedgerWal {
 
     fn fault(&self) -> Option<Fault> {
         if let Some(why) = self.owned.failure.get() {
-            return Some(Fault::stopped(format!("the journal in BookKeeper stopped: {why}; restart")));
+            return Some(Fault::stopped(format!(
+                "the journal in BookKeeper stopped: {why}; restart"
+            )));
         }
         let fault = self.journal.fault();
         if let Some(why) = self.owned.client.full()

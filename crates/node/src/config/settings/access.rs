@@ -55,6 +55,22 @@ macro_rules! rows {
             key: "access.token_user_claim", flag: "access-token-user-claim", default: "sub",
         }
 
+        /// The console's client id at that provider. With it, the console offers a login through OpenID Connect.
+        access_console_client_id: String {
+            key: "access.console_client_id", flag: "access-console-client-id", default: "",
+        }
+
+        /// The scopes that the console asks the provider for, separated by spaces. Empty: openid profile email.
+        access_console_scopes: String {
+            key: "access.console_scopes", flag: "access-console-scopes", default: "",
+        }
+
+        /// Further origins of the provider that the console may call, if its token endpoint is not on the host of
+        /// access.token_issuer.
+        access_console_origins: Origins {
+            key: "access.console_origins", flag: "access-console-origins", default: "",
+        }
+
         /// File with the line NAME:PASSWORD of a user who may do everything, such as add the others. In a
         /// cluster all nodes need it.
         access_admin_file: OptionalFile {

@@ -80,8 +80,36 @@ pub(crate) fn user_of(backend: &Backend, token: &str) -> Result<Option<String>, 
 }
 
 /// The token of a request that has a session.
-pub(crate) fn token_of(request: &Request) -> Option<&str> {
+fn token_of(request: &Request) -> Option<&str> {
     bearer(request).filter(|token| node_of(token).is_some())
+}
+
+/// The bearer token of a response that lasts, and that must end when the token does.
+pub(crate) struct HeldToken {
+    token: String,
+    /// Until when it needs no check, in milliseconds since 1970.
+    valid_until_ms: i64,
+}
+
+impl HeldToken {
+    pub(crate) fn of(request: &Request) -> Option<HeldToken> {
+        bearer(request).map(|token| HeldToken { token: token.to_owned(), valid_until_ms: 0 })
+    }
+
+    /// Blocks.
+    pub(crate) fn check(&mut self, backend: &Backend) -> Result<(), Error> {
+        let ended = |why| Error::new(Code::Unauthenticated, format!("{why}; log in again"));
+        match backend.access.issuer().filter(|_| node_of(&self.token).is_none()) {
+            Some(_) if backend.now_ms() < self.valid_until_ms => {}
+            Some(issuer) => {
+                let (_, expires) = issuer.check(&self.token).map_err(|it| ended(it.to_string()))?;
+                self.valid_until_ms = expires.saturating_mul(1000);
+            }
+            None if user_of(backend, &self.token)?.is_some() => {}
+            None => return Err(ended("the session has ended".to_owned())),
+        }
+        Ok(())
+    }
 }
 
 fn bearer(request: &Request) -> Option<&str> {

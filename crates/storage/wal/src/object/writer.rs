@@ -377,7 +377,12 @@ impl Shared {
     }
 
     /// Like `pause`. `is_transient` says whether the error can end without an operator.
-    fn pause_until(&self, tries: &mut u32, error: &dyn std::fmt::Display, is_transient: bool) -> bool {
+    fn pause_until(
+        &self,
+        tries: &mut u32,
+        error: &dyn std::fmt::Display,
+        is_transient: bool,
+    ) -> bool {
         let options = &self.options;
         let factor = 1_u32 << (*tries).min(16);
         let delay = options.retry_after.saturating_mul(factor).min(options.retry_after_max);

@@ -139,7 +139,11 @@ def view(node: Node, costly: Costly) -> None:
 def case_conditions(node: Node) -> None:
     """The most conditions on the largest values without a schema, and each limit of `where` exceeded."""
     client(node).create_topic("t")
-    for value in (b'{"a":[' + b"0," * 30 * MIB + b"0]}", b'{"a":' + b"[" * 60 * MIB, b'{"a":"' + b"\\n" * 30 * MIB + b'"}'):
+    for value in (
+        b'{"a":[' + b"0," * 30 * MIB + b"0]}",
+        b'{"a":' + b"[" * 60 * MIB,
+        b'{"a":"' + b"\\n" * 30 * MIB + b'"}',
+    ):
         expect(client(node).produce("t", batch([value])), 0, "the error of a batch")
 
     def search(conditions: str, offset: int = 0) -> int:

@@ -4,8 +4,8 @@
 use std::cmp::Ordering;
 use std::fmt;
 
-use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::Deserialize as _;
+use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -70,7 +70,9 @@ impl Test {
     pub(super) fn new(operator: Operator, literal: Literal) -> Result<Test, String> {
         let is_equality = matches!(operator, Operator::Equal | Operator::NotEqual);
         if matches!(literal, Literal::Null) && !is_equality {
-            return Err("only = and != work with null; put the word in quotes to mean a text".into());
+            return Err(
+                "only = and != work with null; put the word in quotes to mean a text".into()
+            );
         }
         Ok(Test { operator, literal })
     }
@@ -106,7 +108,9 @@ impl Test {
                 return value.contains(text.as_str());
             }
             // Also a number in a string: decimals and Protobuf's 64-bit integers are shown so.
-            (_, Literal::Number(number, _)) => Number::parse(value).and_then(|it| it.compare(*number)),
+            (_, Literal::Number(number, _)) => {
+                Number::parse(value).and_then(|it| it.compare(*number))
+            }
             (_, Literal::Text(text)) => Some(value.cmp(text)),
         };
         order.is_some_and(match self.operator {

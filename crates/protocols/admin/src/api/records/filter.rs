@@ -76,7 +76,11 @@ impl Matcher {
     }
 }
 
-fn meets(record: &Record, conditions: &Conditions, decoder: &mut Decoder<'_>) -> Result<bool, Error> {
+fn meets(
+    record: &Record,
+    conditions: &Conditions,
+    decoder: &mut Decoder<'_>,
+) -> Result<bool, Error> {
     let mut met = Vec::new();
     let mut check = |part, holds: &dyn Fn(&Condition) -> bool| {
         met.extend(conditions.on(part).filter(|(_, it)| holds(it)).map(|(position, _)| position));

@@ -1,5 +1,5 @@
 //! Responses that are sent piece by piece. A piece is made only when the client has taken the one before and its quota allows
-//! it. The response ends with an error when the node stops, its session ends, or the user loses the right to read.
+//! it. The response ends with an error when the node stops, its session or token ends, or the user loses the right to read.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,8 @@ use thetis_access::{Caller, Limit, Resource};
 use tokio::sync::SemaphorePermit;
 
 use super::budget;
-use crate::api::{Code, Error, Request, session};
+use crate::api::session::HeldToken;
+use crate::api::{Error, Request};
 use crate::{Backend, Phase};
 
 /// How soon a source that had nothing is asked again.
@@ -35,8 +36,7 @@ struct Sending<S> {
     phase: Phase,
     caller: Arc<Caller>,
     row: &'static Row,
-    /// The token of its session, if it has one.
-    token: Option<String>,
+    token: Option<HeldToken>,
     topic: String,
     _slot: SemaphorePermit<'static>,
 }
@@ -48,7 +48,7 @@ pub(super) fn pieces<S: Source>(
     source: S,
 ) -> impl Stream<Item = Result<Bytes, Error>> + Send + use<S> {
     let (phase, caller) = (request.phase.clone(), request.caller.clone());
-    let token = session::token_of(request).map(str::to_owned);
+    let token = HeldToken::of(request);
     let sending = Sending { source, phase, caller, row: request.row, token, topic, _slot: slot };
     stream::try_unfold(sending, |sending| async move {
         let phase = sending.phase.clone();
@@ -79,10 +79,8 @@ impl<S: Source> Sending<S> {
         let next = if count(0).is_zero() { self.source.next(&backend)? } else { Next::Wait };
         // After the read, so that nothing is sent that was written after the right was revoked.
         self.caller.attempt(self.row).check(Resource::Topic, &self.topic)?;
-        if let Some(token) = &self.token
-            && session::user_of(&backend, token)?.is_none()
-        {
-            return Err(Error::new(Code::Unauthenticated, "the session has ended; log in again"));
+        if let Some(token) = &mut self.token {
+            token.check(&backend)?;
         }
         if let Next::Send(bytes) = &next {
             count(bytes.len());

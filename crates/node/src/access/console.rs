@@ -1,0 +1,96 @@
+//! Checks the settings with which the console logs in at the identity provider.
+
+use reqwest::Url;
+use thetis_admin::ConsoleProvider;
+use thetis_net::http::ANY_SITE;
+
+use crate::Error;
+use crate::config::settings::Settings;
+use crate::config::sites::origin;
+use crate::services::admin::authenticates_anywhere;
+
+const SCOPES_DEFAULT: &str = "openid profile email";
+
+/// `None` if the console offers only passwords.
+pub(crate) fn provider(settings: &Settings) -> Result<Option<ConsoleProvider>, Error> {
+    let (client_id, scopes) = (&settings.access_console_client_id, &settings.access_console_scopes);
+    let origins = &settings.access_console_origins.0;
+    if client_id.is_empty() {
+        if scopes.is_empty() && origins.is_empty() {
+            return Ok(None);
+        }
+        let message =
+            "access.console_scopes and access.console_origins need access.console_client_id";
+        return Err(Error::settings(message).hint("set it to the console's id at the provider"));
+    }
+    if settings.access_token_keys_file.0.is_none() && settings.access_token_keys_url.is_empty() {
+        let message = "access.console_client_id is set without an identity provider";
+        return Err(Error::settings(message)
+            .hint("set access.token_keys_url, access.token_issuer and access.token_audience"));
+    }
+    if !authenticates_anywhere(settings) {
+        let message = "access.console_client_id is set, but the console needs no login";
+        return Err(Error::settings(message).hint("set admin.authenticate"));
+    }
+    if origins.contains(ANY_SITE) {
+        let message = "access.console_origins is *";
+        return Err(Error::settings(message).hint("name the origin of the token endpoint"));
+    }
+    let issuer = settings.access_token_issuer.clone();
+    let url = Url::parse(&issuer).ok();
+    let Some(own) = url.and_then(|it| origin(&it.origin().ascii_serialization())) else {
+        let message = format!("access.token_issuer is {issuer:?}, but the console needs a URL");
+        return Err(Error::settings(message)
+            .hint("use the issuer from the provider's OpenID configuration"));
+    };
+    let scopes = if scopes.is_empty() { SCOPES_DEFAULT } else { scopes };
+    Ok(Some(ConsoleProvider {
+        issuer,
+        client_id: client_id.clone(),
+        scopes: Vec::from_iter(scopes.split([' ', ',']).filter(|it| !it.is_empty())).join(" "),
+        audience: settings.access_token_audience.clone(),
+        origins: [own].into_iter().chain(origins.iter().cloned()).collect(),
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const COMPLETE: [(&str, &str); 7] = [
+        ("access.console_client_id", "console"),
+        ("access.console_scopes", "openid, groups"),
+        ("access.console_origins", "https://tokens.example"),
+        ("access.token_keys_url", "https://login.example/keys"),
+        ("access.token_issuer", "https://login.example:443/realms/shop"),
+        ("access.token_audience", "thetis"),
+        ("admin.authenticate", "true"),
+    ];
+
+    fn with(changed: &str, text: &str) -> Result<Option<ConsoleProvider>, Error> {
+        let values = COMPLETE.map(|(key, it)| (key, if key == changed { text } else { it }.into()));
+        provider(&Settings::with(&values).unwrap())
+    }
+
+    #[test]
+    fn the_console_may_reach_the_issuer_and_the_named_origins() {
+        let provider = with("", "").unwrap().unwrap();
+        assert_eq!(provider.origins, ["https://login.example", "https://tokens.example"]);
+        assert_eq!(provider.scopes, "openid groups");
+    }
+
+    #[test]
+    fn a_login_that_could_not_work_is_refused() {
+        for (key, text, words) in [
+            ("access.console_client_id", "", "need access.console_client_id"),
+            ("access.token_keys_url", "", "without an identity provider"),
+            ("admin.authenticate", "false", "needs no login"),
+            ("access.console_origins", "*", "is *"),
+            ("access.token_issuer", "shop", "needs a URL"),
+            ("access.token_issuer", "https://a;script-src/", "needs a URL"),
+        ] {
+            let error = with(key, text).unwrap_err().to_string();
+            assert!(error.contains(words), "{key}: {error}");
+        }
+    }
+}

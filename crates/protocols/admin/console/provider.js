@@ -1,0 +1,132 @@
+// Gets tokens from the identity provider, by OpenID Connect's authorization code flow with PKCE. The node takes no part in
+// it, and only verifies the access token. api.js keeps the tokens.
+
+/** @typedef {{ issuer: string, client_id: string, scopes: string, audience: string, origins: string[] }} Provider */
+/** @typedef {{ client_id: string, token_endpoint: string, revocation_endpoint?: string }} Client */
+/** @typedef {{ client: Client, token: string, dueMs: number, expiresMs: number }} Renewal */
+/** @typedef {{ token: string, renewal?: Renewal }} Tokens */
+/** @typedef {{ client: Client, state: string, verifier: string, page: string }} Attempt */
+
+const ATTEMPT_KEY = `thetis.attempt:${location.pathname}`;
+const REDIRECT_URI = location.origin + location.pathname;
+const TIMEOUT_MS = 10_000;
+/** The part of its lifetime after which a token is renewed. */
+const RENEW_AFTER = 0.75;
+/** For a provider that does not say how long a token lives. */
+const LIFETIME_DEFAULT_S = 60;
+
+/** The provider has refused a request, so repeating it would not help. */
+export class Refusal extends Error {}
+
+/** @param {string} code @param {string | null} [description] */
+function refusal(code, description) {
+  return new Refusal(`The identity provider refused the login: ${description ?? code}`);
+}
+
+/** @param {Uint8Array} bytes */
+function base64url(bytes) {
+  const base64 = btoa(String.fromCharCode(...bytes));
+  return base64.replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
+}
+
+function randomText() {
+  return base64url(crypto.getRandomValues(new Uint8Array(32)));
+}
+
+/** @param {string} url @param {Record<string, string>} [form] */
+async function call(url, form) {
+  const post = form && { method: "POST", body: new URLSearchParams(form) };
+  const response = await fetch(url, { ...post, signal: AbortSignal.timeout(TIMEOUT_MS) }).catch(() => {
+    throw new Error(`The identity provider at ${url} does not respond, or does not allow ${location.origin} (CORS).`);
+  });
+  const body = await response.json().catch(() => ({}));
+  if (response.ok) return body;
+  if (body.error && [400, 401, 403].includes(response.status)) throw refusal(body.error, body.error_description);
+  throw new Error(`The identity provider at ${url} responds with the status ${response.status}.`);
+}
+
+/** @param {Client} client @param {Record<string, string>} grant @returns {Promise<Tokens>} */
+async function requestTokens(client, grant) {
+  const askedMs = Date.now();
+  const response = await call(client.token_endpoint, { client_id: client.client_id, ...grant });
+  if (!response.access_token) throw new Refusal("The identity provider sent no access token.");
+  const lifetimeMs = 1000 * (response.expires_in ?? LIFETIME_DEFAULT_S);
+  const token = response.refresh_token ?? grant.refresh_token;
+  const renewal = { client, token, dueMs: askedMs + RENEW_AFTER * lifetimeMs, expiresMs: askedMs + lifetimeMs };
+  return { token: response.access_token, renewal: token && renewal };
+}
+
+/**
+ * The provider in the node's settings, if there is one.
+ * @returns {Promise<Provider | null>}
+ */
+export async function configuredProvider() {
+  const response = await fetch("console/provider.json").catch(() => null);
+  return response?.ok ? response.json() : null;
+}
+
+/**
+ * Sends the browser to the provider's login page.
+ * @param {Provider} provider
+ */
+export async function beginLogin({ issuer, client_id, scopes, audience, origins }) {
+  if (!isSecureContext) throw new Error("Single sign-on needs HTTPS, or an address on this machine.");
+  const found = await call(`${issuer.replace(/\/$/, "")}/.well-known/openid-configuration`);
+  if (found.issuer !== issuer) {
+    throw new Error(`The provider's issuer is ${found.issuer}, but the setting access.token_issuer is ${issuer}.`);
+  }
+  const tokenOrigin = new URL(found.token_endpoint).origin;
+  if (!origins.includes(tokenOrigin)) {
+    throw new Error(`The provider issues tokens at ${tokenOrigin}. Add that to the setting access.console_origins.`);
+  }
+  const mayRevoke = origins.includes(URL.parse(found.revocation_endpoint)?.origin ?? "");
+  const revocation_endpoint = mayRevoke ? found.revocation_endpoint : undefined;
+  const client = { client_id, token_endpoint: found.token_endpoint, revocation_endpoint };
+  /** @type {Attempt} */
+  const attempt = { client, state: randomText(), verifier: randomText(), page: location.hash };
+  const digest = await crypto.subtle.digest("SHA-256", new TextEncoder().encode(attempt.verifier));
+  const parameters = {
+    response_type: "code",
+    client_id,
+    redirect_uri: REDIRECT_URI,
+    scope: scopes,
+    // Some providers issue a JWT only if they are asked for an audience. The others ignore it.
+    audience,
+    state: attempt.state,
+    code_challenge: base64url(new Uint8Array(digest)),
+    code_challenge_method: "S256",
+  };
+  const target = new URL(found.authorization_endpoint);
+  for (const [name, value] of Object.entries(parameters)) target.searchParams.set(name, value);
+  sessionStorage.setItem(ATTEMPT_KEY, JSON.stringify(attempt));
+  location.assign(target);
+}
+
+/** The tokens, if the provider has just sent the browser back. Restores the page at which the login began. */
+export async function finishLogin() {
+  const response = new URLSearchParams(location.search);
+  if (!response.has("state")) return undefined;
+  /** @type {Attempt | null} */
+  const attempt = JSON.parse(sessionStorage.getItem(ATTEMPT_KEY) ?? "null");
+  sessionStorage.removeItem(ATTEMPT_KEY);
+  history.replaceState(null, "", location.pathname + (attempt?.page ?? ""));
+  // Otherwise a link could log this browser in as somebody else.
+  if (attempt?.state !== response.get("state")) throw new Error("This login did not begin in this tab. Log in again.");
+  const code = response.get("code");
+  if (!code) throw refusal(response.get("error") ?? "it sent no code", response.get("error_description"));
+  const grant = { grant_type: "authorization_code", code, redirect_uri: REDIRECT_URI, code_verifier: attempt.verifier };
+  return requestTokens(attempt.client, grant);
+}
+
+/** @param {Renewal} renewal */
+export function renew({ client, token }) {
+  return requestTokens(client, { grant_type: "refresh_token", refresh_token: token });
+}
+
+/**
+ * Makes the refresh token invalid, if the provider offers that.
+ * @param {Renewal} renewal
+ */
+export async function revoke({ client: { client_id, revocation_endpoint }, token }) {
+  if (revocation_endpoint) await call(revocation_endpoint, { client_id, token, token_type_hint: "refresh_token" });
+}
