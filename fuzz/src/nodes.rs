@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use thetis_journal::Disk;
 use thetis_journal::sim::SimDisk;
-use thetis_replication::{Copies, Network, Socket};
+use thetis_replication::{Network, ReplicaService, Socket};
 use thetis_types::ShardId;
 
 use crate::input::Input;
@@ -43,7 +43,7 @@ fn at_once(future: impl Future<Output = ()>) {
 fn replica(mut input: Input<'_>) {
     let disk = SimDisk::new(1);
     disk.set_capacity(DISK_BYTES);
-    let copies = copies(&disk);
+    let service = service(&disk);
     while !input.is_empty() {
         let mut sent = Vec::new();
         while let length @ 1.. = input.byte() {
@@ -55,20 +55,20 @@ fn replica(mut input: Input<'_>) {
             }
             sent.extend(parts.concat());
         }
-        let _ = copies.answer(&Leader(Mutex::new(io::Cursor::new(sent))));
+        let _ = service.answer(&Leader(Mutex::new(io::Cursor::new(sent))));
     }
-    drop(copies);
+    drop(service);
     // It may refuse what it was left with, but it responds.
-    let _ = self::copies(&disk.crash()).fence(SHARD, u64::MAX);
+    let _ = self::service(&disk.crash()).fence(SHARD, u64::MAX);
 }
 
-fn copies(disk: &SimDisk) -> Arc<Copies> {
+fn service(disk: &SimDisk) -> Arc<ReplicaService> {
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
     let directory = move |shard| match shard {
         SHARD => Ok(disk.clone()),
         _ => Err(io::ErrorKind::NotFound.into()),
     };
-    Copies::new(directory, Arc::new(Nowhere))
+    ReplicaService::new(directory, Arc::new(Nowhere))
 }
 
 /// Sends its bytes and hangs up.
@@ -115,7 +115,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
 
 /// Attaches, stages a journal file, switches to it, changes it in every way, and reads it over another connection.
 fn leader() -> Vec<u8> {
-    let (replica, _) = copies(&SimDisk::new(1)).fence(SHARD, 0).expect("an empty disk");
+    let (replica, _) = service(&SimDisk::new(1)).fence(SHARD, 0).expect("an empty disk");
     let id = postcard::to_allocvec(&replica).expect("a number");
     let name = postcard::to_allocvec(&thetis_journal::SealedFile::name_of(1)).expect("a text");
     let requests = [

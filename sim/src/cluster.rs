@@ -1,4 +1,4 @@
-//! Several nodes over one scheduler: the real cluster, mirror, catalog, store and journal, on simulated disks and a
+//! Several nodes over one scheduler: the real cluster, replication, catalog, store and journal, on simulated disks and a
 //! simulated network. Metadata is one store in memory that each node reaches in its own unreliable way; Raft is not here.
 //!
 //! | module | contains |

@@ -15,7 +15,7 @@ use crate::chance::{Tally, below, one_of};
 use crate::disk::Line;
 
 pub(super) const TOPIC: &str = "orders";
-/// Bytes of a record that travels to the copies in several changes, since most of it is zeros.
+/// Bytes of a record that travels to the replicas in several changes, since most of it is zeros.
 pub(super) const LARGE: usize = 140_000;
 const WRITERS: usize = 2;
 /// How often, and with what pause, the last reader tries to reach the shards of earlier parts.

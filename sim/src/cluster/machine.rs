@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use thetis_catalog::{Defaults, Environment, Node};
-use thetis_cluster::{Balancing, Cluster, Copies, Host, Options};
+use thetis_cluster::{Balancing, Cluster, Host, Options, ReplicaService};
 use thetis_journal::Disk;
 use thetis_journal::sim::SimDisk;
 use thetis_meta::faults::{FaultRates, FaultyStore};
@@ -164,7 +164,7 @@ impl Machine {
             Ok(Arc::new(Device { disk: disk_of(&disks, shard), line: own.clone() })
                 as Arc<dyn Disk>)
         };
-        let copies = Copies::new(device, Arc::new(port.clone()));
+        let replica_service = ReplicaService::new(device, Arc::new(port.clone()));
         let joined = Cluster::join(Options {
             environment: Environment {
                 meta: Arc::new(records),
@@ -176,8 +176,8 @@ impl Machine {
             name: self.node.into(),
             is_founder: self.node == 1,
             node: Node { rack: (shared.rack_of)(self.node), ..Node::default() },
-            address: port.listen(self.port, &copies),
-            copies,
+            address: port.listen(self.port, &replica_service),
+            replica_service,
             journal: thetis_journal::Options {
                 file_bytes: one_of(&[64 << 10, 256 << 10]),
                 os_flush_interval: Duration::from_millis(200),

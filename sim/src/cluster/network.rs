@@ -1,4 +1,4 @@
-//! The network between copies. It behaves as TCP does over a bad network: packets that are lost, doubled or reordered show
+//! The network between replicas. It behaves as TCP does over a bad network: packets that are lost, doubled or reordered show
 //! as bytes that come late, or as a connection that ends. Different connections overtake each other freely.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
-use thetis_replication::{Copies, Network, SILENCE_MAX, Socket};
+use thetis_replication::{Network, ReplicaService, SILENCE_MAX, Socket};
 use thetis_types::sync::{Condvar, Mutex};
 use thetis_types::{schedule, thread};
 
@@ -42,7 +42,7 @@ pub(super) struct Net {
 }
 
 /// A process, and what answers there.
-type Listener = (Arc<Line>, Weak<Copies>);
+type Listener = (Arc<Line>, Weak<ReplicaService>);
 
 /// One direction of a connection.
 struct Pipe {
@@ -149,15 +149,15 @@ impl Pipe {
 }
 
 impl Port {
-    /// Has `copies` answer for as long as the process lives; returns their address.
-    pub(super) fn listen(&self, number: u64, copies: &Arc<Copies>) -> String {
+    /// Has `service` respond for as long as the process lives; returns its address.
+    pub(super) fn listen(&self, number: u64, service: &Arc<ReplicaService>) -> String {
         let address = format!("{}:{number}", self.node);
-        let listener = (Arc::clone(&self.line), Arc::downgrade(copies));
+        let listener = (Arc::clone(&self.line), Arc::downgrade(service));
         self.net.listeners.lock().insert(address.clone(), listener);
         address
     }
 
-    fn reach(&self, address: &str) -> io::Result<(Port, Arc<Copies>)> {
+    fn reach(&self, address: &str) -> io::Result<(Port, Arc<ReplicaService>)> {
         self.line.call(TRAVEL)?;
         let node = address.split_once(':').and_then(|(node, _)| node.parse().ok());
         let node: u32 = node.ok_or(io::ErrorKind::InvalidInput)?;
@@ -166,9 +166,9 @@ impl Port {
         }
         let listener = self.net.listeners.lock().get(address).cloned();
         let alive = listener.filter(|(line, _)| !line.is_cut());
-        let found = alive.and_then(|(line, copies)| Some((line, copies.upgrade()?)));
-        let (line, copies) = found.ok_or(io::ErrorKind::ConnectionRefused)?;
-        Ok((Port { net: Arc::clone(&self.net), node, line }, copies))
+        let found = alive.and_then(|(line, service)| Some((line, service.upgrade()?)));
+        let (line, service) = found.ok_or(io::ErrorKind::ConnectionRefused)?;
+        Ok((Port { net: Arc::clone(&self.net), node, line }, service))
     }
 
     fn end(self, incoming: Arc<Pipe>, outgoing: Arc<Pipe>) -> End {
@@ -178,7 +178,7 @@ impl Port {
 
 impl Network for Port {
     fn connect(&self, address: &str) -> io::Result<Arc<dyn Socket>> {
-        let (other, copies) = self.reach(address).inspect_err(|error| {
+        let (other, service) = self.reach(address).inspect_err(|error| {
             if error.kind() == io::ErrorKind::TimedOut {
                 thread::sleep(CONNECT_WAIT);
             }
@@ -187,7 +187,7 @@ impl Network for Port {
         let back = self.net.pipe(other.node, self.node);
         let name = format!("copy on {}", other.node);
         let theirs = other.end(Arc::clone(&there), Arc::clone(&back));
-        thread::Builder::new().name(name).spawn(move || drop(copies.answer(&theirs)))?;
+        thread::Builder::new().name(name).spawn(move || drop(service.answer(&theirs)))?;
         Ok(Arc::new(self.clone().end(back, there)))
     }
 

@@ -16,14 +16,14 @@ use crate::{Outcome, Setting};
 
 /// Each plays one of them.
 pub const OUTAGES: [fn(Setting) -> Outcome; 5] = [
-    |setting| play_steps(setting, the_farthest_copy_reaches_no_metadata),
-    |setting| play_steps(setting, the_first_node_reaches_no_copy),
+    |setting| play_steps(setting, the_farthest_replica_reaches_no_metadata),
+    |setting| play_steps(setting, the_first_node_reaches_no_replica),
     |setting| play_steps(setting, a_new_node_hangs),
-    |setting| play_steps(setting, a_new_copy_changes_its_address),
+    |setting| play_steps(setting, a_new_replica_changes_its_address),
     |setting| play_steps(setting, a_term_ends_while_the_shard_is_opened),
 ];
 
-fn the_first_node_reaches_no_copy(site: &mut Site) {
+fn the_first_node_reaches_no_replica(site: &mut Site) {
     site.found(3);
     site.isolate(A);
     site.end(A, End::Kill);
@@ -32,7 +32,7 @@ fn the_first_node_reaches_no_copy(site: &mut Site) {
     assert!(site.write(site.successor().0, RECORD), "the other two do not take over");
 }
 
-fn the_farthest_copy_reaches_no_metadata(site: &mut Site) {
+fn the_farthest_replica_reaches_no_metadata(site: &mut Site) {
     site.found(3);
     site.access(A, Access::Cut);
     for other in [B, C] {
@@ -59,7 +59,7 @@ fn a_new_node_hangs(site: &mut Site) {
     assert!(site.write(B, RECORD), "the owner does nothing else while it waits for the new node");
 }
 
-fn a_new_copy_changes_its_address(site: &mut Site) {
+fn a_new_replica_changes_its_address(site: &mut Site) {
     site.found(1);
     site.link(A, B, Way::Slow(SECOND));
     site.add();

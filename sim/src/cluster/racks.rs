@@ -43,8 +43,8 @@ pub(super) fn play(site: &mut Site, nodes: u32) {
 
 fn assert_one_replica_in_each_rack(site: &Site) {
     for (shard, known) in site.view().shards {
-        let racks: BTreeSet<u32> = known.copies.iter().map(|node| node % RACKS).collect();
-        assert_eq!(racks.len(), RACKS as usize, "{shard} has replicas on {:?}", known.copies);
+        let racks: BTreeSet<u32> = known.replicas.iter().map(|node| node % RACKS).collect();
+        assert_eq!(racks.len(), RACKS as usize, "{shard} has replicas on {:?}", known.replicas);
     }
 }
 

@@ -53,7 +53,7 @@ pub const SCENARIOS: [Scenario; 16] = [
     Scenario {
         rule: "a fence covers what a copy lacks",
         fault: "copy: an empty one is not fenced",
-        steps: an_empty_copy_is_fenced,
+        steps: an_empty_replica_is_fenced,
     },
     Scenario {
         rule: "a copy has on disk what it answers",
@@ -103,12 +103,12 @@ pub const SCENARIOS: [Scenario; 16] = [
     Scenario {
         rule: "new copies are named when a quorum of them has everything",
         fault: "cluster: new copies are named at once",
-        steps: a_new_copy_is_slow,
+        steps: a_new_replica_is_slow,
     },
     Scenario {
         rule: "while copies are replaced both sets have a say",
         fault: "mirror: only the newest set counts",
-        steps: new_copies_are_not_named_yet,
+        steps: new_replicas_are_not_named_yet,
     },
     Scenario {
         rule: "the copies are read after the term has ended",
@@ -154,8 +154,8 @@ impl Site {
         if self.view().shards[&SHARD].owner == Some(C) { (C, B) } else { (B, C) }
     }
 
-    fn await_copies(&self, count: usize) {
-        self.wait(3 * STEP_MAX, |view| view.shards[&SHARD].copies.len() == count);
+    fn await_replicas(&self, count: usize) {
+        self.wait(3 * STEP_MAX, |view| view.shards[&SHARD].replicas.len() == count);
     }
 
     /// A node ends, and others know at once.
@@ -164,7 +164,7 @@ impl Site {
         self.end_lease(node);
     }
 
-    /// A node joins, and the write that names its copy stays under way.
+    /// A node joins, and the write that names its replica stays under way.
     fn add_unnamed(&mut self) {
         self.access(A, Access::Late(records("copies")));
         self.add();
@@ -206,11 +206,11 @@ fn a_fenced_node_restarts(site: &mut Site) {
     site.write(A, RECORD);
 }
 
-fn an_empty_copy_is_fenced(site: &mut Site) {
+fn an_empty_replica_is_fenced(site: &mut Site) {
     site.found(2);
     site.link(A, C, Way::Slow(SECOND));
     site.add();
-    site.await_copies(3);
+    site.await_replicas(3);
     site.replace_unnoticed();
     site.link(A, C, Way::Open);
     site.write(A, RECORD);
@@ -311,16 +311,16 @@ fn a_connection_breaks(site: &mut Site) {
     site.successor();
 }
 
-fn a_new_copy_is_slow(site: &mut Site) {
+fn a_new_replica_is_slow(site: &mut Site) {
     site.found(1);
     site.link(A, B, Way::Slow(SECOND));
     site.add();
-    site.await_copies(2);
+    site.await_replicas(2);
     site.lose(A);
     site.successor();
 }
 
-fn new_copies_are_not_named_yet(site: &mut Site) {
+fn new_replicas_are_not_named_yet(site: &mut Site) {
     site.found(2);
     site.add_unnamed();
     site.lose_a_while_b_lags();
@@ -332,7 +332,7 @@ fn a_takeover_is_held_up(site: &mut Site) {
     site.end_lease(A);
     thread::sleep(2 * SECOND);
     site.add();
-    site.await_copies(3);
+    site.await_replicas(3);
     site.link(A, B, Way::Cut);
     site.write(A, RECORD);
     [A, C].into_iter().for_each(|node| site.access(node, Access::Cut));

@@ -164,19 +164,21 @@ impl Site {
         true
     }
 
-    /// Whether each shard is served by one node, and has all its copies.
+    /// Whether each shard is served by one node, and has all its replicas.
     fn is_whole(&self, view: &View) -> bool {
         let wanted = self.machines.len().min(3);
         let is_kept = |node: &u32| self.machines.contains_key(node);
         let stores: usize = self.running().map(|node| node.catalog().stores().len()).sum();
-        let is_copied = |node: &Arc<Cluster>| {
+        let is_replicated = |node: &Arc<Cluster>| {
             let mut states = node.shards().into_iter().flat_map(|shard| shard.replicas);
             states.all(|(_, state)| matches!(state.as_deref(), Some("serves" | "follows")))
         };
-        view.shards.values().all(|it| it.copies.len() == wanted && it.copies.iter().all(is_kept))
+        view.shards
+            .values()
+            .all(|it| it.replicas.len() == wanted && it.replicas.iter().all(is_kept))
             && view.shards.keys().all(|shard| view.owner(*shard).is_some())
             && stores == view.shards.len()
-            && self.running().all(is_copied)
+            && self.running().all(is_replicated)
     }
 
     pub(super) fn await_whole(&self) {

@@ -1,5 +1,5 @@
 //! A history of random faults under load. Each seed takes some kinds of faults only, so that rare ones meet. Half of them
-//! strike right after a step of a takeover, of a hand-over, of a change of copies or of a move.
+//! strike right after a step of a takeover, of a hand-over, of a change of replicas or of a move.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -180,7 +180,7 @@ pub(super) fn strike_at_random(site: &mut Site) {
         thread::sleep(time_below(Duration::from_millis(100)));
         let (node, other) = (one_of(&nodes(site)), one_of(&nodes(site)));
         // The shard of a node that has just joined may have no other replica yet.
-        let has_only_replica = || site.view().shards.values().any(|it| it.copies == [node]);
+        let has_only_replica = || site.view().shards.values().any(|it| it.replicas == [node]);
         if disk_lost_at == Some(step) && !has_only_replica() {
             lose_disk(site, node);
         } else if once_in(4) {

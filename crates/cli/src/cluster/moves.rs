@@ -203,7 +203,8 @@ pub(super) fn decommission(
 fn holdings(node: u32, cluster: &Cluster) -> Option<String> {
     let shards = || cluster.shards.iter();
     let led = shards().filter(|it| it.owner == Some(node)).count();
-    let replicas = shards().filter(|it| it.copies.iter().any(|copy| copy.node == node)).count();
+    let replicas =
+        shards().filter(|it| it.copies.iter().any(|replica| replica.node == node)).count();
     let mut held = Vec::new();
     held.extend((led > 0).then(|| format!("the lead of {}", counted(led, "shard"))));
     held.extend((replicas > 0).then(|| counted(replicas, "replica")));

@@ -91,7 +91,7 @@ impl MinInSync {
             .check_replicas_of(part, min)
             .and_then(|()| catalog.wait_for_replicas_of(part, min));
         let is_replicated =
-            || catalog.view().shards.get(&part.shard()).is_some_and(|it| it.copies.len() > 1);
+            || catalog.view().shards.get(&part.shard()).is_some_and(|it| it.replicas.len() > 1);
         match waited {
             // The shard was handed over since the commit, which took a quorum of two.
             Err(ReplicaError::NotLeader { .. }) if min == 2 && is_replicated() => Ok(()),

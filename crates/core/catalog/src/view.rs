@@ -52,8 +52,8 @@ pub struct Shard {
     pub heir: Option<u32>,
     /// How often it was taken over.
     pub epoch: u32,
-    /// The nodes that have a copy, its owner among them.
-    pub copies: Vec<u32>,
+    /// The nodes that have a replica, its owner among them.
+    pub replicas: Vec<u32>,
     /// Those of them that get each record at once, as the leader last reported.
     pub in_sync: Vec<u32>,
     /// The nodes that were asked to get a replica, and have none yet. One that leaves the cluster is not waited for.

@@ -14,7 +14,7 @@ impl Running {
         self.catalog
             .announce_with(move |it| node.upgrade().iter().for_each(|node| node.call_all(it)));
         let catalog = Arc::downgrade(&self.catalog);
-        self.copies.answer_calls(CallKind::CatchUp, move |announcement| {
+        self.replica_service.answer_calls(CallKind::CatchUp, move |announcement| {
             catalog.upgrade().iter().for_each(|catalog| catalog.hear(announcement));
             Vec::new()
         });
@@ -32,7 +32,7 @@ impl Running {
             for (node, record) in others {
                 scope.spawn(move || {
                     if let Err(error) =
-                        self.copies.call(&record.copies, CallKind::CatchUp, announcement)
+                        self.replica_service.call(&record.copies, CallKind::CatchUp, announcement)
                     {
                         tracing::debug!(node, %error, "a node hears of a change later");
                     }

@@ -54,7 +54,7 @@ mod tests {
     use thetis_meta::Version;
 
     use super::*;
-    use crate::records::{CopyRecord, NodeRecord, Term};
+    use crate::records::{NodeRecord, ReplicaRecord, Term};
 
     /// Nodes 1 to 4, all there, and the leaders of shards 0, 1, ...
     fn state(leaders: &[u32], draining: &[u32]) -> State {
@@ -132,7 +132,7 @@ mod tests {
         // Nodes 2 and 3 have no replicas.
         let mut state = state(&[1, 1, 1, 4], &[]);
         for shard in (0..4).map(ShardId) {
-            state.copies.insert(shard, [1, 4].map(|node| CopyRecord { node, copy: 1 }).into());
+            state.replicas.insert(shard, [1, 4].map(|node| ReplicaRecord { node, copy: 1 }).into());
         }
         let better = [0, 1, 2].map(|shard| better_leader(ShardId(shard), 1, &[4].into(), &state));
         assert_eq!(better, [None, Some(4), None]);

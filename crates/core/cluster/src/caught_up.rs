@@ -45,7 +45,7 @@ impl Running {
         }
         let is_confirmed = reported == Some(&Follower::Follows) || state.has_silent_leader(shard);
         // After a quick restart, the leader's report may still be about the previous process.
-        if is_confirmed && self.copies.follows(shard) {
+        if is_confirmed && self.replica_service.follows(shard) {
             return None;
         }
         Some(match reported {

@@ -8,7 +8,7 @@ use thetis_replication::{DamageReport, DamagedFile, SCRUB_STEP, Scrubbed, Shards
 use thetis_types::measure::Samples;
 use thetis_types::thread;
 
-use crate::records::CopyRecord;
+use crate::records::ReplicaRecord;
 use crate::served::members;
 use crate::{Cluster, Error, Running};
 
@@ -27,9 +27,10 @@ impl Running {
             loop {
                 thread::sleep(SCRUB_STEP);
                 let Some(node) = node.upgrade().filter(|node| !node.is_over()) else { return };
-                let (copies, shards) = (Arc::clone(&node.copies), node.replicated_shards());
+                let (replica_service, shards) =
+                    (Arc::clone(&node.replica_service), node.replicated_shards());
                 drop(node);
-                copies.scrub_step(&shards);
+                replica_service.scrub_step(&shards);
             }
         };
         thread::Builder::new().name("cluster-scrub".into()).spawn(scrub)?;
@@ -39,8 +40,8 @@ impl Running {
     /// The shards of which this node has a replica.
     fn replicated_shards(&self) -> Shards {
         let state = Arc::clone(&self.seen.lock().0);
-        let own = state.copies.iter().filter(|(_, all)| all.iter().any(|it| it.node == self.me));
-        let live_first = |replicas: &[CopyRecord]| {
+        let own = state.replicas.iter().filter(|(_, all)| all.iter().any(|it| it.node == self.me));
+        let live_first = |replicas: &[ReplicaRecord]| {
             let mut replicas = replicas.to_vec();
             replicas.sort_by_key(|replica| !state.alive.contains(&replica.node));
             members(&replicas, &state)
@@ -53,7 +54,7 @@ impl Cluster {
     /// What this node knows of damage in its replicas.
     #[must_use]
     pub fn damage(&self) -> DamageReport {
-        self.node.copies.damage(&self.node.replicated_shards())
+        self.node.replica_service.damage(&self.node.replicated_shards())
     }
 
     /// Reads all replicas on this node now, and mends them. [`Cluster::damage`] says what is left.
@@ -61,7 +62,7 @@ impl Cluster {
     /// # Errors
     /// A file could not be checked.
     pub fn scrub(&self) -> Result<Scrubbed, Error> {
-        let scrubbed = self.node.copies.scrub_now(&self.node.replicated_shards())?;
+        let scrubbed = self.node.replica_service.scrub_now(&self.node.replicated_shards())?;
         let clock = &self.node.environment.clock;
         let until = clock.monotonic().saturating_add(REPAIR_WAIT_MAX);
         while !self.damage().damaged.is_empty() && clock.monotonic() < until && !self.node.is_over()

@@ -69,7 +69,7 @@ pub enum Error {
     },
     /// A replica of this node cannot be used.
     #[error("{0}")]
-    Copy(#[from] thetis_replication::Refusal),
+    Replica(#[from] thetis_replication::Refusal),
     /// The level cannot rise yet.
     #[error(
         "the level is unchanged: nodes {nodes:?} last ran an older release; start them with this one, or remove those that \

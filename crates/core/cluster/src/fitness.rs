@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_journal::{Disk, Refusal};
-use thetis_replication::MirrorDisk;
+use thetis_replication::ReplicatedDisk;
 use thetis_types::{ShardId, planted, thread};
 
 use crate::records::{Follower, NodeRecord, State, change_node};
@@ -28,7 +28,7 @@ const FAILURES_WITHIN: Duration = Duration::from_secs(30);
 
 /// Why a node should not lead, with what is needed to see that it is over.
 enum Hindrance {
-    NoRoom(Arc<MirrorDisk>),
+    NoRoom(Arc<ReplicatedDisk>),
     Failures,
     /// It cannot call these nodes, which others can.
     CannotCall(Vec<u32>),
@@ -171,7 +171,10 @@ impl Running {
     }
 
     fn can_call(&self, node: u32, state: &State) -> bool {
-        state.nodes.get(&node).is_none_or(|it| self.copies.can_call(&it.copies, PROBE_TIMEOUT))
+        state
+            .nodes
+            .get(&node)
+            .is_none_or(|it| self.replica_service.can_call(&it.copies, PROBE_TIMEOUT))
     }
 
     fn lasts(&self, hindrance: &Hindrance, state: &State) -> bool {

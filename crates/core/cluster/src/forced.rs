@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use thetis_catalog::shard_key;
 use thetis_meta::{Key, MetaStore, Write};
-use thetis_replication::{CopyId, Reach, fence};
+use thetis_replication::{Reach, ReplicaId, fence};
 use thetis_stream::{OpenError, Store};
 use thetis_types::{ShardId, thread};
 
 use crate::records::{
-    CopyRecord, Follower, State, Term, alive_key, copies_key, leaving_key, node_key, read_copies,
-    seal_copies, seal_term, status_key, term_key,
+    Follower, ReplicaRecord, State, Term, alive_key, leaving_key, node_key, read_replicas,
+    replicas_key, seal_replicas, seal_term, status_key, term_key,
 };
 use crate::{Cluster, Error, LOOK_EVERY, Running};
 
@@ -114,7 +114,7 @@ impl Running {
     ) -> Result<Option<Election>, Error> {
         let meta = &*self.environment.meta;
         let Some((epoch, version)) = self.end_term(shard, state)? else { return Ok(None) };
-        let Some((named, _)) = read_copies(meta, shard)? else { return Ok(None) };
+        let Some((named, _)) = read_replicas(meta, shard)? else { return Ok(None) };
         let mut fenced = self.fence_all(shard, epoch, &named, state, ASK_MAX);
         // A replica that may have lost its end proves nothing, and is the last choice.
         let responded = fenced.replicas.clone();
@@ -141,7 +141,7 @@ impl Running {
             }
             _ => Loss::Behind,
         };
-        let is_missing = |replica: &&CopyRecord| {
+        let is_missing = |replica: &&ReplicaRecord| {
             **replica != best && responded.iter().all(|(it, _)| it != *replica)
         };
         let given_up = named.iter().filter(is_missing).map(|replica| replica.node).collect();
@@ -150,7 +150,7 @@ impl Running {
             let guard = thetis_meta::Guard { key: term_key(shard), version };
             let writes = [
                 Write::put(shard_key(shard).word(OLDER_JOURNAL), ""),
-                Write::put(copies_key(shard), seal_copies(&[best])),
+                Write::put(replicas_key(shard), seal_replicas(&[best])),
                 Write::delete(status_key(shard)),
             ];
             for write in writes {
@@ -172,12 +172,12 @@ impl Running {
         shard: ShardId,
         epoch: u64,
         state: &State,
-    ) -> Result<(CopyRecord, Reach), Error> {
-        let record = |node, (CopyId(copy), reach)| (CopyRecord { node, copy }, reach);
-        let own = record(self.me, self.copies.fence(shard, epoch)?);
+    ) -> Result<(ReplicaRecord, Reach), Error> {
+        let record = |node, (ReplicaId(copy), reach)| (ReplicaRecord { node, copy }, reach);
+        let own = record(self.me, self.replica_service.fence(shard, epoch)?);
         let others = state.alive.iter().filter(|node| **node != self.me).filter_map(|node| {
             let address = &state.nodes.get(node)?.copies;
-            Some(record(*node, fence(address, self.copies.network(), shard, epoch).ok()?))
+            Some(record(*node, fence(address, self.replica_service.network(), shard, epoch).ok()?))
         });
         Ok(others.fold(own, |best, other| if other.1 > best.1 { other } else { best }))
     }
@@ -233,9 +233,9 @@ pub fn keep_only(meta: &dyn MetaStore, name: u64) -> Result<(), Error> {
             seal_term(&Term::new(term.epoch + EPOCHS_SKIPPED, None)),
         ));
         writes.push(Write::put(shard_key(shard).word(OLDER_JOURNAL), ""));
-        let own = state.copies.get(&shard).into_iter().flatten().find(|it| it.node == node);
+        let own = state.replicas.get(&shard).into_iter().flatten().find(|it| it.node == node);
         if let Some(own) = own {
-            writes.push(Write::put(copies_key(shard), seal_copies(&[*own])));
+            writes.push(Write::put(replicas_key(shard), seal_replicas(&[*own])));
             writes.push(Write::delete(status_key(shard)));
         }
     }

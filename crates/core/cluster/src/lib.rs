@@ -8,7 +8,7 @@
 //!  every change -> State::read -> follow the view, refresh the catalog
 //!                       |
 //!                       +-- a leader is gone        -> takeover: fence replicas, name the one that goes farthest
-//!                       +-- this node is the leader -> served: mirrored disk, journal, store, catalog
+//!                       +-- this node is the leader -> served: replicated disk, journal, store, catalog
 //!                       |                              balance: hand over to a better leader
 //!                       +-- another one is          -> stop serving
 //! ```
@@ -88,13 +88,15 @@ pub use records::Purpose;
 pub use relocate::{NodeLoad, Rebalancing};
 use thetis_catalog::{Catalog, Defaults, Drains, Environment, Level, Node, View};
 use thetis_meta::{Condition, Key, MetaStore, Write};
-pub use thetis_replication::{Copies, Limits as ReplicationLimits, Serving, Tcp, verify_replica};
+pub use thetis_replication::{
+    Limits as ReplicationLimits, ReplicaService, Serving, Tcp, verify_replica,
+};
 use thetis_types::sync::Mutex;
 use thetis_types::thread::{self, JoinHandle};
 use thetis_types::{ShardId, planted};
 
 use presence::Presence;
-use records::{CopyRecord, NodeRecord, State, Term};
+use records::{NodeRecord, ReplicaRecord, State, Term};
 use served::Served;
 
 /// The longest time between two looks at the state of the cluster; a change wakes earlier.
@@ -116,7 +118,7 @@ pub struct Options {
     /// Where other nodes reach the replicas that this one keeps, `host:port`.
     pub address: String,
     /// The replicas that this node keeps, its own shards among them.
-    pub copies: Arc<Copies>,
+    pub replica_service: Arc<ReplicaService>,
     /// How journals work.
     pub journal: thetis_journal::Options,
     /// Where shards keep records in objects, if they do. The same on all nodes.
@@ -137,7 +139,7 @@ struct Running {
     me: u32,
     environment: Environment,
     catalog: Arc<Catalog>,
-    copies: Arc<Copies>,
+    replica_service: Arc<ReplicaService>,
     journal: thetis_journal::Options,
     objects: Option<objects::Bucket>,
     bookkeeper: Option<thetis_wal::OpenWal>,
@@ -183,7 +185,8 @@ impl Cluster {
         options: Options,
         keep_waiting: &dyn Fn(&Error) -> bool,
     ) -> Result<Cluster, Error> {
-        let Options { mut environment, defaults, name, node, address, copies, .. } = options;
+        let Options { mut environment, defaults, name, node, address, replica_service, .. } =
+            options;
         let objects = options.objects.map(|it| objects::Bucket::open(it, &mut environment));
         let objects = objects.transpose()?;
         let meta = Arc::clone(&environment.meta);
@@ -206,7 +209,7 @@ impl Cluster {
             me,
             environment,
             catalog,
-            copies,
+            replica_service,
             journal: options.journal,
             objects,
             bookkeeper: options.bookkeeper,
@@ -390,14 +393,15 @@ impl Running {
             return Ok(());
         }
         // SUBTLE: a try whose response was lost may still arrive. It must not replace what the leader has written since.
-        let known = meta.get(&records::copies_key(shard))?;
+        let known = meta.get(&records::replicas_key(shard))?;
         let known = known.map_or(Condition::Absent, |it| Condition::Version(it.version));
-        let (replica, _) = self.copies.fence(shard, epoch)?;
-        let copies = [CopyRecord { node: self.me, copy: replica.0 }];
+        let (replica, _) = self.replica_service.fence(shard, epoch)?;
+        let replicas = [ReplicaRecord { node: self.me, copy: replica.0 }];
         let term = records::seal_term(&Term::new(epoch, Some(self.me)));
         // The term comes last: without it there is no shard, and the next start writes both again.
         let writes = vec![
-            Write::put(records::copies_key(shard), records::seal_copies(&copies)).only_if(known),
+            Write::put(records::replicas_key(shard), records::seal_replicas(&replicas))
+                .only_if(known),
             Write::put(records::term_key(shard), term).only_if(Condition::Absent),
         ];
         let _ = meta.batch(writes)?;
@@ -484,7 +488,7 @@ impl Running {
             if missed.contains(node) {
                 continue;
             }
-            match presence::miss(&*self.environment.meta, self.copies.network(), *node) {
+            match presence::miss(&*self.environment.meta, self.replica_service.network(), *node) {
                 Ok(is_gone) => missed.extend(is_gone.then_some(*node)),
                 Err(error) => tracing::debug!(node, %error, "whether a node is gone is not known"),
             }

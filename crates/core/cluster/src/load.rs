@@ -98,7 +98,7 @@ impl Running {
     /// From now on other nodes get this one's report.
     pub(crate) fn share_load(self: &Arc<Running>) {
         let node = Arc::downgrade(self);
-        self.copies.answer_calls(CallKind::Load, move |request| {
+        self.replica_service.answer_calls(CallKind::Load, move |request| {
             let report = node.upgrade().map(|node| node.report(request == WITH_LARGEST));
             report.and_then(|report| serde_json::to_vec(&report).ok()).unwrap_or_default()
         });
@@ -129,11 +129,12 @@ impl Running {
         let sender = Arc::new(sender);
         let is_asked = |node: &u32| *node != self.me && state.alive.contains(node);
         for (&node, record) in state.nodes.iter().filter(|(node, _)| is_asked(node)) {
-            let (copies, sender) = (Arc::clone(&self.copies), Arc::clone(&sender));
+            let (replica_service, sender) =
+                (Arc::clone(&self.replica_service), Arc::clone(&sender));
             let address = record.copies.clone();
             let ask = move || {
                 let request = if with_largest { WITH_LARGEST } else { b"" };
-                let response = copies.call(&address, CallKind::Load, request);
+                let response = replica_service.call(&address, CallKind::Load, request);
                 match response.and_then(|it| Ok(serde_json::from_slice::<Report>(&it)?)) {
                     // Nobody may wait for it any more.
                     Ok(report) => drop(sender.try_send((node, report))),

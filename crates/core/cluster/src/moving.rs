@@ -33,7 +33,7 @@ impl ShardCalls for Leaders {
         let state = Arc::clone(&node.seen.lock().0);
         let leader = leader.and_then(|leader| state.nodes.get(&leader));
         let leader = leader.ok_or_else(|| io::Error::other("it has no leader at the moment"))?;
-        node.copies.call(&leader.copies, CallKind::EarlierPart, request)
+        node.replica_service.call(&leader.copies, CallKind::EarlierPart, request)
     }
 }
 
@@ -42,7 +42,7 @@ impl Running {
     pub(crate) fn share_parts(self: &Arc<Running>) {
         self.catalog.set_calls(Arc::new(Leaders(Arc::downgrade(self))));
         let catalog = Arc::downgrade(&self.catalog);
-        self.copies.answer_calls(CallKind::EarlierPart, move |request| {
+        self.replica_service.answer_calls(CallKind::EarlierPart, move |request| {
             catalog.upgrade().map(|catalog| catalog.answer_part(request)).unwrap_or_default()
         });
     }

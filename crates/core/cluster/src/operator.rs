@@ -13,7 +13,7 @@ impl State {
     /// The shards without a leader that too few nodes are there to take over, and of which `node` has a replica.
     pub(crate) fn shards_that_need(&self, node: u32) -> Vec<ShardId> {
         let needs = |shard: &ShardId| {
-            let replicas = self.copies.get(shard).map(Vec::as_slice).unwrap_or_default();
+            let replicas = self.replicas.get(shard).map(Vec::as_slice).unwrap_or_default();
             let there = replicas.iter().filter(|it| self.alive.contains(&it.node)).count();
             replicas.iter().any(|it| it.node == node)
                 && self.leader(*shard).is_none()

@@ -10,7 +10,7 @@ use thetis_catalog::REPLICAS_MAX;
 use thetis_meta::Version;
 use thetis_types::ShardId;
 
-use crate::records::{CopyRecord, State};
+use crate::records::{ReplicaRecord, State};
 use crate::{Cluster, Running};
 
 /// How long a node may be away before its replicas are made elsewhere, unless [`Cluster::set_replace_after`] says otherwise.
@@ -26,17 +26,17 @@ impl Cluster {
 /// The replicas of a shard as its leader wants them.
 pub(crate) struct Plan {
     /// Those that metadata names.
-    settled: Vec<CopyRecord>,
+    settled: Vec<ReplicaRecord>,
     /// The version of their record.
     version: Version,
     /// Those that are to take their place, once they have everything.
-    next: Option<Vec<CopyRecord>>,
+    next: Option<Vec<ReplicaRecord>>,
     /// Since when nodes are missed, by the monotonic clock.
     missed: BTreeMap<u32, Duration>,
 }
 
 impl Plan {
-    pub(crate) fn of((settled, version): (Vec<CopyRecord>, Version)) -> Plan {
+    pub(crate) fn of((settled, version): (Vec<ReplicaRecord>, Version)) -> Plan {
         Plan { settled, version, next: None, missed: BTreeMap::new() }
     }
 
@@ -100,8 +100,9 @@ fn spread(
     state: &State,
 ) -> Vec<u32> {
     let rack = |node: u32| state.nodes.get(&node).and_then(|it| it.node.rack.as_deref());
-    let held =
-        |node: u32| state.copies.values().flatten().filter(|replica| replica.node == node).count();
+    let held = |node: u32| {
+        state.replicas.values().flatten().filter(|replica| replica.node == node).count()
+    };
     others.retain(|node| !nodes.contains(node));
     loop {
         let is_used = |node: u32| nodes.iter().any(|it| rack(*it) == rack(node));
@@ -128,7 +129,7 @@ mod tests {
     use crate::records::NodeRecord;
 
     #[test]
-    fn copies_are_spread_over_racks() {
+    fn replicas_are_spread_over_racks() {
         /// What becomes of `nodes`, where node 1 serves the shard and node `n` stands in the `n`th rack.
         fn expect(racks: &[&str], nodes: &[u32], spread_to: &[u32]) {
             let mut state = State::default();

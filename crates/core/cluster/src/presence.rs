@@ -1,5 +1,5 @@
 //! A node's presence: the key that others see while it lives, bound to a lease that a thread of its own renews. A
-//! lapse says no more than that it is worth taking over; what a node may still do is decided by the copies.
+//! lapse says no more than that it is worth taking over; what a node may still do is decided by the replicas.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -132,7 +132,7 @@ mod tests {
         // A connection keeps the kernel from giving the port to another listener.
         let _held = (TcpStream::connect(address).unwrap(), listener.accept().unwrap());
         // Where that name has an IPv6 address, too, nobody listens on it.
-        let copies = format!("localhost:{}", address.port());
+        let replica_address = format!("localhost:{}", address.port());
         let kafka = ("localhost".to_owned(), 9092);
         let node = Node {
             id: 3,
@@ -143,7 +143,7 @@ mod tests {
             listeners: Default::default(),
             is_draining: false,
         };
-        let record = NodeRecord::new(node, 7, copies);
+        let record = NodeRecord::new(node, 7, replica_address);
         meta.write(Write::put(node_key(3), seal_node(&record))).unwrap().done().unwrap();
         appear(&meta, 3).unwrap();
         miss(&meta, &crate::Tcp::default(), 3).unwrap();

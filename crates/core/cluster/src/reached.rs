@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use thetis_replication::CopyId;
+use thetis_replication::ReplicaId;
 
 use crate::records::Floor;
 
@@ -23,8 +23,8 @@ impl Reached {
     }
 
     /// The changes up to `last` make `floor` durable, and each replica has `applied` those up to its number.
-    pub(crate) fn advance(&mut self, floor: Floor, last: u64, applied: &[(CopyId, u64)]) {
-        for &(CopyId(replica), applied) in applied {
+    pub(crate) fn advance(&mut self, floor: Floor, last: u64, applied: &[(ReplicaId, u64)]) {
+        for &(ReplicaId(replica), applied) in applied {
             let awaited = self.awaited.entry(replica).or_insert((floor, last));
             if applied >= awaited.1 {
                 self.known.insert(replica, if applied >= last { floor } else { awaited.0 });
@@ -46,7 +46,7 @@ mod tests {
         let floor = |position| Floor { epoch: 2, position };
         let mut reached = Reached::default();
         let mut advance = |position, last, applied| {
-            reached.advance(floor(position), last, &[(CopyId(7), applied)]);
+            reached.advance(floor(position), last, &[(ReplicaId(7), applied)]);
             reached.known.get(&7).copied()
         };
         assert_eq!(advance(100, 10, 0), None);

@@ -21,7 +21,7 @@ const NODE: RecordKind = RecordKind { kind: 0x0801, schema: 2 };
 /// The same fields, under the schema that 0.2.0 reads.
 const NODE_AT_LEVEL_0: RecordKind = RecordKind { schema: 1, ..NODE };
 const TERM: RecordKind = RecordKind { kind: 0x0802, schema: 1 };
-const COPIES: RecordKind = RecordKind { kind: 0x0803, schema: 1 };
+const REPLICAS: RecordKind = RecordKind { kind: 0x0803, schema: 1 };
 const HEIR: RecordKind = RecordKind { kind: 0x0804, schema: 1 };
 const LEVEL: RecordKind = RecordKind { kind: 0x0805, schema: 1 };
 const STATUS: RecordKind = RecordKind { kind: 0x0806, schema: 1 };
@@ -47,8 +47,8 @@ pub(crate) fn term_key(shard: ShardId) -> Key {
     all().word("term").number(shard.0.into())
 }
 
-/// The copies of a shard that count.
-pub(crate) fn copies_key(shard: ShardId) -> Key {
+/// The replicas of a shard that count.
+pub(crate) fn replicas_key(shard: ShardId) -> Key {
     all().word("copies").number(shard.0.into())
 }
 
@@ -88,7 +88,7 @@ pub(crate) struct NodeRecord {
     pub(crate) node: Node,
     /// By which it knows its record again: the name of its directory.
     pub(crate) name: u64,
-    /// Where it keeps copies for others, `host:port`.
+    /// Where other nodes reach its replicas, `host:port`. The field's name is stored.
     pub(crate) copies: String,
     /// The highest level that its binary knows.
     #[serde(default)]
@@ -125,9 +125,9 @@ struct LevelRecord {
 pub(crate) struct Term {
     /// Rises whenever the shard is taken from an owner.
     pub(crate) epoch: u64,
-    /// None while the copies are asked which of them goes farthest.
+    /// None while a takeover asks the replicas which of them goes farthest.
     pub(crate) owner: Option<u32>,
-    /// The copies that were equal byte for byte when it began, as far as that is known.
+    /// The replicas that were equal byte for byte when it began, as far as that is known.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) equal: Vec<u64>,
     /// Set if the shard has ended. It has no leader then.
@@ -159,11 +159,11 @@ pub(crate) struct Heir {
     pub(crate) node: u32,
 }
 
-/// A copy of a shard.
+/// A replica of a shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct CopyRecord {
+pub(crate) struct ReplicaRecord {
     pub(crate) node: u32,
-    /// Another one when the node's disk was emptied.
+    /// The replica's id, which changes when the node's disk is emptied. The field's name is stored.
     pub(crate) copy: u64,
 }
 
@@ -213,7 +213,7 @@ impl Floor {
             || planted("cluster: the floor is ignored")
     }
 
-    pub(crate) fn is_reached_by_any(self, replicas: &[(CopyRecord, Reach)]) -> bool {
+    pub(crate) fn is_reached_by_any(self, replicas: &[(ReplicaRecord, Reach)]) -> bool {
         replicas.iter().any(|(_, reach)| self.is_reached_by(*reach))
     }
 }
@@ -275,7 +275,7 @@ pub(crate) struct State {
     pub(crate) retired: BTreeMap<ShardId, (Term, Version)>,
     /// Not every shard has one: see [`State::record`].
     pub(crate) shards: BTreeMap<ShardId, ShardRecord>,
-    pub(crate) copies: BTreeMap<ShardId, Vec<CopyRecord>>,
+    pub(crate) replicas: BTreeMap<ShardId, Vec<ReplicaRecord>>,
     pub(crate) statuses: BTreeMap<ShardId, Status>,
     pub(crate) heirs: BTreeMap<ShardId, Heir>,
     /// Changes whenever an operator asks for shards to be spread.
@@ -297,8 +297,8 @@ pub(crate) fn seal_term(term: &Term) -> Bytes {
     seal(TERM, term)
 }
 
-pub(crate) fn seal_copies(copies: &[CopyRecord]) -> Bytes {
-    seal(COPIES, copies)
+pub(crate) fn seal_replicas(replicas: &[ReplicaRecord]) -> Bytes {
+    seal(REPLICAS, replicas)
 }
 
 pub(crate) fn seal_status(status: &Status) -> Bytes {
@@ -332,14 +332,14 @@ fn open_node(key: &Key, value: &Bytes) -> Result<NodeRecord, Error> {
     Ok(NodeRecord { bars_released, ..open(NODE, key, value)? })
 }
 
-/// The copies of a shard as they are now, and the version of their record; `None` if there is no such shard.
-pub(crate) fn read_copies(
+/// The replicas of a shard as they are now, and the version of their record; `None` if there is no such shard.
+pub(crate) fn read_replicas(
     meta: &dyn MetaStore,
     shard: ShardId,
-) -> Result<Option<(Vec<CopyRecord>, Version)>, Error> {
-    let key = copies_key(shard);
+) -> Result<Option<(Vec<ReplicaRecord>, Version)>, Error> {
+    let key = replicas_key(shard);
     let Some(stored) = meta.get(&key)? else { return Ok(None) };
-    Ok(Some((open(COPIES, &key, &stored.value)?, stored.version)))
+    Ok(Some((open(REPLICAS, &key, &stored.value)?, stored.version)))
 }
 
 /// The record of a shard as it is now, and its version.
@@ -386,7 +386,7 @@ impl State {
 
     /// The nodes whose replicas of a shard count.
     pub(crate) fn replica_nodes(&self, shard: ShardId) -> Vec<u32> {
-        self.copies.get(&shard).into_iter().flatten().map(|replica| replica.node).collect()
+        self.replicas.get(&shard).into_iter().flatten().map(|replica| replica.node).collect()
     }
 
     /// Whether a node is there, and nothing is wrong with its disk or its network.
@@ -427,7 +427,7 @@ impl State {
                     "shard" => drop(state.shards.insert(shard, open(SHARD, key, &stored.value)?)),
                     "leaving" => drop(state.leaving.insert(number)),
                     "copies" => {
-                        state.copies.insert(shard, open(COPIES, key, &stored.value)?);
+                        state.replicas.insert(shard, open(REPLICAS, key, &stored.value)?);
                     }
                     "heir" => drop(state.heirs.insert(shard, open(HEIR, key, &stored.value)?)),
                     "status" => {
@@ -443,14 +443,14 @@ impl State {
             }
             range = page.next;
         }
-        state.copies.retain(|shard, _| !state.retired.contains_key(shard));
+        state.replicas.retain(|shard, _| !state.retired.contains_key(shard));
         Ok(state)
     }
 
     /// What the fronts are to know.
     pub(crate) fn view(&self) -> View {
         let shard = |(shard, (term, _)): (&ShardId, &(Term, Version))| {
-            let copies = self.copies.get(shard).map(Vec::as_slice).unwrap_or_default();
+            let replicas = self.replicas.get(shard).map(Vec::as_slice).unwrap_or_default();
             let is_meant = |heir: &&Heir| match term.owner {
                 Some(owner) if owner == heir.node => heir.epoch + 1 == term.epoch,
                 Some(_) => heir.epoch == term.epoch,
@@ -459,13 +459,13 @@ impl State {
             let mut awaited = self.record(*shard).replicas;
             awaited.retain(|node| {
                 let stays = self.nodes.contains_key(node) && !self.leaving.contains(node);
-                stays && copies.iter().all(|copy| copy.node != *node)
+                stays && replicas.iter().all(|replica| replica.node != *node)
             });
             let shard_now = Shard {
                 owner: term.owner,
                 heir: self.heirs.get(shard).filter(is_meant).map(|heir| heir.node),
                 epoch: u32::try_from(term.epoch).unwrap_or(u32::MAX),
-                copies: copies.iter().map(|copy| copy.node).collect(),
+                replicas: replicas.iter().map(|replica| replica.node).collect(),
                 in_sync: self.in_sync(*shard),
                 awaited,
                 home: self.home(*shard),

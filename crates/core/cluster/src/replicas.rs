@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use thetis_catalog::Replicas;
 use thetis_meta::{Guard, MetaStore};
-use thetis_replication::MirrorDisk;
+use thetis_replication::ReplicatedDisk;
 
 use crate::served::Served;
 
@@ -16,7 +16,7 @@ const CONFIRM_MAX: Duration = Duration::from_secs(3);
 const REPLICAS_WAIT_MAX: Duration = Duration::from_secs(5);
 
 struct OfShard {
-    disk: Arc<MirrorDisk>,
+    disk: Arc<ReplicatedDisk>,
     /// Whether the shard is also served without a quorum of its replicas, from BookKeeper.
     may_lack_quorum: bool,
     meta: Arc<dyn MetaStore>,

@@ -102,19 +102,20 @@ impl Retiring {
         let now = node.environment.clock.monotonic();
         let known = std::mem::take(&mut self.unused);
         let here = host.directories().into_iter().filter(|shard| !self.failed.contains(shard));
-        for shard in BTreeSet::from_iter(here.chain(node.copies.used_shards())) {
+        for shard in BTreeSet::from_iter(here.chain(node.replica_service.used_shards())) {
             let retired = state.retired.get(&shard).map(|(term, _)| term.epoch);
             if retired.is_none() && !state.does_without(shard, node.me) {
                 continue;
             }
-            let erased = node.copies.usage(shard).and_then(|usage| {
+            let erased = node.replica_service.usage(shard).and_then(|usage| {
                 let same = known.get(&shard).filter(|(_, before)| *before == usage);
                 let since = same.map_or(now, |(since, _)| *since);
                 // In a later epoch it belongs to the shard that was founded again.
                 let is_due = retired
                     .map_or(now.saturating_sub(since) >= UNUSED_MIN, |epoch| usage.epoch <= epoch);
                 self.unused.insert(shard, (since, usage));
-                Ok(is_due && node.copies.erase(shard, usage, || host.remove_directory(shard))?)
+                Ok(is_due
+                    && node.replica_service.erase(shard, usage, || host.remove_directory(shard))?)
             });
             match erased {
                 Ok(true) => tracing::info!(%shard, "deleted a replica that is not needed"),
@@ -197,7 +198,7 @@ impl Running {
         }
         host.erase_ledgers(Arc::clone(&meta))?;
         thetis_stream::erase_streams(&*meta)?;
-        let keys = [records::copies_key, records::status_key, records::heir_key];
+        let keys = [records::replicas_key, records::status_key, records::heir_key];
         let deletions = keys.map(|key| Write::delete(key(shard)).guarded_by(guard.clone()));
         write_all(whole, deletions.into())?;
         self.write_term(
@@ -224,7 +225,7 @@ impl Running {
         let writes = [
             // A replica that has not been deleted yet may be chosen, with a journal of streams that are gone.
             Write::put(shard_key(shard).word(crate::forced::OLDER_JOURNAL), ""),
-            Write::put(records::copies_key(shard), records::seal_copies(&replicas))
+            Write::put(records::replicas_key(shard), records::seal_replicas(&replicas))
                 .only_if(Condition::Absent),
         ];
         let _ =

@@ -9,7 +9,7 @@ use std::time::Duration;
 use thetis_catalog::shard_key;
 use thetis_journal::Journal;
 use thetis_meta::{Guard, MetaStore, ScopedStore, Version, Write};
-use thetis_replication::{CopyId, CopyState, Member, MirrorDisk, quorum};
+use thetis_replication::{FollowerState, Member, ReplicaId, ReplicatedDisk, quorum};
 use thetis_stream::{Engines, Limits, Store};
 use thetis_types::sync::{Mutex, mpsc};
 use thetis_types::{Fault, ShardId, planted, thread};
@@ -20,7 +20,7 @@ use crate::balance::{STEADY, better_leader};
 use crate::placement::Plan;
 use crate::reached::Reached;
 use crate::records::{
-    CopyRecord, Floor, Heir, State, Term, heir_key, read_copies, seal_heir, term_key,
+    Floor, Heir, ReplicaRecord, State, Term, heir_key, read_replicas, seal_heir, term_key,
 };
 use crate::{Error, Running};
 
@@ -48,8 +48,9 @@ enum Local {
 
 /// Whether enough nodes with a replica of `shard` are there to write to it.
 fn has_quorum(shard: ShardId, state: &State) -> bool {
-    state.copies.get(&shard).is_none_or(|copies| {
-        copies.iter().filter(|it| state.alive.contains(&it.node)).count() >= quorum(copies.len())
+    state.replicas.get(&shard).is_none_or(|replicas| {
+        replicas.iter().filter(|it| state.alive.contains(&it.node)).count()
+            >= quorum(replicas.len())
     })
 }
 
@@ -58,7 +59,7 @@ pub(crate) struct Served {
     pub(crate) epoch: u64,
     /// What the shard's metadata is guarded by.
     pub(crate) guard: Guard,
-    pub(crate) disk: Arc<MirrorDisk>,
+    pub(crate) disk: Arc<ReplicatedDisk>,
     local: Local,
     /// As last reported, by this leader or the one before.
     pub(crate) floor: Mutex<Floor>,
@@ -74,14 +75,14 @@ pub(crate) struct Served {
     better: Mutex<Option<(u32, Duration, Version)>>,
 }
 
-/// The replicas as the mirrored disk wants them.
-pub(crate) fn members(copies: &[CopyRecord], state: &State) -> Vec<Member> {
-    let member = |replica: &CopyRecord| Member {
+/// The replicas in the form that the replicated disk takes.
+pub(crate) fn members(replicas: &[ReplicaRecord], state: &State) -> Vec<Member> {
+    let member = |replica: &ReplicaRecord| Member {
         node: replica.node.into(),
-        copy: CopyId(replica.copy),
+        id: ReplicaId(replica.copy),
         address: state.nodes.get(&replica.node).map(|it| it.copies.clone()).unwrap_or_default(),
     };
-    copies.iter().map(member).collect()
+    replicas.iter().map(member).collect()
 }
 
 impl Served {
@@ -129,8 +130,8 @@ impl Served {
 
     /// The nodes whose replicas cannot be reached.
     pub(crate) fn away(&self) -> Vec<u32> {
-        let copies = self.disk.status().into_iter();
-        let away = copies.filter(|replica| matches!(replica.state, CopyState::Away { .. }));
+        let followers = self.disk.status().into_iter();
+        let away = followers.filter(|replica| matches!(replica.state, FollowerState::Away { .. }));
         away.filter_map(|replica| u32::try_from(replica.node).ok()).collect()
     }
 
@@ -142,10 +143,13 @@ impl Served {
 
     /// The nodes whose replicas get each record at once, and respond.
     pub(crate) fn in_sync(&self) -> BTreeSet<u32> {
-        let copies =
-            self.disk.status().into_iter().filter(|replica| replica.state == CopyState::Follows);
+        let followers = self
+            .disk
+            .status()
+            .into_iter()
+            .filter(|replica| replica.state == FollowerState::Follows);
         let unreached = self.unreached();
-        let nodes = copies.filter_map(|replica| u32::try_from(replica.node).ok());
+        let nodes = followers.filter_map(|replica| u32::try_from(replica.node).ok());
         nodes.filter(|node| !unreached.contains(node)).collect()
     }
 
@@ -190,15 +194,15 @@ impl Running {
         version: Version,
         state: &State,
     ) -> Result<(), Error> {
-        let Some(copies) = read_copies(&*self.environment.meta, shard)? else { return Ok(()) };
-        let members = members(&copies.0, state);
+        let Some(named) = read_replicas(&*self.environment.meta, shard)? else { return Ok(()) };
+        let members = members(&named.0, state);
         // An epoch is good for one attempt: replicas accept only one session of each.
         if !planted("cluster: a failed opening keeps its epoch") {
             self.past.lock().insert(shard, term.epoch);
         }
-        let equal = term.equal.iter().copied().map(CopyId).collect();
+        let equal = term.equal.iter().copied().map(ReplicaId).collect();
         let options = thetis_replication::Options { equal };
-        let disk = self.copies.own(shard, term.epoch, &members, options)?;
+        let disk = self.replica_service.own(shard, term.epoch, &members, options)?;
         let guard = Guard { key: term_key(shard), version };
         let is_optional =
             self.bookkeeper.is_some() && thetis_journal::is_blank(&*disk).unwrap_or(false);
@@ -223,7 +227,7 @@ impl Running {
         // From now on it is stopped when another node takes over, also while the next steps wait for a quorum.
         self.served.lock().insert(shard, Arc::clone(&served));
         let (node, kept) = (Arc::clone(self), Arc::clone(&served));
-        let keep = move || kept.keep_replicas(&node, Plan::of(copies));
+        let keep = move || kept.keep_replicas(&node, Plan::of(named));
         let keeping = thread::Builder::new().name("cluster-copies".into()).spawn(keep);
         let (node, reported) = (Arc::clone(self), Arc::clone(&served));
         let report = move || reported.keep_reporting(&node);

@@ -8,7 +8,7 @@ use thetis_meta::{Condition, Write};
 use thetis_replication::fence;
 use thetis_types::ShardId;
 
-use crate::records::{self, CopyRecord, Purpose, ShardRecord, State, Term};
+use crate::records::{self, Purpose, ReplicaRecord, ShardRecord, State, Term};
 use crate::{Error, Running, placement};
 
 /// The number of the first shard that no node has brought. Lower ones belong to the numbers of nodes.
@@ -119,7 +119,7 @@ impl Running {
         })?;
         let term = Term::new(EPOCH, Some(record.home));
         let writes = [
-            Write::put(records::copies_key(shard), records::seal_copies(&replicas)),
+            Write::put(records::replicas_key(shard), records::seal_replicas(&replicas)),
             Write::put(records::term_key(shard), records::seal_term(&term)),
         ];
         let _ = meta.batch(writes.map(|write| write.only_if(Condition::Absent)).into())?;
@@ -134,18 +134,17 @@ impl Running {
         epoch: u64,
         nodes: &[u32],
         state: &State,
-    ) -> Result<Vec<CopyRecord>, Error> {
+    ) -> Result<Vec<ReplicaRecord>, Error> {
         let mut replicas = Vec::new();
         for &node in nodes {
             let address = state.nodes.get(&node).map(|it| it.copies.as_str()).unwrap_or_default();
             let fenced = match node == self.me {
-                true => self.copies.fence(shard, epoch).map_err(|error| error.to_string()),
-                false => {
-                    fence(address, self.copies.network(), shard, epoch).map_err(|it| it.to_string())
-                }
+                true => self.replica_service.fence(shard, epoch).map_err(|error| error.to_string()),
+                false => fence(address, self.replica_service.network(), shard, epoch)
+                    .map_err(|it| it.to_string()),
             };
             match fenced {
-                Ok((replica, _)) => replicas.push(CopyRecord { node, copy: replica.0 }),
+                Ok((replica, _)) => replicas.push(ReplicaRecord { node, copy: replica.0 }),
                 Err(why) if replicas.is_empty() => return Err(Error::NotReached { node, why }),
                 Err(why) => {
                     tracing::debug!(%shard, node, why, "a replica cannot be made there yet")

@@ -8,7 +8,7 @@ use std::time::Duration;
 use thetis_catalog::Level;
 use thetis_journal::Journal;
 use thetis_meta::Write;
-use thetis_replication::CopyState;
+use thetis_replication::FollowerState;
 use thetis_types::{ShardId, thread};
 
 use crate::records::{Floor, Follower, State, Status, seal_status, status_key};
@@ -75,12 +75,12 @@ impl Served {
         let silent = self.disk.silent();
         let followers = self.disk.status().into_iter().filter_map(|replica| {
             let state = match replica.state {
-                CopyState::Follows if silent.contains(&replica.node) => {
+                FollowerState::Follows if silent.contains(&replica.node) => {
                     Follower::Away { why: "it has stopped responding".to_owned() }
                 }
-                CopyState::Follows => Follower::Follows,
-                CopyState::CatchesUp { bytes_left } => Follower::CatchesUp { bytes_left },
-                CopyState::Away { why, .. } => Follower::Away { why },
+                FollowerState::Follows => Follower::Follows,
+                FollowerState::CatchesUp { bytes_left } => Follower::CatchesUp { bytes_left },
+                FollowerState::Away { why, .. } => Follower::Away { why },
             };
             Some((u32::try_from(replica.node).ok()?, state))
         });

@@ -13,11 +13,11 @@ use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
 use thetis_meta::{Condition, Version, Write};
-use thetis_replication::{CopyId, FenceError, Reach, Refusal, fence, fences_needed};
+use thetis_replication::{FenceError, Reach, Refusal, ReplicaId, fence, fences_needed};
 use thetis_types::sync::mpsc;
 use thetis_types::{ShardId, planted, thread};
 
-use crate::records::{CopyRecord, Floor, State, Term, read_copies, seal_term, term_key};
+use crate::records::{Floor, ReplicaRecord, State, Term, read_replicas, seal_term, term_key};
 use crate::{Error, Running};
 
 /// How long a takeover waits for a replica that it needs.
@@ -35,13 +35,13 @@ const RETURN_MAX: Duration = Duration::from_secs(3);
 /// try.
 const LEFT_TO_FIRST: Duration = RETURN_MAX;
 
-type Response = Result<(CopyId, Reach), FenceError>;
+type Response = Result<(ReplicaId, Reach), FenceError>;
 
 /// What the replicas have responded.
 #[derive(Default)]
 pub(crate) struct Fenced {
     /// Those that obey the new epoch, and how far each goes.
-    pub(crate) replicas: Vec<(CopyRecord, Reach)>,
+    pub(crate) replicas: Vec<(ReplicaRecord, Reach)>,
     /// Nodes that have another replica than metadata names. The named one will never respond.
     emptied: usize,
     /// The highest epoch that one obeys instead.
@@ -49,7 +49,7 @@ pub(crate) struct Fenced {
 }
 
 /// Whether everything that was acknowledged is in one of `fenced`, as far as can be known.
-fn have_everything(fenced: &[(CopyRecord, Reach)], named: usize, floor: Floor) -> bool {
+fn have_everything(fenced: &[(ReplicaRecord, Reach)], named: usize, floor: Floor) -> bool {
     fenced.len() >= fences_needed(named) && floor.is_reached_by_any(fenced)
 }
 
@@ -61,11 +61,11 @@ impl Fenced {
             || (are_all && self.replicas.len() >= fences_needed(named))
     }
 
-    fn add(&mut self, shard: ShardId, replica: CopyRecord, response: Response) {
+    fn add(&mut self, shard: ShardId, replica: ReplicaRecord, response: Response) {
         let node = replica.node;
         match response {
             Ok((id, reach))
-                if id == CopyId(replica.copy)
+                if id == ReplicaId(replica.copy)
                     || planted("copy: an emptied disk counts as the old one") =>
             {
                 self.replicas.push((replica, reach));
@@ -91,20 +91,20 @@ impl Running {
         let Some((epoch, version)) = self.end_term(shard, state)? else { return Ok(()) };
         // SUBTLE: read only now. Until its term ended, the leader could change them, and have acknowledged what only the
         // new ones have.
-        let Some((mut copies, _)) = read_copies(&*self.environment.meta, shard)? else {
+        let Some((mut replicas, _)) = read_replicas(&*self.environment.meta, shard)? else {
             return Ok(());
         };
         if planted("cluster: the copies are read before the term has ended") {
-            copies.clone_from(&state.copies[&shard]);
+            replicas.clone_from(&state.replicas[&shard]);
         }
-        let fenced = self.fence_all(shard, epoch, &copies, state, FENCE_MAX);
+        let fenced = self.fence_all(shard, epoch, &replicas, state, FENCE_MAX);
         if self.skip_epochs(shard, &fenced, version)? {
             return Ok(());
         }
         let floor = state.floor(shard);
-        if !fenced.suffice(copies.len(), floor) {
+        if !fenced.suffice(replicas.len(), floor) {
             tracing::warn!(
-                %shard, replicas = copies.len(), responded = fenced.replicas.len(),
+                %shard, replicas = replicas.len(), responded = fenced.replicas.len(),
                 "the replicas that respond may lack acknowledged records; the shard waits for more of them"
             );
             return Ok(());
@@ -112,7 +112,9 @@ impl Running {
         if !floor.is_reached_by_any(&fenced.replicas) {
             tracing::error!(%shard, ?floor, "no replica goes as far as a quorum once did; records may be lost");
         }
-        let Some(best) = choose(fenced.replicas, copies.len(), floor, state) else { return Ok(()) };
+        let Some(best) = choose(fenced.replicas, replicas.len(), floor, state) else {
+            return Ok(());
+        };
         if self.write_term(shard, &Term::new(epoch, Some(best)), version)?.is_some() {
             let now = self.environment.clock.monotonic();
             self.given.lock().insert(shard, (epoch, now));
@@ -192,14 +194,18 @@ impl Running {
             return;
         }
         for (&shard, (term, _)) in &state.terms {
-            let own = state.copies.get(&shard).into_iter().flatten().find(|it| it.node == self.me);
+            let own =
+                state.replicas.get(&shard).into_iter().flatten().find(|it| it.node == self.me);
             let Some(own) = own else { continue };
             let Floor { epoch, position } =
                 state.reached(shard).get(&own.copy).copied().unwrap_or_default();
             let reached = Reach { epoch, position, sound: true };
-            if let Err(error) =
-                self.copies.fence_and_compare(shard, term.epoch, CopyId(own.copy), reached)
-            {
+            if let Err(error) = self.replica_service.fence_and_compare(
+                shard,
+                term.epoch,
+                ReplicaId(own.copy),
+                reached,
+            ) {
                 tracing::warn!(%shard, %error, "a replica on this node is not fenced yet");
             }
         }
@@ -211,15 +217,15 @@ impl Running {
         &self,
         shard: ShardId,
         epoch: u64,
-        copies: &[CopyRecord],
+        replicas: &[ReplicaRecord],
         state: &State,
         timeout: Duration,
     ) -> Fenced {
-        let (sender, responses) = mpsc::sync_channel(copies.len());
+        let (sender, responses) = mpsc::sync_channel(replicas.len());
         let sender = Arc::new(sender);
-        for replica in copies.iter().copied() {
+        for replica in replicas.iter().copied() {
             let Some(record) = state.nodes.get(&replica.node) else { continue };
-            let (own, sender) = (Arc::clone(&self.copies), sender.clone());
+            let (own, sender) = (Arc::clone(&self.replica_service), sender.clone());
             let address = record.copies.clone();
             let is_here = replica.node == self.me;
             let ask = move || {
@@ -235,7 +241,7 @@ impl Running {
             }
         }
         drop(sender);
-        let nodes = copies.iter().map(|replica| replica.node);
+        let nodes = replicas.iter().map(|replica| replica.node);
         let mut awaited: BTreeSet<u32> = nodes.filter(|node| state.is_fit(*node)).collect();
         let mut fenced = Fenced::default();
         let mut waited = Duration::ZERO;
@@ -250,7 +256,7 @@ impl Running {
                 Err(RecvTimeoutError::Disconnected) => return fenced,
             }
             let has_heard_enough = awaited.is_empty() || waited >= LIVE_MAX;
-            let is_done = has_heard_enough && fenced.suffice(copies.len(), state.floor(shard));
+            let is_done = has_heard_enough && fenced.suffice(replicas.len(), state.floor(shard));
             if is_done || waited >= timeout || self.is_over() || self.is_decided(shard, epoch) {
                 return fenced;
             }
@@ -267,7 +273,7 @@ impl Running {
 
 /// The new leader among the nodes of `fenced`.
 fn choose(
-    mut fenced: Vec<(CopyRecord, Reach)>,
+    mut fenced: Vec<(ReplicaRecord, Reach)>,
     named: usize,
     floor: Floor,
     state: &State,

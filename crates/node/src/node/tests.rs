@@ -77,7 +77,7 @@ async fn a_cluster_of_three_goes_on_without_its_founder() {
     let Storage::Clustered(clustered) = &founder.storage else { panic!("it runs alone") };
     let has_replicas = || {
         let view = clustered.cluster().catalog().view();
-        let replicas = Vec::from_iter(view.shards.values().map(|shard| shard.copies.len()));
+        let replicas = Vec::from_iter(view.shards.values().map(|shard| shard.replicas.len()));
         if replicas == [3, 3, 3] { Ok(()) } else { Err(replicas) }
     };
     block_in_place(|| eventually("each shard has three replicas", has_replicas));

@@ -11,7 +11,7 @@ use std::time::Duration;
 use thetis::{SystemClock, SystemEntropy};
 use thetis_admin::{ClusterMember, Verified};
 use thetis_catalog::{Defaults, Environment, Node};
-use thetis_cluster::{Cluster, Copies, Objects, Options, Serving, Tcp};
+use thetis_cluster::{Cluster, Objects, Options, ReplicaService, Serving, Tcp};
 use thetis_journal::{Disk, OsDisk};
 use thetis_meta::MetaError;
 use thetis_net::peer::{Peers, Service};
@@ -109,9 +109,9 @@ impl Clustered {
         if let (Metadata::External(_), Some(objects)) = (&metadata, &objects) {
             check_objects(objects, &*metadata.store())?;
         }
-        let copies = replicas(settings, port);
-        let racks =
-            Racks::open(&copies, self::objects(settings, &clock)?, &clock).map_err(failed)?;
+        let replica_service = replica_service(settings, port);
+        let racks = Racks::open(&replica_service, self::objects(settings, &clock)?, &clock)
+            .map_err(failed)?;
         let defaults = Defaults::new(topic_defaults(settings));
         let node = Node {
             id: settings.cluster_node_id,
@@ -135,7 +135,7 @@ impl Clustered {
             is_founder,
             node,
             address: port.address.to_string(),
-            copies: Arc::clone(&copies),
+            replica_service: Arc::clone(&replica_service),
             journal: journal_options(settings),
             objects,
             bookkeeper: bookies.clone().map(|client| super::local::ledgers(client, settings)),
@@ -143,8 +143,8 @@ impl Clustered {
         let cluster = join(options, &metadata, startup)?;
         cluster.set_replace_after(settings.cluster_replace_after);
         // Only now: joining has renewed the fences of replicas that went back in time.
-        let serving =
-            Tcp::serve(&copies, port.port.incoming(Service::Replication)).map_err(failed)?;
+        let serving = Tcp::serve(&replica_service, port.port.incoming(Service::Replication))
+            .map_err(failed)?;
         // Only now: a node that the cluster refuses must not count for its quorum.
         metadata.take_vote();
         let metadata = Arc::new(metadata);
@@ -279,15 +279,15 @@ pub(crate) fn rack(settings: &Settings) -> Option<String> {
     Some(settings.cluster_rack.clone()).filter(|rack| !rack.is_empty())
 }
 
-fn replicas(settings: &Settings, port: &NodePort) -> Arc<Copies> {
+fn replica_service(settings: &Settings, port: &NodePort) -> Arc<ReplicaService> {
     let network = Arc::new(Tcp(port.peers.clone()));
-    let copies = Copies::new(shard_directory(settings.data_dir.clone()), network);
-    copies.set_scrub_rate(settings.cluster_scrub_rate.0);
-    copies.set_limits(thetis_cluster::ReplicationLimits {
+    let replica_service = ReplicaService::new(shard_directory(settings.data_dir.clone()), network);
+    replica_service.set_scrub_rate(settings.cluster_scrub_rate.0);
+    replica_service.set_limits(thetis_cluster::ReplicationLimits {
         copied_bytes_per_second: settings.cluster_rebuild_rate.0,
         queue_bytes_max: settings.cluster_replica_queue.0,
     });
-    copies
+    replica_service
 }
 
 /// The directory of a shard's journal.

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 
 use thetis::SystemEntropy;
-use thetis_cluster::{Cluster, Copies, Objects};
+use thetis_cluster::{Cluster, Objects, ReplicaService};
 use thetis_net::peer::{Endpoint, Peers, Service};
 use thetis_types::ShardId;
 use thetis_types::clock::Clock;
@@ -22,7 +22,7 @@ pub(crate) struct Racks {
 
 impl Racks {
     pub(super) fn open(
-        copies: &Arc<Copies>,
+        replica_service: &Arc<ReplicaService>,
         objects: Option<Objects>,
         clock: &Arc<dyn Clock>,
     ) -> io::Result<Racks> {
@@ -30,9 +30,9 @@ impl Racks {
         let first = stores.as_ref().map(|stores| stores(ShardId(0))).transpose()?;
         let staging = first.map(|it| Staging::new(it, Arc::clone(clock), Arc::new(SystemEntropy)));
         // Weak: the replicas hold their directories for as long as they live.
-        let copies = Arc::downgrade(copies);
+        let replica_service = Arc::downgrade(replica_service);
         let resolver =
-            Resolver::new(Box::new(move |shard| copies.upgrade()?.disk_of(shard)), stores);
+            Resolver::new(Box::new(move |shard| replica_service.upgrade()?.disk_of(shard)), stores);
         Ok(Racks { resolver: Arc::new(resolver), staging: staging.map(Arc::new) })
     }
 

@@ -166,7 +166,7 @@ impl<'a> Plan<'a> {
         let will_do = self.catalog.view().shards.get(&present).is_some_and(|shard| {
             !shard.is_closed
                 && shard.home == replicas.first().copied()
-                && is_within(replicas, &shard.copies)
+                && is_within(replicas, &shard.replicas)
         });
         if will_do {
             return Ok(present);
@@ -181,7 +181,7 @@ impl<'a> Plan<'a> {
         let view = self.catalog.view();
         let place = view.place(id);
         let Some(earlier) = self.catalog.earlier_parts(id)? else { return Ok(true) };
-        let nodes = |shard| view.shards.get(&shard).map_or(&[][..], |it| &it.copies[..]);
+        let nodes = |shard| view.shards.get(&shard).map_or(&[][..], |it| &it.replicas[..]);
         let mut shards = earlier.iter().map(|it| it.part.shard()).chain([place.shard()]);
         Ok(shards.any(|shard| !is_within(nodes(shard), nodes(to))))
     }

@@ -175,7 +175,7 @@ impl Routes<'_> {
         if let Some(zone) = zone.filter(|_| self.zones.is_zoned(topic)) {
             return self.distant_leader(partition, zone);
         }
-        let has_replica = self.view.placement(partition.id())?.copies.contains(&self.me()?);
+        let has_replica = self.view.placement(partition.id())?.replicas.contains(&self.me()?);
         self.distant_leader(partition, rack?).filter(|_| has_replica)
     }
 

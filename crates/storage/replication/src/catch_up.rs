@@ -25,10 +25,10 @@ use thetis_types::{planted, thread};
 
 use crate::change_order::{CONTENTS, Link, Ranges, widen};
 use crate::fetch::FETCHES_MAX;
-use crate::ids::CopyId;
+use crate::ids::ReplicaId;
 use crate::mend::{mend, mend_spare};
-use crate::mirror::{Mirror, live};
 use crate::network::Socket;
+use crate::replicator::{Replicator, live};
 use crate::split_write::shared_pieces;
 use crate::wire::{self, Change, Data, Fetch, Placed, Request, Sealed};
 
@@ -50,8 +50,8 @@ const STAGED_PER_WRITTEN: u64 = 2;
 const STEP: u64 = 1 << 20;
 
 struct Stager<'a> {
-    mirror: &'a Mirror,
-    replica: CopyId,
+    replicator: &'a Replicator,
+    replica: ReplicaId,
     stream: &'a dyn Socket,
     /// Files that the replica has already.
     kept: BTreeSet<u64>,
@@ -68,27 +68,27 @@ struct Stager<'a> {
 /// Catches up a replica that has the files `sealed`. Returns the last change that it then has; later changes are
 /// queued.
 pub(crate) fn bring_up(
-    mirror: &Mirror,
-    replica: CopyId,
+    replicator: &Replicator,
+    replica: ReplicaId,
     stream: &dyn Socket,
     sealed: Vec<(String, Sealed)>,
     version: u16,
 ) -> io::Result<u64> {
     let mut stager = Stager {
-        mirror,
+        replicator,
         replica,
         stream,
         kept: BTreeSet::new(),
         allowance: 0,
-        written_bytes: mirror.order.lock().written_bytes,
-        pace: Pace::new(&*mirror.local, mirror.limits.copied_bytes_per_second),
+        written_bytes: replicator.order.lock().written_bytes,
+        pace: Pace::new(&*replicator.local, replicator.limits.copied_bytes_per_second),
         fetching: BTreeMap::new(),
         unfetched: Vec::new(),
     };
     // Fetch only in the first round: later rounds must keep pace with the leader's writes, and a fetch has a fixed
     // rate.
     let mut may_fetch = version >= wire::FETCHES_SINCE;
-    let steady_bytes_max = mirror.limits.queue_bytes_max / STEADY_RESTS_PER_QUEUE;
+    let steady_bytes_max = replicator.limits.queue_bytes_max / STEADY_RESTS_PER_QUEUE;
     let mut lacking = stager.begin(&sealed.into_iter().collect())?;
     let mut bytes_before = u64::MAX;
     loop {
@@ -117,10 +117,15 @@ impl Stager<'_> {
     /// Starts to track changes. Returns the ranges that the replica lacks.
     fn begin(&mut self, sealed: &HashMap<String, Sealed>) -> io::Result<Ranges> {
         // The last leader sealed its newest file. A replica that was restored from a snapshot since then lacks it.
-        let is_left_equal = self.mirror.options.equal.contains(&self.replica)
-            && self.mirror.inventory.files().iter().all(|file| sealed.contains_key(&file.name()));
-        let names = self.mirror.names.lock();
-        let mut order = self.mirror.order.lock();
+        let is_left_equal = self.replicator.options.equal.contains(&self.replica)
+            && self
+                .replicator
+                .inventory
+                .files()
+                .iter()
+                .all(|file| sealed.contains_key(&file.name()));
+        let names = self.replicator.names.lock();
+        let mut order = self.replicator.order.lock();
         let is_equal = is_left_equal && order.is_untouched();
         let link = live(&mut order, self.replica)?;
         link.unfollow();
@@ -140,7 +145,7 @@ impl Stager<'_> {
             let here = match sealed.get(&name) {
                 // A file that was removed meanwhile has no seal.
                 Some(_) => {
-                    seal_of(&*self.mirror.local, &name).unwrap_or_default().map(Sealed::from)
+                    seal_of(&*self.replicator.local, &name).unwrap_or_default().map(Sealed::from)
                 }
                 None => None,
             };
@@ -161,7 +166,7 @@ impl Stager<'_> {
 
     /// The ranges that changed since the last call.
     fn touched(&mut self) -> io::Result<Ranges> {
-        let mut order = self.mirror.order.lock();
+        let mut order = self.replicator.order.lock();
         let touched = live(&mut order, self.replica)?.touched.as_mut().map(std::mem::take);
         drop(order);
         Ok(self.whole(touched.unwrap_or_default()))
@@ -181,11 +186,11 @@ impl Stager<'_> {
     fn measure(&self, lacking: &Ranges) -> io::Result<u64> {
         let mut bytes_left = 0;
         for (file, range) in lacking {
-            let name = self.mirror.names.lock().name(*file).map(str::to_owned);
-            let len = name.map_or(0, |name| self.mirror.inventory.length(&name));
+            let name = self.replicator.names.lock().name(*file).map(str::to_owned);
+            let len = name.map_or(0, |name| self.replicator.inventory.length(&name));
             bytes_left += range.end.min(len).saturating_sub(range.start);
         }
-        let mut order = self.mirror.order.lock();
+        let mut order = self.replicator.order.lock();
         let link = live(&mut order, self.replica)?;
         link.bytes_left = bytes_left;
         link.files_left = lacking.len();
@@ -198,7 +203,7 @@ impl Stager<'_> {
         if let Some(io) = self.open(file)? {
             self.stage(file, &*io, range)?;
         }
-        live(&mut self.mirror.order.lock(), self.replica)?.files_left -= 1;
+        live(&mut self.replicator.order.lock(), self.replica)?.files_left -= 1;
         Ok(())
     }
 
@@ -209,17 +214,17 @@ impl Stager<'_> {
         if self.fetching.len() >= FETCHES_MAX || self.unfetched.len() >= FETCH_FAILURES_MAX {
             return Ok(false);
         }
-        let name = self.mirror.names.lock().name(file).map(str::to_owned);
-        let Some(sealed) = name.and_then(|name| self.mirror.inventory.get(&name)) else {
+        let name = self.replicator.names.lock().name(file).map(str::to_owned);
+        let Some(sealed) = name.and_then(|name| self.replicator.inventory.get(&name)) else {
             return Ok(false);
         };
-        let len = self.mirror.inventory.length(&sealed.name());
+        let len = self.replicator.inventory.length(&sealed.name());
         let keeps_up = |link: &&Link| link.follows && link.touched.is_none() && link.away.is_none();
         let from =
-            self.mirror.order.lock().links.values().find(keeps_up).map(|it| it.address.clone());
+            self.replicator.order.lock().links.values().find(keeps_up).map(|it| it.address.clone());
         let Some(from) = from.filter(|_| len >= FETCHED_BYTES_MIN) else { return Ok(false) };
         let SealedFile { sequence, id, crc, end } = sealed;
-        let bytes_per_second = self.mirror.limits.copied_bytes_per_second / FETCHES_MAX as u64;
+        let bytes_per_second = self.replicator.limits.copied_bytes_per_second / FETCHES_MAX as u64;
         let fetch = Fetch { file, len, sequence, id, crc, end: end.0, from, bytes_per_second };
         wire::send(&mut &*self.stream, &Request::Fetch(fetch), &Data::default())?;
         self.fetching.insert(file, len);
@@ -228,7 +233,7 @@ impl Stager<'_> {
 
     /// Processes the results of fetches that the replica has reported.
     fn note_fetched(&mut self) -> io::Result<()> {
-        let mut order = self.mirror.order.lock();
+        let mut order = self.replicator.order.lock();
         let link = live(&mut order, self.replica)?;
         for (file, is_sound) in std::mem::take(&mut link.fetched) {
             match self.fetching.remove(&file) {
@@ -257,14 +262,14 @@ impl Stager<'_> {
 
     /// The local file; `None` when it was removed.
     fn open(&self, file: u64) -> io::Result<Option<Arc<dyn File>>> {
-        let names = self.mirror.names.lock();
+        let names = self.replicator.names.lock();
         names.name(file).map(|name| self.open_named(name)).transpose()
     }
 
     /// Opens a file that the leader must have.
     fn open_named(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        self.mirror.local.open(name).map_err(|error| match error.kind() {
-            io::ErrorKind::NotFound => self.mirror.resign(name, "it is missing"),
+        self.replicator.local.open(name).map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => self.replicator.resign(name, "it is missing"),
             _ => error,
         })
     }
@@ -272,8 +277,8 @@ impl Stager<'_> {
     /// Verifies a file that is to be copied whole, and repairs it if it is damaged. The replica's own file is among the
     /// sources of the repair, so the replica loses no intact frame.
     fn verify(&self, file: u64, range: &Range<u64>) -> io::Result<()> {
-        let inventory = &self.mirror.inventory;
-        let name = self.mirror.names.lock().name(file).map(str::to_owned);
+        let inventory = &self.replicator.inventory;
+        let name = self.replicator.names.lock().name(file).map(str::to_owned);
         let Some(name) = name.filter(|_| *range == (0..u64::MAX)) else { return Ok(()) };
         if planted("mirror: a leader does not check its files") {
             return Ok(());
@@ -285,13 +290,13 @@ impl Stager<'_> {
         let Some(sealed) = inventory.get(&name) else {
             inventory.watch.check_one(file)?;
             let damage = inventory.watch.damage().pop();
-            return damage.map_or(Ok(()), |(name, why)| Err(self.mirror.resign(&name, &why)));
+            return damage.map_or(Ok(()), |(name, why)| Err(self.replicator.resign(&name, &why)));
         };
         if let Integrity::Sound | Integrity::Replaced = inventory.check(&sealed, Depth::Whole)? {
             return Ok(());
         }
-        match mend(inventory, &sealed, &self.mirror.remotes())?.integrity {
-            Integrity::Broken(why) => Err(self.mirror.resign(&name, &why)),
+        match mend(inventory, &sealed, &self.replicator.remotes())?.integrity {
+            Integrity::Broken(why) => Err(self.replicator.resign(&name, &why)),
             // A file with most of its records is better than none. Both nodes keep trying to repair it.
             Integrity::Corrupt(_) | Integrity::Sound | Integrity::Replaced => Ok(()),
         }
@@ -325,7 +330,7 @@ impl Stager<'_> {
     /// Limits the rate of a catch-up, so that appends keep their share of network and disks.
     fn throttle(&mut self, bytes: u64) -> io::Result<()> {
         wire::send(&mut &*self.stream, &Request::Ping, &Data::default())?;
-        let mut order = self.mirror.order.lock();
+        let mut order = self.replicator.order.lock();
         let link = live(&mut order, self.replica)?;
         link.bytes_left = link.bytes_left.saturating_sub(bytes);
         // The shard is not served until a replica has everything.
@@ -337,7 +342,7 @@ impl Stager<'_> {
         let excess = bytes.saturating_sub(self.allowance);
         self.allowance = self.allowance.saturating_sub(bytes);
         if excess > 0 && !is_urgent {
-            self.pace.wait(&*self.mirror.local, excess);
+            self.pace.wait(&*self.replicator.local, excess);
         }
         Ok(())
     }
@@ -348,8 +353,8 @@ impl Stager<'_> {
             touched.into_iter().for_each(|(file, range)| widen(lacking, file, range));
         };
         // Hold the names lock until every file that is left to stage is open. After that, removing a file is harmless.
-        let names = self.mirror.names.lock();
-        let mut order = self.mirror.order.lock();
+        let names = self.replicator.names.lock();
+        let mut order = self.replicator.order.lock();
         let last = order.last;
         let unfinished: Vec<u64> = order.unfinished(last).collect();
         let link = live(&mut order, self.replica)?;
@@ -367,10 +372,10 @@ impl Stager<'_> {
         let files: Vec<_> = names.all().map(|(file, name)| (file, name.to_owned())).collect();
         drop(names);
 
-        let mut order = self.mirror.order.lock();
+        let mut order = self.replicator.order.lock();
         while order.unfinished(last).next().is_some() {
             live(&mut order, self.replica)?;
-            self.mirror.progressed.wait(&mut order);
+            self.replicator.progressed.wait(&mut order);
         }
         drop(order);
         merge(&mut lacking, self.touched()?);
@@ -382,7 +387,7 @@ impl Stager<'_> {
         let place = |(file, name)| Placed { file, name, is_kept: self.kept.contains(&file) };
         let files = files.into_iter().map(place).collect();
         wire::send(&mut &*self.stream, &Request::Switch { number: last, files }, &Data::default())?;
-        live(&mut self.mirror.order.lock(), self.replica)?.touched = None;
+        live(&mut self.replicator.order.lock(), self.replica)?.touched = None;
         Ok(last)
     }
 }

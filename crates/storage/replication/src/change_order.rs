@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use thetis_types::planted;
 
-use crate::ids::{CopyId, Member, quorum};
+use crate::ids::{Member, ReplicaId, quorum};
 use crate::network::Socket;
 use crate::wire::{Change, Data, Outgoing, Request};
 
@@ -93,7 +93,7 @@ pub(crate) struct Link {
 #[derive(Debug, Default)]
 pub(crate) struct Order {
     /// This node's replica.
-    pub(crate) own: Option<CopyId>,
+    pub(crate) own: Option<ReplicaId>,
     /// The last change.
     pub(crate) last: u64,
     /// Bytes written to files.
@@ -111,13 +111,13 @@ pub(crate) struct Order {
     /// Changes that have a number but are not yet done locally, each with its file.
     unfinished: BTreeMap<u64, u64>,
     /// The replica sets, oldest first. A change needs a quorum in each of them.
-    pub(crate) sets: Vec<Vec<CopyId>>,
+    pub(crate) sets: Vec<Vec<ReplicaId>>,
     /// The last change that needed no quorum of the newest set.
     replaced_at: u64,
     /// A new set that needs no quorum yet, and the last change before it was added. Changes must not wait for its
     /// replicas to catch up.
-    joining: Option<(Vec<CopyId>, u64)>,
-    pub(crate) links: BTreeMap<CopyId, Link>,
+    joining: Option<(Vec<ReplicaId>, u64)>,
+    pub(crate) links: BTreeMap<ReplicaId, Link>,
     pub(crate) ended: Option<Ended>,
 }
 
@@ -172,10 +172,10 @@ impl Order {
 
     /// Gives the shard a new replica set. Changes need a quorum of the new set too, once [`Order::may_settle`] finds
     /// that such a quorum has caught up. Returns the replicas that had no link yet.
-    pub(crate) fn replace(&mut self, replicas: &[Member], now: Duration) -> Vec<CopyId> {
+    pub(crate) fn replace(&mut self, replicas: &[Member], now: Duration) -> Vec<ReplicaId> {
         let mut new = Vec::new();
-        for Member { node, copy: replica, address } in
-            replicas.iter().filter(|it| Some(it.copy) != self.own)
+        for Member { node, id: replica, address } in
+            replicas.iter().filter(|it| Some(it.id) != self.own)
         {
             let link = self.links.entry(*replica).or_insert_with(|| {
                 new.push(*replica);
@@ -184,7 +184,7 @@ impl Order {
             link.node = *node;
             link.address.clone_from(address);
         }
-        let set: Vec<CopyId> = replicas.iter().map(|it| it.copy).collect();
+        let set: Vec<ReplicaId> = replicas.iter().map(|it| it.id).collect();
         match self.sets.last() {
             None => self.add(set),
             Some(newest) if *newest == set => self.joining = None,
@@ -193,7 +193,7 @@ impl Order {
         new
     }
 
-    fn add(&mut self, set: Vec<CopyId>) {
+    fn add(&mut self, set: Vec<ReplicaId>) {
         self.sets.push(set);
         self.replaced_at = self.last;
     }
@@ -228,7 +228,7 @@ impl Order {
 
     /// The replicas, including this node's, that are equal byte for byte once changes have stopped. Staged data may
     /// have included parts of later changes, but these replicas have applied all of those by now.
-    pub(crate) fn equal(&self) -> Vec<CopyId> {
+    pub(crate) fn equal(&self) -> Vec<ReplicaId> {
         if !self.is_still() || self.has_failed || matches!(self.ended, Some(Ended::Local { .. })) {
             return Vec::new();
         }
@@ -255,8 +255,8 @@ impl Order {
         });
     }
 
-    fn has_quorum(&self, set: &[CopyId], number: u64) -> bool {
-        let has = |replica: &&CopyId| {
+    fn has_quorum(&self, set: &[ReplicaId], number: u64) -> bool {
+        let has = |replica: &&ReplicaId| {
             Some(**replica) == self.own
                 || self.links.get(replica).is_some_and(|it| it.acked >= number)
         };
@@ -363,7 +363,7 @@ impl Order {
         let long: Vec<_> = self.links.iter().filter(|(_, link)| is_long(link)).collect();
         // A replica that the quorum depends on is never dropped: writers wait for it, which bounds its queue.
         let given_up = long.into_iter().filter(|(_, link)| self.counts(first(link)));
-        let given_up: Vec<CopyId> = given_up.map(|(replica, _)| *replica).collect();
+        let given_up: Vec<ReplicaId> = given_up.map(|(replica, _)| *replica).collect();
         for replica in given_up {
             if let Some(link) = self.links.get_mut(&replica) {
                 link.unfollow();
@@ -376,7 +376,7 @@ impl Order {
     }
 
     /// A replica has everything up to `number`.
-    pub(crate) fn acked(&mut self, replica: CopyId, number: u64) {
+    pub(crate) fn acked(&mut self, replica: ReplicaId, number: u64) {
         let Some(link) = self.links.get_mut(&replica) else { return };
         link.acked = link.acked.max(number);
         while let Some(first) = link.queue.front().filter(|first| first.number <= number) {

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use crate::change_order::{Link, Order};
-use crate::disk::MirrorDisk;
-use crate::ids::{CopyId, quorum};
+use crate::disk::ReplicatedDisk;
+use crate::ids::{ReplicaId, quorum};
 use crate::wire::{Change, Data};
 
 /// How long a follower may be silent and still count as in sync. It is pinged every second.
@@ -25,8 +25,8 @@ impl Link {
 
 impl Order {
     /// How many replicas of `set` meet the condition. This node's always does.
-    fn count(&self, set: &[CopyId], is_so: impl Fn(&Link) -> bool) -> usize {
-        let counts = |replica: &&CopyId| {
+    fn count(&self, set: &[ReplicaId], is_so: impl Fn(&Link) -> bool) -> usize {
+        let counts = |replica: &&ReplicaId| {
             Some(**replica) == self.own || self.links.get(replica).is_some_and(&is_so)
         };
         set.iter().filter(counts).count()
@@ -44,34 +44,34 @@ impl Order {
     }
 }
 
-impl MirrorDisk {
+impl ReplicatedDisk {
     /// The number of in-sync replicas, which get each change immediately. Includes this node's.
     #[must_use]
     pub fn in_sync(&self) -> usize {
-        let now = self.mirror.local.elapsed();
+        let now = self.replicator.local.elapsed();
         let keeps_up = |link: &Link| link.is_reached(now) && link.touched.is_none() && link.follows;
-        self.mirror.order.lock().least(keeps_up)
+        self.replicator.order.lock().least(keeps_up)
     }
 
     /// The nodes of followers that are connected, but have not responded for some seconds.
     #[must_use]
     pub fn silent(&self) -> Vec<u64> {
-        let now = self.mirror.local.elapsed();
-        let order = self.mirror.order.lock();
+        let now = self.replicator.local.elapsed();
+        let order = self.replicator.order.lock();
         order.links.values().filter(|link| link.is_silent(now)).map(|link| link.node).collect()
     }
 
     /// Whether enough followers respond to commit a change.
     #[must_use]
     pub fn reaches_quorum(&self) -> bool {
-        self.mirror.order.lock().reaches_quorum(self.mirror.local.elapsed())
+        self.replicator.order.lock().reaches_quorum(self.replicator.local.elapsed())
     }
 
     /// Waits until `wanted` replicas have every change that is committed now, but no longer than `timeout`. Returns how
     /// many are certain to have them.
     #[must_use]
     pub fn wait_for_replicas(&self, wanted: usize, timeout: Duration) -> usize {
-        let order = self.mirror.order.lock();
+        let order = self.replicator.order.lock();
         let certain = order.sets.iter().map(|set| quorum(set.len())).min().unwrap_or(0);
         let last = order.last;
         drop(order);
@@ -79,8 +79,8 @@ impl MirrorDisk {
             return certain;
         }
         let having = |order: &Order| order.least(|link| link.acked >= last);
-        self.mirror.wait_until(timeout, |order| having(order) >= wanted);
-        having(&self.mirror.order.lock()).max(certain)
+        self.replicator.wait_until(timeout, |order| having(order) >= wanted);
+        having(&self.replicator.order.lock()).max(certain)
     }
 
     /// Whether a quorum still accepted this leader at some moment during the call. If so, no later leader had served
@@ -88,18 +88,18 @@ impl MirrorDisk {
     #[must_use]
     pub fn confirm(&self, timeout: Duration) -> bool {
         // Wait for a quorum first. Otherwise each call would leave a change in the queue of an unavailable follower.
-        let reaches_quorum = |order: &Order| order.reaches_quorum(self.mirror.local.elapsed());
-        self.mirror.wait_until(timeout, reaches_quorum);
-        let mut order = self.mirror.order.lock();
+        let reaches_quorum = |order: &Order| order.reaches_quorum(self.replicator.local.elapsed());
+        self.replicator.wait_until(timeout, reaches_quorum);
+        let mut order = self.replicator.order.lock();
         if !reaches_quorum(&order) || order.begin().is_err() {
             return false;
         }
         // Followers check the epoch, and then ignore a change to file 0.
         let number = order.done(None, vec![(Change::Sync { file: 0 }, Data::default())]);
         drop(order);
-        self.mirror.work.notify_all();
-        self.mirror.wait_until(timeout, |order| order.counts(number));
-        let order = self.mirror.order.lock();
+        self.replicator.work.notify_all();
+        self.replicator.wait_until(timeout, |order| order.counts(number));
+        let order = self.replicator.order.lock();
         order.ended.is_none() && order.counts(number)
     }
 }

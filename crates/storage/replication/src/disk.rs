@@ -1,6 +1,6 @@
 //! The disk of a shard's leader: each change is made in the local directory and in the replicas on other nodes.
 //!
-//! Owns the term and the changes of the directory. `mirror` replicates a single change, and `link` manages the
+//! Owns the term and the changes of the directory. `replicator` replicates a single change, and `link` manages the
 //! connections to the replicas.
 
 use std::any::Any;
@@ -15,19 +15,19 @@ use thetis_types::planted;
 use thetis_types::sync::{Condvar, Mutex};
 
 use crate::change_order::{CONTENTS, Ended, Link, Order};
-use crate::ids::{CopyId, Member};
+use crate::ids::{Member, ReplicaId};
 use crate::link;
-use crate::mirror::{Limits, Mirror, Options, plain};
-use crate::mirror_file::MirrorFile;
 use crate::network::Network;
 use crate::replica::{Replica, is_content};
+use crate::replicated_file::ReplicatedFile;
+use crate::replicator::{Limits, Options, Replicator, plain};
 use crate::state_file::found;
 use crate::wire::{Change, Refusal};
 use crate::{regroup, repair};
 
 /// The state of a follower.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum CopyState {
+pub enum FollowerState {
     /// It gets each change at once.
     Follows,
     /// Older changes are being copied to it.
@@ -46,26 +46,26 @@ pub enum CopyState {
 
 /// A follower and its state.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct CopyStatus {
+pub struct FollowerStatus {
     /// The node.
     pub node: u64,
     /// The replica.
-    pub copy: CopyId,
+    pub id: ReplicaId,
     /// Its state.
-    pub state: CopyState,
+    pub state: FollowerState,
 }
 
 /// A shard's directory on this node, with replicas on others. A change returns once a quorum has it, the local disk
 /// included, and waits until then. After another leader was chosen, every change fails.
 ///
 /// Reads are local unless they fail. Dropping the disk, after the journal that uses it, ends the leadership.
-pub struct MirrorDisk {
-    pub(crate) mirror: Arc<Mirror>,
+pub struct ReplicatedDisk {
+    pub(crate) replicator: Arc<Replicator>,
     replica: Arc<Replica>,
     is_released: AtomicBool,
 }
 
-impl MirrorDisk {
+impl ReplicatedDisk {
     pub(crate) fn open(
         replica: &Arc<Replica>,
         epoch: u64,
@@ -73,9 +73,9 @@ impl MirrorDisk {
         mut options: Options,
         limits: Limits,
         network: Arc<dyn Network>,
-    ) -> Result<Arc<MirrorDisk>, Refusal> {
+    ) -> Result<Arc<ReplicatedDisk>, Refusal> {
         let own = replica.id();
-        if !replicas.iter().any(|member| member.copy == own) {
+        if !replicas.iter().any(|member| member.id == own) {
             let why = format!("{own} of this node is not among the shard's replicas");
             return Err(Refusal::failed(why));
         }
@@ -84,7 +84,7 @@ impl MirrorDisk {
             options.equal.clear();
         }
         let local = Arc::clone(replica.disk());
-        let mirror = Arc::new(Mirror {
+        let replicator = Arc::new(Replicator {
             shard: replica.shard(),
             epoch,
             session: local.random().max(1),
@@ -98,22 +98,22 @@ impl MirrorDisk {
             progressed: Condvar::new(),
             work: Condvar::new(),
         });
-        let fenced = Arc::downgrade(&mirror);
+        let fenced = Arc::downgrade(&replicator);
         let on_fence = move |why| {
-            if let Some(mirror) = fenced.upgrade() {
-                mirror.stop_writing(why);
+            if let Some(replicator) = fenced.upgrade() {
+                replicator.stop_writing(why);
             }
         };
-        replica.lend(epoch, mirror.session, Box::new(on_fence))?;
-        let disk = MirrorDisk {
-            mirror: Arc::clone(&mirror),
+        replica.lend(epoch, replicator.session, Box::new(on_fence))?;
+        let disk = ReplicatedDisk {
+            replicator: Arc::clone(&replicator),
             replica: Arc::clone(replica),
             is_released: AtomicBool::new(false),
         };
-        for name in mirror.local.list()?.iter().filter(|name| is_content(name)) {
-            mirror.names.lock().add(name);
+        for name in replicator.local.list()?.iter().filter(|name| is_content(name)) {
+            replicator.names.lock().add(name);
         }
-        mirror.order.lock().own = Some(own);
+        replicator.order.lock().own = Some(own);
         disk.replace(replicas)?;
         Ok(Arc::new(disk))
     }
@@ -121,21 +121,21 @@ impl MirrorDisk {
     /// Gives the shard a new replica set. Once a quorum of the new set has caught up, a change needs a quorum of both
     /// the old and the new set.
     ///
-    /// The caller then waits until [`MirrorDisk::may_settle`] is true, writes the set to metadata, and calls
-    /// [`MirrorDisk::settle`] once that write is confirmed.
+    /// The caller then waits until [`ReplicatedDisk::may_settle`] is true, writes the set to metadata, and calls
+    /// [`ReplicatedDisk::settle`] once that write is confirmed.
     ///
     /// # Errors
     /// No thread can be started.
     pub fn replace(&self, replicas: &[Member]) -> io::Result<()> {
-        let now = self.mirror.local.elapsed();
-        let new = self.mirror.order.lock().replace(replicas, now);
-        self.mirror.progressed.notify_all();
-        new.into_iter().try_for_each(|replica| link::start(&self.mirror, replica))
+        let now = self.replicator.local.elapsed();
+        let new = self.replicator.order.lock().replace(replicas, now);
+        self.replicator.progressed.notify_all();
+        new.into_iter().try_for_each(|replica| link::start(&self.replicator, replica))
     }
 
     /// The replicas on `node` are at `address` from now on.
     pub fn readdress(&self, node: u64, address: &str) {
-        let mut order = self.mirror.order.lock();
+        let mut order = self.replicator.order.lock();
         for link in order.links.values_mut().filter(|it| it.node == node && it.address != address) {
             address.clone_into(&mut link.address);
             // The process at the old address is gone, perhaps without closing the connection.
@@ -146,7 +146,7 @@ impl MirrorDisk {
     /// Reconnects to `node`. After a network partition, the old connection looks healthy for a long time and recovers
     /// late.
     pub fn reconnect(&self, node: u64) {
-        self.mirror
+        self.replicator
             .order
             .lock()
             .links
@@ -158,27 +158,27 @@ impl MirrorDisk {
     /// Whether every change fails from now on.
     #[must_use]
     pub fn is_stopped(&self) -> bool {
-        self.mirror.order.lock().ended.is_some()
+        self.replicator.order.lock().ended.is_some()
     }
 
     /// Whether a quorum of the newest set has everything that was ever acknowledged. Until then, metadata must not name
     /// that set: a takeover could ask its replicas, which may have less than the replicas they replace.
     #[must_use]
     pub fn may_settle(&self) -> bool {
-        self.mirror.order.lock().may_settle()
+        self.replicator.order.lock().may_settle()
     }
 
     /// Whether the newest set is still catching up. While it is, another set may be given instead.
     #[must_use]
     pub fn is_joining(&self) -> bool {
-        self.mirror.order.lock().is_joining()
+        self.replicator.order.lock().is_joining()
     }
 
     /// Drops the earlier replica sets. Call this once metadata names the newest set.
     pub fn settle(&self) {
-        self.mirror.order.lock().settle();
-        self.mirror.progressed.notify_all();
-        self.mirror.work.notify_all();
+        self.replicator.order.lock().settle();
+        self.replicator.progressed.notify_all();
+        self.replicator.work.notify_all();
     }
 
     /// Waits until a quorum has the contents that this node's replica had when it became the leader. [`Disk::lock`]
@@ -187,31 +187,31 @@ impl MirrorDisk {
     /// # Errors
     /// Another leader was chosen, or the disk was stopped.
     pub fn wait_for_quorum(&self) -> io::Result<()> {
-        self.mirror.wait(CONTENTS)
+        self.replicator.wait(CONTENTS)
     }
 
     /// Makes every change fail from now on, including changes that are waiting. Call it before dropping a journal that
     /// may wait for a quorum.
     pub fn stop(&self) {
-        self.mirror.stop_writing(Ended::Stopped);
+        self.replicator.stop_writing(Ended::Stopped);
     }
 
     /// Waits until the replica on `node` has every change, but no longer than `timeout`, and then stops the disk. If
     /// the replica has every change ever made, its node may become the leader without a fence. In that case, returns
     /// the replicas that are equal to it.
     #[must_use]
-    pub fn end_with(&self, node: u64, timeout: Duration) -> Option<Vec<CopyId>> {
-        self.mirror.wait_until(timeout, |order| order.is_whole(node));
+    pub fn end_with(&self, node: u64, timeout: Duration) -> Option<Vec<ReplicaId>> {
+        self.replicator.wait_until(timeout, |order| order.is_whole(node));
         self.stop();
-        let order = self.mirror.order.lock();
+        let order = self.replicator.order.lock();
         (order.is_whole(node) || planted("mirror: any copy may go on without a fence"))
             .then(|| order.equal())
     }
 
     /// Waits until the replica on `node` has every change made so far, but no longer than `timeout`.
     pub fn wait_for(&self, node: u64, timeout: Duration) {
-        let last = self.mirror.order.lock().last;
-        self.mirror.wait_until(timeout, |order| order.has(node, last));
+        let last = self.replicator.order.lock().last;
+        self.replicator.wait_until(timeout, |order| order.has(node, last));
     }
 
     /// Ends the leadership, even if the disk is still held for reading. The journal must have been closed.
@@ -224,28 +224,28 @@ impl MirrorDisk {
 
     /// The state of each follower.
     #[must_use]
-    pub fn status(&self) -> Vec<CopyStatus> {
-        let now = self.mirror.local.elapsed();
-        let order = self.mirror.order.lock();
+    pub fn status(&self) -> Vec<FollowerStatus> {
+        let now = self.replicator.local.elapsed();
+        let order = self.replicator.order.lock();
         let status = order.links.iter().map(|(replica, link)| {
             let state = match &link.away {
                 Some((since, why)) => {
-                    CopyState::Away { since: now.saturating_sub(*since), why: why.clone() }
+                    FollowerState::Away { since: now.saturating_sub(*since), why: why.clone() }
                 }
                 None if link.touched.is_some() || !link.follows => {
-                    CopyState::CatchesUp { bytes_left: link.bytes_left }
+                    FollowerState::CatchesUp { bytes_left: link.bytes_left }
                 }
-                None => CopyState::Follows,
+                None => FollowerState::Follows,
             };
-            CopyStatus { node: link.node, copy: *replica, state }
+            FollowerStatus { node: link.node, id: *replica, state }
         });
         status.collect()
     }
 
     /// The number of the last change, and of the last one that each replica has applied, this node's among them.
     #[must_use]
-    pub fn applied_changes(&self) -> (u64, Vec<(CopyId, u64)>) {
-        let order = self.mirror.order.lock();
+    pub fn applied_changes(&self) -> (u64, Vec<(ReplicaId, u64)>) {
+        let order = self.replicator.order.lock();
         let followers = order.links.iter().map(|(replica, link)| (*replica, link.acked));
         (order.last, followers.chain([(self.replica.id(), order.last)]).collect())
     }
@@ -253,8 +253,8 @@ impl MirrorDisk {
     /// The number of files that some replica lacks or has in an older state.
     #[must_use]
     pub fn underreplicated_files(&self) -> usize {
-        let files = self.mirror.names.lock().all().count();
-        let order = self.mirror.order.lock();
+        let files = self.replicator.names.lock().all().count();
+        let order = self.replicator.order.lock();
         let lacking = order.links.values().map(|link| match (&link.away, &link.touched) {
             (Some(_), _) => files,
             (None, Some(_)) => link.files_left,
@@ -264,100 +264,101 @@ impl MirrorDisk {
     }
 
     fn file(&self, number: u64, local: Arc<dyn File>) -> Arc<dyn File> {
-        Arc::new(MirrorFile { mirror: Arc::clone(&self.mirror), number, local })
+        Arc::new(ReplicatedFile { replicator: Arc::clone(&self.replicator), number, local })
     }
 }
 
-impl Drop for MirrorDisk {
+impl Drop for ReplicatedDisk {
     fn drop(&mut self) {
         self.give_back();
     }
 }
 
-impl Disk for MirrorDisk {
+impl Disk for ReplicatedDisk {
     fn list(&self) -> io::Result<Vec<String>> {
-        self.mirror.local.list()
+        self.replicator.local.list()
     }
 
     fn create(&self, name: &str, bytes: u64) -> io::Result<Arc<dyn File>> {
-        let mut names = self.mirror.names.lock();
+        let mut names = self.replicator.names.lock();
         let file = names.next();
         let change = Change::Create { file, name: name.to_owned(), bytes };
-        let act = || self.mirror.local.create(name, bytes);
-        let (local, number) = self.mirror.first_here(Some((file, 0..0)), act, |_| plain(change))?;
+        let act = || self.replicator.local.create(name, bytes);
+        let (local, number) =
+            self.replicator.first_here(Some((file, 0..0)), act, |_| plain(change))?;
         names.add(name);
         drop(names);
-        self.mirror.wait(number)?;
+        self.replicator.wait(number)?;
         Ok(self.file(file, local))
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        let names = self.mirror.names.lock();
-        let local = self.mirror.local.open(name)?;
+        let names = self.replicator.names.lock();
+        let local = self.replicator.local.open(name)?;
         Ok(self.file(names.number(name), local))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        let mut names = self.mirror.names.lock();
+        let mut names = self.replicator.names.lock();
         let file = names.number(name);
-        self.mirror.inventory.watch.end(file);
-        let act = || match self.mirror.inventory.remove(name) {
+        self.replicator.inventory.watch.end(file);
+        let act = || match self.replicator.inventory.remove(name) {
             // Ignore a missing file: one that was lost here is still on the other replicas, and this node's private
             // files come and go.
             outcome if file != 0 || !is_content(name) => found(outcome),
             outcome => outcome,
         };
         let ((), number) =
-            self.mirror.first_here(None, act, |()| plain(Change::Remove { file }))?;
+            self.replicator.first_here(None, act, |()| plain(Change::Remove { file }))?;
         names.remove(name);
         drop(names);
-        self.mirror.wait(number)
+        self.replicator.wait(number)
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let mut names = self.mirror.names.lock();
+        let mut names = self.replicator.names.lock();
         let file = names.number(from);
         let change = Change::Rename { file, name: to.to_owned() };
-        let act = || self.mirror.inventory.rename(file, from, to);
-        let ((), number) = self.mirror.first_here(None, act, |()| plain(change))?;
+        let act = || self.replicator.inventory.rename(file, from, to);
+        let ((), number) = self.replicator.first_here(None, act, |()| plain(change))?;
         names.put(file, to);
         drop(names);
-        self.mirror.wait(number)
+        self.replicator.wait(number)
     }
 
     fn sync_dir(&self) -> io::Result<()> {
-        let act = || self.mirror.inventory.open_list.sync_dir();
-        let ((), number) = self.mirror.first_here(None, act, |()| plain(Change::SyncDir))?;
-        self.mirror.wait(number)
+        let act = || self.replicator.inventory.open_list.sync_dir();
+        let ((), number) = self.replicator.first_here(None, act, |()| plain(Change::SyncDir))?;
+        self.replicator.wait(number)
     }
 
     fn lock(&self) -> io::Result<Box<dyn Any + Send + Sync>> {
         self.wait_for_quorum()?;
-        self.mirror.local.lock()
+        self.replicator.local.lock()
     }
 
     fn lacks_descriptors(&self) -> bool {
-        self.mirror.local.lacks_descriptors()
+        self.replicator.local.lacks_descriptors()
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        self.mirror.local.free_bytes()
+        self.replicator.local.free_bytes()
     }
 
     fn room_to_write(&self) -> u64 {
-        self.mirror.local.room_to_write()
+        self.replicator.local.room_to_write()
     }
 
     fn choose_io(&self, choice: IoChoice) -> io::Result<IoPath> {
-        self.mirror.local.choose_io(choice)
+        self.replicator.local.choose_io(choice)
     }
 
     fn random(&self) -> u64 {
-        self.mirror.local.random()
+        self.replicator.local.random()
     }
 
     fn elapsed(&self) -> Duration {
-        self.mirror.local.elapsed()
+        self.replicator.local.elapsed()
     }
 
     fn begin_regrouping(
@@ -365,13 +366,13 @@ impl Disk for MirrorDisk {
         plan: &[u8],
         bytes_per_second: u64,
     ) -> io::Result<Option<Box<dyn Replicas>>> {
-        Ok(Some(Box::new(regroup::Followers::begin(&self.mirror, plan, bytes_per_second)?)))
+        Ok(Some(Box::new(regroup::Followers::begin(&self.replicator, plan, bytes_per_second)?)))
     }
 
     fn report_damage(&self, name: &str) -> Vec<Box<dyn Source>> {
-        self.mirror.inventory.suspect(name);
+        self.replicator.inventory.suspect(name);
         let sequence = SealedFile::sequence_of(name);
         let sequence = sequence.filter(|_| !planted("mirror: a leader reads only its own files"));
-        sequence.map(|sequence| self.mirror.remotes().sources(sequence)).unwrap_or_default()
+        sequence.map(|sequence| self.replicator.remotes().sources(sequence)).unwrap_or_default()
     }
 }

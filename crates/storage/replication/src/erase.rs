@@ -6,11 +6,11 @@ use std::io;
 use thetis_types::ShardId;
 
 use crate::ids::Usage;
-use crate::service::Copies;
+use crate::service::ReplicaService;
 use crate::state_file::found;
 use crate::wire::Refusal;
 
-impl Copies {
+impl ReplicaService {
     /// The shards whose replicas were used since the node started, and not erased.
     #[must_use]
     pub fn used_shards(&self) -> Vec<ShardId> {

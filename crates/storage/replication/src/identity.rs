@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use thetis_journal::Disk;
 use thetis_types::planted;
 
-use crate::ids::CopyId;
+use crate::ids::ReplicaId;
 use crate::state_file::StateFile;
 
 /// Its name.
@@ -22,7 +22,7 @@ pub(crate) const SPARE: StateFile = StateFile { name: "copy.spare", ..FILE };
 pub(crate) struct Identity {
     /// The number of the shard.
     pub(crate) shard: u32,
-    pub(crate) replica: CopyId,
+    pub(crate) replica: ReplicaId,
     /// Changes of earlier epochs are refused.
     pub(crate) fence: u64,
     /// The only leader session of that epoch whose changes are accepted; zero while there is none.
@@ -94,7 +94,7 @@ mod tests {
         let example = include_bytes!("../golden/copy-v1");
         let identity = Identity {
             shard: 3,
-            replica: CopyId(0x0102_0304_0506_0708),
+            replica: ReplicaId(0x0102_0304_0506_0708),
             fence: 7,
             session: 9,
             contents: 6,

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// One directory that holds, or is to hold, a shard's files. Random: a directory that was emptied is another replica.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
-pub struct CopyId(pub u64);
+pub struct ReplicaId(pub u64);
 
 /// How far a replica's journal goes. A replica with a larger reach has all acknowledged data that one with a smaller
 /// has.
@@ -38,8 +38,8 @@ pub struct Member {
     /// The node that holds the replica. Used only in reports.
     pub node: u64,
     /// The replica's id. If the node now has a replica with another id, that replica does not count.
-    pub copy: CopyId,
-    /// Where the node's [`Copies`](crate::Copies) respond, as `host:port`.
+    pub id: ReplicaId,
+    /// Where the node's [`ReplicaService`](crate::ReplicaService) listens, as `host:port`.
     pub address: String,
 }
 
@@ -55,7 +55,7 @@ pub const fn fences_needed(replicas: usize) -> usize {
     replicas - quorum(replicas) + 1
 }
 
-impl fmt::Display for CopyId {
+impl fmt::Display for ReplicaId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "replica {:016x}", self.0)
     }

@@ -2,23 +2,23 @@
 //! record is lost with a node.
 //!
 //! ```text
-//! journal -> MirrorDisk (the leader) --+--> the directory of this node
-//!                                      +--> connection --> `Copies` of another node --> its directory
+//! journal -> ReplicatedDisk (the leader) --+--> the directory of this node
+//!                                          +--> connection --> `ReplicaService` of another node --> its directory
 //! ```
 //!
-//! A node has one [`Copies`] for all shards. The crate above this one chooses a shard's leader:
+//! A node has one [`ReplicaService`] for all shards. The crate above this one chooses a shard's leader:
 //!
 //! 1. Raise the shard's epoch in metadata.
 //! 2. [`fence`] its replicas with that epoch, until [`fences_needed`] have responded with the ids that metadata names.
 //! 3. Name the node with the largest [`Reach`] as the leader, in metadata.
-//! 4. There, [`Copies::own`] restores damaged files from other replicas and gives a disk for
+//! 4. There, [`ReplicaService::own`] restores damaged files from other replicas and gives a disk for
 //!    [`Journal::open`](thetis_journal::Journal::open), which waits until a quorum has what this replica has, and then
 //!    recovers as after a crash.
 //!
 //! A leader that was replaced can acknowledge nothing: enough replicas refuse it. A restart is no exception: it goes
 //! through all four steps.
 //!
-//! A reader of the journal gets what the local file has lost from another replica. [`Copies::scrub_step`] finds and
+//! A reader of the journal gets what the local file has lost from another replica. [`ReplicaService::scrub_step`] finds and
 //! repairs damage in all replicas of the node.
 //!
 //! The messages are described in `docs/design/replication.md`, what a directory knows of itself in
@@ -37,8 +37,6 @@ mod inventory;
 mod link;
 mod mend;
 mod merge_writes;
-mod mirror;
-mod mirror_file;
 mod names;
 mod network;
 mod open_list;
@@ -46,6 +44,8 @@ mod regroup;
 mod remote;
 mod repair;
 mod replica;
+mod replicated_file;
+mod replicator;
 mod request;
 mod scrub;
 mod service;
@@ -59,14 +59,14 @@ mod watch;
 mod wire;
 
 pub use calls::CallKind;
-pub use disk::{CopyState, CopyStatus, MirrorDisk};
-pub use ids::{CopyId, Member, Reach, Usage, fences_needed, quorum};
+pub use disk::{FollowerState, FollowerStatus, ReplicatedDisk};
+pub use ids::{Member, Reach, ReplicaId, Usage, fences_needed, quorum};
 pub use inventory::WHOLE_REPLICA;
-pub use mirror::{Limits, Options};
 pub use network::{Network, SILENCE_MAX, Socket};
+pub use replicator::{Limits, Options};
 pub use request::{FenceError, fence};
 pub use scrub::{DamageReport, DamagedFile, SCRUB_STEP, Scrubbed, Shards};
-pub use service::Copies;
+pub use service::ReplicaService;
 pub use tcp::{Serving, Tcp};
 pub use verify::verify_replica;
 pub use wire::Refusal;

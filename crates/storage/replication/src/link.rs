@@ -12,9 +12,9 @@ use thetis_types::{planted, thread};
 
 use crate::catch_up;
 use crate::change_order::{Ended, Link, Sender};
-use crate::ids::CopyId;
-use crate::mirror::{Mirror, live};
+use crate::ids::ReplicaId;
 use crate::network::{SILENCE_MAX, Socket};
+use crate::replicator::{Replicator, live};
 use crate::request::{begin, unexpected};
 use crate::wire::{self, Data, Outgoing, Receiver, Refusal, Request, Response, Sealed};
 
@@ -29,32 +29,32 @@ const BACKOFF_MAX: Duration = Duration::from_secs(2);
 const AT_ONCE_BYTES_MAX: usize = 256 << 10;
 
 /// Starts the thread that replicates to one follower.
-pub(crate) fn start(mirror: &Arc<Mirror>, replica: CopyId) -> io::Result<()> {
-    let mirror = Arc::clone(mirror);
-    let keep = move || keep(&mirror, replica);
+pub(crate) fn start(replicator: &Arc<Replicator>, replica: ReplicaId) -> io::Result<()> {
+    let replicator = Arc::clone(replicator);
+    let keep = move || keep(&replicator, replica);
     thread::Builder::new().name("mirror".into()).spawn(keep).map(drop)
 }
 
 /// Replicates to one follower until it no longer belongs to the shard, or the leader stops.
-fn keep(mirror: &Mirror, replica: CopyId) {
+fn keep(replicator: &Replicator, replica: ReplicaId) {
     let mut backoff = BACKOFF_MIN;
     loop {
-        let address = match live(&mut mirror.order.lock(), replica) {
+        let address = match live(&mut replicator.order.lock(), replica) {
             Ok(link) => link.address.clone(),
             Err(_) => return,
         };
-        let outcome = follow(mirror, replica, &address);
+        let outcome = follow(replicator, replica, &address);
         let was_silent = outcome.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::TimedOut);
         let why = outcome
             .err()
             .map_or_else(|| "it closed the connection".to_owned(), |it| it.to_string());
-        let now = mirror.local.elapsed();
-        let mut order = mirror.order.lock();
+        let now = replicator.local.elapsed();
+        let mut order = replicator.order.lock();
         let Ok(link) = live(&mut order, replica) else { return };
         link.socket = None;
         link.sender = Sender::Own;
         if link.away.is_none() {
-            tracing::warn!(shard = mirror.shard.0, node = link.node, why, "a replica is away");
+            tracing::warn!(shard = replicator.shard.0, node = link.node, why, "a replica is away");
         }
         backoff =
             if link.follows || was_silent { BACKOFF_MIN } else { (2 * backoff).min(BACKOFF_MAX) };
@@ -76,15 +76,16 @@ struct Attached {
     version: u16,
 }
 
-fn attach(mirror: &Mirror, replica: CopyId, address: &str) -> io::Result<Attached> {
+fn attach(replicator: &Replicator, replica: ReplicaId, address: &str) -> io::Result<Attached> {
     let spoken = Cell::new(0);
     let first = |version| {
         spoken.set(version);
-        let Mirror { epoch, session, .. } = *mirror;
-        Request::Attach { version, shard: mirror.shard.0, epoch, session, replica }
+        let Replicator { epoch, session, .. } = *replicator;
+        Request::Attach { version, shard: replicator.shard.0, epoch, session, replica }
     };
-    let (stream, response) = begin(address, &*mirror.network, wire::VERSIONS, SILENCE_MAX, first)?;
-    let mut order = mirror.order.lock();
+    let (stream, response) =
+        begin(address, &*replicator.network, wire::VERSIONS, SILENCE_MAX, first)?;
+    let mut order = replicator.order.lock();
     let link = live(&mut order, replica)?;
     link.socket = Some(Arc::clone(&stream));
     link.switch_at = 0;
@@ -94,14 +95,18 @@ fn attach(mirror: &Mirror, replica: CopyId, address: &str) -> io::Result<Attache
         Response::Attached { applied, sealed } => {
             Ok(Attached { stream, applied, sealed, version: spoken.get() })
         }
-        Response::Refused(refusal) => Err(refused(mirror, replica, refusal)),
+        Response::Refused(refusal) => Err(refused(replicator, replica, refusal)),
         response => Err(unexpected(&response)),
     }
 }
 
 /// Makes a replica forget how far it has followed, by sending it an empty `Stage` request. Only then does it list its
 /// sealed files. Without that list, a follower that lags slightly too far would be sent the whole shard.
-fn end_following(mirror: &Mirror, replica: CopyId, mut stream: &dyn Socket) -> io::Result<()> {
+fn end_following(
+    replicator: &Replicator,
+    replica: ReplicaId,
+    mut stream: &dyn Socket,
+) -> io::Result<()> {
     let nothing = Request::Stage { file: 0, len: 4096, at: 0, zeros: 0 };
     wire::send(&mut stream, &nothing, &Data::default())?;
     wire::send(&mut stream, &Request::Ping, &Data::default())?;
@@ -109,31 +114,31 @@ fn end_following(mirror: &Mirror, replica: CopyId, mut stream: &dyn Socket) -> i
     stream.hang_up();
     match response {
         Response::Alive => Ok(()),
-        Response::Refused(refusal) => Err(refused(mirror, replica, refusal)),
+        Response::Refused(refusal) => Err(refused(replicator, replica, refusal)),
         response => Err(unexpected(&response)),
     }
 }
 
 /// One connection, from the first message to its end.
-fn follow(mirror: &Mirror, replica: CopyId, address: &str) -> io::Result<()> {
-    let mut attached = attach(mirror, replica, address)?;
-    let resumed = attached.applied.filter(|applied| resumes(mirror, replica, *applied));
+fn follow(replicator: &Replicator, replica: ReplicaId, address: &str) -> io::Result<()> {
+    let mut attached = attach(replicator, replica, address)?;
+    let resumed = attached.applied.filter(|applied| resumes(replicator, replica, *applied));
     if attached.applied.is_some() && resumed.is_none() {
-        end_following(mirror, replica, &*attached.stream)?;
-        attached = attach(mirror, replica, address)?;
+        end_following(replicator, replica, &*attached.stream)?;
+        attached = attach(replicator, replica, address)?;
     }
     let Attached { stream, sealed, version, .. } = attached;
     let mut responses = Receiver::new(BufReader::new(&*stream));
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
         let receive_acks = || {
-            let outcome = receive_acks(mirror, replica, &mut responses);
+            let outcome = receive_acks(replicator, replica, &mut responses);
             stream.hang_up();
             // Under the lock: the sender checks the flag and goes to sleep under it.
-            let order = mirror.order.lock();
+            let order = replicator.order.lock();
             is_over.store(true, Ordering::Release);
             drop(order);
-            mirror.work.notify_all();
+            replicator.work.notify_all();
             outcome
         };
         let receiver =
@@ -141,9 +146,9 @@ fn follow(mirror: &Mirror, replica: CopyId, address: &str) -> io::Result<()> {
         let send = || {
             let sent = match resumed {
                 Some(applied) => applied + u64::from(planted("copy: changes may be missing")),
-                None => catch_up::bring_up(mirror, replica, &*stream, sealed, version)?,
+                None => catch_up::bring_up(replicator, replica, &*stream, sealed, version)?,
             };
-            send_changes(mirror, replica, &*stream, sent, &is_over)
+            send_changes(replicator, replica, &*stream, sent, &is_over)
         };
         let sent = send();
         stream.hang_up();
@@ -154,19 +159,19 @@ fn follow(mirror: &Mirror, replica: CopyId, address: &str) -> io::Result<()> {
 }
 
 /// Resumes replication if all changes after `applied` are still queued. Returns whether it did.
-fn resumes(mirror: &Mirror, replica: CopyId, applied: u64) -> bool {
-    let mut order = mirror.order.lock();
+fn resumes(replicator: &Replicator, replica: ReplicaId, applied: u64) -> bool {
+    let mut order = replicator.order.lock();
     let last = order.last;
     let Ok(link) = live(&mut order, replica) else { return false };
     if !link.follows || (applied < last && link.next(applied).is_none()) {
         return false;
     }
     link.away = None;
-    link.heard = mirror.local.elapsed();
+    link.heard = replicator.local.elapsed();
     link.touched = None;
     order.acked(replica, applied);
     drop(order);
-    mirror.progressed.notify_all();
+    replicator.progressed.notify_all();
     true
 }
 
@@ -174,9 +179,9 @@ fn resumes(mirror: &Mirror, replica: CopyId, applied: u64) -> bool {
 /// on a socket: the links' threads send whatever remains.
 ///
 /// PERF: waking a link's thread costs as much as sending the change.
-pub(crate) fn send_at_once(mirror: &Mirror, number: u64) {
+pub(crate) fn send_at_once(replicator: &Replicator, number: u64) {
     let (mut taken, mut is_any_left) = (Vec::new(), false);
-    for (replica, link) in &mut mirror.order.lock().links {
+    for (replica, link) in &mut replicator.order.lock().links {
         let is_free = matches!(link.sender, Sender::Free(sent) if sent + 1 == number);
         let change =
             link.next(number - 1).filter(|it| is_free && it.data.len() <= AT_ONCE_BYTES_MAX);
@@ -190,7 +195,7 @@ pub(crate) fn send_at_once(mirror: &Mirror, number: u64) {
     }
     for (replica, socket, message) in taken {
         let rest = message.try_send(&*socket);
-        let mut order = mirror.order.lock();
+        let mut order = replicator.order.lock();
         // The link may have a new connection by now.
         let is_same =
             |link: &&mut Link| link.socket.as_ref().is_some_and(|it| Arc::ptr_eq(it, &socket));
@@ -200,19 +205,19 @@ pub(crate) fn send_at_once(mirror: &Mirror, number: u64) {
         }
     }
     if is_any_left {
-        mirror.work.notify_all();
+        replicator.work.notify_all();
     }
 }
 
 /// Sends the changes after `sent` as they arrive, except those that [`send_at_once`] sends.
 fn send_changes(
-    mirror: &Mirror,
-    replica: CopyId,
+    replicator: &Replicator,
+    replica: ReplicaId,
     mut stream: &dyn Socket,
     mut sent: u64,
     is_over: &AtomicBool,
 ) -> io::Result<()> {
-    let (mut order, mut is_ping_due) = (mirror.order.lock(), false);
+    let (mut order, mut is_ping_due) = (replicator.order.lock(), false);
     loop {
         let link = live(&mut order, replica)?;
         if !link.follows && !link.is_switching() {
@@ -236,7 +241,7 @@ fn send_changes(
             (Sender::Own, None) if is_ping_due => Outgoing::new(&Request::Ping, &Data::default())?,
             (sender, _) => {
                 link.sender = if let Sender::Own = sender { Sender::Free(sent) } else { sender };
-                is_ping_due = mirror.work.wait_for(&mut order, PING_EVERY).timed_out();
+                is_ping_due = replicator.work.wait_for(&mut order, PING_EVERY).timed_out();
                 continue;
             }
         };
@@ -247,14 +252,14 @@ fn send_changes(
 
 /// Receives a follower's acknowledgements until the connection ends.
 fn receive_acks(
-    mirror: &Mirror,
-    replica: CopyId,
+    replicator: &Replicator,
+    replica: ReplicaId,
     responses: &mut Receiver<BufReader<&dyn Socket>>,
 ) -> io::Result<()> {
     loop {
         let response = responses.receive()?.0;
-        let mut order = mirror.order.lock();
-        let now = mirror.local.elapsed();
+        let mut order = replicator.order.lock();
+        let now = replicator.local.elapsed();
         order.note_time(now);
         if let Some(link) = order.links.get_mut(&replica) {
             link.heard = now;
@@ -263,7 +268,7 @@ fn receive_acks(
             Response::Done { number } => {
                 order.acked(replica, number);
                 drop(order);
-                mirror.progressed.notify_all();
+                replicator.progressed.notify_all();
             }
             Response::Alive => {}
             Response::Fetched { file, is_sound } => {
@@ -271,7 +276,7 @@ fn receive_acks(
             }
             Response::Refused(refusal) => {
                 drop(order);
-                return Err(refused(mirror, replica, refusal));
+                return Err(refused(replicator, replica, refusal));
             }
             response => return Err(unexpected(&response)),
         }
@@ -279,12 +284,12 @@ fn receive_acks(
 }
 
 /// Acts on a refusal, and turns it into an error.
-fn refused(mirror: &Mirror, replica: CopyId, refusal: Refusal) -> io::Error {
+fn refused(replicator: &Replicator, replica: ReplicaId, refusal: Refusal) -> io::Error {
     match refusal {
-        Refusal::Fenced { epoch } => mirror.end(Ended::Fenced { epoch }),
-        Refusal::OtherCopy { .. } => {
+        Refusal::Fenced { epoch } => replicator.end(Ended::Fenced { epoch }),
+        Refusal::OtherReplica { .. } => {
             // The node has a different replica now, so the acknowledged changes are gone.
-            if let Ok(link) = live(&mut mirror.order.lock(), replica) {
+            if let Ok(link) = live(&mut replicator.order.lock(), replica) {
                 link.acked = 0;
             }
         }

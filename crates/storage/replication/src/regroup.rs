@@ -13,10 +13,10 @@ use thetis_types::sync::Mutex;
 use thetis_types::thread;
 
 use crate::change_order::{Link, Order};
-use crate::ids::CopyId;
-use crate::mirror::{Mirror, plain};
+use crate::ids::ReplicaId;
 use crate::network::{SILENCE_MAX, Socket};
 use crate::replica::Replica;
+use crate::replicator::{Replicator, plain};
 use crate::request::unexpected;
 use crate::wire::{self, Change, Data, Receiver, Refusal, Request, Response};
 
@@ -25,15 +25,15 @@ const FOLLOWER_WAIT_MAX: Duration = Duration::from_secs(SILENCE_MAX.as_secs() / 
 
 /// The leader's end.
 pub(crate) struct Followers {
-    mirror: Arc<Mirror>,
+    replicator: Arc<Replicator>,
     /// Each with its address.
-    sockets: BTreeMap<CopyId, (String, Arc<dyn Socket>)>,
+    sockets: BTreeMap<ReplicaId, (String, Arc<dyn Socket>)>,
     bytes_per_second: u64,
 }
 
 /// The addresses of the followers. Fails unless all are in sync, because a lagging one would need a copy of each new
 /// file.
-fn in_sync(order: &Order) -> io::Result<BTreeMap<CopyId, String>> {
+fn in_sync(order: &Order) -> io::Result<BTreeMap<ReplicaId, String>> {
     let keeps_up = |link: &Link| link.follows && link.touched.is_none() && link.away.is_none();
     if order.ended.is_some() || !order.links.values().all(keeps_up) {
         return Err(io::Error::new(io::ErrorKind::WouldBlock, "a replica is not in sync"));
@@ -42,12 +42,12 @@ fn in_sync(order: &Order) -> io::Result<BTreeMap<CopyId, String>> {
 }
 
 /// Waits briefly until the available followers have all changes so far. Returns whether they do.
-fn await_changes(mirror: &Mirror) -> bool {
-    let last = mirror.order.lock().last;
+fn await_changes(replicator: &Replicator) -> bool {
+    let last = replicator.order.lock().last;
     let is_done =
         |order: &Order| order.links.values().all(|it| it.acked >= last || it.away.is_some());
-    mirror.wait_until(FOLLOWER_WAIT_MAX, is_done);
-    is_done(&mirror.order.lock())
+    replicator.wait_until(FOLLOWER_WAIT_MAX, is_done);
+    is_done(&replicator.order.lock())
 }
 
 /// Sends a request, and returns the follower's digest if it has one.
@@ -64,21 +64,28 @@ fn ask(mut socket: &dyn Socket, request: &Request, data: &Data) -> io::Result<Op
 impl Followers {
     /// Starts the regrouping on all followers. The rate is divided by the number of replicas, because a node holds
     /// about that many replicas for each shard that it leads.
-    pub(crate) fn begin(mirror: &Arc<Mirror>, plan: &[u8], rate: u64) -> io::Result<Followers> {
+    pub(crate) fn begin(
+        replicator: &Arc<Replicator>,
+        plan: &[u8],
+        rate: u64,
+    ) -> io::Result<Followers> {
         // A follower that has not yet sealed the newest of the files would take it for damaged.
-        if !await_changes(mirror) {
+        if !await_changes(replicator) {
             return Err(io::Error::new(io::ErrorKind::WouldBlock, "a replica is behind"));
         }
-        let addresses = in_sync(&mirror.order.lock())?;
+        let addresses = in_sync(&replicator.order.lock())?;
         let bytes_per_second = rate / (1 + addresses.len() as u64);
-        let Mirror { shard, epoch, session, .. } = **mirror;
+        let Replicator { shard, epoch, session, .. } = **replicator;
         let request = Request::Regroup { shard: shard.0, epoch, session, bytes_per_second };
         let plan = Data::new(plan.to_vec());
-        let mut followers =
-            Followers { mirror: Arc::clone(mirror), sockets: BTreeMap::new(), bytes_per_second };
+        let mut followers = Followers {
+            replicator: Arc::clone(replicator),
+            sockets: BTreeMap::new(),
+            bytes_per_second,
+        };
         for (replica, address) in addresses {
             let mut begin = || {
-                let socket = mirror.network.connect(&address)?;
+                let socket = replicator.network.connect(&address)?;
                 followers.sockets.insert(replica, (address.clone(), Arc::clone(&socket)));
                 socket.set_patience(FOLLOWER_WAIT_MAX)?;
                 ask(&*socket, &request, &plan)
@@ -90,7 +97,7 @@ impl Followers {
     }
 
     fn check_same(&self) -> io::Result<()> {
-        match in_sync(&self.mirror.order.lock())?.keys().eq(self.sockets.keys()) {
+        match in_sync(&self.replicator.order.lock())?.keys().eq(self.sockets.keys()) {
             true => Ok(()),
             false => Err(io::Error::new(io::ErrorKind::WouldBlock, "the shard has other replicas")),
         }
@@ -99,7 +106,7 @@ impl Followers {
 
 impl Replicas for Followers {
     fn own(&self) -> Arc<dyn Disk> {
-        Arc::clone(&self.mirror.local)
+        Arc::clone(&self.replicator.local)
     }
 
     fn bytes_per_second(&self) -> u64 {
@@ -110,7 +117,7 @@ impl Replicas for Followers {
         self.check_same()?;
         let ask = |(address, socket): &(String, Arc<dyn Socket>)| {
             ask(&**socket, &Request::Ping, &Data::default()).map_err(|error| {
-                let shard = self.mirror.shard.0;
+                let shard = self.replicator.shard.0;
                 io::Error::new(
                     error.kind(),
                     format!("the replica of shard {shard} at {address}: {error}"),
@@ -122,20 +129,20 @@ impl Replicas for Followers {
 
     fn adopt(&self, from: &str, to: &str) -> io::Result<()> {
         self.check_same()?;
-        let mirror = &self.mirror;
-        let mut names = mirror.names.lock();
+        let replicator = &self.replicator;
+        let mut names = replicator.names.lock();
         let file = names.next();
         let change = Change::Adopt { file, from: from.to_owned(), name: to.to_owned() };
         // For a replica that has just begun to catch up, all of the file is new.
-        let (touched, act) = (Some((file, 0..u64::MAX)), || mirror.local.rename(from, to));
-        let ((), number) = mirror.first_here(touched, act, |()| plain(change))?;
+        let (touched, act) = (Some((file, 0..u64::MAX)), || replicator.local.rename(from, to));
+        let ((), number) = replicator.first_here(touched, act, |()| plain(change))?;
         names.add(to);
         drop(names);
-        mirror.wait(number)
+        replicator.wait(number)
     }
 
     fn await_adoption(&self) {
-        await_changes(&self.mirror);
+        await_changes(&self.replicator);
     }
 }
 

@@ -87,7 +87,7 @@ pub(crate) fn before_leading(
     }
     let own = replica.id();
     // A node that was removed from the cluster has no address.
-    let others = members.iter().filter(|it| it.copy != own && !it.address.is_empty());
+    let others = members.iter().filter(|it| it.id != own && !it.address.is_empty());
     let others: Vec<Member> = others.cloned().collect();
     if damaged.len() > MENDED_AT_ONCE_MAX && !was_damage_known && !others.is_empty() {
         return Err(Refusal::failed(format!(
@@ -270,7 +270,7 @@ fn greet(
             if is_doubtful {
                 reach = survey(&member.address, &*network, shard, epoch)?;
             }
-            Ok(Responder { reach: (id == member.copy).then_some(reach), member, is_doubtful })
+            Ok(Responder { reach: (id == member.id).then_some(reach), member, is_doubtful })
         };
         // The repair may be over by then.
         let ask = move || drop(sender.try_send(ask()));

@@ -27,7 +27,7 @@ use thetis_types::sync::{Mutex, MutexGuard};
 use self::session::{Held, Session, write};
 use crate::change_order::Ended;
 use crate::identity::{self, Identity};
-use crate::ids::{CopyId, Reach, Usage};
+use crate::ids::{Reach, ReplicaId, Usage};
 use crate::inventory::Inventory;
 use crate::state_file::found;
 use crate::tail::Tail;
@@ -45,7 +45,7 @@ pub(crate) type OnFence = Box<dyn Fn(Ended) + Send + Sync>;
 /// One shard's directory.
 pub(crate) struct Replica {
     shard: ShardId,
-    id: CopyId,
+    id: ReplicaId,
     disk: Arc<dyn Disk>,
     inventory: Arc<Inventory>,
     state: Mutex<State>,
@@ -116,7 +116,7 @@ impl Replica {
                 identity
             }
             None => {
-                let replica = CopyId(disk.random().max(1));
+                let replica = ReplicaId(disk.random().max(1));
                 let (moves, removals) = (Vec::new(), Vec::new());
                 let new = Identity {
                     shard: shard.0,
@@ -156,7 +156,7 @@ impl Replica {
         self.shard
     }
 
-    pub(crate) fn id(&self) -> CopyId {
+    pub(crate) fn id(&self) -> ReplicaId {
         self.id
     }
 
@@ -193,12 +193,12 @@ impl Replica {
     }
 
     /// Refuses all epochs before `epoch` from now on, and says how far the replica goes.
-    pub(crate) fn fence(&self, epoch: u64) -> Result<(CopyId, Reach), Refusal> {
+    pub(crate) fn fence(&self, epoch: u64) -> Result<(ReplicaId, Reach), Refusal> {
         self.fence_with(&mut self.state.lock(), epoch, Tail::claim)
     }
 
     /// Like `fence`, but reports the position of the last frame found, even if frames may be lost.
-    pub(crate) fn survey(&self, epoch: u64) -> Result<(CopyId, Reach), Refusal> {
+    pub(crate) fn survey(&self, epoch: u64) -> Result<(ReplicaId, Reach), Refusal> {
         self.fence_with(&mut self.state.lock(), epoch, |tail, _| tail.position)
     }
 
@@ -207,7 +207,7 @@ impl Replica {
         state: &mut State,
         epoch: u64,
         position: fn(&Tail, Option<u64>) -> u64,
-    ) -> Result<(CopyId, Reach), Refusal> {
+    ) -> Result<(ReplicaId, Reach), Refusal> {
         state.check_open()?;
         state.finish_switch(&*self.disk, &self.inventory)?;
         let known = state.identity.fence;
@@ -247,7 +247,7 @@ impl Replica {
     /// has followed this leader before.
     pub(crate) fn attach(
         &self,
-        replica: CopyId,
+        replica: ReplicaId,
         epoch: u64,
         session: u64,
     ) -> Result<(Connection, Option<u64>), Refusal> {
@@ -255,7 +255,7 @@ impl Replica {
         if replica != state.identity.replica
             && !planted("copy: an emptied disk counts as the old one")
         {
-            return Err(Refusal::OtherCopy { copy: state.identity.replica });
+            return Err(Refusal::OtherReplica { copy: state.identity.replica });
         }
         state.admit(epoch, session)?;
         if state.leader.is_some() {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use thetis_types::ShardId;
 
-use crate::ids::{CopyId, Reach};
+use crate::ids::{Reach, ReplicaId};
 use crate::network::{Network, SILENCE_MAX, Socket};
 use crate::wire::{self, Data, Receiver, Refusal, Request, Response};
 
@@ -32,7 +32,7 @@ pub fn fence(
     network: &dyn Network,
     shard: ShardId,
     epoch: u64,
-) -> Result<(CopyId, Reach), FenceError> {
+) -> Result<(ReplicaId, Reach), FenceError> {
     ask_reach(address, network, |version| Request::Fence { version, shard: shard.0, epoch })
 }
 
@@ -50,7 +50,7 @@ fn ask_reach(
     address: &str,
     network: &dyn Network,
     first: impl Fn(u16) -> Request,
-) -> Result<(CopyId, Reach), FenceError> {
+) -> Result<(ReplicaId, Reach), FenceError> {
     // Allow extra time: the replica may have to read its newest files first.
     let response = begin(address, network, wire::VERSIONS, 2 * SILENCE_MAX, first);
     match response.map_err(FenceError::Unreached)?.1 {

@@ -1,7 +1,7 @@
 //! Scrubbing: a node reads all its replicas repeatedly, at a limited rate, and repairs the damage it finds. Between
 //! those passes it checks names and lengths, which is cheap.
 //!
-//! Has no thread and no clock. Its user calls [`Copies::scrub_step`] once every [`SCRUB_STEP`].
+//! Has no thread and no clock. Its user calls [`ReplicaService::scrub_step`] once every [`SCRUB_STEP`].
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::io;
@@ -17,11 +17,11 @@ use crate::ids::Member;
 use crate::mend::{mend, mend_spare};
 use crate::remote::Remotes;
 use crate::replica::Replica;
-use crate::service::Copies;
+use crate::service::ReplicaService;
 
 /// The time between two steps.
 pub const SCRUB_STEP: Duration = Duration::from_secs(1);
-/// Bytes that a node reads in a second unless [`Copies::set_scrub_rate`] says otherwise: 5 TB in a week.
+/// Bytes that a node reads in a second unless [`ReplicaService::set_scrub_rate`] says otherwise: 5 TB in a week.
 const SCRUB_BYTES_PER_SECOND: u64 = 8 << 20;
 /// Steps between two checks of names and lengths. The first pass begins after as many.
 const CHECK_EVERY_STEPS: u64 = 3;
@@ -118,7 +118,7 @@ impl Default for Scrubber {
     }
 }
 
-impl Copies {
+impl ReplicaService {
     /// Sets the bytes that scrubbing reads in a second. With zero it checks only names and lengths.
     pub fn set_scrub_rate(&self, bytes_per_second: u64) {
         self.scrubber.bytes_per_second.store(bytes_per_second, Ordering::Relaxed);
@@ -151,7 +151,7 @@ impl Copies {
     }
 
     /// Reads all replicas now, as fast as the disk allows, and repairs the sealed files. Damaged open files are
-    /// replaced a moment later. [`Copies::damage`] reports the remaining damage.
+    /// replaced a moment later. [`ReplicaService::damage`] reports the remaining damage.
     ///
     /// # Errors
     /// A file could not be checked, for another reason than damage.
@@ -192,7 +192,7 @@ impl Copies {
 
     fn targets(&self, shards: &Shards) -> BTreeMap<ShardId, Target> {
         let target = |(shard, replica): (ShardId, Arc<Replica>)| {
-            let others = shards.get(&shard)?.iter().filter(|it| it.copy != replica.id());
+            let others = shards.get(&shard)?.iter().filter(|it| it.id != replica.id());
             let addresses = others.map(|it| it.address.clone()).collect();
             let remotes = Remotes { network: Arc::clone(&self.network), shard, addresses };
             Some((shard, Target { replica, remotes }))

@@ -11,13 +11,13 @@ use thetis_types::ShardId;
 use thetis_types::sync::Mutex;
 
 use crate::calls::{CallKind, Calls};
-use crate::disk::MirrorDisk;
+use crate::disk::ReplicatedDisk;
 use crate::fetch::Fetches;
-use crate::ids::{CopyId, Member, Reach};
+use crate::ids::{Member, Reach, ReplicaId};
 use crate::merge_writes::MergedWrites;
-use crate::mirror::{Limits, Options};
 use crate::network::{Network, Socket, connect_within};
 use crate::replica::Replica;
+use crate::replicator::{Limits, Options};
 use crate::scrub::Scrubber;
 use crate::wire::{self, Data, Receiver, Refusal, Request, Response};
 use crate::{regroup, remote};
@@ -31,7 +31,7 @@ const FOLLOWER_READ_BYTES: usize = 256 << 10;
 type Directories = Box<dyn Fn(ShardId) -> io::Result<Arc<dyn Disk>> + Send + Sync>;
 
 /// The replicas that this node keeps of many shards.
-pub struct Copies {
+pub struct ReplicaService {
     directories: Directories,
     pub(crate) network: Arc<dyn Network>,
     open: Mutex<BTreeMap<ShardId, Arc<Replica>>>,
@@ -40,15 +40,15 @@ pub struct Copies {
     limits: Mutex<Limits>,
 }
 
-impl Copies {
+impl ReplicaService {
     /// Creates the replicas of a node. `directory` is called for each shard that a request names; it returns the
-    /// shard's directory, and creates it if necessary. Only `Copies` and the journal opened over [`Copies::own`] may
+    /// shard's directory, and creates it if necessary. Only `ReplicaService` and the journal opened over [`ReplicaService::own`] may
     /// use that directory.
     pub fn new(
         directory: impl Fn(ShardId) -> io::Result<Arc<dyn Disk>> + Send + Sync + 'static,
         network: Arc<dyn Network>,
-    ) -> Arc<Copies> {
-        Arc::new(Copies {
+    ) -> Arc<ReplicaService> {
+        Arc::new(ReplicaService {
             directories: Box::new(directory),
             network,
             open: Mutex::default(),
@@ -138,21 +138,21 @@ impl Copies {
     /// # Errors
     /// `Fenced` when it is already fenced at a later epoch; `Failed` when its disk fails, and then nothing is
     /// guaranteed.
-    pub fn fence(&self, shard: ShardId, epoch: u64) -> Result<(CopyId, Reach), Refusal> {
+    pub fn fence(&self, shard: ShardId, epoch: u64) -> Result<(ReplicaId, Reach), Refusal> {
         self.replica(shard)?.fence(epoch)
     }
 
-    /// [`Copies::fence`] for a starting node. `named` is the replica that metadata names, and `reached` is how far it
-    /// had got on its disk. If the directory has less, that counts as [damage](Copies::damage) until a leader has
+    /// [`ReplicaService::fence`] for a starting node. `named` is the replica that metadata names, and `reached` is how far it
+    /// had got on its disk. If the directory has less, that counts as [damage](ReplicaService::damage) until a leader has
     /// caught it up.
     ///
     /// # Errors
-    /// As [`Copies::fence`].
+    /// As [`ReplicaService::fence`].
     pub fn fence_and_compare(
         &self,
         shard: ShardId,
         epoch: u64,
-        named: CopyId,
+        named: ReplicaId,
         reached: Reach,
     ) -> Result<(), Refusal> {
         self.replica(shard)?.fence_and_compare(epoch, named, reached)
@@ -172,10 +172,10 @@ impl Copies {
         epoch: u64,
         replicas: &[Member],
         options: Options,
-    ) -> Result<Arc<MirrorDisk>, Refusal> {
+    ) -> Result<Arc<ReplicatedDisk>, Refusal> {
         let limits = *self.limits.lock();
         let network = Arc::clone(&self.network);
-        MirrorDisk::open(&self.replica(shard)?, epoch, replicas, options, limits, network)
+        ReplicatedDisk::open(&self.replica(shard)?, epoch, replicas, options, limits, network)
     }
 
     /// Serves one connection until the other side closes it, or is refused.

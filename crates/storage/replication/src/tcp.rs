@@ -11,7 +11,7 @@ use thetis_types::sync::{Condvar, Mutex};
 use thetis_types::thread::{self, JoinHandle};
 
 use crate::network::{Network, SILENCE_MAX, Socket};
-use crate::service::Copies;
+use crate::service::ReplicaService;
 
 /// Connections served at once.
 const CONNECTIONS_MAX: usize = 4096;
@@ -23,17 +23,17 @@ const REFUSAL_WAIT: Duration = Duration::from_millis(200);
 pub struct Tcp(pub Peers);
 
 impl Tcp {
-    /// Makes `copies` serve every connection of `incoming`, until the returned value is dropped.
+    /// Makes `service` serve every connection of `incoming`, until the returned value is dropped.
     ///
     /// # Errors
     /// No thread can be started.
-    pub fn serve(copies: &Arc<Copies>, incoming: Incoming) -> io::Result<Serving> {
+    pub fn serve(service: &Arc<ReplicaService>, incoming: Incoming) -> io::Result<Serving> {
         let connections = Arc::new(Connections::default());
         let accept = {
-            let copies = Arc::clone(copies);
+            let service = Arc::clone(service);
             let connections = Arc::clone(&connections);
             let incoming = incoming.clone();
-            move || accept(&copies, &connections, &incoming)
+            move || accept(&service, &connections, &incoming)
         };
         let thread = thread::Builder::new().name("replicas".into()).spawn(accept)?;
         Ok(Serving { incoming, connections, thread: Some(thread) })
@@ -135,7 +135,7 @@ impl Drop for Serving {
     }
 }
 
-fn accept(copies: &Arc<Copies>, connections: &Arc<Connections>, incoming: &Incoming) {
+fn accept(service: &Arc<ReplicaService>, connections: &Arc<Connections>, incoming: &Incoming) {
     let mut number = 0;
     while let Some(accepted) = incoming.accept_blocking() {
         let accepted = accepted.and_then(|connection| {
@@ -158,13 +158,13 @@ fn accept(copies: &Arc<Copies>, connections: &Arc<Connections>, incoming: &Incom
             }
             open.insert(number, second);
         }
-        let copies = Arc::clone(copies);
+        let service = Arc::clone(service);
         let others = Arc::clone(connections);
         let serve = move || {
-            if let Err(error) = copies.answer(&connection) {
+            if let Err(error) = service.answer(&connection) {
                 tracing::debug!(%error, "a connection for replication ended");
             }
-            drop(copies);
+            drop(service);
             others.close(number);
         };
         if let Err(error) = thread::Builder::new().name("replica".into()).spawn(serve) {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use thetis_journal::Seal;
 use thetis_journal::disk::{Promise, ReadBuffer};
 
-use crate::ids::{CopyId, Reach};
+use crate::ids::{Reach, ReplicaId};
 use crate::network::Socket;
 
 /// Versions of the protocol that this release speaks. A release speaks those of the one before it, too.
@@ -36,7 +36,7 @@ pub(crate) enum Request {
     /// Refuse every epoch before this one from now on, and say how far you go.
     Fence { version: u16, shard: u32, epoch: u64 },
     /// The changes of this leader follow. A session is one attempt of a node to lead.
-    Attach { version: u16, shard: u32, epoch: u64, session: u64, replica: CopyId },
+    Attach { version: u16, shard: u32, epoch: u64, session: u64, replica: ReplicaId },
     /// Stages part of a file for a later switch: the data, followed by `zeros` zero bytes, at offset `at`. The file has
     /// `len` bytes.
     Stage { file: u64, len: u64, at: u64, zeros: u64 },
@@ -134,7 +134,7 @@ pub(crate) enum Level {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Response {
     /// To [`Request::Fence`] and [`Request::Survey`].
-    Fenced { replica: CopyId, reach: Reach },
+    Fenced { replica: ReplicaId, reach: Reach },
     /// To [`Request::Attach`]. With `applied`, the replica follows this session and has everything up to that change.
     /// Without it, all files must be staged again, except for those listed in `sealed`.
     Attached { applied: Option<u64>, sealed: Vec<(String, Sealed)> },
@@ -167,9 +167,9 @@ pub enum Refusal {
     #[error(
         "the node has {copy} of the shard, not the one asked for; its disk was replaced or emptied"
     )]
-    OtherCopy {
+    OtherReplica {
         /// The one it has.
-        copy: CopyId,
+        copy: ReplicaId,
     },
     /// The node itself leads the shard, or is about to.
     #[error("the node serves the shard itself")]

@@ -84,7 +84,7 @@ impl Operators {
         let partition = any_of(topic.partitions.iter().collect())?;
         let view = catalog.view();
         let (to, shard) = any_of(view.shards.iter().collect())?;
-        let replicas = if once_in(8) { shard.copies.clone() } else { Vec::new() };
+        let replicas = if once_in(8) { shard.replicas.clone() } else { Vec::new() };
         let request = MoveRequest { to: *to, drains: once_in(3), replicas };
         let done = match partition.here() {
             // Beside the node's own thread, which may be moving the same partition.

@@ -22,7 +22,7 @@ pub(crate) struct Nodes {
     pub(crate) catalogs: [Arc<Catalog>; 2],
     peers: [Node; 2],
     /// The nodes that have copies of each shard.
-    pub(crate) copies: Vec<u32>,
+    pub(crate) replicas: Vec<u32>,
     /// The node that serves each shard.
     owners: [Option<u32>; 2],
     /// The node to which each shard moves, or has moved, as planned.
@@ -92,7 +92,7 @@ impl Nodes {
         environment: Environment,
         catalogs: [Arc<Catalog>; 2],
         peers: [Node; 2],
-        copies: Vec<u32>,
+        replicas: Vec<u32>,
     ) -> Nodes {
         let (wals, owners, heirs, moves) = (Default::default(), [None; 2], [None; 2], [0; 2]);
         let [in_sync, reached] = [3, 3].map(|count| Arc::new(AtomicUsize::new(count)));
@@ -102,7 +102,7 @@ impl Nodes {
             wals,
             catalogs,
             peers,
-            copies,
+            replicas,
             owners,
             heirs,
             moves,
@@ -151,8 +151,8 @@ impl Nodes {
             owner: self.owners[shard],
             heir: self.heirs[shard],
             epoch: self.moves[shard],
-            copies: self.copies.clone(),
-            in_sync: self.copies.clone(),
+            replicas: self.replicas.clone(),
+            in_sync: self.replicas.clone(),
             is_closed: self.closed[shard],
             ..Shard::default()
         };

@@ -104,7 +104,7 @@ impl Upkeep {
 
 /// Removes the decommissioned nodes that have nothing left and have stopped, and changes one vote.
 pub(super) fn nodes(node: &Running, host: &dyn Host, state: &State) -> Result<(), Error> {
-    let has_replica = |id: u32| state.copies.values().flatten().any(|replica| replica.node == id);
+    let has_replica = |id: u32| state.replicas.values().flatten().any(|replica| replica.node == id);
     for &gone in state.leaving.iter().filter(|it| !state.alive.contains(it) && !has_replica(**it)) {
         // Its membership first: without its record, another try would not find its name.
         if let Some(record) = state.nodes.get(&gone) {

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_meta::{Condition, MetaStore, Version, Write, WriteOutcome};
-use thetis_replication::{CopyState, fence, quorum};
+use thetis_replication::{FollowerState, fence, quorum};
 use thetis_types::{planted, thread};
 
 use super::Plan;
-use crate::records::{CopyRecord, State, copies_key, seal_copies};
+use crate::records::{ReplicaRecord, State, replicas_key, seal_replicas};
 use crate::served::{Served, members};
 use crate::{Error, Running};
 
@@ -52,7 +52,7 @@ impl Served {
             }
             return Ok(());
         };
-        let is_lost = |replica: &CopyRecord| {
+        let is_lost = |replica: &ReplicaRecord| {
             !state.alive.contains(&replica.node) || self.is_long_away(replica)
         };
         // Otherwise the shard would have one replica fewer for as long as the new one takes to copy.
@@ -82,10 +82,10 @@ impl Served {
         Ok(())
     }
 
-    fn is_long_away(&self, replica: &CopyRecord) -> bool {
-        let status = self.disk.status().into_iter().find(|it| it.copy.0 == replica.copy);
+    fn is_long_away(&self, replica: &ReplicaRecord) -> bool {
+        let status = self.disk.status().into_iter().find(|it| it.id.0 == replica.copy);
         status.is_some_and(
-            |it| matches!(it.state, CopyState::Away { since, .. } if since > ASKED_AFTER),
+            |it| matches!(it.state, FollowerState::Away { since, .. } if since > ASKED_AFTER),
         )
     }
 
@@ -96,11 +96,11 @@ impl Served {
     fn name_replicas(
         &self,
         meta: &dyn MetaStore,
-        next: &[CopyRecord],
+        next: &[ReplicaRecord],
         plan: &Plan,
     ) -> Result<Option<Version>, Error> {
-        let value = seal_copies(next);
-        let mut write = Write::put(copies_key(self.shard), value.clone());
+        let value = seal_replicas(next);
+        let mut write = Write::put(replicas_key(self.shard), value.clone());
         if !planted("cluster: any record of the copies is replaced") {
             write = write.only_if(Condition::Version(plan.version));
         }
@@ -119,26 +119,32 @@ impl Served {
 
     /// The replicas on `nodes`. Asks a node for the id of its replica if the node is new, or is alive while its replica
     /// is unreachable.
-    fn named(&self, here: &Running, nodes: &[u32], plan: &Plan, state: &State) -> Vec<CopyRecord> {
-        let is_odd = |replica: &CopyRecord| {
+    fn named(
+        &self,
+        here: &Running,
+        nodes: &[u32],
+        plan: &Plan,
+        state: &State,
+    ) -> Vec<ReplicaRecord> {
+        let is_odd = |replica: &ReplicaRecord| {
             state.alive.contains(&replica.node) && self.is_long_away(replica)
         };
-        let mut copies = Vec::new();
+        let mut replicas = Vec::new();
         for node in nodes {
             let known = plan.settled.iter().find(|replica| replica.node == *node).copied();
             if let Some(known) = known.filter(|known| !is_odd(known)) {
-                copies.push(known);
+                replicas.push(known);
                 continue;
             }
             let address = state.nodes.get(node).map(|it| it.copies.as_str()).unwrap_or_default();
-            match fence(address, here.copies.network(), self.shard, self.epoch) {
-                Ok((replica, _)) => copies.push(CopyRecord { node: *node, copy: replica.0 }),
+            match fence(address, here.replica_service.network(), self.shard, self.epoch) {
+                Ok((replica, _)) => replicas.push(ReplicaRecord { node: *node, copy: replica.0 }),
                 Err(error) => {
                     tracing::debug!(shard = %self.shard, node, %error, "a replica cannot be made there yet");
-                    copies.extend(known);
+                    replicas.extend(known);
                 }
             }
         }
-        copies
+        replicas
     }
 }

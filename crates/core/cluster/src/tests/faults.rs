@@ -13,7 +13,7 @@ use thetis_types::ShardId;
 use thetis_types::sync::Mutex;
 use thetis_types::testing::eventually;
 
-use crate::records::{State, copies_key};
+use crate::records::{State, replicas_key};
 use crate::tests::nodes::{Place, Started, append, contents, make_topic, replicas_are, stream};
 
 fn appends(node: &Started, what: &str) {
@@ -71,18 +71,18 @@ fn a_late_write_does_not_bring_back_former_replicas() {
     replicas_are(&first, 2);
     let _third = place.start(13);
     replicas_are(&first, 3);
-    let before = State::read(&*store).unwrap().copies;
+    let before = State::read(&*store).unwrap().replicas;
     let held = std::mem::take(&mut *late.held.lock());
     assert_eq!(held.len(), 2, "those that made the shard, and those that made it two replicas");
     held.into_iter().for_each(|writes| drop(store.batch(writes).unwrap()));
-    assert_eq!(State::read(&*store).unwrap().copies, before);
+    assert_eq!(State::read(&*store).unwrap().replicas, before);
 }
 
 impl MetaStore for Late {
     fn batch(&self, writes: Vec<Write>) -> Result<Vec<WriteOutcome>, MetaError> {
         let mut held = self.held.lock();
         let is_new = held.iter().all(|it| it.len() != writes.len());
-        if is_new && writes[0].key == copies_key(ShardId(0)) {
+        if is_new && writes[0].key == replicas_key(ShardId(0)) {
             held.push(writes);
             return Err(MetaError::Unknown {
                 cause: Arc::new(std::io::Error::other("no response")),

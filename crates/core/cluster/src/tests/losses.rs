@@ -97,7 +97,7 @@ fn one_node_goes_on_alone_though_its_metadata_is_older_than_its_replicas() {
     let [first, second, third] = three(&place);
     drop((first, third));
     second.end();
-    second.node.copies.fence(SHARD, 5000).unwrap();
+    second.node.replica_service.fence(SHARD, 5000).unwrap();
     drop(second);
     place.await_stopped(12);
     let meta = &*place.environment.meta;
@@ -165,7 +165,7 @@ fn a_restored_replica_is_reported_and_one_that_lags_is_not() {
     let third = place.start(13);
     assert_eq!(third.damage().found, 0);
 
-    let replica = state().copies[&SHARD].iter().find(|it| it.node == third.node()).unwrap().copy;
+    let replica = state().replicas[&SHARD].iter().find(|it| it.node == third.node()).unwrap().copy;
     let has_caught_up = || state().reached(SHARD).get(&replica) >= Some(&floor);
     eventually("the replica has caught up", || has_caught_up().then_some(()));
     drop((third, second, first));

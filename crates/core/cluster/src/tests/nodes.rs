@@ -13,7 +13,7 @@ use thetis_catalog::{Defaults, Environment, Format, Node, TopicSpec};
 use thetis_journal::{Disk, OsDisk};
 use thetis_meta::MemoryStore;
 use thetis_net::peer::{Peers, Port, Service};
-use thetis_replication::{Copies, Network, Serving, Tcp};
+use thetis_replication::{Network, ReplicaService, Serving, Tcp};
 use thetis_stream::{Append, Read, Stream};
 use thetis_types::clock::{Clock, Entropy, SeededEntropy};
 use thetis_types::sync::Mutex;
@@ -89,7 +89,7 @@ impl Place {
             let dir = root.join(format!("journal-{}", shard.0));
             Ok(Arc::new(OsDisk::new(dir)?) as Arc<dyn Disk>)
         };
-        self.join(name, Copies::new(directory, network))
+        self.join(name, ReplicaService::new(directory, network))
     }
 
     pub(crate) fn start_on(
@@ -97,16 +97,16 @@ impl Place {
         name: u64,
         directory: impl Fn(ShardId) -> io::Result<Arc<dyn Disk>> + Send + Sync + 'static,
     ) -> Started {
-        self.join(name, Copies::new(directory, Arc::new(Tcp::default())))
+        self.join(name, ReplicaService::new(directory, Arc::new(Tcp::default())))
     }
 
-    fn join(&self, name: u64, copies: Arc<Copies>) -> Started {
+    fn join(&self, name: u64, replica_service: Arc<ReplicaService>) -> Started {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let kafka = ("127.0.0.1".to_owned(), 9092);
         let incoming =
             Port::open(listener, &Peers::default()).unwrap().incoming(Service::Replication);
-        let serving = Tcp::serve(&copies, incoming).unwrap();
+        let serving = Tcp::serve(&replica_service, incoming).unwrap();
         let cluster = Cluster::join(Options {
             environment: self.environment.clone(),
             defaults: Defaults::default(),
@@ -122,7 +122,7 @@ impl Place {
                 is_draining: false,
             },
             address,
-            copies,
+            replica_service,
             journal: thetis_journal::Options { file_bytes: 1 << 20, ..Default::default() },
             objects: None,
             bookkeeper: None,
@@ -178,7 +178,7 @@ pub(crate) fn replicas_are(node: &Cluster, count: usize) {
     eventually("every shard has its replicas", || {
         let view = node.catalog().view();
         let is_whole =
-            view.shards.len() == count && view.shards.values().all(|it| it.copies.len() == count);
+            view.shards.len() == count && view.shards.values().all(|it| it.replicas.len() == count);
         is_whole.then_some(())
     });
 }
@@ -237,7 +237,7 @@ fn a_takeover_asks_the_replicas_that_count_when_the_term_has_ended() {
     let meta = &*place.environment.meta;
     let shard = ShardId(second.node() - 1);
     let mut outdated = State::read(meta).unwrap();
-    outdated.copies.get_mut(&shard).unwrap().retain(|replica| replica.node == third.node());
+    outdated.replicas.get_mut(&shard).unwrap().retain(|replica| replica.node == third.node());
     // Only this call takes it over.
     first.node.busy.lock().insert(shard);
     first.node.take_over(shard, &outdated).unwrap();

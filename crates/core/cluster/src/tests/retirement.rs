@@ -131,7 +131,7 @@ fn a_reassignment_gets_a_shard_on_its_nodes_until_it_is_decommissioned() {
     await_contents(&nodes, to, &["first".to_owned()]);
     assert_eq!(state(&place).replica_nodes(to), replicas);
     let mut lacking = state(&place);
-    lacking.copies.get_mut(&to).unwrap().retain(|copy| copy.node != 4);
+    lacking.replicas.get_mut(&to).unwrap().retain(|replica| replica.node != 4);
     assert_eq!(lacking.view().shards[&to].awaited, [4]);
     lacking.leaving.insert(4);
     assert!(lacking.view().shards[&to].awaited.is_empty());

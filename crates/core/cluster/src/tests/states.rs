@@ -4,7 +4,7 @@ use thetis_catalog::{Level, Node};
 use thetis_meta::Version;
 use thetis_types::ShardId;
 
-use crate::records::{CopyRecord, NodeRecord, Purpose, ShardRecord, State, Term};
+use crate::records::{NodeRecord, Purpose, ReplicaRecord, ShardRecord, State, Term};
 
 /// Nodes 1 to `count`, all there, and no shard.
 pub(crate) fn with_nodes(count: u32) -> State {
@@ -21,6 +21,8 @@ pub(crate) fn with_nodes(count: u32) -> State {
 pub(crate) fn add_shard(state: &mut State, number: u32, purpose: Purpose, replicas: &[u32]) {
     let (shard, home) = (ShardId(number), replicas[0]);
     state.terms.insert(shard, (Term::new(1, Some(home)), Version(1)));
-    state.copies.insert(shard, replicas.iter().map(|&node| CopyRecord { node, copy: 1 }).collect());
+    state
+        .replicas
+        .insert(shard, replicas.iter().map(|&node| ReplicaRecord { node, copy: 1 }).collect());
     state.shards.insert(shard, ShardRecord { home, purpose, replicas: Vec::new() });
 }

@@ -129,14 +129,14 @@ impl Nodes<'_> {
     /// Replicas that a new partition gets. A node that has just joined has its replicas in a moment.
     pub(crate) fn replication_factor(&self) -> i16 {
         let staying = self.view.nodes.values().filter(|node| !node.is_draining).count();
-        let present = self.view.shards.values().map(|shard| shard.copies.len());
+        let present = self.view.shards.values().map(|shard| shard.replicas.len());
         let replicas = present.chain([staying.min(thetis_catalog::REPLICAS_MAX)]).max();
         i16::try_from(replicas.unwrap_or(1).max(1)).unwrap_or(i16::MAX)
     }
 
     /// The ids of the nodes that are there or have replicas.
     pub(crate) fn known(&self) -> BTreeSet<i32> {
-        let with_replicas = self.view.shards.values().flat_map(|shard| &shard.copies);
+        let with_replicas = self.view.shards.values().flat_map(|shard| &shard.replicas);
         self.all().iter().map(|node| node.id).chain(with_replicas.copied().map(wire_id)).collect()
     }
 }
@@ -149,7 +149,7 @@ fn shown_replicas(
     assigned: &[u32],
     factor: usize,
 ) -> Vec<i32> {
-    let holders = shard.map_or(&[][..], |shard| &shard.copies[..]);
+    let holders = shard.map_or(&[][..], |shard| &shard.replicas[..]);
     let preferred = assigned.iter().copied().chain(shard.and_then(|shard| shard.home));
     let mut replicas = Vec::with_capacity(holders.len());
     for node in

@@ -410,7 +410,7 @@ async fn all_nodes_tell_the_same_about_partitions() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_counts_for_the_replication_factor_before_it_has_its_replicas() {
     let mut cluster = Cluster::new();
-    cluster.shards.copies = vec![0];
+    cluster.shards.replicas = vec![0];
     cluster.shards.serve(0, 0);
     assert_eq!(cluster.create(0, 3).await, ErrorCode::InvalidReplicationFactor);
     assert_eq!(cluster.create(0, 2).await, ErrorCode::None);

@@ -5,19 +5,19 @@ use std::time::Duration;
 use thetis_types::schedule::{Setting, run};
 
 use crate::change_order::{Ended, Order};
-use crate::ids::{CopyId, Member, Reach, fences_needed, quorum};
+use crate::ids::{Member, Reach, ReplicaId, fences_needed, quorum};
 use crate::wire::{Change, Data};
 
 fn members(replicas: &[u64]) -> Vec<Member> {
     let member =
-        |replica: &u64| Member { node: *replica, copy: CopyId(*replica), address: String::new() };
+        |replica: &u64| Member { node: *replica, id: ReplicaId(*replica), address: String::new() };
     replicas.iter().map(member).collect()
 }
 
 /// The leader has replica 1.
 fn leader(replicas: &[u64]) -> Order {
     let mut order = Order::behind(1, 100 << 20);
-    order.own = Some(CopyId(1));
+    order.own = Some(ReplicaId(1));
     order.replace(&members(replicas), Duration::ZERO);
     for link in order.links.values_mut() {
         link.follows = true;
@@ -44,7 +44,7 @@ fn a_majority_counts_and_its_fences_leave_none() {
     let mut order = leader(&[1, 2, 3]);
     let number = change(&mut order, 0);
     assert!(!order.counts(number));
-    order.acked(CopyId(3), number);
+    order.acked(ReplicaId(3), number);
     assert!(order.counts(number) && !order.counts(number + 1));
 }
 
@@ -55,17 +55,17 @@ fn while_replicas_are_replaced_both_sets_have_a_say() {
     let steps = || {
         let mut order = leader(&[1, 2, 3]);
         let before = change(&mut order, 0);
-        order.acked(CopyId(3), before);
+        order.acked(ReplicaId(3), before);
         order.replace(&members(&[1, 2, 4]), Duration::ZERO);
         assert!(!order.may_settle(), "neither 2 nor 4 has what 3 has");
-        order.acked(CopyId(4), before);
+        order.acked(ReplicaId(4), before);
         assert!(order.may_settle());
         let number = change(&mut order, 0);
-        order.acked(CopyId(4), number);
+        order.acked(ReplicaId(4), number);
         assert!(!order.counts(number), "2 and 3 do not have it");
         order.settle();
         assert!(order.counts(number));
-        assert!(!order.links.contains_key(&CopyId(3)));
+        assert!(!order.links.contains_key(&ReplicaId(3)));
     };
     assert_eq!(run(Setting::default(), steps).failure, None);
     let planted = "mirror: only the newest set counts";
@@ -79,11 +79,11 @@ fn nobody_waits_until_a_new_replica_is_brought_up() {
     order.replace(&members(&[1, 2]), Duration::ZERO);
     let number = change(&mut order, 0);
     assert!(order.counts(number) && !order.may_settle());
-    order.acked(CopyId(2), number);
+    order.acked(ReplicaId(2), number);
     assert!(order.may_settle());
     let next = change(&mut order, 0);
     assert!(!order.counts(next), "both replicas have a say");
-    order.acked(CopyId(2), next);
+    order.acked(ReplicaId(2), next);
     assert!(order.counts(next));
 }
 
@@ -94,11 +94,11 @@ fn changes_are_kept_without_limit_only_for_whom_others_wait() {
         change(&mut order, 1 << 20);
     }
     assert!(order.links.values().all(|link| link.follows && link.queue.len() == 110));
-    order.acked(CopyId(2), order.last);
+    order.acked(ReplicaId(2), order.last);
     change(&mut order, 1);
-    let follows = [2, 3].map(|replica| order.links[&CopyId(replica)].follows);
+    let follows = [2, 3].map(|replica| order.links[&ReplicaId(replica)].follows);
     assert_eq!(follows, [true, false], "replica 3 is brought up by copying");
-    assert!(order.links[&CopyId(3)].queue.is_empty());
+    assert!(order.links[&ReplicaId(3)].queue.is_empty());
 }
 
 #[test]
@@ -107,8 +107,8 @@ fn a_long_queue_is_kept_while_its_changes_are_recent() {
     let mut follows_at = |seconds, bytes| {
         order.note_time(Duration::from_secs(seconds));
         let number = change(&mut order, bytes);
-        order.acked(CopyId(2), number);
-        order.links[&CopyId(3)].follows
+        order.acked(ReplicaId(2), number);
+        order.links[&ReplicaId(3)].follows
     };
     assert!(follows_at(10, 80 << 20));
     assert!(follows_at(11, 1) && follows_at(12, 1) && follows_at(13, 1));

@@ -11,7 +11,7 @@ use thetis_types::ShardId;
 use super::*;
 use crate::ids::Reach;
 use crate::request::fence;
-use crate::service::Copies;
+use crate::service::ReplicaService;
 use crate::tcp::Tcp;
 use crate::wire::{Change, Fetch, Level, Placed, Sealed, VERSIONS};
 
@@ -25,7 +25,7 @@ fn version_1_has_these_bytes() {
     let name = || "a".to_owned();
     let requests = [
         Request::Fence { version: 1, shard: 7, epoch: 300 },
-        Request::Attach { version: 1, shard: 7, epoch: 300, session: 5, replica: CopyId(9) },
+        Request::Attach { version: 1, shard: 7, epoch: 300, session: 5, replica: ReplicaId(9) },
         Request::Stage { file: 1, len: 2, at: 3, zeros: 4 },
         Request::Switch { number: 300, files: vec![file(1, "a", true), file(2, "b", false)] },
         change(Change::Create { file: 1, name: name(), bytes: 2 }),
@@ -43,13 +43,13 @@ fn version_1_has_these_bytes() {
     let sealed = Sealed::from(thetis_journal::Seal { file: 1, bytes: 2, crc: 3 });
     let refused = Response::Refused;
     let responses = [
-        Response::Fenced { replica: CopyId(9), reach },
+        Response::Fenced { replica: ReplicaId(9), reach },
         Response::Attached { applied: Some(300), sealed: Vec::new() },
         Response::Attached { applied: None, sealed: vec![(name(), sealed)] },
         Response::Done { number: 300 },
         Response::Alive,
         refused(Refusal::Fenced { epoch: 300 }),
-        refused(Refusal::OtherCopy { copy: CopyId(9) }),
+        refused(Refusal::OtherReplica { copy: ReplicaId(9) }),
         refused(Refusal::Owner),
         refused(Refusal::Version { version: 1 }),
         refused(Refusal::Failed { why: name() }),
@@ -102,7 +102,7 @@ fn a_later_release_speaks_as_an_earlier_one_does() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().to_owned();
     let open = move |_| Ok(Arc::new(OsDisk::new(&path)?) as Arc<dyn Disk>);
-    let replicas = Copies::new(open, Arc::new(Tcp::default()));
+    let replicas = ReplicaService::new(open, Arc::new(Tcp::default()));
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let incoming = Port::open(listener, &Peers::default()).unwrap().incoming(Service::Replication);
     let serving = Tcp::serve(&replicas, incoming).unwrap();

@@ -11,7 +11,7 @@ use thetis_types::sync::Mutex;
 
 use super::*;
 use crate::network::Socket;
-use crate::service::Copies;
+use crate::service::ReplicaService;
 use crate::tcp::Tcp;
 use crate::wire::{self, Data, Receiver, Response};
 
@@ -46,8 +46,8 @@ fn follow(writes: &[(u8, usize, usize)]) -> (Vec<u64>, Vec<u8>) {
     let disk = SimDisk::new(1);
     let shared = disk.clone();
     let open = move |_| Ok(Arc::new(shared.clone()) as Arc<dyn Disk>);
-    let copies = Copies::new(open, Arc::new(Tcp::default()));
-    let replica = copies.replica(ShardId(1)).unwrap().id();
+    let service = ReplicaService::new(open, Arc::new(Tcp::default()));
+    let replica = service.replica(ShardId(1)).unwrap().id();
     let create = Change::Create { file: 1, name: "a".to_owned(), bytes: 6 * BLOCK as u64 };
     let mut requests = Vec::new();
     for request in [
@@ -68,7 +68,7 @@ fn follow(writes: &[(u8, usize, usize)]) -> (Vec<u64>, Vec<u8>) {
     let socket =
         Arrived { requests: Mutex::new(io::Cursor::new(requests)), responses: Mutex::default() };
     // It ends with the requests, or with a refusal.
-    let _ = copies.answer(&socket);
+    let _ = service.answer(&socket);
     let responses = socket.responses.lock();
     let mut responses = Receiver::new(&responses[..]);
     let responses = std::iter::from_fn(|| Some(responses.receive().ok()?.0));

@@ -7,7 +7,7 @@ use thetis_journal::SealedFile;
 use super::{Connection, Replica};
 use crate::change_order::Ended;
 use crate::identity::Identity;
-use crate::ids::{CopyId, Reach};
+use crate::ids::{Reach, ReplicaId};
 use crate::tail::Tail;
 use crate::wire::Refusal;
 
@@ -51,7 +51,7 @@ impl Replica {
     pub(crate) fn fence_and_compare(
         &self,
         epoch: u64,
-        named: CopyId,
+        named: ReplicaId,
         reached: Reach,
     ) -> Result<(), Refusal> {
         // Hold the lock throughout: a switch that repairs the damage must not happen between detecting and recording

@@ -113,7 +113,7 @@ fn an_emptied_disk_is_another_replica() {
         let before = open(&SimDisk::new(1)).id();
         let replica = open(&SimDisk::new(2));
         let outcome = replica.attach(before, 1, 5).map(drop);
-        assert_eq!(outcome, Err(Refusal::OtherCopy { copy: replica.id() }));
+        assert_eq!(outcome, Err(Refusal::OtherReplica { copy: replica.id() }));
     });
 }
 

@@ -71,7 +71,7 @@ fn list(request: &Request, List { topic, paging }: List) -> Result<Page<Partitio
         PartitionDetail {
             partition,
             leader,
-            replicas: shard.map_or_else(|| Vec::from_iter(lone), |it| it.copies.clone()),
+            replicas: shard.map_or_else(|| Vec::from_iter(lone), |it| it.replicas.clone()),
             in_sync: shard.map_or_else(|| Vec::from_iter(lone), |it| it.in_sync.clone()),
             log: leader.and_then(|node| logs.remove(&(node, partition))),
         }

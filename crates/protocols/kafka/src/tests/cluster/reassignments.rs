@@ -45,7 +45,7 @@ impl Cluster {
             let mut view = View::clone(&node.catalog.view());
             for ((id, shard), replicas) in view.shards.iter_mut().zip(replicas) {
                 shard.home = Some(id.0);
-                shard.copies = replicas.to_vec();
+                shard.replicas = replicas.to_vec();
                 shard.in_sync = replicas.to_vec();
             }
             node.catalog.set_view(view);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use thetis_journal::sim::append_next;
 use thetis_journal::{Journal, Options, OsDisk, extent};
-use thetis_replication::{CopyState, Tcp, fence};
+use thetis_replication::{FollowerState, Tcp, fence};
 use thetis_types::testing::{WAIT_MAX, eventually};
 use thetis_types::{Durability, Offset, StreamId};
 
@@ -30,7 +30,7 @@ fn all_follow(leader: &Leader) -> bool {
 /// Whether all replicas follow, that of one node aside.
 fn all_follow_but(leader: &Leader, node: usize) -> bool {
     let others = leader.disk.status().into_iter().filter(|replica| replica.node != node as u64);
-    others.into_iter().all(|replica| replica.state == CopyState::Follows)
+    others.into_iter().all(|replica| replica.state == FollowerState::Follows)
 }
 
 /// 1. A leader that is cut off writes a record that reaches nobody. 2. Its successor says that there is none, and is
@@ -109,7 +109,7 @@ fn a_change_waits_for_a_quorum_and_is_not_lost() {
     others.iter().for_each(|node| cluster.nodes[*node].gate.lead(None));
     eventually("both are away", || {
         let status = leader.disk.status();
-        status.iter().all(|replica| matches!(replica.state, CopyState::Away { .. }))
+        status.iter().all(|replica| matches!(replica.state, FollowerState::Away { .. }))
     });
     let (done, is_done) = mpsc::channel();
     std::thread::scope(|scope| {

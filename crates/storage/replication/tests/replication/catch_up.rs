@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use thetis_journal::sim::append_next;
 use thetis_journal::{Disk as _, Options, SealedFile};
-use thetis_replication::{CopyState, CopyStatus, Limits};
+use thetis_replication::{FollowerState, FollowerStatus, Limits};
 use thetis_types::testing::{WAIT_MAX, eventually};
 use thetis_types::{Durability, Offset};
 
@@ -37,7 +37,7 @@ fn lead_sealed(cluster: &mut Cluster, limits: Limits) -> Leader {
     let leader = lead(cluster, Limits::default());
     write(&leader, 60);
     leader.journal.close().unwrap();
-    let is_there = |it: &CopyStatus| it.node == 1 || it.state == CopyState::Follows;
+    let is_there = |it: &FollowerStatus| it.node == 1 || it.state == FollowerState::Follows;
     for follower in leader.disk.status().into_iter().filter(is_there) {
         leader.disk.wait_for(follower.node, WAIT_MAX);
     }
@@ -76,8 +76,10 @@ fn a_new_replica_is_copied_from_both_others_and_takes_no_damaged_file() {
         await_followers(&leader);
         let after = passed(&cluster);
         let (fetched, staged) = (after[0] - before[0], after[1] - before[1]);
-        let copies = sealed_files(&cluster, 2);
-        assert!(files.len() >= 12 && files.iter().all(|(name, bytes)| copies[name] == *bytes));
+        let replica_files = sealed_files(&cluster, 2);
+        assert!(
+            files.len() >= 12 && files.iter().all(|(name, bytes)| replica_files[name] == *bytes)
+        );
         let total = 60 * RECORD_BYTES as u64;
         match is_damaged {
             true => assert!(staged >= total, "{staged} bytes staged"),
@@ -122,7 +124,7 @@ fn a_rebuild_is_not_lost_when_the_queue_overflows_at_its_end() {
     write(&leader, 20);
     cluster.nodes[2].gate.slow(Duration::from_millis(1));
     cluster.nodes[2].start();
-    let replica = cluster.members[2].copy;
+    let replica = cluster.members[2].id;
     let has_switched = (0..2_000).any(|_| {
         write(&leader, 1);
         std::thread::sleep(Duration::from_millis(20));

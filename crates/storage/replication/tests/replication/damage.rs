@@ -9,7 +9,7 @@ use std::{fs, io};
 use tempfile::TempDir;
 use thetis_journal::sim::append_next;
 use thetis_journal::{Options, OsDisk, ReadError};
-use thetis_replication::{CopyState, DamageReport, Refusal, Shards, verify_replica};
+use thetis_replication::{DamageReport, FollowerState, Refusal, Shards, verify_replica};
 use thetis_types::testing::{WAIT_MAX, eventually};
 use thetis_types::{Durability, Offset, StreamId};
 
@@ -73,7 +73,7 @@ pub(crate) fn payload(offset: u64) -> Vec<u8> {
 
 pub(crate) fn await_followers(leader: &Leader) {
     eventually("all follow", || {
-        leader.disk.status().iter().all(|it| it.state == CopyState::Follows)
+        leader.disk.status().iter().all(|it| it.state == FollowerState::Follows)
     });
     for follower in leader.disk.status() {
         leader.disk.wait_for(follower.node, WAIT_MAX);
@@ -428,7 +428,7 @@ fn reclaimed_files_stay_away_and_delay_no_takeover() {
     let leader = shard.lead(0, &[0, 1]);
     // Reclaiming also removes the other replicas of a file that the leader has lost.
     eventually("one follows", || {
-        leader.disk.status().iter().any(|it| it.state == CopyState::Follows)
+        leader.disk.status().iter().any(|it| it.state == FollowerState::Follows)
     });
     Harm::Removed.apply(&shard.path(0, 1));
     leader.journal.log(STREAM).trim(Offset(RECORDS));

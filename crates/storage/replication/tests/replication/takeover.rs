@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use thetis_journal::sim::append_next;
 use thetis_journal::{Journal, Options};
-use thetis_replication::CopyState;
+use thetis_replication::FollowerState;
 use thetis_types::clock::{Entropy, SeededEntropy};
 use thetis_types::testing::eventually;
 use thetis_types::{Durability, Offset, StreamId};
@@ -165,7 +165,7 @@ fn history(seed: u64) {
 
 #[test]
 fn no_acknowledged_record_is_lost_with_a_node() {
-    let seeds = std::env::var("THETIS_MIRROR_SEEDS").ok().and_then(|seeds| seeds.parse().ok());
+    let seeds = std::env::var("THETIS_REPLICATION_SEEDS").ok().and_then(|seeds| seeds.parse().ok());
     for seed in 0..seeds.unwrap_or(4) {
         history(seed);
     }
@@ -190,7 +190,7 @@ fn a_leader_that_was_replaced_acknowledges_nothing() {
     old.crash();
     // Its node follows the new leader, as soon as the old one is gone.
     eventually("all follow", || {
-        new.disk.status().iter().all(|replica| replica.state == CopyState::Follows)
+        new.disk.status().iter().all(|replica| replica.state == FollowerState::Follows)
     });
     new.crash();
 }

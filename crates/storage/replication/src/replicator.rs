@@ -11,7 +11,7 @@ use thetis_types::ShardId;
 use thetis_types::sync::{Condvar, Mutex};
 
 use crate::change_order::{Ended, Link, Order};
-use crate::ids::CopyId;
+use crate::ids::ReplicaId;
 use crate::inventory::Inventory;
 use crate::link;
 use crate::names::Names;
@@ -22,9 +22,9 @@ use crate::wire::{Change, Data};
 /// How a leader begins its term.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// Replicas, this node's among them, that the last leader left equal ([`crate::MirrorDisk::end_with`]). They need not be
+    /// Replicas, this node's among them, that the last leader left equal ([`crate::ReplicatedDisk::end_with`]). They need not be
     /// compared before the shard is served.
-    pub equal: Vec<CopyId>,
+    pub equal: Vec<ReplicaId>,
 }
 
 /// Limits on the resources that a leader spends on a lagging follower.
@@ -45,7 +45,7 @@ impl Default for Limits {
 }
 
 /// What a leader's disk, its files and its connections share.
-pub(crate) struct Mirror {
+pub(crate) struct Replicator {
     pub(crate) shard: ShardId,
     pub(crate) epoch: u64,
     pub(crate) session: u64,
@@ -63,7 +63,7 @@ pub(crate) struct Mirror {
     pub(crate) work: Condvar,
 }
 
-impl Mirror {
+impl Replicator {
     /// Ends all writing for this reason, and returns when nothing is being written any more.
     pub(crate) fn stop_writing(&self, why: Ended) {
         let mut order = self.order.lock();
@@ -178,7 +178,7 @@ pub(crate) fn plain(change: Change) -> Vec<(Change, Data)> {
 }
 
 /// The link to a replica, unless the term has ended or the replica has left the shard.
-pub(crate) fn live(order: &mut Order, replica: CopyId) -> io::Result<&mut Link> {
+pub(crate) fn live(order: &mut Order, replica: ReplicaId) -> io::Result<&mut Link> {
     if let Some(ended) = &order.ended {
         return Err(ended.error());
     }

@@ -7,17 +7,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use thetis_journal::disk::{File, Promise, ReadBuffer};
 
-use crate::mirror::{Mirror, plain};
+use crate::replicator::{Replicator, plain};
 use crate::split_write::{copied_pieces, shared_pieces};
 use crate::wire::{Change, Data};
 
-pub(crate) struct MirrorFile {
-    pub(crate) mirror: Arc<Mirror>,
+pub(crate) struct ReplicatedFile {
+    pub(crate) replicator: Arc<Replicator>,
     pub(crate) number: u64,
     pub(crate) local: Arc<dyn File>,
 }
 
-impl MirrorFile {
+impl ReplicatedFile {
     /// `changes` are the same write for the replicas.
     fn write(
         &self,
@@ -26,23 +26,23 @@ impl MirrorFile {
         promise: Promise,
         changes: Vec<(Change, Data)>,
     ) -> io::Result<()> {
-        let (mirror, file) = (&self.mirror, self.number);
+        let (replicator, file) = (&self.replicator, self.number);
         let bytes: u64 = parts.iter().map(|part| part.len() as u64).sum();
         let touched = at..at + bytes;
         let act = || {
             self.local.write_at(parts, at, promise)?;
-            mirror.inventory.watch.wrote(file, parts, at);
+            replicator.inventory.watch.wrote(file, parts, at);
             Ok(())
         };
         if promise == Promise::Durable {
-            return mirror.at_once(file, touched, changes, act);
+            return replicator.at_once(file, touched, changes, act);
         }
-        let ((), number) = mirror.first_here(Some((file, touched)), act, |()| changes)?;
-        mirror.wait(number)
+        let ((), number) = replicator.first_here(Some((file, touched)), act, |()| changes)?;
+        replicator.wait(number)
     }
 }
 
-impl File for MirrorFile {
+impl File for ReplicatedFile {
     fn write_at(&self, parts: &[IoSlice<'_>], at: u64, promise: Promise) -> io::Result<()> {
         self.write(parts, at, promise, copied_pieces(self.number, parts, at, promise))
     }
@@ -54,23 +54,25 @@ impl File for MirrorFile {
 
     fn sync(&self) -> io::Result<()> {
         let change = plain(Change::Sync { file: self.number });
-        self.mirror.at_once(self.number, 0..0, change, || self.local.sync())
+        self.replicator.at_once(self.number, 0..0, change, || self.local.sync())
     }
 
     fn truncate(&self, bytes: u64) -> io::Result<()> {
         let file = self.number;
-        let name = self.mirror.names.lock().name(file).map(str::to_owned);
-        if let Some(name) = name.filter(|name| self.mirror.inventory.get(name).is_some()) {
+        let name = self.replicator.names.lock().name(file).map(str::to_owned);
+        if let Some(name) = name.filter(|name| self.replicator.inventory.get(name).is_some()) {
             // Otherwise recovery would seal the file again on every replica, without the data that was lost here.
-            return Err(self.mirror.resign(&name, "it lost its footer while the journal opened"));
+            return Err(self
+                .replicator
+                .resign(&name, "it lost its footer while the journal opened"));
         }
-        self.mirror.inventory.watch.end(file);
+        self.replicator.inventory.watch.end(file);
         // The truncated range may reappear as zeros, so it counts as touched.
         let touched = Some((file, bytes..u64::MAX));
         let change = Change::Truncate { file, bytes };
         let act = || self.local.truncate(bytes);
-        let ((), number) = self.mirror.first_here(touched, act, |()| plain(change))?;
-        self.mirror.wait(number)
+        let ((), number) = self.replicator.first_here(touched, act, |()| plain(change))?;
+        self.replicator.wait(number)
     }
 
     fn will_read(&self, range: Range<u64>) {

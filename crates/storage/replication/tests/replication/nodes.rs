@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use thetis_journal::{Disk, Journal, OsDisk};
 use thetis_replication::{
-    Copies, CopyId, FenceError, Member, MirrorDisk, Options, Reach, Refusal, Serving, Tcp, fence,
-    fences_needed,
+    FenceError, Member, Options, Reach, Refusal, ReplicaId, ReplicaService, ReplicatedDisk,
+    Serving, Tcp, fence, fences_needed,
 };
 use thetis_types::testing::eventually;
 
@@ -100,7 +100,7 @@ pub(crate) struct Node {
     pub(crate) gate: Gate,
     pub(crate) bad_sector: BadSector,
     pub(crate) lacks_room: Arc<AtomicBool>,
-    running: Option<(Arc<Copies>, Serving)>,
+    running: Option<(Arc<ReplicaService>, Serving)>,
 }
 
 impl Node {
@@ -120,7 +120,7 @@ impl Node {
         let path = self.path.clone();
         let bad = Arc::clone(&self.bad_sector);
         let lacks_room = Arc::clone(&self.lacks_room);
-        let replicas = Copies::new(
+        let replicas = ReplicaService::new(
             move |shard| {
                 let disk = OsDisk::new(path.join(shard.0.to_string()))?;
                 Ok(Arc::new(Device {
@@ -161,7 +161,7 @@ impl Node {
         std::fs::remove_dir_all(&self.path).unwrap();
     }
 
-    pub(crate) fn replicas(&self) -> &Arc<Copies> {
+    pub(crate) fn replicas(&self) -> &Arc<ReplicaService> {
         &self.running.as_ref().unwrap().0
     }
 }
@@ -178,7 +178,7 @@ pub(crate) struct Cluster {
 /// A leader and its journal.
 pub(crate) struct Leader {
     pub(crate) node: usize,
-    pub(crate) disk: Arc<MirrorDisk>,
+    pub(crate) disk: Arc<ReplicatedDisk>,
     pub(crate) journal: Journal,
 }
 
@@ -196,7 +196,7 @@ impl Cluster {
         let address = self.nodes[node].gate.address.clone();
         let (replica, _) =
             eventually("the node responds", || fence(&address, &Tcp::default(), SHARD, self.epoch));
-        Member { node: node as u64, copy: replica, address }
+        Member { node: node as u64, id: replica, address }
     }
 
     /// Raises the epoch and fences the replicas of `nodes`. Returns who goes farthest.
@@ -209,7 +209,7 @@ impl Cluster {
 
     /// Fences one replica. A node that was just restarted may not have its directory back yet.
     fn fence_one(&self, node: usize) -> Reach {
-        let Member { copy: replica, address, .. } = &self.members[node];
+        let Member { id: replica, address, .. } = &self.members[node];
         eventually(&format!("node {node} is fenced"), || {
             match fence(address, &Tcp::default(), SHARD, self.epoch) {
                 Ok((found, reach)) => {
@@ -233,7 +233,7 @@ impl Cluster {
     pub(crate) fn own_equal(
         &self,
         node: usize,
-        equal: Vec<CopyId>,
+        equal: Vec<ReplicaId>,
         options: thetis_journal::Options,
     ) -> Leader {
         let replicas = self.nodes[node].replicas();
