@@ -7,7 +7,7 @@ use std::time::Duration;
 use thetis_journal::sim::SimDisk;
 use thetis_journal::{Journal, Recovery};
 use thetis_meta::faults::{FaultRates, FaultyStore};
-use thetis_object::faults::{Fate, FaultyObjects};
+use thetis_object::faults::{FaultyObjects, ObjectFault};
 use thetis_stream::{Engines, Limits, Materializing, Store};
 use thetis_types::clock::SeededEntropy;
 use thetis_types::measure::{Figure, Samples};
@@ -160,18 +160,18 @@ impl Node {
     }
 }
 
-fn object_fate(tally: &Tally, line: &Line, trouble: u64) -> Fate {
+fn object_fate(tally: &Tally, line: &Line, trouble: u64) -> ObjectFault {
     if line.call(Duration::from_millis(20)).is_err() {
-        return Fate::Refuse;
+        return ObjectFault::Refuse;
     }
     if trouble == 0 || !once_in(trouble) {
-        return Fate::Pass;
+        return ObjectFault::Pass;
     }
     let (fate, name) = one_of(&[
-        (Fate::Refuse, "objects: refused"),
-        (Fate::LoseAnswer, "objects: answer lost"),
-        (Fate::LoseRequest, "objects: request lost"),
-        (Fate::Late, "objects: request late"),
+        (ObjectFault::Refuse, "objects: refused"),
+        (ObjectFault::LoseAnswer, "objects: answer lost"),
+        (ObjectFault::LoseRequest, "objects: request lost"),
+        (ObjectFault::Late, "objects: request late"),
     ]);
     tally.count(name);
     fate

@@ -136,7 +136,7 @@ impl Shared {
 
 /// A request whose answer has not begun.
 #[derive(Debug)]
-struct Asked {
+struct PendingRequest {
     method: String,
     path: String,
 }
@@ -202,7 +202,7 @@ fn connect(client: &TcpStream, server: &TcpStream, shared: &Arc<Shared>) {
 fn pass_requests(
     mut client: &TcpStream,
     mut server: &TcpStream,
-    asked: &Mutex<Option<Asked>>,
+    asked: &Mutex<Option<PendingRequest>>,
     shared: &Shared,
 ) {
     let mut buffer = vec![0; PIECE_BYTES];
@@ -217,7 +217,7 @@ fn pass_requests(
 fn pass_answers(
     mut server: &TcpStream,
     mut client: &TcpStream,
-    asked: &Mutex<Option<Asked>>,
+    asked: &Mutex<Option<PendingRequest>>,
     shared: &Shared,
 ) {
     let mut buffer = vec![0; PIECE_BYTES];
@@ -241,7 +241,7 @@ fn pass_answers(
 }
 
 /// Counts a request where one begins, and holds it back while another changes the same path.
-fn note_request(piece: &[u8], asked: &Mutex<Option<Asked>>, shared: &Shared) {
+fn note_request(piece: &[u8], asked: &Mutex<Option<PendingRequest>>, shared: &Shared) {
     let mut asked = asked.lock().expect("no thread of the proxy panics");
     let line =
         String::from_utf8_lossy(piece.split(|byte| *byte == b'\r').next().unwrap_or_default());
@@ -255,12 +255,13 @@ fn note_request(piece: &[u8], asked: &Mutex<Option<Asked>>, shared: &Shared) {
             state = shared.changed.wait(state).expect("no thread of the proxy panics");
         }
     }
-    *asked = Some(Asked { method: method.to_owned(), path: path.to_owned() });
+    *asked = Some(PendingRequest { method: method.to_owned(), path: path.to_owned() });
 }
 
 /// Ends the wait for an answer, if there is one, and tells to which method.
-fn end(asked: &Mutex<Option<Asked>>, shared: &Shared) -> Option<String> {
-    let Asked { method, path } = asked.lock().expect("no thread of the proxy panics").take()?;
+fn end(asked: &Mutex<Option<PendingRequest>>, shared: &Shared) -> Option<String> {
+    let PendingRequest { method, path } =
+        asked.lock().expect("no thread of the proxy panics").take()?;
     if !matches!(method.as_str(), "GET" | "HEAD") {
         shared.state().changing.remove(&path);
         shared.changed.notify_all();

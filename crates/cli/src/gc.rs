@@ -42,19 +42,19 @@ pub(crate) struct GcArgs {
     data: DataArgs,
 }
 
-/// Who is asked.
-enum Asked {
+/// What the command acts on.
+enum GcTarget {
     Node(Node),
     Directory(Storage),
 }
 
-impl Asked {
-    fn find(config: Option<&Path>, args: &GcArgs) -> Result<Asked, Failure> {
+impl GcTarget {
+    fn find(config: Option<&Path>, args: &GcArgs) -> Result<GcTarget, Failure> {
         if !args.data.is_named()
             && let Some(node) = args.admin.known(config)?
         {
             output::note(&format!("asking the node at {node}"));
-            return Ok(Asked::Node(node));
+            return Ok(GcTarget::Node(node));
         }
         let settings = args.data.existing(config, &args.objects)?;
         output::note(&format!("opening {}", settings.data_dir.display()));
@@ -63,27 +63,27 @@ impl Asked {
                 "to ask a running node instead: thetis gc --admin {DEFAULT_ADDRESS}"
             ));
         });
-        Ok(Asked::Directory(storage?))
+        Ok(GcTarget::Directory(storage?))
     }
 
     fn space(&self) -> Result<Space, Failure> {
         match self {
-            Asked::Node(node) => node.get("/space"),
-            Asked::Directory(storage) => thetis_admin::space(storage.catalog()).map_err(failed),
+            GcTarget::Node(node) => node.get("/space"),
+            GcTarget::Directory(storage) => thetis_admin::space(storage.catalog()).map_err(failed),
         }
     }
 
     fn reclaim(&self) -> Result<Reclaimed, Failure> {
         match self {
-            Asked::Node(node) => node.post("/reclaim"),
-            Asked::Directory(storage) => storage.reclaim().map_err(failed),
+            GcTarget::Node(node) => node.post("/reclaim"),
+            GcTarget::Directory(storage) => storage.reclaim().map_err(failed),
         }
     }
 
     fn close(self) -> Result<(), Failure> {
         match self {
-            Asked::Node(_) => Ok(()),
-            Asked::Directory(storage) => storage.close().map_err(failed),
+            GcTarget::Node(_) => Ok(()),
+            GcTarget::Directory(storage) => storage.close().map_err(failed),
         }
     }
 }
@@ -94,10 +94,10 @@ fn failed(why: String) -> Failure {
 
 /// Reclaims space, or shows what keeps it.
 pub(crate) fn run(config: Option<&Path>, args: &GcArgs) -> Result<Exit, Failure> {
-    let asked = Asked::find(config, args)?;
+    let target = GcTarget::find(config, args)?;
     if args.dry_run {
-        let space = asked.space()?;
-        if let (Asked::Node(node), false) = (&asked, args.json) {
+        let space = target.space()?;
+        if let (GcTarget::Node(node), false) = (&target, args.json) {
             tell_of_topics(node)?;
         }
         match args.json {
@@ -105,7 +105,7 @@ pub(crate) fn run(config: Option<&Path>, args: &GcArgs) -> Result<Exit, Failure>
             false => output::text(&told(&space, SystemClock::default().wall_ms()))?,
         }
     } else {
-        let given = asked.reclaim()?;
+        let given = target.reclaim()?;
         match args.json {
             true => output::json([given])?,
             false => {
@@ -117,7 +117,7 @@ pub(crate) fn run(config: Option<&Path>, args: &GcArgs) -> Result<Exit, Failure>
             }
         }
     }
-    asked.close()?;
+    target.close()?;
     Ok(Exit::Done)
 }
 

@@ -22,7 +22,7 @@ use thetis_kafka::partition::{Partition, Placed, Refused, Tried};
 use thetis_kafka::records::BatchBuilder;
 use thetis_kafka::transaction::{self, Request, Response};
 use thetis_kafka::wire::ErrorCode;
-use thetis_stream::{Patience, Stream};
+use thetis_stream::{AppendBackoff, Stream};
 use thetis_types::sync::Mutex;
 use thetis_types::{Offset, thread};
 
@@ -140,7 +140,7 @@ impl Broker {
         let (header, append) = append_of(batch);
         let mut verified = None;
         loop {
-            let backoff = &mut Patience::default();
+            let backoff = &mut AppendBackoff::default();
             match partition.try_append(&header, &append, verified, backoff, self.now_ms()) {
                 Ok(Tried::Placed(Placed::New(appending))) => {
                     return Some(Ok(appending.wait().ok()?.range.start));

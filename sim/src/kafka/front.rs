@@ -13,7 +13,7 @@ use thetis_kafka::partition::{End, Partition, Placed, Refused, Tried};
 use thetis_kafka::records::{Attributes, Batch, BatchBuilder, BatchHeader, Codec};
 use thetis_kafka::transaction::{Coordinator, Loading, Markers, Request, Response, Settings};
 use thetis_kafka::wire::ErrorCode;
-use thetis_stream::{Append, Appending, Patience, Read, Stream};
+use thetis_stream::{Append, AppendBackoff, Appending, Read, Stream};
 use thetis_types::clock::Clock as _;
 use thetis_types::sync::Mutex;
 use thetis_types::{Entry, EntryFormat, Offset, Outcome, StreamId, schedule, thread};
@@ -140,7 +140,7 @@ impl Front {
 
     fn mark(&self, index: i32, end: End) -> bool {
         let partition = &self.partitions[index.unsigned_abs() as usize];
-        match partition.try_end(end, &mut Patience::default(), self.now().wall_ms) {
+        match partition.try_end(end, &mut AppendBackoff::default(), self.now().wall_ms) {
             Ok(Some(appending)) => appending.wait().is_ok(),
             Err(Refused::Sequence(Refusal::InvalidProducerEpoch)) => true,
             Ok(None) | Err(_) => false,
@@ -157,8 +157,8 @@ impl Front {
         let (header, append) = append_of(batch);
         let mut verified = None;
         loop {
-            let (patience, now_ms) = (&mut Patience::default(), self.now().wall_ms);
-            match self.partitions[index].try_append(&header, &append, verified, patience, now_ms) {
+            let (backoff, now_ms) = (&mut AppendBackoff::default(), self.now().wall_ms);
+            match self.partitions[index].try_append(&header, &append, verified, backoff, now_ms) {
                 Ok(Tried::Placed(Placed::New(appending))) => {
                     return Some(Ok(appending.wait().ok()?.range.start));
                 }

@@ -98,7 +98,7 @@ pub use names::{Named, indexes_with_keys, is_kafka_name, partition_name, split_p
 pub use partition::{Partition, Partitions, Segments};
 pub use record::{Format, TopicId, TopicRecord, TopicSegment};
 use record::{record_at, topic_key};
-pub use replicas::{REPLICAS_MAX, ReplicaError, Replicas};
+pub use replicas::{REPLICAS_MAX, ReplicaError, ShardReplicas};
 pub use retain::{Held, HeldRecords, Holder, Outlook, Threat, start_of_last};
 pub use retention::{Retention, RetentionPolicies, RetentionPolicy};
 pub use roles::MinInSync;
@@ -138,7 +138,7 @@ type Written = Result<Option<Version>, MetaError>;
 /// All topics of a node, or of its cluster.
 pub struct Catalog {
     shards: Shards,
-    replicas: RwLock<BTreeMap<ShardId, Arc<dyn Replicas>>>,
+    replicas: RwLock<BTreeMap<ShardId, Arc<dyn ShardReplicas>>>,
     defaults: Defaults,
     topics: RwLock<Topics>,
     /// What other nodes change about them.

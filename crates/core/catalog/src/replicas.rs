@@ -1,5 +1,5 @@
 //! What protocols may ask about the replicas of a stream that this node serves: whether the node still leads, and whether
-//! enough replicas keep up. The cluster answers, through [`Replicas`].
+//! enough replicas keep up. The cluster answers, through [`ShardReplicas`].
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::Catalog;
 pub const REPLICAS_MAX: usize = 3;
 
 /// The replicas of one shard, as its leader sees them. Every count includes the leader's.
-pub trait Replicas: Send + Sync {
+pub trait ShardReplicas: Send + Sync {
     /// How many get each record at once. Does not block.
     fn in_sync(&self) -> usize;
 
@@ -63,7 +63,7 @@ impl ReplicaError {
 
 impl Catalog {
     /// These are the replicas of a shard from before it is served until it has left.
-    pub fn set_replicas(&self, shard: ShardId, replicas: Option<Arc<dyn Replicas>>) {
+    pub fn set_replicas(&self, shard: ShardId, replicas: Option<Arc<dyn ShardReplicas>>) {
         let mut all = self.replicas.write();
         match replicas {
             Some(replicas) => all.insert(shard, replicas),
@@ -155,7 +155,7 @@ impl Catalog {
         &self,
         part: StreamId,
         min: usize,
-        count: impl FnOnce(&dyn Replicas, usize) -> usize,
+        count: impl FnOnce(&dyn ShardReplicas, usize) -> usize,
     ) -> Result<(), ReplicaError> {
         if min <= 1 || planted("catalog: min.insync.replicas is ignored") {
             return Ok(());
@@ -174,7 +174,7 @@ impl Catalog {
     }
 
     /// `None` for a shard that is served here and has no replicas elsewhere.
-    fn replicas_of(&self, shard: ShardId) -> Result<Option<Arc<dyn Replicas>>, ReplicaError> {
+    fn replicas_of(&self, shard: ShardId) -> Result<Option<Arc<dyn ShardReplicas>>, ReplicaError> {
         // In this order: the replicas are taken away only after the store.
         let replicas = self.replicas.read().get(&shard).cloned();
         match self.shards.store(shard) {

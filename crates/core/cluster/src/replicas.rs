@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_catalog::Replicas;
+use thetis_catalog::ShardReplicas;
 use thetis_meta::{Guard, MetaStore};
 use thetis_replication::ReplicatedDisk;
 
@@ -28,7 +28,7 @@ impl Served {
         &self,
         meta: &Arc<dyn MetaStore>,
         has_bookkeeper: bool,
-    ) -> Arc<dyn Replicas> {
+    ) -> Arc<dyn ShardReplicas> {
         Arc::new(OfShard {
             disk: Arc::clone(&self.disk),
             may_lack_quorum: has_bookkeeper,
@@ -38,7 +38,7 @@ impl Served {
     }
 }
 
-impl Replicas for OfShard {
+impl ShardReplicas for OfShard {
     fn in_sync(&self) -> usize {
         self.disk.in_sync()
     }

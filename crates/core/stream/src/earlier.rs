@@ -13,7 +13,7 @@ use thetis_wal::{
 };
 
 use crate::lane::Stream;
-use wire::{Answer, Question, Request};
+use wire::{Question, Request, Response};
 
 /// Payload bytes of one response, unless its only entry has more.
 const READ_BYTES_MAX: usize = 4 << 20;
@@ -70,7 +70,7 @@ pub fn fuzz_earlier(bytes: &[u8]) {
     }
 }
 
-fn answer(part: &Stream, request: Request) -> Result<Answer, ReadError> {
+fn answer(part: &Stream, request: Request) -> Result<Response, ReadError> {
     let Request { from, until, question, .. } = request;
     let (stream, end) = (part.id(), part.committed_end());
     if from < part.kept_from() || !part.is_end_known() {
@@ -84,22 +84,22 @@ fn answer(part: &Stream, request: Request) -> Result<Answer, ReadError> {
     let until = until.min(end);
     Ok(match question {
         Question::Entries { bytes_max } => {
-            Answer::Entries(part.entries_in(from, until, bytes_max.min(READ_BYTES_MAX))?)
+            Response::Entries(part.entries_in(from, until, bytes_max.min(READ_BYTES_MAX))?)
         }
         Question::Headers { entries_max } => {
             let mut headers = part.headers_in(from, entries_max.min(HEADERS_MAX))?;
             headers.retain(|header| header.base_offset < until);
-            Answer::Headers(headers)
+            Response::Headers(headers)
         }
         Question::FirstAtTime { timestamp } => {
-            Answer::Found(part.first_at_time_in(from, until, timestamp)?.map(|at| (at, 0)))
+            Response::Found(part.first_at_time_in(from, until, timestamp)?.map(|at| (at, 0)))
         }
-        Question::MaxTime => Answer::Found(part.max_time_in(from, until)?),
+        Question::MaxTime => Response::Found(part.max_time_in(from, until)?),
         Question::EpochEnd { epoch } => {
             let found = part.epoch_end_in(epoch, from, until)?;
-            Answer::Found(found.map(|(epoch, end)| (end, epoch.0.into())))
+            Response::Found(found.map(|(epoch, end)| (end, epoch.0.into())))
         }
-        Question::Bytes => Answer::Bytes(part.bytes_between(from, until)?),
+        Question::Bytes => Response::Bytes(part.bytes_between(from, until)?),
     })
 }
 
@@ -134,7 +134,7 @@ impl EarlierLog {
         from: Offset,
         until: Offset,
         question: Question,
-        take: impl FnOnce(Answer) -> Option<T>,
+        take: impl FnOnce(Response) -> Option<T>,
     ) -> Result<T, ReadError> {
         let calls = self.calls.get();
         let calls = calls.ok_or_else(|| self.unavailable(from, "read them through the cluster"))?;
@@ -156,7 +156,7 @@ impl EarlierLog {
         question: Question,
     ) -> Result<Option<(Offset, i64)>, ReadError> {
         self.ask(from, until, question, |answer| match answer {
-            Answer::Found(found) => Some(found),
+            Response::Found(found) => Some(found),
             _ => None,
         })
     }
@@ -186,7 +186,7 @@ impl Log for EarlierLog {
         bytes_max: usize,
     ) -> Result<Vec<StoredEntry>, ReadError> {
         self.ask(from, until, Question::Entries { bytes_max }, |answer| match answer {
-            Answer::Entries(entries) => Some(entries),
+            Response::Entries(entries) => Some(entries),
             _ => None,
         })
     }
@@ -198,7 +198,7 @@ impl Log for EarlierLog {
         entries_max: usize,
     ) -> Result<Vec<EntryHeader>, ReadError> {
         self.ask(from, until, Question::Headers { entries_max }, |answer| match answer {
-            Answer::Headers(headers) => Some(headers),
+            Response::Headers(headers) => Some(headers),
             _ => None,
         })
     }
@@ -231,7 +231,7 @@ impl Log for EarlierLog {
             return Ok(bytes);
         }
         let bytes = self.ask(from, until, Question::Bytes, |answer| match answer {
-            Answer::Bytes(bytes) => Some(bytes),
+            Response::Bytes(bytes) => Some(bytes),
             _ => None,
         })?;
         *self.bytes.lock() = Some((from, until, bytes));

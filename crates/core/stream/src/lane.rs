@@ -36,7 +36,7 @@ mod trims;
 mod usage;
 
 pub use appending::Appending;
-pub use backoff::Patience;
+pub use backoff::AppendBackoff;
 use calls::Calls;
 pub(crate) use drain::earlier_forms;
 pub use explain::Explained;
@@ -316,12 +316,12 @@ impl Stream {
         Ok(placed?.expect("it has waited for its place"))
     }
 
-    /// Assigns offsets to an entry and passes it to the WAL. With `patience`, returns `None`
+    /// Assigns offsets to an entry and passes it to the WAL. With `backoff`, returns `None`
     /// instead of blocking.
     fn place(
         &self,
         append: &Append,
-        mut patience: Option<&mut Patience>,
+        mut backoff: Option<&mut AppendBackoff>,
     ) -> Result<Option<Appending>, AppendError> {
         let lane = &self.lane;
         let bytes = append.entry.payload.len() as u64;
@@ -335,11 +335,9 @@ impl Stream {
         let placement = match state.place(&append.entry, append.expected, append.session, now) {
             Ok(placement) => placement,
             Err(Refused { why, after }) => {
-                if let Some(patience) = patience {
-                    patience.has_met_move |= state.presence != Presence::Here;
-                    return patience
-                        .refused(why, after.map(|_| state.accepted.end))
-                        .map_err(refuse);
+                if let Some(backoff) = backoff {
+                    backoff.has_met_move |= state.presence != Presence::Here;
+                    return backoff.refused(why, after.map(|_| state.accepted.end)).map_err(refuse);
                 }
                 let after = after.map(|(at, level)| Mark { log: log.clone(), at, level });
                 drop(guard);
@@ -358,9 +356,9 @@ impl Stream {
             entry: &append.entry,
         };
         let asked = self.durability();
-        let taken = match &mut patience {
+        let taken = match &mut backoff {
             None => log.append(&[wal_append]).map(Some),
-            Some(patience) => log.try_append(&[wal_append], asked, &mut patience.medium),
+            Some(backoff) => log.try_append(&[wal_append], asked, &mut backoff.medium),
         };
         let at = match taken {
             Ok(Some(at)) => at,

@@ -51,8 +51,8 @@ pub use earlier::{ShardCalls, answer_earlier, fuzz_earlier};
 pub use engines::Engines;
 pub use error::{AppendError, ExplainError, ReadError, StreamError};
 pub use lane::{
-    Append, Appending, Departure, Explained, Extent, Fate, Hold, MOVE_WAIT_MAX, PAUSE_WAIT_MAX,
-    Patience, Read, Rewriting, Stream, Traffic,
+    Append, AppendBackoff, Appending, Departure, Explained, Extent, Fate, Hold, MOVE_WAIT_MAX,
+    PAUSE_WAIT_MAX, Read, Rewriting, Stream, Traffic,
 };
 pub use materialize::{Lag, Materializing};
 pub use record::{Earlier, Lifecycle, Segment, StreamRecord};

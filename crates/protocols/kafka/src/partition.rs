@@ -22,7 +22,7 @@ use std::time::Duration;
 use thetis_isolation::kafka::walk;
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Key, MetaError, MetaStore, Write, write_all};
-use thetis_stream::{Append, AppendError, Appending, Lifecycle, Patience, Stream};
+use thetis_stream::{Append, AppendBackoff, AppendError, Appending, Lifecycle, Stream};
 use thetis_types::account::{Account, Charge, Full, Purpose};
 use thetis_types::sync::Mutex;
 use thetis_types::{Offset, StreamId, planted};
@@ -216,7 +216,7 @@ impl Partition {
         now_ms: i64,
         mut before_wait: impl FnMut(),
     ) -> Result<Placed, Refused> {
-        let mut backoff = Patience::default();
+        let mut backoff = AppendBackoff::default();
         loop {
             match self.try_append(header, append, verified, &mut backoff, now_ms)? {
                 Tried::Placed(placed) => return Ok(placed),
@@ -245,7 +245,7 @@ impl Partition {
         header: &BatchHeader,
         append: &Append,
         verified: Option<u64>,
-        backoff: &mut Patience,
+        backoff: &mut AppendBackoff,
         now_ms: i64,
     ) -> Result<Tried, Refused> {
         // A task that loads the state holds the lock while it waits for a disk.

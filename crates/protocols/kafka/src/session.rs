@@ -139,7 +139,7 @@ pub(crate) enum SessionError {
 }
 
 /// What the response to a request needs to know of it.
-struct Asked {
+struct RequestContext {
     api: ApiKey,
     /// When it arrived, on the monotonic clock.
     arrived: Duration,
@@ -150,7 +150,7 @@ struct Asked {
 }
 
 struct Outstanding {
-    asked: Asked,
+    asked: RequestContext,
     reply: PendingReply,
     /// Whether it is counted in [`Responses::behind`].
     blocks: bool,
@@ -375,7 +375,8 @@ impl Requests<'_> {
         self.responses.mute.extend(broker, metered.wait(arrived), arrived);
         let encoded = Encoded { responses: self.responses, api, version, body };
         let (request, charge) = metered.timed_async(encoded.decode()).await?;
-        let asked = Asked { api, arrived, version, correlation_id, metered, charge: Some(charge) };
+        let asked =
+            RequestContext { api, arrived, version, correlation_id, metered, charge: Some(charge) };
         let has_response = !matches!(&request, Request::Produce(produce) if produce.acks == 0);
         let verdict = self.gate.admit(broker, &caller, request, version);
         let (request, amend) = match verdict {
@@ -384,7 +385,7 @@ impl Requests<'_> {
             Verdict::Partly(request, amend) => (request, Some(amend)),
             Verdict::Denied(refusal) => {
                 let reply = Box::pin(async move { Ok(Some(refusal.into())) });
-                let asked = Asked { metered: Metered::default(), ..asked };
+                let asked = RequestContext { metered: Metered::default(), ..asked };
                 return self.respond_later(Outstanding { asked, reply, blocks: false }).await;
             }
         };
@@ -396,7 +397,7 @@ impl Requests<'_> {
         &mut self,
         request: Request,
         amend: Option<Amend>,
-        mut asked: Asked,
+        mut asked: RequestContext,
         (client_id, caller): (Option<String>, Arc<Caller>),
     ) -> Result<bool, SessionError> {
         let (broker, version) = (&self.responses.broker, asked.version);
@@ -486,7 +487,7 @@ impl Requests<'_> {
             Ok(Some(response.into()))
         });
         let arrived = self.responses.broker.catalog.environment().clock.monotonic();
-        let asked = Asked {
+        let asked = RequestContext {
             api,
             arrived,
             version,

@@ -10,7 +10,7 @@ use thetis_kafka::partition::Partition;
 use thetis_kafka::wire::FetchPartitionResponse;
 use thetis_records::kafka::{Batch, BatchError, BatchHeader, Batches, copied, gap};
 use thetis_report::links::LinkStop;
-use thetis_stream::{Append, Appending, Patience, Read, Stream};
+use thetis_stream::{Append, AppendBackoff, Appending, Read, Stream};
 use thetis_types::{Entry, EntryFormat, Offset, OffsetRange, StoredEntry, planted, thread};
 
 use crate::fingerprint::{self, Fingerprint};
@@ -362,7 +362,8 @@ impl Follower {
 
     fn append(&mut self, place: &mut Place, entry: Entry, now_ms: i64) -> Result<(), Obstacle> {
         let expected = Some(Offset(place.end.cast_unsigned()));
-        let (append, mut backoff) = (Append { expected, ..Append::of(entry) }, Patience::default());
+        let (append, mut backoff) =
+            (Append { expected, ..Append::of(entry) }, AppendBackoff::default());
         loop {
             let placed = self.partition.try_copy(&append, &mut backoff, now_ms);
             if let Some(appending) = placed.map_err(Obstacle::passing)? {
@@ -390,7 +391,7 @@ impl Follower {
         let open = self.partition.writers().map_err(Obstacle::passing)?.open;
         for (producer_id, _) in open.into_iter().take(count_max) {
             let end = self.partition.abortion_of(producer_id).map_err(Obstacle::passing)?;
-            let mut backoff = Patience::default();
+            let mut backoff = AppendBackoff::default();
             self.last_append = loop {
                 match self
                     .partition

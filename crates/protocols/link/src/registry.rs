@@ -33,7 +33,7 @@ const PAUSE_FACTOR: u32 = 4;
 /// A version as the source tells it.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Told {
+struct SourceSchema {
     subject: String,
     version: u32,
     id: u32,
@@ -45,7 +45,7 @@ struct Told {
     rule_set: Option<Value>,
 }
 
-impl Told {
+impl SourceSchema {
     fn name(&self) -> (String, u32, u32) {
         (self.subject.clone(), self.version, self.id)
     }
@@ -83,7 +83,7 @@ impl Told {
     }
 }
 
-impl std::fmt::Display for Told {
+impl std::fmt::Display for SourceSchema {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "version {} of the subject {} (id {})", self.version, self.subject, self.id)
     }
@@ -186,12 +186,12 @@ impl SchemaCopier {
     }
 
     /// All versions, by rising id, which mostly has references before those that use them.
-    fn list(&self, with_deleted: bool) -> Result<Vec<Told>, Fault> {
+    fn list(&self, with_deleted: bool) -> Result<Vec<SourceSchema>, Fault> {
         let (mut all, mut names, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
         let query = format!("deleted={with_deleted}&subjectPrefix=:*:&limit={PAGE_VERSIONS}");
         loop {
-            let page =
-                self.get::<Vec<Told>>(&["schemas"], &format!("{query}&offset={}", all.len()))?;
+            let page = self
+                .get::<Vec<SourceSchema>>(&["schemas"], &format!("{query}&offset={}", all.len()))?;
             // Not every registry has this route, or knows that prefix.
             let (page, is_last) = match page {
                 None => (self.list_by_subject(with_deleted)?, true),
@@ -201,7 +201,8 @@ impl SchemaCopier {
                 Some(page) => (page, false),
             };
             let (before, is_full) = (all.len(), page.len() == PAGE_VERSIONS);
-            bytes += page.iter().map(|it| it.schema.len() + size_of::<Told>()).sum::<usize>();
+            bytes +=
+                page.iter().map(|it| it.schema.len() + size_of::<SourceSchema>()).sum::<usize>();
             all.extend(page.into_iter().filter(|it| names.insert(it.name())));
             if bytes > SCHEMAS_BYTES_MAX {
                 return Err(format!(
@@ -216,7 +217,7 @@ impl SchemaCopier {
         }
     }
 
-    fn list_by_subject(&self, with_deleted: bool) -> Result<Vec<Told>, Fault> {
+    fn list_by_subject(&self, with_deleted: bool) -> Result<Vec<SourceSchema>, Fault> {
         let (mut all, query) = (Vec::new(), format!("deleted={with_deleted}"));
         let subjects = self.get::<Vec<String>>(&["subjects"], &query)?;
         for subject in
@@ -267,7 +268,7 @@ impl SchemaCopier {
         self.cover(here, here.now())?;
         // In this order, a version that is registered in between does not look deleted.
         let done = self.progress.lock().done.clone();
-        let live = BTreeSet::from_iter(self.list(false)?.iter().map(Told::name));
+        let live = BTreeSet::from_iter(self.list(false)?.iter().map(SourceSchema::name));
         let view = here.registry.view()?;
         let mut deleted = Vec::from_iter(done.difference(&live));
         deleted.sort_by_key(|(.., id)| std::cmp::Reverse(*id));
@@ -300,7 +301,11 @@ impl Drop for SchemaCopier {
 }
 
 /// Fails if a record could be decoded with the wrong schema. A schema that is not valid here is only noted.
-fn import(view: &View<'_>, mut left: Vec<Told>, progress: &mut Progress) -> Result<(), Fault> {
+fn import(
+    view: &View<'_>,
+    mut left: Vec<SourceSchema>,
+    progress: &mut Progress,
+) -> Result<(), Fault> {
     left.retain(|it| !progress.done.contains(&it.name()));
     loop {
         let (count, mut invalid) = (left.len(), Vec::new());
@@ -318,7 +323,7 @@ fn import(view: &View<'_>, mut left: Vec<Told>, progress: &mut Progress) -> Resu
         // Some may have lacked only a reference.
         if invalid.is_empty() || invalid.len() == count {
             progress.done.extend(invalid.iter().map(|(told, _)| told.name()));
-            let note = |(told, why): &(Told, Error)| format!("{told} is not copied: {why}");
+            let note = |(told, why): &(SourceSchema, Error)| format!("{told} is not copied: {why}");
             progress.notes.extend(invalid.iter().map(note));
             return Ok(());
         }

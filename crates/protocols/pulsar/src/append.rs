@@ -1,21 +1,21 @@
 //! Appending to a stream from a task, which must not block.
 
-use thetis_stream::{Append, AppendError, Appending, Patience, Stream};
+use thetis_stream::{Append, AppendBackoff, AppendError, Appending, Stream};
 
 use crate::runtime;
 
 /// Hands an entry to a stream, and waits while there is no room for it. Cancel safe: it has its place or not.
 pub(crate) async fn place(stream: &Stream, append: &Append) -> Result<Appending, AppendError> {
-    let mut patience = Patience::default();
+    let mut backoff = AppendBackoff::default();
     loop {
-        if let Some(mut appending) = stream.try_append(append, &mut patience)? {
+        if let Some(mut appending) = stream.try_append(append, &mut backoff)? {
             appending.start();
             return Ok(appending);
         }
         match stream.is_leaving() {
             // Its client is sent on as soon as the stream has left.
-            true => drop(runtime::timeout(patience.pause(), stream.listen()).await),
-            false => runtime::sleep(patience.pause()).await,
+            true => drop(runtime::timeout(backoff.pause(), stream.listen()).await),
+            false => runtime::sleep(backoff.pause()).await,
         }
     }
 }

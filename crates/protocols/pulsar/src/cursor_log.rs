@@ -1,7 +1,7 @@
 //! Writing to the log of cursors as a task. `thetis_cursor` makes the records.
 
 use thetis_cursor::{Cursors, Placed, Position};
-use thetis_stream::{Append, AppendError, Appending, Patience, Stream};
+use thetis_stream::{Append, AppendBackoff, AppendError, Appending, Stream};
 
 use crate::append::place;
 use crate::error::Refused;
@@ -37,12 +37,12 @@ type TryAppend<'a> = &'a mut dyn FnMut(&Stream, &Append) -> Result<Option<Append
 async fn until_placed(
     attempt: impl Fn(TryAppend<'_>) -> Result<Option<Placed>, AppendError>,
 ) -> Result<Placed, AppendError> {
-    let mut patience = Patience::default();
+    let mut backoff = AppendBackoff::default();
     loop {
-        if let Some(placed) = attempt(&mut |log, record| log.try_append(record, &mut patience))? {
+        if let Some(placed) = attempt(&mut |log, record| log.try_append(record, &mut backoff))? {
             return Ok(placed);
         }
-        runtime::sleep(patience.pause()).await;
+        runtime::sleep(backoff.pause()).await;
     }
 }
 

@@ -50,7 +50,9 @@ use crate::login::{Identity, Offer};
 use crate::lookup;
 use crate::websocket::{self, Client};
 pub use forward::serve_nodes;
-use message::{Answer, Answered, Asked, Failure, error_response, number, query_of, topic_name};
+use message::{
+    AdminRequest, AdminResponse, AdminResult, Failure, error_response, number, query_of, topic_name,
+};
 pub(crate) use topics::calls::{copy_subscriptions, has_consumers};
 
 /// Serves administrators and clients of `front` on a bound socket until told to stop; with `tls`, over HTTPS.
@@ -143,13 +145,13 @@ async fn dispatch(client: Client, request: Request<Bytes>) -> Response {
 
 async fn administer(client: Client, request: Request<Bytes>) -> Response {
     match act(&client.front, client.caller(), request).await {
-        Ok(Answer::Done) => StatusCode::NO_CONTENT.into_response(),
-        Ok(Answer::Set) => StatusCode::OK.into_response(),
-        Ok(Answer::Is(value)) => {
+        Ok(AdminResponse::Done) => StatusCode::NO_CONTENT.into_response(),
+        Ok(AdminResponse::Set) => StatusCode::OK.into_response(),
+        Ok(AdminResponse::Is(value)) => {
             ([(CONTENT_TYPE, "application/json")], value.to_string()).into_response()
         }
-        Ok(Answer::Text(text)) => text.into_response(),
-        Ok(Answer::Message(said, payload)) => {
+        Ok(AdminResponse::Text(text)) => text.into_response(),
+        Ok(AdminResponse::Message(said, payload)) => {
             let mut response = payload.into_response();
             // What no header can say is left out.
             let said = said.into_iter().filter_map(|(name, value)| {
@@ -164,7 +166,7 @@ async fn administer(client: Client, request: Request<Bytes>) -> Response {
     }
 }
 
-async fn act(front: &Arc<Front>, caller: Caller, request: Request<Bytes>) -> Answered {
+async fn act(front: &Arc<Front>, caller: Caller, request: Request<Bytes>) -> AdminResult {
     let (head, body) = request.into_parts();
     body::check(&body)?;
     let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
@@ -172,14 +174,14 @@ async fn act(front: &Arc<Front>, caller: Caller, request: Request<Bytes>) -> Ans
         head.uri.path().split('/').filter(|part| !part.is_empty()).map(decode).collect();
     let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
     let query = query_of(&head.uri);
-    let asked = |path| Asked { method: head.method.clone(), path, query, body };
+    let asked = |path| AdminRequest { method: head.method.clone(), path, query, body };
     match parts.as_slice() {
         ["lookup", "v2", "topic" | "destination", topic @ ..] => look_up(front, &caller, topic),
         ["admin", "v2", "persistent" | "non-persistent", ..] => {
             topics::act(front, &caller, asked(&parts[2..])).await
         }
         ["admin", "v3", "transactions", "transactionMetadata", "0", id] => {
-            stats::of_transaction(front, &caller, number(id)?).map(Answer::Is)
+            stats::of_transaction(front, &caller, number(id)?).map(AdminResponse::Is)
         }
         ["admin", "v2", "schemas", rest @ ..] => schemas::act(front, &asked(rest)).await,
         ["admin", "v2", "brokers", rest @ ..] => brokers::act(front, &asked(rest)),
@@ -189,10 +191,10 @@ async fn act(front: &Arc<Front>, caller: Caller, request: Request<Bytes>) -> Ans
 }
 
 /// Where clients of a topic connect.
-fn look_up(front: &Front, caller: &Caller, topic: &[&str]) -> Answered {
+fn look_up(front: &Front, caller: &Caller, topic: &[&str]) -> AdminResult {
     let name = topic_name(topic)?;
     let (plain, encrypted) = lookup::service_urls_of(front, caller, &name)?;
-    Ok(Answer::Is(json!({
+    Ok(AdminResponse::Is(json!({
         "brokerUrl": plain, "brokerUrlTls": encrypted, "nativeUrl": plain, "httpUrl": null, "httpUrlTls": null,
     })))
 }

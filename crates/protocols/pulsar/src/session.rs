@@ -94,7 +94,7 @@ pub(crate) enum SessionError {
 }
 
 /// An answer to come; none if there is nothing to say.
-type Answer = Pin<Box<dyn Future<Output = Option<Command>> + Send>>;
+type PendingResponse = Pin<Box<dyn Future<Output = Option<Command>> + Send>>;
 
 /// Serves `front` on a bound socket until `stop` becomes true or its sender is gone; with `tls`, to clients that speak TLS.
 pub fn serve(
@@ -221,7 +221,7 @@ async fn run(
 }
 
 /// Sends answers in the order of their requests.
-async fn answer_all(mut unanswered: mpsc::Receiver<Answer>, outbox: Arc<Outbox>) {
+async fn answer_all(mut unanswered: mpsc::Receiver<PendingResponse>, outbox: Arc<Outbox>) {
     while let Some(answer) = unanswered.recv().await {
         if let Some(command) = answer.await {
             outbox.send(&command);
@@ -245,7 +245,7 @@ struct Session {
     front: Arc<Front>,
     outbox: Arc<Outbox>,
     /// Those that take a while.
-    answers: mpsc::Sender<Answer>,
+    answers: mpsc::Sender<PendingResponse>,
     host: String,
     /// Who it is; none before it has said so.
     caller: Option<Arc<Caller>>,

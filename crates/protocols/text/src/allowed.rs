@@ -71,7 +71,7 @@ pub(crate) fn row_of(command: &Command) -> (&'static Row, Option<&str>) {
 
 /// What is left to do about a connection's last request.
 #[derive(Default)]
-pub(crate) struct Asked {
+pub(crate) struct LastRequest {
     /// The topic of a READ or FOLLOW, which may outlast the right to it.
     reading: Option<(&'static Row, String)>,
     change: Option<Entry>,
@@ -79,10 +79,10 @@ pub(crate) struct Asked {
     pub(crate) leasing: Option<Command>,
 }
 
-impl Asked {
+impl LastRequest {
     /// Takes the next request. The error is the text of its refusal.
     pub(crate) fn begin(&mut self, caller: &Caller, command: &Command) -> Result<(), String> {
-        *self = Asked::default();
+        *self = LastRequest::default();
         let (row, topic) = row_of(command);
         if row.needs.is_empty() || row.effect == Effect::Lists {
             return Ok(());

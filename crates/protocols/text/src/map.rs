@@ -15,7 +15,7 @@ use thetis_catalog::{CatalogError, Format, MinInSync, TopicSpec};
 use thetis_cursor::bookmark::Bookmark;
 use thetis_net::peer::CallError;
 use thetis_net::told_to_stop;
-use thetis_stream::{Appending, Fate, Patience};
+use thetis_stream::{AppendBackoff, Appending, Fate};
 use thetis_types::{Durability, Entry, Offset, Receipt};
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -123,17 +123,17 @@ async fn place(
     }
     let (expected, session, attempt) = (append.expected, append.session, append.attempt);
     let append = thetis_stream::Append { entry, expected, session, attempt };
-    let mut patience = Patience::default();
+    let mut backoff = AppendBackoff::default();
     loop {
         if topic.segments().is_none() {
             front.catalog.check_open(&topic, &stream)?;
         }
-        if let Some(appending) = stream.try_append(&append, &mut patience)? {
+        if let Some(appending) = stream.try_append(&append, &mut backoff)? {
             return Ok((appending, replicas));
         }
         // What this one waits for may be they.
         before.iter_mut().for_each(Placed::start);
-        tokio::time::sleep(patience.pause()).await;
+        tokio::time::sleep(backoff.pause()).await;
     }
 }
 

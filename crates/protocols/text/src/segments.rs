@@ -33,7 +33,7 @@ use crate::reply::{Reply, records};
 const TRIES_MAX: usize = 100;
 
 /// A reply, and the memory that it holds until it is written.
-pub(crate) type Answer = (Reply, Option<Held>);
+pub(crate) type HeldReply = (Reply, Option<Held>);
 
 /// Does requests for topics of several segments. An `Err` is the refusal to be sent.
 pub(crate) struct Segments<'a> {
@@ -52,7 +52,7 @@ impl Segments<'_> {
     }
 
     /// Does any command for a topic but GET and FOLLOW.
-    pub(crate) async fn act(&self, command: &Command) -> Answer {
+    pub(crate) async fn act(&self, command: &Command) -> HeldReply {
         let done = match command {
             Command::Put { topic, value } => {
                 let append = Append::put(topic.clone(), value.clone());
@@ -73,7 +73,7 @@ impl Segments<'_> {
     }
 
     /// Has the node of a segment do a command: `word`, the segment's name, and `rest`.
-    async fn ask(&self, topic: &Topic, index: usize, word: &str, rest: &[u8]) -> Answer {
+    async fn ask(&self, topic: &Topic, index: usize, word: &str, rest: &[u8]) -> HeldReply {
         let segments = topic.segments().expect("it has segments");
         let name = format!("{}{MARK}{}", topic.name, segments.all()[index].number);
         let body = Bytes::from([word.as_bytes(), b" ", name.as_bytes(), rest].concat());
@@ -91,7 +91,7 @@ impl Segments<'_> {
         }
     }
 
-    async fn ask_at(&self, topic: &Topic, segment: &Partition, request: &Request) -> Answer {
+    async fn ask_at(&self, topic: &Topic, segment: &Partition, request: &Request) -> HeldReply {
         let Request { command, body, .. } = request;
         let stream = match segment {
             Partition::Here(_) => return self.act_here(command.clone()).await,
@@ -114,7 +114,7 @@ impl Segments<'_> {
     }
 
     /// Does a command for a segment that this node serves.
-    pub(crate) async fn act_here(&self, command: Command) -> Answer {
+    pub(crate) async fn act_here(&self, command: Command) -> HeldReply {
         let done = match command {
             Command::Append(append) => self.append_here(&append).await.map(|reply| (reply, None)),
             Command::Read(read) => self.read_here(&read).await,
@@ -158,7 +158,7 @@ impl Segments<'_> {
         }
     }
 
-    async fn read_here(&self, read: &Read) -> Result<Answer, Error> {
+    async fn read_here(&self, read: &Read) -> Result<HeldReply, Error> {
         let stream = self.front.stream(&read.topic)?;
         let done = map::read(self.front, read, self.pace, &mut self.stop.clone()).await;
         let (reply, held) = done?;
@@ -203,12 +203,12 @@ impl Segments<'_> {
     }
 
     /// What a topic has from `at` on, as soon as there is something.
-    pub(crate) async fn read_next(&self, read: &Read, at: Offset) -> Answer {
+    pub(crate) async fn read_next(&self, read: &Read, at: Offset) -> HeldReply {
         self.read_at(&Read { wait: READ_WAIT_MAX, ..read.clone() }, at, false).await
     }
 
     /// What a topic has from `at` on; if `skips`, from the first record on that is not trimmed.
-    async fn read_at(&self, read: &Read, mut at: Offset, skips: bool) -> Answer {
+    async fn read_at(&self, read: &Read, mut at: Offset, skips: bool) -> HeldReply {
         let mut topic = match self.front.plain(&read.topic) {
             Ok(topic) => topic,
             Err(error) => return (error.reply(), None),

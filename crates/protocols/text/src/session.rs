@@ -24,7 +24,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use crate::allowed::{self, Asked};
+use crate::allowed::{self, LastRequest};
 use crate::command::{self, Command};
 use crate::error::Error;
 use crate::forward::Relay;
@@ -33,7 +33,7 @@ use crate::map::{self, Placed, Reader};
 use crate::moves::Request;
 use crate::queue::Handed;
 use crate::reply::Reply;
-use crate::segments::{Answer, Segments};
+use crate::segments::{HeldReply, Segments};
 use crate::wire::{Frame, Frames, REQUEST_BYTES_MAX_FIRST};
 
 /// Appends of one connection whose replies are not written.
@@ -131,7 +131,7 @@ async fn run(
         relayed: None,
         following_segments: None,
         followed: None,
-        asked: Asked::default(),
+        asked: LastRequest::default(),
         is_peer: false,
         handed: None,
     };
@@ -161,7 +161,7 @@ struct Session {
     /// The request for any of these.
     followed: Option<Request>,
     /// What the last request has left to check or to record.
-    asked: Asked,
+    asked: LastRequest,
     /// Whether it is another node's, which is answered for topics of this one only.
     is_peer: bool,
     /// A record on its way to that node's client.
@@ -181,7 +181,7 @@ enum Woken {
     /// The node that serves the followed topic has sent this.
     Relayed(io::Result<Bytes>),
     /// The followed topic of several segments has this.
-    Read(Answer),
+    Read(HeldReply),
     /// The client may no longer read the followed topic.
     Revoked(Reply),
 }

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use thetis_meta::record::RecordKind;
 use thetis_stream::{
-    Append, AppendError, Appending, Patience, Read, ReadError, Store, Stream, StreamError,
+    Append, AppendBackoff, AppendError, Appending, Read, ReadError, Store, Stream, StreamError,
 };
 use thetis_types::account::{Account, Charge, Purpose};
 use thetis_types::sync::quiet::{Mutex, RwLock};
@@ -411,15 +411,15 @@ impl Cursors {
         kept: &Mutex<Kept>,
         change: impl Fn(&Kept) -> Option<Change<'a>>,
     ) -> Result<Option<Appending>, AppendError> {
-        let mut patience = Patience::default();
+        let mut backoff = AppendBackoff::default();
         loop {
             let kept = kept.lock();
             let Some(change) = change(&kept).filter(|_| !kept.is_gone) else { return Ok(None) };
-            if let Some(appending) = self.log.try_append(&entry_of(&change), &mut patience)? {
+            if let Some(appending) = self.log.try_append(&entry_of(&change), &mut backoff)? {
                 return Ok(Some(appending));
             }
             drop(kept);
-            thread::sleep(patience.pause());
+            thread::sleep(backoff.pause());
         }
     }
 }

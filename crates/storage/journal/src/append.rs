@@ -16,7 +16,7 @@ use crate::format::frame::{FrameHeader, HEADER, Kind};
 use crate::index::{Index, push_entry};
 use crate::journal::{Append, Journal, Log, Position};
 use crate::shared::Shared;
-use crate::try_append::Patience;
+use crate::try_append::Backoff;
 use crate::writer::{Next, Writer, frames_bytes_max};
 
 /// Bytes a trim mark takes at most.
@@ -231,7 +231,7 @@ impl Log {
     }
 
     /// [`Log::append`] for callers that must not block. Returns `None` if the append would have to wait for the device
-    /// or for the next file. Nothing was appended then, and the caller retries after [`Patience::pause`]. `level` is
+    /// or for the next file. Nothing was appended then, and the caller retries after [`Backoff::pause`]. `level` is
     /// the durability that the caller will wait for.
     ///
     /// # Errors
@@ -240,24 +240,24 @@ impl Log {
         &self,
         entries: &[Append<'_>],
         level: Durability,
-        patience: &mut Patience,
+        backoff: &mut Backoff,
     ) -> Result<Option<Position>, AppendError> {
         let shared = &*self.journal.shared;
         let bytes = self.admit(entries)?;
         shared.check_room()?;
-        if !shared.is_let_through(level, patience)? {
+        if !shared.is_let_through(level, backoff)? {
             return Ok(None);
         }
-        self.copy(entries, bytes, Some(patience), level == Durability::Disk)
+        self.copy(entries, bytes, Some(backoff), level == Durability::Disk)
     }
 
-    /// Copies the entries into the write buffer. With `patience` it does not wait for room there, and returns `None`
+    /// Copies the entries into the write buffer. With `backoff` it does not wait for room there, and returns `None`
     /// instead.
     fn copy(
         &self,
         entries: &[Append<'_>],
         bytes: u64,
-        mut patience: Option<&mut Patience>,
+        mut backoff: Option<&mut Backoff>,
         is_awaited: bool,
     ) -> Result<Option<Position>, AppendError> {
         let shared = &self.journal.shared;
@@ -275,13 +275,13 @@ impl Log {
             }
         };
         loop {
-            let mut index = match &mut patience {
+            let mut index = match &mut backoff {
                 None => self.stream.index.lock(),
                 // A reclaim holds the lock while it copies an entry, and may wait for a file.
-                Some(patience) => match self.stream.index.try_lock_for(INDEX_WAIT_MAX) {
+                Some(backoff) => match self.stream.index.try_lock_for(INDEX_WAIT_MAX) {
                     Some(index) => index,
                     None => {
-                        patience.wait_longer();
+                        backoff.wait_longer();
                         return Ok(None);
                     }
                 },
@@ -291,12 +291,12 @@ impl Log {
             if writer.backlog() > shared.options.tail_cache_bytes {
                 let (end, refusal) = (Position(writer.end), writer.refusal());
                 drop((writer, index));
-                if let Some(patience) = patience {
+                if let Some(backoff) = backoff {
                     // Start a flush, or the backlog would not shrink.
                     shared.start_flush(end.0, Durability::Os);
                     // After a failure nothing is flushed, and the caller would retry forever.
                     refusal?;
-                    patience.wait_longer();
+                    backoff.wait_longer();
                     return Ok(None);
                 }
                 self.journal.wait(end, Durability::Os).map_err(|error| match error {
@@ -307,11 +307,11 @@ impl Log {
             }
             let marks =
                 writer.room_for_marks().max(if jump.is_some() { TRIM_BYTES_MAX } else { 0 });
-            match &mut patience {
+            match &mut backoff {
                 None => shared.reserve(&mut writer, bytes + marks)?,
-                Some(patience) => {
-                    if !shared.try_reserve(&mut writer, bytes + marks, &mut patience.asked)? {
-                        patience.wait_longer();
+                Some(backoff) => {
+                    if !shared.try_reserve(&mut writer, bytes + marks, &mut backoff.asked)? {
+                        backoff.wait_longer();
                         return Ok(None);
                     }
                 }

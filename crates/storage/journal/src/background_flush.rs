@@ -15,7 +15,7 @@ use crate::error::AppendError;
 use crate::flush::Leader;
 use crate::primitive::park;
 use crate::shared::Shared;
-use crate::try_append::Patience;
+use crate::try_append::Backoff;
 use crate::writer::{Region, Writer};
 
 /// Maximum time that a full file waits for a background flush.
@@ -100,28 +100,28 @@ impl Shared {
     pub(crate) fn is_let_through(
         &self,
         level: Durability,
-        patience: &mut Patience,
+        backoff: &mut Backoff,
     ) -> Result<bool, AppendError> {
-        if patience.had_turn || !self.marks.is_held_back(level) {
+        if backoff.had_turn || !self.marks.is_held_back(level) {
             return Ok(true);
         }
         let mut writer = self.writer.lock();
         if writer.is_behind() {
             writer.refusal()?;
-            if patience.waited() >= self.options.behind_wait_max {
+            if backoff.waited() >= self.options.behind_wait_max {
                 return Err(writer.behind(self.options.behind_wait_max));
             }
             drop(writer);
             self.tick.notify_one();
-            patience.wait_longer();
+            backoff.wait_longer();
             return Ok(false);
         }
         let now = self.disk.elapsed();
         let left = writer.turn(now).saturating_sub(now).min(self.options.behind_wait_max);
-        patience.had_turn = true;
+        backoff.had_turn = true;
         let is_now = left < PAUSE_MIN;
         if !is_now {
-            patience.wait(left);
+            backoff.wait(left);
         }
         Ok(is_now)
     }

@@ -146,7 +146,7 @@ pub trait Disk: Send + Sync {
         &self,
         plan: &[u8],
         bytes_per_second: u64,
-    ) -> io::Result<Option<Box<dyn Replicas>>> {
+    ) -> io::Result<Option<Box<dyn RegroupReplicas>>> {
         let _ = (plan, bytes_per_second);
         Ok(None)
     }
@@ -154,7 +154,7 @@ pub trait Disk: Send + Sync {
 
 /// The replicas of a directory during one regrouping. When this is dropped, they remove the files that were not
 /// adopted.
-pub trait Replicas: Send {
+pub trait RegroupReplicas: Send {
     /// This node's replica. Writes to it are not replicated.
     fn own(&self) -> Arc<dyn Disk>;
     /// The rate of each replica.

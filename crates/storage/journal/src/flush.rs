@@ -21,7 +21,7 @@ use crate::error::FlushError;
 use crate::files::JournalFile;
 use crate::format::file::FRAMES_AT;
 use crate::format::{BLOCK, block_floor, mem};
-use crate::parked::{Parked, Told};
+use crate::parked::{Parked, WakeReason};
 use crate::shared::Shared;
 use crate::writer::{Flight, Region, Waiter, Who, Writer};
 
@@ -306,8 +306,8 @@ impl Shared {
             writer.waiters.push_back(Waiter { at, level, who });
             drop(writer);
             match parked.sleep(until) {
-                Some(Told::Reached) => return Ok(()),
-                Some(Told::Look) => writer = self.writer.lock(),
+                Some(WakeReason::Reached) => return Ok(()),
+                Some(WakeReason::Look) => writer = self.writer.lock(),
                 None => {
                     writer = self.writer.lock();
                     writer.give_up(&parked);
@@ -422,9 +422,10 @@ impl Shared {
                     return Some(waiter);
                 }
                 match waiter.who {
-                    Who::Thread(parked) => {
-                        wake.push((parked, if reached { Told::Reached } else { Told::Look }))
-                    }
+                    Who::Thread(parked) => wake.push((
+                        parked,
+                        if reached { WakeReason::Reached } else { WakeReason::Look },
+                    )),
                     Who::Callback(then) => ready.push_back((
                         then,
                         match &failure {
@@ -484,7 +485,7 @@ impl Shared {
 
     fn call(&self, leader: Option<Next>) {
         match leader {
-            Some(Next::Sleeper(parked)) => parked.tell(Told::Look),
+            Some(Next::Sleeper(parked)) => parked.tell(WakeReason::Look),
             Some(Next::Ours) => {
                 self.lead.notify_one();
             }

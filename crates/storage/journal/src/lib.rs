@@ -153,4 +153,4 @@ pub use regroup_build::{Regrouped, build_regrouped};
 pub use regroup_plan::is_being_regrouped;
 pub use regroup_policy::Regrouping;
 pub use sources::LocalSource;
-pub use try_append::Patience;
+pub use try_append::Backoff;

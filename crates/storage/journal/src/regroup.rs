@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use thetis_types::{Durability, Offset, planted, thread};
 
-use crate::disk::Replicas;
+use crate::disk::RegroupReplicas;
 use crate::error::RegroupError;
 use crate::fetch::Part;
 use crate::files::JournalFile;
@@ -194,7 +194,7 @@ fn first_needed(index: &Index) -> Offset {
 /// Ends a regrouping when the journal is closed or a replica gives up.
 struct Watch<'a> {
     shared: &'a Shared,
-    replicas: Option<Box<dyn Replicas>>,
+    replicas: Option<Box<dyn RegroupReplicas>>,
     asked_at: Duration,
 }
 
@@ -305,7 +305,7 @@ impl Shared {
     fn publish(
         &self,
         built: &Regrouped,
-        replicas: Option<&dyn Replicas>,
+        replicas: Option<&dyn RegroupReplicas>,
         sources: FileRuns,
     ) -> io::Result<()> {
         let _publishing = self.regrouping.publishing.lock();
@@ -351,7 +351,7 @@ impl Shared {
     fn give_names(
         &self,
         files: &[Arc<JournalFile>],
-        replicas: Option<&dyn Replicas>,
+        replicas: Option<&dyn RegroupReplicas>,
     ) -> io::Result<()> {
         for file in files {
             let (from, to) = (unfinished_name(file.header.id), file.name());

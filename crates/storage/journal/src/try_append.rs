@@ -9,7 +9,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(20);
 
 /// The backoff state of one append. Pass the same value to each of its tries ([`crate::Log::try_append`]).
 #[derive(Clone, Debug, Default)]
-pub struct Patience {
+pub struct Backoff {
     waited: Duration,
     pause: Duration,
     /// The append has already been throttled once.
@@ -18,7 +18,7 @@ pub struct Patience {
     pub(crate) asked: bool,
 }
 
-impl Patience {
+impl Backoff {
     /// How long to wait before the next try.
     #[must_use]
     pub fn pause(&self) -> Duration {

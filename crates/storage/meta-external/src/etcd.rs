@@ -24,10 +24,10 @@ use thetis_meta::{
 };
 
 use crate::error::code;
-use crate::grpc::{Answers, Call, Channel};
+use crate::grpc::{Call, Channel, ResponseStream};
 use crate::http2::Dialer;
 use crate::keys::Keys;
-use crate::shape::Answer;
+use crate::shape::ResponseMessage;
 use crate::url::read_login;
 use crate::{
     Changes, Engine, RENEWAL_MAX, REQUEST_BYTES_MAX, REQUEST_WRITES_MAX, StoreId, StoreUrl,
@@ -117,7 +117,7 @@ impl Etcd {
         path: &str,
         message: &[u8],
         timeout: Duration,
-    ) -> Result<Answers, Trouble> {
+    ) -> Result<ResponseStream, Trouble> {
         // A member that is cut off from the others then refuses, and ends its watches, instead of staying silent.
         let mut headers = vec![("hasleader", "true".to_owned())];
         headers.extend(self.token().await?.map(|token| ("token", token)));
@@ -125,7 +125,11 @@ impl Etcd {
         self.channel.send(Call { path, headers, timeout, is_stream }, message).await
     }
 
-    async fn call<A: Answer>(&self, path: &str, request: impl Message) -> Result<A, Trouble> {
+    async fn call<A: ResponseMessage>(
+        &self,
+        path: &str,
+        request: impl Message,
+    ) -> Result<A, Trouble> {
         let message = request.encode_to_vec();
         let timeout =
             if path == wire::KEEP_ALIVE { self.timeout.min(RENEWAL_MAX) } else { self.timeout };

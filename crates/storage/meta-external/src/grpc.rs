@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::Trouble;
 use crate::http2::{Connection, Dialer, RequestBody, ResponseBody};
-use crate::shape::{Answer, ITEMS_MAX};
+use crate::shape::{ITEMS_MAX, ResponseMessage};
 
 /// Bytes of one answer from a store: room for the largest values of all keys of one request.
 const ANSWER_BYTES_MAX: usize = 160 << 20;
@@ -60,7 +60,7 @@ struct Link {
 }
 
 /// The messages that answer one request.
-pub(crate) struct Answers {
+pub(crate) struct ResponseStream {
     link: Link,
     body: ResponseBody,
     /// Keeps a request that is a stream open.
@@ -88,7 +88,11 @@ impl Channel {
         Channel { endpoints, dialer, patience, link, connecting }
     }
 
-    pub(crate) async fn send(&self, call: Call<'_>, message: &[u8]) -> Result<Answers, Trouble> {
+    pub(crate) async fn send(
+        &self,
+        call: Call<'_>,
+        message: &[u8],
+    ) -> Result<ResponseStream, Trouble> {
         let link = self.link(call.timeout).await?;
         let scheme = self.dialer.scheme();
         let mut request = Request::post(format!("{scheme}://{}{}", link.endpoint, call.path))
@@ -112,7 +116,7 @@ impl Channel {
         }
         let is_complete = link.status(response.headers())?;
         let (body, buffer) = (response.into_body(), BytesMut::new());
-        Ok(Answers { link, body, request: open, buffer, timeout: call.timeout, is_complete })
+        Ok(ResponseStream { link, body, request: open, buffer, timeout: call.timeout, is_complete })
     }
 
     pub(crate) fn is_connected(&self) -> bool {
@@ -223,15 +227,15 @@ impl Link {
     }
 }
 
-impl Answers {
+impl ResponseStream {
     /// The next message; `None` after the last.
-    pub(crate) async fn next<M: Answer>(&mut self) -> Result<Option<M>, Trouble> {
+    pub(crate) async fn next<M: ResponseMessage>(&mut self) -> Result<Option<M>, Trouble> {
         let bytes = self.read_in_time().await?;
         bytes.map(|bytes| self.decode(bytes, &mut Spent::default())).transpose()
     }
 
     /// All messages. The limits of one hold for their sum.
-    pub(crate) async fn all<M: Answer>(mut self) -> Result<Vec<M>, Trouble> {
+    pub(crate) async fn all<M: ResponseMessage>(mut self) -> Result<Vec<M>, Trouble> {
         let (mut all, mut spent) = (Vec::new(), Spent::default());
         while let Some(bytes) = self.read_in_time().await? {
             all.push(self.decode(bytes, &mut spent)?);
@@ -240,10 +244,10 @@ impl Answers {
     }
 
     /// The only message.
-    pub(crate) async fn only<M: Answer>(mut self) -> Result<M, Trouble> {
+    pub(crate) async fn only<M: ResponseMessage>(mut self) -> Result<M, Trouble> {
         let message = self.next().await?.ok_or_else(Trouble::incomplete)?;
         // Otherwise the stream would be reset, which servers count against a client.
-        let Answers { mut body, request, timeout: at_most, .. } = self;
+        let ResponseStream { mut body, request, timeout: at_most, .. } = self;
         drop(request);
         tokio::spawn(timeout(
             at_most,
@@ -253,7 +257,7 @@ impl Answers {
     }
 
     /// The next message of an endless stream, however long it takes.
-    pub(crate) async fn event<M: Answer>(&mut self) -> Result<M, Trouble> {
+    pub(crate) async fn event<M: ResponseMessage>(&mut self) -> Result<M, Trouble> {
         let mut is_left = self.link.is_left.subscribe();
         let bytes = tokio::select! {
             read = self.read() => read?,
@@ -262,7 +266,7 @@ impl Answers {
         self.decode(bytes.ok_or_else(Trouble::incomplete)?, &mut Spent::default())
     }
 
-    fn decode<M: Answer>(&self, bytes: Bytes, spent: &mut Spent) -> Result<M, Trouble> {
+    fn decode<M: ResponseMessage>(&self, bytes: Bytes, spent: &mut Spent) -> Result<M, Trouble> {
         let items = M::shape().count(&bytes);
         spent.items += 1 + items.ok_or_else(|| self.link.broke("its response is garbled"))?;
         spent.bytes += bytes.len();

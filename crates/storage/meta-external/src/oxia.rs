@@ -15,7 +15,7 @@ use bytes::Bytes;
 use thetis_meta::{Item, Key, LeaseId, PAGE_BYTES_MAX, Renewal, Versioned, Write};
 use tokio::sync::Mutex;
 
-use crate::grpc::Answers;
+use crate::grpc::ResponseStream;
 use crate::http2::Dialer;
 use crate::keys::Keys;
 use crate::{Changed, Changes, Engine, StoreId, StoreUrl, Trouble, Written};
@@ -181,7 +181,7 @@ impl Engine for Oxia {
 
 /// The changes of the whole shard, one message for each request.
 struct Notifications {
-    answers: Answers,
+    answers: ResponseStream,
     span: Range<String>,
     counter: String,
 }

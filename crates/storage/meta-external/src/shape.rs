@@ -17,13 +17,13 @@ pub(crate) struct Shape(pub(crate) &'static [(u32, &'static Shape)]);
 pub(crate) static FLAT: Shape = Shape(&[]);
 
 /// A message that comes from a store.
-pub(crate) trait Answer: Message + Default {
+pub(crate) trait ResponseMessage: Message + Default {
     fn shape() -> &'static Shape {
         &FLAT
     }
 }
 
-impl Answer for () {}
+impl ResponseMessage for () {}
 
 impl Shape {
     /// How many messages are in `message`; `None` if it is none. Allocates nothing.

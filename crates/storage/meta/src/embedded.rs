@@ -65,7 +65,7 @@ pub struct EmbeddedStore {
     opened: RwLock<Option<Opened>>,
     flush_failed: Arc<AtomicBool>,
     leases: Mutex<Leases>,
-    groups: Groups<Request, Answer>,
+    groups: Groups<Request, ReplyResult>,
     watches: Watches,
 }
 
@@ -88,7 +88,7 @@ enum Request {
     Sweep,
 }
 
-type Answer = Result<Reply, MetaError>;
+type ReplyResult = Result<Reply, MetaError>;
 
 enum Reply {
     Outcomes(Vec<WriteOutcome>),
@@ -100,7 +100,7 @@ enum Reply {
 /// What a group did, to be published once it is durable.
 #[derive(Default)]
 struct Effects {
-    answers: Vec<Answer>,
+    answers: Vec<ReplyResult>,
     changed: Vec<Key>,
     begun: Vec<(LeaseId, Duration)>,
     ended: BTreeSet<LeaseId>,
@@ -210,7 +210,7 @@ impl EmbeddedStore {
         Ok(slot.insert(Opened { tables, read_only }))
     }
 
-    fn submit(&self, request: Request) -> Answer {
+    fn submit(&self, request: Request) -> ReplyResult {
         let load = match &request {
             Request::Batch(writes) => {
                 Load { weight: writes.len(), bytes: writes.iter().map(Write::size_bytes).sum() }
@@ -228,7 +228,7 @@ impl EmbeddedStore {
     }
 
     /// Runs a group of requests in one transaction and answers each.
-    fn commit(&self, requests: Vec<Request>) -> Vec<Answer> {
+    fn commit(&self, requests: Vec<Request>) -> Vec<ReplyResult> {
         let count = requests.len();
         match self.try_commit(requests) {
             Ok(effects) => self.publish(effects),
@@ -348,7 +348,7 @@ impl EmbeddedStore {
     }
 
     /// Makes known what has become durable.
-    fn publish(&self, effects: Effects) -> Vec<Answer> {
+    fn publish(&self, effects: Effects) -> Vec<ReplyResult> {
         {
             let mut leases = self.leases.lock();
             let now = self.clock.monotonic();

@@ -42,7 +42,7 @@ pub struct FaultyStore {
     delayed: Mutex<Vec<Vec<Write>>>,
 }
 
-enum Fate {
+enum MetaFault {
     Pass,
     Refuse,
     LoseAnswer,
@@ -78,14 +78,14 @@ impl FaultyStore {
         Ok(())
     }
 
-    fn draw(&self) -> Fate {
+    fn draw(&self) -> MetaFault {
         let rates = *self.rates.lock();
         let drawn = self.entropy.next_u64() % 1000;
         let fates = [
-            (rates.refuse, Fate::Refuse),
-            (rates.lose_answer, Fate::LoseAnswer),
-            (rates.lose_request, Fate::LoseRequest),
-            (rates.delay, Fate::Delay),
+            (rates.refuse, MetaFault::Refuse),
+            (rates.lose_answer, MetaFault::LoseAnswer),
+            (rates.lose_request, MetaFault::LoseRequest),
+            (rates.delay, MetaFault::Delay),
         ];
         let mut up_to = 0;
         for (rate, fate) in fates {
@@ -94,12 +94,12 @@ impl FaultyStore {
                 return fate;
             }
         }
-        Fate::Pass
+        MetaFault::Pass
     }
 
     fn refuse_some(&self) -> Result<(), MetaError> {
         match self.draw() {
-            Fate::Refuse => Err(refused()),
+            MetaFault::Refuse => Err(refused()),
             _ => Ok(()),
         }
     }
@@ -121,10 +121,10 @@ impl FaultyStore {
     /// Calls the store below, or not, and answers, or not.
     fn mutate<T>(&self, call: impl FnOnce() -> Result<T, MetaError>) -> Result<T, MetaError> {
         match self.draw() {
-            Fate::Pass => call(),
-            Fate::Refuse => Err(refused()),
-            Fate::LoseAnswer => call().and_then(|_| Err(unknown())),
-            Fate::LoseRequest | Fate::Delay => Err(unknown()),
+            MetaFault::Pass => call(),
+            MetaFault::Refuse => Err(refused()),
+            MetaFault::LoseAnswer => call().and_then(|_| Err(unknown())),
+            MetaFault::LoseRequest | MetaFault::Delay => Err(unknown()),
         }
     }
 }
@@ -145,11 +145,11 @@ impl MetaStore for FaultyStore {
     fn batch(&self, writes: Vec<Write>) -> Result<Vec<WriteOutcome>, MetaError> {
         self.land_some()?;
         match self.draw() {
-            Fate::Pass => self.inner.batch(writes),
-            Fate::Refuse => Err(refused()),
-            Fate::LoseAnswer => self.inner.batch(writes).and_then(|_| Err(unknown())),
-            Fate::LoseRequest => Err(unknown()),
-            Fate::Delay => {
+            MetaFault::Pass => self.inner.batch(writes),
+            MetaFault::Refuse => Err(refused()),
+            MetaFault::LoseAnswer => self.inner.batch(writes).and_then(|_| Err(unknown())),
+            MetaFault::LoseRequest => Err(unknown()),
+            MetaFault::Delay => {
                 let mut delayed = self.delayed.lock();
                 if delayed.len() < DELAYED_BATCHES_MAX {
                     delayed.push(writes);

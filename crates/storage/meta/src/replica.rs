@@ -68,7 +68,7 @@ impl fmt::Display for Command {
 
 /// What became of a [`Command`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Answer {
+pub enum CommandOutcome {
     /// Of each write of a batch.
     Outcomes(Vec<WriteOutcome>),
     /// The lease has begun.
@@ -83,7 +83,7 @@ pub enum Answer {
 #[derive(Debug, Default)]
 pub struct Applied {
     /// One for each command.
-    pub answers: Vec<Answer>,
+    pub answers: Vec<CommandOutcome>,
     /// Keys that were put or deleted.
     pub changed: Vec<Key>,
 }
@@ -330,7 +330,7 @@ fn apply(
     changes: &mut Changes<'_>,
     command: &Command,
     changed: &mut Vec<Key>,
-) -> Result<Answer, Fault> {
+) -> Result<CommandOutcome, Fault> {
     match command {
         Command::Batch(writes) => {
             let mut outcomes = Vec::with_capacity(writes.len());
@@ -342,12 +342,12 @@ fn apply(
                 }
                 outcomes.push(outcome);
             }
-            Ok(Answer::Outcomes(outcomes))
+            Ok(CommandOutcome::Outcomes(outcomes))
         }
         Command::Grant(_) if changes.lease_count()? >= LEASES_MAX as u64 => {
-            Ok(Answer::TooManyLeases)
+            Ok(CommandOutcome::TooManyLeases)
         }
-        Command::Grant(ttl) => Ok(Answer::Granted(changes.begin_lease(*ttl)?)),
+        Command::Grant(ttl) => Ok(CommandOutcome::Granted(changes.begin_lease(*ttl)?)),
         Command::End(leases) => {
             let mut count = 0;
             for lease in leases {
@@ -355,7 +355,7 @@ fn apply(
                 count += keys.len() as u64;
                 changed.extend(keys);
             }
-            Ok(Answer::Ended(count))
+            Ok(CommandOutcome::Ended(count))
         }
     }
 }

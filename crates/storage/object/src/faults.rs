@@ -20,7 +20,7 @@ const LATE_REQUESTS_MAX: usize = 64;
 /// What becomes of one call. Reads, heads and listings can only pass or fail: all but `Pass` refuse
 /// them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Fate {
+pub enum ObjectFault {
     /// Done and answered.
     Pass,
     /// Refused before anything is done.
@@ -36,19 +36,19 @@ pub enum Fate {
 /// How often each fault strikes, in calls per thousand; at most 1000 together.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct FaultRates {
-    /// [`Fate::Refuse`].
+    /// [`ObjectFault::Refuse`].
     pub refuse: u64,
-    /// [`Fate::LoseAnswer`].
+    /// [`ObjectFault::LoseAnswer`].
     pub lose_answer: u64,
-    /// [`Fate::LoseRequest`].
+    /// [`ObjectFault::LoseRequest`].
     pub lose_request: u64,
-    /// [`Fate::Late`].
+    /// [`ObjectFault::Late`].
     pub late: u64,
 }
 
 /// Sees each call before it is done, on the thread of the caller: it may count it, hold it up, or
 /// decide its fate. Without a decision the rates have their way.
-pub type Watcher = dyn Fn(Request, &ObjectKey) -> Option<Fate> + Send + Sync;
+pub type Watcher = dyn Fn(Request, &ObjectKey) -> Option<ObjectFault> + Send + Sync;
 
 /// A store with faults.
 pub struct FaultyObjects {
@@ -104,7 +104,7 @@ impl FaultyObjects {
     /// Lets `watcher` see every call from here on. It must not call this store.
     pub fn watch(
         &self,
-        watcher: impl Fn(Request, &ObjectKey) -> Option<Fate> + Send + Sync + 'static,
+        watcher: impl Fn(Request, &ObjectKey) -> Option<ObjectFault> + Send + Sync + 'static,
     ) {
         *self.watcher.lock() = Some(Arc::new(watcher));
     }
@@ -121,24 +121,24 @@ impl FaultyObjects {
         Ok(())
     }
 
-    fn fate(&self, request: Request, key: &ObjectKey) -> Result<Fate, ObjectError> {
+    fn fate(&self, request: Request, key: &ObjectKey) -> Result<ObjectFault, ObjectError> {
         let watcher = self.watcher.lock().clone();
         let decided = watcher.and_then(|watcher| watcher(request, key));
         if self.is_away.load(Ordering::SeqCst) {
-            return Ok(Fate::Refuse);
+            return Ok(ObjectFault::Refuse);
         }
         self.land_some()?;
         Ok(decided.unwrap_or_else(|| self.draw()))
     }
 
-    fn draw(&self) -> Fate {
+    fn draw(&self) -> ObjectFault {
         let rates = *self.rates.lock();
         let drawn = self.entropy.next_u64() % 1000;
         let fates = [
-            (rates.refuse, Fate::Refuse),
-            (rates.lose_answer, Fate::LoseAnswer),
-            (rates.lose_request, Fate::LoseRequest),
-            (rates.late, Fate::Late),
+            (rates.refuse, ObjectFault::Refuse),
+            (rates.lose_answer, ObjectFault::LoseAnswer),
+            (rates.lose_request, ObjectFault::LoseRequest),
+            (rates.late, ObjectFault::Late),
         ];
         let mut up_to = 0;
         for (rate, fate) in fates {
@@ -147,7 +147,7 @@ impl FaultyObjects {
                 return fate;
             }
         }
-        Fate::Pass
+        ObjectFault::Pass
     }
 
     /// Lets each late request be done with even odds.
@@ -185,7 +185,7 @@ impl FaultyObjects {
         call: impl FnOnce() -> Result<T, ObjectError>,
     ) -> Result<T, ObjectError> {
         match self.fate(request, key)? {
-            Fate::Pass => call(),
+            ObjectFault::Pass => call(),
             _ => Err(self.refused(request, key)),
         }
     }
@@ -199,15 +199,15 @@ impl FaultyObjects {
     ) -> Result<(), ObjectError> {
         let lost = || Err(ObjectError::unknown(request, key, Cause::Unreachable, "injected fault"));
         match self.fate(request, key)? {
-            Fate::Pass => call(),
-            Fate::Refuse => Err(self.refused(request, key)),
+            ObjectFault::Pass => call(),
+            ObjectFault::Refuse => Err(self.refused(request, key)),
             // What the store said is lost with the answer, be it a refusal.
-            Fate::LoseAnswer => {
+            ObjectFault::LoseAnswer => {
                 let _lost = call();
                 lost()
             }
-            Fate::LoseRequest => lost(),
-            Fate::Late => {
+            ObjectFault::LoseRequest => lost(),
+            ObjectFault::Late => {
                 let mut held = self.late.lock();
                 if held.len() < LATE_REQUESTS_MAX {
                     held.push(late());

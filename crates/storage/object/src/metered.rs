@@ -77,7 +77,7 @@ pub struct Act {
 
 /// What one act has asked of the store, by kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Asked {
+pub struct RequestCount {
     /// The kind.
     pub request: Request,
     /// How often; failures are paid for, too.
@@ -89,9 +89,9 @@ pub struct Asked {
 impl Act {
     /// What was asked so far; kinds that never were are left out.
     #[must_use]
-    pub fn asked(&self) -> Vec<Asked> {
+    pub fn asked(&self) -> Vec<RequestCount> {
         let counted = Request::ALL.into_iter().zip(self.counts.iter());
-        let asked = counted.map(|(request, counts)| Asked {
+        let asked = counted.map(|(request, counts)| RequestCount {
             request,
             requests: counts.requests.load(Ordering::Relaxed),
             bytes: counts.bytes.load(Ordering::Relaxed),
@@ -262,7 +262,7 @@ mod tests {
             act.store.create(&key(name), &[Bytes::from_static(b"123")]).unwrap();
         }
         acts[1].store.create(&key("b"), &[]).unwrap_err();
-        let asked = |requests| [Asked { request: Request::Create, requests, bytes: 3 }];
+        let asked = |requests| [RequestCount { request: Request::Create, requests, bytes: 3 }];
         assert_eq!((acts[0].asked(), acts[1].asked()), (asked(1).to_vec(), asked(2).to_vec()));
         let mut samples = Samples::default();
         store.measure(&mut samples);

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use openraft::entry::RaftEntry as _;
 use openraft::{EntryPayload, StoredMembership};
-use thetis_meta::replica::{Access, Answer, Command, Replica};
+use thetis_meta::replica::{Access, Command, CommandOutcome, Replica};
 use thetis_meta::{
     EMBEDDED_FILE, Key, KeyRange, LeaseId, MetaError, MetaStore, Page, Renewal, Versioned, Watch,
     Write, WriteOutcome, check_batch,
@@ -199,7 +199,7 @@ impl MetaStore for Offline {
     fn batch(&self, writes: Vec<Write>) -> Result<Vec<WriteOutcome>, MetaError> {
         check_batch(&writes)?;
         match self.replica.apply(&[Command::Batch(writes)], &self.position)?.answers.pop() {
-            Some(Answer::Outcomes(outcomes)) => Ok(outcomes),
+            Some(CommandOutcome::Outcomes(outcomes)) => Ok(outcomes),
             other => unreachable!("a batch results in {other:?}"),
         }
     }

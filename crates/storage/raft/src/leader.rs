@@ -18,7 +18,7 @@ use openraft::errors::{
 };
 use openraft::impls::{BasicNode, ProgressResponder};
 use openraft::{ChangeMembers, RaftMetrics, ReadPolicy};
-use thetis_meta::replica::{Answer, Command};
+use thetis_meta::replica::{Command, CommandOutcome};
 use thetis_meta::{LeaseId, MetaError, Renewal};
 use tokio::task::block_in_place;
 use tokio::time::{sleep, timeout};
@@ -80,7 +80,7 @@ impl Leader {
             Call::Renew(lease) => self.renew(lease).await,
             Call::Sweep => {
                 let (count, index) = self.end_lapsed().await?;
-                Ok(Reply::Changed(Answer::Ended(count), index))
+                Ok(Reply::Changed(CommandOutcome::Ended(count), index))
             }
             Call::Members(change) => self.change_members(change).await,
         }
@@ -115,7 +115,7 @@ impl Leader {
             return Ok((0, 0));
         }
         match self.write(Command::End(lapsed), Some(leader)).await? {
-            (Answer::Ended(count), index) => Ok((count, index)),
+            (CommandOutcome::Ended(count), index) => Ok((count, index)),
             (other, _) => unreachable!("the end of leases is answered with {other:?}"),
         }
     }
@@ -138,7 +138,7 @@ impl Leader {
         &self,
         command: Command,
         only: Option<LeaderId>,
-    ) -> Result<(Answer, u64), Failure> {
+    ) -> Result<(CommandOutcome, u64), Failure> {
         let (responder, answer) = ProgressResponder::complete_only();
         let mut write = self.raft.write(command).responder(responder);
         if let Some(leader) = only {

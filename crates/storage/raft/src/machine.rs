@@ -10,7 +10,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot, SnapshotMeta
 use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, StoredMembership};
 use parking_lot::Mutex;
-use thetis_meta::replica::{Answer, Command, Incoming, Replica, View};
+use thetis_meta::replica::{Command, CommandOutcome, Incoming, Replica, View};
 use thetis_meta::{Key, LeaseId, Leases};
 use thetis_types::clock::Clock;
 use tokio::sync::{broadcast, watch};
@@ -89,10 +89,10 @@ impl Applied {
         self.index.send_replace(applied);
     }
 
-    fn keep_time(&self, command: &Command, answer: &Answer) {
+    fn keep_time(&self, command: &Command, answer: &CommandOutcome) {
         let leases = &mut self.leases.lock().leases;
         match (command, answer) {
-            (Command::Grant(ttl), Answer::Granted(lease)) => {
+            (Command::Grant(ttl), CommandOutcome::Granted(lease)) => {
                 leases.begin(*lease, *ttl, self.clock.monotonic());
             }
             (Command::End(ended), _) => ended.iter().for_each(|lease| leases.end(*lease)),

@@ -4,7 +4,7 @@
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, TransferLeaderRequest, VoteRequest};
 use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, VoteOf};
 use serde::{Deserialize, Serialize};
-use thetis_meta::replica::{Answer, Command, Rows};
+use thetis_meta::replica::{Command, CommandOutcome, Rows};
 use thetis_meta::{Key, KeyRange, LeaseId, Page, Renewal, Versioned};
 
 use crate::types::{MemberId, Types};
@@ -103,7 +103,7 @@ pub(crate) enum Reply {
     /// A page of the range.
     Page(Page),
     /// What became of a command, and the entry that it was.
-    Changed(Answer, u64),
+    Changed(CommandOutcome, u64),
     /// Whether the lease goes on, and the entry up to which that is known.
     Renewed(Renewal, u64),
 }

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_meta::replica::{Answer, Command, Replica};
+use thetis_meta::replica::{Command, CommandOutcome, Replica};
 use thetis_meta::{
     Key, KeyRange, LeaseId, Leases, MetaError, MetaStore, Page, Refusal, Renewal, Versioned, Watch,
     Write, WriteOutcome, check_batch, check_key,
@@ -45,7 +45,7 @@ trait Node {
     }
 
     /// Changes something and sees it.
-    fn change(&self, call: Call) -> Result<Answer, MetaError> {
+    fn change(&self, call: Call) -> Result<CommandOutcome, MetaError> {
         match self.call(call)? {
             Reply::Changed(answer, _) => Ok(answer),
             other => Err(nonsense(&other)),
@@ -58,7 +58,7 @@ trait Node {
             return Ok(Vec::new());
         }
         match self.change(Call::Change(Command::Batch(writes)))? {
-            Answer::Outcomes(outcomes) => Ok(outcomes),
+            CommandOutcome::Outcomes(outcomes) => Ok(outcomes),
             other => Err(nonsense(&other)),
         }
     }
@@ -66,8 +66,8 @@ trait Node {
     fn grant(&self, ttl: Duration) -> Result<LeaseId, MetaError> {
         Leases::default().check_grant(ttl, 0)?;
         match self.change(Call::Change(Command::Grant(ttl)))? {
-            Answer::Granted(lease) => Ok(lease),
-            Answer::TooManyLeases => Err(Refusal::TooManyLeases.into()),
+            CommandOutcome::Granted(lease) => Ok(lease),
+            CommandOutcome::TooManyLeases => Err(Refusal::TooManyLeases.into()),
             other => Err(nonsense(&other)),
         }
     }
@@ -81,7 +81,7 @@ trait Node {
 
     fn end(&self, call: Call) -> Result<u64, MetaError> {
         match self.change(call)? {
-            Answer::Ended(count) => Ok(count),
+            CommandOutcome::Ended(count) => Ok(count),
             other => Err(nonsense(&other)),
         }
     }

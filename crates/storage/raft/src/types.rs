@@ -10,7 +10,7 @@ use openraft::type_config::alias::{LogIdOf, StoredMembershipOf};
 use openraft::{Membership, Raft, StoredMembership};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use thetis_meta::replica::{Answer, Command};
+use thetis_meta::replica::{Command, CommandOutcome};
 use thetis_meta::{MetaError, Refusal};
 
 use crate::machine::Machine;
@@ -19,7 +19,7 @@ openraft::declare_raft_types!(
     /// What a log entry carries and what becomes of it, and how members are named and reached.
     pub(crate) Types:
         D = Command,
-        R = Option<Answer>,
+        R = Option<CommandOutcome>,
         NodeId = u64,
         Node = BasicNode,
         AsyncRuntime = openraft_rt_tokio::TokioRuntime,

@@ -34,11 +34,11 @@ pub enum CallKind {
     CatchUp = 3,
 }
 
-type Answer = Arc<dyn Fn(&[u8]) -> Vec<u8> + Send + Sync>;
+type CallHandler = Arc<dyn Fn(&[u8]) -> Vec<u8> + Send + Sync>;
 
 #[derive(Default)]
 pub(crate) struct Calls {
-    answers: RwLock<BTreeMap<u8, Answer>>,
+    handlers: RwLock<BTreeMap<u8, CallHandler>>,
     /// By address.
     idle: Mutex<BTreeMap<String, Vec<Arc<dyn Socket>>>>,
 }
@@ -49,7 +49,7 @@ impl Calls {
         kind: CallKind,
         answer: impl Fn(&[u8]) -> Vec<u8> + Send + Sync + 'static,
     ) {
-        self.answers.write().insert(kind as u8, Arc::new(answer));
+        self.handlers.write().insert(kind as u8, Arc::new(answer));
     }
 
     pub(crate) fn call(
@@ -88,7 +88,7 @@ impl Calls {
         mut request: Vec<u8>,
     ) -> io::Result<()> {
         loop {
-            let Some(answer) = self.answers.read().get(&kind).cloned() else {
+            let Some(answer) = self.handlers.read().get(&kind).cloned() else {
                 let refusal = Refusal::failed("the node does not take such calls yet");
                 return wire::send(&mut socket, &Response::Refused(refusal), &Data::default());
             };

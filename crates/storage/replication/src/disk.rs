@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use thetis_journal::disk::{File, Replicas, Source};
+use thetis_journal::disk::{File, RegroupReplicas, Source};
 use thetis_journal::{Disk, IoChoice, IoPath, SealedFile};
 use thetis_types::planted;
 use thetis_types::sync::{Condvar, Mutex};
@@ -365,7 +365,7 @@ impl Disk for ReplicatedDisk {
         &self,
         plan: &[u8],
         bytes_per_second: u64,
-    ) -> io::Result<Option<Box<dyn Replicas>>> {
+    ) -> io::Result<Option<Box<dyn RegroupReplicas>>> {
         Ok(Some(Box::new(regroup::Followers::begin(&self.replicator, plan, bytes_per_second)?)))
     }
 

@@ -7,7 +7,7 @@ use std::io::{self, Read};
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_journal::disk::Replicas;
+use thetis_journal::disk::RegroupReplicas;
 use thetis_journal::{Disk, RegroupError, Regrouped, build_regrouped};
 use thetis_types::sync::Mutex;
 use thetis_types::thread;
@@ -104,7 +104,7 @@ impl Followers {
     }
 }
 
-impl Replicas for Followers {
+impl RegroupReplicas for Followers {
     fn own(&self) -> Arc<dyn Disk> {
         Arc::clone(&self.replicator.local)
     }

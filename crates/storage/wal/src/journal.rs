@@ -11,8 +11,8 @@ use thetis_types::{Durability, Epoch, Fault, Offset, StoredEntry, StreamId};
 
 use crate::reference::{self, Reference};
 use crate::{
-    Append, AppendError, Candidate, EntryHeader, EntrySummary, FlushError, Form, FormState, Hold,
-    Log, LogId, Patience, Position, ReadError, Reclaimed, RecoveredLog, Then, Wal,
+    Append, AppendError, Backoff, Candidate, EntryHeader, EntrySummary, FlushError, Form,
+    FormState, Hold, Log, LogId, Position, ReadError, Reclaimed, RecoveredLog, Then, Wal,
 };
 
 /// The storage that holds the journal's files.
@@ -173,9 +173,9 @@ impl Log for JournalLog {
         &self,
         entries: &[Append<'_>],
         level: Durability,
-        patience: &mut Patience,
+        backoff: &mut Backoff,
     ) -> Result<Option<Position>, AppendError> {
-        self.log.try_append(entries, level, patience).map_err(append_error)
+        self.log.try_append(entries, level, backoff).map_err(append_error)
     }
 
     fn wait(&self, at: Position, level: Durability) -> Result<(), FlushError> {

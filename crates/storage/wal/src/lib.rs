@@ -25,7 +25,7 @@ use thetis_types::{Durability, Epoch, Fault, Head, Offset, OffsetRange, StoredEn
 
 pub use error::{AppendError, FlushError, ReadError};
 pub use space::{Bill, Candidate, Hold, Spending};
-pub use thetis_journal::{Append, EntryHeader, EntrySummary, Patience, Position};
+pub use thetis_journal::{Append, Backoff, EntryHeader, EntrySummary, Position};
 pub use thetis_object::{Request, metered::Purpose};
 
 /// A callback that runs when a position is safe, or when it can no longer become safe.
@@ -196,7 +196,7 @@ pub trait Log: Send + Sync {
 
     /// A non-blocking [`Log::append`] for a caller that will wait for `level`. It also replaces
     /// [`Wal::keep_pace`]. Returns `None`, and appends nothing, if the entries would have to wait
-    /// for the medium. The caller then backs off and retries with the same `patience`.
+    /// for the medium. The caller then backs off and retries with the same `backoff`.
     ///
     /// # Errors
     /// As [`Log::append`].
@@ -204,9 +204,9 @@ pub trait Log: Send + Sync {
         &self,
         entries: &[Append<'_>],
         level: Durability,
-        patience: &mut Patience,
+        backoff: &mut Backoff,
     ) -> Result<Option<Position>, AppendError> {
-        let _ = (level, patience);
+        let _ = (level, backoff);
         self.append(entries).map(Some)
     }
 

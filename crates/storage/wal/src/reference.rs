@@ -42,7 +42,7 @@ pub enum Origin {
 }
 
 /// This node's replica of a shard's journal, if it has one.
-pub type Replicas = Box<dyn Fn(ShardId) -> Option<Arc<dyn Disk>> + Send + Sync>;
+pub type ReplicaLookup = Box<dyn Fn(ShardId) -> Option<Arc<dyn Disk>> + Send + Sync>;
 
 /// A shard's part of the object store.
 pub type Stores = Box<dyn Fn(ShardId) -> io::Result<Arc<dyn ObjectStore>> + Send + Sync>;
@@ -50,7 +50,7 @@ pub type Stores = Box<dyn Fn(ShardId) -> io::Result<Arc<dyn ObjectStore>> + Send
 /// Reads the entries that references point to, for shards that this node does not lead. Every
 /// function may block.
 pub struct Resolver {
-    replicas: Replicas,
+    replicas: ReplicaLookup,
     stores: Option<Stores>,
     /// Each with whether it was used since [`Resolver::forget_idle`].
     readers: Mutex<BTreeMap<ShardId, (Arc<PieceReader>, bool)>>,
@@ -65,7 +65,7 @@ impl std::fmt::Debug for Resolver {
 impl Resolver {
     /// For a node with these replicas, and perhaps an object store.
     #[must_use]
-    pub fn new(replicas: Replicas, stores: Option<Stores>) -> Resolver {
+    pub fn new(replicas: ReplicaLookup, stores: Option<Stores>) -> Resolver {
         Resolver { replicas, stores, readers: Mutex::default() }
     }
 

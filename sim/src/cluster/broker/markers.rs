@@ -7,7 +7,7 @@ use thetis_kafka::group::{self, Code};
 use thetis_kafka::partition::producers::Refusal;
 use thetis_kafka::partition::{End, Refused};
 use thetis_kafka::transaction::{Coordinator, Markers, Request};
-use thetis_stream::Patience;
+use thetis_stream::AppendBackoff;
 use thetis_types::{schedule, thread};
 
 use super::coordinator::Running;
@@ -82,7 +82,7 @@ impl Broker {
     }
 
     fn mark_records(&self, index: usize, end: End) -> Option<Marked> {
-        match self.partition(index)?.try_end(end, &mut Patience::default(), self.now_ms()) {
+        match self.partition(index)?.try_end(end, &mut AppendBackoff::default(), self.now_ms()) {
             Ok(appending) => appending?.wait().ok().map(|_| Marked::Done),
             Err(Refused::Sequence(Refusal::InvalidProducerEpoch)) => Some(Marked::Done),
             Err(Refused::CoordinatorFenced) => Some(Marked::Fenced),

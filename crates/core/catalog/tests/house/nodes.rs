@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use thetis_catalog::{
-    Catalog, CatalogError, Environment, MoveRequest, Node, Replicas, Shard, View, shard_key,
+    Catalog, CatalogError, Environment, MoveRequest, Node, Shard, ShardReplicas, View, shard_key,
 };
 use thetis_meta::{Guard, Key, MemoryStore, MetaStore, ScopedStore, Write};
 use thetis_stream::{Limits, ShardCalls, Store};
@@ -49,7 +49,7 @@ struct Term {
     reached: Arc<AtomicUsize>,
 }
 
-impl Replicas for Term {
+impl ShardReplicas for Term {
     fn in_sync(&self) -> usize {
         self.in_sync.load(Ordering::SeqCst)
     }

@@ -24,7 +24,7 @@ pub(super) struct Request {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Answer {
+pub(super) enum Response {
     Entries(Vec<StoredEntry>),
     Headers(Vec<EntryHeader>),
     /// An offset, with a timestamp or an epoch.
@@ -82,10 +82,10 @@ pub(super) fn unavailable(why: &str) -> Vec<u8> {
     [&[UNAVAILABLE], why.as_bytes()].concat()
 }
 
-pub(super) fn encode(answered: &Result<Answer, ReadError>) -> Vec<u8> {
+pub(super) fn encode(answered: &Result<Response, ReadError>) -> Vec<u8> {
     let mut out = Vec::new();
     match answered {
-        Ok(Answer::Entries(entries)) => {
+        Ok(Response::Entries(entries)) => {
             out.put_u8(ENTRIES);
             for entry in entries {
                 put_header(&mut out, &header_of(entry));
@@ -93,17 +93,17 @@ pub(super) fn encode(answered: &Result<Answer, ReadError>) -> Vec<u8> {
                 out.put_slice(&entry.payload);
             }
         }
-        Ok(Answer::Headers(headers)) => {
+        Ok(Response::Headers(headers)) => {
             out.put_u8(HEADERS);
             headers.iter().for_each(|header| put_header(&mut out, header));
         }
-        Ok(Answer::Found(Some((offset, value)))) => {
+        Ok(Response::Found(Some((offset, value)))) => {
             out.put_u8(FOUND);
             out.put_u64_le(offset.0);
             out.put_i64_le(*value);
         }
-        Ok(Answer::Found(None)) => out.put_u8(NOT_FOUND),
-        Ok(Answer::Bytes(bytes)) => {
+        Ok(Response::Found(None)) => out.put_u8(NOT_FOUND),
+        Ok(Response::Bytes(bytes)) => {
             out.put_u8(BYTES);
             out.put_u64_le(*bytes);
         }
@@ -126,15 +126,15 @@ pub(super) fn decode(
     mut bytes: Bytes,
     stream: StreamId,
     from: Offset,
-) -> Option<Result<Answer, ReadError>> {
+) -> Option<Result<Response, ReadError>> {
     let bytes = &mut bytes;
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
     Some(match bytes.try_get_u8().ok()? {
-        ENTRIES => Ok(Answer::Entries(get_all(bytes, get_entry)?)),
-        HEADERS => Ok(Answer::Headers(get_all(bytes, get_header)?)),
-        FOUND => Ok(Answer::Found(Some((get_offset(bytes)?, bytes.try_get_i64_le().ok()?)))),
-        NOT_FOUND => Ok(Answer::Found(None)),
-        BYTES => Ok(Answer::Bytes(bytes.try_get_u64_le().ok()?)),
+        ENTRIES => Ok(Response::Entries(get_all(bytes, get_entry)?)),
+        HEADERS => Ok(Response::Headers(get_all(bytes, get_header)?)),
+        FOUND => Ok(Response::Found(Some((get_offset(bytes)?, bytes.try_get_i64_le().ok()?)))),
+        NOT_FOUND => Ok(Response::Found(None)),
+        BYTES => Ok(Response::Bytes(bytes.try_get_u64_le().ok()?)),
         UNAVAILABLE => Err(ReadError::Io { stream, offset: from, detail: text(bytes) }),
         DAMAGED => {
             let (offset, next) = (get_offset(bytes)?, get_offset(bytes)?);
@@ -232,7 +232,7 @@ mod tests {
             format: EntryFormat::KafkaBatch,
             payload: Bytes::from_static(b"payload"),
         };
-        let answer = Answer::Entries(vec![entry]);
+        let answer = Response::Entries(vec![entry]);
         let bytes = Bytes::from(encode(&Ok(answer.clone())));
         let read = |bytes| decode(bytes, StreamId(1), Offset(4)).map(Result::unwrap);
         assert_eq!(read(bytes.clone()), Some(answer));

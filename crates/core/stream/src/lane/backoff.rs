@@ -11,8 +11,8 @@ use crate::error::{AppendError, Refusal};
 
 /// The backoff state of one append. Pass the same value to each try of [`Stream::try_append`].
 #[derive(Debug, Default)]
-pub struct Patience {
-    pub(super) medium: thetis_wal::Patience,
+pub struct AppendBackoff {
+    pub(super) medium: thetis_wal::Backoff,
     /// A pending refusal, and the offset that the committed end must reach before it is returned.
     refusal: Option<(Refusal, Offset)>,
     /// How long it had waited when it first found the stream paused.
@@ -21,7 +21,7 @@ pub struct Patience {
     pub(super) has_met_move: bool,
 }
 
-impl Patience {
+impl AppendBackoff {
     /// How long to wait before the next try.
     #[must_use]
     pub fn pause(&self) -> Duration {
@@ -59,7 +59,7 @@ impl Patience {
 impl Stream {
     /// [`Stream::append`] for async tasks. Returns `None` if the append would have to wait for the
     /// device, the next file, another operation on the stream, or a delayed refusal (invariant
-    /// REFUSE-DURABLE). The caller retries after [`Patience::pause`]. No lock or offset is reserved
+    /// REFUSE-DURABLE). The caller retries after [`AppendBackoff::pause`]. No lock or offset is reserved
     /// between tries, so appends that must stay in order must be tried one after the other. Start
     /// any earlier `Appending` before retrying.
     ///
@@ -68,21 +68,21 @@ impl Stream {
     pub fn try_append(
         &self,
         append: &Append,
-        patience: &mut Patience,
+        backoff: &mut AppendBackoff,
     ) -> Result<Option<Appending>, AppendError> {
         let refuse = |why| AppendError::Refused { stream: self.lane.id, why };
-        let tried = match patience.refusal.take() {
+        let tried = match backoff.refusal.take() {
             Some((why, until)) if self.committed_end() >= until => Err(refuse(why)),
             Some(_) if self.lane.open.lock().state.is_broken() => Err(refuse(Refusal::Broken)),
             Some(waits) => {
-                patience.refusal = Some(waits);
-                patience.wait_longer();
+                backoff.refusal = Some(waits);
+                backoff.wait_longer();
                 Ok(None)
             }
             None => {
-                let is_first_pause = patience.paused_since.is_none();
-                let tried = self.place(append, Some(patience));
-                if is_first_pause && patience.paused_since.is_some() {
+                let is_first_pause = backoff.paused_since.is_none();
+                let tried = self.place(append, Some(backoff));
+                if is_first_pause && backoff.paused_since.is_some() {
                     self.find_open_segment_soon();
                 }
                 tried

@@ -97,7 +97,7 @@ struct PlacedPartition {
 
 struct PlacedBatch {
     stream: Stream,
-    fate: Fate,
+    placement: BatchPlacement,
     range: OffsetRange,
     log_append_time_ms: i64,
     /// Replicas that must have it before it is acknowledged.
@@ -106,7 +106,7 @@ struct PlacedBatch {
     is_idempotent: bool,
 }
 
-enum Fate {
+enum BatchPlacement {
     New(Appending),
     /// A repeat of what is committed.
     Duplicate,
@@ -231,7 +231,7 @@ async fn place_one(
     }
     let mut verified = None;
     let append = Append::of(entry);
-    let (fate, range, log_append_time_ms) = loop {
+    let (placement, range, log_append_time_ms) = loop {
         check_open(broker, topic, &kept, &header, max_timestamp)?;
         let placed = kept.append(&header, &append, verified, now_ms, || before.start());
         let placed = broker.cluster.leadership.while_leading(kept.stream(), placed).await;
@@ -257,18 +257,18 @@ async fn place_one(
                 {
                     tell_of_outdated(topic, partition.index, range, max_timestamp);
                 }
-                break (Fate::New(appending), range, log_append_time_ms);
+                break (BatchPlacement::New(appending), range, log_append_time_ms);
             }
             Placed::Duplicate { base_offset, timestamp_ms } => {
                 let range = OffsetRange::new(base_offset, base_offset.plus(record_count.into()));
                 let time_ms = if log_append_time_ms < 0 { -1 } else { timestamp_ms };
-                break (Fate::Duplicate, range, time_ms);
+                break (BatchPlacement::Duplicate, range, time_ms);
             }
         }
     };
     Ok(PlacedBatch {
         stream: kept.stream().clone(),
-        fate,
+        placement,
         range,
         log_append_time_ms,
         replicas_min,
@@ -398,7 +398,7 @@ impl PlacedProduce {
     fn appendings(&mut self) -> impl Iterator<Item = &mut Appending> {
         let partitions = self.topics.iter_mut().flat_map(|(_, partitions)| partitions);
         partitions.filter_map(|partition| match &mut partition.outcome {
-            Ok(PlacedBatch { fate: Fate::New(appending), .. }) => Some(appending),
+            Ok(PlacedBatch { placement: BatchPlacement::New(appending), .. }) => Some(appending),
             _ => None,
         })
     }
@@ -452,8 +452,8 @@ impl PlacedBatch {
         let id = self.stream.id();
         let too_few =
             |error| Refused::from_replicas(&error, ErrorCode::NotEnoughReplicasAfterAppend);
-        let is_published = match self.fate {
-            Fate::New(appending) => {
+        let is_published = match self.placement {
+            BatchPlacement::New(appending) => {
                 let settled = if self.is_idempotent || self.replicas_min > 1 {
                     let leadership = &broker.cluster.leadership;
                     let settled =
@@ -471,7 +471,7 @@ impl PlacedBatch {
                     Err(failed) => return Err(Refused::from_partition(&failed.into())),
                 }
             }
-            Fate::Duplicate => false,
+            BatchPlacement::Duplicate => false,
         };
         let replicated =
             || broker.catalog.wait_for_replicas_of(self.stream.part(), self.replicas_min);

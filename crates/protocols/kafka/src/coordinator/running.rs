@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use thetis_catalog::{Catalog, CatalogError};
-use thetis_stream::{Append, AppendError, Appending, Patience, Read, Stream, StreamError};
+use thetis_stream::{Append, AppendBackoff, AppendError, Appending, Read, Stream, StreamError};
 use thetis_types::clock::Clock;
 use thetis_types::{Durability, Entry, EntryFormat, Outcome};
 use tokio::sync::mpsc::UnboundedSender;
@@ -217,7 +217,7 @@ impl<M: Machine> Running<M> {
     /// Hands an entry to the stream, and waits for room where there is none: the records of a machine keep the
     /// order of its events.
     fn place(&self, append: &Append) -> Result<Appending, AppendError> {
-        let mut backoff = Patience::default();
+        let mut backoff = AppendBackoff::default();
         if let Some(appending) = self.stream.try_append(append, &mut backoff)? {
             return Ok(appending);
         }

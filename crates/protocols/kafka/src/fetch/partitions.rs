@@ -16,7 +16,7 @@ use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, sleep_until};
 
-use super::sessions::{Next, Told};
+use super::sessions::{Next, ReportedOffsets};
 use super::wanted::{Route, TopicKey, WantedPartition};
 use super::{Fetcher, PartitionResult, READ_COMMITTED, deadline};
 use crate::partition::Partition as Kept;
@@ -42,7 +42,7 @@ pub(super) struct Partitions {
 
 struct Partition {
     wanted: WantedPartition,
-    told: Told,
+    told: ReportedOffsets,
     is_queued: bool,
     /// Bytes for the reader, when last looked at during this request.
     waiting: usize,
@@ -302,7 +302,13 @@ fn is_gone(stream: &Stream) -> bool {
 
 impl Partition {
     fn new(wanted: WantedPartition) -> Partition {
-        Partition { wanted, told: Told::NOTHING, is_queued: false, waiting: 0, listener: None }
+        Partition {
+            wanted,
+            told: ReportedOffsets::NOTHING,
+            is_queued: false,
+            waiting: 0,
+            listener: None,
+        }
     }
 
     /// Takes the stream that was found now, which is another one if the topic was deleted and created again, or the
@@ -313,7 +319,7 @@ impl Partition {
             (found, known) => found.is_err() && known.is_err(),
         };
         if !is_same {
-            (self.told, self.listener) = (Told::NOTHING, None);
+            (self.told, self.listener) = (ReportedOffsets::NOTHING, None);
         }
         self.wanted.found = found;
     }

@@ -134,7 +134,7 @@ impl<S> Sessions<S> {
 
 /// What the client of a session knows of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct ReportedOffsets {
     high_watermark: i64,
     log_start_offset: i64,
 }
@@ -158,9 +158,10 @@ pub(crate) enum Next {
     Rests,
 }
 
-impl Told {
+impl ReportedOffsets {
     /// Of a partition that was not mentioned yet.
-    pub(crate) const NOTHING: Told = Told { high_watermark: -1, log_start_offset: -1 };
+    pub(crate) const NOTHING: ReportedOffsets =
+        ReportedOffsets { high_watermark: -1, log_start_offset: -1 };
 
     /// Decides what becomes of a response to a reader at `offset`; the client knows afterwards what it says.
     pub(crate) fn hear(
@@ -170,11 +171,11 @@ impl Told {
     ) -> Turn {
         let Ok(response) = response else {
             // Once the error is gone, the client is told so.
-            *self = Told::NOTHING;
+            *self = ReportedOffsets::NOTHING;
             return Turn { is_news: true, next: Next::Stays };
         };
         let &FetchPartitionResponse { high_watermark, log_start_offset, .. } = response;
-        let known = std::mem::replace(self, Told { high_watermark, log_start_offset });
+        let known = std::mem::replace(self, ReportedOffsets { high_watermark, log_start_offset });
         let is_diverging = response.diverging_epoch != DivergingEpoch::default();
         let has_records = response.records.len_bytes() > 0;
         let next = match () {

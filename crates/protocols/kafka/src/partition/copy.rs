@@ -4,7 +4,7 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use thetis_stream::{Append, Appending, Patience};
+use thetis_stream::{Append, AppendBackoff, Appending};
 use thetis_types::{EntryFormat, Offset, OffsetRange, planted};
 
 use super::{End, Partition, Producer, Refused, State, facts};
@@ -35,7 +35,7 @@ impl Partition {
     pub fn try_copy(
         &self,
         append: &Append,
-        backoff: &mut Patience,
+        backoff: &mut AppendBackoff,
         now_ms: i64,
     ) -> Result<Option<Appending>, Refused> {
         let entry = &append.entry;

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use thetis_stream::{Append, Appending, Lifecycle, Patience};
+use thetis_stream::{Append, AppendBackoff, Appending, Lifecycle};
 use thetis_types::{Entry, EntryFormat, Offset, Outcome, planted};
 
 use super::{Partition, Refused, STATE_WAIT_MAX, State, Tried, blocking, facts};
@@ -62,7 +62,7 @@ impl Partition {
         {
             return Ok(());
         }
-        let mut backoff = Patience::default();
+        let mut backoff = AppendBackoff::default();
         let mut appending = loop {
             if let Some(appending) = self.try_end(end, &mut backoff, now_ms)? {
                 break appending;
@@ -84,7 +84,7 @@ impl Partition {
     pub fn try_end(
         &self,
         end: End,
-        backoff: &mut Patience,
+        backoff: &mut AppendBackoff,
         now_ms: i64,
     ) -> Result<Option<Appending>, Refused> {
         let End { producer, coordinator_epoch, .. } = end;
@@ -114,7 +114,7 @@ impl Partition {
         &self,
         state: &mut State,
         producer: Producer,
-        backoff: &mut Patience,
+        backoff: &mut AppendBackoff,
         now_ms: i64,
     ) -> Result<Tried, Refused> {
         let coordinator_epoch = state.fences.get(producer.id).map_or(0, |it| it.coordinator_epoch);
@@ -131,7 +131,7 @@ impl Partition {
         &self,
         state: &mut State,
         End { producer, coordinator_epoch, commits, .. }: End,
-        backoff: &mut Patience,
+        backoff: &mut AppendBackoff,
         now_ms: i64,
     ) -> Result<Option<Appending>, Refused> {
         let producer_facts = (producer.id, producer.epoch);

@@ -13,7 +13,7 @@ use tokio::sync::{Notify, mpsc, watch};
 
 use super::login::UNFRAMED;
 use super::throttle::Mute;
-use super::{Asked, Outstanding, SessionError};
+use super::{Outstanding, RequestContext, SessionError};
 use crate::api::Reply;
 use crate::broker::Broker;
 use crate::charge::{Current, Load};
@@ -75,7 +75,7 @@ impl Responses {
         writer: &mut WriteHalf<Connection>,
     ) -> Result<(), SessionError> {
         let Outstanding { asked, reply, blocks } = outstanding;
-        let Asked { api, arrived, version, correlation_id, mut metered, charge } = asked;
+        let RequestContext { api, arrived, version, correlation_id, mut metered, charge } = asked;
         // These wait for other members. What a group keeps of them counts towards the memory of coordinators.
         let waits = matches!(api, ApiKey::JoinGroup | ApiKey::SyncGroup);
         self.current.set(charge.filter(|_| !waits));

@@ -3,35 +3,35 @@
 use axum::http::{Method, StatusCode};
 use serde_json::json;
 
-use super::message::{Answer, Answered, Asked, Failure};
+use super::message::{AdminRequest, AdminResponse, AdminResult, Failure};
 use crate::configuration::{DELETES_INACTIVE, RECORD, check, names};
 use crate::front::Front;
 use crate::policies::{CLUSTER, CONFIRMED, Kind};
 use crate::settings::{ENCRYPTED, PLAIN, Settings};
 
-pub(super) fn act(front: &Front, asked: &Asked<'_>) -> Answered {
+pub(super) fn act(front: &Front, asked: &AdminRequest<'_>) -> AdminResult {
     match (&asked.method, asked.path) {
-        (&Method::GET, ["health" | "ready"]) => Ok(Answer::Text("ok".into())),
+        (&Method::GET, ["health" | "ready"]) => Ok(AdminResponse::Text("ok".into())),
         (&Method::GET, ["version"]) => {
-            Ok(Answer::Text(format!("Thetis {}", env!("CARGO_PKG_VERSION"))))
+            Ok(AdminResponse::Text(format!("Thetis {}", env!("CARGO_PKG_VERSION"))))
         }
         (&Method::GET, ["leaderBroker"]) => {
             let Broker { scheme, address, .. } = all(front).into_iter().next().unwrap_or_default();
-            Ok(Answer::Is(
+            Ok(AdminResponse::Is(
                 json!({ "serviceUrl": format!("{scheme}{address}"), "brokerId": address }),
             ))
         }
         (&Method::GET, [] | [CLUSTER]) => {
-            Ok(Answer::Is(all(front).into_iter().map(|it| it.address).collect()))
+            Ok(AdminResponse::Is(all(front).into_iter().map(|it| it.address).collect()))
         }
-        (&Method::GET, ["configuration"]) => Ok(Answer::Is(names().collect())),
+        (&Method::GET, ["configuration"]) => Ok(AdminResponse::Is(names().collect())),
         (&Method::GET, ["configuration", "values"]) => {
             let mut all = front.policies.get(Kind::Broker, RECORD)?.unwrap_or_default();
             all.retain(|name, _| !name.starts_with(CONFIRMED));
-            Ok(Answer::Is(all.into()))
+            Ok(AdminResponse::Is(all.into()))
         }
         (&Method::GET, ["configuration", "runtime"]) => {
-            Ok(Answer::Is(json!(front.configurations.of_cluster()?.0)))
+            Ok(AdminResponse::Is(json!(front.configurations.of_cluster()?.0)))
         }
         (&Method::POST, ["configuration", name, value]) => change(front, name, Some(value)),
         (&Method::DELETE, ["configuration", name]) => change(front, name, None),
@@ -39,7 +39,7 @@ pub(super) fn act(front: &Front, asked: &Asked<'_>) -> Answered {
     }
 }
 
-fn change(front: &Front, name: &str, value: Option<&str>) -> Answered {
+fn change(front: &Front, name: &str, value: Option<&str>) -> AdminResult {
     let checked = match value {
         Some(value) => check(name, value),
         // Also one that cannot be set: an earlier release may have stored it.
@@ -57,7 +57,7 @@ fn change(front: &Front, name: &str, value: Option<&str>) -> Answered {
         }
     })?;
     crate::reload::announce(front, Kind::Broker, RECORD);
-    Ok(Answer::Set)
+    Ok(AdminResponse::Set)
 }
 
 /// A node that serves Pulsar's clients.

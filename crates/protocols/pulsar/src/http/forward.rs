@@ -16,7 +16,7 @@ use thetis_net::{Connection, Serving};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::message::{Answer, Answered, Asked, Failure};
+use super::message::{AdminRequest, AdminResponse, AdminResult, Failure};
 use super::partitions;
 use crate::error::Refused;
 use crate::front::Front;
@@ -45,10 +45,14 @@ struct Request {
 }
 
 /// An answer, or status and reason; none if the node does not serve the partition and has done nothing.
-type Reply = Option<Result<Answer, (u16, String)>>;
+type Reply = Option<Result<AdminResponse, (u16, String)>>;
 
 /// Has the partition's leader do a request, whose path begins behind the name of the topic.
-pub(super) async fn ask(front: &Arc<Front>, name: &TopicName, asked: &Asked<'_>) -> Answered {
+pub(super) async fn ask(
+    front: &Arc<Front>,
+    name: &TopicName,
+    asked: &AdminRequest<'_>,
+) -> AdminResult {
     let deadline = tokio::time::sleep(LEADER_WAIT_MAX);
     let mut deadline = std::pin::pin!(deadline);
     loop {
@@ -74,7 +78,11 @@ pub(super) async fn ask(front: &Arc<Front>, name: &TopicName, asked: &Asked<'_>)
     Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, reason))
 }
 
-async fn ask_here(front: &Arc<Front>, name: &TopicName, asked: &Asked<'_>) -> Option<Answered> {
+async fn ask_here(
+    front: &Arc<Front>,
+    name: &TopicName,
+    asked: &AdminRequest<'_>,
+) -> Option<AdminResult> {
     match front.partitions.confirmed(name) {
         Ok(partition) => {
             let answered = partitions::act(front, &partition, asked).await;
@@ -94,7 +102,12 @@ async fn ask_here(front: &Arc<Front>, name: &TopicName, asked: &Asked<'_>) -> Op
     }
 }
 
-async fn ask_at(front: &Front, node: u32, name: &TopicName, asked: &Asked<'_>) -> Option<Answered> {
+async fn ask_at(
+    front: &Front,
+    node: u32,
+    name: &TopicName,
+    asked: &AdminRequest<'_>,
+) -> Option<AdminResult> {
     let connecting = front.settings.peers.connect(node, Service::PulsarAdmin);
     let mut connection = tokio::select! {
         link = timeout(LEADER_WAIT_MAX, connecting) => link.ok()?.ok()?.connection,
@@ -152,7 +165,7 @@ async fn answer(front: Arc<Front>, mut connection: Connection) -> io::Result<()>
     let name = TopicName::parse(&partition).ok_or(io::ErrorKind::InvalidData)?;
     let method = method.parse().map_err(io::Error::other)?;
     let path: Vec<&str> = path.iter().map(String::as_str).collect();
-    let asked = Asked { method, path: &path, query, body: body.into() };
+    let asked = AdminRequest { method, path: &path, query, body: body.into() };
     let answered = match front.topics.refresh(&name) {
         Ok(()) => ask_here(&front, &name, &asked).await,
         Err(_) => None,

@@ -14,7 +14,7 @@ use crate::names::TopicName;
 use crate::wire::ServerError;
 
 /// A request taken apart.
-pub(super) struct Asked<'a> {
+pub(super) struct AdminRequest<'a> {
     pub(super) method: Method,
     /// The parts of its path that are still to be matched, decoded.
     pub(super) path: &'a [&'a str],
@@ -22,15 +22,15 @@ pub(super) struct Asked<'a> {
     pub(super) body: Bytes,
 }
 
-impl<'a> Asked<'a> {
+impl<'a> AdminRequest<'a> {
     /// A request without parameters and body.
-    pub(super) fn plain(method: Method, path: &'a [&'a str]) -> Asked<'a> {
-        Asked { method, path, query: Vec::new(), body: Bytes::new() }
+    pub(super) fn plain(method: Method, path: &'a [&'a str]) -> AdminRequest<'a> {
+        AdminRequest { method, path, query: Vec::new(), body: Bytes::new() }
     }
 
     /// The same request with another path.
-    pub(super) fn at<'b>(&self, path: &'b [&'b str]) -> Asked<'b> {
-        Asked {
+    pub(super) fn at<'b>(&self, path: &'b [&'b str]) -> AdminRequest<'b> {
+        AdminRequest {
             method: self.method.clone(),
             path,
             query: self.query.clone(),
@@ -60,7 +60,7 @@ pub(super) fn query_of(uri: &axum::http::Uri) -> Vec<(String, String)> {
 
 /// What is answered.
 #[derive(Serialize, Deserialize)]
-pub(super) enum Answer {
+pub(super) enum AdminResponse {
     /// It is done.
     Done,
     /// The same for a setting, where tools expect 200 and no content type.
@@ -114,7 +114,7 @@ impl From<Refused> for Failure {
     }
 }
 
-pub(super) type Answered = Result<Answer, Failure>;
+pub(super) type AdminResult = Result<AdminResponse, Failure>;
 
 pub(super) fn error_response(status: StatusCode, reason: &str) -> Response {
     (status, Json(json!({ "reason": reason }))).into_response()

@@ -14,7 +14,7 @@ use thetis_stream::Read;
 use thetis_types::{Offset, OffsetRange};
 use tokio::task::block_in_place;
 
-use super::message::{Answer, Answered, Asked, Failure, number};
+use super::message::{AdminRequest, AdminResponse, AdminResult, Failure, number};
 use super::stats;
 use super::unload::{DESTINATION, unload};
 use crate::acks;
@@ -33,19 +33,23 @@ const POSITION_MAX: u64 = 100_000;
 /// The end of the year 9999, in milliseconds since 1970. Later times cannot be written.
 const TIME_MS_MAX: u64 = 253_402_300_799_999;
 
-pub(super) async fn act(front: &Front, partition: &Arc<Partition>, asked: &Asked<'_>) -> Answered {
+pub(super) async fn act(
+    front: &Front,
+    partition: &Arc<Partition>,
+    asked: &AdminRequest<'_>,
+) -> AdminResult {
     let (stream, end) = (&partition.stream, partition.stream.committed_end());
     match (&asked.method, asked.path) {
         (&Method::GET, _) => return show(front, partition, asked),
         (&Method::PUT, ["backlogSize"]) => {
             let from = offset_of(partition, &asked.read()?)?;
-            return Ok(Answer::Is(stats::bytes_from(partition, from).into()));
+            return Ok(AdminResponse::Is(stats::bytes_from(partition, from).into()));
         }
         (&Method::PUT, ["unload"]) => unload(front, partition, asked.parameter(DESTINATION))?,
         (&Method::PUT, ["compaction"]) => compaction::compact_now(front, partition).await?,
         (&Method::POST, ["terminate"] | ["terminate", "partitions"]) => {
             partition.terminate()?;
-            return Ok(Answer::Is(id_json(&partition.last_id(None)?)));
+            return Ok(AdminResponse::Is(id_json(&partition.last_id(None)?)));
         }
         (&Method::DELETE, ["truncate"]) => {
             partition.expire(end).await?;
@@ -78,7 +82,7 @@ pub(super) async fn act(front: &Front, partition: &Arc<Partition>, asked: &Asked
                 partition.look(of, Clone::clone).ok_or_else(|| Refused::subscription(of))?;
             let said = if asked.body.is_empty() { Value::Null } else { asked.read()? };
             let from = offset_of(partition, &said)?;
-            return Ok(Answer::Is(analyze::backlog(partition, &cursor, from)?));
+            return Ok(AdminResponse::Is(analyze::backlog(partition, &cursor, from)?));
         }
         (&Method::DELETE, ["subscription", of]) => {
             unsubscribe(partition, of, asked.says("force")).await?
@@ -87,12 +91,12 @@ pub(super) async fn act(front: &Front, partition: &Arc<Partition>, asked: &Asked
         (_, ["subscription", of, rest @ ..]) => change(partition, of, rest, asked).await?,
         _ => return Err(Failure::nothing()),
     }
-    Ok(Answer::Done)
+    Ok(AdminResponse::Done)
 }
 
-fn show(front: &Front, partition: &Partition, asked: &Asked<'_>) -> Answered {
+fn show(front: &Front, partition: &Partition, asked: &AdminRequest<'_>) -> AdminResult {
     let all = || Cursor::at(partition.stream.trim_offset());
-    Ok(Answer::Is(match asked.path {
+    Ok(AdminResponse::Is(match asked.path {
         ["stats"] => stats::of_partition(front, partition, asked)?,
         ["internalStats" | "internal-info"] => stats::internal(partition)?,
         ["backlog"] => stats::of_backlogs(partition),
@@ -185,7 +189,7 @@ async fn change(
     partition: &Arc<Partition>,
     of: &str,
     act: &[&str],
-    asked: &Asked<'_>,
+    asked: &AdminRequest<'_>,
 ) -> Result<(), Failure> {
     let subscription = existing(partition, of).await?;
     let until = match (&asked.method, act) {
@@ -269,7 +273,7 @@ fn no_message() -> Failure {
 }
 
 /// The entry that covers an offset, in the form that tools read.
-fn message_at(partition: &Partition, at: Offset) -> Answered {
+fn message_at(partition: &Partition, at: Offset) -> AdminResult {
     let read = block_in_place(|| partition.stream.read(at, 1)).map_err(Refused::from)?;
     let Read::Entries(entries) = read else { return Err(no_message()) };
     let entries = partition.committed(entries)?;
@@ -296,7 +300,7 @@ fn message_at(partition: &Partition, at: Offset) -> Answered {
         ("PROPERTY", Some(stats::object(&metadata.properties).to_string())),
     ];
     let named = |(name, value): (_, Option<_>)| Some((format!("X-Pulsar-{name}"), value?));
-    Ok(Answer::Message(headers.into_iter().filter_map(named).collect(), body.into()))
+    Ok(AdminResponse::Message(headers.into_iter().filter_map(named).collect(), body.into()))
 }
 
 /// An id as the interface writes it.

@@ -3,7 +3,7 @@
 use axum::http::{Method, StatusCode};
 use serde_json::json;
 
-use super::message::{Answer, Answered, Asked, Failure};
+use super::message::{AdminRequest, AdminResponse, AdminResult, Failure};
 use crate::front::Front;
 use crate::permissions::{Grants, Scope};
 
@@ -13,8 +13,8 @@ pub(super) fn act(
     scope: &Scope,
     inherited: Option<&Scope>,
     path: &[&str],
-    asked: &Asked<'_>,
-) -> Answered {
+    asked: &AdminRequest<'_>,
+) -> AdminResult {
     let (role, actions) = match (&asked.method, path) {
         (&Method::GET, []) => {
             let mut all =
@@ -24,7 +24,7 @@ pub(super) fn act(
                 actions.retain(|it| !own.contains(it));
                 actions.extend(own);
             }
-            return Ok(Answer::Is(json!(all)));
+            return Ok(AdminResponse::Is(json!(all)));
         }
         (&Method::POST, [_]) if !front.settings.access.obeys_rules() => {
             let reason = "ACLs are not enforced here; set access.enforce_acls";
@@ -35,5 +35,5 @@ pub(super) fn act(
         _ => return Err(Failure::nothing()),
     };
     front.permissions.grant(scope, &Grants::from([((*role).to_owned(), actions)]))?;
-    Ok(Answer::Done)
+    Ok(AdminResponse::Done)
 }

@@ -5,7 +5,7 @@ use axum::http::{Method, StatusCode};
 use serde_json::{Map, Value, json};
 use thetis_catalog::Topic;
 
-use super::message::{Answer, Answered, Asked, Failure};
+use super::message::{AdminRequest, AdminResponse, AdminResult, Failure};
 use crate::front::Front;
 use crate::names::{DEFAULT_NAMESPACE, TopicName};
 use crate::policies::settings::{change_setting, check_available, show_settings};
@@ -131,7 +131,7 @@ pub(super) fn of_properties(front: &Front, said: &Value) -> Result<Vec<(String, 
 }
 
 /// The name of the policy that a request is about.
-fn name_of(asked: &Asked<'_>) -> String {
+fn name_of(asked: &AdminRequest<'_>) -> String {
     match (asked.path, asked.parameter("key")) {
         (["backlogQuota"], _) => {
             let kind = asked.parameter("backlogQuotaType").unwrap_or("destination_storage");
@@ -147,12 +147,12 @@ fn name_of(asked: &Asked<'_>) -> String {
 }
 
 /// Whether a request is about a policy. Other paths may be actions, which must not seem to succeed.
-pub(super) fn is_policy(asked: &Asked<'_>) -> bool {
+pub(super) fn is_policy(asked: &AdminRequest<'_>) -> bool {
     table::find(&name_of(asked)).is_some()
 }
 
 /// The value that a request gives a policy.
-fn said(asked: &Asked<'_>, name: &str) -> Value {
+fn said(asked: &AdminRequest<'_>, name: &str) -> Value {
     let parse = |text: &str| text.parse().unwrap_or_else(|_| Value::from(text));
     match (asked.path, asked.parameter(name)) {
         (["property", _, value], _) => Value::from(*value),
@@ -163,7 +163,7 @@ fn said(asked: &Asked<'_>, name: &str) -> Value {
     }
 }
 
-pub(super) fn act(front: &Front, owner: Owner<'_>, asked: &Asked<'_>) -> Answered {
+pub(super) fn act(front: &Front, owner: Owner<'_>, asked: &AdminRequest<'_>) -> AdminResult {
     let name = name_of(asked);
     let (policy, key) = table::find(&name).ok_or_else(Failure::nothing)?;
     match (&asked.method, asked.path) {
@@ -183,7 +183,7 @@ pub(super) fn act(front: &Front, owner: Owner<'_>, asked: &Asked<'_>) -> Answere
         _ => return Err(Failure::nothing()),
     }
     crate::reload::announce(front, owner.kind(), &owner.name());
-    Ok(Answer::Done)
+    Ok(AdminResponse::Done)
 }
 
 fn show(
@@ -191,8 +191,8 @@ fn show(
     owner: Owner<'_>,
     policy: &Policy,
     key: Option<&str>,
-    asked: &Asked<'_>,
-) -> Answered {
+    asked: &AdminRequest<'_>,
+) -> AdminResult {
     let stored = || front.policies.get(owner.kind(), &owner.name()).map(Option::unwrap_or_default);
     let value = match owner {
         Owner::Topic(topic, name) if asked.path == [RETENTION] => {
@@ -207,8 +207,8 @@ fn show(
         Owner::Namespace(_) => value_of(&stored()?, policy, Kind::Namespace, key),
     };
     Ok(match (asked.path, value) {
-        (["property", _], Some(Value::String(text))) => Answer::Text(text),
-        (_, value) => value.map_or(Answer::Done, Answer::Is),
+        (["property", _], Some(Value::String(text))) => AdminResponse::Text(text),
+        (_, value) => value.map_or(AdminResponse::Done, AdminResponse::Is),
     })
 }
 

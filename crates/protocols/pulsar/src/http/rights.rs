@@ -10,7 +10,7 @@ use thetis_access::audit::{Entry, setting};
 use thetis_access::rights::{Effect, Instead, Protocol, Right, Row};
 use thetis_access::{Attempt, CLUSTER, Operation, Resource};
 
-use super::message::{Asked, Failure, query_of, topic_name};
+use super::message::{AdminRequest, Failure, query_of, topic_name};
 use super::unload::DESTINATION;
 use super::{policies, rates};
 use crate::creation::allow_creation;
@@ -99,7 +99,7 @@ fn is_policy(method: &Method, path: &[&str], is_of_topic: bool) -> bool {
     let path = renamed.as_ref().map_or(path, |it| &it[..]);
     // Only a namespace reserves subscriptions. On a topic this path grants permissions, which needs another right.
     !(is_of_topic && matches!(path, ["permissions", ..]))
-        && policies::is_policy(&Asked::plain(method.clone(), path))
+        && policies::is_policy(&AdminRequest::plain(method.clone(), path))
 }
 
 /// Refuses a request, or returns the client for which it is made, and its entry in the audit trail if it is a change.

@@ -4,20 +4,20 @@ use axum::http::{Method, StatusCode};
 use serde_json::{Value, json};
 use thetis_schema::topic::{Registered, Schema, SchemaError, SchemaType};
 
-use super::message::{Answer, Answered, Asked, Failure, number, topic_name};
+use super::message::{AdminRequest, AdminResponse, AdminResult, Failure, number, topic_name};
 use crate::bounds;
 use crate::error::Refused;
 use crate::front::Front;
 use crate::names::TopicName;
 use crate::schemas::to_wire;
 
-pub(super) async fn act(front: &Front, asked: &Asked<'_>) -> Answered {
+pub(super) async fn act(front: &Front, asked: &AdminRequest<'_>) -> AdminResult {
     let [tenant, namespace, topic, rest @ ..] = asked.path else { return Err(Failure::nothing()) };
     let name = &topic_name(&["persistent", tenant, namespace, topic])?;
     // Another node may just have deleted it, and created it again.
     front.topics.refresh(name)?;
     let exists = front.topics.resolve(name)?.is_some();
-    Ok(Answer::Is(match (&asked.method, rest) {
+    Ok(AdminResponse::Is(match (&asked.method, rest) {
         (&Method::GET, ["schema"]) => shown(front.schemas.get(name, None)?),
         (&Method::GET, ["schema", version]) => {
             shown(front.schemas.get(name, Some(number::<i64>(version)?.cast_unsigned()))?)
@@ -57,7 +57,7 @@ pub(super) async fn act(front: &Front, asked: &Asked<'_>) -> Answered {
     }))
 }
 
-async fn test(front: &Front, name: &TopicName, schema: &Schema, exists: bool) -> Answered {
+async fn test(front: &Front, name: &TopicName, schema: &Schema, exists: bool) -> AdminResult {
     let strategy = front.schemas.strategy_of(name)?;
     let checked = match exists {
         true => front.schemas.comparing(name, schema, || front.schemas.test(name, schema)).await?,
@@ -73,7 +73,7 @@ async fn test(front: &Front, name: &TopicName, schema: &Schema, exists: bool) ->
         other => other?,
     }
     // Apache Pulsar has the status 202. Ours was released as 200, which its clients take too.
-    Ok(Answer::Is(answer))
+    Ok(AdminResponse::Is(answer))
 }
 
 impl From<SchemaError> for Failure {
@@ -102,7 +102,7 @@ fn shown(Registered { version, schema, registered_ms }: Registered) -> Value {
 }
 
 /// The schema in the body of a request.
-fn read(asked: &Asked<'_>) -> Result<Schema, Failure> {
+fn read(asked: &AdminRequest<'_>) -> Result<Schema, Failure> {
     let said: Value = asked.read()?;
     let kind = SchemaType::of(said["type"].as_str().unwrap_or_default())
         .map_err(|why| Failure::new(StatusCode::BAD_REQUEST, why.to_string()))?;

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use thetis_access::{Caller, Operation};
 use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
 
-use super::message::{Answer, Answered, Asked, Failure};
+use super::message::{AdminRequest, AdminResponse, AdminResult, Failure};
 use super::permissions;
 use super::policies::{self, Owner, built_in, existing};
 use super::topics;
@@ -22,8 +22,12 @@ use crate::permissions::{ADMINISTER, Grants, Scope};
 use crate::policies::{CLUSTER, Kind, Policies};
 use crate::topics::allow_topic;
 
-pub(super) async fn act(front: &Arc<Front>, caller: &Caller, asked: &Asked<'_>) -> Answered {
-    let list = |kind, prefix: &str| Ok(Answer::Is(json!(names(front, kind, prefix)?)));
+pub(super) async fn act(
+    front: &Arc<Front>,
+    caller: &Caller,
+    asked: &AdminRequest<'_>,
+) -> AdminResult {
+    let list = |kind, prefix: &str| Ok(AdminResponse::Is(json!(names(front, kind, prefix)?)));
     match asked.path {
         ["clusters"] => list(Kind::Cluster, ""),
         ["namespaces", tenant, namespace, "topics"] => {
@@ -59,7 +63,7 @@ fn names(front: &Front, kind: Kind, prefix: &str) -> Result<BTreeSet<String>, Fa
 }
 
 /// The object in the body of a request, which may have none.
-fn body(asked: &Asked<'_>) -> Result<Policies, Failure> {
+fn body(asked: &AdminRequest<'_>) -> Result<Policies, Failure> {
     let said: Option<Policies> = if asked.body.is_empty() { None } else { asked.read()? };
     Ok(said.unwrap_or_default())
 }
@@ -71,7 +75,7 @@ fn field<T: DeserializeOwned + Default>(value: &Value) -> Result<T, Failure> {
 }
 
 /// Creates a record with PUT, or changes it with POST.
-fn save(front: &Front, kind: Kind, name: &str, method: &Method, said: &Policies) -> Answered {
+fn save(front: &Front, kind: Kind, name: &str, method: &Method, said: &Policies) -> AdminResult {
     if method == Method::PUT {
         // It is a part of the names of topics.
         bounds::at_most("bytes in a name", name.len(), TOPIC_NAME_BYTES_MAX)?;
@@ -83,7 +87,7 @@ fn save(front: &Front, kind: Kind, name: &str, method: &Method, said: &Policies)
         let reason = format!("there is a {kind:?} {name} already");
         return Err(Failure::new(StatusCode::CONFLICT, reason));
     }
-    Ok(Answer::Done)
+    Ok(AdminResponse::Done)
 }
 
 /// Refuses a new name beside the others with this prefix if the setting `limit` forbids so many.
@@ -109,7 +113,7 @@ fn check_deletion(
     front: &Front,
     is_empty: bool,
     permit: &str,
-    asked: &Asked<'_>,
+    asked: &AdminRequest<'_>,
 ) -> Result<(), Failure> {
     if is_empty {
         Ok(())
@@ -122,22 +126,22 @@ fn check_deletion(
     }
 }
 
-fn cluster(front: &Front, name: &str, asked: &Asked<'_>) -> Answered {
+fn cluster(front: &Front, name: &str, asked: &AdminRequest<'_>) -> AdminResult {
     match asked.method {
         Method::PUT | Method::POST => {
             save(front, Kind::Cluster, name, &asked.method, &body(asked)?)
         }
-        Method::GET => Ok(Answer::Is(existing(front, Kind::Cluster, name)?.into())),
+        Method::GET => Ok(AdminResponse::Is(existing(front, Kind::Cluster, name)?.into())),
         Method::DELETE => {
             existing(front, Kind::Cluster, name)?;
             front.policies.forget(Kind::Cluster, name)?;
-            Ok(Answer::Done)
+            Ok(AdminResponse::Done)
         }
         _ => Err(Failure::nothing()),
     }
 }
 
-fn tenant(front: &Front, name: &str, asked: &Asked<'_>) -> Answered {
+fn tenant(front: &Front, name: &str, asked: &AdminRequest<'_>) -> AdminResult {
     let scope = Scope::tenant(name);
     match asked.method {
         Method::PUT | Method::POST => {
@@ -155,7 +159,7 @@ fn tenant(front: &Front, name: &str, asked: &Asked<'_>) -> Answered {
                 front.permissions.grants(&scope)?.into_keys().collect(),
             );
             all.entry("allowedClusters").or_insert(json!([CLUSTER]));
-            return Ok(Answer::Is(all.into()));
+            return Ok(AdminResponse::Is(all.into()));
         }
         Method::DELETE => {
             existing(front, Kind::Tenant, name)?;
@@ -169,10 +173,15 @@ fn tenant(front: &Front, name: &str, asked: &Asked<'_>) -> Answered {
         }
         _ => return Err(Failure::nothing()),
     }
-    Ok(Answer::Done)
+    Ok(AdminResponse::Done)
 }
 
-async fn namespace(front: &Arc<Front>, tenant: &str, local: &str, asked: &Asked<'_>) -> Answered {
+async fn namespace(
+    front: &Arc<Front>,
+    tenant: &str,
+    local: &str,
+    asked: &AdminRequest<'_>,
+) -> AdminResult {
     let name = &format!("{tenant}/{local}");
     if asked.method == Method::PUT && asked.path.is_empty() {
         check_room(front, "maxNamespacesPerTenant", Kind::Namespace, &format!("{tenant}/"), name)?;
@@ -184,9 +193,9 @@ async fn namespace(front: &Arc<Front>, tenant: &str, local: &str, asked: &Asked<
         (&Method::GET, []) => {
             let mut all = policies::to_document(&known);
             all["auth_policies"]["namespace_auth"] = json!(front.permissions.grants(&scope)?);
-            return Ok(Answer::Is(all));
+            return Ok(AdminResponse::Is(all));
         }
-        (&Method::GET, ["replication"]) => return Ok(Answer::Is(clusters)),
+        (&Method::GET, ["replication"]) => return Ok(AdminResponse::Is(clusters)),
         (&Method::DELETE, []) => return delete_namespace(front, name, asked),
         (method, ["permissions", role @ ..])
             if role.len() == usize::from(method != Method::GET) =>
@@ -210,10 +219,10 @@ async fn namespace(front: &Arc<Front>, tenant: &str, local: &str, asked: &Asked<
             _ => {}
         }
     }
-    Ok(Answer::Done)
+    Ok(AdminResponse::Done)
 }
 
-fn create_namespace(front: &Front, name: &str, said: &Value) -> Answered {
+fn create_namespace(front: &Front, name: &str, said: &Value) -> AdminResult {
     let auth = &said["auth_policies"];
     let mut all: Vec<(_, Grants)> = vec![(Scope::namespace(name), field(&auth["namespace_auth"])?)];
     let mut topics = Vec::new();
@@ -230,21 +239,26 @@ fn create_namespace(front: &Front, name: &str, said: &Value) -> Answered {
     save(front, Kind::Namespace, name, &Method::PUT, &policies::of_document(front, said)?)?;
     topics.iter().try_for_each(|topic| front.permissions.tie(topic))?;
     all.iter().try_for_each(|(scope, grants)| front.permissions.grant(scope, grants))?;
-    Ok(Answer::Done)
+    Ok(AdminResponse::Done)
 }
 
-fn delete_namespace(front: &Front, name: &str, asked: &Asked<'_>) -> Answered {
+fn delete_namespace(front: &Front, name: &str, asked: &AdminRequest<'_>) -> AdminResult {
     front.topics.refresh_all()?;
     let topics = front.topics.counts(|topic| topic.namespace == name);
     check_deletion(front, topics.is_empty(), "forceDeleteNamespaceAllowed", asked)?;
     topics::delete_all(front, &Vec::from_iter(topics.into_iter().map(|(topic, _)| topic)))?;
     front.permissions.grant_only(&Scope::namespace(name), Grants::new())?;
     front.policies.forget(Kind::Namespace, name)?;
-    Ok(Answer::Done)
+    Ok(AdminResponse::Done)
 }
 
 /// The topics and partitions of a namespace that the caller may know of.
-fn topics_of(front: &Front, caller: &Caller, namespace: &str, asked: &Asked<'_>) -> Answered {
+fn topics_of(
+    front: &Front,
+    caller: &Caller,
+    namespace: &str,
+    asked: &AdminRequest<'_>,
+) -> AdminResult {
     existing(front, Kind::Namespace, namespace)?;
     let is_its = |name: &TopicName| {
         let is_wanted = match asked.parameter("mode") {
@@ -256,5 +270,5 @@ fn topics_of(front: &Front, caller: &Caller, namespace: &str, asked: &Asked<'_>)
             && is_wanted
             && allow_topic(caller, Operation::Describe, &name.stored()).is_ok()
     };
-    Ok(Answer::Is(front.topics.names(is_its).iter().map(ToString::to_string).collect()))
+    Ok(AdminResponse::Is(front.topics.names(is_its).iter().map(ToString::to_string).collect()))
 }

@@ -8,7 +8,7 @@ use thetis_records::pulsar::KeyValue;
 use thetis_types::{Offset, OffsetRange};
 use tokio::task::block_in_place;
 
-use super::message::{Asked, Failure};
+use super::message::{AdminRequest, Failure};
 use super::rates;
 use crate::error::Refused;
 use crate::front::Front;
@@ -40,7 +40,7 @@ pub(super) fn bytes_from(partition: &Partition, from: Offset) -> u64 {
 pub(super) fn of_partition(
     front: &Front,
     partition: &Partition,
-    asked: &Asked<'_>,
+    asked: &AdminRequest<'_>,
 ) -> Result<Value, Failure> {
     let mut publishers = partition.show_producers(|seat| {
         let mode = format!("{:?}", seat.mode);
@@ -73,7 +73,12 @@ fn backlog_of(partition: &Partition, cursor: &Cursor) -> u64 {
     cursor.unfinished(stored).map(OffsetRange::count).sum()
 }
 
-fn of_subscription(front: &Front, partition: &Partition, name: &str, asked: &Asked<'_>) -> Value {
+fn of_subscription(
+    front: &Front,
+    partition: &Partition,
+    name: &str,
+    asked: &AdminRequest<'_>,
+) -> Value {
     let start = partition.stream.trim_offset();
     let cursor = partition.look(name, |it| {
         (it.first_unfinished(start), backlog_of(partition, it), it.ranges().len())

@@ -11,7 +11,7 @@ use thetis_access::{Caller, Operation};
 use tokio::task::block_in_place;
 
 use super::forward::ask;
-use super::message::{Answer, Answered, Asked, Failure, topic_name};
+use super::message::{AdminRequest, AdminResponse, AdminResult, Failure, topic_name};
 use super::policies::{self, Owner, existing};
 use super::{permissions, stats};
 use crate::bounds;
@@ -29,7 +29,11 @@ use crate::wire::ServerError;
 /// Parts of a path that name a topic: domain, tenant, namespace and its own name.
 const NAME_PARTS: usize = 4;
 
-pub(super) async fn act(front: &Arc<Front>, caller: &Caller, asked: Asked<'_>) -> Answered {
+pub(super) async fn act(
+    front: &Arc<Front>,
+    caller: &Caller,
+    asked: AdminRequest<'_>,
+) -> AdminResult {
     if asked.path.len() < NAME_PARTS
         || (asked.path.len() == NAME_PARTS && asked.path[3] == "partitioned")
     {
@@ -42,7 +46,7 @@ pub(super) async fn act(front: &Arc<Front>, caller: &Caller, asked: Asked<'_>) -
     if let (&Method::GET, ["partitions"]) = (&asked.method, rest) {
         let partitions =
             lookup::partitions_of(front, caller, &name, asked.says("checkAllowAutoCreation"))?;
-        return Ok(Answer::Is(json!({ "partitions": partitions, "deleted": false })));
+        return Ok(AdminResponse::Is(json!({ "partitions": partitions, "deleted": false })));
     }
     front.topics.refresh(&name)?;
     front.policies.check_namespace(&name)?;
@@ -56,7 +60,7 @@ pub(super) async fn act(front: &Arc<Front>, caller: &Caller, asked: Asked<'_>) -
         (&Method::DELETE, [] | ["partitions"]) => delete(front, &name, asked.says("force")).await,
         // A topic has all its partitions from the start.
         (&Method::POST, ["createMissedPartitions"]) => {
-            calls::each(front, &name).map(|_| Answer::Done)
+            calls::each(front, &name).map(|_| AdminResponse::Done)
         }
         (method, ["permissions", role @ ..]) => {
             let topic = front.topics.topic_of(&name)?;
@@ -76,8 +80,12 @@ pub(super) async fn act(front: &Arc<Front>, caller: &Caller, asked: Asked<'_>) -
 }
 
 /// Has the owners of the partitions do a request, and puts their answers together.
-async fn of_partitions(front: &Arc<Front>, name: &TopicName, asked: &Asked<'_>) -> Answered {
-    Ok(Answer::Is(match (&asked.method, asked.path) {
+async fn of_partitions(
+    front: &Arc<Front>,
+    name: &TopicName,
+    asked: &AdminRequest<'_>,
+) -> AdminResult {
+    Ok(AdminResponse::Is(match (&asked.method, asked.path) {
         (&Method::GET, ["partitioned-stats"]) => {
             stats::of_topic(gather(front, name, &asked.at(&["stats"])).await?)
         }
@@ -117,11 +125,11 @@ async fn of_partitions(front: &Arc<Front>, name: &TopicName, asked: &Asked<'_>) 
 async fn gather(
     front: &Arc<Front>,
     name: &TopicName,
-    asked: &Asked<'_>,
+    asked: &AdminRequest<'_>,
 ) -> Result<Vec<(String, Value)>, Failure> {
     let mut all = Vec::new();
     for partition in calls::each(front, name)? {
-        if let Answer::Is(value) = ask(front, &partition, asked).await? {
+        if let AdminResponse::Is(value) = ask(front, &partition, asked).await? {
             all.push((partition.to_string(), value));
         }
     }
@@ -129,7 +137,7 @@ async fn gather(
 }
 
 /// The properties of a subscription in the first partition that has it.
-async fn properties(front: &Arc<Front>, name: &TopicName, asked: &Asked<'_>) -> Answered {
+async fn properties(front: &Arc<Front>, name: &TopicName, asked: &AdminRequest<'_>) -> AdminResult {
     let mut answered = Err(Failure::nothing());
     for partition in calls::each(front, name)? {
         answered = ask(front, &partition, asked).await;
@@ -151,7 +159,9 @@ async fn check_subscriptions(
     if rules::limit(&policies, MAX_SUBSCRIPTIONS).is_none() {
         return Ok(());
     }
-    for (_, names) in gather(front, name, &Asked::plain(Method::GET, &["subscriptions"])).await? {
+    for (_, names) in
+        gather(front, name, &AdminRequest::plain(Method::GET, &["subscriptions"])).await?
+    {
         let Some(names) = names.as_array().filter(|all| !all.iter().any(|it| it == new)) else {
             continue;
         };
@@ -165,7 +175,7 @@ async fn check_subscriptions(
 
 /// Changes each partition. A subscription that exists or is missing only in some of them is no failure, so a request that
 /// failed halfway can be repeated.
-async fn change_all(front: &Arc<Front>, name: &TopicName, asked: &Asked<'_>) -> Answered {
+async fn change_all(front: &Arc<Front>, name: &TopicName, asked: &AdminRequest<'_>) -> AdminResult {
     if let (&Method::PUT, ["subscription", of]) = (&asked.method, asked.path) {
         bounds::check_name("subscription", of)?;
         // One may be made before its topic is used.
@@ -185,7 +195,7 @@ async fn change_all(front: &Arc<Front>, name: &TopicName, asked: &Asked<'_>) -> 
 }
 
 /// The topics of a namespace; those with partitions, or those that are one.
-fn list(front: &Front, caller: &Caller, asked: &Asked<'_>) -> Answered {
+fn list(front: &Front, caller: &Caller, asked: &AdminRequest<'_>) -> AdminResult {
     let [domain, tenant, namespace, rest @ ..] = asked.path else { return Err(Failure::nothing()) };
     let namespace = format!("{tenant}/{namespace}");
     existing(front, Kind::Namespace, &namespace)?;
@@ -199,7 +209,7 @@ fn list(front: &Front, caller: &Caller, asked: &Asked<'_>) -> Answered {
         [] => front.topics.names(is_its),
         _ => front.topics.partitioned_names(is_its),
     };
-    Ok(Answer::Is(names.iter().map(ToString::to_string).collect()))
+    Ok(AdminResponse::Is(names.iter().map(ToString::to_string).collect()))
 }
 
 /// The number of partitions that a request names, by itself or with properties.
@@ -215,7 +225,7 @@ fn create(
     name: &TopicName,
     partitions: Option<u32>,
     properties: &Value,
-) -> Answered {
+) -> AdminResult {
     let properties = policies::of_properties(front, properties)?;
     if front.creator.create(name, partitions)?.is_none() {
         return Err(Failure::new(StatusCode::CONFLICT, format!("there is a topic {name} already")));
@@ -225,10 +235,10 @@ fn create(
         all.insert(stats::CREATED.to_owned(), now_ms.into());
         all.extend(properties.iter().cloned());
     })?;
-    Ok(Answer::Done)
+    Ok(AdminResponse::Done)
 }
 
-async fn grow(front: &Arc<Front>, name: &TopicName, total: u32) -> Answered {
+async fn grow(front: &Arc<Front>, name: &TopicName, total: u32) -> AdminResult {
     if calls::each(front, name)?.contains(name) {
         return Err(Failure::new(StatusCode::CONFLICT, format!("{name} has no partitions")));
     }
@@ -242,10 +252,10 @@ async fn grow(front: &Arc<Front>, name: &TopicName, total: u32) -> Answered {
     }
     // The catalog only logs a failure of this. Here it can be told.
     calls::copy_subscriptions(front, name, added).await?;
-    Ok(Answer::Done)
+    Ok(AdminResponse::Done)
 }
 
-async fn delete(front: &Arc<Front>, name: &TopicName, forces: bool) -> Answered {
+async fn delete(front: &Arc<Front>, name: &TopicName, forces: bool) -> AdminResult {
     for partition in calls::each(front, name)? {
         if !forces && calls::is_used(front, &partition).await? {
             let reason =
@@ -254,7 +264,7 @@ async fn delete(front: &Arc<Front>, name: &TopicName, forces: bool) -> Answered 
         }
     }
     delete_all(front, std::slice::from_ref(name))?;
-    Ok(Answer::Done)
+    Ok(AdminResponse::Done)
 }
 
 /// Deletes topics, also those that are in use.

@@ -13,7 +13,7 @@ use crate::front::Place;
 use crate::map::{self, Reader};
 use crate::moves::Request;
 use crate::reply::{Reply, records};
-use crate::segments::{Answer, Segments};
+use crate::segments::{HeldReply, Segments};
 
 impl Session {
     /// Begins to follow a topic, wherever it is. Returns from which offset on, or the refusal. Writes nothing.
@@ -126,7 +126,7 @@ impl Session {
     /// Sends what the followed topic of several segments has; ends following when it cannot be read.
     pub(super) async fn push_segments(
         &mut self,
-        (reply, _held): Answer,
+        (reply, _held): HeldReply,
     ) -> Result<(), SessionError> {
         let Some((_, at)) = &mut self.following_segments else { return Ok(()) };
         if let Some(records) = records(reply.body()) {

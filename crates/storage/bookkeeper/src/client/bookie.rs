@@ -40,7 +40,7 @@ pub(super) struct Dialer {
 }
 
 /// What became of the request that the caller knows by `tag`.
-pub(super) struct Answer {
+pub(super) struct TaggedResponse {
     pub(super) tag: usize,
     pub(super) outcome: Result<Response, String>,
 }
@@ -48,13 +48,13 @@ pub(super) struct Answer {
 /// Where an answer goes.
 struct Caller {
     tag: usize,
-    reply: Sender<Answer>,
+    reply: Sender<TaggedResponse>,
 }
 
 impl Caller {
     fn tell(self, outcome: Result<Response, String>) {
         // A caller that has its quorum does not listen any more.
-        let _ = self.reply.send(Answer { tag: self.tag, outcome });
+        let _ = self.reply.send(TaggedResponse { tag: self.tag, outcome });
     }
 }
 
@@ -96,7 +96,7 @@ impl Bookie {
     }
 
     /// Sends `request` without waiting.
-    pub(super) fn ask(&self, request: Request, tag: usize, reply: &Sender<Answer>) {
+    pub(super) fn ask(&self, request: Request, tag: usize, reply: &Sender<TaggedResponse>) {
         if let Err(refused) = self.calls.try_send((request, Caller { tag, reply: reply.clone() })) {
             refused.into_inner().1.tell(Err(self.line.fail("too many requests wait for it")));
         }

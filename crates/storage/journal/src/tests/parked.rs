@@ -2,7 +2,7 @@
 
 use std::cell::UnsafeCell;
 
-use crate::parked::{Parked, Told};
+use crate::parked::{Parked, WakeReason};
 
 /// Written by the teller alone, before it tells; read by the sleeper alone, after it was told.
 struct Shared(UnsafeCell<u32>);
@@ -27,9 +27,9 @@ fn what_was_written_before_telling_is_seen() {
             scope.spawn(|| {
                 // SAFETY: nobody reads before it is told.
                 unsafe { *shared.get() = 7 };
-                parked.tell(Told::Reached);
+                parked.tell(WakeReason::Reached);
             });
-            assert_eq!(parked.sleep(None), Some(Told::Reached));
+            assert_eq!(parked.sleep(None), Some(WakeReason::Reached));
             // SAFETY: told, so the write is done.
             assert_eq!(unsafe { *shared.get() }, 7);
         });

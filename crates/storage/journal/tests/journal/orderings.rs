@@ -22,7 +22,7 @@ pub(crate) mod primitive {
 }
 
 use loom::sync::Mutex;
-use parked::{Parked, Told};
+use parked::{Parked, WakeReason};
 use primitive::{Arc, AtomicU64, Ordering, thread};
 use thetis_types::Durability;
 use watermarks::{Marks, Use};
@@ -97,11 +97,11 @@ fn a_time_that_is_over_loses_nothing_told() {
     loom::model(|| {
         let parked = Parked::here(true);
         let sleeper = Arc::clone(&parked);
-        let teller = thread::spawn(move || sleeper.tell(Told::Look));
+        let teller = thread::spawn(move || sleeper.tell(WakeReason::Look));
         let heard = parked.sleep(Some(std::time::Duration::ZERO));
         // Joined only when told: a model thread that is woken while it joins is an error.
         let told = heard.or_else(|| parked.sleep(None));
-        assert!(told == Some(Told::Look) && parked.watches());
+        assert!(told == Some(WakeReason::Look) && parked.watches());
         teller.join().expect("the teller ends");
     });
 }
@@ -110,7 +110,7 @@ fn a_time_that_is_over_loses_nothing_told() {
 /// sees is Miri's to check (`parked`): here a wake-up carries everything along.
 #[test]
 fn a_sleeper_is_never_left_asleep() {
-    for what in [Told::Reached, Told::Look] {
+    for what in [WakeReason::Reached, WakeReason::Look] {
         loom::model(move || {
             let parked = Parked::here(false);
             let sleeper = Arc::clone(&parked);

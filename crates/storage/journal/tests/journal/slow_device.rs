@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use thetis_journal::sim::{Call, Fault, SimDisk, append_next};
-use thetis_journal::{Append, AppendError, Journal, Log, Options, Patience, Position};
+use thetis_journal::{Append, AppendError, Backoff, Journal, Log, Options, Position};
 use thetis_types::testing::eventually;
 use thetis_types::{AttemptId, Durability, Entry, Epoch, ErrorKind, Offset, Outcome, StreamId};
 
@@ -114,7 +114,7 @@ fn an_append_that_must_not_block_is_told_to_come_again() {
     for may_map in [false, true] {
         let disk = SimDisk::new(4);
         let (journal, log, mut end) = journal(&disk, may_map, Duration::from_secs(600));
-        let try_one = |patience: &mut Patience| {
+        let try_one = |backoff: &mut Backoff| {
             let head = log.head().unwrap();
             let append = Append {
                 epoch: Epoch(1),
@@ -123,18 +123,18 @@ fn an_append_that_must_not_block_is_told_to_come_again() {
                 attempt: AttemptId::NONE,
                 entry: &Entry::of_record(payload(head.end.0), 5),
             };
-            log.try_append(&[append], Durability::Os, patience).unwrap().is_some()
+            log.try_append(&[append], Durability::Os, backoff).unwrap().is_some()
         };
         disk.stall(true);
-        let mut patience = Patience::default();
-        while try_one(&mut patience) {
+        let mut backoff = Backoff::default();
+        while try_one(&mut backoff) {
             end += 1;
-            patience = Patience::default();
+            backoff = Backoff::default();
         }
-        assert!(!try_one(&mut patience) && !patience.pause().is_zero());
+        assert!(!try_one(&mut backoff) && !backoff.pause().is_zero());
         check(&log, end);
         disk.stall(false);
-        eventually("appends are taken again", || try_one(&mut patience));
+        eventually("appends are taken again", || try_one(&mut backoff));
         check(&log, end + 1);
         journal.close().unwrap();
     }
@@ -160,7 +160,7 @@ fn an_append_that_must_not_block_is_refused_once_the_buffer_cannot_be_written() 
         attempt: AttemptId::NONE,
         entry: &Entry::of_record(payload(1), 5),
     };
-    let tried = log.try_append(&[next], Durability::Disk, &mut Patience::default());
+    let tried = log.try_append(&[next], Durability::Disk, &mut Backoff::default());
     assert!(matches!(tried, Err(AppendError::Poisoned { .. })), "{tried:?}");
 }
 

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::wire::{self, KeyValue, Op};
 use super::{Etcd, version};
-use crate::grpc::Answers;
+use crate::grpc::ResponseStream;
 use crate::{Changed, Changes, StoreId, Trouble};
 
 /// How often the counter is read. Its watch has until the next time to catch up.
@@ -27,14 +27,14 @@ const CHECK_EVERY: Duration = Duration::from_secs(2);
 const POLL_FOR: Duration = Duration::from_secs(30);
 
 struct Events {
-    answers: Answers,
+    answers: ResponseStream,
     check: Option<Check>,
 }
 
 struct Check {
     etcd: Arc<Etcd>,
     id: StoreId,
-    answers: Answers,
+    answers: ResponseStream,
     /// The counter's revision as its watch has reported it, and as it was last read.
     reported: i64,
     read: i64,
@@ -137,7 +137,7 @@ impl Etcd {
     }
 
     /// A span without an end is its first key.
-    async fn watch(&self, span: Range<String>) -> Result<Answers, Trouble> {
+    async fn watch(&self, span: Range<String>) -> Result<ResponseStream, Trouble> {
         let create = Some(wire::WatchCreate { key: span.start, end: span.end });
         let request = wire::WatchRequest { create }.encode_to_vec();
         let mut answers = self.send(wire::WATCH, &request, self.timeout).await?;
@@ -149,7 +149,7 @@ impl Etcd {
 }
 
 /// The keys that the next message says have changed.
-async fn rows(answers: &mut Answers) -> Result<Vec<KeyValue>, Trouble> {
+async fn rows(answers: &mut ResponseStream) -> Result<Vec<KeyValue>, Trouble> {
     let answer: wire::WatchResponse = answers.event().await?;
     if answer.canceled {
         return Err(Trouble::incomplete());

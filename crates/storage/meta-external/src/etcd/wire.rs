@@ -5,7 +5,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::error::code;
-use crate::shape::{Answer, FLAT, Shape};
+use crate::shape::{FLAT, ResponseMessage, Shape};
 
 pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
 pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
@@ -212,20 +212,20 @@ static OP_RESPONSE: Shape = Shape(&[(1, &RANGE_RESPONSE), (4, &TXN_RESPONSE)]);
 static TXN_RESPONSE: Shape = Shape(&[(3, &OP_RESPONSE)]);
 static WATCH_RESPONSE: Shape = Shape(&[(11, &FLAT)]);
 
-impl Answer for TxnResponse {
+impl ResponseMessage for TxnResponse {
     fn shape() -> &'static Shape {
         &TXN_RESPONSE
     }
 }
 
-impl Answer for WatchResponse {
+impl ResponseMessage for WatchResponse {
     fn shape() -> &'static Shape {
         &WATCH_RESPONSE
     }
 }
 
-impl Answer for LeaseResponse {}
-impl Answer for Token {}
+impl ResponseMessage for LeaseResponse {}
+impl ResponseMessage for Token {}
 
 impl Compare {
     /// The key was last changed at `revision`; zero if it is absent.

@@ -12,7 +12,7 @@ use super::route::{Router, Seeds};
 use super::wire;
 use crate::http2::Dialer;
 use crate::plain::{Plain, PlainValue};
-use crate::shape::Answer;
+use crate::shape::ResponseMessage;
 use crate::{StoreUrl, Trouble};
 
 /// The hashes of a shard, and the way to it.
@@ -35,7 +35,7 @@ impl AllShards {
     }
 
     /// All answers of the shard that has `hash`, and the last hash of that shard.
-    async fn ask<M: Message, A: Answer>(
+    async fn ask<M: Message, A: ResponseMessage>(
         &self,
         hash: u32,
         path: &str,

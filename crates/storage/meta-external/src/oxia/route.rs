@@ -9,7 +9,7 @@ use prost::Message;
 
 use super::wire;
 use crate::error::code;
-use crate::grpc::{Answers, Call, Channel};
+use crate::grpc::{Call, Channel, ResponseStream};
 use crate::http2::Dialer;
 use crate::url::read_token;
 use crate::{RENEWAL_MAX, StoreUrl, Trouble};
@@ -60,7 +60,7 @@ impl Router {
         &self,
         path: &str,
         request: impl FnOnce(i64) -> M,
-    ) -> Result<Answers, Trouble> {
+    ) -> Result<ResponseStream, Trouble> {
         let timeout = if path == wire::KEEP_ALIVE {
             self.seeds.url.timeout.min(RENEWAL_MAX)
         } else {

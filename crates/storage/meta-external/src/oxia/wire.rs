@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use prost::Message;
 
-use crate::shape::{Answer, FLAT, Shape};
+use crate::shape::{FLAT, ResponseMessage, Shape};
 
 pub(crate) const ASSIGNMENTS: &str = "/io.oxia.proto.v1.OxiaClient/GetShardAssignments";
 pub(crate) const WRITE: &str = "/io.oxia.proto.v1.OxiaClient/Write";
@@ -229,31 +229,31 @@ static NAMESPACES: Shape = Shape(&[(1, &NAMESPACE)]);
 static WRITE_RESPONSE: Shape = Shape(&[(1, &FLAT), (2, &FLAT)]);
 static ENTRIES: Shape = Shape(&[(4, &FLAT)]);
 
-impl Answer for Assignments {
+impl ResponseMessage for Assignments {
     fn shape() -> &'static Shape {
         &NAMESPACES
     }
 }
 
-impl Answer for WriteResponse {
+impl ResponseMessage for WriteResponse {
     fn shape() -> &'static Shape {
         &WRITE_RESPONSE
     }
 }
 
-impl Answer for Records {
+impl ResponseMessage for Records {
     fn shape() -> &'static Shape {
         &LIST
     }
 }
 
-impl Answer for Notifications {
+impl ResponseMessage for Notifications {
     fn shape() -> &'static Shape {
         &ENTRIES
     }
 }
 
-impl Answer for Created {}
+impl ResponseMessage for Created {}
 
 impl Put {
     pub(crate) fn new(key: String, value: Bytes, expected: Option<i64>) -> Put {

@@ -45,8 +45,8 @@ fn the_same_commands_give_the_same_state() {
         answers.extend(replicas[0].apply(std::slice::from_ref(command), b"end").unwrap().answers);
     }
     assert_eq!(replicas[1].apply(&commands, b"end").unwrap().answers, answers);
-    assert_eq!(answers[1], Answer::Granted(LeaseId(2)));
-    assert_eq!(answers[3], Answer::Ended(1));
+    assert_eq!(answers[1], CommandOutcome::Granted(LeaseId(2)));
+    assert_eq!(answers[3], CommandOutcome::Ended(1));
     for replica in &replicas {
         assert_eq!(replica.position().unwrap(), b"end");
         assert_eq!((get(replica, 1), get(replica, 2)), (Some(Bytes::from("b")), None));
@@ -105,7 +105,7 @@ fn another_members_rows_replace_what_is_here() {
     drop(replica);
     let replica = Replica::open(to.path()).unwrap();
     let ended = replica.apply(&[Command::End(vec![LeaseId(1)]), put(1, "next")], b"4").unwrap();
-    assert_eq!(ended.answers[0], Answer::Ended(50));
+    assert_eq!(ended.answers[0], CommandOutcome::Ended(50));
     assert_eq!(replica.get(&key(1)).unwrap().unwrap().version, Version(53));
     // One that was given up leaves nothing behind.
     drop(replica.receive().unwrap());

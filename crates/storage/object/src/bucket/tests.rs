@@ -23,11 +23,11 @@ const DONE: &str = "200 OK";
 const TAKEN: &str = "412 Precondition Failed";
 
 /// What a server says: a status and a body; or it ends the connection.
-type Answer = Option<(&'static str, String)>;
+type ScriptedResponse = Option<(&'static str, String)>;
 
 /// The address of a server that gives each request to `answer`: its method and path, and its headers, all in
 /// small letters.
-fn server(answer: impl Fn(&str, &str) -> Answer + Send + 'static) -> String {
+fn server(answer: impl Fn(&str, &str) -> ScriptedResponse + Send + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoint = format!("http://{}", listener.local_addr().unwrap());
     std::thread::spawn(move || {
@@ -151,7 +151,7 @@ fn a_missing_bucket_is_no_missing_object() {
     }
 }
 
-fn listed(keys: &[&str], token: Option<&str>) -> Answer {
+fn listed(keys: &[&str], token: Option<&str>) -> ScriptedResponse {
     let keys = keys.iter().map(|key| {
         format!(
             "<Contents><Key>{key}</Key><Size>1</Size>\

@@ -57,10 +57,10 @@ fn of_two_creators_exactly_one_owns_each_object() {
 fn each_fate_does_what_it_says() {
     let bytes = [Bytes::from_static(b"x")];
     for (fate, is_done, is_unknown) in [
-        (Fate::Refuse, false, false),
-        (Fate::LoseAnswer, true, true),
-        (Fate::LoseRequest, false, true),
-        (Fate::Late, false, true),
+        (ObjectFault::Refuse, false, false),
+        (ObjectFault::LoseAnswer, true, true),
+        (ObjectFault::LoseRequest, false, true),
+        (ObjectFault::Late, false, true),
     ] {
         let (store, inner) = faulty(0, FaultRates::default());
         store.watch(move |request, _| (request == Request::Create).then_some(fate));
@@ -68,7 +68,7 @@ fn each_fate_does_what_it_says() {
         assert_eq!(matches!(error, ObjectError::Unknown { .. }), is_unknown, "{fate:?}");
         assert_eq!(inner.head(&key("a")).unwrap().is_some(), is_done, "{fate:?}");
         store.settle().unwrap();
-        let is_there = is_done || fate == Fate::Late;
+        let is_there = is_done || fate == ObjectFault::Late;
         assert_eq!(inner.head(&key("a")).unwrap().is_some(), is_there, "{fate:?}");
     }
 }

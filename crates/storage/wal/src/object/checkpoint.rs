@@ -19,7 +19,7 @@ use super::commit::{taken_over, untouched};
 use super::log::LogState;
 use super::piece::Piece;
 use super::record::{self, IndexHead};
-use super::resend::Fate;
+use super::resend::ResolvedWrite;
 use super::{OpenError, Shared};
 use crate::error::refused;
 use crate::{AppendError, LogId};
@@ -180,20 +180,22 @@ impl Shared {
         let mut lost = None;
         for (log, before, after, place) in steps {
             match &fates[place] {
-                Fate::Done(version) => log.lock().saved(after.stored(*version)),
-                Fate::Lost { current, .. } => match untouched(log, &before, current.as_ref()) {
-                    Some(same) => {
-                        log.lock().install(same);
-                        again.push(Arc::clone(log));
+                ResolvedWrite::Done(version) => log.lock().saved(after.stored(*version)),
+                ResolvedWrite::Lost { current, .. } => {
+                    match untouched(log, &before, current.as_ref()) {
+                        Some(same) => {
+                            log.lock().install(same);
+                            again.push(Arc::clone(log));
+                        }
+                        // Keep the commit records: they may be the only reference to acknowledged
+                        // records.
+                        None => {
+                            let detail = taken_over(log, current.as_ref());
+                            log.fence(detail.clone());
+                            lost = Some(AppendError::Fenced { detail });
+                        }
                     }
-                    // Keep the commit records: they may be the only reference to acknowledged
-                    // records.
-                    None => {
-                        let detail = taken_over(log, current.as_ref());
-                        log.fence(detail.clone());
-                        lost = Some(AppendError::Fenced { detail });
-                    }
-                },
+                }
             }
         }
         lost.map_or(Ok(again), Err)

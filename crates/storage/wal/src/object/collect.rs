@@ -29,8 +29,8 @@ use super::orphans::Listing;
 use super::piece::{ObjectId, Piece};
 use super::record::{self, IndexHead, ObjectRecord, ObjectState, Share};
 use super::regroup::Round;
-use super::resend::Fate;
-use super::trims::Told;
+use super::resend::ResolvedWrite;
+use super::trims::WrittenTrims;
 use crate::error::refused;
 use crate::{AppendError, LogId, Reclaimed};
 
@@ -54,9 +54,9 @@ pub(crate) struct Collector {
     /// Logs with merged pieces, and when the sources of the merge may be deleted.
     pub(crate) merged: Vec<(i64, LogId)>,
     /// The trim offsets of logs that were last written to the bucket.
-    told: Told,
+    told: WrittenTrims,
     /// Likewise, the trim offsets of streams.
-    pub(crate) told_starts: Told,
+    pub(crate) told_starts: WrittenTrims,
     /// Whether the object records were scanned for the unfinished work of earlier runs.
     has_looked: bool,
     /// The logs that released each object last. They are charged for its deletion.
@@ -302,17 +302,17 @@ impl Shared {
         for (log, unneeded) in logs.iter().zip(unneeded) {
             steps.extend(self.leave(log, unneeded, collector, &mut writes)?);
         }
-        let mut fates: Vec<Option<Fate>> =
+        let mut fates: Vec<Option<ResolvedWrite>> =
             self.write(writes).ok_or(AppendError::Closed)?.into_iter().map(Some).collect();
         for Leaving { before, mut after, place, retired } in steps {
             let log = &retired.log;
             match place.and_then(|place| fates[place].take()) {
                 None => {}
-                Some(Fate::Done(version)) => {
+                Some(ResolvedWrite::Done(version)) => {
                     after = after.stored(version);
                     log.lock().unsaved = Vec::new();
                 }
-                Some(Fate::Lost { current, .. }) => {
+                Some(ResolvedWrite::Lost { current, .. }) => {
                     match untouched(log, &before, current.as_ref()) {
                         Some(same) => {
                             log.lock().install(same);
@@ -455,14 +455,14 @@ impl Shared {
         for ((object, record, logs), fate) in struck.into_iter().zip(fates) {
             collector.hollow.leave(object, &logs);
             match fate {
-                Fate::Lost { .. } => drop(kept.insert(object)),
-                Fate::Done(_) if record.logs.is_empty() => {
+                ResolvedWrite::Lost { .. } => drop(kept.insert(object)),
+                ResolvedWrite::Done(_) if record.logs.is_empty() => {
                     self.unfinished.lock().insert(object, 0);
                     // A deleted log needs no cost accounting.
                     let alive = logs.into_iter().filter(|log| self.known(*log).is_some());
                     collector.last.insert(object, alive.map(|log| (log, 1)).collect());
                 }
-                Fate::Done(_) => collector.hollow.see(object, &record),
+                ResolvedWrite::Done(_) => collector.hollow.see(object, &record),
             }
         }
         Ok(kept)
@@ -544,8 +544,8 @@ impl Shared {
                 let same = self.head_write(*id, &index, &index.head);
                 match self.write(vec![same]).and_then(|mut fates| fates.pop()) {
                     None => return Err(AppendError::Closed),
-                    Some(Fate::Done(_)) => break,
-                    Some(Fate::Lost { .. }) => {}
+                    Some(ResolvedWrite::Done(_)) => break,
+                    Some(ResolvedWrite::Lost { .. }) => {}
                 }
             }
         }
@@ -572,8 +572,8 @@ impl Shared {
         let put = self.object_write(object, version, record);
         match self.write(vec![put]).and_then(|mut fates| fates.pop()) {
             None => Err(AppendError::Closed),
-            Some(Fate::Done(version)) => Ok(Some(version)),
-            Some(Fate::Lost { .. }) => Ok(None),
+            Some(ResolvedWrite::Done(version)) => Ok(Some(version)),
+            Some(ResolvedWrite::Lost { .. }) => Ok(None),
         }
     }
 

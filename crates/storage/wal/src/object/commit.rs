@@ -21,7 +21,7 @@ use super::index::Index;
 use super::log::LogState;
 use super::piece::{ObjectId, Piece};
 use super::record::{self, IndexHead, ObjectRecord, ObjectState, Share};
-use super::resend::Fate;
+use super::resend::ResolvedWrite;
 use crate::{LogId, Position};
 
 /// An object that is uploaded but not committed.
@@ -120,19 +120,20 @@ impl Shared {
                     steps.push(step);
                 }
             }
-            let mut fates: Vec<Option<Fate>> = self.write(writes)?.into_iter().map(Some).collect();
+            let mut fates: Vec<Option<ResolvedWrite>> =
+                self.write(writes)?.into_iter().map(Some).collect();
             let new = steps.iter().filter(|step| step.before.version.is_none());
             let gone = self.gone_among(new.map(|step| step.log.id))?;
             for step in steps {
                 match fates[step.place].take().expect("one fate for each write") {
-                    Fate::Done(version) if gone.contains(&step.log.id) => {
+                    ResolvedWrite::Done(version) if gone.contains(&step.log.id) => {
                         self.undo_beginning(&step.log, version)?;
                     }
-                    Fate::Done(version) => {
+                    ResolvedWrite::Done(version) => {
                         named.push(step.piece.share());
                         step.log.committed(step.after.stored(version), last);
                     }
-                    Fate::Lost { current, in_doubt: doubt } => {
+                    ResolvedWrite::Lost { current, in_doubt: doubt } => {
                         // SUBTLE: a collector that removes an abandoned object rewrites heads
                         // unchanged. That is not a takeover, but the removed object may be this
                         // one. Check the object's record, which the collector changes first.

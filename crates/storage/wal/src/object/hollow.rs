@@ -16,7 +16,7 @@ use super::log::LogState;
 use super::piece::ObjectId;
 use super::record::{self, ObjectRecord, ObjectState};
 use super::regroup::Round;
-use super::resend::Fate;
+use super::resend::ResolvedWrite;
 use crate::error::refused;
 use crate::{AppendError, LogId};
 
@@ -139,11 +139,13 @@ impl Shared {
         let put = Write::put(key, filed.record.encode()).only_if(Condition::Absent);
         let writes = vec![self.with_token(put), self.head_write(log.id, &before, &after.head)];
         match self.write(writes).ok_or(AppendError::Closed)?.pop() {
-            Some(Fate::Done(version)) => log.lock().saved(after.stored(version)),
-            Some(Fate::Lost { current, .. }) => match untouched(log, &before, current.as_ref()) {
-                Some(same) => drop(log.lock().install(same)),
-                None => log.fence(taken_over(log, current.as_ref())),
-            },
+            Some(ResolvedWrite::Done(version)) => log.lock().saved(after.stored(version)),
+            Some(ResolvedWrite::Lost { current, .. }) => {
+                match untouched(log, &before, current.as_ref()) {
+                    Some(same) => drop(log.lock().install(same)),
+                    None => log.fence(taken_over(log, current.as_ref())),
+                }
+            }
             None => {}
         }
         Ok(())

@@ -16,7 +16,7 @@ use super::merge::{self, MergeError};
 use super::merge_cache::WholeObjects;
 use super::piece::{ObjectId, Piece};
 use super::record::{self, IndexRecord, ObjectRecord, ObjectState, Share};
-use super::resend::Fate;
+use super::resend::ResolvedWrite;
 use crate::{AppendError, LogId};
 
 /// The state of one round of merging.
@@ -159,7 +159,7 @@ impl Shared {
         let put = Write::put(record::record_key(log.id, new.number), new.record.encode());
         let put = self.with_token(put.only_if(Condition::Absent));
         let fate = self.write(vec![put]).ok_or(AppendError::Closed)?.pop();
-        let is_done = matches!(fate, Some(Fate::Done(_)));
+        let is_done = matches!(fate, Some(ResolvedWrite::Done(_)));
         if is_done {
             self.figures.filed.fetch_add(1, Ordering::Relaxed);
             log.lock().install(index.filed(new));

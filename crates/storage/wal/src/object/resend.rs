@@ -5,7 +5,7 @@ use thetis_meta::{Change, MetaError, MetaStore, Version, Versioned, Write, Write
 
 /// The outcome of one write.
 #[derive(Debug)]
-pub(crate) enum Fate {
+pub(crate) enum ResolvedWrite {
     /// It happened.
     Done(Version),
     /// Its condition did not hold.
@@ -28,7 +28,7 @@ pub(crate) fn write(
     meta: &dyn MetaStore,
     writes: Vec<Write>,
     again: &mut dyn FnMut(&MetaError) -> bool,
-) -> Option<Vec<Fate>> {
+) -> Option<Vec<ResolvedWrite>> {
     let mut fates = Vec::with_capacity(writes.len());
     for batch in batches(writes) {
         let mut in_doubt = false;
@@ -50,9 +50,9 @@ pub(crate) fn write(
     Some(fates)
 }
 
-fn fate(write: &Write, outcome: WriteOutcome, in_doubt: bool) -> Fate {
+fn fate(write: &Write, outcome: WriteOutcome, in_doubt: bool) -> ResolvedWrite {
     let current = match outcome {
-        WriteOutcome::Done { version } => return Fate::Done(version),
+        WriteOutcome::Done { version } => return ResolvedWrite::Done(version),
         WriteOutcome::Lost { current } => current,
         WriteOutcome::NoLease { .. } | WriteOutcome::Fenced => {
             unreachable!("no write here is bound to a lease or guarded")
@@ -60,8 +60,8 @@ fn fate(write: &Write, outcome: WriteOutcome, in_doubt: bool) -> Fate {
     };
     match (&write.change, &current) {
         (Change::Put { .. }, Some(stored)) if stored.token == write.token && write.token != 0 => {
-            Fate::Done(stored.version)
+            ResolvedWrite::Done(stored.version)
         }
-        _ => Fate::Lost { current, in_doubt },
+        _ => ResolvedWrite::Lost { current, in_doubt },
     }
 }

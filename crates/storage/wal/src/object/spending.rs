@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use thetis_object::Request;
-use thetis_object::metered::{Asked, Purpose};
+use thetis_object::metered::{Purpose, RequestCount};
 use thetis_types::sync::Mutex;
 
 use crate::{LogId, Spending};
@@ -30,7 +30,7 @@ struct Spent {
 
 impl Ledger {
     /// Splits the requests in `asked` among `logs`, in proportion to their bytes.
-    pub(crate) fn share(&self, purpose: Purpose, asked: &[Asked], logs: &[(LogId, u64)]) {
+    pub(crate) fn share(&self, purpose: Purpose, asked: &[RequestCount], logs: &[(LogId, u64)]) {
         let all: u64 = logs.iter().map(|(_, bytes)| bytes).sum();
         let mut entries = self.entries.lock();
         let mut before = 0;
@@ -38,7 +38,7 @@ impl Ledger {
             let after = before + bytes;
             // Round the cumulative shares, so that the parts add up to the whole.
             let part = |whole: u64| part(whole, after, all) - part(whole, before, all);
-            for Asked { request, requests, bytes } in asked {
+            for RequestCount { request, requests, bytes } in asked {
                 let key = (*log, purpose, *request);
                 if entries.len() >= ENTRIES_MAX && !entries.contains_key(&key) {
                     continue;
@@ -85,7 +85,7 @@ mod tests {
     #[test]
     fn a_request_for_many_is_shared_by_bytes_to_the_last_millionth() {
         let ledger = Ledger::default();
-        let asked = [Asked { request: Request::Create, requests: 1, bytes: 1_000 }];
+        let asked = [RequestCount { request: Request::Create, requests: 1, bytes: 1_000 }];
         let logs: Vec<(LogId, u64)> = [1, 2, 4, 0].map(|bytes| (LogId(bytes), bytes)).to_vec();
         ledger.share(Purpose::Wal, &asked, &logs);
         ledger.share(Purpose::Read, &asked, &logs[..1]);

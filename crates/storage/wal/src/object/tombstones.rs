@@ -14,7 +14,7 @@ use super::Shared;
 use super::collect::Collector;
 use super::log::LogState;
 use super::record::{self, GONE_LOGS, GoneLogs};
-use super::resend::Fate;
+use super::resend::ResolvedWrite;
 use crate::error::refused;
 use crate::{AppendError, LogId};
 
@@ -88,7 +88,7 @@ impl Shared {
         }
         let fates = self.write(writes).ok_or(AppendError::Closed)?;
         let done = parts.into_values().zip(fates);
-        let done = done.filter(|(_, fate)| matches!(fate, Fate::Done(_)));
+        let done = done.filter(|(_, fate)| matches!(fate, ResolvedWrite::Done(_)));
         Ok(done.flat_map(|(logs, _)| logs).collect())
     }
 

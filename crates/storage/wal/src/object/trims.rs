@@ -36,7 +36,7 @@ pub(crate) type Trims = BTreeMap<LogId, Trim>;
 
 /// What this run has written to the bucket.
 #[derive(Default)]
-pub(crate) struct Told {
+pub(crate) struct WrittenTrims {
     /// The [`digest`] of the last object.
     digest: u64,
     /// The objects that the next write makes obsolete; `None` until they have been listed.
@@ -138,7 +138,7 @@ fn listed(objects: &dyn ObjectStore, of: Of) -> Result<Vec<ObjectKey>, ObjectErr
 impl Shared {
     /// Writes the trim offsets of all logs to the bucket, if they have changed. This must precede
     /// the deletion of any released object.
-    pub(crate) fn tell_trims(&self, told: &mut Told) -> Result<(), AppendError> {
+    pub(crate) fn tell_trims(&self, told: &mut WrittenTrims) -> Result<(), AppendError> {
         let logs = self.logs.read();
         let trims = logs.values().map(|log| {
             let inner = log.lock();
@@ -152,7 +152,7 @@ impl Shared {
     }
 
     /// Like `tell_trims`, for the trim offsets of streams.
-    pub(crate) fn tell_starts(&self, told: &mut Told) -> Result<(), AppendError> {
+    pub(crate) fn tell_starts(&self, told: &mut WrittenTrims) -> Result<(), AppendError> {
         let starts = self.starts.lock().clone();
         starts.map_or(Ok(()), |starts| self.replace_trims(Of::Streams, &starts, told))
     }
@@ -171,7 +171,12 @@ impl Shared {
         }
     }
 
-    fn replace_trims(&self, of: Of, trims: &Trims, told: &mut Told) -> Result<(), AppendError> {
+    fn replace_trims(
+        &self,
+        of: Of,
+        trims: &Trims,
+        told: &mut WrittenTrims,
+    ) -> Result<(), AppendError> {
         let digest = digest(trims);
         if digest == told.digest {
             return Ok(());

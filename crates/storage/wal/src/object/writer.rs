@@ -28,7 +28,7 @@ use super::format::{self, Slice};
 use super::gather::{Gather, Gathered, Next, held_bytes};
 use super::piece::{ObjectId, Piece};
 use super::record::{self, ObjectRecord, ObjectState, RunRecord};
-use super::resend::{self, Fate};
+use super::resend::{self, ResolvedWrite};
 use super::{Cached, Queue, Shared};
 use crate::{AppendError, FlushError, LogId, Position, Then};
 
@@ -171,7 +171,7 @@ impl Shared {
         self.unprepared.lock().remove(&object.sequence);
         fates.pop();
         Some(match fates.pop() {
-            Some(Fate::Done(version)) => Some(version),
+            Some(ResolvedWrite::Done(version)) => Some(version),
             _ => None,
         })
     }
@@ -345,7 +345,7 @@ impl Shared {
 
     /// Writes metadata, retrying without limit. Returns `None` when the engine stops. The engine
     /// stops if another node has taken over, because this node's writes are then fenced.
-    pub(crate) fn write(&self, writes: Vec<Write>) -> Option<Vec<Fate>> {
+    pub(crate) fn write(&self, writes: Vec<Write>) -> Option<Vec<ResolvedWrite>> {
         let bytes = writes.iter().map(|write| match &write.change {
             Change::Put { value, .. } => write.key.as_bytes().len() + value.len(),
             Change::Delete => write.key.as_bytes().len(),

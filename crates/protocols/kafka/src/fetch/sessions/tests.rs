@@ -112,7 +112,7 @@ fn answer(
 
 #[test]
 fn a_client_is_told_what_it_does_not_know() {
-    let mut told = Told::NOTHING;
+    let mut told = ReportedOffsets::NOTHING;
     let mut hear = |offset, answer: Result<FetchPartitionResponse, ErrorCode>| {
         let Turn { is_news, next } = told.hear(offset, answer.as_ref().map_err(|code| *code));
         (is_news, next)

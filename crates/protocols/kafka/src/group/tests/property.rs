@@ -56,7 +56,7 @@ struct Client {
 }
 
 /// Partition and offset of a commit.
-type Asked = Option<(i32, i64)>;
+type RequestedCommit = Option<(i32, i64)>;
 
 /// Clients, log and what has been promised to whom.
 struct World {
@@ -64,7 +64,7 @@ struct World {
     clients: Vec<Client>,
     next_reply: u64,
     /// Open requests: who asked, under which id, and what was to be committed.
-    open: BTreeMap<ReplyTo, (usize, String, Asked)>,
+    open: BTreeMap<ReplyTo, (usize, String, RequestedCommit)>,
     /// Batches handed to the log: fate known or not.
     handed: Vec<(Token, Vec<Record>, Option<Written>)>,
     next_offset: i64,
@@ -90,7 +90,7 @@ impl World {
         }
     }
 
-    fn request(&mut self, client: usize, commits: Asked, request: Request) {
+    fn request(&mut self, client: usize, commits: RequestedCommit, request: Request) {
         let reply_to = ReplyTo(self.next_reply);
         self.next_reply += 1;
         let member_id = self.clients[client].member_id.clone();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use thetis_catalog::Replicas;
+use thetis_catalog::ShardReplicas;
 use thetis_meta::{Guard, Key, MetaError, Refusal, Write};
 use thetis_types::ShardId;
 
@@ -48,7 +48,7 @@ impl Followers {
     }
 }
 
-impl Replicas for Followers {
+impl ShardReplicas for Followers {
     fn in_sync(&self) -> usize {
         self.in_sync.load(Ordering::SeqCst)
     }

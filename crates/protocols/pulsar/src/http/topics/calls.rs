@@ -11,7 +11,7 @@ use thetis_catalog::Location;
 use crate::error::Refused;
 use crate::front::Front;
 use crate::http::forward::ask;
-use crate::http::message::{Answer, Asked, Failure};
+use crate::http::message::{AdminRequest, AdminResponse, Failure};
 use crate::http::partitions;
 use crate::http::unload::{DESTINATION, unload};
 use crate::moves;
@@ -94,10 +94,10 @@ async fn forward(front: &Arc<Front>, name: &TopicName, action: Action<'_>) -> Re
         Action::Unload(Some(broker)) => vec![(DESTINATION.to_owned(), broker.to_owned())],
         _ => Vec::new(),
     };
-    let request = Asked {
+    let request = AdminRequest {
         query,
         body: body.map(|it| it.to_string()).unwrap_or_default().into(),
-        ..Asked::plain(method, &path)
+        ..AdminRequest::plain(method, &path)
     };
     match ask(front, name, &request).await {
         // A conflict is a subscription that exists.
@@ -111,8 +111,8 @@ pub(super) async fn is_used(front: &Arc<Front>, name: &TopicName) -> Result<bool
     if let Some(partition) = local(front, name)? {
         return Ok(partition.is_used());
     }
-    let response = ask(front, name, &Asked::plain(Method::GET, &["used"])).await?;
-    Ok(matches!(response, Answer::Is(is_used) if is_used == true))
+    let response = ask(front, name, &AdminRequest::plain(Method::GET, &["used"])).await?;
+    Ok(matches!(response, AdminResponse::Is(is_used) if is_used == true))
 }
 
 async fn durable_subscriptions(
@@ -129,7 +129,9 @@ async fn durable_subscriptions(
             return Ok(all);
         }
     }
-    let Answer::Is(stats) = ask(front, name, &Asked::plain(Method::GET, &["stats"])).await? else {
+    let AdminResponse::Is(stats) =
+        ask(front, name, &AdminRequest::plain(Method::GET, &["stats"])).await?
+    else {
         return Ok(Vec::new());
     };
     let all = stats["subscriptions"].as_object().into_iter().flatten();
@@ -145,8 +147,8 @@ pub(crate) async fn has_consumers(front: &Arc<Front>, name: &TopicName) -> bool 
     if let Ok(Some(partition)) = local(front, name) {
         return partition.has_consumers();
     }
-    let stats = ask(front, name, &Asked::plain(Method::GET, &["stats"])).await;
-    let Ok(Answer::Is(stats)) = stats else { return false };
+    let stats = ask(front, name, &AdminRequest::plain(Method::GET, &["stats"])).await;
+    let Ok(AdminResponse::Is(stats)) = stats else { return false };
     let mut all = stats["subscriptions"].as_object().into_iter().flatten();
     all.any(|(_, it)| it["consumers"].as_array().is_some_and(|all| !all.is_empty()))
 }

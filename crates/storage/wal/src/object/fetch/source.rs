@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use thetis_object::metered::{Asked, Purpose};
+use thetis_object::metered::{Purpose, RequestCount};
 use thetis_object::{ObjectError, ObjectStore, Request};
 use thetis_types::sync::{Condvar, Mutex};
 use thetis_types::turn;
@@ -54,7 +54,7 @@ impl Source {
         let at = range.start;
         let read = self.objects.read(&object.key(), range);
         let bytes = read.as_ref().map_or(0, |bytes| bytes.len() as u64);
-        let asked = Asked { request: Request::Read, requests: 1, bytes };
+        let asked = RequestCount { request: Request::Read, requests: 1, bytes };
         self.ledger.share(Purpose::Read, &[asked], &[(log, 1)]);
         let bytes = read.map_err(|error| match error {
             ObjectError::Missing { .. } => FetchError::Missing { object },

@@ -1,7 +1,7 @@
 //! A collector or a writer that is killed at any of its calls: the next one finishes the same work,
 //! nothing that was acknowledged is lost, and nothing is left over.
 
-use thetis_object::faults::Fate;
+use thetis_object::faults::ObjectFault;
 
 use super::*;
 
@@ -18,11 +18,11 @@ struct Death {
 }
 
 impl Death {
-    fn next(&self) -> Fate {
+    fn next(&self) -> ObjectFault {
         match self.calls.fetch_add(1, Ordering::SeqCst).cmp(&self.at) {
-            std::cmp::Ordering::Less => Fate::Pass,
-            std::cmp::Ordering::Equal if self.is_done => Fate::LoseAnswer,
-            _ => Fate::Refuse,
+            std::cmp::Ordering::Less => ObjectFault::Pass,
+            std::cmp::Ordering::Equal if self.is_done => ObjectFault::LoseAnswer,
+            _ => ObjectFault::Refuse,
         }
     }
 
@@ -217,8 +217,8 @@ impl MetaStore for Mortal {
             return outcomes.collect();
         }
         match self.death.next() {
-            Fate::Pass => self.meta.batch(writes),
-            Fate::LoseAnswer => {
+            ObjectFault::Pass => self.meta.batch(writes),
+            ObjectFault::LoseAnswer => {
                 self.meta.batch(writes)?;
                 Err(MetaError::Unknown { cause: Arc::new(std::io::Error::other("killed")) })
             }
