@@ -84,7 +84,7 @@ impl Socket for Leader {
         Ok(parts.iter().map(|part| part.len()).sum())
     }
 
-    fn set_patience(&self, _: Duration) -> io::Result<()> {
+    fn set_timeout(&self, _: Duration) -> io::Result<()> {
         Ok(())
     }
 

@@ -15,7 +15,7 @@ use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::format::Writer;
 
 /// Seeds that broke an invariant when they were fresh. A change of the simulation makes other histories of them;
-/// what each found has a test of its own where it was mended.
+/// what each found has a test of its own where it was fixed.
 const KEPT: [(u64, &str); 11] = [
     (15, "a file was called damaged whose last cut had not become durable"),
     (62, "an index record that a late write put back was called damage"),

@@ -124,10 +124,10 @@ fn answers_wait_for_their_steps(node: &Server, objects: &S3Server, bookies: &Boo
             sent.into_iter().partition(|(_, waits, _)| *waits);
         others.into_iter().for_each(assert_answered);
         for (profile, _, connection) in &mut waiting {
-            let patience = connection.socket().read_timeout().expect("it is a socket");
+            let timeout = connection.socket().read_timeout().expect("it is a socket");
             connection.socket().set_read_timeout(Some(SILENCE)).expect("it is a socket");
             assert!(connection.await_answer().is_err(), "{profile} was answered too early");
-            connection.socket().set_read_timeout(patience).expect("it is a socket");
+            connection.socket().set_read_timeout(timeout).expect("it is a socket");
         }
         set_there(true);
         waiting.into_iter().for_each(assert_answered);

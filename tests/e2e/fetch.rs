@@ -172,7 +172,7 @@ fn assert_trimmed(connection: &mut Connection, topic: &str, start: i64) {
 }
 
 /// A fetch at the end waits, and a record that comes later is in the answer to that same fetch. The
-/// poll is longer than the test's patience, so only a wake-up can answer it.
+/// poll is longer than the test's timeout, so only a wake-up can answer it.
 #[test]
 fn long_poll_at_the_end() {
     let server = Server::start();

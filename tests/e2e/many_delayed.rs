@@ -20,7 +20,7 @@ use crate::soak::memory_bytes;
 
 const MIB: f64 = (1 << 20) as f64;
 const MEMORY_MIB_MAX: f64 = 200.0;
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 /// Messages that are sent or acknowledged at a time.
 const WINDOW: u64 = 1_000;
 /// Time allowed for each message until the first one is due. Writing and the restart have to fit into it.
@@ -143,7 +143,7 @@ struct Client {
 impl Client {
     fn open(address: &str, kind: u64, fields: &[u8]) -> Client {
         let socket = TcpStream::connect(address).expect("the server listens");
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
         socket.set_nodelay(true).unwrap();
         let mut client = Client { socket: BufReader::new(socket), last_id: Vec::new() };
         client.tell(CONNECT, &[field(1, b"test"), numbers(&[(4, 21)])].concat());

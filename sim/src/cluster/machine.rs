@@ -142,7 +142,7 @@ impl Machine {
     }
 
     /// No disk fails or is full any more.
-    pub(super) fn mend_disks(&self) {
+    pub(super) fn repair_disks(&self) {
         let disks = self.disks.lock().clone();
         for disk in disks.values() {
             disk.fail(None);

@@ -70,7 +70,7 @@ struct End {
     port: Port,
     incoming: Arc<Pipe>,
     outgoing: Arc<Pipe>,
-    patience: parking_lot::Mutex<Duration>,
+    timeout: parking_lot::Mutex<Duration>,
 }
 
 impl Net {
@@ -172,7 +172,7 @@ impl Port {
     }
 
     fn end(self, incoming: Arc<Pipe>, outgoing: Arc<Pipe>) -> End {
-        End { port: self, incoming, outgoing, patience: SILENCE_MAX.into() }
+        End { port: self, incoming, outgoing, timeout: SILENCE_MAX.into() }
     }
 }
 
@@ -205,7 +205,7 @@ impl End {
 
 impl Socket for End {
     fn receive(&self, into: &mut [u8]) -> io::Result<usize> {
-        let until = schedule::elapsed() + *self.patience.lock();
+        let until = schedule::elapsed() + *self.timeout.lock();
         let mut flow = self.incoming.flow.lock();
         loop {
             if flow.is_broken || self.port.line.is_cut() {
@@ -245,8 +245,8 @@ impl Socket for End {
         (sent < packet.len()).then_some(sent)
     }
 
-    fn set_patience(&self, patience: Duration) -> io::Result<()> {
-        *self.patience.lock() = patience;
+    fn set_timeout(&self, timeout: Duration) -> io::Result<()> {
+        *self.timeout.lock() = timeout;
         Ok(())
     }
 

@@ -43,7 +43,7 @@ fn the_farthest_replica_reaches_no_metadata(site: &mut Site) {
         }));
     }
     site.write(A, RECORD);
-    site.machines.values().for_each(Machine::mend_disks);
+    site.machines.values().for_each(Machine::repair_disks);
     assert!(
         site.write(site.successor().0, RECORD),
         "the shard goes to a node that never hears of it"

@@ -140,21 +140,21 @@ impl Site {
         thetis_cluster::view(&*self.meta).expect("memory does not fail")
     }
 
-    /// Waits until something is so, but no longer than `patience`; whether it is. Returns right after the write to
+    /// Waits until something is so, but no longer than `timeout`; whether it is. Returns right after the write to
     /// metadata that made it so.
-    pub(super) fn wait(&self, patience: Duration, is_so: impl FnMut(&View) -> bool) -> bool {
-        self.wait_under(&Key::of("cluster"), patience, is_so)
+    pub(super) fn wait(&self, timeout: Duration, is_so: impl FnMut(&View) -> bool) -> bool {
+        self.wait_under(&Key::of("cluster"), timeout, is_so)
     }
 
     /// The same for what a write under `prefix` makes so.
     pub(super) fn wait_under(
         &self,
         prefix: &Key,
-        patience: Duration,
+        timeout: Duration,
         mut is_so: impl FnMut(&View) -> bool,
     ) -> bool {
         let watch = self.meta.watch(prefix).expect("there are few");
-        let until = schedule::elapsed() + patience;
+        let until = schedule::elapsed() + timeout;
         while !is_so(&self.view()) {
             if schedule::elapsed() >= until {
                 return false;
@@ -195,7 +195,7 @@ impl Site {
         self.shared.net.open_all();
         for machine in self.machines.values() {
             machine.uplink.set(Access::Open);
-            machine.mend_disks();
+            machine.repair_disks();
             if let Some(process) = &machine.process {
                 process.meta.set_rates(FaultRates::default());
             }

@@ -169,13 +169,13 @@ pub(super) fn strike_at_random(site: &mut Site) {
     // No more than one disk is lost, of at least three: nothing else is promised.
     let disk_lost_at = (site.machines.len() >= 3).then(|| below(30));
     for step in 0..4 + below(16) {
-        let (patience, before) = (Duration::from_millis(below(3_000)), site.view().shards);
+        let (timeout, before) = (Duration::from_millis(below(3_000)), site.view().shards);
         let is_eager = once_in(2);
         if operators.is_some() && is_eager && once_in(2) {
             let watch = site.meta.watch(&key_of_moves(one_of(&nodes(site))));
-            let _ = watch.expect("there are few").wait(patience);
+            let _ = watch.expect("there are few").wait(timeout);
         } else {
-            site.wait(patience, |view| is_eager && view.shards != before);
+            site.wait(timeout, |view| is_eager && view.shards != before);
         }
         thread::sleep(time_below(Duration::from_millis(100)));
         let (node, other) = (one_of(&nodes(site)), one_of(&nodes(site)));

@@ -176,7 +176,7 @@ pub enum CatalogError {
         /// The cause, and the remedy.
         why: String,
         /// Whether the same move may succeed later.
-        passes: bool,
+        is_retryable: bool,
     },
     /// A stream of the topic is not there.
     #[error("topic {name:?} names {stream}, which does not exist: metadata is damaged")]
@@ -201,8 +201,8 @@ pub enum CatalogError {
 }
 
 impl CatalogError {
-    pub(crate) fn not_moved(passes: bool, why: impl Into<String>) -> CatalogError {
-        CatalogError::NotMoved { why: why.into(), passes }
+    pub(crate) fn not_moved(is_retryable: bool, why: impl Into<String>) -> CatalogError {
+        CatalogError::NotMoved { why: why.into(), is_retryable }
     }
 
     /// What the caller should do.
@@ -223,11 +223,11 @@ impl CatalogError {
             | CatalogError::Segmented { .. }
             | CatalogError::TooLarge { .. }
             | CatalogError::UnknownConfig { .. }
-            | CatalogError::NotMoved { passes: false, .. }
+            | CatalogError::NotMoved { is_retryable: false, .. }
             | CatalogError::ConfigValue { .. } => ErrorKind::Invalid,
             CatalogError::Deleting { .. }
             | CatalogError::Unconfirmed { .. }
-            | CatalogError::NotMoved { passes: true, .. }
+            | CatalogError::NotMoved { is_retryable: true, .. }
             | CatalogError::Unsaved { .. } => ErrorKind::Unavailable,
             CatalogError::Contended { .. } => ErrorKind::Conflict,
             CatalogError::MissingStream { .. } | CatalogError::Record { .. } => ErrorKind::Corrupt,

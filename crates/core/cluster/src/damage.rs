@@ -1,4 +1,4 @@
-//! Keeps the scrubbing of this node's replicas going, and reports their damage to operators. Finding and mending it is
+//! Keeps the scrubbing of this node's replicas going, and reports their damage to operators. Finding and repairing it is
 //! left to `thetis_replication`.
 
 use std::sync::Arc;
@@ -57,7 +57,7 @@ impl Cluster {
         self.node.replica_service.damage(&self.node.replicated_shards())
     }
 
-    /// Reads all replicas on this node now, and mends them. [`Cluster::damage`] says what is left.
+    /// Reads all replicas on this node now, and repairs them. [`Cluster::damage`] says what is left.
     ///
     /// # Errors
     /// A file could not be checked.

@@ -98,7 +98,7 @@ impl Cluster {
         self.node.environment.clock.monotonic().saturating_sub(seen_at)
     }
 
-    /// What keeps the cluster from its work, the worst first. None of it is mended by restarting this node.
+    /// What keeps the cluster from its work, the worst first. None of it is fixed by restarting this node.
     #[must_use]
     pub fn faults(&self) -> Vec<Fault> {
         let Health { nodes_away, unserved, without_quorum, underreplicated, unfit, .. } =

@@ -99,7 +99,10 @@ fn patiently<T>(startup: &Startup, call: impl Fn() -> Result<T, MetaError>) -> R
         match call() {
             Err(
                 MetaError::Unknown { cause } | MetaError::Refused(Refusal::Unavailable { cause }),
-            ) if cause.downcast_ref().is_some_and(|it: &ExternalError| it.trouble.passes()) => {
+            ) if cause
+                .downcast_ref()
+                .is_some_and(|it: &ExternalError| it.trouble.is_retryable()) =>
+            {
                 startup.pause(&format!("the metadata store: {cause}"))?;
             }
             answer => return answer.map_err(failed),
@@ -163,7 +166,7 @@ fn connect(
         };
         match (opened, binding) {
             (Ok(store), _) => return Ok(store),
-            (Err(error), _) if error.trouble.passes() => {
+            (Err(error), _) if error.trouble.is_retryable() => {
                 startup.pause(&format!("the metadata store: {error}"))?;
             }
             (Err(error), Some(binding)) if matches!(error.trouble, Trouble::Foreign) => {

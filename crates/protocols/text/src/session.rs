@@ -218,15 +218,15 @@ impl Session {
             }
             // All at once: a buffer that grows bit by bit is copied each time.
             buffer.reserve(if held.is_some() { missing } else { READ_BYTES });
-            let patience = if held.is_some() { idle_max.min(PACE_INTERVAL) } else { idle_max };
-            match self.wait(&mut buffer, patience).await {
+            let timeout = if held.is_some() { idle_max.min(PACE_INTERVAL) } else { idle_max };
+            match self.wait(&mut buffer, timeout).await {
                 Woken::Stopped | Woken::Arrived(Ok(0)) => return Ok(()),
                 Woken::Arrived(read) => {
                     read?;
                     silence = Duration::ZERO;
                 }
                 Woken::Idle => {
-                    silence += patience;
+                    silence += timeout;
                     if silence >= idle_max {
                         return Err(SessionError::Idle(idle_max));
                     }
@@ -250,8 +250,8 @@ impl Session {
         }
     }
 
-    /// Waits for something to do, for as long as `patience`, or without end while a topic is followed.
-    async fn wait(&mut self, buffer: &mut BytesMut, patience: Duration) -> Woken {
+    /// Waits for something to do, for as long as `timeout`, or without end while a topic is followed.
+    async fn wait(&mut self, buffer: &mut BytesMut, timeout: Duration) -> Woken {
         let Session { connection, stop, following, relayed, caller, asked, .. } = self;
         let following_segments = self.following_segments.as_ref();
         let following_segments = following_segments
@@ -286,7 +286,7 @@ impl Session {
                 is_more = ready => Woken::Ready(is_more),
                 sent = sent => Woken::Relayed(sent),
                 answer = read => Woken::Read(answer),
-                () = tokio::time::sleep(patience), if !is_following => Woken::Idle,
+                () = tokio::time::sleep(timeout), if !is_following => Woken::Idle,
             }
         };
         tokio::select! {

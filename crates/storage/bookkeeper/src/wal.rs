@@ -20,7 +20,7 @@ use crate::verify::bad_replicas;
 
 /// How long an opening and a closing wait for bookies or metadata that are away. In between, flushes wait for them
 /// without end: one that failed would stop the journal.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// No setting of a topic weakens the quorum.
 const MEDIUM: Medium = Medium { name: "bookkeeper", level_min: Durability::Disk };
@@ -42,7 +42,7 @@ pub fn open(
     options: Options,
 ) -> io::Result<Arc<dyn Wal>> {
     let owned = Arc::new(Owned::load(client, meta)?);
-    *owned.deadline.lock() = Some(client.clock.monotonic() + PATIENCE);
+    *owned.deadline.lock() = Some(client.clock.monotonic() + TIMEOUT);
     // A large file costs no more to begin than a small one, and a file takes one change at a time.
     let options =
         Options { first_file_bytes: options.file_bytes, flushes_in_flight_max: 1, ..options };
@@ -176,7 +176,7 @@ impl Wal for LedgerWal {
     }
 
     fn close(&self) -> Result<(), FlushError> {
-        *self.owned.deadline.lock() = Some(self.owned.client.clock.monotonic() + PATIENCE);
+        *self.owned.deadline.lock() = Some(self.owned.client.clock.monotonic() + TIMEOUT);
         self.journal.close()
     }
 }

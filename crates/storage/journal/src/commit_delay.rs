@@ -10,7 +10,7 @@ use std::time::Duration;
 const HELD_MIN: Duration = Duration::from_micros(20);
 const HELD_MAX: Duration = Duration::from_millis(1);
 /// Number of appends that justifies a flush, even if more may arrive.
-const COMPANY: usize = 8;
+const GROUP_APPENDS_MIN: usize = 8;
 /// Maximum number of appends to wait for.
 const EXPECTED_MAX: usize = 32;
 /// Each flush contributes `1 / WEIGHT` to the moving average of the flush time.
@@ -41,8 +41,8 @@ impl Gather {
     /// delayed too: flushing just a few stragglers would make the appends after them wait.
     pub(crate) fn began(&mut self, now: Duration) -> usize {
         let taken = std::mem::take(&mut self.pending);
-        if taken >= COMPANY {
-            self.expected = (taken / 2).clamp(COMPANY, EXPECTED_MAX);
+        if taken >= GROUP_APPENDS_MIN {
+            self.expected = (taken / 2).clamp(GROUP_APPENDS_MIN, EXPECTED_MAX);
             self.since = now;
         }
         taken
@@ -62,10 +62,10 @@ impl Gather {
     }
 
     /// Records that a flush served `appends` appends. The next flush is not delayed if more than that, or at least
-    /// [`COMPANY`], arrived in the meantime: they form a large enough group and have already waited.
+    /// [`GROUP_APPENDS_MIN`], arrived in the meantime: they form a large enough group and have already waited.
     pub(crate) fn served(&mut self, appends: usize, now: Duration) {
         if appends > 0 {
-            let is_alone = self.pending <= appends && self.pending < COMPANY;
+            let is_alone = self.pending <= appends && self.pending < GROUP_APPENDS_MIN;
             self.expected = if is_alone { (self.pending + appends).min(EXPECTED_MAX) } else { 0 };
             self.since = now;
         }
@@ -114,7 +114,7 @@ mod tests {
         serve(&mut gather, 3, 4, us(2_000));
         assert_eq!(gather.held(us(2_000)), None, "more wait already");
         gather.began(us(0));
-        serve(&mut gather, 30, COMPANY, us(2_000));
+        serve(&mut gather, 30, GROUP_APPENDS_MIN, us(2_000));
         assert_eq!(gather.held(us(2_000)), None, "enough wait already");
         gather.began(us(0));
         serve(&mut gather, 300, 1, us(3_000));
@@ -137,9 +137,9 @@ mod tests {
             gather.appended();
             gather.held(now)
         };
-        assert_eq!(held_after(&mut gather, COMPANY - 2, us(0)), None);
-        assert_eq!(held_after(&mut gather, 4 * COMPANY, us(1_000)), Some(us(100)));
-        (1..2 * COMPANY).for_each(|_| gather.appended());
+        assert_eq!(held_after(&mut gather, GROUP_APPENDS_MIN - 2, us(0)), None);
+        assert_eq!(held_after(&mut gather, 4 * GROUP_APPENDS_MIN, us(1_000)), Some(us(100)));
+        (1..2 * GROUP_APPENDS_MIN).for_each(|_| gather.appended());
         assert_eq!(gather.held(us(1_000)), None, "half as many are enough");
         assert!(held_after(&mut gather, 300, us(2_000)).is_some());
         (1..EXPECTED_MAX).for_each(|_| gather.appended());

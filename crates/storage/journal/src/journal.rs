@@ -305,8 +305,8 @@ impl Journal {
     }
 
     /// Speeds up an upcoming close: removes the prepared files, and prepares no more unless an append waits for one.
-    /// Appends continue. Returns when that is done, or when one step of it takes longer than `patience`.
-    pub fn wind_down(&self, patience: Duration) {
+    /// Appends continue. Returns when that is done, or when one step of it takes longer than `timeout`.
+    pub fn wind_down(&self, timeout: Duration) {
         let shared = &self.shared;
         shared.marks.close();
         let mut writer = shared.writer.lock();
@@ -315,7 +315,7 @@ impl Journal {
         writer.unwanted.extend(unused);
         shared.prepare.notify_one();
         while !(writer.closed || writer.is_preparer_idle && writer.unwanted.is_empty()) {
-            if shared.prepared.wait_for(&mut writer, patience).timed_out() {
+            if shared.prepared.wait_for(&mut writer, timeout).timed_out() {
                 return;
             }
         }

@@ -60,7 +60,7 @@
 //! | `journal` | the journal as its callers see it |
 //! | `extent` | how far a directory goes, told without opening it |
 //! | `integrity` | checking one sealed file |
-//! | `mend` | repairing a file from its replicas |
+//! | `repair` | repairing a file from its replicas |
 //! | `check` | checking all files of an open journal |
 //! | `append` | appends to a stream |
 //! | `fetch` | the bytes of frames, from memory or file |
@@ -101,7 +101,6 @@ mod journal;
 mod locate;
 mod lookup;
 mod mapping;
-mod mend;
 mod options;
 mod pace;
 mod parked;
@@ -116,6 +115,7 @@ mod regroup;
 mod regroup_build;
 mod regroup_plan;
 mod regroup_policy;
+mod repair;
 mod scan;
 mod seal;
 mod sections;
@@ -143,7 +143,6 @@ pub use integrity::{Depth, Integrity, SealedFile, is_damage};
 pub use journal::{Append, Journal, Log, Position, Refusal, Stats};
 pub use locate::{FrameList, FramePlace};
 pub use lookup::EntrySummary;
-pub use mend::{Mended, mend_open};
 pub use options::Options;
 pub use pace::Pace;
 pub use read::{EntryHeader, EntryPlace};
@@ -152,5 +151,6 @@ pub use regroup::RegroupReport;
 pub use regroup_build::{Regrouped, build_regrouped};
 pub use regroup_plan::is_being_regrouped;
 pub use regroup_policy::Regrouping;
+pub use repair::{Repaired, repair_open};
 pub use sources::LocalSource;
 pub use try_append::Backoff;

@@ -59,7 +59,7 @@ pub enum Trouble {
 impl Trouble {
     /// Whether the same call may work in a moment, or at another endpoint.
     #[must_use]
-    pub fn passes(&self) -> bool {
+    pub fn is_retryable(&self) -> bool {
         match self {
             Trouble::Unreachable(_) | Trouble::Unanswered(_) => true,
             Trouble::Status { .. } => !self.changed_nothing(),

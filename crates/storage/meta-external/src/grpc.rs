@@ -44,7 +44,7 @@ pub(crate) struct Channel {
     endpoints: Vec<String>,
     dialer: Arc<dyn Dialer>,
     /// Calls wait out this much of an outage, so that a restart fails few of them. Later ones try each endpoint once.
-    patience: Duration,
+    outage_wait_max: Duration,
     link: Mutex<Option<Link>>,
     /// Held while a connection is made. Since when none could be.
     connecting: tokio::sync::Mutex<Option<Instant>>,
@@ -82,10 +82,10 @@ impl Channel {
     pub(crate) fn new(
         endpoints: Vec<String>,
         dialer: Arc<dyn Dialer>,
-        patience: Duration,
+        outage_wait_max: Duration,
     ) -> Channel {
         let (link, connecting) = Default::default();
-        Channel { endpoints, dialer, patience, link, connecting }
+        Channel { endpoints, dialer, outage_wait_max, link, connecting }
     }
 
     pub(crate) async fn send(
@@ -160,7 +160,7 @@ impl Channel {
                     *self.link.lock() = Some(link.clone());
                     return Ok(link);
                 }
-                Err(trouble) if since.elapsed() >= self.patience.min(at_most) => {
+                Err(trouble) if since.elapsed() >= self.outage_wait_max.min(at_most) => {
                     return Err(trouble);
                 }
                 Err(_) => drop(away_since),
@@ -220,7 +220,7 @@ impl Link {
         let message = headers.get("grpc-message").map_or(&[][..], |it| it.as_bytes());
         let message = percent_decode(message).decode_utf8_lossy().into_owned();
         let trouble = Trouble::Status { code, message };
-        if trouble.passes() && !trouble.is_read_only() {
+        if trouble.is_retryable() && !trouble.is_read_only() {
             self.is_left.send_replace(true);
         }
         Err(trouble)

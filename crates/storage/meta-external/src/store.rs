@@ -140,7 +140,7 @@ impl ExternalStore {
         let read = self.worker.run(async move {
             let began = Instant::now();
             match first.await {
-                Err(trouble) if trouble.passes() && began.elapsed() < timeout => second.await,
+                Err(trouble) if trouble.is_retryable() && began.elapsed() < timeout => second.await,
                 read => read,
             }
         });

@@ -1,5 +1,5 @@
 //! The embedded engine: one file, `meta.redb`, no server. Owns which writes happen, what a fault
-//! means to their callers, and mending the store after one. The rows are in [`tables`], the
+//! means to their callers, and repairing the store after one. The rows are in [`tables`], the
 //! sharing of flushes in [`group`], the file in [`medium`].
 //!
 //! An answer is durable: every group of writes is flushed before anyone of it is answered.
@@ -160,7 +160,7 @@ impl EmbeddedStore {
         }
         let mut slot = self.opened.write();
         if let Some(opened) = &*slot {
-            // Whoever came first may have mended it; a damaged row cannot be mended.
+            // An earlier caller may have repaired it; a damaged row cannot be repaired.
             match read(&opened.tables) {
                 Ok(found) => return Ok(found),
                 Err(fault @ (Fault::Row(_) | Fault::Format(_) | Fault::Owner(_))) => {

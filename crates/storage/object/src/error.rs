@@ -25,13 +25,13 @@ pub enum Cause {
 impl Cause {
     /// Whether the same may succeed later, without a restart and without a repair of this node.
     #[must_use]
-    pub fn passes(self) -> bool {
+    pub fn is_retryable(self) -> bool {
         !matches!(self, Cause::Expired | Cause::Unfit)
     }
 
     /// What to do, to be put behind what went wrong.
     fn remedy(self) -> &'static str {
-        match self.passes() {
+        match self.is_retryable() {
             true => "; retry, or see to the store",
             // Said with what went wrong.
             false => "",
@@ -146,10 +146,10 @@ impl ObjectError {
 
     /// Whether the same call may succeed later, without a restart and without a repair of this node.
     #[must_use]
-    pub fn passes(&self) -> bool {
+    pub fn is_retryable(&self) -> bool {
         match self {
             ObjectError::Refused { cause, .. } | ObjectError::Unknown { cause, .. } => {
-                cause.passes()
+                cause.is_retryable()
             }
             _ => true,
         }

@@ -145,13 +145,13 @@ fn is_member(directory: &Path) -> Result<bool, MetaError> {
     }
 }
 
-/// Asks members which cluster they belong to. One that may still be starting is asked again until `patience` is over.
+/// Asks members which cluster they belong to. One that may still be starting is asked again until `timeout` is over.
 pub(crate) async fn find(
     network: Arc<dyn Network>,
     members: Vec<String>,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<ClusterId, MetaError> {
-    let until = Instant::now() + patience;
+    let until = Instant::now() + timeout;
     loop {
         let mut failure = io::Error::other("no member was named; say where at least one is");
         let mut may_be_starting = false;

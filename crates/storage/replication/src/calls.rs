@@ -66,7 +66,7 @@ impl Calls {
             // The other end may have closed it long ago.
             _ => {
                 let socket = connect_within(network, address, TIMEOUT)?;
-                socket.set_patience(TIMEOUT)?;
+                socket.set_timeout(TIMEOUT)?;
                 let response = exchange(&*socket, kind, request)?;
                 (socket, response)
             }

@@ -26,8 +26,8 @@ use thetis_types::{planted, thread};
 use crate::change_order::{CONTENTS, Link, Ranges, widen};
 use crate::fetch::FETCHES_MAX;
 use crate::ids::ReplicaId;
-use crate::mend::{mend, mend_spare};
 use crate::network::Socket;
+use crate::repair_file::{repair, repair_spare};
 use crate::replicator::{Replicator, live};
 use crate::split_write::shared_pieces;
 use crate::wire::{self, Change, Data, Fetch, Placed, Request, Sealed};
@@ -285,7 +285,7 @@ impl Stager<'_> {
         }
         if let Some(sequence) = SealedFile::sequence_of_spare(&name) {
             let sealed = inventory.get(&SealedFile::name_of(sequence));
-            return sealed.map_or(Ok(()), |sealed| mend_spare(inventory, &sealed));
+            return sealed.map_or(Ok(()), |sealed| repair_spare(inventory, &sealed));
         }
         let Some(sealed) = inventory.get(&name) else {
             inventory.watch.check_one(file)?;
@@ -295,7 +295,7 @@ impl Stager<'_> {
         if let Integrity::Sound | Integrity::Replaced = inventory.check(&sealed, Depth::Whole)? {
             return Ok(());
         }
-        match mend(inventory, &sealed, &self.replicator.remotes())?.integrity {
+        match repair(inventory, &sealed, &self.replicator.remotes())?.integrity {
             Integrity::Broken(why) => Err(self.replicator.resign(&name, &why)),
             // A file with most of its records is better than none. Both nodes keep trying to repair it.
             Integrity::Corrupt(_) | Integrity::Sound | Integrity::Replaced => Ok(()),

@@ -37,7 +37,7 @@ pub(crate) struct Inventory {
     pub(crate) open_list: OpenList,
     pub(crate) watch: Watch,
     /// Held while a file is being repaired.
-    pub(crate) mending: Mutex<()>,
+    pub(crate) repairing: Mutex<()>,
 }
 
 /// The known damage. It is not stored, because the next check would find it again.
@@ -74,7 +74,7 @@ impl Inventory {
             damage: Mutex::default(),
             open_list: OpenList::open(Arc::clone(&disk))?,
             watch: Watch::new(Arc::clone(&disk), Arc::clone(&tally)),
-            mending: Mutex::default(),
+            repairing: Mutex::default(),
             tally,
             disk,
         };

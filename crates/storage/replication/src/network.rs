@@ -67,7 +67,7 @@ pub trait Socket: Send + Sync + Debug {
     ///
     /// # Errors
     /// The connection is broken.
-    fn set_patience(&self, timeout: Duration) -> io::Result<()>;
+    fn set_timeout(&self, timeout: Duration) -> io::Result<()>;
     /// Ends the connection, also for threads that wait on it.
     fn hang_up(&self);
 }

@@ -87,7 +87,7 @@ impl Followers {
             let mut begin = || {
                 let socket = replicator.network.connect(&address)?;
                 followers.sockets.insert(replica, (address.clone(), Arc::clone(&socket)));
-                socket.set_patience(FOLLOWER_WAIT_MAX)?;
+                socket.set_timeout(FOLLOWER_WAIT_MAX)?;
                 ask(&*socket, &request, &plan)
             };
             // A node of an earlier release closes the connection.

@@ -54,7 +54,7 @@ impl RemoteFile {
     /// cannot block.
     fn connect(&self) -> io::Result<Arc<dyn Socket>> {
         let socket = connect_within(&self.network, &self.address, TIMEOUT)?;
-        socket.set_patience(TIMEOUT)?;
+        socket.set_timeout(TIMEOUT)?;
         Ok(socket)
     }
 

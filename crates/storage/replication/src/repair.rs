@@ -1,7 +1,7 @@
 //! Before a node leads, it checks its files and repairs the damaged ones from other replicas. A leader makes the other
 //! replicas equal to itself, so its damage would otherwise replace their intact files.
 //!
-//! This module decides whether the node may lead; `mend` and `tail` do the repairs.
+//! This module decides whether the node may lead; `repair_file` and `tail` do the repairs.
 
 use std::io;
 use std::sync::Arc;
@@ -13,9 +13,9 @@ use thetis_types::{ShardId, planted, thread};
 
 use crate::ids::{Member, Reach, fences_needed};
 use crate::inventory::Inventory;
-use crate::mend::mend;
 use crate::network::Network;
 use crate::remote::Remotes;
+use crate::repair_file::repair;
 use crate::replica::Replica;
 use crate::request::{FenceError, fence, survey};
 use crate::tail::Tail;
@@ -25,7 +25,7 @@ use crate::wire::Refusal;
 /// because clients are waiting.
 const READ_WHOLE_BYTES_MAX: u64 = 16 << 20;
 /// With more damaged files than this, a node first declines to lead, in case another node has no damage.
-const MENDED_AT_ONCE_MAX: usize = 8;
+const REPAIRED_AT_ONCE_MAX: usize = 8;
 /// How long to wait for the next replica's response: if the node cannot lead without it, and if it can.
 const NEEDED_WAIT_MAX: Duration = Duration::from_secs(10);
 const OPTIONAL_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -89,7 +89,7 @@ pub(crate) fn before_leading(
     // A node that was removed from the cluster has no address.
     let others = members.iter().filter(|it| it.id != own && !it.address.is_empty());
     let others: Vec<Member> = others.cloned().collect();
-    if damaged.len() > MENDED_AT_ONCE_MAX && !was_damage_known && !others.is_empty() {
+    if damaged.len() > REPAIRED_AT_ONCE_MAX && !was_damage_known && !others.is_empty() {
         return Err(Refusal::failed(format!(
             "{} journal files are damaged on this node; another node leads if it can",
             damaged.len()
@@ -127,8 +127,8 @@ impl Repair<'_> {
                 Err(_) => break,
             }
             self.has_unasked = false;
-            self.mend_sealed()?;
-            self.mend_tail()?;
+            self.repair_sealed()?;
+            self.repair_tail()?;
         }
         Ok(())
     }
@@ -142,10 +142,10 @@ impl Repair<'_> {
         }
     }
 
-    fn mend_sealed(&mut self) -> io::Result<()> {
+    fn repair_sealed(&mut self) -> io::Result<()> {
         let remotes = self.remotes(|_| true);
         for Damaged { file, .. } in std::mem::take(&mut self.damaged) {
-            let outcome = mend(self.replica.inventory(), &file, &remotes)?;
+            let outcome = repair(self.replica.inventory(), &file, &remotes)?;
             let is_broken = match outcome.integrity {
                 Integrity::Sound | Integrity::Replaced => continue,
                 Integrity::Corrupt(_) => false,
@@ -157,7 +157,7 @@ impl Repair<'_> {
         Ok(())
     }
 
-    fn mend_tail(&mut self) -> Result<(), Refusal> {
+    fn repair_tail(&mut self) -> Result<(), Refusal> {
         let Some(tail) = self.tail.as_ref().filter(|it| !it.doubtful.is_empty()) else {
             return Ok(());
         };
@@ -165,8 +165,8 @@ impl Repair<'_> {
         let is_current = |it: &Responder| it.reach.is_some_and(|reach| reach.epoch == contents);
         let (current, stale) = (self.remotes(is_current), self.remotes(|it| !is_current(it)));
         let inventory = self.replica.inventory();
-        let mend = || Ok((tail.mend(inventory, &current, &stale)?, Tail::look(inventory)?));
-        let (has_unasked, tail) = self.replica.while_idle(self.epoch, mend)?;
+        let repair = || Ok((tail.repair(inventory, &current, &stale)?, Tail::look(inventory)?));
+        let (has_unasked, tail) = self.replica.while_idle(self.epoch, repair)?;
         if tail.doubtful.is_empty() {
             inventory.open_files_repaired();
         }

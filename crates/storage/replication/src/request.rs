@@ -79,7 +79,7 @@ pub(crate) fn begin(
     let mut version = *versions.end();
     loop {
         let stream = network.connect(address)?;
-        stream.set_patience(timeout)?;
+        stream.set_timeout(timeout)?;
         wire::send(&mut &*stream, &first(version), &Data::default())?;
         match Receiver::new(&*stream).receive()?.0 {
             Response::Refused(Refusal::Version { version: theirs })
@@ -88,7 +88,7 @@ pub(crate) fn begin(
                 version = theirs;
             }
             response => {
-                stream.set_patience(SILENCE_MAX)?;
+                stream.set_timeout(SILENCE_MAX)?;
                 return Ok((stream, response));
             }
         }

@@ -14,8 +14,8 @@ use thetis_types::sync::Mutex;
 use thetis_types::{ShardId, planted};
 
 use crate::ids::Member;
-use crate::mend::{mend, mend_spare};
 use crate::remote::Remotes;
+use crate::repair_file::{repair, repair_spare};
 use crate::replica::Replica;
 use crate::service::ReplicaService;
 
@@ -247,7 +247,7 @@ impl Target {
             return Ok(inventory.watch.files().iter().map(|it| it.written).sum());
         };
         if inventory.check(file, Depth::Whole)? == Integrity::Sound {
-            mend_spare(inventory, file)?;
+            repair_spare(inventory, file)?;
         }
         Ok(inventory.length(&file.name()))
     }
@@ -295,7 +295,7 @@ impl Target {
             if progress.retry_steps.contains_key(&file.sequence) {
                 continue;
             }
-            let outcome = self.log(mend(inventory, &file, &self.remotes));
+            let outcome = self.log(repair(inventory, &file, &self.remotes));
             if outcome.is_none_or(|it| it.integrity != Integrity::Sound) {
                 progress.retry_steps.insert(file.sequence, step + RETRY_STEPS);
             }

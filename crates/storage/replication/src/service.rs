@@ -42,8 +42,8 @@ pub struct ReplicaService {
 
 impl ReplicaService {
     /// Creates the replicas of a node. `directory` is called for each shard that a request names; it returns the
-    /// shard's directory, and creates it if necessary. Only `ReplicaService` and the journal opened over [`ReplicaService::own`] may
-    /// use that directory.
+    /// shard's directory, and creates it if necessary. Only `ReplicaService` and the journal opened over
+    /// [`ReplicaService::own`] may use that directory.
     pub fn new(
         directory: impl Fn(ShardId) -> io::Result<Arc<dyn Disk>> + Send + Sync + 'static,
         network: Arc<dyn Network>,

@@ -12,13 +12,13 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use thetis_journal::{Depth, Extent, Integrity, Position, SealedFile, extent, mend_open};
+use thetis_journal::{Depth, Extent, Integrity, Position, SealedFile, extent, repair_open};
 use thetis_types::planted;
 
 use crate::ids::Reach;
 use crate::inventory::Inventory;
-use crate::mend::BUILT;
 use crate::remote::Remotes;
+use crate::repair_file::BUILT;
 use crate::state_file::found;
 
 /// The initial length of a missing file that is rebuilt: its header.
@@ -67,13 +67,13 @@ impl Tail {
 
     /// Restores every frame of the open files that other replicas have. `current` are the replicas that followed the
     /// same leader as this one, and `stale` are the rest. Returns whether a replica could not be read.
-    pub(crate) fn mend(
+    pub(crate) fn repair(
         &self,
         inventory: &Inventory,
         current: &Remotes,
         stale: &Remotes,
     ) -> io::Result<bool> {
-        let _alone = inventory.mending.lock();
+        let _alone = inventory.repairing.lock();
         let disk = inventory.disk();
         let mut has_unasked = false;
         for sequence in self.open.iter().copied() {
@@ -85,9 +85,9 @@ impl Tail {
                 other => (other?, false),
             };
             let (current, stale) = (current.sources(sequence), stale.sources(sequence));
-            let mended = mend_open(&io, sequence, self.proven, current, stale)?;
-            has_unasked |= mended.has_unasked;
-            if is_new && mended.allocated.is_some() {
+            let repaired = repair_open(&io, sequence, self.proven, current, stale)?;
+            has_unasked |= repaired.has_unasked;
+            if is_new && repaired.allocated.is_some() {
                 disk.rename(BUILT, &name)?;
                 disk.sync_dir()?;
             }
@@ -95,8 +95,8 @@ impl Tail {
             // A short file stays doubtful, unless this process knows how far it was written.
             let watched = inventory.watch.files().into_iter().find(|it| it.sequence == sequence);
             if let Some(watched) = watched
-                && mended.allocated.is_some()
-                && mended.whole_until >= watched.written
+                && repaired.allocated.is_some()
+                && repaired.whole_until >= watched.written
                 && io.len()? < watched.len
             {
                 io.truncate(watched.len)?;

@@ -80,8 +80,8 @@ impl Socket for BlockingConnection {
         self.flush()
     }
 
-    fn set_patience(&self, patience: Duration) -> io::Result<()> {
-        self.socket().set_read_timeout(Some(patience))
+    fn set_timeout(&self, timeout: Duration) -> io::Result<()> {
+        self.socket().set_read_timeout(Some(timeout))
     }
 
     fn hang_up(&self) {

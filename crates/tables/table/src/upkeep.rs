@@ -88,7 +88,7 @@ impl Keeper {
         Ok(behind.fold(now_ms.saturating_sub(wait_ms.saturating_mul(2)), i64::min))
     }
 
-    /// The step of a table without upkeep: it only mends the version hint, which a crash can leave behind.
+    /// The step of a table without upkeep: it only repairs the version hint, which a crash can leave behind.
     pub(crate) fn heal(&mut self) -> Result<Step, Error> {
         self.table = self.context.load(&self.topic, self.table.take())?;
         self.table.iter().try_for_each(Table::heal)?;

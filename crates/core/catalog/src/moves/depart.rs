@@ -255,7 +255,7 @@ impl Catalog {
     /// Whether a partition may go to `shard`, or stay there.
     pub(super) fn check_target(&self, shard: ShardId, stays: bool) -> Result<(), CatalogError> {
         let view = self.view();
-        let (passes, why) = match view.shards.get(&shard) {
+        let (is_retryable, why) = match view.shards.get(&shard) {
             _ if !self.is_clustered() => (false, "the node runs alone; partitions move in a cluster".into()),
             _ if self.may_have_released_leaders() => {
                 (false, "older nodes could not follow it; upgrade all nodes, and run `thetis cluster upgrade`".into())
@@ -266,6 +266,6 @@ impl Catalog {
             Some(_) if view.owner(shard).is_none() => (true, format!("{shard} has no leader; try again")),
             Some(_) => return Ok(()),
         };
-        Err(CatalogError::not_moved(passes, why))
+        Err(CatalogError::not_moved(is_retryable, why))
     }
 }

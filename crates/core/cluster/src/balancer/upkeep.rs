@@ -64,9 +64,9 @@ impl Upkeep {
     /// Closes and founds shards.
     pub(super) fn shards(&mut self, node: &Running, seen: &State) -> Result<(), Error> {
         let now = node.environment.clock.monotonic();
-        let patience = *node.replace_after.lock();
+        let replace_after = *node.replace_after.lock();
         let mut due = chores(seen);
-        let waits = |since: &Duration| now.saturating_sub(*since) < patience;
+        let waits = |since: &Duration| now.saturating_sub(*since) < replace_after;
         due.retain(
             |it| !matches!(it, Chore::Close(shard) if self.homeless.get(shard).is_some_and(waits)),
         );

@@ -239,7 +239,7 @@ async fn a_committed_batch_is_answered_when_objects_have_it_however_late() {
     assert!(is_pending(&mut first).await);
     node.be_late();
     assert!(is_pending(&mut first).await, "neither safe in objects nor to be sent again");
-    // The producer lost patience.
+    // The producer timed out.
     let mut repeat = node.produce(0).await;
     assert!(is_pending(&mut repeat).await, "the repeat promises what the first did");
     node.objects.release();

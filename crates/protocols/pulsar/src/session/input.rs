@@ -82,11 +82,11 @@ impl Session {
                 held = Some(memory.request(buffer.len() + missing).await);
             }
             buffer.reserve(if held.is_some() { missing } else { READ_BYTES });
-            let patience = if held.is_some() { PACE_INTERVAL } else { silence_max };
+            let timeout = if held.is_some() { PACE_INTERVAL } else { silence_max };
             let arrived = tokio::select! {
                 biased;
                 () = told_to_stop(&mut stop) => return Ok(()),
-                arrived = runtime::timeout(patience, reader.read_buf(&mut buffer)) => arrived,
+                arrived = runtime::timeout(timeout, reader.read_buf(&mut buffer)) => arrived,
                 never = self.watch_rights() => match never {},
             };
             match arrived {
@@ -95,7 +95,7 @@ impl Session {
                     read?;
                     silence = Duration::ZERO;
                 }
-                Err(_) => self.note_silence(&mut silence, patience)?,
+                Err(_) => self.note_silence(&mut silence, timeout)?,
             }
             held.iter_mut().try_for_each(|held| held.check_pace(buffer.len()))?;
         }

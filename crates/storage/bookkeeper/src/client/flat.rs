@@ -30,7 +30,7 @@ impl Flat {
                     self.outage.end();
                     return Ok(answer);
                 }
-                Err(error) if error.trouble.passes() && self.outage.waits() => {}
+                Err(error) if error.trouble.is_retryable() && self.outage.waits() => {}
                 Err(error) => return Err(error.into()),
             }
         }

@@ -39,7 +39,7 @@ pub struct Url {
     pub(super) zookeeper_login_file: Option<PathBuf>,
 }
 
-/// What is wrong with an address, and how to mend it.
+/// What is wrong with an address, and how to fix it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct UrlError(String);

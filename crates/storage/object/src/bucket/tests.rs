@@ -124,7 +124,7 @@ fn a_store_that_writes_over_objects_gets_none() {
     assert!(matches!(refused, ObjectError::Refused { .. }), "{refused}");
     assert!(refused.to_string().contains("If-None-Match"), "{refused}");
     assert_eq!(*requests.lock(), [TEST, TEST, GONE]);
-    assert!(!refused.passes());
+    assert!(!refused.is_retryable());
 }
 
 #[test]

@@ -73,7 +73,7 @@ fn a_read_outlasts_a_moment_without_a_quorum() {
     std::thread::scope(|scope| {
         let read = scope.spawn(|| leader.member().get(&Key::of("k")));
         std::thread::sleep(std::time::Duration::from_millis(400));
-        world.cables.mend();
+        world.cables.repair();
         assert_eq!(read.join().unwrap().unwrap(), None);
     });
 }

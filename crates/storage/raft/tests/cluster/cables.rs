@@ -41,7 +41,7 @@ impl Cables {
     }
 
     /// Connects everybody again.
-    pub(crate) fn mend(&self) {
+    pub(crate) fn repair(&self) {
         self.cut.lock().unwrap().clear();
         self.blocked.lock().unwrap().clear();
     }

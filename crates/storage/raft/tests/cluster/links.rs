@@ -35,7 +35,7 @@ fn a_leader_that_cannot_be_called_is_replaced_and_keeps_no_lease() {
     });
     assert_ne!(second.member().status().leader, Some(faulty.id()));
     assert!(faulty.member().faults()[0].what.contains("both directions"));
-    world.cables.mend();
+    world.cables.repair();
     go_on(&[faulty]);
 }
 

@@ -180,7 +180,7 @@ fn who_is_cut_off_answers_nothing_and_the_others_go_on() {
     // It still has the old value, and may not say so.
     let refused = cut.member().get(&key(1)).err();
     assert!(matches!(refused, Some(MetaError::Refused(_))), "{refused:?}");
-    world.cables.mend();
+    world.cables.repair();
     let found = eventually("an answer", || cut.member().get(&key(1)).ok());
     assert_eq!(found.map(|stored| stored.value), Some(Bytes::from("after")));
 }
@@ -195,7 +195,7 @@ fn a_change_of_members_without_a_quorum_is_not_called_refused() {
     world.cables.cut(nodes[1].address);
     let failed = first.remove(second);
     assert!(matches!(failed, Err(MetaError::Unknown { .. })), "{failed:?}");
-    world.cables.mend();
+    world.cables.repair();
     eventually("the removal", || first.remove(second).ok());
     assert_eq!(first.status().members.len(), 1);
 }

@@ -33,7 +33,7 @@ impl Socket for Arrived {
         io::Write::write_vectored(&mut *self.responses.lock(), parts)
     }
 
-    fn set_patience(&self, _: Duration) -> io::Result<()> {
+    fn set_timeout(&self, _: Duration) -> io::Result<()> {
         Ok(())
     }
 

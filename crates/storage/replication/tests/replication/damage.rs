@@ -247,7 +247,7 @@ fn a_file_that_every_replica_lost_does_not_stop_the_shard() {
 }
 
 #[test]
-fn a_leader_mends_a_file_before_it_copies_it() {
+fn a_leader_repairs_a_file_before_it_copies_it() {
     let mut shard = Shard::new();
     let leader = shard.lead(0, &[0, 1, 2]);
     await_followers(&leader);
@@ -337,7 +337,7 @@ fn records_are_not_called_damaged_while_a_replica_may_have_them() {
 }
 
 #[test]
-fn scrubbing_mends_leaders_and_followers() {
+fn scrubbing_repairs_leaders_and_followers() {
     use Harm::*;
     let mut shard = Shard::new();
     let leader = shard.lead(0, &[0, 1, 2]);

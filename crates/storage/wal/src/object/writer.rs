@@ -205,7 +205,7 @@ impl Shared {
                     Err(error) => tracing::debug!(%error, "could not look at an object"),
                 }
             }
-            if !self.pause_until(&mut tries, &error, error.passes()) {
+            if !self.pause_until(&mut tries, &error, error.is_retryable()) {
                 return None;
             }
         }

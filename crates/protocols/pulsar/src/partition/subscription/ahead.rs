@@ -65,7 +65,7 @@ impl Reader {
     }
 
     /// Within what time [`Reader::let_go`] has to be called.
-    pub(super) fn patience(&self) -> Option<Duration> {
+    pub(super) fn let_go_within(&self) -> Option<Duration> {
         self.held.is_some().then_some(QUICK_MAX)
     }
 

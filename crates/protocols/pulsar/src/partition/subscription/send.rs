@@ -513,8 +513,8 @@ pub(super) async fn run(subscription: Weak<Subscription>, wake: Arc<Notify>, mut
             });
             (step, subscription.stream.clone(), subscription.transactions.clone())
         };
-        let patience = reader.patience();
-        let sleep = async |due: Option<Duration>| match due.into_iter().chain(patience).min() {
+        let let_go_within = reader.let_go_within();
+        let sleep = async |due: Option<Duration>| match due.into_iter().chain(let_go_within).min() {
             Some(due) => runtime::sleep(due).await,
             None => std::future::pending().await,
         };

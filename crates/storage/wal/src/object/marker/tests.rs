@@ -215,7 +215,10 @@ fn a_bucket_that_is_away_is_checked_before_its_first_request() {
     fs::create_dir(world.root().join("~unfinished")).unwrap();
     for _ in 0..2 {
         let other = objects.read(&object, 0..0).unwrap_err();
-        assert!(!other.passes() && other.to_string().contains("correct the bucket"), "{other}");
+        assert!(
+            !other.is_retryable() && other.to_string().contains("correct the bucket"),
+            "{other}"
+        );
     }
 
     // One that cannot do its work is known at once.

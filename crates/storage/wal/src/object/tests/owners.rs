@@ -157,8 +157,8 @@ fn a_commit_that_arrives_after_its_object_was_cleared_away_is_none() {
     for has_head in [true, false] {
         let world = World::new(1);
         // The commit is sent once: another sending could let the first arrive.
-        let patience = Duration::from_secs(3_600);
-        let patient = Options { retry_after: patience, retry_after_max: patience, ..at_once() };
+        let hour = Duration::from_secs(3_600);
+        let patient = Options { retry_after: hour, retry_after_max: hour, ..at_once() };
         let broken = world.open_with(patient).unwrap();
         let mut owner = Owner::new(&broken, 1, 1);
         if has_head {

@@ -27,22 +27,22 @@ pub(crate) struct Outcome {
 }
 
 /// Repairs `file` as far as the data of `remotes` allows.
-pub(crate) fn mend(
+pub(crate) fn repair(
     inventory: &Inventory,
     file: &SealedFile,
     remotes: &Remotes,
 ) -> io::Result<Outcome> {
-    let _alone = inventory.mending.lock();
+    let _alone = inventory.repairing.lock();
     let disk = inventory.disk();
     let name = file.name();
     if inventory.get(&name) != Some(*file) {
         return Ok(Outcome { integrity: Integrity::Sound, has_unasked: false });
     }
-    match disk.open(&name).and_then(|io| file.mend(&io, remotes.sources(file.sequence))) {
-        Ok(mended) => {
+    match disk.open(&name).and_then(|io| file.repair(&io, remotes.sources(file.sequence))) {
+        Ok(repaired) => {
             let integrity = inventory.check(file, Depth::Whole)?;
-            if integrity == Integrity::Sound || !mended.is_complete {
-                return Ok(Outcome { integrity, has_unasked: mended.has_unasked });
+            if integrity == Integrity::Sound || !repaired.is_complete {
+                return Ok(Outcome { integrity, has_unasked: repaired.has_unasked });
             }
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -61,24 +61,24 @@ fn build(inventory: &Inventory, file: &SealedFile, remotes: &Remotes) -> io::Res
     let disk = inventory.disk();
     let mut sources: Vec<Box<dyn Source>> = vec![Box::new(LocalSource::open(disk, &file.name()))];
     sources.extend(remotes.sources(file.sequence));
-    let mended = file.mend(&disk.create(BUILT, HEADER_BYTES)?, sources)?;
-    if mended.allocated.is_some() {
+    let repaired = file.repair(&disk.create(BUILT, HEADER_BYTES)?, sources)?;
+    if repaired.allocated.is_some() {
         // Replace the old file only with a fully intact one. The old file may have intact blocks of frames that are not
         // complete yet.
         let replaces = file.check(disk, BUILT, Depth::Whole)? == Integrity::Sound;
         inventory.restore(file, BUILT, &file.name(), replaces)?;
     }
-    Ok(mended.has_unasked)
+    Ok(repaired.has_unasked)
 }
 
 /// Writes the spare of `file` again if it is damaged or missing.
-pub(crate) fn mend_spare(inventory: &Inventory, file: &SealedFile) -> io::Result<()> {
+pub(crate) fn repair_spare(inventory: &Inventory, file: &SealedFile) -> io::Result<()> {
     let disk = inventory.disk();
     let name = file.spare_name();
     if SealedFile::from_spare(disk, &name)? == Some(*file) {
         return Ok(());
     }
-    let _alone = inventory.mending.lock();
+    let _alone = inventory.repairing.lock();
     // A crash can lose a spare, so a missing one is no sign of damage.
     let is_damaged = disk.open(&name).is_ok();
     // Leave the last free space of the disk for footers, as the journal does.

@@ -22,7 +22,7 @@ const WRITE_BYTES: usize = 1 << 20;
 
 /// The result of repairing a file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Mended {
+pub struct Repaired {
     /// Bytes written.
     pub bytes: u64,
     /// The length with which the file was created; `None` if no replica has its header.
@@ -40,13 +40,17 @@ impl SealedFile {
     ///
     /// # Errors
     /// Writing to `target` failed.
-    pub fn mend(&self, target: &Arc<dyn File>, others: Vec<Box<dyn Source>>) -> io::Result<Mended> {
-        let mut mender = Mender::new(target, others);
-        let Some(header) = mender.header(self.sequence, Some(self.id))? else {
-            return mender.finish();
+    pub fn repair(
+        &self,
+        target: &Arc<dyn File>,
+        others: Vec<Box<dyn Source>>,
+    ) -> io::Result<Repaired> {
+        let mut repairer = Repairer::new(target, others);
+        let Some(header) = repairer.header(self.sequence, Some(self.id))? else {
+            return repairer.finish();
         };
         let data_end = self.end.0.saturating_sub(header.base);
-        let footer = mender.find_footer(self, data_end);
+        let footer = repairer.find_footer(self, data_end);
         let fences = footer.as_ref().map_or(&[][..], |footer| &footer.fences);
         let mut from = FRAMES_AT;
         let mut is_complete = true;
@@ -56,28 +60,28 @@ impl SealedFile {
                 from = (fence.at + fence.bytes).next_multiple_of(8);
                 continue;
             }
-            let frame = mender.frame(header.id, from)?;
+            let frame = repairer.frame(header.id, from)?;
             is_complete &= frame.is_some_and(|(_, is_whole)| is_whole);
             from = match frame {
                 Some((frame, _)) => at + frame.bytes(),
-                None => mender.next_frame(header.id, at, data_end).unwrap_or(data_end),
+                None => repairer.next_frame(header.id, at, data_end).unwrap_or(data_end),
             };
         }
         if let Some(footer) = footer {
             // CRASH: write the footer last, because a quick check assumes that a file with a footer is complete.
-            mender.sync()?;
+            repairer.sync()?;
             let gap = from.min(data_end);
-            mender.put(gap, &vec![0; mem(footer.at - gap)])?;
-            mender.put(footer.at, &footer.bytes)?;
-            mender.sync()?;
+            repairer.put(gap, &vec![0; mem(footer.at - gap)])?;
+            repairer.put(footer.at, &footer.bytes)?;
+            repairer.sync()?;
             let size = footer.at + footer.bytes.len() as u64;
             if target.len()? != size {
                 target.truncate(size)?;
                 target.sync()?;
             }
-            mender.mended.is_complete = is_complete && footer.has_all_rows;
+            repairer.repaired.is_complete = is_complete && footer.has_all_rows;
         }
-        mender.finish()
+        repairer.finish()
     }
 }
 
@@ -89,31 +93,31 @@ impl SealedFile {
 ///
 /// # Errors
 /// Writing to `target` failed.
-pub fn mend_open(
+pub fn repair_open(
     target: &Arc<dyn File>,
     sequence: u64,
     proven: Position,
     current: Vec<Box<dyn Source>>,
     stale: Vec<Box<dyn Source>>,
-) -> io::Result<Mended> {
+) -> io::Result<Repaired> {
     let trusted = 1 + current.len();
-    let mut mender = Mender::new(target, current.into_iter().chain(stale).collect());
-    let all = std::mem::replace(&mut mender.sources.usable, trusted);
-    let Some(header) = mender.header(sequence, None)? else { return mender.finish() };
+    let mut repairer = Repairer::new(target, current.into_iter().chain(stale).collect());
+    let all = std::mem::replace(&mut repairer.sources.usable, trusted);
+    let Some(header) = repairer.header(sequence, None)? else { return repairer.finish() };
     let in_file = |position: u64| position.saturating_sub(header.base).min(header.bytes);
     let mut proven = in_file(proven.0);
     let mut from = FRAMES_AT;
     loop {
         let at = frame_at(from);
-        mender.sources.usable = if at < proven { all } else { trusted };
-        let next = match mender.frame(header.id, from)? {
+        repairer.sources.usable = if at < proven { all } else { trusted };
+        let next = match repairer.frame(header.id, from)? {
             Some((frame, _)) => {
                 proven = proven.max(in_file(frame.durable));
                 Some(at + frame.bytes())
             }
-            None => mender.next_frame(header.id, at, proven),
+            None => repairer.next_frame(header.id, at, proven),
         };
-        let Some(next) = next else { return mender.finish() };
+        let Some(next) = next else { return repairer.finish() };
         from = next;
     }
 }
@@ -127,20 +131,20 @@ struct FoundFooter {
     has_all_rows: bool,
 }
 
-struct Mender<'a> {
+struct Repairer<'a> {
     target: &'a dyn File,
     sources: Sources,
     /// Bytes to be written, and where.
     pending: Vec<u8>,
     pending_at: u64,
-    mended: Mended,
+    repaired: Repaired,
 }
 
-impl<'a> Mender<'a> {
-    fn new(target: &'a Arc<dyn File>, others: Vec<Box<dyn Source>>) -> Mender<'a> {
+impl<'a> Repairer<'a> {
+    fn new(target: &'a Arc<dyn File>, others: Vec<Box<dyn Source>>) -> Repairer<'a> {
         let sources = Sources::new(LocalSource::new(Arc::clone(target)), others);
-        let mended = Mended { whole_until: FRAMES_AT, ..Mended::default() };
-        Mender { target: &**target, sources, pending: Vec::new(), pending_at: 0, mended }
+        let repaired = Repaired { whole_until: FRAMES_AT, ..Repaired::default() };
+        Repairer { target: &**target, sources, pending: Vec::new(), pending_at: 0, repaired }
     }
 
     /// Ensures that the file contains `bytes` at `at`. Writes only if it does not already.
@@ -153,7 +157,7 @@ impl<'a> Mender<'a> {
             self.pending_at = at;
         }
         self.pending.extend_from_slice(bytes);
-        self.mended.bytes += bytes.len() as u64;
+        self.repaired.bytes += bytes.len() as u64;
         Ok(())
     }
 
@@ -167,12 +171,12 @@ impl<'a> Mender<'a> {
 
     fn sync(&mut self) -> io::Result<()> {
         self.write()?;
-        if self.mended.bytes > 0 { self.target.sync() } else { Ok(()) }
+        if self.repaired.bytes > 0 { self.target.sync() } else { Ok(()) }
     }
 
-    fn finish(mut self) -> io::Result<Mended> {
+    fn finish(mut self) -> io::Result<Repaired> {
         self.sync()?;
-        Ok(Mended { has_unasked: self.sources.has_unasked(), ..self.mended })
+        Ok(Repaired { has_unasked: self.sources.has_unasked(), ..self.repaired })
     }
 
     fn header(&mut self, sequence: u64, id: Option<u64>) -> io::Result<Option<FileHeader>> {
@@ -183,7 +187,7 @@ impl<'a> Mender<'a> {
         let block = self.sources.find(0, BLOCK, |block| decode(block).is_some());
         let Some(header) = block.and_then(|block| decode(&block)) else { return Ok(None) };
         self.put(0, &header.encode())?;
-        self.mended.allocated = Some(header.bytes);
+        self.repaired.allocated = Some(header.bytes);
         Ok(Some(header))
     }
 
@@ -207,8 +211,8 @@ impl<'a> Mender<'a> {
             return Ok(Some((header, false)));
         };
         self.put(body_at, &body)?;
-        if self.mended.whole_until == from {
-            self.mended.whole_until = at + header.bytes();
+        if self.repaired.whole_until == from {
+            self.repaired.whole_until = at + header.bytes();
         }
         Ok(Some((header, true)))
     }
