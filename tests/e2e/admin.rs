@@ -133,7 +133,7 @@ fn clients_leave_descriptors_to_storage() {
     assert_eq!(figure(&metrics, "thetis_connections_max"), max);
     assert_eq!(get(&admin, "/health").0, 200);
     // A new client is turned away only if it comes before an idle one has made room for the last.
-    let words = ["clients were turned away", "too many connections"];
+    let words = ["client connections were refused", "too many connections"];
     let log = eventually("the log tells of it", || {
         let log = std::fs::read_to_string(&log).expect("the log can be read");
         words.iter().any(|it| log.contains(it)).then_some(log)

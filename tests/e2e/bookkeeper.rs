@@ -68,7 +68,7 @@ fn five_profiles_outlast_a_bookie_a_node_and_etcd() {
     await_progress(&[&first, &second], &writers);
     say("  a bookie is killed");
     bookies.kill(0);
-    first.await_health(&format!("bookie {} is away", bookies.names[0]));
+    first.await_health(&format!("bookie {} is unavailable", bookies.names[0]));
     await_progress(&[&first, &second], &writers);
     say("  a node is killed");
     first.stop(Stop::Kill);
@@ -177,7 +177,7 @@ fn one_node_is_killed_changes_profiles_and_gives_ledgers_back() {
     moved.check(&node);
 
     bookies.kill_zookeeper();
-    node.await_health("ZooKeeper is away");
+    node.await_health("ZooKeeper is unavailable");
     let elsewhere = tempfile::tempdir().unwrap();
     let refused = serve(elsewhere.path(), "127.0.0.1:0")
         .args(["--bookkeeper", &bookies.url()])
@@ -185,7 +185,7 @@ fn one_node_is_killed_changes_profiles_and_gives_ledgers_back() {
         .unwrap();
     assert!(
         String::from_utf8_lossy(&refused.stderr)
-            .contains("bookkeeper.url: BookKeeper's ZooKeeper is away")
+            .contains("bookkeeper.url: BookKeeper's ZooKeeper is unavailable")
     );
     bookies.start_zookeeper();
     node.await_health("\"ok\"");

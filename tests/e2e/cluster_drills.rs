@@ -41,11 +41,11 @@ fn commands_move_shards_and_health_names_what_is_missing() {
 
     nodes[0].await_health("\"ok\"");
     nodes[2].stop(Stop::Kill);
-    nodes[0].await_health("node 3 is away; start it");
+    nodes[0].await_health("node 3 is unavailable; start it");
     assert_eq!(nodes[0].metric("thetis_cluster_nodes_away"), 1.0);
     nodes[1].stop(Stop::Kill);
     nodes[0].await_health("shard-0 acknowledges nothing (ACK-DURABLE)");
-    nodes[0].await_health("metadata has not answered");
+    nodes[0].await_health("metadata has not responded");
     assert!(ask(&nodes[0], "cluster status").starts_with("OUTDATED"));
     nodes[1..].iter_mut().for_each(Server::start_again);
     nodes[0].await_health("\"ok\"");
@@ -53,7 +53,7 @@ fn commands_move_shards_and_health_names_what_is_missing() {
 
     // The founder loses its disk, and is started as it always was.
     nodes[0].stop(Stop::Kill);
-    nodes[1].await_health("node 1 is away; start it");
+    nodes[1].await_health("node 1 is unavailable; start it");
     nodes[0].wipe();
     assert!(nodes[0].try_start_again().is_err(), "it founded a second cluster");
     assert!(nodes[0].log().contains("start with --join"), "{}", nodes[0].log());
@@ -86,7 +86,7 @@ fn a_full_disk_of_one_node_loses_nothing() {
         let _ = run("topic").args(create).output();
         nodes[2].log().contains("stops its part")
     });
-    nodes[0].await_health("is away");
+    nodes[0].await_health("is unavailable");
     let written = before.finish();
     fs::remove_file(&ballast).expect("it is there");
     nodes.await_replicas();

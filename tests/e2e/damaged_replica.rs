@@ -252,12 +252,12 @@ fn ledgers_are_verified() {
     bookies.kill(0);
     write(&node, &[b"late".to_vec()]);
     let (code, output) = verify(node.admin());
-    let away = format!("cannot be read: bookie {} is away", bookies.names[0]);
+    let away = format!("cannot be read: bookie {} is unavailable", bookies.names[0]);
     assert!(code == Some(3) && output.contains(&away), "{output}");
     assert!(change_record(&bookies.directory(0), 1) > 0);
     bookies.start_again();
     let (code, output) = eventually("the bookie responds", || {
-        Some(verify(node.admin())).filter(|(_, output)| !output.contains("is away"))
+        Some(verify(node.admin())).filter(|(_, output)| !output.contains("is unavailable"))
     });
     assert!(code == Some(3) && output.contains(" of ledger "), "{output}");
     for flaw in ["missing", "damaged"] {

@@ -110,7 +110,7 @@ fn a_failed_flush_is_said_and_never_acknowledged_over() {
     let is_refused = (0..FAILURES_MAX).any(|_| {
         device.fail_after(Request::Flush, 0, false);
         let said = produce(&mut connection);
-        let has_stopped = server.log().contains("flush failed; the journal takes no more");
+        let has_stopped = server.log().contains("flush failed; the journal accepts no appends");
         assert_eq!(said, if has_stopped { code::KAFKA_STORAGE_ERROR } else { code::NONE });
         has_stopped
     });

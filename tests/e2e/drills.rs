@@ -98,7 +98,7 @@ fn a_node_is_killed_drained_and_frozen() {
     let writer = write_to(&nodes);
 
     nodes[0].stop(Stop::Kill);
-    nodes[1].await_health("node 1 is away");
+    nodes[1].await_health("node 1 is unavailable");
     eventually("topics can be changed", || {
         let create = ["create", &unique("meanwhile"), "--server", nodes[1].bootstrap()];
         run("topic").args(create).output().expect("it runs").status.success()
@@ -118,7 +118,7 @@ fn a_node_is_killed_drained_and_frozen() {
     await_whole(&nodes);
 
     nodes[1].signal("STOP");
-    nodes[0].await_health("node 2 is away");
+    nodes[0].await_health("node 2 is unavailable");
     nodes.await_takeover(2, 0);
     nodes[1].signal("CONT");
     nodes[1].await_log("another leader of the shard was chosen");
@@ -144,9 +144,9 @@ fn a_firewall_cuts_a_node_off() {
             network.block(&hosts[other], nodes[1].address(Peer));
             network.block(&hosts[1], nodes[other].address(Peer));
         }
-        nodes[0].await_health("node 2 is away");
+        nodes[0].await_health("node 2 is unavailable");
         nodes.await_takeover(2, 0);
-        nodes[1].await_health("metadata has not answered");
+        nodes[1].await_health("metadata has not responded");
         network.reconnect();
         await_whole(&nodes);
 

@@ -151,7 +151,7 @@ fn a_second_cluster_on_a_lost_disk_stops_when_the_first_one_calls() {
     assert_exits(&mut founder, 1, "start with --join");
     old.stop(Stop::Kill);
     serve(&mut founder, &[&secret]);
-    assert_exits(&mut founder, 1, "takes no more records");
+    assert_exits(&mut founder, 1, "accepts no more records");
 
     // The first cluster is abandoned. Its node cannot stop the new one once that has a second member.
     founder.wipe();
@@ -199,7 +199,7 @@ fn a_member_that_moves_to_the_address_of_a_stopped_one_does_not_remove_it() {
     let vacated = moved.address(Peer).to_owned();
     serve_at(moved, stopped.address(Peer), &join);
     await_ready(moved);
-    await_field(&moved.api(), "faults", "is away");
+    await_field(&moved.api(), "faults", "is unavailable");
     serve_at(stopped, &vacated, &join);
     await_voters(first, &[1, 2, 3]);
     await_whole(&nodes.each_ref().map(Server::api));

@@ -30,6 +30,6 @@ fn a_log_file_without_its_directory_is_refused() {
     let output = command.output().expect("the program can be started");
     let wrong = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(2), "{wrong}");
-    assert!(wrong.contains("log.file") && wrong.contains("make it first"), "{wrong}");
+    assert!(wrong.contains("log.file") && wrong.contains("create it first"), "{wrong}");
     assert!(!data.exists(), "nothing was begun");
 }

@@ -49,7 +49,7 @@ fn one_survivor_of_three_becomes_a_cluster_that_others_join() {
     let (is_done, said) = force_new(&nodes[0], &["--force"]);
     assert!(!is_done && said.contains("nothing was changed"), "the node runs: {said}");
     nodes[2].stop(Stop::Kill);
-    nodes[0].await_health("node 3 is away");
+    nodes[0].await_health("node 3 is unavailable");
     nodes[1].stop(Stop::Kill);
     nodes[0].stop(Stop::Term);
 
@@ -74,7 +74,7 @@ fn one_survivor_of_three_becomes_a_cluster_that_others_join() {
     clients.finish();
     let later = write_to(&nodes).finish();
     nodes[0].stop(Stop::Kill);
-    nodes[1].await_health("node 1 is away");
+    nodes[1].await_health("node 1 is unavailable");
     written.check(&nodes[1]);
     later.check(&nodes[2]);
 }
@@ -164,14 +164,14 @@ fn a_shard_that_lost_two_of_its_three_nodes_goes_on_by_force() {
 
     // The first shard has its replicas on the first three nodes. The last of them misses the end of two transactions.
     nodes[2].stop(Stop::Kill);
-    nodes[3].await_health("node 3 is away");
+    nodes[3].await_health("node 3 is unavailable");
     step(&mut clients, "leave_behind");
     nodes[1].stop(Stop::Kill);
     nodes[0].stop(Stop::Kill);
     nodes[2].start_again();
     let last = &nodes[2];
-    last.await_health("node 1 is away; start it: it has replicas that are needed");
-    last.await_health("node 2 is away; start it: it has replicas that are needed");
+    last.await_health("node 1 is unavailable; start it: it has replicas that are needed");
+    last.await_health("node 2 is unavailable; start it: it has replicas that are needed");
     for words in ["cluster remove 1", "cluster remove 1 --dry-run"] {
         let (is_done, said) = last.command(words);
         assert!(!is_done && said.contains("thetis cluster elect"), "{said}");

@@ -26,9 +26,9 @@ Examples:
         .args(["topic", "group", "transactional_id", "cluster"])))]
     #[command(mut_arg("user", |it| it.required(true)), mut_arg("operation", |it| it.required(true)))]
     Add(AclArgs),
-    /// List the ACLs that fit all given flags.
+    /// List the ACLs that match all given flags.
     List(AclArgs),
-    /// Delete the ACLs that fit all given flags.
+    /// Delete the ACLs that match all given flags.
     Delete {
         #[command(flatten)]
         acls: AclArgs,

@@ -70,7 +70,7 @@ enum Command {
     /// Set, list and delete the quotas of users and client ids.
     #[command(subcommand)]
     Quota(quota::QuotaCommand),
-    /// Say whether all nodes are well and evenly loaded, and what is not.
+    /// Check the health and the load balance of all nodes.
     Health(health::HealthArgs),
     /// Show the recent events of all nodes.
     Events(events::EventsArgs),
@@ -98,14 +98,14 @@ enum Command {
     Inspect(inspect::InspectArgs),
     /// Read every byte of a data directory's journal and objects, and report damage and gaps.
     Verify(verify::VerifyArgs),
-    /// Make the data directory of a lost machine again from its object store alone.
+    /// Rebuild the data directory of a lost machine from its object store alone.
     Recover(recover::RecoverArgs),
-    /// Say how the node is, or would be, configured.
+    /// Show or check the configuration of a node.
     #[command(subcommand)]
     Config(ConfigCommand),
     /// Save the addresses and the login of a cluster under a name.
     Profile(profile::ProfileArgs),
-    /// Say what this binary is.
+    /// Show the version and build of this binary.
     Version(version::VersionArgs),
     /// Print a completion script for a shell.
     Completions(manual::CompletionsArgs),

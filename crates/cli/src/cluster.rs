@@ -36,17 +36,17 @@ enum Command {
     Balance(moves::BalanceArgs),
     /// Move a partition, or all of a topic, to a node; waits until it is done
     Move(moves::MoveArgs),
-    /// Have the other nodes take the partitions, replicas and vote of a node, so that it can leave for good; waits until it is done
+    /// Have the other nodes take the partitions, replicas and vote of a node, so that it can leave permanently; waits until it is done
     Decommission(moves::DecommissionArgs),
     /// Have a node hand over what it serves, so that it can be stopped without a pause; waits until it is done
     Drain(NodeArgs),
     /// Have a node that was drained or decommissioned serve again, without a restart
     Resume(NodeArgs),
-    /// Remove a node that is gone for good: it has no vote any more, and its replicas are made elsewhere
+    /// Remove a node that is permanently lost: it loses its vote, and its replicas are rebuilt elsewhere
     Remove(RemoveArgs),
-    /// Give a leader to shards that have lost too many replicas. Without --force, only say what may be lost
+    /// Give a leader to shards that have lost too many replicas. Without --force, only show what may be lost
     Elect(ElectArgs),
-    /// Make a new cluster of one stopped node, after most others were lost. Without --force, only say what may be lost
+    /// Make a new cluster of one stopped node, after most others were lost. Without --force, only show what may be lost
     ForceNew(force_new::ForceNewArgs),
     /// Let the nodes use what is new in this release, once all run it. Older releases cannot join afterwards
     Upgrade(UpgradeArgs),
@@ -141,7 +141,7 @@ pub(crate) fn run(config: Option<&Path>, args: &ClusterArgs) -> Result<Exit, Fai
         }
         Command::Resume(args) => {
             act(config, args, "resume")?;
-            args.finish("resumed", "takes part again")
+            args.finish("resumed", "is in service again")
         }
         Command::Remove(args) => remove(config, args),
         Command::Elect(args) => elect(config, args),
@@ -231,7 +231,7 @@ fn elect(config: Option<&Path>, args: &ElectArgs) -> Result<Exit, Failure> {
         return Ok(Exit::Done);
     }
     Err(Failure::new(Exit::Failed, "nothing was changed").hint(
-        "starting one of those nodes with its disk loses nothing; if they are gone for good, run this again with --force",
+        "starting one of those nodes with its disk loses nothing; if they are permanently lost, run this again with --force",
     ))
 }
 
@@ -330,7 +330,7 @@ fn status(config: Option<&Path>, args: &StatusArgs) -> Result<Exit, Failure> {
     if cluster.level_available > cluster.level {
         let level = cluster.level_available;
         output::text(&format!(
-            "all nodes know level {level}; `thetis cluster upgrade` raises it, and ends the way back\n"
+            "all nodes know level {level}; `thetis cluster upgrade` raises it, after which you cannot downgrade\n"
         ))?;
     }
     Ok(Exit::Done)

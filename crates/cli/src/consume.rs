@@ -76,7 +76,7 @@ pub(crate) struct ConsumeArgs {
     #[arg(long, short, value_name = "COUNT", value_parser = quantity::count::<u64>)]
     #[arg(short_alias = 'n', aliases = ["num", "max-messages"])]
     count: Option<u64>,
-    /// Go on at the end, waiting for new records.
+    /// At the end, keep waiting for new records.
     #[arg(long, short)]
     follow: bool,
     /// Leave out aborted transactions, and read no further than to the first open one.

@@ -30,11 +30,11 @@ Examples:
   thetis demo
   thetis demo --nodes 3 --data demo")]
 pub(crate) struct DemoArgs {
-    /// Number of nodes; 3 or more make a cluster that outlasts the loss of one.
+    /// Number of nodes; 3 or more make a cluster that survives the loss of one.
     #[arg(long, value_name = "COUNT", default_value = "1")]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: u16,
-    /// Keep the data in this directory, and go on with it next time [default: a temporary one, deleted at the end].
+    /// Keep the data in this directory, and reuse it next time [default: a temporary one, deleted at the end].
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
     /// Take free ports instead of the usual ones.

@@ -189,7 +189,7 @@ fn holds(candidate: &Candidate, now_ms: i64) -> String {
         more => holds.push(format!("{more} more logs")),
     }
     if holds.is_empty() {
-        return "nothing: it goes in one of the next rounds".to_owned();
+        return "nothing: it will be deleted in one of the next rounds".to_owned();
     }
     holds.join(", ")
 }
@@ -241,6 +241,6 @@ mod tests {
         (candidate.holds, candidate.more_logs) = (Vec::new(), 0);
         let space =
             Space { candidates: vec![candidate], is_cut: true, omitted: 0, tables: Vec::new() };
-        assert!(told(&space, 0).ends_with("goes in one of the next rounds\n... and more\n"));
+        assert!(told(&space, 0).ends_with("deleted in one of the next rounds\n... and more\n"));
     }
 }

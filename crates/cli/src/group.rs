@@ -21,7 +21,7 @@ pub(crate) enum GroupCommand {
     List(ListArgs),
     /// Show how far a group has read in each partition, and its members.
     Describe(DescribeArgs),
-    /// Change where a group without members goes on reading.
+    /// Change where a group without members continues reading.
     Reset(ResetArgs),
     /// Delete a group without members, or only its offsets in some topics.
     Delete(DeleteArgs),
@@ -55,7 +55,7 @@ pub(crate) struct DescribeArgs {
 /// Arguments of `thetis group reset`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Refused while the group has members: stop them first. A group that does not exist yet is made, so \
+Refused while the group has members: stop them first. A group that does not exist yet is created, so \
 that its first member begins there; name its topics with --topic.
 
 Examples:
@@ -67,11 +67,11 @@ Examples:
 pub(crate) struct ResetArgs {
     /// Name of the group.
     group: String,
-    /// Where to go on: beginning, end, end-COUNT, an offset, or @TIME (RFC 3339, milliseconds since
+    /// The new position: beginning, end, end-COUNT, an offset, or @TIME (RFC 3339, milliseconds since
     /// 1970, or -2h for two hours ago).
     #[arg(long, value_name = "PLACE", required_unless_present = "shift")]
     to: Option<Place>,
-    /// Go on this many records later, or earlier if it is negative; not beyond either end.
+    /// Move forward by this many records, or back if it is negative; not beyond either end.
     #[arg(long, value_name = "COUNT", allow_hyphen_values = true, conflicts_with = "to")]
     #[arg(value_parser = crate::values::signed)]
     shift: Option<i64>,
@@ -231,7 +231,7 @@ fn list(config: Option<&Path>, args: &ListArgs) -> Result<Exit, Failure> {
     if args.json {
         output::json(rows)?;
     } else if rows.is_empty() {
-        eprintln!("there are no groups; a consumer with a group.id makes one");
+        eprintln!("there are no groups; a consumer with a group.id creates one");
     } else {
         let mut table = Table::new(&["GROUP", "STATE", "MEMBERS", "LAG"]);
         for row in rows {

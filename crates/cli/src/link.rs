@@ -36,13 +36,13 @@ pub(crate) enum LinkCommand {
     Alter(DefineArgs),
     /// Stop copying for now.
     Pause(NamedArgs),
-    /// Go on copying, also the partitions that have stopped.
+    /// Resume copying, including the partitions that have stopped.
     Resume(ResumeArgs),
     /// Copy topics, settings, offsets, subscriptions, ACLs and schemas now, instead of within seconds.
     Sync(NamedArgs),
     /// Compare every record of the copies with the source.
     Verify(NamedArgs),
-    /// Open the copies for writing, once the source stands still and all its records are here.
+    /// Open the copies for writing, once writes to the source have stopped and all its records are here.
     Promote(PromoteArgs),
     /// Open the copies for writing at once, and record what may be lost. For a source that is gone.
     Failover(SwitchArgs),
@@ -119,7 +119,7 @@ pub(crate) struct SwitchArgs {
 /// Arguments of `thetis link promote`.
 #[derive(Args, Debug)]
 pub(crate) struct PromoteArgs {
-    /// Longest wait for the source to stand still and the copies to catch up.
+    /// Longest wait for writes to the source to stop and for the copies to catch up.
     #[arg(long, value_name = "DURATION", default_value = "20s", value_parser = wait)]
     wait: Duration,
     #[command(flatten)]

@@ -60,7 +60,7 @@ pub(crate) fn wrong_listener(
         let failure = Failure::new(Exit::Failed, format!("{address} accepts TLS alone"));
         return Some(failure.hint(TLS_CA_HINT));
     }
-    let message = format!("what answers at {address} does not speak {wanted}, but {found}");
+    let message = format!("the server at {address} does not speak {wanted}, but {found}");
     let (listener, setting) = match wanted {
         Protocol::Kafka => ("Kafka", "kafka.listen"),
         Protocol::Text => ("text", "text.listen"),

@@ -27,7 +27,7 @@ pub(crate) enum ReaderCommand<K: Kinds> {
     List(ListArgs<K>),
     /// Show the position of one in each partition, its members, and why it is stuck.
     Describe(DescribeArgs<K>),
-    /// Change where one goes on reading.
+    /// Change where one continues reading.
     Reset(ResetArgs<K>),
     /// Delete one that has no members.
     Delete(ChangeArgs<K>),
@@ -136,17 +136,17 @@ pub(crate) struct DescribeArgs<K: Kinds> {
 /// Arguments of `reset`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-A group must have no members. The consumers of a subscription reconnect, and go on at the new place.
+A group must have no members. The consumers of a subscription reconnect and continue at the new position.
 
 Examples:
   thetis subscription reset audit --topic orders --to @-2h --dry-run
   thetis reader reset billing --partition 3 --shift 1")]
 pub(crate) struct ResetArgs<K: Kinds> {
-    /// Where to go on: beginning, end, end-COUNT, an offset, or @TIME (RFC 3339, milliseconds since 1970, or -2h for two
+    /// The new position: beginning, end, end-COUNT, an offset, or @TIME (RFC 3339, milliseconds since 1970, or -2h for two
     /// hours ago).
     #[arg(long, value_name = "PLACE", required_unless_present = "shift")]
     to: Option<Place>,
-    /// Go on this many records later, or earlier if it is negative; not beyond either end.
+    /// Move forward by this many records, or back if it is negative; not beyond either end.
     #[arg(long, value_name = "COUNT", allow_hyphen_values = true, conflicts_with = "to")]
     #[arg(value_parser = crate::values::signed)]
     shift: Option<i64>,

@@ -27,20 +27,20 @@ use crate::verify::{bar, findings};
 /// Arguments of `thetis recover`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Brings back every record that was acknowledged from objects (OBJECT_WAL_*, WAL_SYNC_OBJECT) and what \
-had been copied there (WAL_ASYNC_OBJECT), with topics, settings, users, ACLs, quotas, schemas and \
-policies; and consumer offsets and subscriptions if their profile keeps them in objects. Says what comes \
-back before it writes the directory. Changes no object. Then reads all of it, as `thetis verify` does.
-From the bucket of a cluster it makes the directory of the first node, which the others join.
+Recovers every acknowledged record (OBJECT_WAL_*, WAL_SYNC_OBJECT) or every uploaded record (WAL_ASYNC_OBJECT), with \
+topics, settings, users, ACLs, quotas, schemas and policies. Also recovers consumer offsets \
+and subscriptions if their profile keeps them in objects. Lists what can be recovered \
+before it writes the directory. Changes no object. Then reads all recovered data, as `thetis verify` does.
+From the bucket of a cluster it creates the directory of the first node, which the others join.
 Make sure that no lost node runs any more: both would write to the same objects. The bucket of a \
 cluster is watched for 12 s, and refused if a node writes to it.
 Exits with 3 when something that was acknowledged is missing or damaged; the rest is served.
-PERHAPS LOST has offsets that only the journal of the lost machine had, if there were any.")]
+PERHAPS LOST lists offsets that only the journal of the lost machine may have held.")]
 pub(crate) struct RecoverArgs {
     /// Object store of the lost node or cluster, with credentials as for `serve` [default: objects.url].
     #[arg(long, value_name = "URL")]
     from: Option<String>,
-    /// Only say what would come back and what may be lost; write nothing.
+    /// Only show what would be recovered and what may be lost; write nothing.
     #[arg(long)]
     dry_run: bool,
     /// Do not check that the lost cluster has stopped.
@@ -255,9 +255,9 @@ fn forecast(found: &Recovered) -> String {
     }
     let mut text = table.text() + "\n";
     if !found.perhaps_lost.is_empty() {
-        text += "perhaps lost: what only a lost journal had, if there was anything: \
-                 offsets before the first object, unless they were trimmed, and what was appended after \
-                 the last copy to objects\n";
+        text += "perhaps lost: records that only the lost journal may have held: \
+                 untrimmed offsets before the first object, and records appended \
+                 after the last upload\n";
     }
     text += &findings(&found.damaged);
     let counts =

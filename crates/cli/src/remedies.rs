@@ -34,7 +34,7 @@ impl From<ClientError> for Failure {
 fn remedy(error: &ClientError) -> Option<String> {
     match error {
             ClientError::Unreachable { address, named_by: Some(by), .. } => Some(format!(
-                "{by} tells its clients to come back to {address}; set its kafka.advertised to an \
+                "{by} advertises the address {address} to its clients; set its kafka.advertised to an \
                  address that can be reached from here"
             )),
             ClientError::Unreachable { address, .. } => Some(format!(

@@ -56,20 +56,20 @@ pub(crate) struct ReplArgs {
     /// Only send commands that read; show the others as they were understood.
     #[arg(long)]
     dry_run: bool,
-    /// When piped: go on after an ERR, and report it in the exit code.
+    /// When piped: continue after an ERR, and report it in the exit code.
     #[arg(long)]
     keep_going: bool,
     /// Longest wait for a response; FOLLOW waits for records as long as it takes.
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = wait)]
     timeout: Duration,
-    /// File whose first line is said with AUTH before anything else.
+    /// File whose first line is sent with AUTH before anything else.
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
     #[command(flatten)]
     login: LoginArgs,
     #[command(flatten)]
     tls: TlsArgs,
-    /// One command and its arguments, instead of lines; everything from here on is its own.
+    /// One command and its arguments, instead of lines; all remaining arguments belong to it.
     #[arg(value_name = "COMMAND", trailing_var_arg = true, allow_hyphen_values = true)]
     command: Vec<String>,
 }

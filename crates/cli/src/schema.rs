@@ -73,7 +73,7 @@ Examples:
         #[arg(long)]
         dry_run: bool,
     },
-    /// Show or set what is demanded of a new version. Without a name, for all subjects that have no level of their own.
+    /// Show or set the compatibility level for new versions. Without a name, for all subjects that have no level of their own.
     Compatibility {
         #[command(flatten)]
         target: Target,
@@ -81,7 +81,7 @@ Examples:
         #[arg(long, value_name = "LEVEL")]
         set: Option<String>,
     },
-    /// Show or set which changes a subject takes. Without a name, for all subjects that have no mode of their own.
+    /// Show or set which changes a subject accepts. Without a name, for all subjects that have no mode of their own.
     #[command(mut_arg("topic", |it| it.hide(true)))]
     Mode {
         #[command(flatten)]

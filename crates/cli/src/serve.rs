@@ -34,7 +34,7 @@ use signals::Signals;
 Prints the one line `ready` on stdout when every listener accepts clients. Everything else goes \
 to stderr, or to log.file if that is set. With --log-format json all of stderr is lines of JSON; \
 --json makes the ready line JSON, too.
-The first SIGTERM or SIGINT stops the node in order, a second one at once. SIGHUP reloads certificates, keys, \
+The first SIGTERM or SIGINT stops the node gracefully, a second one at once. SIGHUP reloads certificates, keys, \
 the admin file and the log level, and reopens log.file.")]
 pub(crate) struct ServeArgs {
     /// Print the ready line as JSON, with the addresses that were bound.
@@ -193,7 +193,7 @@ fn announce(settings: &Settings, facts: &Facts, json: bool) -> Result<(), Failur
     }
     // systemd starts what depends on this service now. Without systemd this does nothing.
     if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
-        tracing::warn!(%error, "could not tell systemd that the node is ready");
+        tracing::warn!(%error, "could not notify systemd that the node is ready");
     }
     Ok(())
 }

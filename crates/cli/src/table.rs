@@ -76,7 +76,7 @@ fn list(config: Option<&Path>, args: &RequestArgs) -> Result<(), Failure> {
     }
     if all.is_empty() {
         output::note(
-            "no topic that you may see keeps a table; the topic setting thetis.table=schema begins one",
+            "no topic that you may see keeps a table; the topic setting thetis.table=schema creates one",
         );
         return Ok(());
     }

@@ -45,7 +45,7 @@ pub(crate) fn failure(address: &Address, fault: &TlsFault, named_by: Option<&Add
     let failure = Failure::new(Exit::Unreachable, format!("no TLS with {address}: {fault}"));
     failure.hint(match (fault, named_by) {
         (TlsFault::WrongName { .. }, Some(by)) => format!(
-            "{by} tells its clients to come back to {address}; set its kafka.advertised to a name \
+            "{by} advertises the address {address} to its clients; set its kafka.advertised to a name \
              that its certificate has"
         ),
         (TlsFault::WrongName { host, .. }, None) => {
@@ -59,6 +59,6 @@ pub(crate) fn failure(address: &Address, fault: &TlsFault, named_by: Option<&Add
         }
         (TlsFault::Expired { .. }, _) => "renew the server's certificate".to_owned(),
         (TlsFault::NotYetValid { .. }, _) => "compare the clocks of both machines".to_owned(),
-        _ => "the server's log says how it saw this".to_owned(),
+        _ => "the server's log may have more details".to_owned(),
     })
 }

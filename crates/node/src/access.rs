@@ -44,7 +44,7 @@ pub(crate) fn open(
     opened.get_or_init(|| Arc::downgrade(&access));
     let principals = [&settings.access_super_users, &settings.pulsar_proxy_roles];
     for name in principals.into_iter().flat_map(|it| &it.0).filter(|name| is_like_list(name)) {
-        tracing::warn!("{name:?} is taken as one name; write several as User:alice;User:bob");
+        tracing::warn!("{name:?} is treated as one name; write several as User:alice;User:bob");
     }
     let authenticates =
         [settings.kafka_authenticate, settings.text_authenticate, settings.admin_authenticate];

@@ -168,8 +168,8 @@ pub enum Problem {
     },
     /// Listening everywhere without saying where clients come back to.
     #[error(
-        "{origin}: kafka.listen {listen} accepts on every interface, which is no address to come \
-         back to; set kafka.advertised to the address clients use, such as broker.example.com:9092"
+        "{origin}: kafka.listen {listen} accepts on every interface, which is not an address that clients \
+         can connect to; set kafka.advertised to the address clients use, such as broker.example.com:9092"
     )]
     AdvertisedMissing {
         /// Where kafka.listen stands.
@@ -179,7 +179,7 @@ pub enum Problem {
     },
     /// Advertising an address that leads nowhere.
     #[error(
-        "{origin}: kafka.advertised {advertised} leads no client anywhere; name a host and a port \
+        "{origin}: kafka.advertised {advertised} is not an address that clients can connect to; name a host and a port \
          that clients can reach"
     )]
     AdvertisedUseless {
@@ -190,7 +190,7 @@ pub enum Problem {
     },
     /// Keys without saying whose tokens are meant for this node.
     #[error(
-        "{origin}: access.token_keys_file is set and {missing} is not; any token of the provider would do"
+        "{origin}: access.token_keys_file is set and {missing} is not; any token of the provider would be accepted"
     )]
     HalfOfTokens {
         /// Where the file is named.

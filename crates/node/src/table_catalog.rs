@@ -84,7 +84,7 @@ fn check_signing(options: &RestOptions) -> Result<(), Error> {
     let Some(Signing { name, region }) = &options.signing else { return Ok(()) };
     if options.token_file.is_some() || options.credentials_file.is_some() {
         let why = "table.catalog_signing_name is set beside a file with a token or a login";
-        return Err(Error::settings(why).hint("keep the one that the catalog takes"));
+        return Err(Error::settings(why).hint("keep the one that the catalog accepts"));
     }
     let is_plain = |it: char| it.is_ascii_lowercase() || it.is_ascii_digit() || it == '-';
     for (key, value, example) in [("name", name, "glue"), ("region", region, "eu-west-1")] {
@@ -115,7 +115,7 @@ fn check_files(options: &RestOptions) -> Result<(), Error> {
     let warn = |warning: String| tracing::warn!("{warning}");
     if options.token_file.is_some() && options.credentials_file.is_some() {
         let why = "table.catalog_token_file and table.catalog_credentials_file are both set";
-        return Err(Error::settings(why).hint("keep the one that the catalog takes"));
+        return Err(Error::settings(why).hint("keep the one that the catalog accepts"));
     }
     if let Some(file) = &options.token_file {
         secret::token(file, warn).map_err(|why| failed("token_file", why.to_string()))?;

@@ -34,8 +34,8 @@ pub enum Error {
     /// The directory is new, but the bucket has objects of another one.
     #[error(
         "{path} is new, but the bucket has objects of another directory; if this one is on a file system \
-         that is not mounted, mount it; to go on with the objects alone run `thetis recover`, to begin \
-         anew name another prefix"
+         that is not mounted, mount it; to continue with the objects alone, run `thetis recover`; to start \
+         again, name another prefix"
     )]
     BucketInUse {
         /// The new directory.
@@ -142,7 +142,7 @@ pub enum Error {
     },
     /// The stream belongs to a compacted topic.
     #[error(
-        "the topic is compacted, and takes only records with keys; use a Kafka or Pulsar client"
+        "the topic is compacted, and accepts only records with keys; use a Kafka or Pulsar client"
     )]
     NeedsKeys,
     /// The stream belongs to a topic whose records must fit a schema, which only a server checks.

@@ -162,7 +162,7 @@ fn first<'a>(
     let first = lines.next().ok_or_else(|| SecretError::Empty { path: path.to_owned(), wanted })?;
     if let Some((ignored, _)) = lines.next() {
         warn(format!(
-            "only line {} of {} is taken as the {wanted}, and line {ignored} is ignored; remove it, or begin \
+            "only line {} of {} is used as the {wanted}, and line {ignored} is ignored; remove it, or begin \
              comments with \"# \"",
             first.0,
             path.display()
@@ -184,7 +184,7 @@ fn warn_of_accidents(path: &Path, what: &str, value: &str, warn: &mut impl FnMut
         return;
     };
     warn(format!(
-        "the {what} in {} {accident}, and that counts as part of it; correct the file if this is not meant",
+        "the {what} in {} {accident}, and that counts as part of it; correct the file if this is not intended",
         path.display()
     ));
 }

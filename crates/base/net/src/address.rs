@@ -45,7 +45,7 @@ fn host_and_port(text: &str) -> Result<(&str, u16), &'static str> {
         None => host,
     };
     if host.is_empty() {
-        return Err("it has no host (0.0.0.0 stands for every interface)");
+        return Err("it has no host (0.0.0.0 means every interface)");
     }
     if host.contains(|c: char| c.is_whitespace() || c.is_control() || "/[]\"'$*@".contains(c)) {
         return Err("its host is neither a name nor an IP address");

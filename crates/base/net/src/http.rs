@@ -386,8 +386,8 @@ where
                 Err(self.authenticator.unauthorized(head.uri.path()))
             }
             Err(error) => {
-                tracing::error!(%error, "the authentication of a request ended badly");
-                let why = "the request ended badly; see the log";
+                tracing::error!(%error, "the authentication of a request failed unexpectedly");
+                let why = "the request failed unexpectedly; see the log";
                 Err((self.error)(StatusCode::INTERNAL_SERVER_ERROR, why))
             }
         }

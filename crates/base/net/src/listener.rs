@@ -334,7 +334,7 @@ impl TurnedAway {
         self.unsaid += 1;
         if self.said.is_none_or(|said| said.elapsed() >= REFUSALS_LOG_INTERVAL) {
             let (protocol, clients) = (self.protocol, self.unsaid);
-            tracing::warn!(protocol, clients, why, "clients were turned away");
+            tracing::warn!(protocol, clients, why, "client connections were refused");
             (self.said, self.unsaid) = (Some(Instant::now()), 0);
         }
     }
@@ -407,7 +407,7 @@ async fn begin(
     // does not count, so clients far away are as fast as before.
     #[cfg(target_os = "linux")]
     if let Err(error) = socket2::SockRef::from(&socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX) {
-        tracing::debug!(protocol, %peer, %error, "could not limit what waits in the socket");
+        tracing::debug!(protocol, %peer, %error, "could not limit the socket's unsent bytes");
     }
     match &options.tls {
         None => hear(options, socket).await,

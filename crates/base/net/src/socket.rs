@@ -102,7 +102,8 @@ impl Write for Socket {
 
 /// Connects to one of the addresses that `place` stands for.
 fn dial(place: impl ToSocketAddrs) -> io::Result<TcpStream> {
-    let mut failure = io::Error::new(io::ErrorKind::NotFound, "the name stands for no address");
+    let mut failure =
+        io::Error::new(io::ErrorKind::NotFound, "the name does not resolve to an address");
     for candidate in place.to_socket_addrs()? {
         match TcpStream::connect_timeout(&candidate, CONNECT_WAIT) {
             Ok(stream) => return Ok(stream),

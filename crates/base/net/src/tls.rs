@@ -89,7 +89,7 @@ pub enum TlsError {
         why: String,
     },
     /// The certificate cannot be used, or is not this key's.
-    #[error("the certificate {} and the key {} do not serve: {why}", certificate.display(), key.display())]
+    #[error("the certificate {} and the key {} cannot be used: {why}", certificate.display(), key.display())]
     Mismatch {
         /// The certificate's file.
         certificate: PathBuf,

@@ -317,7 +317,7 @@ fn files_that_do_not_serve_are_named() {
         (&torn, &files.key(), "is not PEM"),
         (&files.certificate(), &missing, "could not read"),
         (&files.certificate(), &files.certificate(), "holds no private key"),
-        (&files.certificate(), &others.key(), "do not serve"),
+        (&files.certificate(), &others.key(), "cannot be used"),
     ] {
         let error = Tls::from_files(certificate, key).unwrap_err().to_string();
         let named = if fault.contains("key") || key == &missing { key } else { certificate };

@@ -57,7 +57,7 @@ pub(super) fn run(config: Option<&Path>, args: &ForceNewArgs) -> Result<Exit, Fa
     }
     if !args.force {
         return Err(unchanged("this was only the plan".to_owned()).hint(
-            "starting enough of the other nodes with their disks loses nothing; if they are gone for good, make sure that none \
+            "starting enough of the other nodes with their disks loses nothing; if they are permanently lost, make sure that none \
              runs, and run this again with --force",
         ));
     }
@@ -100,7 +100,7 @@ fn plan(survey: &Survey, Survival { node, removed, shards }: &Survival, dry_run:
 
 fn explain(survey: &Survey, survival: &Survival) -> Result<(), Failure> {
     let Survival { node, removed, shards } = survival;
-    say(&format!("node {node} goes on without nodes {removed:?}"))?;
+    say(&format!("node {node} continues without nodes {removed:?}"))?;
     say("metadata: changes of topics, users and ACLs that had not reached this node are lost")?;
     if let Some(fault) = &survey.log_fault {
         say(&format!("metadata: {fault}"))?;

@@ -31,7 +31,7 @@ pub(super) struct MoveArgs {
     #[arg(value_name = "TOPIC[/PARTITION]")]
     #[arg(value_parser = crate::values::topic)]
     partition: String,
-    /// Number of the node that is to lead it.
+    /// Number of the node that should lead it.
     #[arg(long, value_name = "NODE")]
     to: u32,
     /// Copy its old records to that node's shard, too, and wait for that.
@@ -164,7 +164,8 @@ pub(super) fn decommission(
         let cluster: Cluster = node.post(&format!("/cluster/resume?node={leaving}"))?;
         let was_out =
             before.iter().any(|it| it.node == leaving && (it.decommissioned || it.draining));
-        let state = if was_out { "takes part again" } else { "takes part; it was not leaving" };
+        let state =
+            if was_out { "is in service again" } else { "is in service; it was not leaving" };
         return finish(args.node.json, &cluster, &format!("node {leaving} {state}"));
     }
     let path = format!("/cluster/decommission?node={leaving}");
@@ -195,7 +196,7 @@ pub(super) fn decommission(
             format!("node {leaving} stays: that was cancelled"),
         ));
     }
-    let done = format!("node {leaving} has nothing any more; stop it, and the cluster removes it");
+    let done = format!("node {leaving} is now empty; stop it, and the cluster removes it");
     finish(args.node.json, &cluster, &done)
 }
 

@@ -89,7 +89,7 @@ impl Nodes {
         if found > 0 && found != usize::from(args.nodes) {
             let why =
                 format!("{} has a demo of {}", place.display(), output::counted(found, "node"));
-            let hint = format!("go on with --nodes {found}, or name another directory");
+            let hint = format!("continue with --nodes {found}, or name another directory");
             return Err(Failure::new(Exit::Usage, why).hint(hint));
         }
         let ports = Ports { reserved: Vec::new(), wants_usual: !args.free_ports };

@@ -66,7 +66,7 @@ thetis {version}
 {file}  data        {data}
 {metadata}  durability  {durability}: {survives}
   i/o         {io}
-  kafka       {kafka}, clients come back to {at}
+  kafka       {kafka}, advertised as {at}
 {listeners}{text}{pulsar}{registry}{admin}
 {next}
 ",

@@ -109,7 +109,9 @@ fn open(path: &Path) -> Result<Arc<File>, Failure> {
         let at = path.display();
         let failure = Failure::new(Exit::Usage, format!("log.file {at}: {error}"));
         match error.kind() {
-            io::ErrorKind::NotFound => failure.hint("its directory is not there; make it first"),
+            io::ErrorKind::NotFound => {
+                failure.hint("its directory does not exist; create it first")
+            }
             _ => failure.hint("name another with --log-file FILE"),
         }
     })

@@ -55,7 +55,7 @@ pub(super) fn run(first: &Node, is_json: bool) -> Result<Exit, Failure> {
 
 fn ask(first: &Node, other: &OtherNode) -> Result<Verified, String> {
     if other.away {
-        return Err("it is away".to_owned());
+        return Err("it is unavailable".to_owned());
     }
     let origin = other.admin.as_ref().ok_or("it has no admin listener")?;
     first.other(origin).and_then(|node| node.post("/verify")).map_err(Failure::into_message)

@@ -191,7 +191,7 @@ fn a_server_that_is_not_there_is_named_with_how_to_start_one() {
     for args in [&["topic", "list"][..], &["consume", "t"], &["produce", "t"]] {
         let ran = run(&[args, &["--server", &address]].concat());
         assert_eq!((ran.code, ran.stdout.as_str()), (UNREACHABLE, ""), "{}", ran.stderr);
-        let line = format!("thetis: nothing answers at {address}: ");
+        let line = format!("thetis: cannot connect to {address}: ");
         assert!(ran.stderr.starts_with(&line), "{}", ran.stderr);
         let hint = format!("hint: start a node with `thetis serve --kafka {address}`");
         assert!(ran.stderr.contains(&hint), "{}", ran.stderr);

@@ -51,7 +51,7 @@ impl Catalog {
     /// Takes over what another node announces. Blocks.
     pub fn hear(&self, announcement: &[u8]) {
         if let Err(error) = self.try_hear(announcement) {
-            tracing::debug!(%error, "a change of another node is taken over later");
+            tracing::debug!(%error, "a change from another node will be applied later");
         }
     }
 

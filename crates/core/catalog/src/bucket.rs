@@ -69,7 +69,7 @@ impl Bucket {
         let work = move || writer.work(topics);
         let started = thread::Builder::new().name("topics-bucket".into()).spawn(work);
         if let Err(error) = started {
-            tracing::warn!(%error, "the bucket does not learn of topics");
+            tracing::warn!(%error, "topics cannot be saved in the bucket");
             shared.state.lock().is_away = true;
         }
         Bucket(shared)
@@ -128,7 +128,7 @@ impl Shared {
             state.changes = or_older(newer, left);
             state.is_away = failure.is_some();
             if let Some(error) = failure {
-                tracing::warn!(%error, "the bucket does not know all topics yet");
+                tracing::warn!(%error, "not all topics are saved in the bucket yet");
                 self.changed.notify_all();
                 if !state.is_closing {
                     let _ = self.changed.wait_for(&mut state, RETRY_AFTER);

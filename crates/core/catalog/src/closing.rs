@@ -145,7 +145,9 @@ impl Catalog {
             pause = (2 * pause).min(LOOK_PAUSE_MAX);
             match self.unconfirmed(&left.keys().copied().collect()) {
                 Ok(now) => left = now,
-                Err(error) => tracing::debug!(%error, "confirmations of a deletion are not known"),
+                Err(error) => {
+                    tracing::debug!(%error, "could not read the confirmations of a deletion")
+                }
             }
         }
         left

@@ -78,7 +78,7 @@ impl Catalog {
     fn check_known(&self, spec: &TopicSpec) -> Result<(), CatalogError> {
         check_name(&spec.name)?;
         if is_internal(&spec.name) && spec.format != Format::Kafka {
-            let fault = "the server keeps it for a topic of its own";
+            let fault = "it is reserved for an internal topic";
             return Err(CatalogError::Name { name: spec.name.clone(), fault });
         }
         if spec.partitions == 0 || spec.partitions > PARTITIONS_MAX {

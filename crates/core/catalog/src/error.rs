@@ -30,7 +30,7 @@ pub enum CatalogError {
     },
     /// The topic is deleted, and a node that has not heard of that may still take records for it.
     #[error(
-        "topic {name:?} is deleted, but no leader of {shard} has confirmed that it takes no more records for it; the name \
+        "topic {name:?} is deleted, but no leader of {shard} has confirmed that it has stopped accepting records for it; the name \
          is free once one has (`thetis cluster status`)"
     )]
     Unconfirmed {
@@ -89,7 +89,7 @@ pub enum CatalogError {
         act: String,
     },
     /// A topic has at least one partition, and not too many.
-    #[error("a topic of {count} partitions; it takes 1 to {max}")]
+    #[error("a topic cannot have {count} partitions; use 1 to {max}")]
     PartitionCount {
         /// What was asked.
         count: u32,
@@ -111,7 +111,7 @@ pub enum CatalogError {
     #[error(transparent)]
     Memory(#[from] Full),
     /// Partitions only become more.
-    #[error("topic {name:?} has {have} partitions; {asked} would not be more")]
+    #[error("topic {name:?} has {have} partitions; the new count must be higher, but is {asked}")]
     PartitionsNotMore {
         /// The topic.
         name: String,
@@ -121,7 +121,7 @@ pub enum CatalogError {
         asked: u32,
     },
     /// A protocol's clients would not notice more partitions.
-    #[error("topic {name:?} got no more partitions: {why}")]
+    #[error("no partitions were added to topic {name:?}: {why}")]
     NotGrown {
         /// The topic.
         name: String,
@@ -165,7 +165,7 @@ pub enum CatalogError {
         fault: String,
     },
     /// Someone else changed the topic at the same time.
-    #[error("topic {name:?} was changed by someone else meanwhile; look again, then retry")]
+    #[error("topic {name:?} was changed by another request at the same time; check it, then retry")]
     Contended {
         /// The topic.
         name: String,

@@ -116,7 +116,7 @@ impl Catalog {
         self.forget_parts(shard);
         if let Err(error) = self.place_anew(shard) {
             // It reads no metadata for streams that are elsewhere.
-            tracing::error!(%error, %shard, "topics still name streams that have left");
+            tracing::error!(%error, %shard, "topics still refer to streams that have moved to another shard");
         }
         self.tell_of(&Change::Moved);
         Some(store)

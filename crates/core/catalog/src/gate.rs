@@ -15,7 +15,7 @@ use crate::{Catalog, Topic};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Closed {
     /// It takes none ever again.
-    #[error("the topic was terminated, and takes no more records; write to another topic")]
+    #[error("the topic was terminated, and accepts no more records; write to another topic")]
     Terminated,
     /// One producer has it for itself.
     #[error("the Pulsar producer {producer:?} has exclusive access to the topic; close it first")]

@@ -161,7 +161,10 @@ impl Catalog {
             return None;
         }
         if let Some(why) = missing {
-            tracing::warn!(why, "retention deletes records although some readers are not known");
+            tracing::warn!(
+                why,
+                "retention deletes records although the positions of some readers are unknown"
+            );
         }
         Some(losses.into_iter().map(|(index, loss)| (cuts[index], loss)).collect())
     }

@@ -34,7 +34,7 @@ impl Running {
                     if let Err(error) =
                         self.replica_service.call(&record.copies, CallKind::CatchUp, announcement)
                     {
-                        tracing::debug!(node, %error, "a node hears of a change later");
+                        tracing::debug!(node, %error, "a node will learn of a change later");
                     }
                 });
             }

@@ -65,7 +65,8 @@ fn find(replicas: &[u32], state: &State) -> Result<Option<ShardId>, AssignError>
         return Ok(Some(*shard));
     }
     if let Some(node) = replicas.iter().find(|node| !state.may_lead(**node)) {
-        let why = format!("node {node} is away, draining or unfit; see `thetis cluster status`");
+        let why =
+            format!("node {node} is unavailable, draining or unfit; see `thetis cluster status`");
         return Err(AssignError::NotAvailable(why));
     }
     if own.len() >= SHARDS_OF_NODE_MAX {
@@ -140,8 +141,9 @@ impl Assigner for Assigning {
             return Ok(false);
         }
         if !state.may_lead(home) || !state.in_sync(shard).contains(&home) {
-            let why =
-                format!("node {home} is away, draining or behind; see `thetis cluster status`");
+            let why = format!(
+                "node {home} is unavailable, draining or lagging; see `thetis cluster status`"
+            );
             return Err(AssignError::NotAvailable(why));
         }
         let leads = |view: &View| view.owner(shard).is_some_and(|leader| leader.id == home);
@@ -188,7 +190,7 @@ mod tests {
             (&[1, 2, 3, 4], "name 1 to 3"),
             (&[1, 9], "no node 9"),
             (&[1, 3], "node 3 is decommissioned"),
-            (&[1, 4], "node 4 is away"),
+            (&[1, 4], "node 4 is unavailable"),
         ] {
             assert!(find(replicas, &state).unwrap_err().to_string().contains(why), "{why}");
         }

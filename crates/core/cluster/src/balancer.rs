@@ -206,8 +206,8 @@ impl Running {
 fn log(what: &str, outcome: Result<(), Error>) {
     match outcome {
         Ok(()) => {}
-        Err(error) if error.is_retryable() => tracing::debug!(%error, "{what} is put off"),
-        Err(error) => tracing::warn!(%error, "{what} is put off"),
+        Err(error) if error.is_retryable() => tracing::debug!(%error, "{what} is postponed"),
+        Err(error) => tracing::warn!(%error, "{what} is postponed"),
     }
 }
 
@@ -277,7 +277,7 @@ impl Balancer {
             let bytes = journal.map_or(0, |journal| journal.stats().live_bytes);
             match state.purpose(shard) {
                 Purpose::Open if bytes >= self.settings.shard_bytes_max => {
-                    tracing::info!(%shard, bytes, "a shard is full; its partitions go on in a new one");
+                    tracing::info!(%shard, bytes, "a shard is full; its partitions continue in a new one");
                     node.change_shard(shard, |record| {
                         if record.purpose == Purpose::Open {
                             record.purpose = Purpose::Full;

@@ -24,14 +24,14 @@ pub enum Error {
         detail: String,
     },
     /// Only a node that is gone can be removed.
-    #[error("node {node} is there; stop it first")]
+    #[error("node {node} is running; stop it first")]
     Alive {
         /// The node.
         node: u32,
     },
     /// Removing the node would leave shards without a way to a leader.
     #[error(
-        "node {node} was not removed: shards {shards:?} have no leader, and too few of their other replicas are there; start \
+        "node {node} was not removed: shards {shards:?} have no leader, and too few of their other replicas are available; start \
          the node, or if its disk is lost, run `thetis cluster elect` first"
     )]
     Needed {
@@ -92,7 +92,7 @@ pub enum Error {
         node: u32,
     },
     /// A node has no shard that partitions could move to.
-    #[error("node {node} takes no partitions now: {why}")]
+    #[error("node {node} cannot accept partitions now: {why}")]
     NoTarget {
         /// The node.
         node: u32,
@@ -102,7 +102,7 @@ pub enum Error {
     /// The other nodes could not take a node's replicas.
     #[error(
         "node {node} was not decommissioned: only {left} nodes would stay, and records have {} replicas; add a node first. \
-         To go on with fewer replicas, stop the node and run `thetis cluster remove {node}`",
+         To continue with fewer replicas, stop the node and run `thetis cluster remove {node}`",
         thetis_catalog::REPLICAS_MAX
     )]
     TooFewNodes {

@@ -45,11 +45,11 @@ pub(crate) struct Failure {
 impl Hindrance {
     fn text(&self) -> &'static str {
         match self {
-            Hindrance::NoRoom(_) => "its disk has no room; free some space",
+            Hindrance::NoRoom(_) => "its disk is full; free some space",
             Hindrance::Failures => "its journals fail again and again; see its log",
             Hindrance::CannotCall(_) => "it cannot call other nodes; check the network",
             Hindrance::CannotBeCalled => {
-                "its replicas are away for all other nodes; check its disk and the network"
+                "its replicas are unavailable to all other nodes; check its disk and the network"
             }
         }
     }

@@ -38,10 +38,12 @@ impl Health {
                 continue;
             }
             let remedy = match state.shards_that_need(*node).is_empty() {
-                true => format!(", or run `thetis cluster remove {node}` if it is gone for good"),
+                true => {
+                    format!(", or run `thetis cluster remove {node}` if it is permanently lost")
+                }
                 false => ": it has replicas that are needed".to_owned(),
             };
-            self.nodes_away.push(format!("node {node} is away; start it{remedy}"));
+            self.nodes_away.push(format!("node {node} is unavailable; start it{remedy}"));
         }
     }
 
@@ -53,7 +55,9 @@ impl Health {
         for node in &named {
             match status.and_then(|status| status.followers.get(node)) {
                 Some(Follower::Away { why }) => {
-                    lacks.push(format!("the replica of {shard} on node {node} is away: {why}"));
+                    lacks.push(format!(
+                        "the replica of {shard} on node {node} is unavailable: {why}"
+                    ));
                     away.push(node.to_string());
                 }
                 Some(follower @ Follower::CatchesUp { .. }) => {
@@ -65,7 +69,7 @@ impl Health {
         let wanted = state.nodes.len().min(REPLICAS_MAX);
         let count = named.iter().filter(|node| state.nodes.contains_key(node)).count();
         if count < wanted {
-            lacks.push(format!("{shard} has {count} of {wanted} replicas; its leader makes more on the nodes that it reaches"));
+            lacks.push(format!("{shard} has {count} of {wanted} replicas; its leader creates more on the nodes that it can reach"));
         }
         if status.is_none() && state.leader(shard).is_some() && !state.has_silent_leader(shard) {
             lacks.push(format!("the new leader of {shard} has not opened it yet"));
@@ -105,9 +109,9 @@ impl Cluster {
             self.health();
         let silent = self.metadata_silence().map(|silence| {
             format!(
-                "the cluster's metadata has not answered for {} s, so no topic and no leader can change (ONE-AUTHORITY); this node \
-                 must reach more than half of the nodes that vote, or the store of metadata.url if that is set. If most nodes are gone \
-                 for good, see `thetis cluster force-new`",
+                "the cluster's metadata has not responded for {} s, so no topic and no leader can change (ONE-AUTHORITY); this node \
+                 must reach more than half of the nodes that vote, or the store of metadata.url if that is set. If most nodes are \
+                 permanently lost, see `thetis cluster force-new`",
                 silence.as_secs()
             )
         });
@@ -123,7 +127,11 @@ impl Cluster {
         let health = self.health();
         let help = "Time since the cluster's metadata last responded to this node";
         into.gauge("cluster_metadata_silence_seconds", help, self.since_metadata().as_secs());
-        into.gauge("cluster_nodes_away", "Nodes that are missed", health.nodes_away.len() as u64);
+        into.gauge(
+            "cluster_nodes_away",
+            "Nodes that are unavailable",
+            health.nodes_away.len() as u64,
+        );
         into.gauge(
             "cluster_shards_unserved",
             "Shards that no node serves",
@@ -149,8 +157,8 @@ impl Cluster {
             let leader = state.leader(shard);
             if leader.is_none() {
                 health.unserved.push(format!(
-                    "no node serves {shard} (FENCE): enough of its replicas on the nodes {:?} must respond first; if they are gone \
-                     for good, `thetis cluster elect` says what going on without them would lose",
+                    "no node serves {shard} (FENCE): enough of its replicas on the nodes {:?} must respond first; if they are \
+                     permanently lost, `thetis cluster elect` shows what would be lost without them",
                     state.replica_nodes(shard)
                 ));
             }

@@ -441,7 +441,7 @@ impl Running {
                     self.miss_others(&before, &state);
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "the state of the cluster is not known");
+                    tracing::warn!(%error, "could not read the state of the cluster");
                     self.let_go_of_fenced();
                 }
             }
@@ -490,7 +490,9 @@ impl Running {
             }
             match presence::miss(&*self.environment.meta, self.replica_service.network(), *node) {
                 Ok(is_gone) => missed.extend(is_gone.then_some(*node)),
-                Err(error) => tracing::debug!(node, %error, "whether a node is gone is not known"),
+                Err(error) => {
+                    tracing::debug!(node, %error, "could not check whether a node is down")
+                }
             }
         }
         *self.missed.lock() = missed;
@@ -499,7 +501,7 @@ impl Running {
     fn follow_topics(self: &Arc<Running>) {
         while !self.is_over() {
             if let Err(error) = self.catalog.refresh_heard() {
-                tracing::warn!(%error, "what other nodes changed about topics is not known yet");
+                tracing::warn!(%error, "topic changes from other nodes are not loaded yet");
             }
             // Also without a change: this node may have taken over a shard whose leader had not confirmed.
             if let Err(error) = self.catalog.confirm_deletions() {

@@ -50,7 +50,7 @@ impl Running {
     pub(crate) fn follow_places(self: &Arc<Running>) {
         while !self.is_over() {
             if let Err(error) = self.catalog.follow_places() {
-                tracing::warn!(%error, "where partitions have moved is not known yet");
+                tracing::warn!(%error, "the new locations of moved partitions are not loaded yet");
             }
             self.catalog.wait_for_places(LOOK_EVERY);
         }

@@ -113,7 +113,7 @@ fn replica_state(
     let follower = status.and_then(|status| status.followers.get(&node));
     match follower {
         Some(follower @ Follower::Away { .. }) => Some(follower.to_string()),
-        _ if !state.alive.contains(&node) => Some("away: its node is".to_owned()),
+        _ if !state.alive.contains(&node) => Some("away: its node is unavailable".to_owned()),
         Some(follower) => Some(follower.to_string()),
         None if status.is_some() && state.leader(shard) == Some(node) => Some("serves".to_owned()),
         // A leader of 0.2.0 reports nothing.

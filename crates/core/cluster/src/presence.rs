@@ -77,7 +77,7 @@ pub(crate) fn miss(meta: &dyn MetaStore, network: &dyn Network, node: u32) -> Re
     };
     let is_gone = network.is_refused(&record.copies);
     if is_gone {
-        tracing::info!(node, "a node has ended without a word");
+        tracing::info!(node, "a node has stopped unexpectedly");
         meta.revoke_lease(LeaseId(lease))?;
     }
     Ok(is_gone)
@@ -101,11 +101,11 @@ fn stay(
         Some((lease, Ok(Renewal::Renewed))) => (Some(lease), RENEW_EVERY),
         Some((lease, Err(_))) if is_retry => (Some(lease), RETRY),
         Some((lease, Err(error))) => {
-            tracing::warn!(%error, "could not tell the cluster that this node is there");
+            tracing::warn!(%error, "could not report to the cluster that this node is alive");
             (Some(lease), RETRY)
         }
         Some((_, Ok(Renewal::Lapsed))) | None => {
-            tracing::warn!("the cluster took this node for lost; it comes back");
+            tracing::warn!("the cluster considered this node lost; the node is rejoining");
             let back = appear(meta, node).inspect_err(|error| tracing::warn!(%error, "not yet"));
             let pause = if back.is_ok() { RENEW_EVERY } else { RETRY };
             (back.ok(), pause)

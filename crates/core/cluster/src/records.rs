@@ -223,7 +223,7 @@ impl fmt::Display for Follower {
         match self {
             Follower::Follows => write!(f, "follows"),
             Follower::CatchesUp { bytes_left } => {
-                write!(f, "is brought up, {} MB to go", bytes_left / 1_000_000)
+                write!(f, "is catching up, {} MB to go", bytes_left / 1_000_000)
             }
             Follower::Away { why } => write!(f, "away: {why}"),
         }

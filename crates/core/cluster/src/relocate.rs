@@ -46,7 +46,7 @@ fn target(node: u32, state: &State) -> Result<ShardId, Error> {
     let record = state.nodes.get(&node).ok_or(Error::NoNode { node })?;
     let why = match state.target(node) {
         Some(shard) => return Ok(shard),
-        None if !state.alive.contains(&node) => "it is away; start it",
+        None if !state.alive.contains(&node) => "it is unavailable; start it",
         None if state.leaving.contains(&node) => "it is decommissioned; choose another node",
         None if record.node.is_draining => "it is drained; `thetis cluster resume` ends that",
         None if record.hindrance.is_some() => "it is unfit; `thetis cluster status` says why",

@@ -370,7 +370,7 @@ impl Running {
         match self.write_term(shard, &next, served.guard.version) {
             Ok(_) => tracing::info!(%shard, next_leader = next.owner, "handed a shard over"),
             Err(error) => {
-                tracing::warn!(%shard, %error, "a shard may wait until it is missed");
+                tracing::warn!(%shard, %error, "could not hand a shard over; it may have no leader until the other nodes detect that");
             }
         }
     }

@@ -147,7 +147,7 @@ impl Running {
                 Ok((replica, _)) => replicas.push(ReplicaRecord { node, copy: replica.0 }),
                 Err(why) if replicas.is_empty() => return Err(Error::NotReached { node, why }),
                 Err(why) => {
-                    tracing::debug!(%shard, node, why, "a replica cannot be made there yet")
+                    tracing::debug!(%shard, node, why, "a replica cannot be created there yet")
                 }
             }
         }

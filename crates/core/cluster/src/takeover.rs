@@ -110,7 +110,7 @@ impl Running {
             return Ok(());
         }
         if !floor.is_reached_by_any(&fenced.replicas) {
-            tracing::error!(%shard, ?floor, "no replica goes as far as a quorum once did; records may be lost");
+            tracing::error!(%shard, ?floor, "no replica has all the data that a quorum once had; records may be lost");
         }
         let Some(best) = choose(fenced.replicas, replicas.len(), floor, state) else {
             return Ok(());

@@ -74,7 +74,7 @@ fn answer(part: &Stream, request: Request) -> Result<Response, ReadError> {
     let Request { from, until, question, .. } = request;
     let (stream, end) = (part.id(), part.committed_end());
     if from < part.kept_from() || !part.is_end_known() {
-        let detail = "they are trimmed there, or their storage is away".to_owned();
+        let detail = "they are trimmed there, or their storage is unavailable".to_owned();
         return Err(ReadError::Io { stream, offset: from, detail });
     }
     // The part may have lost its last records in a forced election.
@@ -164,7 +164,7 @@ impl EarlierLog {
 
 impl Log for EarlierLog {
     fn append(&self, _: &[Append<'_>]) -> Result<Position, AppendError> {
-        Err(AppendError::Invalid { detail: "an earlier part takes no appends".into() })
+        Err(AppendError::Invalid { detail: "an earlier part accepts no appends".into() })
     }
 
     fn wait(&self, _: Position, _: Durability) -> Result<(), FlushError> {

@@ -97,12 +97,12 @@ impl Absent {
     fn remedy(&self) -> &'static str {
         match self.home {
             Home::Journal => {
-                "it lies in the journal, and too few nodes with a copy of that run; start them"
+                "it is in the journal, and too few nodes with a replica of that journal are running; start them"
             }
             Home::Object => {
-                "it lies in objects, and this server has no object store; configure it again"
+                "it is in objects, and this server has no object store; configure it again"
             }
-            Home::BookKeeper => "it lies in BookKeeper; set bookkeeper.url again",
+            Home::BookKeeper => "it is in BookKeeper; set bookkeeper.url again",
         }
     }
 

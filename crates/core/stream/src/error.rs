@@ -54,7 +54,7 @@ pub enum Refusal {
     #[error("the stream still reads from {EARLIER_MAX} earlier parts; wait until they are drained")]
     EarlierParts,
     /// An entry covers at least one record, and not too many.
-    #[error("an entry of {count} records; it takes 1 to {ENTRY_RECORDS_MAX}")]
+    #[error("an entry cannot have {count} records; use 1 to {ENTRY_RECORDS_MAX}")]
     RecordCount {
         /// Its count.
         count: u32,
@@ -269,7 +269,7 @@ pub enum StreamError {
         source: MetaError,
     },
     /// Another writer keeps changing the stream's record.
-    #[error("the record of {stream} changed {tries} times while it was to be updated; retry")]
+    #[error("the record of {stream} changed {tries} times during an update; retry")]
     Contended {
         /// The stream.
         stream: StreamId,

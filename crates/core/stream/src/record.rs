@@ -285,7 +285,7 @@ impl StreamRecord {
         if !self.in_objects
             && (self.profile.needs_objects() || self.segments.iter().any(is_in_objects))
         {
-            return Some("in objects, and says not to be");
+            return Some("in objects, but not flagged as such");
         }
         let last = self.origin.as_ref().and_then(|origin| origin.earlier.last());
         if last.is_some_and(|last| self.segments.first().is_none_or(|it| it.start < last.range.end))
@@ -311,7 +311,7 @@ fn decode_segments(bytes: &mut &[u8]) -> Result<(bool, Vec<Segment>), RecordErro
     let in_objects = match bytes.try_get_u8().map_err(short)? {
         0 => false,
         1 => true,
-        _ => return Err(damaged("neither in objects nor not")),
+        _ => return Err(damaged("an invalid value in the flag for objects")),
     };
     let count = usize::from(bytes.try_get_u16_le().map_err(short)?);
     if count > SEGMENTS_MAX {

@@ -122,7 +122,7 @@ impl Endpoint {
         if settings.access_token_issuer.is_empty() || settings.access_token_audience.is_empty() {
             let message = "access.token_keys_url is set without access.token_issuer and access.token_audience";
             return Err(Error::settings(message)
-                .hint("set both; otherwise any token of the provider would do"));
+                .hint("set both; otherwise any token of the provider would be accepted"));
         }
         let endpoint = Endpoint { url, authorities };
         if let Some(path) = &endpoint.authorities {

@@ -29,7 +29,7 @@ pub(super) fn cause(line: &str, message: &str) -> String {
         None
     };
     if message.contains("duplicate key") {
-        format!("{key} stands in the file twice; keep one of the two")
+        format!("{key} appears in the file twice; keep one of the two")
     } else if line.starts_with([';', '!']) || line.starts_with("//") {
         "a comment begins with #".to_owned()
     } else if let Some(format) = other_format {

@@ -177,7 +177,7 @@ fn listening_everywhere_needs_an_advertised_address() {
     let advertised = ("kafka.advertised", "broker.example.com:9092");
     assert!(config("", &[], &[("kafka.listen", "0.0.0.0:9092"), advertised]).is_ok());
     let found = messages("kafka.advertised = \"0.0.0.0:9092\"", &[], &[]);
-    assert!(found[0].contains("leads no client anywhere"), "{found:?}");
+    assert!(found[0].contains("is not an address that clients can connect to"), "{found:?}");
 }
 
 #[test]
@@ -309,7 +309,7 @@ fn a_file_that_is_not_toml_is_refused_by_its_cause() {
         ("; the level", "begins with #"),
         ("data.dir = \"C:\\Users\\me\"", "backslash"),
         ("data.dir = 'C:\\Users\\me'", "Windows"),
-        ("durability = \"os\"\ndurability = \"disk\"", "durability stands in the file twice"),
+        ("durability = \"os\"\ndurability = \"disk\"", "durability appears in the file twice"),
         ("\"log.level\" = \"warn\"\n[log]\nlevel = \"info\"", "another value"),
         ("[kafka]\ndata.dir = \"x\"", "did you mean data.dir?"),
     ] {

@@ -69,7 +69,7 @@ impl Admin {
         let has_tls = tls.is_some();
         if exposes_passwords(settings, bound, has_tls) {
             tracing::warn!(
-                "the admin listener at {bound} takes passwords without TLS: set admin.tls_certificate_file and \
+                "the admin listener at {bound} accepts passwords without TLS: set admin.tls_certificate_file and \
                  admin.tls_key_file, or listen on a loopback address"
             );
         }

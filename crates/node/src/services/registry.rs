@@ -45,7 +45,7 @@ impl Sockets {
         let requires_login = authenticates_anywhere(settings);
         if exposes_passwords(settings, bound, tls.is_some()) {
             tracing::warn!(
-                "the schema registry at {bound} takes passwords without TLS: set registry.tls_certificate_file and \
+                "the schema registry at {bound} accepts passwords without TLS: set registry.tls_certificate_file and \
                  registry.tls_key_file, or listen on a loopback address"
             );
         }

@@ -197,7 +197,7 @@ impl Clustered {
                 // without the membership, another try would not find the node.
                 if let Some(node) = self.cluster.named(name)? {
                     self.cluster.forget(node)?;
-                    tracing::info!(node, "removed a node that this one has taken the place of");
+                    tracing::info!(node, "removed a node that this node has replaced");
                 }
                 self.metadata.remove(name)?;
                 self.metadata.take_vote();

@@ -166,11 +166,11 @@ async fn on_disk<T: Send + 'static>(data: &Path, work: fn(&Path) -> T) -> T {
 fn superseded(data: &Path) -> Error {
     let data = data.display();
     Error::failed(format!(
-        "this node founded a new cluster because {data} was empty, but the nodes of an earlier cluster look for a \
-         member at its address; it takes no more records"
+        "this node created a new cluster because {data} was empty, but the nodes of an earlier cluster look for a \
+         member at its address; it accepts no more records"
     ))
     .hint(format!(
-        "mount the node's real data directory; if that is lost, move {data} away (it has the records taken since) and \
+        "mount the node's real data directory; if that is lost, move {data} away (it has the records written since) and \
          start with --join and the addresses of the other nodes. If the earlier cluster is abandoned, delete \
          {data}/{ORIGIN_FILE} instead"
     ))
@@ -193,7 +193,7 @@ fn not_formed(settings: &Settings, standing: Standing, error: &FormingError) -> 
         FormingError::TwoWithData { .. } => failed(error)
             .hint("only one node can bring data; start the other one with an empty directory"),
         FormingError::NoFounder => failed(format!(
-            "its number is to be {}, and only node 1 creates a cluster",
+            "its requested number is {}, and only node 1 creates a cluster",
             settings.cluster_node_id
         ))
         .hint("name node 1 with --join HOST:PORT"),

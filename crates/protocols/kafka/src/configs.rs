@@ -68,7 +68,7 @@ pub(crate) const GROUP: Kind = Kind {
             "45000",
             // The limits are the server's: `ConsumerTimes::check`.
             Allowed::AtLeast(1),
-            "silence after which a member is thrown out, in groups of the consumer protocol",
+            "time without a heartbeat after which a member is removed, in groups of the consumer protocol",
         ),
         ConfigKey {
             name: "share.auto.offset.reset",
@@ -112,7 +112,7 @@ pub(crate) const GROUP: Kind = Kind {
             "share.session.timeout.ms",
             "45000",
             Allowed::Between(45_000, 60_000),
-            "silence after which a member is thrown out, in share groups",
+            "time without a heartbeat after which a member is removed, in share groups",
         ),
     ],
 };

@@ -435,7 +435,7 @@ impl Partition {
                     return Err(fault(&error));
                 }
                 Err(error) => {
-                    tracing::warn!(stream = %self.stream.id(), %error, "a damaged snapshot of producers is passed over; the log is walked");
+                    tracing::warn!(stream = %self.stream.id(), %error, "a damaged snapshot of producers is skipped; the log is replayed");
                 }
             }
         }

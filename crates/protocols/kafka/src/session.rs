@@ -101,7 +101,7 @@ pub(crate) enum SessionError {
     #[error("idle for {0:?}")]
     Idle(Duration),
     /// Memory is short, and the client holds some without using it.
-    #[error("others wait for memory (clients.memory), and the client has taken nothing for {0:?}")]
+    #[error("others wait for memory (clients.memory), and the client has read nothing for {0:?}")]
     Stalled(Duration),
     /// Memory is short, and the client holds some for a request that it drips.
     #[error(transparent)]

@@ -145,7 +145,7 @@ fn halt(run: &Run, topics: &BTreeSet<String>, aborts: bool) -> Result<Vec<Halted
     let halt = |partition: &CopiedPartition| {
         let mut follower = partition.follower.lock();
         if !partition.progress().is_held {
-            return Err::<_, Fault>("the switch was taken back".into());
+            return Err::<_, Fault>("the switch was cancelled".into());
         }
         let settled = if aborts { follower.abort_open(here.now_ms()) } else { follower.settle() };
         settled.map_err(|it| it.message)?;

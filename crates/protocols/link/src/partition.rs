@@ -147,7 +147,7 @@ impl CopiedPartition {
             None => message.clone(),
             Some(LinkStop::Trimmed) => {
                 format!(
-                    "{message}; to go on without them, run `thetis link resume {link} --skip-trimmed`"
+                    "{message}; to continue without them, run `thetis link resume {link} --skip-trimmed`"
                 )
             }
             Some(LinkStop::Diverged | LinkStop::Recreated) => {

@@ -23,7 +23,7 @@ use crate::topics::Survey;
 pub(crate) fn make(here: &Here, remote: &Remote) -> LinkPlan {
     let mut plan = LinkPlan::default();
     if here.catalog.view().level < Level::NEW_SETTINGS {
-        let why = "this cluster may have nodes that know no links; finish its upgrade with `thetis cluster upgrade`";
+        let why = "this cluster may have nodes that do not support links; finish its upgrade with `thetis cluster upgrade`";
         plan.problems.push(why.to_owned());
     }
     if let Err(fault) = fill(here, remote, &mut remote.source(), &mut plan) {
@@ -37,7 +37,7 @@ pub(crate) fn make(here: &Here, remote: &Remote) -> LinkPlan {
                 0
             });
             plan.problems.extend(conflicts);
-            let note = "until the link has finished, the schema registry here is in the mode IMPORT, and takes no new schemas";
+            let note = "until the link has finished, the schema registry here is in the mode IMPORT, and accepts no new schemas";
             plan.notes.push(note.to_owned());
         }
         None => plan.notes.push(

@@ -109,7 +109,7 @@ impl Survey {
                 "the link's user lacks the right DescribeConfigs at the source".to_owned()
             }
             (ErrorCode::None, Some(None)) => {
-                "it exists here and is no copy; delete it here, or leave it out with --exclude"
+                "it exists here and is not a copy; delete it here, or leave it out with --exclude"
                     .to_owned()
             }
             (ErrorCode::None, Some(Some(Origin { link, .. }))) if link != remote.name => {

@@ -68,7 +68,7 @@ impl TopicHooks for Front {
         let name = name_to_ask(self, topic).filter(|_| partition_count(topic) == 0)?;
         let front = self.this.upgrade()?;
         let has_any = block_in_place(|| self.runtime.block_on(has_consumers(&front, &name)));
-        let why = "Pulsar consumers are connected, and would go on reading only the first; close them, \
+        let why = "Pulsar consumers are connected, and would continue to read only the first; close them, \
                    add the partitions, and start them again";
         has_any.then(|| why.to_owned())
     }

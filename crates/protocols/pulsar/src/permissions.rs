@@ -56,7 +56,7 @@ impl Scope {
     pub(crate) fn topic(name: &TopicName) -> Result<Scope, Refused> {
         let name = name.stored();
         if name == ANY_NAME {
-            let message = "a rule about this name would be about all topics";
+            let message = "an ACL for this name would apply to all topics";
             return Err(Refused::new(ServerError::NotAllowedError, message));
         }
         Ok(Scope { pattern: Pattern::Literal, name, actions: Scope::USE })

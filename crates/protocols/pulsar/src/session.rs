@@ -75,7 +75,7 @@ pub(crate) enum SessionError {
     Io(#[from] std::io::Error),
     #[error("bad frame: {0}")]
     Frame(#[from] FrameError),
-    #[error("nothing was heard for {0:?}, and no answer came")]
+    #[error("nothing was received for {0:?}, not even a response to a ping")]
     Silent(Duration),
     #[error(transparent)]
     TooSlow(#[from] TooSlow),
@@ -85,11 +85,11 @@ pub(crate) enum SessionError {
         "others need the memory (clients.memory), and the client has read nothing for {STALL_MAX:?}"
     )]
     Stalled,
-    #[error("the client did not say who it is")]
+    #[error("the client did not identify itself")]
     Unconnected,
-    #[error("the client did not prove who it is")]
+    #[error("the client did not authenticate")]
     Denied,
-    #[error("a message for a producer that there is not")]
+    #[error("a message for an unknown producer")]
     NoProducer,
 }
 
@@ -336,7 +336,7 @@ impl Session {
     ) -> Result<(String, i64, Identity), Refused> {
         let settings = &self.front.settings;
         let (user, expires) = self.offer(method, data).check(settings).await.ok_or_else(|| {
-            Refused::new(ServerError::AuthenticationError, "the client did not prove who it is")
+            Refused::new(ServerError::AuthenticationError, "the client did not authenticate")
         })?;
         let identity = Identity { user: user.clone(), host: self.host.clone(), proxy: None };
         Ok((user, expires, identity.acting_for(original, &settings.access, Protocol::Pulsar)?))

@@ -161,7 +161,7 @@ impl Request<'_> {
                 if is_json { StatusCode::UNPROCESSABLE_ENTITY } else { StatusCode::BAD_REQUEST };
             Refusal::http(
                 status,
-                format!("the body is not the JSON object that this route takes: {error}"),
+                format!("the body is not the JSON object that this route expects: {error}"),
             )
         })
     }

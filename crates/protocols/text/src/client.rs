@@ -66,7 +66,7 @@ pub enum Error {
         fault: String,
     },
     /// The server answered with an error.
-    #[error("the server answers: ERR {0}")]
+    #[error("the server responded: ERR {0}")]
     Refused(Refusal),
     /// The connection broke or timed out before the answer.
     #[error("the connection broke before the reply: {0}")]
@@ -75,7 +75,7 @@ pub enum Error {
     #[error("the connection broke earlier; connect again")]
     Gone,
     /// The answer does not fit the request.
-    #[error("the server answers {answer:?}, which is no answer to {command}")]
+    #[error("the server sent {answer:?}, which is not a response to {command}")]
     Strange {
         /// The request's first word.
         command: String,

@@ -84,7 +84,7 @@ impl Default for Settings {
 
 /// Why the front did not open.
 #[derive(Debug, thiserror::Error)]
-#[error("the cursors, users and rules cannot be loaded: {0}")]
+#[error("the cursors, users and ACLs cannot be loaded: {0}")]
 pub struct OpenError(#[from] MetaError);
 
 impl OpenError {

@@ -64,7 +64,7 @@ enum SessionError {
     #[error("idle for {0:?}")]
     Idle(Duration),
     /// A reply was not taken.
-    #[error("a reply was not taken for {WRITE_STALL_MAX:?}")]
+    #[error("the client has not read a reply for {WRITE_STALL_MAX:?}")]
     Stalled,
     /// Memory is short, and the client holds some without using it.
     #[error(transparent)]

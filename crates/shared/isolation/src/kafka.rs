@@ -148,7 +148,7 @@ pub fn walk(
         match stream.scan(at, SCAN_BYTES) {
             Err(error) => {
                 at = error.behind().ok_or_else(|| error.clone())?;
-                tracing::warn!(stream = %stream.id(), %error, "producers are known without a lost batch");
+                tracing::warn!(stream = %stream.id(), %error, "producers were loaded without a lost batch");
             }
             Ok(Read::End(_)) => return Ok(()),
             Ok(Read::Trimmed(start)) => at = start,

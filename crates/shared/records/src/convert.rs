@@ -62,7 +62,7 @@ pub enum ConvertError {
     Encrypted,
     /// The message would lose more than its key and properties as a plain record.
     #[error(
-        "a topic of plain records takes no transactions, chunks, delays, encrypted or damaged messages"
+        "a topic of plain records accepts no transactions, chunks, delays, encrypted or damaged messages"
     )]
     NotPlain,
     /// The producer has numbered the records of its batch wrongly.

@@ -28,7 +28,7 @@ impl Writer {
         self.syncing = false;
         match outcome {
             Err(error) => {
-                tracing::error!(%error, "sync failed; the journal takes no more until reopened");
+                tracing::error!(%error, "sync failed; the journal accepts no appends until it is reopened");
                 self.poisoned.get_or_insert_with(|| error.to_string().into());
             }
             Ok(()) if self.poisoned.is_none() => self.make_durable(end),

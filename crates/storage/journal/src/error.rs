@@ -97,7 +97,7 @@ pub enum AppendError {
     },
     /// Another file could not be made, though there is room. Appends succeed again once one can.
     #[error(
-        "no journal file could be made: {reason}; see that the directory is there and writable, \
+        "no journal file could be created: {reason}; check that the directory exists and is writable, \
          then retry"
     )]
     NoFile {

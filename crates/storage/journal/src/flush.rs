@@ -168,7 +168,7 @@ impl Writer {
         if let Err(error) = outcome {
             // Which bytes are on disk is unknown from here on, and the kernel may call them clean:
             // flushing again would prove nothing. So nothing is flushed again.
-            tracing::error!(%error, "flush failed; the journal takes no more until it is reopened");
+            tracing::error!(%error, "flush failed; the journal accepts no appends until it is reopened");
             self.poisoned.get_or_insert_with(|| error.to_string().into());
         }
         match plan.how {

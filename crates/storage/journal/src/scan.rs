@@ -200,7 +200,7 @@ impl Scanner<'_> {
         if !padding_good {
             let padding = u64::from(header.payload_bytes).next_multiple_of(8)
                 - u64::from(header.payload_bytes);
-            self.flaw(at + total - padding, padding, "bytes behind a payload are not zero", None);
+            self.flaw(at + total - padding, padding, "bytes after a payload are not zero", None);
         }
         Ok(Some(at + total))
     }

@@ -217,7 +217,7 @@ fn verify_spare(disk: &dyn Disk, candidate: &Candidate) -> io::Result<Option<Fin
     let header = candidate.file.header;
     let why = match spare::read(disk, header.sequence) {
         Ok(Ok(spare)) if spare.header == header && spare.footer == *footer => return Ok(None),
-        Ok(Ok(_)) => "it does not say what its file says".to_owned(),
+        Ok(Ok(_)) => "it does not match its file".to_owned(),
         Ok(Err(flaw)) => flaw.to_string(),
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error),
@@ -273,7 +273,7 @@ fn verify_footer(
     // Zeros up to the footer, then its head.
     let footer_at = block_ceil(end);
     if footer_at + footer::HEAD as u64 > bytes {
-        find(end, bytes.saturating_sub(end), None, "no room for a footer where it should stand");
+        find(end, bytes.saturating_sub(end), None, "no room for a footer at its expected position");
         return Ok(());
     }
     if !all_zero(&read_vec(&*candidate.io, end, footer_at - end)?) {
@@ -365,7 +365,7 @@ fn verify_stream(id: StreamId, mut index: Index, report: &mut Report) {
             find(FindingKind::Order, range, format!("epoch {is} follows {was}"));
         }
         if first == end && !continues(before, after) {
-            let why = format!("versions or bytes do not go on at {first}");
+            let why = format!("versions or bytes do not continue at {first}");
             find(FindingKind::Order, range, why);
         }
     }

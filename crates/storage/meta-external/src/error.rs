@@ -35,10 +35,10 @@ pub enum Trouble {
     #[error("cannot be reached: {0}")]
     Unreachable(String),
     /// The request may have arrived.
-    #[error("did not answer: {0}")]
+    #[error("did not respond: {0}")]
     Unanswered(String),
     /// The server answered with an error.
-    #[error("answered: {message} (gRPC status {code})")]
+    #[error("responded: {message} (gRPC status {code})")]
     Status {
         /// The status code.
         code: u32,

@@ -22,7 +22,7 @@ pub enum MetaError {
     #[error(transparent)]
     Refused(#[from] Refusal),
     /// The change may have happened, or may happen yet. Resolve the same write; never guess.
-    #[error("a metadata write may or may not have happened; read it back before going on")]
+    #[error("a metadata write may or may not have happened; read it back before you continue")]
     Unknown {
         /// What broke off the answer.
         #[source]
@@ -132,7 +132,7 @@ pub enum Refusal {
     OfMember,
     /// The store belongs to a node that runs alone.
     #[error(
-        "the metadata here belongs to a node that runs alone; found a cluster with it, or join one \
+        "the metadata here belongs to a node that runs alone; create a cluster with it, or join one \
          with an empty directory"
     )]
     OfNoMember,

@@ -130,7 +130,11 @@ impl BucketObjects {
             // The receiver waits until the answer is there.
             let _sent = sender.send(call.await);
         });
-        let died = |_| Err(Failure::Lost { detail: "the request died within".to_owned() });
+        let died = |_| {
+            Err(Failure::Lost {
+                detail: "the request failed unexpectedly inside the client".to_owned(),
+            })
+        };
         receiver.recv().unwrap_or_else(died)
     }
 

@@ -32,7 +32,7 @@ impl Cause {
     /// What to do, to be put behind what went wrong.
     fn remedy(self) -> &'static str {
         match self.is_retryable() {
-            true => "; retry, or see to the store",
+            true => "; retry, or check the store",
             // Said with what went wrong.
             false => "",
         }
@@ -90,7 +90,7 @@ pub enum ObjectError {
     },
     /// The answer was lost: it may have been done, or be done in a moment.
     #[error(
-        "the response to {what} {key} was lost: {detail}; it may have been done: look, then retry"
+        "the response to {what} {key} was lost: {detail}; it may have been done: check, then retry"
     )]
     Unknown {
         /// What was asked, as a verb.

@@ -37,7 +37,7 @@ pub struct Settings {
 pub enum OpenError {
     /// The address means nothing.
     #[error(
-        "{address:?} is no address of an object store: {what}; use `s3://BUCKET/PREFIX`, perhaps with \
+        "{address:?} is no address of an object store: {what}; use `s3://BUCKET/PREFIX`, optionally with \
          `?endpoint=URL&region=NAME`, or `gs://BUCKET/PREFIX`, or `az://CONTAINER/PREFIX?account=NAME`, or \
          `file:///DIRECTORY`, or `memory:`"
     )]

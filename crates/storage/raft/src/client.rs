@@ -77,7 +77,7 @@ impl Client {
         self.engine.wait(async move {
             let following = timeout(FOLLOWING_MAX, heard.wait_for(Option::is_some)).await;
             following.map(drop).map_err(|_| {
-                unavailable(io::Error::other("no leader was found that tells what changes"))
+                unavailable(io::Error::other("no leader was found that reports changes"))
             })
         })
     }
@@ -95,7 +95,7 @@ impl Following {
             if let Some(address) = router.leader_address()
                 && let Err(error) = self.hear(&router.links, &address).await
             {
-                tracing::debug!(%address, %error, "changes of metadata are not heard of");
+                tracing::debug!(%address, %error, "changes of metadata are not being received");
             }
             self.heard.send_replace(None);
             sleep(FOLLOW_AGAIN).await;

@@ -113,7 +113,7 @@ impl Found {
             (Err(_), Some(card)) => card,
             (Err(damage), None) => {
                 return Err(beyond_repair(format!(
-                    "{damage}, and {CARD_FILE} does not say who this member is; start the node with an empty data directory, so \
+                    "{damage}, and {CARD_FILE} does not identify this member; start the node with an empty data directory, so \
                      that it joins as a new one, and remove the old one from the cluster"
                 )));
             }
@@ -153,7 +153,7 @@ impl Found {
                  `thetis recover` with the cluster's object store"
             ))),
             (_, Err(damage)) if gap.is_some() => Err(beyond_repair(format!(
-                "{damage}, and no other node has a vote; run {FORCE_ADVICE} to go on with {EMBEDDED_FILE}, which may lack the \
+                "{damage}, and no other node has a vote; run {FORCE_ADVICE} to continue with {EMBEDDED_FILE}, which may lack the \
                  changes of the last second before a crash"
             ))),
             _ => Ok(()),

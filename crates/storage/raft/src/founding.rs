@@ -153,7 +153,7 @@ pub(crate) async fn find(
 ) -> Result<ClusterId, MetaError> {
     let until = Instant::now() + timeout;
     loop {
-        let mut failure = io::Error::other("no member was named; say where at least one is");
+        let mut failure = io::Error::other("no member was named; give the address of at least one");
         let mut may_be_starting = false;
         for address in &members {
             let error =

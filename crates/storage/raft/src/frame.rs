@@ -50,7 +50,7 @@ pub(crate) enum Verdict {
     Version = 1,
     #[error("it belongs to another cluster; check the address")]
     OtherCluster = 2,
-    #[error("another member is there; the one that was is gone, or has moved")]
+    #[error("another member is at this address; the previous one is gone, or has moved")]
     OtherMember = 3,
     #[error("{}", NodeFault::Encrypted)]
     Encrypted = 4,

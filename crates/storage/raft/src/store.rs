@@ -187,7 +187,7 @@ impl Sight {
 }
 
 fn nonsense(reply: &dyn std::fmt::Debug) -> MetaError {
-    let what = format!("the leader answered something else: {reply:?}");
+    let what = format!("the leader sent an unexpected response: {reply:?}");
     MetaError::Unknown { cause: Arc::new(io::Error::other(what)) }
 }
 

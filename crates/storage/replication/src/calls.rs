@@ -89,7 +89,7 @@ impl Calls {
     ) -> io::Result<()> {
         loop {
             let Some(answer) = self.handlers.read().get(&kind).cloned() else {
-                let refusal = Refusal::failed("the node does not take such calls yet");
+                let refusal = Refusal::failed("the node does not accept such calls yet");
                 return wire::send(&mut socket, &Response::Refused(refusal), &Data::default());
             };
             let mut response = answer(&request);

@@ -54,7 +54,12 @@ fn keep(replicator: &Replicator, replica: ReplicaId) {
         link.socket = None;
         link.sender = Sender::Own;
         if link.away.is_none() {
-            tracing::warn!(shard = replicator.shard.0, node = link.node, why, "a replica is away");
+            tracing::warn!(
+                shard = replicator.shard.0,
+                node = link.node,
+                why,
+                "a replica is unavailable"
+            );
         }
         backoff =
             if link.follows || was_silent { BACKOFF_MIN } else { (2 * backoff).min(BACKOFF_MAX) };
@@ -221,7 +226,7 @@ fn send_changes(
     loop {
         let link = live(&mut order, replica)?;
         if !link.follows && !link.is_switching() {
-            return Err(io::Error::other("it was too slow; it is brought up by copying"));
+            return Err(io::Error::other("it was too slow; it catches up by copying files"));
         }
         if is_over.load(Ordering::Acquire) {
             return Ok(());

@@ -201,7 +201,7 @@ impl Repair<'_> {
             unasked.extend(others.iter().map(|it| it.node).filter(|_| self.has_unasked));
         }
         if let Some(node) = self.ahead() {
-            return Err(Refusal::failed(format!("the replica on node {node} goes further")));
+            return Err(Refusal::failed(format!("the replica on node {node} has more data")));
         }
         let broken = self.damaged.iter().filter(|it| it.is_broken);
         let mut lost: Vec<String> = broken.map(|it| it.file.name()).collect();
@@ -211,7 +211,7 @@ impl Repair<'_> {
             let what = lost.first().map_or("the end of the journal", String::as_str);
             return Err(Refusal::failed(format!(
                 "{what} is damaged or missing here, and the nodes {unasked:?} may have it; start or upgrade them, or \
-                 remove them from the cluster to go on without its records"
+                 remove them from the cluster to continue without its records"
             )));
         }
         if lost.is_empty() {

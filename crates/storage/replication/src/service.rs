@@ -128,7 +128,7 @@ impl ReplicaService {
     /// Makes the directory of a replica again after it was removed while in use.
     pub(crate) fn make_directory(&self, shard: ShardId) {
         if let Err(error) = (self.directories)(shard) {
-            tracing::warn!(%shard, %error, "could not make the directory of a replica");
+            tracing::warn!(%shard, %error, "could not create the directory of a replica");
         }
     }
 

@@ -37,7 +37,7 @@ pub enum AppendError {
     #[error("could not append: the WAL is closed")]
     Closed,
     /// Another writer has taken over the log.
-    #[error("could not append: {detail}; open again to see where it stands")]
+    #[error("could not append: {detail}; reopen it to see its state")]
     Fenced {
         /// What is known about that writer.
         detail: String,

@@ -133,7 +133,9 @@ impl Wal for JournalWal {
             }
             Refusal::Full { reason } => {
                 let why = "the disk has no room for the next journal file";
-                Fault::transient(format!("{why} ({reason}): producers are refused until it has"))
+                Fault::transient(format!(
+                    "{why} ({reason}): producers are refused until space is freed"
+                ))
             }
         })
     }

@@ -94,7 +94,7 @@ impl Shredder<'_> {
             (Source::Absent, ..)
             | (Source::Branch(..), Value::Union(..), _)
             | (_, Value::Null, _) => match node.is_required {
-                true => Err(format!("the column {:?} takes no null", node.name)),
+                true => Err(format!("the column {:?} does not allow null", node.name)),
                 false => self.nulls(node, at),
             },
             (Source::Scalar, ..) => self.scalar(node, value, value, at),

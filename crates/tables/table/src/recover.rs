@@ -52,7 +52,7 @@ fn of_rows(
         return Ok(Progress::new(Origin::default(), progress.generation));
     }
     if source.segments()?.is_some() || progress.partitions.values().any(|it| it.rewound > 0) {
-        let why = "another program has expired the snapshots that tell how far the table has come";
+        let why = "another program has expired the snapshots that record the table's progress";
         return Err(Error::Foreign(why.to_owned()));
     }
     let mut ends = BTreeMap::<u32, u64>::new();
@@ -75,7 +75,7 @@ fn of_rows(
     progress.truncated = progress.truncated.filter(is_read);
     tracing::warn!(
         table = draft.table.location(),
-        "no snapshot has the table's offsets; it goes on after its last rows"
+        "no snapshot has the table's offsets; it continues after its last rows"
     );
     Ok(progress)
 }

@@ -97,7 +97,7 @@ fn in_batch(
 
 fn given_back(position: u64, start: u64) -> io::Error {
     let what = format!(
-        "the entry at byte {position} was given back after it was consumed; read from 0, or from \
+        "the entry at byte {position} was reclaimed after it was consumed; read from 0, or from \
          {start} on"
     );
     io::Error::new(io::ErrorKind::InvalidInput, what)

@@ -43,7 +43,7 @@ pub enum Refusal {
     )]
     WrongSecret = 4,
     /// The service has ended, or too many connections wait for it.
-    #[error("the node does not take connections for this service now")]
+    #[error("the node does not accept connections for this service now")]
     Unavailable = 5,
 }
 

@@ -9,7 +9,7 @@ const LAG_MIN: &str = "min.compaction.lag.ms";
 const LAG_MAX: &str = "max.compaction.lag.ms";
 
 const NO_SEGMENTS: &str =
-    "all topics share the journal's files, and retention goes by single batches";
+    "all topics share the journal's files, and retention deletes individual batches";
 const NO_OLD_FORMAT: &str = "only the record format of Kafka 0.11 and later is served";
 const NO_FLUSH: &str = "thetis.durability decides what is flushed";
 const NO_TIER: &str = "thetis.profile decides where records are kept";

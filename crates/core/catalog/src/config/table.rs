@@ -189,10 +189,10 @@ settings! {
         "whether Kafka and Pulsar clients share the topic's schemas, so that each decodes what the other wrote"
         => shares_schemas: bool;
     SCHEMA_VALIDATION: Text = "off", OneOf(&["off", "value", "key-and-value"]),
-        "what of a new record must fit a schema of the topic: off, value or key-and-value"
+        "which parts of a new record must match a schema of the topic: off, value or key-and-value"
         => schema_validation: Validation;
     SEGMENT_RECORDS: Long = "0", AtLeast(0),
-        "records after which a topic of the text protocol goes on in a new segment, on the next node; chosen at its creation, 0 for never"
+        "records after which a topic of the text protocol continues in a new segment, on the next node; chosen at its creation, 0 for never"
         => segment_records: i64;
     TABLE: Text = "off", OneOf(&["off", "schema", "raw", "cdc"]),
         "keeps an Iceberg table of the topic: `schema` with columns from the records' schemas, `raw` with their bytes, `cdc` as a copy of the database table whose changes they are"

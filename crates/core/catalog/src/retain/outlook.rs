@@ -215,7 +215,7 @@ impl Outlook<'_> {
             && delay_ms > age_ms.min(DELAY_MS_MIN.max(age_ms / 2))
         {
             let when =
-                if delay_ms > age_ms { "in the future" } else { "later than those behind it" };
+                if delay_ms > age_ms { "in the future" } else { "later than the records after it" };
             let why = format!(
                 "offset {} has a timestamp {when}, so no later record expires for {} s; use `thetis topic trim`, and check \
                  the producer's clock",

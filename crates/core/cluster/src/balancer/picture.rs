@@ -150,7 +150,7 @@ impl Running {
         };
         self.catalog.request_moves(&Vec::from_iter(moves.iter().map(request)))?;
         self.balancing.lock().planned += moves.len() as u64;
-        tracing::info!(partitions = moves.len(), first = %first.reason, "partitions are to move");
+        tracing::info!(partitions = moves.len(), first = %first.reason, "partition moves were requested");
         self.read_requested().map(drop)
     }
 
@@ -160,7 +160,7 @@ impl Running {
         for ReplicaMove { shard, from, to, .. } in moves {
             let nodes = wanted.entry(*shard).or_insert_with(|| state.replica_nodes(*shard));
             nodes.iter_mut().filter(|node| *node == from).for_each(|node| *node = *to);
-            tracing::info!(%shard, from, to, "a replica is to move");
+            tracing::info!(%shard, from, to, "a replica move was requested");
         }
         for (shard, nodes) in wanted {
             self.change_shard(shard, |record| record.replicas.clone_from(&nodes))?;

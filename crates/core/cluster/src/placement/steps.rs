@@ -140,7 +140,7 @@ impl Served {
             match fence(address, here.replica_service.network(), self.shard, self.epoch) {
                 Ok((replica, _)) => replicas.push(ReplicaRecord { node: *node, copy: replica.0 }),
                 Err(error) => {
-                    tracing::debug!(shard = %self.shard, node, %error, "a replica cannot be made there yet");
+                    tracing::debug!(shard = %self.shard, node, %error, "a replica cannot be created there yet");
                     replicas.extend(known);
                 }
             }

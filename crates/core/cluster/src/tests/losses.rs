@@ -43,7 +43,7 @@ fn a_shard_goes_on_from_its_last_replica_only_by_force() {
     let [first, second, third] = three(&place);
     drop((second, first));
     says(&third, "`thetis cluster elect`");
-    says(&third, "node 1 is away; start it: it has replicas that are needed");
+    says(&third, "node 1 is unavailable; start it: it has replicas that are needed");
     assert!(matches!(third.forget(1), Err(Error::Needed { node: 1, .. })));
     assert!(third.nodes()[0].is_away);
 

@@ -141,7 +141,11 @@ fn a_reassignment_gets_a_shard_on_its_nodes_until_it_is_decommissioned() {
     first.drain(2, true).unwrap();
     eventually("another node leads", || state(&place).leader(to).filter(|leader| *leader != 2));
     assert!(
-        catalog.elect_preferred(to).unwrap_err().to_string().contains("node 2 is away, draining")
+        catalog
+            .elect_preferred(to)
+            .unwrap_err()
+            .to_string()
+            .contains("node 2 is unavailable, draining")
     );
     first.drain(2, false).unwrap();
     eventually("its home leads", || catalog.elect_preferred(to).ok());

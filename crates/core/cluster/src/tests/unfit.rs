@@ -48,7 +48,7 @@ fn a_shard_leaves_a_full_disk_until_there_is_room() {
     let acknowledged =
         std::iter::repeat_with(|| append(&orders, &large)).take_while(Result::is_ok).count();
     goes_on(&others, 1 + acknowledged);
-    says(&others[0], "node 1 leads no shard that another node can: its disk has no room");
+    says(&others[0], "node 1 leads no shard that another node can: its disk is full");
     disk.set_capacity(u64::MAX);
     whole(&[&first, &others[0], &others[1]]);
 }
@@ -119,5 +119,5 @@ fn a_shard_leaves_a_node_that_others_cannot_call() {
     whole(&[&first, &others[0], &others[1]]);
     gate.close_to(&[&first]);
     goes_on(&others, 1);
-    says(&others[0], "its replicas are away for all other nodes");
+    says(&others[0], "its replicas are unavailable to all other nodes");
 }

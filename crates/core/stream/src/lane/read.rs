@@ -84,7 +84,7 @@ impl View {
                 }
                 Err(error) => {
                     failed.push(piece.form);
-                    tracing::debug!(stream = %self.stream, %error, "another form is asked");
+                    tracing::debug!(stream = %self.stream, %error, "a read failed; trying another stored form of the records");
                     // Keep the error that skips least: an unavailable form may recover, and one
                     // form's damage may end earlier than another's.
                     failure = match failure {

@@ -100,7 +100,7 @@ impl Calendar {
             if is_far {
                 tracing::warn!(
                     days = width / DOUBTED_MAX_MS,
-                    "the system clock has gone on for a day since it jumped ahead, and is believed: \
+                    "the system clock has run for a day since it jumped ahead, and is now trusted: \
                      records are deleted by age again"
                 );
             }
@@ -112,8 +112,8 @@ impl Calendar {
             tracing::warn!(
                 days = width / DOUBTED_MAX_MS,
                 hours_left = left / (60 * 60 * 1000) + 1,
-                "the system clock is days ahead of the last time this store knew: until it has gone on \
-                 from there for a day, records are not deleted by their new age. If the clock is wrong, \
+                "the system clock is days ahead of the last time that this store recorded: until it has \
+                 run for another day, records are not deleted by their new age. If the clock is wrong, \
                  set it; if the node was off for so long, there is nothing to do"
             );
         }
@@ -215,7 +215,7 @@ impl Store {
             (calendar.now_ms(clock), calendar.due_write(clock))
         };
         if let Some(Err(error)) = write.map(|write| self.shared.meta.write(write)) {
-            tracing::warn!(%error, "the time is not written down; that is tried again in an hour");
+            tracing::warn!(%error, "could not record the time; retrying in an hour");
         }
         now
     }

@@ -38,9 +38,9 @@ impl Store {
         let help = "Committed records that are not in objects yet, of all streams that are copied";
         into.gauge("materialize_lag_records", help, records);
         into.gauge("materialize_lag_bytes", "Committed bytes that are not in objects yet", bytes);
-        let help = "Records that the stream with the most of them is behind";
+        let help = "Largest number of records of one stream that are not in objects yet";
         into.gauge("materialize_lag_highest_records", help, highest.records);
-        let help = "Bytes that the stream with the most of them is behind";
+        let help = "Largest number of bytes of one stream that are not in objects yet";
         into.gauge("materialize_lag_highest_bytes", help, highest.bytes);
         let help = "Time since the oldest record that is not in objects was committed";
         into.gauge("materialize_lag_highest_seconds", help, highest.age.as_secs());

@@ -11,7 +11,7 @@ macro_rules! rows {
             alias: ("access.obey_rules", "access-obey-rules"),
         }
 
-        /// Who may do everything, whatever the ACLs say, separated by semicolons, such as
+        /// Users who may do everything regardless of ACLs, separated by semicolons, such as
         /// User:alice;User:CN=bob.
         access_super_users: Principals {
             key: "access.super_users", flag: "access-super-users", default: "",
@@ -40,12 +40,12 @@ macro_rules! rows {
             key: "access.token_keys_ca_file", flag: "access-token-keys-ca-file", default: "",
         }
 
-        /// What the tokens have to say in iss.
+        /// The value that tokens must have in the claim iss.
         access_token_issuer: String {
             key: "access.token_issuer", flag: "access-token-issuer", default: "",
         }
 
-        /// What the tokens have to say in aud.
+        /// The value that tokens must have in the claim aud.
         access_token_audience: String {
             key: "access.token_audience", flag: "access-token-audience", default: "",
         }

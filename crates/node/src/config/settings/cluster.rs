@@ -19,7 +19,7 @@ macro_rules! rows {
         /// cluster. If it is among them and none of them has a cluster, they create one.
         cluster_join: Seeds { key: "cluster.join", flag: "join", default: "" }
 
-        /// The number that a new node asks its cluster for; 0 for the next one. The founder is node 1, and no
+        /// The number that a new node asks its cluster for; 0 for the next one. The node that creates the cluster is node 1, and no
         /// number is given twice, not even after a lost disk.
         cluster_node_id: u32 {
             key: "cluster.node_id", flag: "cluster-node-id", default: "0", within: (0, 65_535),
@@ -31,11 +31,11 @@ macro_rules! rows {
         /// for Oxia. Empty: the nodes keep their metadata themselves.
         metadata_url: Option<StoreUrl> { key: "metadata.url", flag: "metadata", default: "" }
 
-        /// Where the node stands: a rack, a building, a zone. The replicas of a record are kept in different ones
-        /// if possible, and Kafka clients see it. Empty: nowhere in particular.
+        /// The node's location: a rack, a building or a zone. The replicas of a record are kept in different ones
+        /// if possible, and Kafka clients see it. Empty: no location.
         cluster_rack: String { key: "cluster.rack", flag: "rack", default: "" }
 
-        /// How long a node may be away before its replicas are dropped, and rebuilt on another node if there is one.
+        /// How long a node may be unavailable before its replicas are dropped, and rebuilt on another node if there is one.
         cluster_replace_after: Duration {
             key: "cluster.replace_after", flag: "cluster-replace-after", default: "10m",
             within: (Duration::from_secs(1), Duration::from_secs(30 * 24 * 3_600)),
@@ -62,7 +62,7 @@ macro_rules! rows {
             within: (ByteSize(1024), ByteSize::mib(1 << 20)),
         }
 
-        /// Bytes in its journal at which a shard is full, and its partitions go on in a new one.
+        /// Bytes in its journal at which a shard is full, and its partitions continue in a new one.
         cluster_shard_bytes: ByteSize {
             key: "cluster.shard_bytes", flag: "cluster-shard-bytes", default: "1TiB",
             within: (ByteSize::mib(16), ByteSize::mib(1 << 30)),
@@ -83,14 +83,14 @@ macro_rules! rows {
         }
 
         /// File with a secret of at least 16 bytes, the same on all nodes, by which they authenticate each other. It
-        /// encrypts nothing. Empty: without certificates, anyone who reaches cluster.listen is taken for a node.
+        /// encrypts nothing. Empty: without certificates, anyone who reaches cluster.listen is trusted as a node.
         cluster_secret_file: OptionalFile {
             key: "cluster.secret_file", flag: "cluster-secret-file", default: "",
         }
 
-        /// PEM file with the certificate that this node shows other nodes, and those that signed it. Set on all
-        /// nodes, with cluster.tls_key_file and cluster.tls_ca_file. Empty: what nodes say to each other is
-        /// not encrypted.
+        /// PEM file with the certificate that this node presents to other nodes, and its chain. Set on all
+        /// nodes, with cluster.tls_key_file and cluster.tls_ca_file. Empty: traffic between nodes is not
+        /// encrypted.
         cluster_tls_certificate_file: OptionalFile {
             key: "cluster.tls_certificate_file", flag: "cluster-tls-certificate-file", default: "",
         }
@@ -100,7 +100,7 @@ macro_rules! rows {
             key: "cluster.tls_key_file", flag: "cluster-tls-key-file", default: "",
         }
 
-        /// PEM file with the authority of the cluster. A node is whatever has a certificate that it signed,
+        /// PEM file with the authority of the cluster. Any certificate that it signed is trusted as a node,
         /// under any name, so it must sign nothing else.
         cluster_tls_ca_file: OptionalFile {
             key: "cluster.tls_ca_file", flag: "cluster-tls-ca-file", default: "",

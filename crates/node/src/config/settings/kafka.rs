@@ -14,12 +14,12 @@ macro_rules! rows {
             key: "kafka.node_id", flag: "kafka-node-id", default: "1", within: (0, i32::MAX.unsigned_abs()),
         }
 
-        /// Address Kafka clients are told to come back to, as they see it.
+        /// Address that the node advertises to Kafka clients; they must be able to reach it.
         kafka_advertised: Advertised {
             key: "kafka.advertised", flag: "kafka-advertised", default: "listen",
         }
 
-        /// PEM file with the Kafka listener's certificate and those that signed it; set with
+        /// PEM file with the Kafka listener's certificate and its chain; set with
         /// kafka.tls_key_file. Empty: nothing is encrypted.
         kafka_tls_certificate_file: OptionalFile {
             key: "kafka.tls_certificate_file", flag: "kafka-tls-certificate-file", default: "",

@@ -11,8 +11,8 @@ macro_rules! rows {
             within: (Duration::from_millis(100), Duration::from_secs(3_600)),
         }
 
-        /// File that log lines are appended to instead of stderr. It is made if its directory is there,
-        /// and opened again at SIGHUP.
+        /// File that log lines are appended to instead of stderr. It is created if its directory exists,
+        /// and reopened on SIGHUP.
         log_file: OptionalFile { key: "log.file", flag: "log-file", default: "" }
 
         /// How log lines look.

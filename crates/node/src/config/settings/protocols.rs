@@ -7,26 +7,26 @@ macro_rules! rows {
         /// Address the text listener accepts on; empty for none. Port 0 lets the kernel choose.
         text_listen: Listen { key: "text.listen", flag: "text", default: "" }
 
-        /// File with a token that text clients must say with AUTH; empty lets everybody in who reaches
-        /// the listener.
+        /// File with a token that text clients must send with AUTH; if empty, any client that reaches the
+        /// listener is accepted.
         text_token_file: OptionalFile {
             key: "text.token_file", flag: "text-token-file", default: "",
         }
 
-        /// Whether text clients have to say with AUTH that they are a user. With text.token_file, its token
-        /// does as well, and its holder may do everything.
+        /// Whether text clients must log in as a user with AUTH. With text.token_file, its token
+        /// is accepted too, and its holder may do everything.
         text_authenticate: bool {
             key: "text.authenticate", flag: "text-authenticate", default: "false",
         }
 
-        /// Records after which a topic goes on in a new segment, on the next node, if REGISTER does not say;
+        /// Records after which a topic continues in a new segment, on the next node, unless REGISTER sets a number;
         /// 0 for never. It applies to topics that are registered from then on.
         text_segment_records: u32 {
             key: "text.segment_records", flag: "text-segment-records", default: "0",
             within: (0, u32::MAX),
         }
 
-        /// PEM file with the text listener's certificate and those that signed it; set with
+        /// PEM file with the text listener's certificate and its chain; set with
         /// text.tls_key_file. Empty: nothing is encrypted.
         text_tls_certificate_file: OptionalFile {
             key: "text.tls_certificate_file", flag: "text-tls-certificate-file", default: "",
@@ -49,7 +49,7 @@ macro_rules! rows {
         /// The same over HTTPS.
         pulsar_https_listen: Listen { key: "pulsar.https_listen", flag: "pulsar-https", default: "" }
 
-        /// Host that Pulsar clients are told to connect to; empty for the one in the address of their listener.
+        /// Host that the node advertises to Pulsar clients; empty for the one in the address of their listener.
         pulsar_advertised_host: String {
             key: "pulsar.advertised_host", flag: "pulsar-advertised-host", default: "",
         }
@@ -80,7 +80,7 @@ macro_rules! rows {
             key: "pulsar.token_public_key_file", flag: "pulsar-token-public-key-file", default: "",
         }
 
-        /// Size that Pulsar clients are told to keep a message or a batch within.
+        /// Largest size of a message or a batch, as announced to Pulsar clients.
         pulsar_message_size_max: ByteSize {
             key: "pulsar.message_size_max", flag: "pulsar-message-size-max", default: "5MiB",
             within: (ByteSize(1024), ByteSize::mib(5)),
@@ -92,7 +92,7 @@ macro_rules! rows {
             key: "pulsar.tls_client_ca_file", flag: "pulsar-tls-client-ca-file", default: "",
         }
 
-        /// PEM file with the certificate of the Pulsar listeners with TLS and those that signed it; set with
+        /// PEM file with the certificate of the Pulsar listeners with TLS, and its chain; set with
         /// pulsar.tls_key_file.
         pulsar_tls_certificate_file: OptionalFile {
             key: "pulsar.tls_certificate_file", flag: "pulsar-tls-certificate-file", default: "",
@@ -107,13 +107,13 @@ macro_rules! rows {
         /// this nor kafka.listen is set, a lone node without authentication takes 127.0.0.1:9600 if that is free.
         admin_listen: Listen { key: "admin.listen", flag: "admin", default: "" }
 
-        /// Whether clients of that address have to say by basic authentication that they are a user, but for
-        /// the probes.
+        /// Whether clients of that address must log in with basic authentication. The probes need no
+        /// login.
         admin_authenticate: bool {
             key: "admin.authenticate", flag: "admin-authenticate", default: "false",
         }
 
-        /// PEM file with the admin listener's certificate and those that signed it; set with
+        /// PEM file with the admin listener's certificate and its chain; set with
         /// admin.tls_key_file. Empty: nothing is encrypted.
         admin_tls_certificate_file: OptionalFile {
             key: "admin.tls_certificate_file", flag: "admin-tls-certificate-file", default: "",
@@ -133,7 +133,7 @@ macro_rules! rows {
             key: "registry.authenticate", flag: "registry-authenticate", default: "false",
         }
 
-        /// PEM file with the schema registry's certificate and those that signed it; set with
+        /// PEM file with the schema registry's certificate and its chain; set with
         /// registry.tls_key_file. Empty: nothing is encrypted.
         registry_tls_certificate_file: OptionalFile {
             key: "registry.tls_certificate_file", flag: "registry-tls-certificate-file", default: "",

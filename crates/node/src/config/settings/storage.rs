@@ -28,11 +28,11 @@ macro_rules! rows {
             within: (Duration::from_millis(1), Duration::from_secs(3_600)),
         }
 
-        /// Read old records through io_uring where the kernel allows it. What is chosen is said at the start.
+        /// Read old records through io_uring where the kernel allows it. The node reports its choice at startup.
         journal_io_uring: bool { key: "journal.io_uring", flag: "journal-io-uring", default: "true" }
 
         /// Age at which small records in a full journal file are written again, partition by partition, so that reading old
-        /// records takes few requests. Records that go sooner are written only once. With 0, as soon as the file is full.
+        /// records takes few requests. Records that are deleted sooner are written only once. With 0, as soon as the file is full.
         journal_regroup_after: Duration {
             key: "journal.regroup_after", flag: "journal-regroup-after", default: "1h",
             within: (Duration::ZERO, Duration::from_secs(3_650 * 86_400)),
@@ -45,14 +45,14 @@ macro_rules! rows {
         }
 
         /// Apache BookKeeper for topics whose profile begins with BOOKKEEPER_: the metadataServiceUri of its
-        /// bookies, such as zk://HOST:PORT/ledgers, perhaps with ?ensemble=3&write_quorum=3&ack_quorum=2.
-        /// Empty for none. What lies there cannot be read without it.
+        /// bookies, such as zk://HOST:PORT/ledgers, optionally with ?ensemble=3&write_quorum=3&ack_quorum=2.
+        /// Empty for none. Records stored there cannot be read without this setting.
         bookkeeper_url: BookKeeperUrl { key: "bookkeeper.url", flag: "bookkeeper", default: "" }
 
-        /// Object store for topics whose profile needs one: s3://BUCKET/PREFIX, perhaps with
+        /// Object store for topics whose profile needs one: s3://BUCKET/PREFIX, optionally with
         /// ?endpoint=URL&region=NAME, or gs://BUCKET/PREFIX, or az://CONTAINER/PREFIX?account=NAME, or
         /// file:///DIRECTORY. Empty for none. Credentials come from the
-        /// usual variables, such as AWS_ACCESS_KEY_ID. What lies there cannot be read without it.
+        /// usual variables, such as AWS_ACCESS_KEY_ID. Records stored there cannot be read without this setting.
         objects_url: OptionalUrl { key: "objects.url", flag: "objects", default: "" }
 
         /// How long the first record of an object waits for others. Shorter acknowledges records of the
@@ -81,7 +81,7 @@ macro_rules! rows {
         }
 
         /// Bytes that a WAL_ASYNC_OBJECT or WAL_SYNC_OBJECT stream may be ahead of its copy in the object
-        /// store; beyond, it takes no appends until the copy has caught up.
+        /// store; beyond that, it accepts no appends until the copy has caught up.
         objects_lag_max: ByteSize {
             key: "objects.lag_max", flag: "objects-lag-max", default: "4GiB",
             within: (ByteSize::mib(1), ByteSize::mib(1 << 24)),

@@ -54,7 +54,7 @@ macro_rules! rows {
         /// of a node that runs alone.
         table_location: Option<TableLocation> { key: "table.location", flag: "table-location", default: "" }
 
-        /// Memory that all tables may take while they work, about. Files are merged up to a quarter of it.
+        /// Approximate memory limit for the work on all tables. Files are merged up to a quarter of it.
         table_memory: ByteSize {
             key: "table.memory", flag: "table-memory", default: "256MiB",
             within: (ByteSize::mib(1), ByteSize::mib(2048)),

@@ -56,15 +56,15 @@ macro_rules! rows {
             within: (Duration::ZERO, Duration::from_secs(300)),
         }
 
-        /// Shortest session timeout that a member of a consumer group may ask for (`group.min.session.timeout.ms`). Shorter
-        /// finds members sooner that are gone, and throws out those that only paused.
+        /// Shortest session timeout that a member of a consumer group may ask for (`group.min.session.timeout.ms`). A
+        /// shorter timeout detects dead members sooner, but also removes members that only paused.
         group_session_timeout_min: Duration {
             key: "group.session_timeout_min", flag: "group-session-timeout-min", default: "6s",
             within: (Duration::from_millis(1), Duration::from_secs(1_800)),
         }
 
-        /// Longest session timeout that a member of a consumer group may ask for (`group.max.session.timeout.ms`). Longer
-        /// lets static members stay away longer without a rebalance.
+        /// Longest session timeout that a member of a consumer group may ask for (`group.max.session.timeout.ms`). A
+        /// longer timeout lets static members be absent longer without a rebalance.
         group_session_timeout_max: Duration {
             key: "group.session_timeout_max", flag: "group-session-timeout-max", default: "30m",
             within: (Duration::from_millis(1), KAFKA_TIME_MAX),

@@ -179,7 +179,7 @@ function acls() {
 /** @param {string} [tab] */
 export function accessPage(tab) {
   return [
-    heading("Access", "Users and ACLs hold for all protocols, and for this console."),
+    heading("Access", "Users and ACLs apply to all protocols and to this console."),
     tabs(["access"], tab, { Users: users, ACLs: acls, Quotas: quotas }),
   ];
 }

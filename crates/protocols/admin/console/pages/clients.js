@@ -98,7 +98,7 @@ function connections() {
 /** @param {string} [tab] */
 export function clientsPage(tab) {
   return [
-    heading("Clients", "Of all protocols and nodes, the busiest first."),
+    heading("Clients", "Clients of all protocols and nodes, the busiest first."),
     tabs(["clients"], tab, { Clients: clients, Connections: connections }),
   ];
 }

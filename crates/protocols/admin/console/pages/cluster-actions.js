@@ -22,12 +22,12 @@ const NODE_ACTIONS = {
   resume: { verb: "Resume", effect: "It leads shards and takes partitions again.", done: "serves again" },
   decommission: {
     verb: "Decommission",
-    effect: "The other nodes take its partitions, replicas and vote, so that it can leave for good.",
+    effect: "The other nodes take its partitions, replicas and vote, so that it can leave permanently.",
     done: "is being decommissioned",
   },
   remove: {
     verb: "Remove",
-    effect: "Only for a node that is gone for good. It loses its vote, and its replicas are rebuilt elsewhere.",
+    effect: "Only for a node that is permanently lost. It loses its vote, and its replicas are rebuilt elsewhere.",
     done: "was removed",
   },
 };

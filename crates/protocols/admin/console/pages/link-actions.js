@@ -89,7 +89,7 @@ export function pause(link) {
   action({
     title: `Pause ${link}`,
     verb: "Pause",
-    content: h("p", "", "The source's retention goes on, and may delete records before they are copied."),
+    content: h("p", "", "The source's retention continues, and may delete records before they are copied."),
     command: () => command("link pause", [link]),
     run: () => send("post", "/links/{link}/pause", { link }),
     done: "The link was paused.",
@@ -151,7 +151,7 @@ export function promote(link) {
     command: ({ topics }) => command("link promote", [link], { topics }),
     preview: (values) => ask(values, true).then(() => notice("good", "Nothing would be lost.")),
     run: (values) => ask(values, false),
-    done: "The topics take writes now.",
+    done: "The topics accept writes now.",
   });
 }
 
@@ -167,7 +167,7 @@ export function failOver(link) {
     ],
     command: ({ topics }) => command("link failover", [link], { topics }),
     run: ({ topics }) => send("post", "/links/{link}/failover", { link }, { topics: names(topics) }),
-    done: "The topics take writes now.",
+    done: "The topics accept writes now.",
   });
 }
 
@@ -176,7 +176,7 @@ export function rescue(link) {
   action({
     title: `Rescue the records of ${link}`,
     verb: "Rescue",
-    content: h("p", "", "What the source has beyond the switch of a topic is copied into NAME.rescued."),
+    content: h("p", "", "Records that the source has beyond the switch of a topic are copied into NAME.rescued."),
     command: () => command("link rescue", [link]),
     run: () => send("post", "/links/{link}/rescue", { link }),
     done: "The source was checked for records to rescue.",

@@ -103,7 +103,7 @@ export function readersPage() {
       { title: "Lag", kind: "number", sort: "lag", cell: (it) => count(it.lag) },
       { title: "State", kind: "wide", cell: (it) => [readerState(it), reason(it)] },
     ],
-    whenEmpty: ["No readers", "Readers that fit the filters, and that you may describe, appear here."],
+    whenEmpty: ["No readers", "Readers that match the filters, and that you may describe, appear here."],
   });
   return [
     heading(topic ? `Readers of ${topic}` : "Readers", "Groups, subscriptions and cursors of all protocols."),

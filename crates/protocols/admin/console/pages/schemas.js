@@ -30,7 +30,7 @@ function schemaCommand(verb, { subject, topic }, flags) {
 /** @param {string} line */
 function reference(line) {
   const [, name, subject, version] = line.match(/^(.+)=(.+):(-?\d+)$/) ?? [];
-  if (!name) throw new ApiError(`"${line}" is no reference. Write name=subject:version.`, 0, "not_done");
+  if (!name) throw new ApiError(`"${line}" is not a reference. Write name=subject:version.`, 0, "not_done");
   return { name, subject, version: Number(version) };
 }
 
@@ -159,8 +159,8 @@ function showVersion({ subject = "", topic }, version) {
 /** @param {Owner} owner @param {Schemas["SchemaSettings"]} settings */
 function settingsTable(owner, { compatibility, mode }) {
   /** @type {{ name: "compatibility" | "mode", value: string, meaning: string }[]} */
-  const settings = [{ name: "compatibility", value: compatibility, meaning: "What is demanded of a new version." }];
-  if (mode) settings.push({ name: "mode", value: mode, meaning: "Which changes are taken." });
+  const settings = [{ name: "compatibility", value: compatibility, meaning: "The compatibility that a new version must have." }];
+  if (mode) settings.push({ name: "mode", value: mode, meaning: "Which changes are accepted." });
   return table("Settings", settings, [
     { title: "Setting", kind: "wide", cell: (it) => [h("strong", "", it.name), note(it.meaning)] },
     { title: "Value", cell: (it) => h("code", "", it.value) },

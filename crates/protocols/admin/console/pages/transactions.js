@@ -18,7 +18,7 @@ function abort({ protocol, id }) {
     content: h(
       "p",
       "",
-      "Its records are discarded, its producer cannot commit it, and readers that wait for it go on.",
+      "Its records are discarded, its producer cannot commit it, and readers that wait for it continue.",
     ),
     command: () => command("transaction abort", [id], { protocol }),
     run: () => send("post", "/transactions/{protocol}/{id}/abort", { protocol, id }),

@@ -125,14 +125,14 @@ fn check(request: &ConsumerGroupHeartbeatRequest) -> Result<(), Fault> {
     match request.member_epoch {
         0 => {
             if request.rebalance_timeout_ms == -1 {
-                return invalid("a member that joins has to say its rebalance_timeout_ms");
+                return invalid("a joining member must set rebalance_timeout_ms");
             }
             if request.topic_partitions.as_ref().is_none_or(|it| !it.is_empty()) {
                 return invalid("a member that joins has no partitions: topic_partitions is empty");
             }
             if request.subscribed_topic_names.is_none() && request.subscribed_topic_regex.is_none()
             {
-                return invalid("a member that joins has to say to which topics it subscribes");
+                return invalid("a joining member must list the topics that it subscribes to");
             }
         }
         LEAVING_FOR_NOW if request.instance_id.is_none() => {
@@ -170,7 +170,7 @@ fn refusal(code: Code, beat: &ConsumerHeartbeat) -> String {
         }
         Code::FencedMemberEpoch => {
             format!(
-                "member {member_id:?} is not in epoch {epoch}; let go of all partitions, and join again"
+                "member {member_id:?} is not in epoch {epoch}; release all partitions, and join again"
             )
         }
         Code::UnreleasedInstanceId | Code::FencedInstanceId => {

@@ -389,8 +389,8 @@ fn tell_of_outdated(topic: &Topic, partition: i32, offsets: OffsetRange, timesta
         %offsets,
         timestamp_ms,
         "retention.ms" = topic.config().retention_ms,
-        "records arrived that are older than the topic keeps them: the next round of retention deletes them. Told once an \
-         hour for each partition"
+        "records arrived that are older than the topic keeps them: the next round of retention deletes them. This is logged once \
+         an hour for each partition"
     );
 }
 

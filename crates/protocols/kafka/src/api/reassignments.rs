@@ -274,8 +274,7 @@ impl Elections<'_> {
                 true => ErrorCode::PreferredLeaderNotAvailable,
                 false => ErrorCode::EligibleLeadersNotAvailable,
             };
-            let why =
-                "too few replicas are there; bring their nodes back, or see `thetis cluster elect`";
+            let why = "too few replicas are available; bring their nodes back, or see `thetis cluster elect`";
             return Err((code, why.to_owned()));
         }
         let preferred = self.nodes.preferred_leader(partition);

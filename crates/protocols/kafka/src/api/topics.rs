@@ -161,8 +161,10 @@ fn spec(broker: &Broker, topic: &CreatableTopic) -> Result<TopicSpec, Fault> {
         return Err(fault_of(&CatalogError::Exists { name: topic.name.clone() }));
     }
     if is_internal(&topic.name) {
-        let why =
-            format!("{} is the server's own topic, which makes it when it needs it", topic.name);
+        let why = format!(
+            "{} is the server's own topic; the server creates it when necessary",
+            topic.name
+        );
         return Err((ErrorCode::InvalidTopicException, why));
     }
     let nodes = Nodes::of(&broker.cluster);

@@ -201,12 +201,12 @@ impl<M: Machine> Running<M> {
     fn append(&self, records: &[Record]) -> Result<(u64, Appending), Outcome> {
         let number = self.appended.fetch_add(1, Ordering::SeqCst) + 1;
         let entry = batch_of(records, self.clock.wall_ms()).map_err(|error| {
-            tracing::error!(topic = M::TOPIC, stream = %self.stream.id(), %error, "records make no batch");
+            tracing::error!(topic = M::TOPIC, stream = %self.stream.id(), %error, "could not encode the records as a batch");
             Outcome::NotCommitted
         })?;
         let mut appending = self.place(&Append::of(entry)).map_err(|error| {
             if !self.stream.has_left() {
-                tracing::warn!(topic = M::TOPIC, stream = %self.stream.id(), %error, "records were not taken");
+                tracing::warn!(topic = M::TOPIC, stream = %self.stream.id(), %error, "records were not accepted");
             }
             error.outcome()
         })?;
@@ -332,7 +332,7 @@ fn replay<M: Machine>(stream: &Stream, loading: &mut M::Loading) -> Result<(), C
                     .map_err(|error| error.to_string())
                     .and_then(|record| M::replay(loading, &record));
                 if let Err(error) = replayed {
-                    tracing::warn!(topic = M::TOPIC, stream = %stream.id(), before = %at, error, "a record was passed over");
+                    tracing::warn!(topic = M::TOPIC, stream = %stream.id(), before = %at, error, "a record was skipped");
                 }
             }
         }

@@ -104,7 +104,7 @@ pub enum Refusal {
     #[error("a batch is missing before this sequence number; send the missing one first")]
     OutOfOrderSequenceNumber = 45,
     /// It is stored, but longer ago than is remembered where.
-    #[error("the batch was stored before, too long ago to say at which offset; go on")]
+    #[error("the batch was stored before, too long ago to report its offset; continue")]
     DuplicateSequenceNumber = 46,
     /// A producer with the same id and a later epoch has taken over.
     #[error("a producer with a later epoch has taken over this id; stop")]

@@ -188,7 +188,7 @@ impl Transactions {
         };
         let response = self.peers.ask(stream, VERIFY_VERSION, &request).await;
         let response = response.inspect_err(|error| {
-            tracing::debug!(id, %error, "the coordinator of a transaction does not answer");
+            tracing::debug!(id, %error, "the coordinator of a transaction does not respond");
         });
         let results = response.into_iter().flat_map(|response| response.results_by_transaction);
         let mut partitions = results

@@ -72,7 +72,7 @@ impl MarkerWriter {
         let request = WriteTxnMarkersRequest { markers: vec![marker] };
         let response = self.peers.ask(stream, MARKERS_VERSION, &request).await;
         let response = response.map_err(|error| {
-            tracing::debug!(topic, partition = index, %error, "its node does not answer");
+            tracing::debug!(topic, partition = index, %error, "its node does not respond");
             match error {
                 CallError::NotSent(_) => ErrorCode::NotLeaderOrFollower,
                 CallError::NoResponse(_) => ErrorCode::RequestTimedOut,

@@ -194,7 +194,7 @@ impl Connection {
             // What a socket says when its read timeout is over.
             io::ErrorKind::WouldBlock => io::Error::new(
                 io::ErrorKind::TimedOut,
-                format!("no answer within {:?}", self.answer_wait),
+                format!("no response within {:?}", self.answer_wait),
             ),
             io::ErrorKind::UnexpectedEof => {
                 io::Error::new(io::ErrorKind::UnexpectedEof, "the connection was closed")

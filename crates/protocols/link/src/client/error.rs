@@ -11,7 +11,7 @@ use thetis_types::{ErrorKind, Outcome};
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// No connection.
-    #[error("nothing answers at {address}: {error}")]
+    #[error("cannot connect to {address}: {error}")]
     Unreachable {
         /// Where.
         address: Address,
@@ -21,7 +21,7 @@ pub enum ClientError {
         named_by: Option<Address>,
     },
     /// What answers is no Kafka server.
-    #[error("what answers at {address} does not speak the Kafka protocol: {reason}")]
+    #[error("the server at {address} does not speak the Kafka protocol: {reason}")]
     NotKafka {
         /// Where.
         address: Address,
@@ -41,7 +41,7 @@ pub enum ClientError {
         error: io::Error,
     },
     /// The answer is not one.
-    #[error("the response of {address} to {api} makes no sense: {error}")]
+    #[error("the response of {address} to {api} is invalid: {error}")]
     Garbled {
         /// Where.
         address: Address,
@@ -61,7 +61,7 @@ pub enum ClientError {
         error: FrameError,
     },
     /// An answer to something else.
-    #[error("{address} responded to request {found} where {expected} was asked")]
+    #[error("{address} responded to request {found} where {expected} was expected")]
     OutOfStep {
         /// Where.
         address: Address,

@@ -40,7 +40,8 @@ pub(super) fn unload(
     let mut open = view.open_shards().into_iter();
     let to = open.find(|it| view.owner(*it).is_some_and(|owner| owner.id == node));
     let to = to.ok_or_else(|| {
-        let reason = format!("node {node} takes no partitions now; name another {DESTINATION}");
+        let reason =
+            format!("node {node} cannot accept partitions now; name another {DESTINATION}");
         Failure::new(StatusCode::PRECONDITION_FAILED, reason)
     })?;
     let topic = front.catalog.get(&partition.topic).ok_or_else(Refused::elsewhere)?;

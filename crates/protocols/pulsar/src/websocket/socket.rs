@@ -256,7 +256,7 @@ impl Socket {
             self.heard = Instant::now();
         }
         if self.heard.elapsed() >= SILENCE_MAX {
-            let reason = format!("nothing was heard for {SILENCE_MAX:?}; respond to pings");
+            let reason = format!("nothing was received for {SILENCE_MAX:?}; respond to pings");
             return Err(Ending::new(Ending::GOING_AWAY, reason));
         }
         if reads && self.stream.get_mut().check_pace().is_err() {

@@ -86,7 +86,7 @@ impl Resolver {
             (None, Strategy::Level(_)) if new.format() == Format::Protobuf => None,
             (None, Strategy::Level(level)) => sides.objection(side, new, level)?,
             (None, Strategy::AlwaysIncompatible) => {
-                sides.versions(side, false).last().map(|_| "it takes no second schema".to_owned())
+                sides.versions(side, false).last().map(|_| "it accepts no second schema".to_owned())
             }
         };
         Ok(why.map(|why| {

@@ -112,9 +112,9 @@ impl Bookie {
 
 impl Line {
     fn fail(&self, why: &str) -> String {
-        let what = format!("bookie {} is away: {why}", self.name);
+        let what = format!("bookie {} is unavailable: {why}", self.name);
         if self.trouble.lock().replace((what.clone(), self.dialer.clock.monotonic())).is_none() {
-            tracing::warn!(bookie = self.name, why, "a bookie is away");
+            tracing::warn!(bookie = self.name, why, "a bookie is unavailable");
         }
         what
     }
@@ -144,7 +144,7 @@ impl Line {
         queue: &mut mpsc::Receiver<Call>,
     ) -> io::Result<()> {
         let Dialer { clock, timeout, .. } = &*self.dialer;
-        let late = |hint| io::Error::other(format!("no answer within {timeout:?}{hint}"));
+        let late = |hint| io::Error::other(format!("no response within {timeout:?}{hint}"));
         let hint = self
             .dialer
             .login

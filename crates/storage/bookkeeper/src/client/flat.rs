@@ -12,7 +12,7 @@ const COUNT_TRIES_MAX: usize = 100;
 
 impl From<ExternalError> for Error {
     fn from(error: ExternalError) -> Error {
-        Error::Away(format!("BookKeeper's metadata store is away ({error})"))
+        Error::Away(format!("BookKeeper's metadata store is unavailable ({error})"))
     }
 }
 

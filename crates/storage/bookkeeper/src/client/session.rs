@@ -133,7 +133,7 @@ impl Session {
         let mut length = [0; 4];
         self.socket.read_exact(&mut length).map_err(|error| match error.kind() {
             io::ErrorKind::UnexpectedEof => io::Error::other("it closed the connection"),
-            io::ErrorKind::WouldBlock => io::Error::other("no answer in time"),
+            io::ErrorKind::WouldBlock => io::Error::other("no response in time"),
             _ => error,
         })?;
         let length = Some(u32::from_be_bytes(length)).filter(|it| *it <= ANSWER_BYTES_MAX);

@@ -89,7 +89,7 @@ impl ZooKeeper {
         read: impl Fn(Bytes) -> io::Result<T>,
     ) -> Result<Result<T, i32>, Error> {
         let body = [sized(path), rest.concat()].concat();
-        let away = |why| Error::Away(format!("BookKeeper's ZooKeeper is away ({why})"));
+        let away = |why| Error::Away(format!("BookKeeper's ZooKeeper is unavailable ({why})"));
         let (servers, mut kept) = (&self.servers, self.kept.lock());
         let mut tries = 0;
         loop {

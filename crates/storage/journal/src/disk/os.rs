@@ -272,7 +272,7 @@ impl Disk for OsDisk {
         let mut path = match choice {
             IoChoice::Buffered => IoPath { direct: false, why: "asked for".to_owned() },
             IoChoice::Auto | IoChoice::Direct | IoChoice::NoIoUring => match self.probe() {
-                Ok(()) => IoPath { direct: true, why: "the directory takes them".to_owned() },
+                Ok(()) => IoPath { direct: true, why: "the directory supports them".to_owned() },
                 Err(error) if choice != IoChoice::Direct => {
                     IoPath { direct: false, why: format!("direct writes are refused: {error}") }
                 }

@@ -99,7 +99,7 @@ impl Shared {
                 // An uncaught panic would prevent the remaining callbacks, and all later ones, from running.
                 let told = panic::catch_unwind(AssertUnwindSafe(|| then(result)));
                 if told.is_err() {
-                    tracing::error!("a callback panicked; the journal goes on");
+                    tracing::error!("a callback panicked; the journal continues");
                 }
             }
             writer = self.writer.lock();

@@ -260,7 +260,7 @@ fn a_directory_removed_in_use_is_said_and_reads_go_on() {
     disk.remove_directory();
     let error = std::iter::repeat_with(|| append(&log)).find_map(Result::err).unwrap();
     assert!(matches!(error, AppendError::NoFile { .. }), "{error}");
-    assert!(error.to_string().contains("see that the directory is there"), "{error}");
+    assert!(error.to_string().contains("check that the directory exists"), "{error}");
     readable(&log, 0, end).unwrap();
 }
 

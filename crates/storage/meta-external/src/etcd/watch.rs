@@ -68,7 +68,7 @@ pub(super) async fn changes(
     };
     let Ok(Some((counter, answers))) = timeout(CHECK_EVERY, both).await else {
         tracing::warn!(
-            "etcd serves reads and makes no watch, so it is polled; if it has a proxy, restart that"
+            "etcd serves reads but creates no watch, so it is polled; if it has a proxy, restart that"
         );
         return Ok(Box::new(Polling { etcd, id, read, until: Instant::now() + POLL_FOR }));
     };

@@ -169,7 +169,7 @@ impl Tables {
             return self.initialise().map(|()| Owner::Alone);
         }
         if !read.list_tables()?.any(|table| table.name() == STORE.name()) {
-            return Err(Fault::Row("the file holds tables, but none of ours".to_string()));
+            return Err(Fault::Row("the file holds tables, but no Thetis tables".to_string()));
         }
         let found = read.open_table(STORE)?.get(STORE_FORMAT)?.map(|found| found.value());
         match found {

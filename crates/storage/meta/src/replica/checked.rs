@@ -346,5 +346,5 @@ pub(super) fn without_panic<T>(
     open: impl FnOnce() -> Result<T, MetaError>,
 ) -> Result<T, MetaError> {
     let opened = catch_unwind(AssertUnwindSafe(open));
-    opened.unwrap_or_else(|_| Err(corrupt(format!("{} makes no sense", path.display()))))
+    opened.unwrap_or_else(|_| Err(corrupt(format!("{} is invalid", path.display()))))
 }

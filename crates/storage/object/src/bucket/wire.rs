@@ -73,7 +73,7 @@ impl Failure {
             return self;
         }
         let (cause, remedy) = match source.renews {
-            true => (Cause::Denied, "new ones are taken as soon as they are there"),
+            true => (Cause::Denied, "new ones are used as soon as they are available"),
             false => (Cause::Expired, "restart with new ones"),
         };
         let detail = format!(

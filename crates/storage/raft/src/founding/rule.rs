@@ -68,7 +68,7 @@ pub(super) fn next_step(me: Unformed, responses: &[Response]) -> Step {
     let Some((address, founder)) = best.filter(|(_, seed)| seed.standing <= Standing::Empty) else {
         return match seeds.iter().all(|(_, seed)| seed.token == me.token) {
             true => Step::Fail(FormingError::NoFounder),
-            false => wait("a seed that may found the cluster; none of them does".to_owned()),
+            false => wait("a seed that may create the cluster; none of them may".to_owned()),
         };
     };
     let choice = founder.token;
@@ -173,7 +173,7 @@ mod tests {
         assert_eq!(step(me, vec![unformed(HasData, 2, 1)]), "chooses 2");
         assert_eq!(step(me, vec![unformed(KnowsCluster, 2, 0)]), "chooses 0");
         assert!(step(node(KnowsCluster, 1, 1), vec![]).contains("earlier cluster"));
-        assert!(step(node(OnlyJoins, 1, 1), vec![]).contains("may not found"));
+        assert!(step(node(OnlyJoins, 1, 1), vec![]).contains("may not create"));
         assert!(step(node(HasData, 1, 1), vec![unformed(HasData, 2, 1)]).contains("both"));
     }
 

@@ -69,7 +69,7 @@ pub enum FormingError {
         seed: String,
     },
     /// Its standing is [`Standing::OnlyJoins`], and it has no other seed.
-    #[error("this node may not found a cluster, and knows no other node")]
+    #[error("this node may not create a cluster, and knows no other node")]
     NoFounder,
     /// The caller has ended the wait.
     #[error("the wait for the cluster was ended")]

@@ -139,7 +139,7 @@ fn a_damaged_replica_that_lags_gives_way() {
     let Cluster { nodes, epoch, members, .. } = &shard.cluster;
     assert_eq!(nodes[1].replicas().fence(SHARD, *epoch).unwrap().1.position, Reach::UNKNOWN);
     let refused = nodes[1].replicas().own(SHARD, *epoch, members, Default::default()).err();
-    assert!(refused.is_some_and(|it| it.to_string().contains("node 2 goes further")));
+    assert!(refused.is_some_and(|it| it.to_string().contains("node 2 has more data")));
     let leader = shard.cluster.take_over(&[1, 2], options());
     assert_eq!(leader.node, 2);
     assert_reads(&leader, RECORDS + 32, "the replica that did not lag");

@@ -68,7 +68,7 @@ impl ObjectLog {
             let (end, version) = next.unwrap_or((entry.base_offset, entry.version));
             if (entry.base_offset, entry.version) != (end, version) {
                 let detail = format!(
-                    "it begins at {} with {}, but the log goes on at {end} with {version}",
+                    "it begins at {} with {}, but the log continues at {end} with {version}",
                     entry.base_offset, entry.version
                 );
                 return Err(AppendError::Invalid { detail });

@@ -78,7 +78,7 @@ impl Recorded {
             let bytes = before.bytes.checked_add(piece.payload_bytes);
             if piece.range.start < before.end || bytes != Some(piece.head.bytes) {
                 let detail = format!(
-                    "it ends at {}, and the next commit record does not go on from there",
+                    "it ends at {}, and the next commit record does not continue from there",
                     before.end
                 );
                 return Err(OpenError::Record { log, detail });

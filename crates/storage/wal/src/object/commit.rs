@@ -179,14 +179,17 @@ impl Shared {
             return Some(None);
         }
         if before.head.head != log.lock().committed || before.head.discarded_ms != 0 {
-            log.fence(format!("{} goes on elsewhere: {:?}", log.id, before.head.head));
+            log.fence(format!("{} continues elsewhere: {:?}", log.id, before.head.head));
             return Some(None);
         }
         // SUBTLE: a collector that removes an abandoned object rewrites the heads, so that the
         // uploader's commit fails. If we read the head after that rewrite, our commit would
         // succeed, so check the object's record.
         if before.read_at > Some(announced) && !self.is_prepared(piece.object)? {
-            log.fence(format!("{} was taken for abandoned, and given back", piece.object.key()));
+            log.fence(format!(
+                "{} was considered abandoned, and was reclaimed",
+                piece.object.key()
+            ));
             return Some(None);
         }
         let (number, now) = (self.entropy.next_u64(), self.clock.wall_ms());
@@ -251,5 +254,5 @@ pub(crate) fn taken_over(log: &LogState, current: Option<&Versioned>) -> String 
     let head = current.and_then(|stored| IndexHead::decode(&stored.value, log.id).ok());
     let where_to = head
         .map_or("nowhere".to_owned(), |now| format!("{} under {}", now.head.end, now.head.epoch));
-    format!("{} of {} was taken over by another owner, now at {where_to}", log.id, log.stream)
+    format!("{} of {} was taken over by another leader, now at {where_to}", log.id, log.stream)
 }

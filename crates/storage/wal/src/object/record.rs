@@ -253,7 +253,7 @@ impl IndexHead {
         let left = left.collect::<Result<Vec<_>, _>>()?;
         let pieces = take_pieces(&mut bytes, log)?;
         if !bytes.is_empty() {
-            return Err(damaged("goes on behind its end"));
+            return Err(damaged("has bytes after its end"));
         }
         if pieces.last().is_some_and(|last| last.range.end > head.end) {
             return Err(damaged("names pieces beyond its head"));
@@ -278,7 +278,7 @@ impl IndexRecord {
         let since_ms = bytes.try_get_i64_le().map_err(short)?;
         let pieces = take_pieces(&mut bytes, log)?;
         if pieces.is_empty() || !bytes.is_empty() {
-            return Err(damaged("has no pieces, or goes on behind its end"));
+            return Err(damaged("has no pieces, or has bytes after its end"));
         }
         Ok(IndexRecord { generation, since_ms, pieces })
     }
@@ -343,7 +343,7 @@ impl ObjectRecord {
         let may_come_late = match bytes.try_get_u8().map_err(short)? {
             0 => false,
             1 => true,
-            _ => return Err(damaged("neither comes late nor does not")),
+            _ => return Err(damaged("has an invalid value in its late flag")),
         };
         let since_ms = bytes.try_get_i64_le().map_err(short)?;
         let size = take_u64(&mut bytes)?;
@@ -356,7 +356,7 @@ impl ObjectRecord {
             logs.push(Share { log, from, bytes });
         }
         if !bytes.is_empty() {
-            return Err(damaged("goes on behind its end"));
+            return Err(damaged("has bytes after its end"));
         }
         Ok(ObjectRecord { state, may_come_late, since_ms, bytes: size, logs })
     }
@@ -377,7 +377,7 @@ impl RunRecord {
         let since_ms = bytes.try_get_i64_le().map_err(short)?;
         match bytes.is_empty() {
             true => Ok(RunRecord { sequence, since_ms }),
-            false => Err(damaged("goes on behind its end")),
+            false => Err(damaged("has bytes after its end")),
         }
     }
 }

@@ -292,7 +292,7 @@ async fn exchange(
                 // Unconstrained: a task that has done much would take a response for one to nothing.
                 next = unconstrained(awaited.recv()) => next,
                 // The leader has closed an idle connection.
-                frame = frames.next() => return frame.and(Err(io::Error::other("nothing was asked"))),
+                frame = frames.next() => return frame.and(Err(io::Error::other("the leader sent a response without a request"))),
             };
             let Some((mut respond, _staged)) = next else { return Ok(()) };
             let frame = tokio::select! {

@@ -138,7 +138,7 @@ impl Producers {
             producers.make_room(producer_id);
             producers.by_age.insert((producer.last_append_ms, producer_id));
             if producers.producers.insert(producer_id, producer).is_some() {
-                return from.corrupt("a producer stands twice");
+                return from.corrupt("a producer appears twice");
             }
         }
         if !from.rest.is_empty() {

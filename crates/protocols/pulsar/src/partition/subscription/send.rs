@@ -294,7 +294,7 @@ impl Subscription {
         ) {
             Ok(opened) => opened,
             Err(error) => {
-                tracing::warn!(%topic, offset = %at, %error, "a message is passed over");
+                tracing::warn!(%topic, offset = %at, %error, "a message is skipped");
                 inner.delivery.pass(OffsetRange::new(at, end));
                 return None;
             }
@@ -302,7 +302,7 @@ impl Subscription {
         let (gaps, oversized) = opened.gaps();
         for offset in oversized {
             let why = "its key and headers take more than half of pulsar.message_size_max";
-            tracing::warn!(%topic, %offset, why, "a record is passed over");
+            tracing::warn!(%topic, %offset, why, "a record is skipped");
         }
         if !gaps.is_empty() {
             records.extend(self.position.finish(&gaps));
@@ -376,7 +376,7 @@ impl Subscription {
             }
             Err(error) => {
                 let Some(behind) = error.behind() else { return Err(error.into()) };
-                tracing::warn!(topic = %self.stream.id(), %error, "a lost message is passed over");
+                tracing::warn!(topic = %self.stream.id(), %error, "a lost message is skipped");
                 self.inner.lock().delivery.pass(OffsetRange::new(at, behind));
             }
         }

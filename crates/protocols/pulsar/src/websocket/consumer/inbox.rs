@@ -110,7 +110,7 @@ impl Open {
 }
 
 fn pass_over(entry: &Entry, error: &ContentError) {
-    tracing::warn!(entry = entry.id.entry, %error, "a WebSocket consumer passes a message over");
+    tracing::warn!(entry = entry.id.entry, %error, "a WebSocket consumer skips a message");
 }
 
 pub(super) struct Inbox {

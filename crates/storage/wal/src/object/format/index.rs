@@ -79,7 +79,7 @@ impl Index {
             return Err(Flaw::Unsupported { found: version, max: VERSION });
         }
         if bytes.get_u16_le() != 0 || !bytes.len().is_multiple_of(ROW) {
-            return corrupt(place, "an index has bytes that are none of its own");
+            return corrupt(place, "an index has extra bytes");
         }
         let mut rows: Vec<Row> = bytes.chunks_exact(ROW).map(decode_row).collect();
         rows.push(Row {

@@ -67,7 +67,7 @@ pub(crate) fn decode(value: &Bytes) -> Result<Vec<Piece>, RecordError> {
     }
     match bytes.is_empty() {
         true => Ok(pieces),
-        false => Err(damaged("goes on behind its end")),
+        false => Err(damaged("has bytes after its end")),
     }
 }
 

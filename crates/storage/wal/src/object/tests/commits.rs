@@ -149,7 +149,7 @@ fn a_commit_record_that_is_missing_or_damaged_is_not_passed_over() {
     drop(wal);
     let Item { key, stored } = world.commit_records().remove(1);
     let cut = Write::put(key.clone(), stored.value.slice(..30));
-    for (write, what) in [(cut, "commit record"), (Write::delete(key), "does not go on")] {
+    for (write, what) in [(cut, "commit record"), (Write::delete(key), "does not continue")] {
         world.set(write);
         let error = world.lead_with(at_once()).err().expect("it does not open");
         assert!(error.kind() == ErrorKind::Corrupt && error.to_string().contains(what), "{error}");

@@ -59,7 +59,7 @@ fn who_comes_too_late_is_refused_and_not_told_that_all_is_well() {
             None
         });
         let at = owner.put(1).unwrap();
-        assert!(refused(&owner, at).contains("given back"));
+        assert!(refused(&owner, at).contains("was reclaimed"));
         drop(zombie);
         let next = world.open();
         world.collect_all(&next.shared).unwrap();

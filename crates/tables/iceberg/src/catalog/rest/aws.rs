@@ -42,7 +42,7 @@ impl Aws {
         let is_reserved = self == Aws::S3Tables && namespace.starts_with("aws");
         let why = if !is_aws_name(namespace) || is_reserved {
             format!(
-                "AWS takes no table.catalog_namespace {namespace:?}; use one level of small \
+                "AWS does not accept table.catalog_namespace {namespace:?}; use one level of small \
                  letters, digits and inner underscores, which for S3 Tables does not begin with aws"
             )
         } else if prefix(options)

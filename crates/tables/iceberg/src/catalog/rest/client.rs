@@ -218,7 +218,8 @@ impl Client {
         self.runtime.as_ref().expect("only dropping takes it").spawn(async move {
             let _received = sender.send(exchange(http, signer, wait, request).await);
         });
-        let died = |_| Failure::Lost(Error::Unavailable("a request ended badly".to_owned()));
+        let died =
+            |_| Failure::Lost(Error::Unavailable("a request failed unexpectedly".to_owned()));
         receiver.recv().map_err(died)?
     }
 }
