@@ -1,6 +1,7 @@
-// The client of /api/v1: URLs, the login token, errors and server-sent events. Its types come from the OpenAPI file.
+// The client of /api/v1: URLs, the login token and server-sent events. Its types come from the OpenAPI file.
 
-import { Refusal, renew } from "./provider.js";
+import { ApiError } from "./error.js";
+import { renew } from "./provider.js";
 
 /** @import { components, paths } from "openapi" */
 /** @import { Renewal, Tokens } from "./provider.js" */
@@ -24,21 +25,6 @@ const RENEWAL_KEY = `thetis.renewal:${location.pathname}`;
 /** A node that hangs must not leave old figures on the page as if they were current. */
 const GET_TIMEOUT_MS = 30_000;
 const SESSION_ENDED = "Your session has ended. Log in again.";
-
-/** A request that failed. */
-export class ApiError extends Error {
-  /**
-   * @param {string} message
-   * @param {number} status 0 if there was no response
-   * @param {string} outcome whether a change happened: `not_done`, `unknown` or `done`
-   */
-  constructor(message, status, outcome) {
-    super(message);
-    this.status = status;
-    this.outcome = outcome;
-    this.isOutage = status === 0 || status === 429 || status >= 500;
-  }
-}
 
 /**
  * Puts the parameters that the path names into it, and the others into the query.
@@ -71,7 +57,8 @@ function noResponse() {
 /** @param {Tokens} tokens */
 export function keep({ token, renewal }) {
   sessionStorage.setItem(TOKEN_KEY, token);
-  sessionStorage.setItem(RENEWAL_KEY, JSON.stringify(renewal ?? null));
+  if (renewal) sessionStorage.setItem(RENEWAL_KEY, JSON.stringify(renewal));
+  else sessionStorage.removeItem(RENEWAL_KEY);
 }
 
 /** @returns {Renewal | null} how the identity provider's token is renewed */
@@ -90,7 +77,7 @@ async function tryToRenew(renewal) {
     const tokens = await renew(renewal);
     if (isCurrent()) keep(tokens);
   } catch (error) {
-    if (!(error instanceof Refusal)) return error;
+    if (!(error instanceof ApiError) || error.isOutage) return error;
     if (isCurrent()) logOut(SESSION_ENDED);
   } finally {
     renewing = undefined;
@@ -104,7 +91,7 @@ async function renewIfDue() {
   renewing ??= tryToRenew(renewal);
   if (Date.now() < renewal.expiresMs) return;
   const error = await renewing;
-  if (error instanceof Error) throw new ApiError(error.message, 0, "not_done");
+  if (error) throw error;
   if (!keptRenewal()) throw new ApiError(SESSION_ENDED, 401, "not_done");
 }
 

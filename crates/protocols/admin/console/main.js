@@ -1,6 +1,7 @@
 // The entry point: the frame with the navigation, the theme, and which page a URL shows.
 
-import { ApiError, get, logInWith, logOut } from "./api.js";
+import { get, logInWith, logOut } from "./api.js";
+import { ApiError } from "./error.js";
 import { capital } from "./format.js";
 import { endSession, loginForm } from "./login.js";
 import { accessPage } from "./pages/access.js";

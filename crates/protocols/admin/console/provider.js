@@ -1,6 +1,8 @@
 // Gets tokens from the identity provider, by OpenID Connect's authorization code flow with PKCE. The node takes no part in
 // it, and only verifies the access token. api.js keeps the tokens.
 
+import { ApiError } from "./error.js";
+
 /** @typedef {{ issuer: string, client_id: string, scopes: string, audience: string, origins: string[] }} Provider */
 /** @typedef {{ client_id: string, token_endpoint: string, revocation_endpoint?: string }} Client */
 /** @typedef {{ client: Client, token: string, dueMs: number, expiresMs: number }} Renewal */
@@ -15,12 +17,19 @@ const RENEW_AFTER = 0.75;
 /** For a provider that does not say how long a token lives. */
 const LIFETIME_DEFAULT_S = 60;
 
-/** The provider has refused a request, so repeating it would not help. */
-export class Refusal extends Error {}
+/** An error that a retry would not fix. @param {string} message */
+function failed(message) {
+  return new ApiError(message, 400, "not_done");
+}
+
+/** @param {string} url @param {string} what */
+function outage(url, what) {
+  return new ApiError(`The identity provider at ${url} ${what}.`, 0, "not_done");
+}
 
 /** @param {string} code @param {string | null} [description] */
 function refusal(code, description) {
-  return new Refusal(`The identity provider refused the login: ${description ?? code}`);
+  return failed(`The identity provider refused the login: ${description ?? code}`);
 }
 
 /** @param {Uint8Array} bytes */
@@ -37,19 +46,19 @@ function randomText() {
 async function call(url, form) {
   const post = form && { method: "POST", body: new URLSearchParams(form) };
   const response = await fetch(url, { ...post, signal: AbortSignal.timeout(TIMEOUT_MS) }).catch(() => {
-    throw new Error(`The identity provider at ${url} does not respond, or does not allow ${location.origin} (CORS).`);
+    throw outage(url, `does not respond, or does not allow ${location.origin} (CORS)`);
   });
   const body = await response.json().catch(() => ({}));
   if (response.ok) return body;
   if (body.error && [400, 401, 403].includes(response.status)) throw refusal(body.error, body.error_description);
-  throw new Error(`The identity provider at ${url} responds with the status ${response.status}.`);
+  throw outage(url, `responds with the status ${response.status}`);
 }
 
 /** @param {Client} client @param {Record<string, string>} grant @returns {Promise<Tokens>} */
 async function requestTokens(client, grant) {
   const askedMs = Date.now();
   const response = await call(client.token_endpoint, { client_id: client.client_id, ...grant });
-  if (!response.access_token) throw new Refusal("The identity provider sent no access token.");
+  if (!response.access_token) throw failed("The identity provider sent no access token.");
   const lifetimeMs = 1000 * (response.expires_in ?? LIFETIME_DEFAULT_S);
   const token = response.refresh_token ?? grant.refresh_token;
   const renewal = { client, token, dueMs: askedMs + RENEW_AFTER * lifetimeMs, expiresMs: askedMs + lifetimeMs };
@@ -70,14 +79,14 @@ export async function configuredProvider() {
  * @param {Provider} provider
  */
 export async function beginLogin({ issuer, client_id, scopes, audience, origins }) {
-  if (!isSecureContext) throw new Error("Single sign-on needs HTTPS, or an address on this machine.");
+  if (!isSecureContext) throw failed("Single sign-on needs HTTPS, or an address on this machine.");
   const found = await call(`${issuer.replace(/\/$/, "")}/.well-known/openid-configuration`);
   if (found.issuer !== issuer) {
-    throw new Error(`The provider's issuer is ${found.issuer}, but the setting access.token_issuer is ${issuer}.`);
+    throw failed(`The provider's issuer is ${found.issuer}, but the setting access.token_issuer is ${issuer}.`);
   }
   const tokenOrigin = new URL(found.token_endpoint).origin;
   if (!origins.includes(tokenOrigin)) {
-    throw new Error(`The provider issues tokens at ${tokenOrigin}. Add that to the setting access.console_origins.`);
+    throw failed(`The provider issues tokens at ${tokenOrigin}. Add that to the setting access.console_origins.`);
   }
   const mayRevoke = origins.includes(URL.parse(found.revocation_endpoint)?.origin ?? "");
   const revocation_endpoint = mayRevoke ? found.revocation_endpoint : undefined;
@@ -111,7 +120,7 @@ export async function finishLogin() {
   sessionStorage.removeItem(ATTEMPT_KEY);
   history.replaceState(null, "", location.pathname + (attempt?.page ?? ""));
   // Otherwise a link could log this browser in as somebody else.
-  if (attempt?.state !== response.get("state")) throw new Error("This login did not begin in this tab. Log in again.");
+  if (attempt?.state !== response.get("state")) throw failed("This login did not begin in this tab. Log in again.");
   const code = response.get("code");
   if (!code) throw refusal(response.get("error") ?? "it sent no code", response.get("error_description"));
   const grant = { grant_type: "authorization_code", code, redirect_uri: REDIRECT_URI, code_verifier: attempt.verifier };

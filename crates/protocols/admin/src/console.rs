@@ -25,6 +25,7 @@ macro_rules! files {
 /// Path and content of each file but the index.
 const FILES: &[(&str, &str)] = files![
     "api.js",
+    "error.js",
     "format.js",
     "login.js",
     "logo.svg",

@@ -1,6 +1,7 @@
 // The dialogs that create, compare, switch and delete links.
 
-import { ApiError, send } from "../api.js";
+import { send } from "../api.js";
+import { ApiError } from "../error.js";
 import { command, count } from "../format.js";
 import { action } from "../ui/dialog.js";
 import { h } from "../ui/dom.js";

@@ -1,6 +1,7 @@
 // The overview: whether all is well, the traffic, and the first suspects among clients, topics, readers, transactions and nodes.
 
-import { ApiError, get } from "../api.js";
+import { get } from "../api.js";
+import { ApiError } from "../error.js";
 import { byteRate, bytes, capital, clock, count, duration, NONE, plural, rate, words } from "../format.js";
 import { href } from "../route.js";
 import { bar } from "../ui/chart.js";

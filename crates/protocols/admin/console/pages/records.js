@@ -1,6 +1,7 @@
 // The record browser: reads, searches and follows a topic. It only ever holds previews of a bounded number of records.
 
-import { ApiError, events, get } from "../api.js";
+import { events, get } from "../api.js";
+import { ApiError } from "../error.js";
 import { bytes, count, exactTime, plain, plural, time } from "../format.js";
 import { pageSignal, query, queryChoice, queryNumber, setQuery } from "../route.js";
 import { fill, h, patch } from "../ui/dom.js";

@@ -1,6 +1,7 @@
 // Schemas: the subjects of the registry and the Pulsar schemas of topics, their versions and settings.
 
-import { ApiError, get, send } from "../api.js";
+import { get, send } from "../api.js";
+import { ApiError } from "../error.js";
 import { command, count, indentedJson, plain, time } from "../format.js";
 import { href, query } from "../route.js";
 import { action, copyButton, openDialog } from "../ui/dialog.js";
@@ -159,7 +160,9 @@ function showVersion({ subject = "", topic }, version) {
 /** @param {Owner} owner @param {Schemas["SchemaSettings"]} settings */
 function settingsTable(owner, { compatibility, mode }) {
   /** @type {{ name: "compatibility" | "mode", value: string, meaning: string }[]} */
-  const settings = [{ name: "compatibility", value: compatibility, meaning: "The compatibility that a new version must have." }];
+  const settings = [
+    { name: "compatibility", value: compatibility, meaning: "The compatibility that a new version must have." },
+  ];
   if (mode) settings.push({ name: "mode", value: mode, meaning: "Which changes are accepted." });
   return table("Settings", settings, [
     { title: "Setting", kind: "wide", cell: (it) => [h("strong", "", it.name), note(it.meaning)] },

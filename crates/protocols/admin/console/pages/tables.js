@@ -109,7 +109,10 @@ export function tablesPage() {
       { title: "Size", kind: "number", cell: (it) => bytes(it.contents?.bytes) },
       ...PROGRESS,
     ],
-    whenEmpty: ["No tables", "The topic setting thetis.table creates one. Only those that you may describe are listed."],
+    whenEmpty: [
+      "No tables",
+      "The topic setting thetis.table creates one. Only those that you may describe are listed.",
+    ],
   });
   return [
     heading("Tables", "Topics that are also kept as Apache Iceberg tables."),

@@ -1,6 +1,7 @@
 // The dialogs that change a topic.
 
-import { ApiError, get, send } from "../api.js";
+import { get, send } from "../api.js";
+import { ApiError } from "../error.js";
 import { bytes, command, count, plain, plural, quote } from "../format.js";
 import { href } from "../route.js";
 import { action } from "../ui/dialog.js";

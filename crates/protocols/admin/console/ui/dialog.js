@@ -1,6 +1,6 @@
 // Dialogs. In most of them the user confirms a change and sees the command that does the same.
 
-import { ApiError } from "../api.js";
+import { ApiError } from "../error.js";
 import { pageSignal } from "../route.js";
 import { fill, h } from "./dom.js";
 import { valuesOf } from "./form.js";

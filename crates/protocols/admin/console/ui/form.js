@@ -1,6 +1,6 @@
 // The fields of forms, and how their values are read.
 
-import { ApiError } from "../api.js";
+import { ApiError } from "../error.js";
 import { fill, h } from "./dom.js";
 
 /** @typedef {Record<string, string>} Values the values of a form by their names */

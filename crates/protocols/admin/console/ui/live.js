@@ -1,6 +1,6 @@
 // Regions of a page that load their data, refresh it, and show when it is loading, has failed or is out of date.
 
-import { ApiError } from "../api.js";
+import { ApiError } from "../error.js";
 import { clock } from "../format.js";
 import { pageSignal } from "../route.js";
 import { fill, h, patch } from "./dom.js";

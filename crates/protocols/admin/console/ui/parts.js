@@ -1,6 +1,6 @@
 // The small parts that pages are made of. They hold no state.
 
-import { ApiError } from "../api.js";
+import { ApiError } from "../error.js";
 import { capital, NONE } from "../format.js";
 import { href } from "../route.js";
 import { h, svg } from "./dom.js";
