@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! build     install     e2e, bench     packages
-//!           sim         lint, spec
+//!           sim         lint           spec
 //! ```
 //!
 //! The lower row only computes, at the lowest priority: it takes the processor time that the upper row leaves while it
@@ -107,9 +107,10 @@ impl Run<'_> {
                 self.install(&binaries);
             }
             // Not before: the linters install some of the same tools.
-            scope.spawn(|| {
+            let linters = scope.spawn(|| {
                 lower_priority();
-                self.lint_and_specification();
+                self.lint();
+                scope.spawn(|| self.specification());
             });
             for (name, stage) in [("e2e", Stage::EndToEnd), ("nightly", Stage::Nightly)] {
                 if let Some(server) = server.as_deref().filter(|_| self.has(stage)) {
@@ -119,14 +120,15 @@ impl Run<'_> {
             if self.has(Stage::Bench) {
                 self.report.step("bench", || self.tests(Stage::Bench, &binaries, None));
             }
+            // The tests of the packages call cargo, which must not meet the linters in the target directory.
+            linters.join().expect("the linters report their failures");
+            if let Some(server) = server.as_deref().filter(|_| self.has(Stage::Packages)) {
+                self.report.step("packages", || {
+                    package::pack(self.repository, server.to_owned())?;
+                    self.tests(Stage::Packages, &binaries, Some(server))
+                });
+            }
         });
-        // Last, because its tests call cargo, which must not meet the linters in the target directory.
-        if let Some(server) = server.filter(|_| self.has(Stage::Packages)) {
-            self.report.step("packages", || {
-                package::pack(self.repository, server.clone())?;
-                self.tests(Stage::Packages, &binaries, Some(&server))
-            });
-        }
     }
 
     /// Builds the tests, if a stage has any.
@@ -152,13 +154,16 @@ impl Run<'_> {
         });
     }
 
-    fn lint_and_specification(&self) {
+    fn lint(&self) {
         if self.has(Stage::Lint) {
             self.report.step("lint", || {
                 lint::run(self.repository, &self.report);
                 Ok(())
             });
         }
+    }
+
+    fn specification(&self) {
         if self.has(Stage::Specification) {
             self.report.check("spec", || {
                 ensure!(spec::run(self.repository)?, "a model did not behave as expected");

@@ -12,7 +12,7 @@ use std::thread;
 use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::command;
-use crate::compile::{END_TO_END, SERVER_ENV, TestBinary};
+use crate::compile::{END_TO_END, SERVER_ENV, SIMULATION, TestBinary};
 use crate::needs::{self, Need};
 use crate::report::{self, Outcome, Report};
 
@@ -20,6 +20,8 @@ use crate::report::{self, Outcome, Report};
 const JOBS_ENV: &str = "THETIS_TEST_JOBS";
 /// A test that takes longer is taken to hang, and is killed.
 const TEST_SECONDS_MAX: &str = "1200";
+/// The same for the simulation, which gets only the processor time that the other stages leave.
+const SIMULATION_SECONDS_MAX: &str = "3600";
 /// The exit code of `timeout` then.
 const TIMED_OUT: i32 = 124;
 /// What the random inputs of tests are drawn from, so that one commit gets the same inputs everywhere.
@@ -155,9 +157,11 @@ fn run_one(test: &Test<'_>, server: Option<&Path>, report: &Report) -> Result<Ou
     // Not a pipe: a server that outlives a failed test would keep it open.
     let log =
         File::create(&path).with_context(|| format!("could not create {}", path.display()))?;
+    let is_simulation = test.binary.package == SIMULATION;
+    let seconds_max = if is_simulation { SIMULATION_SECONDS_MAX } else { TEST_SECONDS_MAX };
     let mut process = Command::new("timeout");
     // In our process group, so that Ctrl-C reaches the test and its servers.
-    process.args(["--foreground", TEST_SECONDS_MAX]).arg(&test.binary.executable);
+    process.args(["--foreground", seconds_max]).arg(&test.binary.executable);
     process.args(["--exact", &test.name, "--include-ignored", "--nocapture", "--quiet"]);
     process.current_dir(&test.binary.directory).env("CARGO_MANIFEST_DIR", &test.binary.directory);
     for variable in SEED_ENVS {
@@ -179,7 +183,7 @@ fn run_one(test: &Test<'_>, server: Option<&Path>, report: &Report) -> Result<Ou
             let lines: Vec<&str> = output.lines().collect();
             let shown = lines[lines.len().saturating_sub(FAILURE_LINES_SHOWN)..].join("\n    ");
             let end = match status.code() {
-                Some(TIMED_OUT) => format!("killed after {TEST_SECONDS_MAX} s"),
+                Some(TIMED_OUT) => format!("killed after {seconds_max} s"),
                 _ => status.to_string(),
             };
             let path = path.display();
