@@ -28,7 +28,7 @@ const INTERVAL_MS_MAX: u64 = 3_600_000;
 #[derive(Parser, Debug)]
 #[command(name = "thetis", max_term_width = 100)]
 pub(crate) struct WalrusArgs {
-    /// The node's number in its cluster; node 1 founds the cluster.
+    /// The node's number in its cluster; node 1 creates the cluster.
     #[arg(long, default_value = "1", value_parser = clap::value_parser!(u16).range(1..))]
     node_id: u16,
     /// The node keeps its data in the subdirectory node_NUMBER.

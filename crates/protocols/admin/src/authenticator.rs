@@ -103,7 +103,7 @@ impl Authenticator for Passwords {
             let how = [(WWW_AUTHENTICATE, "Bearer realm=\"thetis\"")];
             return (how, Error::new(Code::Unauthenticated, why)).into_response();
         }
-        let why = "say a user and the right password, by basic authentication";
+        let why = "log in with a user and the right password, by basic authentication";
         let how = [(WWW_AUTHENTICATE, "Basic realm=\"thetis\", charset=\"UTF-8\"")];
         (how, error_response(StatusCode::UNAUTHORIZED, why)).into_response()
     }

@@ -111,8 +111,11 @@ where
 /// Makes a response on a thread that may block.
 pub(crate) async fn blocking(respond: impl FnOnce() -> Response + Send + 'static) -> Response {
     tokio::task::spawn_blocking(respond).await.unwrap_or_else(|error| {
-        tracing::error!(%error, "an admin request ended badly");
-        error_response(StatusCode::INTERNAL_SERVER_ERROR, "the request ended badly; see the log")
+        tracing::error!(%error, "an admin request failed unexpectedly");
+        error_response(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            "the request failed unexpectedly; see the log",
+        )
     })
 }
 

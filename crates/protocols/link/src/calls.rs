@@ -73,6 +73,12 @@ pub(crate) struct Replies<T> {
     pub(crate) missing: Vec<String>,
 }
 
+/// Whether one of [`Replies::missing`] says that the node itself is down, and not something that it needs.
+pub(crate) fn is_node_down(why: &str) -> bool {
+    let node = why.strip_prefix("node ").and_then(|it| it.strip_suffix(" is unavailable"));
+    node.is_some_and(|it| it.parse::<u32>().is_ok())
+}
+
 /// Calls all nodes. Blocks.
 pub(crate) fn call<T: DeserializeOwned>(nodes: AllNodes<'_>, link: &str, what: What) -> Replies<T> {
     let call =

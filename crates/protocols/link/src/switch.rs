@@ -11,7 +11,7 @@ use thetis_kafka::wire::LATEST_TIMESTAMP;
 use thetis_report::Failure;
 use thetis_report::links::{AbortedAtFailover, AllNodes, LinkPartition};
 
-use crate::calls::{Halted, What, call};
+use crate::calls::{Halted, What, call, is_node_down};
 use crate::choice;
 use crate::fault::Fault;
 use crate::groups;
@@ -234,10 +234,7 @@ impl Switching<'_> {
                 What::Subscriptions { is_switching: true },
             )
             .missing;
-            missing
-                .into_iter()
-                .find(|it| !it.ends_with("is away"))
-                .map_or(Ok(()), |why| Err(why.into()))
+            missing.into_iter().find(|it| !is_node_down(it)).map_or(Ok(()), |why| Err(why.into()))
         })?;
         let ends = source_ends(source, topics)?;
         for Halted { topic, state, open, .. } in halted {

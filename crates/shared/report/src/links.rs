@@ -262,7 +262,7 @@ pub struct LinkComparison {
     pub not_copied: u64,
     /// The first difference.
     pub difference: Option<String>,
-    /// Whether it has ended. Send the others again to go on.
+    /// Whether it has ended. Send the others again to continue.
     pub is_done: bool,
 }
 

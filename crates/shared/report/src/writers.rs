@@ -54,7 +54,7 @@ pub struct Producer {
     pub connected_ms: Option<i64>,
 }
 
-/// How a transaction stands.
+/// The state of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum TransactionState {
@@ -88,7 +88,7 @@ pub struct Transaction {
     pub protocol: WriterProtocol,
     /// Kafka's `transactional.id`, the lower half of Pulsar's transaction id, or `producer-ID` if it is orphaned.
     pub id: String,
-    /// How it stands.
+    /// Its state.
     pub state: TransactionState,
     /// Kafka's producer id, or the principal that began a Pulsar transaction.
     pub owner: Option<String>,

@@ -11,7 +11,7 @@ use crate::{Cluster, ClusterPlan, Moved, NodeLoad};
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.add("GET /api/v1/cluster", "Show nodes, shards, replicas and pending moves", status);
-    routes.add("GET /api/v1/cluster/balance", "Say whether the cluster is balanced", balance);
+    routes.add("GET /api/v1/cluster/balance", "Show whether the cluster is balanced", balance);
     routes.add("GET /api/v1/cluster/plan", "Show what a rebalance would move", plan);
     routes.add(
         "POST /api/v1/cluster/rebalance",
@@ -35,7 +35,7 @@ pub(super) fn routes(routes: &mut Routes) {
         "Move everything off a node",
         decommission,
     );
-    routes.add("DELETE /api/v1/nodes/{node}", "Remove a node that is gone for good", remove);
+    routes.add("DELETE /api/v1/nodes/{node}", "Remove a node that is permanently lost", remove);
 }
 
 /// Whether the nodes carry equal shares.
@@ -43,7 +43,7 @@ pub(super) fn routes(routes: &mut Routes) {
 pub struct Balance {
     /// Whether all nodes report, and none has much more load, or many more partitions, than the mean.
     pub is_balanced: bool,
-    /// The answer as a sentence, which names the node that carries too much.
+    /// The result as a sentence, which names the node that carries too much.
     pub verdict: String,
     /// What each node carries; empty for a node that runs alone.
     pub nodes: Vec<NodeLoad>,

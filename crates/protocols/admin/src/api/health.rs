@@ -9,7 +9,7 @@ use crate::Backend;
 const PROBLEMS: Call<(), Vec<Problem>> = Call::new("health", problems);
 
 pub(super) fn routes(routes: &mut Routes) {
-    routes.add("GET /api/v1/health", "Say whether all nodes are well, and what is not", health);
+    routes.add("GET /api/v1/health", "Show the health of all nodes", health);
     routes.serve(&PROBLEMS);
 }
 
@@ -46,7 +46,7 @@ pub enum Status {
 pub enum Severity {
     /// A node needs a restart or a repair.
     Failing,
-    /// Something is unavailable, and the rest goes on.
+    /// Something is unavailable, and the rest works.
     Degraded,
     /// It works, but is unsafe.
     Warning,

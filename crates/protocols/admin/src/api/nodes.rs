@@ -26,7 +26,7 @@ pub struct NodeSummary {
     pub version: String,
     /// How long it has accepted clients.
     pub uptime_ms: u64,
-    /// The file system of its data directory; null if the system does not tell.
+    /// The file system of its data directory; null if the system does not report it.
     pub disk: Option<DiskSpace>,
     /// The partitions that it leads.
     pub partitions: usize,

@@ -22,7 +22,7 @@ const END: Call<String, bool> = Call::new("session.end", |backend, token: String
 .changes();
 
 pub(super) fn routes(routes: &mut Routes) {
-    routes.add("GET /api/v1/session", "Say who is logged in, and which node responds", describe);
+    routes.add("GET /api/v1/session", "Show who is logged in, and which node responds", describe);
     routes.add("POST /api/v1/session", "Get a bearer token for a user and a password", begin);
     routes.add("DELETE /api/v1/session", "End the session of this request's token", end);
     routes.serve(&FIND);

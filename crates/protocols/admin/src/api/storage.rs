@@ -30,12 +30,12 @@ const COST: Call<String, Cost> =
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(
         "GET /api/v1/topics/{topic}/partitions/{partition}/records/{offset}/location",
-        "Say in which files and objects a record is stored",
+        "Show in which files and objects a record is stored",
         locate,
     );
     routes.add(
         "GET /api/v1/topics/{topic}/cost",
-        "Say what a topic costs in the object store",
+        "Show what a topic costs in the object store",
         cost,
     );
     routes.add("GET /api/v1/space", "List a node's files and objects, and what keeps each", space);

@@ -44,7 +44,7 @@ pub struct Cluster {
     /// How old the rest is, if the node cannot reach the metadata.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outdated_seconds: Option<u64>,
-    /// All nodes, also those that are away.
+    /// All nodes, including the unavailable ones.
     pub nodes: Vec<ClusterNode>,
     /// All shards: each has some of the partitions of all topics.
     pub shards: Vec<ClusterShard>,
@@ -90,7 +90,7 @@ pub struct ClusterShard {
     pub shard: u32,
     /// Its leader; none while another one is looked for.
     pub owner: Option<u32>,
-    /// The node that is to serve it instead, once its replica has everything.
+    /// The node that will serve it instead, once its replica has everything.
     #[serde(default)]
     pub moves_to: Option<u32>,
     /// How often it was taken over.
@@ -107,7 +107,7 @@ pub struct ClusterShard {
     #[serde(default)]
     #[schemars(with = "String")]
     pub purpose: Purpose,
-    /// The nodes that are to get a replica.
+    /// The nodes that will get a replica.
     #[serde(default)]
     pub next_copies: Vec<u32>,
     /// Its partitions that copy their records from other shards.

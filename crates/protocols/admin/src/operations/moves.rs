@@ -105,7 +105,7 @@ pub(crate) struct Move {
     pub(crate) topic: String,
     /// The partition; all by default.
     pub(crate) partition: Option<u32>,
-    /// The node that is to lead it.
+    /// The node that should lead it.
     pub(crate) node: u32,
     /// Whether its old records are copied there, too.
     #[serde(default)]

@@ -391,13 +391,13 @@ impl Shared {
         let was_logged = queue.away.as_ref().is_some_and(|it| it.is_transient() == is_transient);
         match is_transient {
             _ if was_logged => {}
-            true => tracing::warn!(%error, "a store is away; appends wait in memory"),
+            true => tracing::warn!(%error, "a store is unavailable; appends wait in memory"),
             false => tracing::error!(%error, "appends wait in memory until this is repaired"),
         }
         let what = format!("appends to objects wait in memory: {error}");
         queue.away = Some(if is_transient { Fault::transient(what) } else { Fault::lasting(what) });
         if queue.is_closing && *tries >= CLOSING_TRIES_MAX && queue.stopped.is_none() {
-            let detail = format!("closed while a store was away: {error}");
+            let detail = format!("closed while a store was unavailable: {error}");
             self.stop(queue, FlushError { detail });
             return false;
         }

@@ -184,7 +184,7 @@ impl Outgoing {
                 Ok(Err(error)) if error.kind() == io::ErrorKind::AddrNotAvailable => {
                     match self.peers.endpoint(self.node, Service::Kafka) {
                         Some(Endpoint::Released(_)) => "runs a release without this API".to_owned(),
-                        _ => "is away".to_owned(),
+                        _ => "is unavailable".to_owned(),
                     }
                 }
                 Ok(Err(error)) => format!("cannot be reached: {error}"),
@@ -243,7 +243,8 @@ pub(crate) async fn serve(
 }
 
 fn reply(routes: &Routes, phase: &Phase, call: &[u8]) -> Result<Bytes, Error> {
-    let backend = phase.backend().ok_or_else(|| Error::unavailable("the node starts or stops"))?;
+    let backend =
+        phase.backend().ok_or_else(|| Error::unavailable("the node is starting or stopping"))?;
     let (name, argument) = call.split_at(call.iter().position(|it| *it == b'\n').unwrap_or(0));
     let served = str::from_utf8(name).ok().and_then(|name| routes.calls.get(name));
     let older = || Error::unavailable(format!("node {} {OLDER}", backend.node_id()));

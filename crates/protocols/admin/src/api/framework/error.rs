@@ -118,8 +118,8 @@ impl Error {
 
     /// A handler has panicked.
     pub(crate) fn ended_badly(cause: impl Display) -> Error {
-        tracing::error!(%cause, "an API request ended badly");
-        Error::new(Code::Internal, "the request ended badly; see the log")
+        tracing::error!(%cause, "an API request failed unexpectedly");
+        Error::new(Code::Internal, "the request failed unexpectedly; see the log")
             .with_outcome(Outcome::Unknown)
     }
 }

@@ -126,7 +126,7 @@ pub enum ResetTarget {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ResetReader {
-    /// Where it is to go on.
+    /// Its new position.
     pub to: ResetTarget,
     /// Only in the partition of this index.
     pub partition: Option<u32>,

@@ -17,7 +17,10 @@ const TOPICS_ASKED_MAX: usize = 4;
 #[must_use]
 pub fn find_unread(phase: &Phase, cuts: &[Cut<'_>]) -> Unread {
     let Some(backend) = phase.backend() else {
-        return Unread { losses: Vec::new(), missing: Some("the node starts or stops".to_owned()) };
+        return Unread {
+            losses: Vec::new(),
+            missing: Some("the node is starting or stopping".to_owned()),
+        };
     };
     let topics = BTreeSet::from_iter(cuts.iter().map(|it| &it.topic.name));
     let asked = match topics.len() <= TOPICS_ASKED_MAX {

@@ -90,5 +90,5 @@ impl<S: Source> Sending<S> {
 }
 
 fn stopping() -> Error {
-    Error::unavailable("the node stops; go on at another node, or later")
+    Error::unavailable("the node is stopping; continue at another node, or later")
 }

@@ -146,7 +146,7 @@ pub struct PartitionLog {
     pub size: StoredSize,
     /// Which offsets are stored where, by first offset. Ranges overlap where records are stored twice.
     pub ranges: Vec<StoredRange>,
-    /// Why it takes no records; null if it does.
+    /// Why it accepts no records; null if it does.
     pub closed: Option<String>,
 }
 

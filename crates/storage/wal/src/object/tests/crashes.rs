@@ -266,7 +266,7 @@ fn closing_while_a_store_is_away_ends_and_says_so() {
     owner.put_safely(1);
     world.faulty_objects.set_away(true);
     let at = owner.put(1).unwrap();
-    assert!(wal.close().unwrap_err().detail.contains("away"));
+    assert!(wal.close().unwrap_err().detail.contains("unavailable"));
     assert!(owner.log.wait(at, Durability::Disk).is_err());
     world.faulty_objects.set_away(false);
     assert_eq!(world.open().recovered()[0].head.end, Offset(1));
