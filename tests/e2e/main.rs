@@ -37,6 +37,7 @@ mod flipped_bits;
 mod forming;
 mod full_disk;
 mod groups;
+mod guides;
 mod histories;
 mod idempotence;
 mod kafka_failover;

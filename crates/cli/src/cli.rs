@@ -139,8 +139,11 @@ struct ConfigArgs {
 impl Cli {
     /// Reads the command line; ends the process if it is wrong, or asks for help.
     pub(crate) fn read() -> Cli {
-        let matches = values::with_paths(aliases::added(Cli::command())).get_matches();
-        Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
+        Cli::from_arg_matches(&Cli::parser().get_matches()).unwrap_or_else(|error| error.exit())
+    }
+
+    fn parser() -> clap::Command {
+        values::with_paths(aliases::added(Cli::command()))
     }
 
     /// Runs the command.
@@ -271,3 +274,6 @@ mod tests {
         }
     }
 }
+
+#[cfg(test)]
+mod manual_commands;
