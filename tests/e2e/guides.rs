@@ -73,6 +73,7 @@ fn the_commands_of_the_guides_work_on_a_secured_cluster() {
         format!("--kafka-tls-key-file={}", file("one-server.key")),
         format!("--table-location={}", file("tables")),
         "--kafka-authenticate=true".to_owned(),
+        "--admin-authenticate=true".to_owned(),
         "--access-enforce-acls=true".to_owned(),
         "--kafka-internal-partitions=3".to_owned(),
         // A command fails if a leader changes under it.
