@@ -15,10 +15,10 @@ use thetis_wal::{
 use crate::lane::Stream;
 use wire::{Question, Request, Response};
 
-/// Payload bytes of one response, unless its only entry has more.
+/// Maximum payload bytes of one response. A response with a single entry may be larger.
 const READ_BYTES_MAX: usize = 4 << 20;
 
-/// Headers of one response.
+/// Maximum entry headers in one response.
 const HEADERS_MAX: usize = 16_384;
 
 /// The transport to the leaders of other shards.
@@ -254,6 +254,6 @@ impl Log for EarlierLog {
     /// Does nothing: the part's shard reads the trim offset from the stream's record.
     fn trim(&self, _: Offset) {}
 
-    /// Does nothing: the part's shard notices when the stream's record no longer lists it.
+    /// Does nothing: the part's shard notices when the stream's record no longer lists the part.
     fn discard(&self) {}
 }

@@ -10,7 +10,8 @@ use thetis_wal::{
 
 use crate::error::Refusal;
 
-/// The engines of a store. Each holds forms of segments; a segment has the same log number in all.
+/// The engines of a store. A segment may be stored in several of them, under the same log number in
+/// each.
 #[derive(Clone)]
 pub struct Engines {
     /// The journal of this node. In a cluster, a shard whose journal is empty may be served without
@@ -22,14 +23,14 @@ pub struct Engines {
     pub objects: Option<Arc<dyn Wal>>,
 }
 
-/// A store of the journal alone.
+/// The engines of a store that has only a journal.
 impl<W: Wal + 'static> From<Arc<W>> for Engines {
     fn from(journal: Arc<W>) -> Engines {
         Engines::new(journal, None)
     }
 }
 
-/// As above.
+/// The engines of a store that has only a journal.
 impl From<Arc<dyn Wal>> for Engines {
     fn from(journal: Arc<dyn Wal>) -> Engines {
         Engines::new(journal, None)
@@ -65,7 +66,7 @@ impl Engines {
         }
     }
 
-    /// Whether the engine is there.
+    /// Whether the engine `home` is configured.
     pub(crate) fn has(&self, home: Home) -> bool {
         self.get(home).is_some()
     }
@@ -159,6 +160,6 @@ impl Log for Absent {
     /// Does nothing: every open repeats the trim from the stream's record.
     fn trim(&self, _: Offset) {}
 
-    /// As [`Log::trim`].
+    /// Does nothing: every open repeats the discard from the stream's record.
     fn discard(&self) {}
 }

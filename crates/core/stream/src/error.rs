@@ -53,7 +53,7 @@ pub enum Refusal {
     /// The stream has moved too often since it was last drained.
     #[error("the stream still reads from {EARLIER_MAX} earlier parts; wait until they are drained")]
     EarlierParts,
-    /// An entry covers at least one record, and not too many.
+    /// The entry has no records, or too many.
     #[error("an entry cannot have {count} records; use 1 to {ENTRY_RECORDS_MAX}")]
     RecordCount {
         /// Its count.
@@ -88,7 +88,7 @@ pub enum Refusal {
         /// The profile.
         profile: Profile,
     },
-    /// The same for BookKeeper.
+    /// The profile needs BookKeeper, which is not configured.
     #[error(
         "profile {profile} needs BookKeeper; set bookkeeper.url, or use the profile without BOOKKEEPER_ in its name"
     )]
@@ -106,7 +106,7 @@ pub enum Refusal {
         /// The limit.
         max: Lag,
     },
-    /// The home of the stream has changed too often.
+    /// The stream has too many segments, because its appends have changed engines too often.
     #[error(
         "the stream has {SEGMENTS_MAX} segments; trim what is old and restart before it moves again"
     )]
@@ -148,7 +148,7 @@ impl Refusal {
 /// A failed append.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum AppendError {
-    /// The stream refused it.
+    /// The stream refused the append.
     #[error("could not append to {stream}: {why}")]
     Refused {
         /// The stream.
@@ -156,7 +156,7 @@ pub enum AppendError {
         /// The reason.
         why: Refusal,
     },
-    /// The WAL did not take it.
+    /// The WAL did not accept the append.
     #[error("could not append to {stream}: {source}")]
     Wal {
         /// The stream.
@@ -173,7 +173,7 @@ pub enum AppendError {
     Unpublished {
         /// The stream.
         stream: StreamId,
-        /// Where it is.
+        /// The offsets of the append.
         range: OffsetRange,
         /// How far objects are behind.
         lag: Lag,
@@ -216,7 +216,7 @@ pub use thetis_wal::ReadError;
 /// Why a record's location cannot be reported.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ExplainError {
-    /// It is not readable any more.
+    /// The record is trimmed.
     #[error("it is trimmed; what is left begins at offset {}", trim.0)]
     Trimmed {
         /// The first offset that may be read.
@@ -228,7 +228,7 @@ pub enum ExplainError {
         /// The first offset that is not committed.
         end: Offset,
     },
-    /// The stream's record cannot be read.
+    /// The stream's metadata record cannot be read.
     #[error(transparent)]
     Record(#[from] StreamError),
 }
@@ -252,7 +252,7 @@ pub enum StreamError {
         /// Its committed end.
         end: Offset,
     },
-    /// The stream does not allow it.
+    /// The stream does not allow the operation.
     #[error("{stream}: {why}")]
     Refused {
         /// The stream.

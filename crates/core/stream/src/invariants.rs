@@ -36,8 +36,8 @@ pub fn ruler(state: &StreamState) -> bool {
     state.trim <= state.head.end && state.head.end <= state.accepted.end
 }
 
-/// ACK-DURABLE: a receipt is returned only when the head covers its range, at the requested level
-/// or a stronger one.
+/// ACK-DURABLE: a receipt is returned only when the head covers the receipt's range, at the
+/// requested durability or a stronger one.
 #[must_use]
 pub fn ack_durable(head: &Head, made: &Head, reached: Durability, asked: Durability) -> bool {
     head.end >= made.end && head.version >= made.version && reached >= asked

@@ -82,7 +82,7 @@ pub(crate) struct Open {
     pub(crate) state: StreamState,
     /// The log of the open segment. The positions in `state` refer to this log.
     pub(crate) log: Arc<dyn Log>,
-    /// The stream's other logs. Boxed, because most streams have none.
+    /// The stream's logs other than `log`. Boxed, because most streams have none.
     pub(crate) forms: Option<Box<Forms>>,
 }
 
@@ -114,13 +114,13 @@ pub(crate) struct Lane {
     /// Notified when the head advances or the lifecycle changes. It is an `Arc` so that the
     /// notifier can drop the lane first.
     moved: Arc<Signal>,
-    /// Serialises the operations that write the stream's record.
+    /// Serialises the operations that write the stream's metadata record, such as trim and seal.
     acts: Mutex<()>,
     /// Tracks appends that wait for a callback. Created on first use, since most streams are idle.
     calls: OnceLock<Arc<Calls>>,
     /// How many [`Hold`]s there are.
     holds: AtomicU32,
-    /// A write of the record had an unknown outcome, and may still happen.
+    /// A write of the stream's metadata record had an unknown outcome, and may still happen.
     is_unsure: AtomicBool,
     bytes_read: AtomicU64,
     traffic: usage::Counters,
@@ -167,8 +167,8 @@ impl Lane {
         Profile::from_ordinal(ordinal).expect("stored from a profile")
     }
 
-    /// Advances the head, given that everything up to `at` is safe at `level`. Returns whether it
-    /// moved; if so, the caller must wake the waiters.
+    /// Advances the head, given that everything up to `at` is safe at `level`. Returns whether the
+    /// head moved; if so, the caller must wake the waiters.
     #[inline]
     fn advance(&self, open: &mut Open, at: Position, level: Durability) -> bool {
         let Open { state, forms, .. } = open;
@@ -201,8 +201,8 @@ impl Lane {
         let is_open = Arc::ptr_eq(&open.log, &mark.log);
         let mut advances = false;
         match result {
-            // The mark belongs to a sealed segment. Its appends settled before it was sealed, and
-            // its positions are meaningless in the current log.
+            // The mark belongs to a sealed segment. Its appends ended before it was sealed, and its
+            // positions are meaningless in the current log.
             _ if !is_open => {}
             Ok(&()) => advances = self.advance(&mut open, mark.at, mark.level),
             Err(error) => {
@@ -218,7 +218,7 @@ impl Lane {
 }
 
 impl Stream {
-    /// The stream's id, which stays when it moves.
+    /// The stream's id, which does not change when the stream moves.
     #[must_use]
     #[expect(clippy::misnamed_getters, reason = "the lane is that of one part")]
     pub fn id(&self) -> StreamId {
@@ -275,7 +275,7 @@ impl Stream {
         Durability::ALL[usize::from(ordinal)]
     }
 
-    /// Where its bytes are stored and when appends are acknowledged.
+    /// Where the stream's records are stored and when appends are acknowledged.
     #[must_use]
     pub fn profile(&self) -> Profile {
         self.lane.profile()
@@ -316,7 +316,7 @@ impl Stream {
         Ok(placed?.expect("it has waited for its place"))
     }
 
-    /// Assigns offsets to an entry and passes it to the WAL. With `backoff`, returns `None`
+    /// Assigns offsets to an entry and passes it to the WAL. If `backoff` is given, returns `None`
     /// instead of blocking.
     fn place(
         &self,
@@ -414,8 +414,8 @@ impl Stream {
     }
 
     /// A listener that fires when the stream changes after this call: more is committed, or the
-    /// stream is trimmed, sealed, deleted or moved. Create it, look at [`Stream::committed_end`], then await it.
-    /// Cancel safe.
+    /// stream is trimmed, sealed, deleted or moved. Create the listener, check
+    /// [`Stream::committed_end`], then await the listener. Cancel safe.
     pub fn listen(&self) -> Listener {
         self.lane.moved.listen()
     }
@@ -467,7 +467,7 @@ impl Stream {
         done.then_some(state.head.end)
     }
 
-    /// Waits until nothing placed before this call is in flight.
+    /// Waits until all appends that were passed to the WAL before this call have finished.
     fn drain(&self) -> Result<(), StreamError> {
         let lane = &self.lane;
         let mark = {

@@ -32,7 +32,8 @@ const SEEN_EVERY: Duration = Duration::from_secs(1);
 /// Maximum samples for one stream. Beyond that, the age of its lag is overestimated.
 const SEEN_MAX: usize = 4_096;
 
-/// The backoff after a failed copy. It doubles with each failure, up to five times.
+/// The backoff after a failed copy. It doubles with each failure, and stops growing after five
+/// doublings.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 const RETRY_DOUBLINGS_MAX: u32 = 5;
 
@@ -47,7 +48,8 @@ pub struct Materializing {
     pub threads: usize,
     /// Bytes copied at once, unless a single entry is larger.
     pub step_bytes: usize,
-    /// Under `WAL_ASYNC_OBJECT`, the longest that committed bytes wait for a step to fill up.
+    /// Under `WAL_ASYNC_OBJECT`, the longest that committed bytes wait for enough further bytes to
+    /// make a full step.
     pub step_age: Duration,
     /// Under `WAL_SYNC_OBJECT`, the longest that a committed append waits for its publication.
     pub publish_timeout: Duration,
@@ -132,15 +134,15 @@ pub(crate) struct Copying {
     pub(crate) published: Point,
     /// Everything below was handed to the object engine.
     handed: Point,
-    /// The point that the object engine has stored but that must be read back before it is
-    /// published, and when to try the read.
+    /// The point up to which the object engine has stored entries that are not read back yet, and
+    /// when to try that read. The entries are published only after the read.
     pub(crate) unread: Option<(Point, Duration)>,
     /// Waits for the publication of offsets below this have timed out.
     pub(crate) late: Offset,
     /// Samples of the stream's end offset and time, oldest first. The first gives the age of the
     /// lag.
     seen: VecDeque<(Offset, Duration)>,
-    /// When the last step began.
+    /// When the last copy step began.
     stepped_at: Duration,
     /// The earliest time for the next try, and the number of consecutive failures.
     retry_at: Duration,
@@ -180,7 +182,7 @@ impl Copying {
         !self.seen.is_empty()
     }
 
-    /// How far it is behind `head`.
+    /// How far the copy is behind `head`.
     pub(crate) fn lag(&self, head: Head, now: Duration) -> Lag {
         let records = head.end.since(self.published.offset);
         let since = self.seen.front().map_or(now, |(_, at)| *at);
@@ -247,7 +249,7 @@ impl Copying {
         !self.is_busy && self.handed.offset < head.end && on_their_way < max
     }
 
-    /// Since when entries have been waiting for a step.
+    /// Since when entries have been waiting to be copied.
     fn waits_since(&self) -> Duration {
         self.seen.front().map_or(Duration::ZERO, |(_, at)| *at).max(self.stepped_at)
     }
@@ -319,7 +321,7 @@ impl Copying {
     }
 
     /// Event: the entries passed to the object engine may not have been stored. They are passed
-    /// again, and the engine refuses them if it has them after all.
+    /// again, and the engine refuses any that it did store.
     pub(crate) fn lose(&mut self, now: Duration) {
         self.handed = self.unread.map_or(self.published, |(point, _)| point.max(self.published));
         self.log_end = self.log_end.min(self.handed.offset);

@@ -1,5 +1,5 @@
-//! Read planning: a pure function that chooses among the stored forms of a stream. This module
-//! defines the order of preference; `crate::lane` performs the reads and handles failures.
+//! Read planning: a pure function that chooses among the stored copies (forms) of a stream. This
+//! module defines the order of preference; `crate::lane` performs the reads and handles failures.
 //!
 //! ```text
 //! offset   0          60           120          140
@@ -22,15 +22,16 @@ pub(crate) struct Held {
 /// The next read to perform.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Piece {
-    /// The index of the chosen form.
+    /// The index of the chosen stored copy.
     pub(crate) form: usize,
-    /// Read only below this offset. There the form ends, or a preferred form begins.
+    /// Read only below this offset. At this offset, the chosen stored copy ends or a preferred one
+    /// begins.
     pub(crate) until: Offset,
 }
 
-/// Chooses the preferred form that holds `at`, excluding the `failed` ones. `None` if no form is
-/// left. For a committed offset that means a loss, never the end of the stream (invariant
-/// SAME-VIEW).
+/// Chooses the preferred stored copy that holds `at`, excluding the `failed` ones. Returns `None`
+/// if no copy is left. For a committed offset, `None` means a loss, never the end of the stream
+/// (invariant SAME-VIEW).
 ///
 /// ```text
 /// journals before objects; of equals, the one that reaches farther

@@ -15,10 +15,12 @@ use crate::record::{
 };
 use crate::store::{StreamSpec, store_key, stream_key, view_key};
 
-/// The record that names an internal stream, as [`Store::own`](crate::Store::own) writes it.
+/// The kind of the metadata record that names an internal stream, as
+/// [`Store::own`](crate::Store::own) writes it.
 const OWN: RecordKind = RecordKind { kind: 0x0106, schema: 1 };
 
-/// If the record names an internal stream, returns that stream and the settings to rebuild it with.
+/// If this metadata record names an internal stream, returns that stream and the settings to
+/// rebuild it with.
 #[must_use]
 pub fn own_stream(key: &Key, value: &Bytes, profile: Profile) -> Option<(StreamId, StreamSpec)> {
     let id = StreamId(number_in(OWN, value)?);
@@ -26,7 +28,8 @@ pub fn own_stream(key: &Key, value: &Bytes, profile: Profile) -> Option<(StreamI
     Some((id, StreamSpec { profile, label: format!("own/{name}"), ..StreamSpec::default() }))
 }
 
-/// The record that names `view` as that of `part`, with its key under the prefix of their `shard`.
+/// The metadata record that names `view` as the view of `part`. Its key is under the prefix
+/// `shard`.
 #[must_use]
 pub fn view_record(shard: Key, part: StreamId, view: StreamId) -> (Key, Bytes) {
     (view_key(shard, part), OWN.seal(&view.0.to_le_bytes()))
@@ -37,7 +40,7 @@ fn number_in(kind: RecordKind, value: &Bytes) -> Option<u64> {
     Some(u64::from_le_bytes(payload[..].try_into().ok()?))
 }
 
-/// A stream whose record is lost.
+/// A stream whose metadata record is lost.
 #[derive(Clone, Debug)]
 pub struct LostStream {
     /// Its number.
@@ -56,7 +59,7 @@ pub struct LostStream {
 
 #[derive(Clone, Debug, Default)]
 struct Before {
-    /// Where they ended, or the trim offset if that is larger.
+    /// Where the earlier parts ended, or the trim offset if that is larger.
     head: Head,
     gaps: Vec<OffsetRange>,
     is_trimmed: bool,
@@ -69,8 +72,8 @@ impl LostStream {
         LostStream { id, spec, logs, origin: None, before: Before::default(), trim: Offset(0) }
     }
 
-    /// Marks the stream as trimmed up to the end of `start`. It then ends there or later, even if
-    /// no object has those records.
+    /// Marks the stream as trimmed up to the end of `start`. The stream then ends at that offset or
+    /// later, even if no object has those records.
     #[must_use]
     pub fn trimmed_to(mut self, start: Head) -> LostStream {
         self.before.head = start;
@@ -91,9 +94,9 @@ impl LostStream {
         LostStream { origin, ..self }
     }
 
-    /// Marks this as the part that began with the record `first`, which lists the `earlier` parts
-    /// in the same order. Also returns the earlier parts that it still needs; it may have drained
-    /// or trimmed the others since.
+    /// Marks this as the part that began with the metadata record `first`. `earlier` has the parts
+    /// that `first` lists, in the same order. Also returns the earlier parts that this part still
+    /// needs; it may have drained or trimmed the others since.
     #[must_use]
     pub fn continuing(
         mut self,
@@ -173,8 +176,8 @@ impl LostStream {
         (OffsetRange::new(ranges[0].start, ranges[ranges.len() - 1].end), gaps)
     }
 
-    /// The logs to keep, in offset order. Others must be filtered out, because shared objects still
-    /// contain slices of logs that were replaced or fully trimmed.
+    /// The logs to keep, in offset order. Other logs must be filtered out, because shared objects
+    /// still contain slices of logs that were replaced or fully trimmed.
     #[must_use]
     pub fn in_order(&self) -> Vec<SurveyedLog> {
         let mut logs: Vec<SurveyedLog> = self.living().into_iter().cloned().collect();
@@ -190,8 +193,8 @@ impl LostStream {
         logs.split_off(surplus)
     }
 
-    /// Its logs, excluding those that a later rewrite replaced and those of rewrites that never
-    /// finished.
+    /// The stream's logs, excluding logs that a later rewrite replaced and logs of unfinished
+    /// rewrites.
     fn living(&self) -> Vec<&SurveyedLog> {
         let mut latest_first: Vec<&SurveyedLog> = self.logs.iter().collect();
         // The first log has the number of its stream. If another node created the stream, later logs may have lower ones.
@@ -211,7 +214,8 @@ impl LostStream {
         living
     }
 
-    /// The rebuilt record. The surviving logs become sealed segments, and `log` is the open one.
+    /// The rebuilt metadata record. The surviving logs become sealed segments, and `log` is the
+    /// open one.
     fn record(&self, log: LogId) -> StreamRecord {
         let (left, _) = self.left();
         let mut head = self.before.head;
@@ -260,8 +264,8 @@ fn begin_at(log: &mut SurveyedLog, start: Offset) {
 }
 
 /// Writes the records of `streams` into `meta`, which must have no stream records yet. Sets the
-/// counters so that no epoch or number is reused: neither those of `streams`, nor those of the
-/// `known` logs, nor those that `meta` records as used.
+/// counters so that no epoch or id is reused. The counters exceed the values in `streams`, in the
+/// `known` logs and in `meta`.
 ///
 /// # Errors
 /// The write failed and may be partial. Start again with another metadata store.

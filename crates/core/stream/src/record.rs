@@ -44,11 +44,11 @@ pub enum Lifecycle {
     Deleting = 3,
 }
 
-/// A contiguous part of a stream with a log of its own. It ends where the next one begins; the last
-/// is open.
+/// A contiguous range of a stream with a log of its own. It ends where the next segment begins; the
+/// last segment is open.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Segment {
-    /// Its log, in whatever engine holds a form of it.
+    /// The id of its log, which is the same in every engine that stores the segment.
     pub log: LogId,
     /// The engine that receives, or received, its appends.
     pub home: Home,
@@ -61,7 +61,7 @@ pub struct Segment {
 /// Offsets that a stream wrote before it moved, and that are still stored in the old shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Earlier {
-    /// The part that has them. Its number names its shard.
+    /// The part that stores these offsets. The part's id contains its shard.
     pub part: StreamId,
     /// The offsets.
     pub range: OffsetRange,
@@ -72,11 +72,11 @@ pub struct Earlier {
 pub struct Origin {
     /// The stream's id, which is the number of its first part.
     pub stream: StreamId,
-    /// What lies before the segments, oldest first.
+    /// The ranges before the first segment, which earlier parts store. Oldest first.
     pub earlier: Vec<Earlier>,
 }
 
-/// The record.
+/// A stream's metadata record.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StreamRecord {
     /// What the stream allows.
@@ -106,7 +106,7 @@ pub struct StreamRecord {
 /// A record that cannot be understood.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RecordError {
-    /// Not such a record, or one of a newer schema.
+    /// The bytes are not a stream record, or have a newer schema.
     #[error(transparent)]
     Envelope(#[from] EnvelopeError),
     /// Its payload is invalid.
@@ -137,7 +137,7 @@ impl StreamRecord {
         })
     }
 
-    /// From the first offset of [`StreamRecord::earlier`] to its end.
+    /// The range from the start of the first of [`StreamRecord::earlier`] to the end of the last.
     pub(crate) fn earlier_range(&self) -> Option<OffsetRange> {
         Some(OffsetRange::new(self.earlier().next()?.range.start, self.earlier().last()?.range.end))
     }

@@ -62,7 +62,7 @@ impl FoundLogs {
         logs.binary_search_by_key(&log, |found| found.log).ok().map(|place| logs[place])
     }
 
-    /// The one with the largest number.
+    /// The found log with the largest number.
     pub(crate) fn last(&self) -> Option<LogId> {
         self.0.iter().filter_map(|found| Some(found.logs.last()?.log)).max()
     }
@@ -72,7 +72,7 @@ impl FoundLogs {
         self.0.iter().map(|found| found.logs.len()).sum()
     }
 
-    /// Those that no stream claimed (row @E).
+    /// The logs that no stream claimed (row @E).
     pub(crate) fn unclaimed(self) -> Vec<LogId> {
         let of_one = |found: FoundIn| {
             let logs = found.logs.into_iter().zip(found.is_claimed);
@@ -180,7 +180,7 @@ pub(crate) fn recover(
     Lane::start(stream, id, shared.clone(), Open { state, log, forms }, durability, record.profile)
 }
 
-/// Where the stream ends: rows @A, @B, @H and @I.
+/// Where the stream ends: rows @A, @B, @H and @I of docs/formats/stream-record.md.
 fn head(
     shared: &Shared,
     record: &StreamRecord,
@@ -208,7 +208,8 @@ fn head(
     }
 }
 
-/// The sealed segments whose copying goes on (row @L). Claims no log.
+/// The sealed segments that are still being copied to objects (row @L). Leaves the found logs
+/// unclaimed.
 fn unfinished(
     shared: &Shared,
     id: StreamId,
@@ -249,8 +250,8 @@ fn unfinished(
     record.segments.iter().zip(record.segments.iter().skip(1)).filter_map(resume).collect()
 }
 
-/// The forms of the sealed segments of `chain` that are not fully trimmed. Also trims from the
-/// journal the ranges that objects hold.
+/// The stored copies of the sealed segments of `chain` that are not fully trimmed. Also trims from
+/// the journal the ranges that objects hold.
 fn sealed_forms(
     shared: &Shared,
     id: StreamId,

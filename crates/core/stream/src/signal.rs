@@ -2,8 +2,8 @@
 //!
 //! SUBTLE: `event_listener` is designed for locks. A listener that is dropped after it was notified
 //! passes its notification to the next one. Two tasks that each replace their listener when they
-//! wake would then wake each other forever. A [`Listener`] does not pass notifications on. None is
-//! lost, because a signal always notifies all listeners.
+//! wake would then wake each other forever. A [`Listener`] does not pass notifications on. No
+//! notification is lost, because a signal always notifies all listeners.
 
 use std::future::Future;
 use std::pin::Pin;

@@ -48,7 +48,7 @@ pub struct InFlight {
     pub head: Head,
     /// Where it ends in the WAL.
     pub at: Position,
-    /// The level it must be safe at.
+    /// The durability that it must reach.
     pub level: Durability,
 }
 
@@ -78,8 +78,8 @@ pub enum Presence {
     Here,
     /// It is about to leave, and takes no appends.
     Paused,
-    /// The move may have committed, so this part must not change the stream or report on its
-    /// behalf.
+    /// The move may have committed, so this part must neither change the stream nor report its
+    /// state.
     Closed,
     /// It has left.
     Gone,
@@ -113,16 +113,16 @@ pub struct StreamState {
     /// The exclusive holder of the right to append, if any. Few streams ever have one.
     pub held: Option<Box<Held>>,
     in_flight: VecDeque<InFlight>,
-    /// The number of appends in flight that wait for each level.
+    /// The number of appends in flight that wait for each durability level.
     waiting: [u32; 3],
-    /// The safe position for each level. Like those in `in_flight`, they refer to the open
-    /// segment's log.
+    /// The safe position for each durability level. Like the positions in `in_flight`, these refer
+    /// to the open segment's log.
     safe: [Position; 3],
     /// The WAL failed with appends in flight. Their outcome is known only after reopening.
     broken: bool,
     /// A seal, a deletion, a takeover or a change of profile is being written to metadata.
     paused: bool,
-    /// Whether the open segment was sealed is not known.
+    /// It is unknown whether metadata has sealed the open segment.
     is_lost: bool,
 }
 
@@ -245,9 +245,9 @@ impl StreamState {
         }
     }
 
-    /// Event: the WAL accepted the entry of `placement`, ending at `at`. Returns the level to wait
-    /// for. Appends commit in order, so this is the strongest level of any append in flight,
-    /// including this one.
+    /// Event: the WAL accepted the entry of `placement`, ending at `at`. Returns the durability to
+    /// wait for. Appends commit in order, so that is the strongest durability of any append in
+    /// flight, including the new one.
     pub fn placed(&mut self, placement: Placement, at: Position, level: Durability) -> Durability {
         assert_eq!(placement.head.version, self.accepted.version.next(), "placed out of order");
         let wait_for = self.strongest_in_flight(level);
@@ -305,7 +305,7 @@ impl StreamState {
     }
 
     /// Event: metadata says that a new session, or none, holds the stream from `epoch` on. Nothing
-    /// may be in flight: what was placed under the old epoch has settled.
+    /// may be in flight: all appends of the old epoch have finished.
     pub fn taken_over(&mut self, epoch: Epoch, held: Option<Held>) {
         assert!(epoch >= self.epoch, "FENCE broken: epoch went back");
         self.epoch = epoch;
@@ -331,8 +331,8 @@ impl StreamState {
         }
     }
 
-    /// Event: a change of owner or lifecycle begins or ends. The change must not be reported before
-    /// it is durable, so appends get a retryable refusal meanwhile.
+    /// Event: a change of session, profile or lifecycle begins or ends. The change must not be
+    /// reported before it is durable, so appends get a retryable refusal meanwhile.
     pub fn pause(&mut self, paused: bool) {
         self.paused = paused;
     }
@@ -357,7 +357,8 @@ impl StreamState {
         self.is_lost = false;
     }
 
-    /// Everything committed to the open segment in this process lies at or before this.
+    /// The WAL position at or before which lies everything that this process has committed to the
+    /// open segment.
     #[must_use]
     pub fn last_settled(&self) -> Position {
         // A position that is safe at some level is noted for the weaker ones, too.

@@ -112,7 +112,7 @@ pub(crate) struct Shared {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) entropy: Arc<dyn Entropy>,
     pub(crate) limits: Limits,
-    /// The materializer's schedule.
+    /// When the materializer copies each lagging stream to objects.
     pub(crate) agenda: Arc<Agenda>,
     pub(crate) outcomes: Outcomes,
     /// How earlier parts of streams are reached.
@@ -129,7 +129,7 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// The epoch of a stream that `takeovers` sessions have taken.
+    /// The epoch of a stream after `takeovers` takeovers by sessions.
     pub(crate) fn epoch(&self, takeovers: u32) -> Epoch {
         Epoch(self.incarnation.saturating_add(takeovers))
     }
@@ -201,8 +201,8 @@ impl Shared {
     }
 }
 
-/// Performs `write` and returns whether it took effect. `first` precedes it in the same batch, and
-/// takes effect if `write` does. A lost response is resolved by reading back the write's token
+/// Performs `write` and returns whether it took effect. `first` precedes `write` in the same batch,
+/// and takes effect if `write` does. A lost response is resolved by reading back the write's token
 /// (invariant CERTAIN).
 fn is_done(meta: &dyn MetaStore, first: Option<Write>, write: Write) -> Result<bool, MetaError> {
     let batch = first.into_iter().chain([write.clone()]).collect();
@@ -354,7 +354,7 @@ impl Store {
         Ok(labels)
     }
 
-    /// Makes everything safe at `disk` and releases the media. Later appends are refused, and all
+    /// Makes everything safe at `disk` and closes the engines. Later appends are refused, and all
     /// current and future waits for new records return. The next opening copies what is not in
     /// objects yet.
     ///
@@ -498,7 +498,7 @@ fn id_in(key: &Key) -> Result<StreamId, OpenError> {
     })
 }
 
-/// Removes fully trimmed segments from the record once no engine holds them.
+/// Removes fully trimmed segments from the stream's metadata record once no engine holds them.
 fn forget_trimmed(shared: &Shared, id: StreamId, record: &StreamRecord, found: &mut FoundLogs) {
     if record.segments.is_empty() {
         return;

@@ -109,7 +109,7 @@ pub enum ReadError {
         offset: Offset,
         /// Where reading may continue, as far as is known.
         next: Offset,
-        /// Place and reason.
+        /// Where the damage is, and what is wrong.
         detail: String,
     },
     /// The bytes should be there and are not.

@@ -19,7 +19,7 @@ use crate::{
 pub struct Medium {
     /// The engine's name in reports.
     pub name: &'static str,
-    /// Appends must reach at least this level, even if their stream asks for less.
+    /// Appends must reach at least this durability, even if their stream asks for less.
     pub level_min: Durability,
 }
 
@@ -27,7 +27,8 @@ pub struct Medium {
 pub struct JournalWal {
     medium: &'static Medium,
     journal: Journal,
-    /// Kept only until the store takes it, because it costs memory for every log.
+    /// The logs found at open. Kept only until the store takes the list, because it costs memory
+    /// for every log.
     recovered: Mutex<Vec<RecoveredLog>>,
 }
 

@@ -37,7 +37,7 @@ pub type OpenWal =
 
 /// The id of a log in a WAL. A log holds the bytes of one segment. The log of a stream's first
 /// segment has the stream's number. Later logs take fresh numbers from the same sequence, so a
-/// stream that leaves an engine and returns has two logs there.
+/// stream whose appends leave an engine and later return has two logs in that engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogId(pub u64);
 
@@ -61,8 +61,8 @@ pub struct RecoveredLog {
 /// A write-ahead log for many streams. Operations on a single log are in [`Log`].
 pub trait Wal: Send + Sync {
     /// The logs found at open, each with its head. MUST contain every entry for which [`Log::wait`]
-    /// returned at a level that survives the failures since then. The store calls this once, when
-    /// it opens, so an engine need not keep the list afterwards.
+    /// returned at a durability that survives the failures since that wait. The store calls this
+    /// once, when it opens, so an engine need not keep the list afterwards.
     fn recovered(&self) -> Vec<RecoveredLog>;
 
     /// The log `log`, which holds a segment of `stream`. Cheap; it need not exist yet.
@@ -87,7 +87,8 @@ pub trait Wal: Send + Sync {
     fn reclaim(&self) -> Result<Reclaimed, AppendError>;
 
     /// Reports all trimmed streams, each with a head that ends at its trim offset. An engine whose
-    /// data can outlive the metadata stores them at the next [`Wal::reclaim`] or [`Wal::close`].
+    /// data can outlive the metadata stores these heads at the next [`Wal::reclaim`] or
+    /// [`Wal::close`].
     fn note_starts(&self, starts: &[(StreamId, Head)]) {
         let _ = starts;
     }
@@ -147,14 +148,14 @@ pub struct Reclaimed {
     pub bytes: u64,
 }
 
-/// One stored representation of a range of a log, described for operators.
+/// A stored copy of a range of a log, described for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Form {
     /// The engine that has it.
     pub engine: &'static str,
     /// Its role in reads.
     pub state: FormState,
-    /// How many times the data was rewritten from earlier forms.
+    /// How many times the data was rewritten from earlier stored copies.
     pub generation: u32,
     /// Name of the file or object that holds it; empty in memory.
     pub place: String,
@@ -168,14 +169,14 @@ pub struct Form {
     pub readers: usize,
 }
 
-/// The role of a form in reads.
+/// The role of a stored copy in reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FormState {
     /// It waits in memory to be made safe.
     Waiting,
     /// Reads are served from it.
     Read,
-    /// A fallback for when a preferred form fails. It is deleted after a while.
+    /// A fallback for when a preferred stored copy fails. It is deleted after a while.
     Spare,
     /// It was found damaged or missing.
     Quarantined,
@@ -194,9 +195,9 @@ pub trait Log: Send + Sync {
     /// engine is poisoned by a failed flush.
     fn append(&self, entries: &[Append<'_>]) -> Result<Position, AppendError>;
 
-    /// A non-blocking [`Log::append`] for a caller that will wait for `level`. It also replaces
-    /// [`Wal::keep_pace`]. Returns `None`, and appends nothing, if the entries would have to wait
-    /// for the medium. The caller then backs off and retries with the same `backoff`.
+    /// A non-blocking [`Log::append`] for a caller that will wait for `level`. The caller need not
+    /// call [`Wal::keep_pace`] first. Returns `None`, and appends nothing, if the entries would
+    /// have to wait for the medium. The caller then backs off and retries with the same `backoff`.
     ///
     /// # Errors
     /// As [`Log::append`].
@@ -227,9 +228,9 @@ pub trait Log: Send + Sync {
     fn when(&self, at: Position, level: Durability, then: Then);
 
     /// Reads whole entries covering `[from, until)` in offset order, starting with the one that
-    /// contains `from`. Returns at most `bytes_max` bytes of payload, but at least one entry. The
-    /// stream core guarantees that offsets below `until` are committed; entries at or above it are
-    /// not returned.
+    /// contains `from`. Returns at most `bytes_max` bytes of payload, unless the first entry alone
+    /// is larger. The stream core guarantees that offsets below `until` are committed; entries at
+    /// or above `until` are not returned.
     ///
     /// # Errors
     /// Bytes are damaged or missing; the error gives their location. Such a loss is never reported
@@ -313,7 +314,8 @@ pub trait Log: Send + Sync {
     /// As [`Log::read`].
     fn max_time(&self, from: Offset, until: Offset) -> Result<Option<(Offset, i64)>, ReadError>;
 
-    /// The largest epoch not above `epoch` that has entries, and the offset after its last one.
+    /// The largest epoch not above `epoch` that has entries, and the offset after that epoch's last
+    /// entry.
     fn epoch_end(&self, epoch: Epoch, from: Offset, until: Offset) -> Option<(Epoch, Offset)>;
 
     /// Bytes of payload in `[from, until)`, counted in whole entries.
@@ -322,13 +324,14 @@ pub trait Log: Send + Sync {
     /// As [`Log::read`].
     fn bytes_between(&self, from: Offset, until: Offset) -> Result<u64, ReadError>;
 
-    /// The forms in this engine that hold the entry covering `offset`, in read order. The result is
-    /// a snapshot for operators, and MAY omit forms that are slow to find.
+    /// The stored copies in this engine that hold the entry covering `offset`, in the order in
+    /// which a read tries them. The result is a snapshot for operators, and MAY omit copies that
+    /// are slow to find.
     fn forms(&self, offset: Offset) -> Vec<Form>;
 
     /// Releases all offsets below `before`. The stream core calls this only after it has recorded
     /// the trim in metadata. If the log ends below `before`, the next append starts at `before`,
-    /// with any version above the last one.
+    /// with any head version above the log's last version.
     fn trim(&self, before: Offset);
 
     /// Releases the whole log, because its segment was deleted.

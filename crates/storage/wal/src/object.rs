@@ -152,18 +152,19 @@ pub(crate) struct Shared {
     /// The id of this run (one opening of the engine), used in object names.
     run: u64,
     sequence: AtomicU64,
-    /// Objects that have a sequence number but no record yet.
+    /// Objects that have a sequence number but no metadata record yet.
     unprepared: Mutex<BTreeSet<u64>>,
     logs: RwLock<Logs>,
     queue: Mutex<Queue>,
     workers: Mutex<Vec<JoinHandle<()>>>,
-    /// Whether the bucket has this run's note, which records its limit of concurrent uploads.
+    /// Whether the bucket has this run's upload note: an empty object whose key gives the run's
+    /// limit of concurrent uploads.
     has_note: Mutex<bool>,
     /// Notified when an object is due, or will be.
     work: Condvar,
     /// Notified when an object was committed, so that the next one can commit.
     turn: Condvar,
-    /// Notified on the same event, for threads that wait for a position.
+    /// Notified when an object was committed, for threads that wait for a position.
     progress: Condvar,
     /// Used for retry backoff. Notified only when the engine closes or stops.
     retry: Condvar,
@@ -179,18 +180,19 @@ pub(crate) struct Shared {
     commit_records: Mutex<Vec<Key>>,
     /// Held during a checkpoint.
     checkpointing: Mutex<()>,
-    /// Updates of object records, to be written together with the next object's record.
+    /// Pending updates of objects' metadata records. They are written together with the metadata
+    /// record of the next object.
     settled: Mutex<Vec<Write>>,
     /// Objects that contain slices which no log references. Kept until the collector has seen their
     /// final state.
     unclaimed: Mutex<BTreeSet<ObjectId>>,
     collector: Mutex<Collector>,
-    /// The trim offsets of streams, as last noted.
+    /// The trim offsets of streams, as the stream core last reported them.
     starts: Mutex<Option<Arc<trims::Trims>>>,
     /// Logs that the collector is to look at.
     wanted: Mutex<BTreeSet<LogId>>,
-    /// Objects that are neither in use nor deleted, each with the time of its next check in
-    /// milliseconds since 1970.
+    /// Objects that are not known to be in use and are not deleted yet, each with the time of its
+    /// next check in milliseconds since 1970.
     unfinished: Mutex<BTreeMap<ObjectId, i64>>,
     figures: Figures,
 }
@@ -254,8 +256,8 @@ struct Figures {
 impl ObjectWal {
     /// Opens the logs recorded in `meta`. Writes nothing and sends no request to the object store.
     ///
-    /// Another engine may still be running on the same stores. Once either engine has written to a
-    /// log, the other engine's appends to that log are refused.
+    /// Another engine may still be running on the same stores. Once one of the two engines has
+    /// written to a log, the other's appends to that log are refused.
     ///
     /// # Errors
     /// The metadata store did not respond, or a record is invalid.
@@ -319,9 +321,10 @@ impl ObjectWal {
     /// Commits each object by one write to metadata instead of one for each of its logs, whenever `is_understood`
     /// says that every process that may open these logs can read commit records.
     ///
-    /// The engine MUST be the only writer of its metadata store: no write of an earlier engine may take effect after
-    /// this one has opened, and none of this one after the next has opened. A store that one process has for itself
-    /// ensures that, and so does one that is guarded by a term.
+    /// The engine MUST be the only writer of its metadata store: no write of an earlier engine may
+    /// take effect after this one has opened, and no write of this engine after the next one has
+    /// opened. That is ensured if only one process can use the metadata store, or if the shard's
+    /// term guards its writes.
     #[must_use]
     pub fn with_commit_records(
         self,
@@ -379,8 +382,8 @@ impl Shared {
         ObjectId { run: self.run, sequence }
     }
 
-    /// The highest sequence number up to which all objects of this run have records, assuming that
-    /// `object` has one.
+    /// The highest sequence number up to which all objects of this run have metadata records,
+    /// assuming that `object` has its record.
     fn prepared_up_to(&self, object: ObjectId) -> u64 {
         let unprepared = self.unprepared.lock();
         let first = unprepared.iter().find(|other| **other != object.sequence);

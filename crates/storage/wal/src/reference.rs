@@ -28,7 +28,7 @@ pub(crate) const IN_OBJECTS: u8 = 2;
 pub struct Reference {
     /// The offset after the last of them.
     pub end: Offset,
-    /// For a [`Resolver`].
+    /// The encoded location, which a [`Resolver`] reads.
     pub bytes: Bytes,
 }
 
@@ -52,7 +52,7 @@ pub type Stores = Box<dyn Fn(ShardId) -> io::Result<Arc<dyn ObjectStore>> + Send
 pub struct Resolver {
     replicas: ReplicaLookup,
     stores: Option<Stores>,
-    /// Each with whether it was used since [`Resolver::forget_idle`].
+    /// The reader of each shard, and whether it was used since [`Resolver::forget_idle`].
     readers: Mutex<BTreeMap<ShardId, (Arc<PieceReader>, bool)>>,
 }
 
@@ -82,7 +82,8 @@ impl Resolver {
         last.read(&*disk, StreamId(log.0)).is_err()
     }
 
-    /// The first entries that a reference names, verified: the one that covers `from`, and more up to `bytes_max` of payload.
+    /// Reads and verifies the first entries that a reference names: the entry that covers `from`,
+    /// and further entries up to `bytes_max` bytes of payload.
     ///
     /// # Errors
     /// The entries are missing here, or damaged. The leader has to send them.

@@ -35,8 +35,8 @@ pub enum Hold {
         /// Their approximate number.
         count: usize,
     },
-    /// A grace period, in case its replacement turns out to be damaged or its writer is still
-    /// running.
+    /// A grace period, in case the data's replacement turns out to be damaged, or the data's writer
+    /// is still running.
     Until {
         /// Its end, milliseconds since 1970.
         ms: i64,
@@ -85,7 +85,7 @@ pub struct Spending {
     pub purpose: Purpose,
     /// The kind.
     pub request: Request,
-    /// How many, in millionths.
+    /// The number of requests, in millionths of a request.
     pub millionths: u64,
     /// Bytes sent or read.
     pub bytes: u64,

@@ -1,6 +1,6 @@
 //! Temporary objects, through which one node passes bytes to another without sending them directly.
-//! This module names them and removes any that a crash has left. No metadata references them; if
-//! one is missing, its reader refuses the request that needed it.
+//! This module names them and removes any that a crash has left. No metadata references them; if a
+//! temporary object is missing, its reader refuses the request that needed it.
 
 use std::io;
 use std::ops::Range;

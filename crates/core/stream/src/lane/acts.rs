@@ -41,7 +41,7 @@ impl Stream {
         Ok(record.trim)
     }
 
-    /// Applies a trim that is already recorded in metadata to the state and the logs.
+    /// Applies a trim to the in-memory state and the logs. Metadata has already recorded the trim.
     pub(super) fn follow_trim(&self, trim: Offset) {
         let (log, forms) = {
             let mut open = self.lane.open.lock();
@@ -90,8 +90,8 @@ impl Stream {
         self.tell();
     }
 
-    /// Locks out other operations on the stream. `None` if a running one does not finish within
-    /// `wait`.
+    /// Locks out other operations on the stream. `None` if a running operation does not finish
+    /// within `wait`.
     pub(crate) fn begin_act(&self, wait: Duration) -> Option<MutexGuard<'_, ()>> {
         self.lane.acts.try_lock_for(wait)
     }
@@ -110,8 +110,8 @@ impl Stream {
         open.forms.iter().flat_map(|forms| forms.all()).for_each(|form| form.log.discard());
     }
 
-    /// Pauses appends, waits for the appends in flight, and makes `next` durable before any append
-    /// is refused because of it (invariant REFUSE-DURABLE).
+    /// Pauses appends, waits for the appends in flight, and makes the lifecycle state `next`
+    /// durable before any append is refused because of that state (invariant REFUSE-DURABLE).
     fn move_to(&self, next: Lifecycle) -> Result<(), StreamError> {
         let lane = &self.lane;
         let paused = Pause::of(lane)?;
@@ -227,8 +227,8 @@ impl Stream {
         })
     }
 
-    /// Handles a failed write of the record. If the write may still take effect, marks the stream
-    /// for [`Stream::settle`].
+    /// Handles a failed write of the stream's metadata record. If the write may still take effect,
+    /// marks the stream for [`Stream::settle`].
     pub(super) fn doubt(&self, error: &MetaError) {
         if matches!(error, MetaError::Unknown { .. }) {
             self.lane.is_unsure.store(true, Ordering::Release);

@@ -23,7 +23,7 @@ use crate::state::Placement;
 pub struct Appending {
     lane: Arc<Lane>,
     placement: Placement,
-    /// The level that is waited for; at least `asked`.
+    /// The durability that the append waits for; at least `asked`.
     level: Durability,
     asked: Durability,
     step: Step,
@@ -32,7 +32,7 @@ pub struct Appending {
 enum Step {
     /// No wait or callback has been started yet.
     Placed(Mark),
-    /// The append was safe as soon as it was placed. Holds the resulting head.
+    /// The append was safe as soon as the WAL accepted it. Holds the resulting head.
     Safe(Head),
     /// A WAL callback for this append, or for a later one, will complete it.
     Called(Mark),
@@ -107,8 +107,8 @@ impl Lane {
         }
     }
 
-    /// Among the appends in flight that end before `end`, the last one of the leading run that is
-    /// already safe.
+    /// Walks the appends in flight that end before `end`, oldest first, and stops at the first that
+    /// is not safe. Returns the mark of the last safe one.
     fn last_safe_before(&self, end: Offset) -> Option<Mark> {
         let open = self.open.lock();
         let before = open.state.in_flight().take_while(|it| it.head.end < end);
@@ -147,7 +147,8 @@ impl Appending {
     /// requires that. The calling thread may perform a flush on behalf of other waiters.
     ///
     /// # Errors
-    /// The WAL failed: it may or may not have committed. Or it is committed, and not yet in objects.
+    /// The WAL failed: the append may or may not have committed. Or the append is committed, but
+    /// not yet in objects.
     pub fn wait(mut self) -> Result<Receipt, AppendError> {
         let receipt = match std::mem::replace(&mut self.step, Step::Done) {
             Step::Safe(head) => self.receipt(head),

@@ -13,9 +13,10 @@ use crate::error::{AppendError, Refusal};
 #[derive(Debug, Default)]
 pub struct AppendBackoff {
     pub(super) medium: thetis_wal::Backoff,
-    /// A pending refusal, and the offset that the committed end must reach before it is returned.
+    /// A pending refusal, and the offset that the committed end must reach before the refusal is
+    /// returned.
     refusal: Option<(Refusal, Offset)>,
-    /// How long it had waited when it first found the stream paused.
+    /// How long the append had waited when it first found the stream paused.
     paused_since: Option<Duration>,
     /// The append is waiting for a move, which takes longer than other operations.
     pub(super) has_met_move: bool,

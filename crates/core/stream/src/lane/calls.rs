@@ -31,7 +31,8 @@ pub(super) struct Calls {
 #[derive(Clone)]
 pub(super) struct Ask {
     pub(super) mark: Mark,
-    /// The end offset of the append at the mark. It orders two requests even if their logs differ.
+    /// The end offset of the append at the mark. Unlike positions, offsets can be compared across
+    /// logs.
     pub(super) end: Offset,
 }
 
@@ -105,8 +106,8 @@ impl Calls {
         }
     }
 
-    /// The result of the append that ends at `end`. If there is none yet, registers `waker` to be
-    /// woken when there is. Each append has at most one waker.
+    /// The result of the append that ends at `end`. If the result is not known yet, registers
+    /// `waker` to be woken when it is. Each append has at most one waker.
     pub(super) fn poll(
         &self,
         end: Offset,

@@ -17,7 +17,7 @@ use crate::record::Lifecycle;
 /// whose appends wait for publication.
 const PUBLISH_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Pause between two tries to read a copy back.
+/// Pause between two tries to read back entries that were copied to objects.
 const READ_BACK_PAUSE: Duration = Duration::from_millis(500);
 
 /// One range to copy from the journal to objects.
@@ -98,7 +98,7 @@ impl Lane {
                 // Trim the journal one step late, so that readers of the tail still find it there.
                 let given_back = copy.published.offset.min(point.offset);
                 copy.publish(point, head.end);
-                // Never true of a sealed segment, which ends where the open one begins, or earlier.
+                // The test fails for a sealed segment, which lies before the open one.
                 if is_copied(self.profile()) && given_back > forms.held_from {
                     forms.held_from = given_back;
                     log.trim(given_back);
@@ -184,8 +184,8 @@ impl Stream {
         lane.heard_of(id, point, Ok(()));
     }
 
-    /// Starts a step for the oldest unfinished segment and one for the open segment, if each is
-    /// ready.
+    /// Starts up to two copy steps, where they are due: one for the oldest sealed segment that is
+    /// not fully copied, and one for the open segment.
     fn next_steps(&self) -> Vec<Step> {
         let lane = &self.lane;
         let rules = &lane.shared.limits.materializing;

@@ -1,6 +1,6 @@
-//! Draining: copying a moved stream's records from its earlier parts into this one
+//! Draining: copying a moved stream's records from its earlier parts into its current part
 //! (docs/design/moves.md). This module keeps the in-memory state in line with the stream's record,
-//! because the other shards delete what the record no longer lists.
+//! because the other shards delete the ranges that this metadata record no longer lists.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,7 +19,7 @@ const READ_BYTES: usize = 1 << 20;
 /// Bytes that are copied between two flushes.
 const UNFLUSHED_BYTES_MAX: usize = 32 << 20;
 
-/// The forms through which `stream` reads the earlier parts that `record` names.
+/// The stored copies through which `stream` reads the earlier parts that `record` lists.
 pub(crate) fn earlier_forms(shared: &Shared, stream: StreamId, record: &StreamRecord) -> Vec<Form> {
     let form = |Earlier { part, range }| {
         let log = Arc::new(EarlierLog::new(shared.calls.clone(), stream, part, range));
@@ -43,9 +43,9 @@ impl Stream {
         open.forms.iter().flat_map(|forms| forms.sealed.iter()).filter_map(earlier).collect()
     }
 
-    /// Copies about `step_bytes` from the earlier parts into this one. It takes the newest records,
-    /// since the oldest may expire meanwhile. `goes_on` receives the size of each read and may
-    /// block; if it returns false, the step is cancelled without effect. Blocks.
+    /// Copies about `step_bytes` from the earlier parts into the current part. Copies the newest
+    /// records first, since the oldest may expire meanwhile. `goes_on` receives the size of each
+    /// read and may block; if it returns false, the step is cancelled without effect. Blocks.
     ///
     /// # Errors
     /// Metadata, the WAL or the other shard failed. Reads are not affected.
@@ -91,8 +91,9 @@ impl Stream {
         copy.finish().map(drop)
     }
 
-    /// Resolves a write of the record whose outcome is unknown: ensures that it cannot take effect
-    /// later, then applies the stored record. Does nothing if there was no such write.
+    /// Resolves a write of the stream's metadata record whose outcome is unknown. Ensures that the
+    /// write cannot take effect later, then updates the in-memory state from the stored record.
+    /// Does nothing if there was no such write.
     ///
     /// # Errors
     /// Metadata failed: call again.
@@ -104,7 +105,8 @@ impl Stream {
         self.settle_record()
     }
 
-    /// [`Stream::settle`] for a caller that holds the `acts` lock.
+    /// Resolves a metadata write whose outcome is unknown, as [`Stream::settle`] does. The caller
+    /// already holds `acts`, the lock that serialises writes of the stream's metadata record.
     pub(super) fn settle_record(&self) -> Result<(), StreamError> {
         if self.lane.is_unsure.load(Ordering::Acquire) {
             let record = self.update(|_| {})?;

@@ -1,5 +1,5 @@
-//! Reports to operators where a record is stored. Read-only; the forms are listed in the order in
-//! which [`plan`] tries them.
+//! Reports to operators where a record is stored. Read-only; the stored copies are listed in the
+//! order in which [`plan`] tries them.
 
 use thetis_types::{Durability, Offset, Profile, StreamId};
 use thetis_wal::{EntryHeader, Form, FormState, LogId};
@@ -22,9 +22,10 @@ pub struct Explained {
     pub segment: Segment,
     /// The offset at which the segment was sealed; `None` while it is open.
     pub segment_end: Option<Offset>,
-    /// The header of the entry that contains the record, or the error if no form is readable.
+    /// The header of the entry that contains the record, or the error if no stored copy is
+    /// readable.
     pub entry: Result<EntryHeader, ReadError>,
-    /// The stored forms of the entry, in read order.
+    /// The stored copies of the entry, in read order.
     pub forms: Vec<Form>,
 }
 

@@ -9,17 +9,17 @@ use thetis_wal::{Log, LogId};
 use crate::materialize::{Copying, is_copied};
 use crate::plan::Held;
 
-/// A range of a stream in one engine.
+/// A stored copy: a range of a stream in one engine.
 #[derive(Clone)]
 pub(crate) struct Form {
     pub(crate) held: Held,
     pub(crate) log: Arc<dyn Log>,
-    /// The earlier part that has it, if it is not in this one.
+    /// The earlier part that stores the range; `None` if the current part stores it.
     pub(crate) part: Option<StreamId>,
 }
 
 impl Form {
-    /// `[start, end)` in `home`; empty where that ends before it starts.
+    /// The range `[start, end)` in the engine `home`. The range is empty if `start` is past `end`.
     pub(crate) fn new(home: Home, start: Offset, end: Offset, log: Arc<dyn Log>) -> Form {
         Form { held: Held { home, range: OffsetRange::new(start.min(end), end) }, log, part: None }
     }
@@ -35,24 +35,26 @@ impl Form {
 pub(crate) struct Unfinished {
     /// Its log in the journal.
     pub(crate) source: Arc<dyn Log>,
-    /// Where it was sealed.
+    /// The stream's head when the segment was sealed.
     pub(crate) head: Head,
     pub(crate) copy: Copying,
 }
 
-/// The forms of a stream that has more than one log.
+/// The stored copies of a stream that has more than one log.
 pub(crate) struct Forms {
     /// Where the open segment begins.
     pub(crate) start: Offset,
     /// First offset that the open segment's own log still holds.
     pub(crate) held_from: Offset,
-    /// The forms of sealed segments. Replaced as a whole, so that readers can share the list.
+    /// The stored copies of sealed segments. Replaced as a whole, so that readers can share the
+    /// list.
     pub(crate) sealed: Arc<[Form]>,
     /// The open segment's copy in objects, even if copying has stopped.
     pub(crate) copy: Option<Copying>,
-    /// Oldest first. Each has its copy among the sealed forms, even while that is empty.
+    /// The sealed segments that are still being copied, oldest first. The copy of each is listed in
+    /// `sealed`, even while the copy is empty.
     pub(crate) unfinished: Vec<Unfinished>,
-    /// The time for which the stream is scheduled on the agenda.
+    /// When the materializer is scheduled to visit the stream next.
     pub(super) due: Option<Duration>,
 }
 
@@ -69,7 +71,8 @@ impl Forms {
         }
     }
 
-    /// The open segment, which was written to `log` under `profile`, is sealed at `head`; the next begins there.
+    /// Event: the open segment was sealed at `head`, and the next segment begins there. The sealed
+    /// segment was written to `log` under `profile`.
     pub(super) fn roll_over(&mut self, profile: Profile, log: Arc<dyn Log>, head: Head) {
         let copy = self.copy.take();
         // A segment without committed entries is dropped.
@@ -95,7 +98,8 @@ impl Forms {
         self.copy.as_ref().map(Form::of)
     }
 
-    /// The copies, oldest first, each with the head of its segment. `head` is that of the open one.
+    /// The copies in objects, oldest first, each with the head of its segment. `head` is the head
+    /// of the open segment.
     pub(super) fn copies(&mut self, head: Head) -> impl Iterator<Item = (&mut Copying, Head)> {
         let sealed = self.unfinished.iter_mut().map(|it| (&mut it.copy, it.head));
         sealed.chain(self.copy.as_mut().map(|copy| (copy, head)))
@@ -106,8 +110,8 @@ impl Forms {
         self.copies(head).find(|(copy, _)| copy.id == id)
     }
 
-    /// Updates the sealed forms with the progress of unfinished copies, and drops the completed
-    /// ones from `unfinished`.
+    /// Updates `sealed` with the progress of the copies in `unfinished`, and drops the completed
+    /// copies from `unfinished`.
     pub(crate) fn follow_unfinished(&mut self) {
         for Unfinished { copy, .. } in &self.unfinished {
             let others = self.sealed.iter().filter(|form| !Arc::ptr_eq(&form.log, &copy.log));

@@ -22,8 +22,8 @@ pub const MOVE_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The interval at which a move polls the number of holds.
 const HOLDS_LOOK_PAUSE: Duration = Duration::from_millis(1);
 
-/// Prevents a stream from moving. Hold it briefly, while changing protocol state that moves with
-/// the stream.
+/// Prevents a stream from moving. Keep this guard only briefly, while changing protocol state that
+/// moves with the stream.
 #[must_use = "it holds the stream only while it lives"]
 pub struct Hold(Arc<Lane>);
 
@@ -91,7 +91,8 @@ impl Stream {
         })
     }
 
-    /// Waits a limited time for the end of a move that is under way. False if there is none.
+    /// Waits a limited time for the end of a move that is under way. Returns false if no move is
+    /// under way.
     pub(super) fn await_move(&self) -> bool {
         if !self.is_leaving() {
             return false;
@@ -147,7 +148,7 @@ impl Stream {
         if !planted("move: the source does not flush") {
             self.flush()?;
         }
-        // The next leader treats a retried append as already acknowledged, so it must be published.
+        // The next leader acknowledges a retried append as a duplicate, so publish it first.
         if !self.is_published_soon() {
             return Err(refuse(Refusal::Paused));
         }
@@ -170,7 +171,7 @@ impl Departure {
     /// Refuses new [`Hold`]s, and waits until the existing ones are dropped.
     ///
     /// # Errors
-    /// One was kept for longer than [`MOVE_WAIT_MAX`].
+    /// A hold was kept for longer than [`MOVE_WAIT_MAX`].
     pub fn close(&self) -> Result<(), StreamError> {
         self.stream.set_presence(Presence::Closed);
         for _ in 0..MOVE_WAIT_MAX.as_millis() / HOLDS_LOOK_PAUSE.as_millis() {
@@ -182,8 +183,9 @@ impl Departure {
         Err(StreamError::Refused { stream: self.stream.id(), why: Refusal::Paused })
     }
 
-    /// The first record of `part`, in which the stream will continue. Its `takeovers` field carries
-    /// the current epoch; [`Store::arrive`](crate::Store::arrive) chooses a higher one.
+    /// The first metadata record of `part`, in which the stream will continue. The record's
+    /// `takeovers` field carries the current epoch; [`Store::arrive`](crate::Store::arrive) chooses
+    /// a higher one.
     #[must_use]
     pub fn next_record(&self, part: StreamId) -> StreamRecord {
         let Departure { stream, record } = self;

@@ -1,5 +1,5 @@
-//! Reading a stream from any of its forms. [`plan`] chooses a form and this module reads it. If the
-//! read fails, it plans again without that form.
+//! Reading a stream from any of its stored copies, which the code calls forms. [`plan`] chooses a
+//! form and this module reads it. If the read fails, this module plans again without that form.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,7 +19,7 @@ const RECOVER_PAGE_ENTRIES: usize = 1_024;
 pub enum Read {
     /// Whole entries; the first covers the offset asked for.
     Entries(Vec<StoredEntry>),
-    /// Nothing committed there yet; this is the committed end.
+    /// Nothing is committed at the requested offset yet. The value is the committed end.
     End(Offset),
     /// The range is trimmed; continue reading at this offset.
     Trimmed(Offset),
@@ -28,15 +28,15 @@ pub enum Read {
 /// The outcome of an attempt to append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// It committed at these offsets.
+    /// The attempt committed at these offsets.
     Committed(OffsetRange),
-    /// It did not, and never will.
+    /// The attempt did not commit, and never will.
     NotCommitted,
-    /// The offsets where it would be are trimmed.
+    /// The outcome cannot be found, because the offsets that the attempt would have are trimmed.
     Trimmed(Offset),
 }
 
-/// A snapshot of the readable range and of the forms that store it.
+/// A snapshot of the readable range and of its stored copies.
 pub(super) struct View {
     stream: StreamId,
     pub(super) trim: Offset,
@@ -54,11 +54,11 @@ impl View {
         std::iter::once(&self.open).chain(&self.copy).chain(self.sealed.iter().flat_map(|it| &**it))
     }
 
-    /// Calls `ask` for each piece of `[from, until)`, with its log and its offset range, until a
-    /// call returns a value. If a call fails, retries the piece in another form.
+    /// Calls `ask` for consecutive ranges of `[from, until)`, each with the log that stores it,
+    /// until a call returns a value. If a call fails, retries the range in another stored copy.
     ///
     /// # Errors
-    /// All forms of a piece failed. Returns the error that makes the reader skip the fewest
+    /// All stored copies of a range failed. Returns the error that makes the reader skip the fewest
     /// offsets.
     fn ask<T>(
         &self,
@@ -97,7 +97,7 @@ impl View {
         Ok(None)
     }
 
-    /// Where each form begins, and in which log.
+    /// The first offset and the log of each stored copy.
     fn places(&self) -> impl Iterator<Item = (Offset, *const ())> + '_ {
         self.forms().map(|form| (form.held.range.start, Arc::as_ptr(&form.log).cast()))
     }
@@ -139,13 +139,13 @@ impl Stream {
         }
     }
 
-    /// Runs `look` on the current view, and retries if it lost this race:
+    /// Runs `look` on the current view, and retries if `look` lost this race:
     ///
     /// 1. The view says that the journal has the range.
     /// 2. The range is copied to objects, or trimmed, and the journal reclaims it.
     /// 3. The read from the journal fails.
     ///
-    /// So an error is returned only if the trim offset and the forms have not changed.
+    /// So an error is returned only if the trim offset and the stored copies have not changed.
     fn look<T>(&self, mut look: impl FnMut(&View) -> Result<T, ReadError>) -> Result<T, ReadError> {
         loop {
             let view = self.view();
@@ -160,9 +160,9 @@ impl Stream {
         }
     }
 
-    /// Replaces `found` with a "moved" error if the stream has left this part, and the read failed
-    /// or the part was trimmed since. Such a part is trimmed and deleted once other parts have its
-    /// records, so clients must not see those records as trimmed or lost.
+    /// Replaces `found` with a "moved" error if the stream has left this part and either the read
+    /// failed or the part was trimmed since. Such a part is trimmed and deleted once other parts
+    /// have its records, so clients must not see those records as trimmed or lost.
     fn unless_moved<T>(&self, at: Offset, found: Result<T, ReadError>) -> Result<T, ReadError> {
         let is_moved = {
             let state = &self.lane.open.lock().state;
@@ -175,11 +175,12 @@ impl Stream {
         found
     }
 
-    /// Whole entries from `from` on, the first covering it: at most `bytes_max` bytes of payload,
-    /// but never fewer than one entry. It may end early where another segment or form begins.
+    /// Reads whole entries, starting with the one that covers `from`. Returns at most `bytes_max`
+    /// bytes of payload, unless the first entry alone is larger. The result may end early, where
+    /// another segment or stored copy begins.
     ///
     /// # Errors
-    /// Stored bytes that are damaged or missing in every form.
+    /// The bytes are damaged or missing in every stored copy.
     pub fn read(&self, from: Offset, bytes_max: usize) -> Result<Read, ReadError> {
         let read = self.scan(from, bytes_max)?;
         if let Read::Entries(entries) = &read {
@@ -318,8 +319,8 @@ impl Stream {
         })
     }
 
-    /// The largest epoch not above `epoch` that has readable entries, and the offset after its
-    /// last one. For the current epoch that is the committed end.
+    /// The largest epoch not above `epoch` that has readable entries, and the offset after that
+    /// epoch's last entry. For the current epoch, the offset is the committed end.
     #[must_use]
     pub fn epoch_end(&self, epoch: Epoch) -> Option<(Epoch, Offset)> {
         let view = self.view();
@@ -347,7 +348,7 @@ impl Stream {
     }
 
     /// Up to `entries_max` entry headers from `from` on; empty only if nothing is committed there.
-    /// The list may end early where another segment or form begins.
+    /// The list may end early where another segment or stored copy begins.
     ///
     /// # Errors
     /// As [`Stream::read`].
@@ -369,7 +370,8 @@ impl Stream {
         })
     }
 
-    /// [`Stream::headers`] with only offsets, times and sizes. The journal reads no record for that.
+    /// [`Stream::headers`] with only offsets, times and sizes. The journal serves these without
+    /// reading records.
     ///
     /// # Errors
     /// As [`Stream::read`].

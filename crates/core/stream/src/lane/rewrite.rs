@@ -7,10 +7,10 @@
 //! finished  |======= new log =======|===========| open ->
 //! ```
 //!
-//! Readers see the old form or the new one, never a mix, because a single write of the stream's
+//! Readers see the old entries or the new ones, never a mix, because a single write of the stream's
 //! record replaces the old logs with the new one (invariant PUBLISH). A crash can leave logs that
-//! no stream references. The next start recognises them from a list that was written before the
-//! rewrite.
+//! no stream references. The next start recognises these logs from a list that was written before
+//! the rewrite.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -31,8 +31,8 @@ use crate::store::log_list::REWRITTEN;
 /// A stream with this many segments counts as fragmented.
 const FRAGMENTED_SEGMENTS_MIN: usize = 8;
 
-/// A rewrite in progress, of the records that the stream had when it began. Dropping it before it
-/// is finished changes nothing.
+/// A rewrite in progress, which covers the records that the stream had when the rewrite began.
+/// Dropping an unfinished rewrite changes nothing.
 pub struct Rewriting {
     stream: Stream,
     log: Arc<dyn Log>,
@@ -50,7 +50,7 @@ pub struct Rewriting {
 
 impl Stream {
     /// The first offset of the open segment. Earlier records were rewritten, or were written before
-    /// the last change of home.
+    /// appends last changed engines.
     #[must_use]
     pub fn open_from(&self) -> Offset {
         self.lane.open.lock().forms.as_ref().map_or(Offset(0), |forms| forms.start)
@@ -177,11 +177,11 @@ impl Rewriting {
         Ok(())
     }
 
-    /// Flushes the new form and replaces the old one with it. Returns false, and changes nothing,
+    /// Flushes the new log and replaces the old logs with it. Returns false, and changes nothing,
     /// if the stream has changed too much since the rewrite began.
     ///
     /// # Errors
-    /// Metadata or the WAL failed. Readers keep using the old form.
+    /// Metadata or the WAL failed. Readers keep using the old logs.
     ///
     /// # Panics
     /// If the entries do not cover all offsets of the rewrite.
@@ -221,7 +221,7 @@ impl Rewriting {
     }
 
     /// Puts the new log in `record` in place of the logs and earlier parts that it replaces.
-    /// Returns false if those have changed meanwhile.
+    /// Returns false if those logs or parts have changed meanwhile.
     fn take_place(&self, record: &mut StreamRecord) -> bool {
         let (old, later): (Vec<_>, Vec<_>) =
             record.segments.iter().copied().partition(|segment| segment.start < self.until);

@@ -27,8 +27,8 @@ impl Stream {
         self.change(profile, false)
     }
 
-    /// [`Stream::set_profile`] for a caller that holds the `acts` lock. `begins_segment` forces a
-    /// new segment.
+    /// [`Stream::set_profile`] for a caller that already holds `acts`, the lock that serialises
+    /// writes of the stream's metadata record. `begins_segment` forces a new segment.
     pub(super) fn change(&self, profile: Profile, begins_segment: bool) -> Result<(), StreamError> {
         let lane = &self.lane;
         let refuse = |why| StreamError::Refused { stream: lane.id, why };
@@ -135,8 +135,8 @@ impl Stream {
         mark.wait().map_err(|source| StreamError::Flush { stream: self.lane.id, source })
     }
 
-    /// After a change of profile with an unknown outcome, the open segment is uncertain. This
-    /// resolves that by opening a new one.
+    /// After a change of profile with an unknown outcome, it is not known which segment is open.
+    /// This function ends the doubt by opening a new segment.
     pub(super) fn find_open_segment(&self) {
         if self.lane.open.lock().state.is_lost()
             && let Err(error) = self.set_profile(self.profile())

@@ -50,7 +50,7 @@ impl Counters {
 
 /// A range of readable offsets in one log.
 pub struct Extent {
-    /// The engine; `None` in a shard that the stream has left.
+    /// The engine; `None` if the range is stored in a shard that the stream has left.
     pub home: Option<Home>,
     /// Never empty.
     pub range: OffsetRange,
@@ -62,7 +62,7 @@ impl Extent {
     /// [`Home::Journal`].
     ///
     /// # Errors
-    /// As [`Stream::read`], or it has been trimmed meanwhile.
+    /// As [`Stream::read`], or the extent has been trimmed meanwhile.
     pub fn bytes(&self) -> Result<u64, ReadError> {
         self.log.bytes_between(self.range.start, self.range.end)
     }

@@ -1,4 +1,4 @@
-//! The materializer's schedule. It contains only streams whose copy lags.
+//! The materializer's schedule. It contains only streams whose copy in objects lags.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

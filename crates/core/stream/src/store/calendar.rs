@@ -1,11 +1,11 @@
 //! The trusted time, which retention and every other expiry by date use. This module decides when
-//! to trust the system clock. Otherwise a clock that jumps a year ahead, or starts a year ahead,
-//! would expire all records at once.
+//! to trust the system clock. Without that check, a clock that jumps a year ahead, or starts a year
+//! ahead, would expire all records at once.
 //!
-//! After a jump, the clock is trusted again once it has run for as long as the jump was wide, or
-//! for a day at most. Until then, the trusted time continues from its old value, so nothing is
-//! deleted early and nothing is kept forever. The store saves the trusted time in metadata, so it
-//! also detects a jump across a restart.
+//! After a jump, the clock is trusted again once it has run for the length of the jump or for a
+//! day, whichever is shorter. Until then, the trusted time continues from its old value, so nothing
+//! is deleted early and nothing is kept forever. The store saves the trusted time in metadata, so
+//! it also detects a jump across a restart.
 
 use thetis_meta::record::RecordKind;
 use thetis_meta::{MetaError, Write};
@@ -32,7 +32,7 @@ struct Known {
     believed_ms: i64,
     /// The system clock's time; the same value if the clock was trusted.
     clock_ms: i64,
-    /// When the system clock began to differ, by its own time.
+    /// When the system clock began to differ from the trusted time, as read on the system clock.
     differs_since_ms: i64,
 }
 
@@ -193,8 +193,8 @@ impl Shared {
 
 impl Store {
     /// The trusted time for expiry by age, in milliseconds since 1970. It follows the system clock
-    /// while that is trusted, and is never ahead of it. If no earlier process saved a time, it is
-    /// in the distant past until the first call of [`Store::keep_calendar`].
+    /// while the clock is trusted, and is never ahead of the clock. If no earlier process saved a
+    /// time, the result is in the distant past until the first call of [`Store::keep_calendar`].
     #[must_use]
     pub fn believed_ms(&self) -> i64 {
         self.shared.believed_ms()

@@ -1,5 +1,5 @@
-//! Creating streams: allocating ids for streams and logs, and building a stream's first record. A
-//! caller that references the stream in its own record may write both records together.
+//! Creating streams: allocating ids for streams and logs, and building a stream's first metadata
+//! record. A caller that references the stream in its own record may write both records together.
 
 use std::ops::Range;
 
@@ -29,7 +29,8 @@ pub struct StreamSpec {
     /// Identifies the stream for its creator. At most [`LABEL_BYTES_MAX`] bytes; the core does not
     /// interpret it.
     pub label: String,
-    /// The final head of the stream that this one continues: it begins at that end. The default begins at 0.
+    /// The final head of the stream that this one continues. The new stream begins at that head's
+    /// end offset, by default at 0.
     pub after: Head,
 }
 
@@ -69,7 +70,7 @@ impl Store {
         Ok(new_streams(first, specs))
     }
 
-    /// Serves streams whose writes were made, or may have been.
+    /// Serves streams whose metadata writes were made, or may have been.
     pub fn begin(&self, new: impl IntoIterator<Item = NewStream>) -> Vec<Stream> {
         let nothing = &mut FoundLogs::default();
         let start = |new: NewStream| recover(&self.shared, new.id, &new.record, nothing);
@@ -80,8 +81,8 @@ impl Store {
         begun.map(|stream| streams.entry(stream.part()).or_insert(stream).clone()).collect()
     }
 
-    /// Creates streams. After an error, some may exist although they were not returned; their
-    /// labels identify them.
+    /// Creates streams. After an error, some streams may exist although they were not returned;
+    /// their labels identify them.
     ///
     /// # Errors
     /// Metadata failed.

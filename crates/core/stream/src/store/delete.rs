@@ -1,6 +1,6 @@
 //! Deleting streams, in two steps. First the stream refuses further operations, which only changes
-//! memory. Then its record is marked as deleted, which costs one flush for each batch of streams. A
-//! caller that has made the streams unreachable need not wait for the second step.
+//! memory. Then its metadata record is marked as deleted, which costs one flush for each batch of
+//! streams. A caller that has made the streams unreachable need not wait for the second step.
 
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ impl Store {
         self.abandoned.lock().extend(streams);
     }
 
-    /// Takes streams out of the table; returns them.
+    /// Removes streams from the map of loaded streams, and returns them.
     fn forget(&self, ids: &[StreamId]) -> Vec<Stream> {
         if let Some(unloaded) = &mut *self.unloaded.lock() {
             unloaded.deleted.extend(ids);

@@ -33,8 +33,9 @@ pub fn has_streams(meta: &dyn MetaStore) -> Result<bool, MetaError> {
     Ok(false)
 }
 
-/// Deletes the records that refer to the journal of a retired shard. Keeps the counters, so that no
-/// id is reused. Also keeps streams that were created after the retirement, which hold no data yet.
+/// Deletes the metadata records that refer to the journal of a retired shard. Keeps the counters,
+/// so that no id is reused. Also keeps streams that were created after the retirement, which hold
+/// no data yet.
 ///
 /// # Errors
 /// Metadata failed; call again.

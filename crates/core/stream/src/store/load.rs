@@ -75,7 +75,7 @@ impl Store {
         Ok(())
     }
 
-    /// The stream of a record that was just read, unless it is deleted.
+    /// The stream of a metadata record that was just read, unless the stream is deleted.
     pub(super) fn load_found(
         &self,
         id: StreamId,
@@ -167,14 +167,14 @@ impl Store {
         Ok(gone)
     }
 
-    /// The stream, loaded unless it is already.
+    /// Returns the stream, and loads it first if necessary.
     fn load_one(&self, id: StreamId, record: &StreamRecord, unloaded: &mut Unloaded) -> Stream {
         let load = || {
             forget_trimmed(&self.shared, id, record, &mut unloaded.logs);
             recover(&self.shared, id, record, &mut unloaded.logs)
         };
-        // Load under the lock: a lagging stream goes on the agenda, and the materializer must then
-        // find it in the table.
+        // Load under the lock of `streams`. Loading may schedule the stream for copying to objects,
+        // and the thread that copies must then find the stream in `streams`.
         self.streams.write().entry(id).or_insert_with(load).clone()
     }
 }

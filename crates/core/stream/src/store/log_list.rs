@@ -1,4 +1,5 @@
-//! Lists of logs that metadata keeps beside a stream's record (docs/formats/stream-record.md). Owns their keys and encoding.
+//! Lists of logs that metadata keeps beside a stream's record (docs/formats/stream-record.md). This
+//! module has their keys and encoding.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use thetis_meta::record::RecordKind;

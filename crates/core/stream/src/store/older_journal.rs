@@ -86,7 +86,8 @@ impl Store {
     }
 }
 
-/// Segments like `first` that cover as much as `logs` can from `from` on without a gap, and where they end.
+/// Builds segments from `logs` that cover as many offsets as possible from `from` on, without a
+/// gap. They use the engine of `first`. Also returns the offset at which they end.
 fn cover(logs: &[RecoveredLog], first: &Segment, from: Offset) -> (Vec<Segment>, Offset) {
     let mut segments: Vec<Segment> = Vec::new();
     let mut end = from;

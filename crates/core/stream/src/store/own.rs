@@ -10,7 +10,7 @@ use super::{Store, StreamSpec};
 use crate::error::StreamError;
 use crate::lane::Stream;
 
-/// The envelope of the number of such a stream.
+/// The envelope of the metadata record that holds an internal stream's id.
 const OWN: RecordKind = RecordKind { kind: 0x0106, schema: 1 };
 
 pub(super) const WORD: &str = "own";
@@ -19,12 +19,12 @@ pub(super) fn all() -> Key {
     Key::of(WORD)
 }
 
-/// The record that names `stream`.
+/// The metadata record that names `stream`.
 pub(super) fn seal(stream: StreamId) -> Bytes {
     OWN.seal(&stream.0.to_le_bytes())
 }
 
-/// The stream that a record names.
+/// The stream that a metadata record names.
 pub(super) fn open(value: &Bytes) -> Result<StreamId, StreamError> {
     let broken = |detail: String| StreamError::Record { stream: StreamId(0), detail };
     let (_, payload) = OWN.open(value).map_err(|it| broken(it.to_string()))?;
@@ -74,7 +74,7 @@ impl Store {
         Ok(self.begin(new).remove(0))
     }
 
-    /// How many there are.
+    /// The number of internal streams.
     ///
     /// # Errors
     /// Metadata failed.

@@ -13,12 +13,13 @@ use crate::error::StreamError;
 use crate::lane::Stream;
 use crate::record::{Earlier, Lifecycle, StreamRecord};
 
-/// A part that is to begin, with the record that [`Departure::next_record`](crate::Departure::next_record) gave.
+/// A part that is to begin, with the metadata record that
+/// [`Departure::next_record`](crate::Departure::next_record) gave.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NextPart {
     /// Its number.
     pub part: StreamId,
-    /// Its first record.
+    /// Its first metadata record.
     pub record: StreamRecord,
 }
 
@@ -28,7 +29,7 @@ impl Store {
         self.shared.calls.get_or_init(|| calls);
     }
 
-    /// Starts the part of a stream that has moved here, and the part of its view, unless they
+    /// Starts the new parts of a stream that has moved here and of its view, unless these parts
     /// already exist. Returns the stream's part.
     ///
     /// # Errors
@@ -90,7 +91,7 @@ pub fn reserve_parts(
 
 /// The ranges that `part` still reads from earlier parts, including those of its view if
 /// `with_view` is set. `meta` is the metadata of the part's shard. `None` if the part has not begun
-/// or is deleted, which proves nothing about the earlier parts.
+/// or is deleted. `None` does not prove that the earlier parts are unused.
 ///
 /// # Errors
 /// Metadata failed or cannot be understood.

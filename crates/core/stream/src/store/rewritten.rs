@@ -1,6 +1,6 @@
 //! Cleans up the logs that took part in a rewrite ([`crate::lane::Rewriting`]): the new ones and
-//! the replaced ones. If no stream references such a log when the store opens, it is dead. That
-//! cannot be assumed for any other unreferenced log.
+//! the replaced ones. If no stream references such a log when the store opens, the log is
+//! discarded. Other unreferenced logs are kept, because nothing proves that they are dead.
 
 use std::collections::BTreeSet;
 

@@ -12,7 +12,7 @@ use crate::Engines;
 use crate::record::StreamRecord;
 
 impl Store {
-    /// The engines that it was opened with.
+    /// The engines that the store was opened with.
     #[must_use]
     pub fn engines(&self) -> &Engines {
         &self.shared.engines
@@ -46,7 +46,7 @@ impl Store {
         self.shared.engines.all().map(|(_, engine)| engine.cache_bytes()).sum()
     }
 
-    /// Frees that memory.
+    /// Frees the memory of the engines' read caches.
     pub fn drop_caches(&self) {
         self.shared.engines.all().for_each(|(_, engine)| engine.drop_caches());
     }

@@ -17,7 +17,7 @@ pub(super) fn key(source: StreamId) -> Key {
     view_key(Key::root(), source)
 }
 
-/// The same under the prefix of a shard.
+/// The key of the record that names the view of `source`, under the key prefix `shard`.
 pub(crate) fn view_key(shard: Key, source: StreamId) -> Key {
     shard.word(own::WORD).number(source.0).word(NAME)
 }
@@ -74,7 +74,7 @@ impl Store {
         }
     }
 
-    /// The streams that have a view, also deleted ones.
+    /// The streams that have a view, including deleted streams.
     ///
     /// # Errors
     /// Metadata failed.

@@ -57,7 +57,7 @@ impl ObjectLog {
 
     /// INVARIANT(DENSE): offsets and versions continue where the log ended. There is one exception:
     /// if the trim offset is past the end, the log continues at the trim offset with any higher
-    /// version. Returns whether the append continues without a gap.
+    /// head version. Returns whether the append continues without a gap.
     fn check_order(inner: &Inner, entries: &[StoredEntry]) -> Result<bool, AppendError> {
         let jumps = inner.appended.is_some_and(|head| head.end < inner.trim);
         let mut next = inner.appended.map(|head| (head.end, head.version.next()));
@@ -140,7 +140,7 @@ impl ObjectLog {
     }
 
     /// Reads from `at` towards `until` in a single source: the in-memory tail or one piece. `ask`
-    /// receives the offset at which this reader stops using pieces.
+    /// receives the offset at which this reader stops reading from objects.
     fn part<T>(
         &self,
         at: Offset,

@@ -26,7 +26,7 @@ use crate::{AppendError, LogId};
 
 /// A checkpoint is due when a log with a slice in every object could fill this many index records:
 /// after 64 objects by default. Opening an engine reads all commit records, so no new object is
-/// started while twice that number exist.
+/// started while there are twice as many commit records as make a checkpoint due.
 const INDEX_RECORDS_DUE: usize = 4;
 
 /// Logs that are saved in one step. Commits wait meanwhile.
@@ -42,8 +42,8 @@ pub(crate) struct Recorded {
 impl Recorded {
     /// Reads all commit records.
     ///
-    /// SUBTLE: read these before the heads. A commit record is deleted only after the heads have
-    /// its pieces, so this order may see a piece twice but never misses one.
+    /// SUBTLE: read the commit records before the index heads. A commit record is deleted only
+    /// after the heads have its pieces, so this order may see a piece twice but never misses one.
     pub(crate) fn read(meta: &dyn MetaStore) -> Result<Recorded, OpenError> {
         let mut recorded = Recorded::default();
         let mut range = Some(KeyRange::under(record::commits()));
@@ -63,7 +63,7 @@ impl Recorded {
         Ok(recorded)
     }
 
-    /// Takes the pieces of `log` that its stored `head` lacks, in order.
+    /// Takes the pieces of `log` that its stored index `head` lacks, in order.
     pub(crate) fn take_unsaved(
         &mut self,
         log: LogId,
@@ -149,8 +149,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Writes the heads of `logs`. Pieces that do not fit in a head are written to index records
-    /// first. Returns the logs that must be retried.
+    /// Writes the index heads of `logs`. Pieces that do not fit in a head are written to index
+    /// records first. Returns the logs that must be retried.
     fn save(
         &self,
         logs: &[Arc<LogState>],

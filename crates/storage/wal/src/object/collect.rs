@@ -34,8 +34,9 @@ use super::trims::WrittenTrims;
 use crate::error::refused;
 use crate::{AppendError, LogId, Reclaimed};
 
-/// How long the head of a discarded log is kept, in milliseconds. The head fences a former owner
-/// that has not noticed the discard. Afterwards, a bit in a `gone` record does that.
+/// How long the index head of a discarded log is kept, in milliseconds. The head fences a former
+/// writer that has not noticed the discard. Afterwards, a bit in a `gone` record fences such
+/// writers.
 const TOMBSTONE_KEPT_MS: i64 = 7 * 24 * 60 * 60 * 1000;
 
 /// A round gives up after this many failed deletions, because the store is probably unavailable.
@@ -47,7 +48,7 @@ const LOGS_AT_ONCE: usize = 256;
 /// The collector's state between rounds.
 #[derive(Default)]
 pub(crate) struct Collector {
-    /// Pieces and records that were removed from an index. A reader may still hold them.
+    /// Pieces and index records that were removed from an index. A reader may still hold them.
     pub(crate) retired: Vec<Retired>,
     /// Heads of discarded logs, and when each may be deleted.
     pub(crate) tombstones: Vec<(i64, LogId, Version)>,
@@ -55,7 +56,7 @@ pub(crate) struct Collector {
     pub(crate) merged: Vec<(i64, LogId)>,
     /// The trim offsets of logs that were last written to the bucket.
     told: WrittenTrims,
-    /// Likewise, the trim offsets of streams.
+    /// The trim offsets of streams that were last written to the bucket.
     pub(crate) told_starts: WrittenTrims,
     /// Whether the object records were scanned for the unfinished work of earlier runs.
     has_looked: bool,
@@ -66,7 +67,7 @@ pub(crate) struct Collector {
     listing: Listing,
 }
 
-/// A log's pending release of pieces and records.
+/// A log's pending release of pieces and index records.
 struct Leaving {
     before: Arc<Index>,
     after: Index,
@@ -75,12 +76,12 @@ struct Leaving {
     retired: Retired,
 }
 
-/// The pieces and records that one log has released.
+/// The pieces and index records that one log has released.
 pub(crate) struct Retired {
     pub(crate) log: Arc<LogState>,
     pieces: Vec<Arc<Piece>>,
     records: Vec<Arc<Filed>>,
-    /// Objects released by an earlier run, whose records may still list the log.
+    /// Objects released by an earlier run, whose metadata records may still list the log.
     left: Vec<ObjectId>,
 }
 
@@ -90,7 +91,7 @@ impl Retired {
         self.readers() == 0
     }
 
-    /// The approximate number of readers that still hold it.
+    /// The approximate number of readers that still hold the released pieces.
     pub(crate) fn readers(&self) -> usize {
         let pieces = self.pieces.iter().map(Arc::strong_count);
         let records = self.records.iter().map(Arc::strong_count);
@@ -152,8 +153,8 @@ impl Shared {
         finished.and(listed).map(|()| reclaimed)
     }
 
-    /// Checks objects that contain a slice of a log that was discarded or fenced before the commit.
-    /// No log will ever release such a slice.
+    /// Checks objects that contain a slice of a log that was discarded or fenced before the
+    /// object's commit. No log will ever release such a slice.
     fn look_at_unclaimed(&self, hollow: &mut Hollow) -> Result<(), AppendError> {
         let unclaimed = self.unclaimed.lock().clone();
         for object in unclaimed {
@@ -227,8 +228,8 @@ impl Shared {
         i64::try_from(self.options.sources_kept.as_millis()).unwrap_or(i64::MAX)
     }
 
-    /// Finds objects that an earlier run left unfinished, hollow objects, and logs that may have
-    /// merged pieces.
+    /// Finds three things: objects that an earlier run left unfinished, hollow objects, and logs
+    /// that may contain merged pieces.
     fn look_for_unfinished(&self, hollow: &mut Hollow) -> Result<(), AppendError> {
         let mut range = Some(KeyRange::under(record::objects()));
         while let Some(part) = range {
@@ -384,8 +385,8 @@ impl Shared {
         Ok(Some(Leaving { before: index, after, place, retired }))
     }
 
-    /// Removes logs from the records of the objects that they released, once no reader holds the
-    /// pieces.
+    /// Updates the metadata records of released objects, so that they no longer list the logs that
+    /// released them. Skips pieces that a reader still holds.
     fn release(&self, collector: &mut Collector) -> Result<(), AppendError> {
         let retired = std::mem::take(&mut collector.retired);
         let (free, held): (Vec<_>, Vec<_>) = retired.into_iter().partition(Retired::is_free);
@@ -411,8 +412,8 @@ impl Shared {
         for retired in done {
             let mut inner = retired.log.lock();
             if let Some(index) = inner.index.clone().filter(|index| !index.head.left.is_empty()) {
-                // The next write of the head stores this. Until then, the release may only be
-                // repeated.
+                // The next write of the head saves this change. A crash before then only repeats
+                // the release.
                 let objects = retired.objects();
                 let mut next = Index::clone(&index);
                 next.head.left.retain(|object| !objects.contains(object));
@@ -422,8 +423,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Removes logs from the records of the objects that they released. Returns the objects whose
-    /// records were changed concurrently.
+    /// Removes logs from the metadata records of the objects that they released. Returns the
+    /// objects whose records were changed concurrently.
     fn strike_off(
         &self,
         free: &[Retired],
@@ -468,8 +469,8 @@ impl Shared {
         Ok(kept)
     }
 
-    /// Performs the next step for an object that may be neither in use nor deleted. Returns when to
-    /// check it again, if at all.
+    /// Performs the next step for an object that is not known to be in use and is not deleted yet.
+    /// Returns when to check the object again, if at all.
     fn finish(
         &self,
         object: ObjectId,
@@ -517,9 +518,9 @@ impl Shared {
         Ok(None)
     }
 
-    /// Returns the `logs` that reference an object whose writer is gone, and ensures that the
-    /// others never will. Where a late commit could still succeed, it rewrites the head unchanged,
-    /// so that the new version makes that commit fail.
+    /// Returns the `logs` that reference an object whose writer is gone, and ensures that the other
+    /// logs never will. Where a late commit could still succeed, rewrites the log's index head
+    /// unchanged, so that the new version makes that commit fail.
     fn still_naming(&self, object: ObjectId, logs: &[Share]) -> Result<Vec<Share>, AppendError> {
         let mut naming = Vec::new();
         for share in logs {
@@ -562,7 +563,7 @@ impl Shared {
         Ok(Some((record, stored.version)))
     }
 
-    /// Replaces an object's record. Returns `None` if another writer changed it first.
+    /// Replaces an object's metadata record. Returns `None` if another writer changed it first.
     fn replace(
         &self,
         object: ObjectId,

@@ -7,8 +7,8 @@
 //! | a commit record | one for the object | the metadata store ([`super::ObjectWal::with_commit_records`]) |
 //! | the head of each log | one for each log | the version of that head: only the log that was taken over stops |
 //!
-//! The first slice of a log is always committed by a write of its head. So a commit record never
-//! creates a log, and one that arrives very late cannot revive a deleted log.
+//! The first slice of a log is always committed by a write of its index head. So a commit record
+//! never creates a log, and a commit record that arrives very late cannot revive a deleted log.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -77,7 +77,8 @@ impl Shared {
         Some(())
     }
 
-    /// Commits slices of one object by a commit record, and returns their shares of it.
+    /// Commits slices of one object by a commit record, and returns each slice's entry for the
+    /// object's metadata record.
     fn commit_by_record(
         &self,
         slices: &[(Arc<LogState>, Arc<Piece>)],
@@ -102,8 +103,8 @@ impl Shared {
         Some(slices.iter().map(|(_, piece)| piece.share()).collect())
     }
 
-    /// Commits the remaining slices of `made`, each by a conditional write of its log's head. Adds
-    /// the committed slices to `named`. Returns whether any outcome is unknown.
+    /// Commits the remaining slices of `made`, each by a conditional write of its log's index head.
+    /// Adds the committed slices to `named`. Returns whether any outcome is unknown.
     fn commit_by_heads(
         &self,
         made: &mut Made,
@@ -157,7 +158,7 @@ impl Shared {
     }
 
     /// Adds the writes that commit `piece`, or none if the log was fenced. `announced` is the
-    /// version of the object's record.
+    /// version of the object's metadata record.
     fn step(
         &self,
         log: LogId,
@@ -207,7 +208,7 @@ impl Shared {
         Some(Some(Step { log, piece, before, after, place }))
     }
 
-    /// The conditional write that changes a log's head from `before` to `after`.
+    /// The conditional write that changes a log's index head from `before` to `after`.
     pub(crate) fn head_write(&self, log: LogId, before: &Index, after: &IndexHead) -> Write {
         let condition = before.version.map_or(Condition::Absent, Condition::Version);
         self.with_token(Write::put(record::head_key(log), after.encode()).only_if(condition))
@@ -235,7 +236,7 @@ fn goes_on(log: &LogState) -> bool {
     inner.committed != Head::default() && inner.fenced.is_none() && !inner.discarded
 }
 
-/// Returns `before` with the current version, if the stored head's content is unchanged.
+/// Returns `before` with the version of the stored index head, if that head's content is unchanged.
 pub(crate) fn untouched(
     log: &LogState,
     before: &Index,

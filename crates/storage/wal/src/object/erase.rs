@@ -30,7 +30,7 @@ pub fn has_logs(objects: &dyn ObjectStore) -> io::Result<bool> {
     Ok(false)
 }
 
-/// Deletes the objects, and then their records in `meta`.
+/// Deletes the objects, and then their metadata records in `meta`.
 ///
 /// INVARIANT(COLLECT-SAFE): `check_retired` is called after each listing, and must fail once the
 /// shard is served again. Objects listed before a successful check are dead, however late they are

@@ -117,7 +117,7 @@ impl Fetcher {
         self.entries_and_ahead(piece, from..until, bytes_max, &|_| None)
     }
 
-    /// The same, with readahead into the `later` pieces.
+    /// Reads entries from `piece`, like `entries`, and prefetches from the `later` pieces.
     pub(crate) fn entries_and_ahead<'a>(
         &self,
         piece: &'a Piece,

@@ -16,8 +16,8 @@ const HELD_BYTES: u64 = 160;
 /// limit of a value.
 pub(crate) const SLICES_MAX: usize = thetis_meta::VALUE_BYTES_MAX / 32;
 
-/// The linger for a writer that appears to be alone. It is not zero, because the rest of its
-/// request may still arrive.
+/// The linger for a writer that appears to be alone. It is not zero, because the rest of the
+/// writer's request may still arrive.
 const LONE_LINGER: Duration = Duration::from_millis(1);
 /// A linger longer than this is meant to save requests, so it is never shortened.
 const ADAPTED_LINGER_MAX: Duration = Duration::from_millis(250);
@@ -57,7 +57,7 @@ pub(crate) struct Gather {
     pub(crate) held_bytes: u64,
     /// The position of its last append.
     pub(crate) last: Position,
-    /// It was closed before its linger ended.
+    /// The object was closed before its linger ended.
     pub(crate) is_full: bool,
     bytes: u64,
     appends: usize,
@@ -87,7 +87,7 @@ struct Last {
 pub(crate) struct Waiting {
     /// The object that accepts further appends.
     open: Gather,
-    /// Due, oldest first.
+    /// The full objects, which are due at once. Oldest first.
     full: VecDeque<Gather>,
     end: Position,
     last: Option<Last>,
@@ -120,7 +120,8 @@ impl Waiting {
         self.full.len()
     }
 
-    /// Adds a non-empty append of one log. `goes_on` says that it begins where the log ended.
+    /// Adds a non-empty append of one log. `goes_on` says that the append begins where the log
+    /// ended.
     pub(crate) fn add(
         &mut self,
         log: LogId,
@@ -188,9 +189,9 @@ impl Waiting {
     }
 
     /// Whether lingering is unlikely to add appends to the open object. That is so if nothing
-    /// arrived for a whole linger before it, if a single log writes slowly, or if appends arrive
-    /// strictly one at a time. In the last case they may go to different logs, as with a producer
-    /// that uses keys.
+    /// arrived for a whole linger before the object's first append, if a single log writes slowly,
+    /// or if appends arrive strictly one at a time. In the last case the appends may go to
+    /// different logs, as with a producer that uses keys.
     fn is_lone(&self, due: Due, now: Duration) -> bool {
         if due.is_uploading || due.linger > ADAPTED_LINGER_MAX {
             return false;

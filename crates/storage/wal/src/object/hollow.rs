@@ -2,8 +2,8 @@
 //! can be deleted. This module chooses the objects and the slices; `regroup` copies them, and the
 //! collector deletes the objects.
 //!
-//! Many logs share an object. After the large ones are trimmed or deleted, a few bytes of an idle
-//! log would otherwise pin megabytes for as long as they are retained.
+//! Many logs share an object. After the large logs are trimmed or deleted, a few bytes of an idle
+//! log would otherwise pin megabytes for as long as those bytes are retained.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,8 +24,8 @@ use crate::{AppendError, LogId};
 /// threshold.
 const LIVE_PERCENT_MAX: u64 = 25;
 
-/// Maximum tracked slices of hollow objects, at about 50 bytes each. Others are found after tracked
-/// ones are gone, or at the next open.
+/// Maximum tracked slices of hollow objects, at about 50 bytes each. Further slices are found after
+/// the tracked slices are gone, or at the next open.
 const SLICES_MAX: usize = 1 << 18;
 
 /// Slices in hollow objects, each with its share of the dead bytes that moving it would free.
@@ -121,8 +121,8 @@ impl Shared {
         }
     }
 
-    /// Moves the pieces of a log's head to an index record if one of them is in a `hollow` object.
-    /// Only pieces in index records can be replaced.
+    /// Moves the pieces of a log's index head to an index record if one of them is in a `hollow`
+    /// object. Only pieces in index records can be replaced.
     fn file_head(
         &self,
         log: &Arc<LogState>,

@@ -12,7 +12,8 @@ use super::record::{IndexHead, IndexRecord};
 
 /// The usual number of pieces that are merged into one.
 const MERGED_AT_ONCE: usize = 16;
-/// The limit for pieces so small that merging sixteen is not worth a request.
+/// The maximum number of pieces that are merged into one. It applies to pieces so small that
+/// merging the usual number is not worth a request.
 const MERGED_AT_ONCE_MAX: usize = 256;
 
 /// Size limits for a merged object.
@@ -40,7 +41,7 @@ struct Best {
 }
 
 impl Best {
-    /// Whether `next` starts where this ends, and is of the same generation.
+    /// Whether `next` starts where this piece ends, and is of the same generation.
     fn is_alike(&self, next: &Best) -> bool {
         self.filed.record.generation == next.filed.record.generation
             && self.piece.range.end == next.piece.range.start
@@ -58,10 +59,10 @@ pub(crate) struct Index {
     /// The index head, with the pieces that only commit records have so far.
     pub(crate) head: IndexHead,
     records: Arc<Vec<Arc<Filed>>>,
-    /// Objects whose slice was found damaged or missing. Normal reads avoid them, and the sources
-    /// that were merged into them are kept.
+    /// Objects whose slice was found damaged or missing. Normal reads avoid them, and the pieces
+    /// from which they were merged are kept.
     shunned: Arc<Vec<ObjectId>>,
-    /// The best piece of the records from each offset on, in order.
+    /// The best piece among the index records for each offset, in offset order.
     cover: Arc<Vec<Best>>,
 }
 
@@ -177,7 +178,8 @@ impl Index {
         (next, filed)
     }
 
-    /// The index after the pieces of its head have moved to a record, and that record.
+    /// The index after the pieces of its head have moved to a new index record, and that index
+    /// record.
     pub(crate) fn with_head_filed(&self, number: u64, now_ms: i64) -> (Index, Arc<Filed>) {
         self.with_filed(self.head.pieces.len(), number, now_ms)
     }
@@ -191,7 +193,7 @@ impl Index {
         (next.filed(Arc::clone(&new)), new)
     }
 
-    /// The index with one more record.
+    /// The index with one more index record.
     pub(crate) fn filed(&self, new: Arc<Filed>) -> Index {
         let mut records = self.records.to_vec();
         let start = new.record.range().start;
@@ -213,14 +215,14 @@ impl Index {
         self.with_records(records)
     }
 
-    /// The index without these records.
+    /// The index without the index records in `gone`.
     pub(crate) fn unfiled(&self, gone: &[Arc<Filed>]) -> Index {
         let is_gone = |filed: &Arc<Filed>| gone.iter().any(|gone| gone.number == filed.number);
         let kept = self.records.iter().filter(|filed| !is_gone(filed));
         self.with_records(kept.cloned().collect())
     }
 
-    /// The pieces of the head, and the records, that lie wholly below `before`.
+    /// The pieces of the head, and the index records, that lie wholly below `before`.
     pub(crate) fn dead(&self, before: Offset) -> (Vec<Arc<Piece>>, Vec<Arc<Filed>>) {
         let pieces = self.head.pieces.iter().filter(|piece| piece.range.end <= before);
         let records = self.records.iter().filter(|filed| filed.record.range().end <= before);
@@ -228,8 +230,8 @@ impl Index {
     }
 
     /// Adjacent pieces to merge, and their generation. Normally these are sixteen pieces of one
-    /// generation: more if they are small, fewer if they fill an object. So a log's piece count
-    /// grows with its bytes, not with its appends.
+    /// generation. There are more if the pieces are small, and fewer if they fill an object. So a
+    /// log's piece count grows with its bytes, not with its appends.
     pub(crate) fn to_merge(&self, size: Merged) -> Option<(u32, Vec<Arc<Piece>>)> {
         let mut group: Vec<&Best> = Vec::new();
         let mut bytes = 0;
@@ -263,8 +265,9 @@ impl Index {
         Some((generation, group.iter().map(|best| Arc::clone(&best.piece)).collect()))
     }
 
-    /// The next adjacent pieces to rewrite, and their generation. All pieces in use are rewritten
-    /// from any record that references a `hollow` object, so that the record can be dropped.
+    /// The next adjacent pieces to rewrite, and their generation. If an index record references a
+    /// `hollow` object, all of its pieces that are in use are rewritten, so that the index record
+    /// can be dropped.
     pub(crate) fn to_move(
         &self,
         hollow: &BTreeSet<ObjectId>,
@@ -294,8 +297,8 @@ impl Index {
         Some((generation, group.iter().map(|best| Arc::clone(&best.piece)).collect()))
     }
 
-    /// Records whose pieces were all replaced by better ones no later than `since_ms`. Each comes
-    /// with the objects of its replacements, which must exist before the record is dropped.
+    /// Index records whose pieces were all replaced by better ones no later than `since_ms`. Each
+    /// comes with the objects of its replacements, which must exist before the record is dropped.
     pub(crate) fn superseded(&self, since_ms: i64) -> Vec<(Arc<Filed>, Vec<ObjectId>)> {
         let in_use: BTreeSet<u64> = self.cover.iter().map(|best| best.filed.number).collect();
         let unused = self.records.iter().filter(|filed| !in_use.contains(&filed.number));
@@ -327,7 +330,8 @@ impl Index {
         self.pieces().any(|piece| piece.object == object)
     }
 
-    /// The largest epoch not above `epoch` that has entries in `[from, until)`, and where it ends.
+    /// The largest epoch not above `epoch` that has entries in `[from, until)`, and where that
+    /// epoch ends.
     pub(crate) fn epoch_end(
         &self,
         epoch: Epoch,

@@ -38,7 +38,8 @@ pub(crate) struct Inner {
     /// The index, loaded on first use. Kept in step with the metadata writes made under
     /// `Shared::publishing`.
     pub(crate) index: Option<Arc<Index>>,
-    /// Committed pieces that only commit records have, in order: the stored head ends before them.
+    /// Committed pieces that so far exist only in commit records, in order. The stored index head
+    /// ends before them.
     pub(crate) unsaved: Vec<Arc<Piece>>,
     /// The index was used since the collector's last round.
     is_index_used: bool,
@@ -94,7 +95,7 @@ impl LogState {
         self.inner.lock()
     }
 
-    /// Whether the log was lost to another owner.
+    /// Whether the log was taken over by another writer.
     pub(crate) fn is_fenced(&self) -> bool {
         self.lock().fenced.is_some()
     }
@@ -113,7 +114,7 @@ impl LogState {
         inner.fenced.get_or_insert(detail.into());
     }
 
-    /// The head of `index` was stored: what was appended up to `at` is committed.
+    /// Event: the head of `index` was stored, which commits the appends up to `at`.
     pub(crate) fn committed(&self, index: Index, at: Position) {
         let mut inner = self.lock();
         inner.committed = index.head.head;
@@ -121,7 +122,7 @@ impl LogState {
         inner.saved(index);
     }
 
-    /// A commit record has `piece`: what was appended up to `at` is committed.
+    /// Event: a commit record with `piece` was stored, which commits the appends up to `at`.
     pub(crate) fn recorded(&self, piece: &Arc<Piece>, at: Position) {
         let mut inner = self.lock();
         inner.committed = piece.head;
@@ -133,7 +134,8 @@ impl LogState {
         }
     }
 
-    /// Whether a checkpoint must write the head: it lacks pieces, or has more than `pieces_max`.
+    /// Whether a checkpoint must write the index head, because the head lacks pieces or has more
+    /// than `pieces_max`.
     pub(crate) fn needs_saving(&self, pieces_max: usize) -> bool {
         let inner = self.lock();
         let is_long = |index: &Arc<Index>| index.head.pieces.len() > pieces_max;

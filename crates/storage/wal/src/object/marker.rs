@@ -33,7 +33,7 @@ const SAMPLE: usize = 8;
 /// Why an object store is rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// It should have this data directory's objects, but has none.
+    /// The store should have this data directory's objects, but has none.
     #[error(
         "{place} does not have the objects that this data directory keeps there; {}. If they are lost for \
          good, create an empty object `{}` there: the node then starts without them",
@@ -44,7 +44,7 @@ pub enum StoreError {
         /// Where it is.
         place: Place,
     },
-    /// It has the marker of another data directory.
+    /// The store has the marker of another data directory.
     #[error(
         "{place} has the objects of another data directory; name another prefix or directory, or run \
          `thetis recover` to go on with these objects in a new data directory"
@@ -53,7 +53,7 @@ pub enum StoreError {
         /// Where it is.
         place: Place,
     },
-    /// Its marker cannot be understood.
+    /// The store's marker cannot be understood.
     #[error("the object {} in {place} cannot be read: {flaw}", key())]
     Marker {
         /// Where it is.
@@ -269,9 +269,10 @@ fn note(meta: &dyn MetaStore, known: &Known) -> Result<(), StoreError> {
 /// A store that is used only after it was recognised.
 struct Marked {
     objects: Arc<dyn ObjectStore>,
-    /// Weak: a thread that still waits for the object store must not keep a closed directory in use.
+    /// Weak: a thread that still waits for the object store must not keep a closed data directory
+    /// in use.
     meta: Weak<dyn MetaStore>,
-    /// For a new marker; `None` if another node keeps the marker.
+    /// The source of a new marker's random id; `None` if another node maintains the marker.
     entropy: Option<Arc<dyn Entropy>>,
     place: Place,
     is_known: OnceLock<()>,
@@ -379,7 +380,7 @@ fn new_id(entropy: &dyn Entropy) -> u128 {
     (u128::from(entropy.next_u64()) << 64) | u128::from(entropy.next_u64())
 }
 
-/// Some of the objects that the records beneath `prefix` name.
+/// A sample of the objects that the metadata records under `prefix` reference.
 fn named(
     meta: &dyn MetaStore,
     prefix: Key,

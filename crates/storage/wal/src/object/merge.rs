@@ -60,8 +60,8 @@ pub(crate) fn merge(
     Ok(written.piece)
 }
 
-/// Creates an object. After a lost response, checks whether the key exists. If so, the object is
-/// ours, because names are never reused.
+/// Creates an object. After a lost response, checks whether the key exists. If the key exists, the
+/// object is ours, because names are never reused.
 fn create(objects: &dyn ObjectStore, object: ObjectId, parts: &[Bytes]) -> Result<(), ObjectError> {
     let key = object.key();
     let mut tries = 1;

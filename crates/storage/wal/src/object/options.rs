@@ -9,18 +9,21 @@ use super::index::Merged;
 #[derive(Clone, Debug)]
 pub struct Options {
     /// How long the first entry of an object waits for more appends. Each object costs a request.
-    /// With 250 ms or less, a lone writer does not wait.
+    /// If the linger is 250 ms or less, a writer that appears to be alone does not wait for it.
     pub linger: Duration,
     /// The object size that ends the wait early. A single append may be larger.
     pub object_bytes: u64,
-    /// Bytes up to which objects grow while many are waiting or being created.
+    /// The size up to which objects may grow while many objects are waiting or being created.
     pub object_bytes_max: u64,
-    /// Objects that are being created at once, each by a thread. Threads beyond four start when the load needs them.
+    /// Maximum objects that are created at once, each by its own thread. Threads beyond the first
+    /// four start only when the load needs them.
     pub creates_in_flight_max: usize,
-    /// Pieces in an index head, and in an index record. A checkpoint is due after four times as many commit records.
+    /// Maximum pieces in an index head, and in an index record. A checkpoint is due when there are
+    /// four times this many commit records.
     pub head_pieces_max: usize,
     /// Bytes of the newest entries that stay in memory for readers after they are committed. While
-    /// more than this is uncommitted, new appends are not safe even at `memory`.
+    /// more bytes than this are uncommitted, even appends with `memory` durability must wait, which
+    /// bounds the memory in use.
     pub tail_bytes_max: u64,
     /// The size of the read cache for older entries.
     pub cache_bytes_max: u64,
@@ -30,8 +33,8 @@ pub struct Options {
     pub retry_after: Duration,
     /// The maximum backoff.
     pub retry_after_max: Duration,
-    /// The smallest total size at which sixteen slices are merged. Smaller slices wait until there
-    /// are more.
+    /// The smallest total size at which sixteen slices are merged. Smaller slices wait until their
+    /// total reaches this size.
     pub merged_bytes_min: u64,
     /// The maximum size of a merged object.
     pub merged_bytes_max: u64,
@@ -41,7 +44,7 @@ pub struct Options {
     /// How long the sources of a merge are kept, as a fallback if the result is damaged or missing.
     pub sources_kept: Duration,
     /// After this time, an uncommitted object counts as abandoned. A writer that resumes later
-    /// loses those appends, but never a committed one.
+    /// loses the appends in that object, but never a committed append.
     pub abandoned_after: Duration,
     /// How often the bucket is listed to find unreferenced objects. Costs one request for each
     /// thousand objects.

@@ -2,8 +2,8 @@
 //! listing, and deletes one only with further proof, since a listing alone authorises nothing
 //! (invariant COLLECT-SAFE).
 //!
-//! The record of an object is written before the object and deleted after it. So an object without a
-//! record is
+//! The metadata record of an object is written before the object and deleted after it. So an object
+//! without a record is
 //! - *late*: its creation took effect after its final deletion. The run record proves this, because
 //!   it counts the objects that had records. A late object is deleted once it is a day old;
 //! - or a *stranger*: it was created by another program, or under metadata that was lost or
@@ -33,13 +33,13 @@ const PAGES_AT_ONCE: usize = 100;
 /// The progress of a listing, kept between rounds.
 #[derive(Default)]
 pub(crate) struct Listing {
-    /// When the next one begins, milliseconds since 1970.
+    /// When the next listing begins, in milliseconds since 1970.
     due_ms: Option<i64>,
     /// The key after which the current listing continues.
     after: Option<ObjectKey>,
     /// The runs whose objects the current listing has seen.
     runs: BTreeSet<u64>,
-    /// The number of strangers, and their bytes.
+    /// The number of unknown objects, and their bytes.
     strangers: (u64, u64),
 }
 
@@ -77,8 +77,9 @@ impl Shared {
         Ok(())
     }
 
-    /// Whether an object is late and old enough to delete. Reads its record after the listing: a
-    /// record is written before its object, so a live object always has one by then.
+    /// Whether an object was created after its final deletion, and is old enough to delete. Reads
+    /// the object's metadata record after the listing. That record is written before the object, so
+    /// a live object always has it by then.
     fn is_late(
         &self,
         info: &ObjectInfo,
@@ -102,7 +103,7 @@ impl Shared {
         Ok(had_record && info.created_ms.saturating_add(grace) <= now)
     }
 
-    /// Ends a listing, and deletes the records of old runs that have no objects left.
+    /// Ends a listing, and deletes the run records of old runs that have no objects left.
     fn end_listing(&self, listing: &mut Listing, next_ms: i64) -> Result<(), AppendError> {
         let grace = millis(self.options.abandoned_after).saturating_mul(2);
         let old = self.clock.wall_ms().saturating_sub(grace);

@@ -29,7 +29,7 @@ impl ObjectId {
         ObjectKey::new("log").expect("one short segment")
     }
 
-    /// The object that is stored under `key`, if it is one of this engine.
+    /// The object that is stored under `key`, if the key has this engine's format.
     pub(crate) fn of(key: &ObjectKey) -> Option<ObjectId> {
         let (run, sequence) = key.as_str().strip_prefix("log/")?.split_once('/')?;
         let number = |digits| u64::from_str_radix(digits, 16).ok();
@@ -73,7 +73,7 @@ impl Piece {
         self.frames_bytes + u64::from(self.index_bytes)
     }
 
-    /// The slice's entry in the object's record.
+    /// The slice's entry in the object's metadata record.
     pub(crate) fn share(&self) -> Share {
         Share { log: self.log, from: self.range.start, bytes: self.bytes() }
     }

@@ -1,6 +1,6 @@
 //! Rebuilds lost metadata from the objects in a bucket. This module reads the objects' directories
-//! and writes the records into an empty metadata store. `chain` decides which slices count, and the
-//! caller decides which logs to restore.
+//! and writes metadata records into an empty metadata store. `chain` decides which slices were
+//! committed, and the caller decides which logs to restore.
 
 mod chain;
 
@@ -164,7 +164,7 @@ enum End {
     Gone,
 }
 
-/// The ends of `infos`, in their order.
+/// Reads the directories at the ends of the objects `infos`, and returns them in the same order.
 fn read_ends(
     objects: &dyn ObjectStore,
     infos: &[(ObjectId, &ObjectInfo)],
@@ -211,7 +211,8 @@ impl Survey {
         })
     }
 
-    /// A head that ends at the trim offset of `stream`, as far as the bucket knows it. Its logs may end before that.
+    /// A head that ends at the trim offset of `stream`, as far as the bucket knows it. The stream's
+    /// logs may end before that offset.
     #[must_use]
     pub fn start_of(&self, stream: StreamId) -> Head {
         self.starts.get(&stream).copied().unwrap_or_default()
@@ -232,10 +233,10 @@ impl Survey {
         })
     }
 
-    /// Writes the records of the `wanted` logs into `meta`, which must have no object logs yet.
-    /// Objects with only unused slices of these logs are deleted a day later, like those of an
-    /// interrupted writer. An unused object with a slice of any other log is kept forever, unless
-    /// that log is fully trimmed.
+    /// Writes the metadata records of the `wanted` logs into `meta`, which must have no object logs
+    /// yet. An object whose slices are all unused and all belong to these logs is deleted a day
+    /// later, like an object of an interrupted writer. An unused object with a slice of any other
+    /// log is kept forever, unless that log is fully trimmed.
     ///
     /// # Errors
     /// The write failed and may be partial. Start again with another metadata store.

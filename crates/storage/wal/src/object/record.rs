@@ -29,7 +29,7 @@ const GONE: RecordKind = RecordKind { kind: 0x0705, schema: 1 };
 
 /// The number of logs that one `gone` record covers.
 pub(crate) const GONE_LOGS: u64 = GONE_BYTES as u64 * 8;
-/// Bytes of that record.
+/// Bytes of the bitmap in a `gone` record.
 const GONE_BYTES: usize = 512;
 
 /// Bytes of a piece without its epochs.
@@ -47,7 +47,7 @@ pub(crate) struct IndexHead {
     pub(crate) head: Head,
     /// When the log was discarded, milliseconds since 1970; zero while it lives.
     pub(crate) discarded_ms: i64,
-    /// Objects that the log has released, but whose records may still list it.
+    /// Objects that the log has released, but whose metadata records may still list it.
     pub(crate) left: Vec<ObjectId>,
     /// The newest pieces, in order.
     pub(crate) pieces: Vec<Arc<Piece>>,
@@ -68,13 +68,14 @@ pub(crate) struct IndexRecord {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum ObjectState {
-    /// The run in its id is about to create and commit it.
+    /// The run that its id names is about to create and commit the object.
     Prepared = 1,
     /// Referenced by some or all of the logs in its record.
     Named = 2,
     /// No log references it, and it is being deleted.
     Going = 3,
-    /// No log will reference it, but its creation may still be in flight, so it is deleted twice.
+    /// No log will reference it, but its creation may still be in flight, so the object is deleted
+    /// now and once more later.
     Abandoned = 4,
 }
 
@@ -104,13 +105,13 @@ pub(crate) struct Share {
     pub(crate) bytes: u64,
 }
 
-/// The record of a run (one opening of an engine). It proves that an object without a record once
-/// had one.
+/// The record of a run (one opening of an engine). It proves that an object without a metadata
+/// record once had such a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RunRecord {
-    /// Every object of the run up to this one had a record.
+    /// Every object of the run up to this sequence number had a metadata record.
     pub(crate) sequence: u64,
-    /// When that was written, milliseconds since 1970.
+    /// When this run record was written, in milliseconds since 1970.
     pub(crate) since_ms: i64,
 }
 
@@ -121,7 +122,7 @@ pub(crate) struct GoneLogs([u8; GONE_BYTES]);
 /// A record that cannot be understood.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum RecordError {
-    /// Not such a record, or one of a newer schema.
+    /// The bytes are not a record of the expected kind, or have a newer schema.
     #[error(transparent)]
     Envelope(#[from] EnvelopeError),
     /// Its payload is invalid.
@@ -184,7 +185,7 @@ pub(crate) fn run_key(run: u64) -> Key {
     runs().number(run)
 }
 
-/// The key of the bitmap for the logs from `part` times [`GONE_LOGS`] on.
+/// The key of the bitmap whose first log has the number `part` * [`GONE_LOGS`].
 pub(crate) fn gone_key(part: u64) -> Key {
     Key::of("object-log").word("gone").number(part)
 }
@@ -210,7 +211,8 @@ impl IndexHead {
         self.discarded_ms == 0 && piece.range.end > self.head.end
     }
 
-    /// Adds the next piece. If it does not begin at the end, everything before it was trimmed.
+    /// Adds the next piece. If it does not begin at the log's end, everything before the piece was
+    /// trimmed.
     pub(crate) fn append(&mut self, piece: Arc<Piece>) {
         if piece.range.start != self.head.end {
             self.start = self.start.max(piece.range.start);
@@ -389,7 +391,7 @@ impl Default for GoneLogs {
 }
 
 impl GoneLogs {
-    /// The byte and the bit in it.
+    /// The index of the byte that has the bit of `log`, and that bit.
     fn place(log: LogId) -> (usize, u8) {
         let at = usize::try_from(log.0 % GONE_LOGS).expect("a small number");
         (at / 8, 1 << (at % 8))

@@ -32,7 +32,7 @@ pub(crate) struct Round {
 
 /// The reader and the store that a round uses.
 struct Means {
-    /// Reads objects that many logs share only once.
+    /// The reader of the sources. It fetches an object only once, even if many logs share it.
     fetcher: Fetcher,
     act: Act,
 }

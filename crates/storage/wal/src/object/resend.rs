@@ -22,7 +22,7 @@ pub(crate) enum ResolvedWrite {
 /// any of the writes may have taken effect.
 ///
 /// Each put that is not idempotent has a condition and a unique token, so it can be resent
-/// unchanged. If both tries arrive, at most one wins, and the other finds the first one's token
+/// unchanged. If both tries arrive, at most one wins, and the other finds the winner's token
 /// (invariant CERTAIN).
 pub(crate) fn write(
     meta: &dyn MetaStore,

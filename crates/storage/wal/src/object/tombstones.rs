@@ -1,5 +1,5 @@
-//! Permanently deleted logs. The head of a discarded log fences former owners for a while. This
-//! module then replaces the head with one bit, so that an owner that returns even later cannot
+//! Permanently deleted logs. The index head of a discarded log fences former writers for a while.
+//! This module then replaces the head with one bit, so that a writer that returns even later cannot
 //! recreate the log.
 //!
 //! 1. The bit is set before the head is deleted. A writer that creates a head checks the bit before

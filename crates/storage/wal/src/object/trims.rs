@@ -43,8 +43,9 @@ pub(crate) struct WrittenTrims {
     old: Option<Vec<ObjectKey>>,
 }
 
-/// Whether an object has the trim offsets of logs or of streams. The offsets of logs miss records
-/// that were trimmed before they were copied, and segments that were fully trimmed.
+/// Whether an object has the trim offsets of logs or of streams. Both are needed: the offsets of
+/// logs cover neither records that were trimmed before they were copied, nor segments that were
+/// fully trimmed.
 #[derive(Clone, Copy)]
 pub(super) enum Of {
     Logs,
@@ -73,7 +74,7 @@ pub(super) fn of_streams(starts: &[(StreamId, Head)]) -> Trims {
     starts.iter().map(trim).collect()
 }
 
-/// Changes with the trim offsets, but not with appends. Zero if there are none.
+/// A hash of the trim offsets in `trims`, which appends do not change. Zero if there are no trims.
 fn digest(trims: &Trims) -> u64 {
     let numbers = trims.iter().flat_map(|(log, trim)| [log.0, trim.start.0]);
     numbers.fold(0, |sum, number| sum.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(number))

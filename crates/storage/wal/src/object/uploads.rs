@@ -12,7 +12,8 @@ use thetis_types::thread;
 use super::gather::Due;
 use super::{Options, Queue, Shared};
 
-/// The maximum concurrent uploads of a run, unless its note gives a higher limit.
+/// The maximum concurrent uploads of a run, unless its upload note in the bucket gives a higher
+/// limit.
 pub(crate) const CREATES_WITHOUT_NOTE: usize = 4;
 
 /// The object size doubles each time this many more objects are outstanding.
@@ -35,7 +36,7 @@ pub(crate) fn note_key(run: u64, at_once: u64) -> ObjectKey {
     ObjectKey::new(format!("uploads/{run:016x}-{at_once:x}.tht")).expect("two short segments")
 }
 
-/// How many objects each run that has a note created at once, at most.
+/// The maximum concurrent uploads of each run that left an upload note in the bucket.
 pub(crate) fn notes(objects: &dyn ObjectStore) -> Result<BTreeMap<u64, u64>, ObjectError> {
     let parse = |key: &ObjectKey| {
         let name = key.as_str().strip_prefix("uploads/")?.strip_suffix(".tht")?;
@@ -94,7 +95,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Creates the note of this run, however long that takes; `None` when the engine stops.
+    /// Creates this run's upload note in the bucket, however long that takes; `None` when the
+    /// engine stops.
     fn leave_note(&self) -> Option<()> {
         let mut has_note = self.has_note.lock();
         if !*has_note {

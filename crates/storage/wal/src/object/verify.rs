@@ -28,7 +28,7 @@ pub struct Report {
     pub logs: usize,
     /// Slices read.
     pub slices: usize,
-    /// Intact entries. An entry counts once for each of its forms.
+    /// Intact entries. An entry counts once for each of its stored copies.
     pub entries: u64,
     /// Bytes of the slices.
     pub bytes: u64,
@@ -96,12 +96,12 @@ fn living(meta: &dyn MetaStore) -> Result<Vec<Arc<LogState>>, OpenError> {
     Ok(logs)
 }
 
-/// Whether a piece is a stale index entry. That is so if it is trimmed, or if another form covers
-/// it and metadata says that its object was reclaimed.
+/// Whether a piece is a stale index entry. A trimmed piece is stale. So is a piece that another
+/// piece covers, if metadata says that its object was reclaimed.
 ///
-/// An index record can arrive late: a resent put may land after the record was deleted, or an owner
-/// that is being replaced may write one and then fail to commit. The collector finds and deletes
-/// such records.
+/// An index record can arrive late: a resent put may land after the record was deleted, or a writer
+/// that is being replaced may write an index record and then fail to commit. The collector finds
+/// and deletes such records.
 fn is_gone(
     meta: &dyn MetaStore,
     log: LogId,
@@ -147,7 +147,8 @@ fn verify_pieces(
     Ok(())
 }
 
-/// Reads a slice: every checksum, and whether its entries are dense and end with its head.
+/// Reads a slice and verifies every checksum. Also checks that the entries have no gaps and end at
+/// the slice's head.
 fn verify_piece(
     fetcher: &Fetcher,
     index: &Index,

@@ -151,11 +151,12 @@ impl Shared {
         }
     }
 
-    /// Writes the record of an object that is about to be created, with the pending updates for
-    /// earlier objects. Returns the record's version, or `Some(None)` if the random name is taken.
+    /// Writes the metadata record of an object that is about to be created, with the pending
+    /// updates for earlier objects. Returns the record's version, or `Some(None)` if the random
+    /// name is taken.
     ///
-    /// SUBTLE: the run record is written last. So if it counts an object that has no record, that
-    /// object's record existed and was deleted.
+    /// SUBTLE: the run record is written last. So if the run record counts an object that has no
+    /// record, that object's record existed and was deleted.
     pub(crate) fn prepare(
         &self,
         object: ObjectId,
@@ -221,8 +222,8 @@ impl Shared {
         queue.stopped.is_none()
     }
 
-    /// Queues the update that records which logs reference an object. It is written with the next
-    /// object's record, or by the collector.
+    /// Queues the update that records which logs reference an object. The update is written with
+    /// the next object's metadata record, or by the collector.
     pub(crate) fn settle(&self, object: ObjectId, version: Version, record: ObjectRecord) {
         let logs = record.logs.clone();
         let named = ObjectRecord { state: ObjectState::Named, ..record };
@@ -233,7 +234,7 @@ impl Shared {
         self.settled.lock().push(self.object_write(object, version, &record));
     }
 
-    /// The conditional write that replaces an object's record.
+    /// The conditional write that replaces an object's metadata record.
     pub(crate) fn object_write(
         &self,
         object: ObjectId,
@@ -336,8 +337,9 @@ impl Shared {
         self.past.load(Ordering::Acquire) >= at.0
     }
 
-    /// Whether being in memory makes an append safe at `level`. False while too many bytes are
-    /// uncommitted, so that the caller's limit on appends in flight also bounds this memory.
+    /// Whether an append that is only in memory already meets the durability `level`. False while
+    /// too many bytes are uncommitted, so that the caller's limit on appends in flight also bounds
+    /// this memory.
     pub(crate) fn is_held(&self, level: Durability) -> bool {
         level == Durability::Memory
             && self.held_bytes.load(Ordering::Relaxed) <= self.options.tail_bytes_max
@@ -421,7 +423,7 @@ impl Shared {
     }
 }
 
-/// Whether the object holds exactly `parts`; `None` when there is none.
+/// Whether the object holds exactly `parts`; `None` when the object does not exist.
 fn is_there(
     objects: &dyn ObjectStore,
     key: &ObjectKey,

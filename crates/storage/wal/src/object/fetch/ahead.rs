@@ -28,8 +28,8 @@ const TRAILS: usize = 512;
 /// The initial and the maximum size of a reader's prefetch window, in bytes.
 const WINDOW_MIN: u64 = 256 << 10;
 const WINDOW_MAX: u64 = 64 << 20;
-/// Between those limits, the window is this multiple of the bytes read so far. That bounds wasted
-/// prefetching.
+/// Between its minimum and its maximum, the prefetch window is this multiple of the bytes read so
+/// far. That bounds wasted prefetching.
 const WINDOW_PER_BYTE_READ: u64 = 4;
 /// This many consecutive reads mark a sequential reader. Two are not enough: a caller may only be
 /// checking whether more data fits.
@@ -71,8 +71,8 @@ pub(super) struct Trail {
 
 impl Trail {
     /// Counts a read of `bytes`; `read_bytes` is the new total of all readers. Returns this
-    /// reader's share of `room`, so that its prefetched blocks stay cached while the others read
-    /// too.
+    /// reader's share of `room`, the prefetch budget in bytes, so that its prefetched blocks stay
+    /// cached while the others read too.
     fn share(&mut self, bytes: u64, read_bytes: u64, room: u64) -> u64 {
         self.own_bytes += bytes;
         self.all_bytes += read_bytes.saturating_sub(self.seen_bytes).max(bytes);
@@ -133,8 +133,9 @@ impl Ahead {
         self.trail(log, from).lock().filter(|trail| (trail.log, trail.next) == (log, from))
     }
 
-    /// Records a read and starts prefetching. A sequential reader is prefetched across pieces; a
-    /// reader that began at the start of a piece, only within that piece. All readers share `room`.
+    /// Records a read and starts prefetching. For a sequential reader, prefetching crosses into
+    /// later pieces. For any other reader that began at the start of a piece, prefetching stays
+    /// within that piece. All readers share the prefetch budget `room`.
     pub(super) fn leave<'a>(
         &self,
         read: &Read<'a>,

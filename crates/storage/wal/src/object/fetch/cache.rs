@@ -76,8 +76,8 @@ pub(super) enum Found<'a> {
     Missing(Claim<'a>),
 }
 
-/// The exclusive right to fetch some blocks. A lookup that starts at one of them waits until this
-/// is dropped.
+/// The exclusive right to fetch some blocks. A lookup that starts at one of them waits until the
+/// claim is dropped.
 pub(super) struct Claim<'a> {
     cache: &'a Cache,
     keys: &'a [Key],
@@ -100,9 +100,10 @@ impl Cache {
         self.bytes_max.saturating_sub(kept_bytes).max(self.bytes_max / 4)
     }
 
-    /// Returns the first block of `keys`, or a claim on it and on the missing blocks directly after
-    /// it. Waits while another thread fetches the first block. `is_use` is false if the lookup
-    /// should not count as a use, as when the caller has just read the block.
+    /// Returns the first block of `keys`, if it is cached. Otherwise returns a claim on that block
+    /// and on the missing blocks directly after it. Waits while another thread fetches the first
+    /// block. `is_use` is false if the lookup should not count as a use, as when the caller has
+    /// just read the block.
     pub(super) fn find<'a>(&'a self, keys: &'a [Key], is_use: bool) -> Found<'a> {
         let mut state = self.state.lock();
         loop {
@@ -179,7 +180,8 @@ impl State {
         }
     }
 
-    /// Takes the oldest block of one queue, and evicts it or moves it to the end of the kept queue.
+    /// Takes the oldest block of one queue, and evicts it or moves it to the end of the queue for
+    /// reused blocks.
     fn make_room(&mut self, bytes_max: u64) {
         let is_kept = self.new.bytes <= bytes_max / 4;
         let queue = self.queue(is_kept);

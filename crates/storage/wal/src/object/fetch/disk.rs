@@ -1,9 +1,10 @@
 //! A cache of object ranges on a local disk, below the memory cache. It avoids paying twice for a
 //! fetch, even across restarts. This module manages the directory and its size. It does not verify
-//! what it reads: the decoder checks the bytes and evicts a damaged part.
+//! what it reads: the decoder checks the bytes and evicts a damaged range.
 //!
-//! Each part is a file with exactly the cached bytes, and its name gives the range
-//! (docs/formats/object.md). A full or failing disk only disables the cache until the next start.
+//! Each cached range, called a part here, is a file with exactly the cached bytes, and its name
+//! gives the range (docs/formats/object.md). A full or failing disk only disables the cache until
+//! the next start.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -21,7 +22,7 @@ use thetis_types::sync::Mutex;
 
 use crate::object::piece::ObjectId;
 
-/// Files in the directory, so that small parts do not use up the inodes.
+/// Maximum files in the directory, so that small cached ranges do not use up the inodes.
 const FILES_MAX: usize = 100_000;
 /// What a file takes on disk is a multiple of this.
 const UNIT: u64 = 4096;
@@ -37,7 +38,7 @@ pub struct DiskCache {
     pub bytes_max: u64,
 }
 
-/// The object of a part, and its first byte there.
+/// The object of a cached range, and the range's first byte in that object.
 type Place = (ObjectId, u64);
 
 pub(super) struct Disk {
@@ -52,7 +53,7 @@ pub(super) struct Disk {
 #[derive(Default)]
 struct State {
     parts: BTreeMap<Place, Part>,
-    /// The parts, ordered by their last read.
+    /// The cached ranges, ordered by their last read.
     order: BTreeMap<u64, Place>,
     last_read: u64,
     bytes: u64,
@@ -65,7 +66,7 @@ struct Part {
 }
 
 impl Disk {
-    /// Opens the cache with the parts that are already in the directory.
+    /// Opens the cache with the cached ranges that are already in the directory.
     pub(super) fn open(settings: DiskCache) -> Disk {
         let disk = Disk {
             settings,
@@ -78,7 +79,7 @@ impl Disk {
         disk
     }
 
-    /// Indexes the existing parts, and removes incomplete files.
+    /// Indexes the existing cached ranges, and removes incomplete files.
     fn find_parts(&self) -> io::Result<()> {
         fs::create_dir_all(&self.settings.directory)?;
         let mut found: Vec<(SystemTime, Place, u64)> = Vec::new();
@@ -111,7 +112,7 @@ impl Disk {
         part.map_or(at, |(_, part)| part.end.max(at))
     }
 
-    /// The bytes `range` of an object, if all of them are in one part.
+    /// The bytes `range` of an object, if all of them are in one cached range.
     pub(super) fn read(&self, object: ObjectId, range: Range<u64>) -> Option<Bytes> {
         if self.is_off() {
             return None;
@@ -159,7 +160,7 @@ impl Disk {
         self.note(kept);
     }
 
-    /// Forgets every part that holds the byte `at` of an object.
+    /// Forgets every cached range that holds the byte `at` of an object.
     pub(super) fn forget(&self, (object, at): Place) {
         let parts: Vec<(Place, u64)> = {
             let mut state = self.state.lock();
@@ -209,7 +210,7 @@ impl Disk {
         }
     }
 
-    /// Evicts the least recently read parts until the cache is within its limits.
+    /// Evicts the least recently read ranges until the cache is within its limits.
     fn make_room(&self, state: &mut State) -> io::Result<()> {
         while state.bytes > self.settings.bytes_max || state.parts.len() > FILES_MAX {
             let (_, place) = state.order.first_key_value().expect("what has bytes has parts");
@@ -235,7 +236,7 @@ impl State {
         self.bytes += (end - place.1).next_multiple_of(UNIT);
     }
 
-    /// Removes a part and returns its end.
+    /// Removes a cached range and returns its end.
     fn remove(&mut self, place: Place) -> Option<u64> {
         let part = self.parts.remove(&place)?;
         self.order.remove(&part.read);
@@ -243,7 +244,7 @@ impl State {
         Some(part.end)
     }
 
-    /// Marks the part that holds byte `at` as just read, and returns its place and its end.
+    /// Marks the cached range that holds byte `at` as just read, and returns its place and its end.
     fn touch(&mut self, (object, at): Place) -> Option<(Place, u64)> {
         let (place, part) = self.parts.range_mut((object, 0)..=(object, at)).next_back()?;
         if part.end <= at {
@@ -257,7 +258,7 @@ impl State {
     }
 }
 
-/// Parses a file name into the part's place and end.
+/// Parses a file name into the start and the end of its cached range.
 fn parse(name: &str) -> Option<(Place, u64)> {
     let mut numbers = name.strip_suffix(SUFFIX)?.split('-').map(|hex| u64::from_str_radix(hex, 16));
     let mut next = || numbers.next()?.ok();

@@ -38,9 +38,9 @@ pub(super) struct Walk<'a> {
     /// Not empty, and within the slice.
     pub(super) from: Offset,
     pub(super) until: Offset,
-    /// Blocks before this one are worth fetching together.
+    /// The number of the first block that is not worth fetching together with the earlier ones.
     pub(super) enough: usize,
-    /// This continues a read that ended at `from`.
+    /// Whether this walk continues a read that ended at `from`.
     pub(super) goes_on: bool,
 }
 
@@ -129,8 +129,8 @@ impl Store {
         self.index_as_found(piece, self.find(&[index_place(piece)], true), SMALL_BYTES)
     }
 
-    /// Returns the index from `found`, or fetches it. Fetches the frames too if both together have
-    /// at most `whole_max` bytes.
+    /// Returns the index from `found`, or fetches it. Fetches the frames too if the index and the
+    /// frames together have at most `whole_max` bytes.
     fn index_as_found(
         &self,
         piece: &Piece,
@@ -215,8 +215,8 @@ impl Store {
         found
     }
 
-    /// The prefetch budget of all readers together. The other half of the space is for blocks that
-    /// are fetched on demand.
+    /// The prefetch budget of all readers together. The other half of the cache's space for new
+    /// blocks is for blocks that are fetched on demand.
     pub(super) fn room_ahead(&self) -> u64 {
         self.cache.room_for_new() / 2
     }
@@ -299,7 +299,8 @@ fn index_place(piece: &Piece) -> Key {
     (piece.object, piece.at + piece.frames_bytes)
 }
 
-/// The index of a slice, with the frames if both have at most `whole_max` bytes.
+/// The index of a slice, with the frames if the index and the frames together have at most
+/// `whole_max` bytes.
 fn fetch_index(
     piece: &Piece,
     whole_max: u64,

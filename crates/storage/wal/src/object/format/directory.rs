@@ -9,7 +9,7 @@ use crate::LogId;
 use crate::object::piece::{ObjectId, Piece};
 
 const TRAILER_MAGIC: [u8; 8] = *b"ThObject";
-/// Newest version this build reads and the one it writes.
+/// The format version that this build writes, and the newest that it reads.
 const VERSION: u16 = 1;
 /// Bytes of the trailer, which ends the object.
 pub(crate) const TRAILER: usize = 48;

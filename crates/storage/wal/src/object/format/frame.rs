@@ -11,7 +11,7 @@ use crate::object::piece::ObjectId;
 
 /// Most bytes a frame has before its payload.
 pub(crate) const HEADER_MAX: usize = FIXED + 4 * VARINT_MAX + 8;
-/// Checksums and shape.
+/// Bytes of a header's checksums and of its byte of flags.
 const FIXED: usize = 9;
 /// Bytes of the implicit fields that the checksum covers in addition to the header.
 const PLACE: usize = 52;
@@ -93,7 +93,7 @@ pub(crate) struct Frame {
     payload_crc: u32,
     /// First byte of the payload in the object.
     payload_at: u64,
-    /// The same in the block.
+    /// First byte of the payload in the block.
     payload_in_block: usize,
 }
 
@@ -135,7 +135,7 @@ struct Header {
     record_count: u32,
     /// The timestamp, as a difference from the previous frame's.
     time: i64,
-    /// The base offset minus `since`, and the nonce.
+    /// The attempt id: the base offset minus the id's `since`, and the id's nonce.
     attempt: Option<(u64, u64)>,
     length: usize,
 }
@@ -175,8 +175,9 @@ impl Header {
 
 /// Iterates over the frames of a block that end after `from`. Stops after the first error.
 ///
-/// Earlier frames are skipped without verifying their checksums. If one is corrupt, the next
-/// verified checksum fails, because it covers the position that the skipping computed.
+/// Earlier frames are skipped without verifying their checksums. If a skipped header is corrupt,
+/// the next verified checksum fails, because that checksum covers the position that was computed
+/// from the skipped headers.
 pub(crate) struct Frames<'a> {
     pub(crate) block: &'a [u8],
     /// First byte not walked over, in the block.

@@ -15,7 +15,7 @@ pub(crate) fn put(out: &mut impl BufMut, mut value: u64) {
     out.put_u8(value.to_le_bytes()[0]);
 }
 
-/// Takes one off the front of `bytes`.
+/// Decodes a varint and removes it from the front of `bytes`.
 ///
 /// # Errors
 /// `Incomplete` if the bytes end too early, `Corrupt` if the encoding is invalid.

@@ -1,4 +1,5 @@
-//! Lays out entries as an object, and returns its parts and pieces.
+//! Lays out entries as an object, and returns its bytes as a list of buffers, and a piece for each
+//! slice.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use thetis_types::{Head, Offset, OffsetRange, StoredEntry, StreamId};
@@ -10,7 +11,7 @@ use super::{BLOCK_BYTES, MAGIC};
 use crate::LogId;
 use crate::object::piece::{ObjectId, Piece};
 
-/// Payloads up to this size are copied after their headers, because sending a separate part costs
+/// Payloads up to this size are copied after their headers, because sending a separate buffer costs
 /// more than the copy.
 const COPIED_MAX: usize = 4 << 10;
 /// The allocation size of the buffer for headers and copied payloads.

@@ -2,8 +2,8 @@
 //! reads the objects and writes the result.
 //!
 //! The bucket may also hold other slices: the sources of a merge, the writes of a former owner
-//! after a takeover, and uploads that were in flight when the machine was lost. Adopting the last
-//! kind is harmless, because those appends were never reported as failed.
+//! after a takeover, and uploads that were in flight when the machine was lost. Adopting such
+//! uploads is harmless, because those appends were never reported as failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,9 +15,9 @@ use crate::object::uploads::CREATES_WITHOUT_NOTE;
 /// The objects found for each run.
 #[derive(Debug, Default)]
 pub(super) struct Present {
-    /// The sequences of its objects.
+    /// The sequence numbers of each run's objects.
     sequences: BTreeMap<u64, BTreeSet<u64>>,
-    /// How many objects it created at once, if it left a note.
+    /// How many objects each run created at once, if the run left an upload note in the bucket.
     at_once: BTreeMap<u64, u64>,
 }
 
@@ -41,8 +41,8 @@ impl Present {
 
     /// Whether the object missing between `before` and `next` may still have been in flight, so
     /// that nothing after the gap counts as committed. Objects commit in order, and only a limited
-    /// number are uploaded at once. So an object beyond that limit proves that the missing one was
-    /// committed.
+    /// number are uploaded at once. So if a later object exists that is at least that number ahead,
+    /// the missing object was committed.
     fn was_on_its_way(&self, before: &Piece, next: &Piece) -> bool {
         let Some(run) = self.sequences.get(&next.object.run) else { return false };
         let is_same_run = before.object.run == next.object.run;
@@ -58,7 +58,7 @@ impl Present {
 
 /// Assembles the surviving slices of a log whose offsets below `dead_below` were trimmed.
 ///
-/// Where slices conflict, the one with the newest epoch wins: its owner had seen what was
+/// Where slices conflict, the one with the newest epoch wins: its writer had seen what was
 /// committed, and the other writer was fenced. Among slices that agree, the longest wins, because
 /// it needs the fewest requests.
 pub(super) fn chain(mut slices: Vec<Piece>, dead_below: Offset, present: &Present) -> Chain {

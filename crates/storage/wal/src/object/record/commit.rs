@@ -1,5 +1,5 @@
 //! The encoding of a commit record (docs/formats/object-index.md): the pieces of one object, one
-//! for each log. One is written for every object, so it uses varints.
+//! for each log. A commit record is written for every object, so it uses varints to stay small.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use thetis_meta::VALUE_BYTES_MAX;
@@ -29,7 +29,7 @@ struct Previous {
     time: i64,
 }
 
-/// The records for pieces of one object; none if there is no piece.
+/// The commit records for the pieces of one object; empty if there are no pieces.
 pub(crate) fn encode<'a>(pieces: impl Iterator<Item = &'a Piece>) -> Vec<Bytes> {
     let mut pieces = pieces.peekable();
     let mut records = Vec::new();
