@@ -27,13 +27,13 @@ const INDEX_WAIT_MAX: Duration = Duration::from_millis(1);
 const EVICTED_WAKE: usize = 8;
 
 impl Shared {
-    /// Refuses an append while the disk has no room to write to. What the journal writes to free space is not refused.
+    /// Refuses an append while the disk has no room for writes. The journal's own writes that free space are not refused.
     fn check_room(&self) -> Result<(), AppendError> {
         self.lack_of_room().map_or(Ok(()), |reason| Err(AppendError::Full { reason }))
     }
 
-    /// Makes room for frames of at most `bytes`: rolls over to the prepared file when the active
-    /// one is full, and waits for it to be prepared.
+    /// Makes room for frames of at most `bytes`. If the active file is full, waits until the next file is prepared and
+    /// rolls over to it.
     fn reserve(&self, writer: &mut MutexGuard<'_, Writer>, bytes: u64) -> Result<(), AppendError> {
         let mut asked = false;
         while !self.try_reserve(writer, bytes, &mut asked)? {
@@ -42,8 +42,8 @@ impl Shared {
         Ok(())
     }
 
-    /// [`Shared::reserve`] without the wait: false when a file is being prepared. `asked` is kept from one try to the
-    /// next.
+    /// Like [`Shared::reserve`], but returns false instead of waiting while a file is being prepared. `asked` records
+    /// whether this append has requested a file; the caller keeps it between tries.
     fn try_reserve(
         &self,
         writer: &mut Writer,
@@ -98,8 +98,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Leaves the active file early unless its sequence number is above `sequence`. Appends go on until the next one is ready.
-    /// Returns a position in the new file.
+    /// Rolls over to a new file early, unless the active file's sequence number is already above `sequence`. Appends
+    /// continue while the new file is prepared. Returns a position in the new file.
     pub(crate) fn go_on_behind(&self, sequence: u64) -> Result<Position, AppendError> {
         let is_behind = |file: &Arc<JournalFile>| file.header.sequence > sequence;
         let (mut writer, mut asked) = (self.writer.lock(), false);
@@ -126,8 +126,8 @@ impl Shared {
         }
     }
 
-    /// Appends a copy of an entry from a file that is being evacuated. The copy stays in `Rare::moving` until it is
-    /// durable.
+    /// Appends a copy of an entry whose file is being evacuated (emptied of live entries so that it can be removed).
+    /// The copy stays in `Rare::moving` until it is durable.
     pub(crate) fn append_copy(
         &self,
         index: &mut Index,
@@ -145,8 +145,8 @@ impl Shared {
         Ok(self.appended(writer, false))
     }
 
-    /// Appends a mark that offsets below `before` are dead. Returns the sequence number of its file, and its end
-    /// position.
+    /// Appends a trim mark, a frame that declares the offsets below `before` dead. Returns the sequence number of the
+    /// file that holds the mark, and the position after the mark.
     pub(crate) fn append_trim(
         &self,
         stream: StreamId,
@@ -170,7 +170,7 @@ impl Shared {
         let rolled_over = std::mem::take(&mut writer.rolled_over);
         let seal = rolled_over || writer.evicted.len() >= EVICTED_WAKE;
         let is_much = !writer.closing.is_empty() || writer.lag.has_steps();
-        // SUBTLE: only one append wakes the ticker. A second call could come when it waits again, and end its interval.
+        // SUBTLE: only one append wakes the background flush thread. A second wakeup could cut its next interval short.
         let wakes_ticker = !is_awaited && std::mem::take(&mut writer.ticker_idle);
         let tick = wakes_ticker || is_much && !writer.syncing;
         let follow = !writer.unfollowed.is_empty();
@@ -212,10 +212,9 @@ impl Log {
         self.stream.id
     }
 
-    /// Copies the entries into the write buffer, one after the other in one file. Returns the
-    /// position to wait for. No I/O, unless a file is full and its successor is not ready, more
-    /// than `tail_cache_bytes` wait for the operating system, or the device is too far behind
-    /// ([`crate::Journal::keep_pace`]).
+    /// Copies the entries into the write buffer, consecutively and within one file. Returns the position to wait for.
+    /// Blocks for I/O in only three cases: a file is full and the next one is not ready; more than `tail_cache_bytes`
+    /// have not yet reached the operating system; or the device is too far behind ([`crate::Journal::keep_pace`]).
     ///
     /// The caller must serialise the appends of one stream. Different streams may append concurrently.
     ///
@@ -351,7 +350,7 @@ impl Log {
         }
     }
 
-    /// Checks the request by itself; returns the bytes its frames take at most.
+    /// Validates the request without looking at the stream's state. Returns the maximum size of its frames.
     fn admit(&self, entries: &[Append<'_>]) -> Result<u64, AppendError> {
         let stream = self.stream.id;
         let invalid = |why| Err(AppendError::Invalid { stream, why });
@@ -408,7 +407,7 @@ impl Log {
         Ok(jump)
     }
 
-    /// The head as the journal knows it: of everything appended, durable or not.
+    /// The stream's head after all appended entries, whether or not they are durable.
     #[must_use]
     pub fn head(&self) -> Option<Head> {
         self.stream.index.lock().head()

@@ -46,7 +46,7 @@ impl Writer {
         regions
     }
 
-    /// When an append that arrives at `now` may proceed.
+    /// The time at which an append that arrives at `now` may proceed.
     fn turn(&mut self, now: Duration) -> Duration {
         self.lag.turn(self.end, self.undurable(), now)
     }
@@ -66,7 +66,7 @@ impl Writer {
 }
 
 impl Shared {
-    /// `Journal::keep_pace`.
+    /// Implements `Journal::keep_pace`: throttles or blocks the caller while the device lags behind the appends.
     pub(crate) fn keep_pace(&self, level: Durability) -> Result<(), AppendError> {
         if self.marks.is_held_back(level) { self.wait_for_device() } else { Ok(()) }
     }
@@ -96,7 +96,7 @@ impl Shared {
         Ok(())
     }
 
-    /// [`Shared::keep_pace`] for an append that must not block: whether it may go on now.
+    /// Like [`Shared::keep_pace`], for an append that must not block. Returns whether the append may proceed now.
     pub(crate) fn is_let_through(
         &self,
         level: Durability,

@@ -20,8 +20,8 @@ const STEPS_AT_ONCE_MAX: usize = 8;
 /// recovery after a crash reads them whole.
 const UNSEALED_FILES_MAX: usize = 32;
 
-/// Unflushed bytes above which weaker appends are throttled while a caller waits for `disk`. That caller has to wait
-/// for all of these bytes.
+/// Unflushed bytes above which `os` and `memory` appends are throttled while a caller waits for `disk`. That caller has
+/// to wait for all of these bytes.
 const BESIDE_DISK_BYTES: u64 = 2 << 20;
 /// How long the throttling lasts after the last wait for `disk`. A sequential writer will soon wait again.
 const BESIDE_DISK_TIME: Duration = Duration::from_millis(100);
@@ -116,7 +116,7 @@ impl Lag {
         }
     }
 
-    /// A frame ends at `end`: a sync may end there.
+    /// Records that a frame ends at `end`, which makes `end` a possible end of a sync step.
     pub(crate) fn appended(&mut self, end: u64) {
         if end >= self.next_step {
             self.steps.push_back(end);

@@ -1,5 +1,5 @@
-//! A pool of buffers for large reads. A buffer is reused once no reader holds it, because fresh memory costs the kernel
-//! as much time as the copy. Until then, it caches data that was read for several readers.
+//! A pool of buffers for large reads. Buffers are reused because the kernel needs as long to provide fresh memory as to copy the
+//! data. A buffer can be reused once no reader holds it. Until it is reused, it caches data that was read for several readers.
 
 use std::io;
 use std::ops::Range;
@@ -17,9 +17,9 @@ use crate::huge_page::HUGE_PAGE;
 pub(crate) const BUFFER_BYTES: u64 = HUGE_PAGE as u64 - BLOCK;
 /// Smaller reads allocate their own memory, so that they do not each occupy a whole buffer.
 const LARGE_READ_BYTES_MIN: u64 = 512 << 10;
-/// A reader that asks for less at a time gains from the kernel's readahead.
+/// Reads below this size go through the page cache, because they benefit from the kernel's readahead.
 const MEDIUM_READ_BYTES_MIN: u64 = 32 << 10;
-/// Buffers kept: for a response of 16 partitions that is being sent, and for the next one.
+/// Maximum number of pooled buffers: enough for a response of 16 partitions that is being sent, and for the next one.
 const BUFFERS_MAX: usize = 32;
 /// Buffers kept when the pool is shrunk.
 const SPARE_BUFFERS_MAX: usize = 4;
@@ -63,8 +63,8 @@ impl Buffers {
         }
     }
 
-    /// Like [`Buffers::read`], but bypasses the page cache for medium reads too. The kernel would read ahead into other
-    /// streams.
+    /// Like [`Buffers::read`], but bypasses the page cache for medium reads too. Otherwise the kernel would read ahead
+    /// into the frames of other streams.
     pub(crate) fn read_past_cache(&self, file: &dyn File, range: Range<u64>) -> io::Result<Bytes> {
         let bytes = range.end - range.start;
         let is_medium = (MEDIUM_READ_BYTES_MIN..LARGE_READ_BYTES_MIN).contains(&bytes);
@@ -74,12 +74,12 @@ impl Buffers {
         }
     }
 
-    /// Whether something is kept that begins at one of these `positions` of the journal.
+    /// Whether a cached range begins at one of these journal `positions`.
     pub(crate) fn has_any(&self, positions: &Range<u64>) -> bool {
         self.all.lock().iter().any(|buffer| buffer.begins_in(positions))
     }
 
-    /// What [`Buffers::keep`] has read from `position` on, unless its buffer was needed since.
+    /// The bytes that [`Buffers::keep`] cached from `position` on; `None` if their buffer has been reused since.
     pub(crate) fn find(&self, position: u64) -> Option<Bytes> {
         let mut all = self.all.lock();
         let index = all.iter().position(|buffer| buffer.begins_in(&(position..position + 1)))?;
@@ -110,7 +110,7 @@ impl Buffers {
         })
     }
 
-    /// Forgets what is kept of these `positions`.
+    /// Drops the cached data at these journal `positions`.
     pub(crate) fn forget(&self, positions: &Range<u64>) {
         let mut all = self.all.lock();
         all.iter_mut().filter(|it| it.begins_in(positions)).for_each(|it| it.kept = None);
@@ -126,7 +126,7 @@ impl Buffers {
         self.all.lock().len() * HUGE_PAGE
     }
 
-    /// [`Buffers::shrink`] that spares only `count`.
+    /// Like [`Buffers::shrink`], but keeps only `count` buffers.
     pub(crate) fn shrink_to(&self, count: usize) {
         let mut all = self.all.lock();
         let older = ..all.len().saturating_sub(count);
@@ -148,7 +148,7 @@ impl Buffers {
         let cold = file.read_cold(std::slice::from_ref(&range), into);
         let (place, outcome) = match cold.as_deref() {
             Some([place, ..]) => (*place, Ok(())),
-            // PERF: source and target at the same place within their pages are copied fastest.
+            // PERF: a copy is fastest if source and target have the same offset within their pages.
             _ => {
                 let place = mem(range.start % BLOCK);
                 (place, file.read_at(&mut into[place..place + bytes], range.start))
@@ -188,7 +188,7 @@ impl Buffers {
         Some((copy.into(), places))
     }
 
-    /// Memory of `bytes` bytes that `fill` writes to; `None` if that gives up.
+    /// Provides `bytes` bytes of memory and lets `fill` write to them. Returns `None` if `fill` gives up.
     pub(crate) fn fill(
         &self,
         bytes: usize,

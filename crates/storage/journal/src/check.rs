@@ -34,7 +34,7 @@ impl Journal {
             let was_sealed = file.sealed.load(Ordering::Acquire);
             let mut why = self.first_damage(&file)?;
             if why.is_some() && !was_sealed {
-                // Sealing may have shortened it meanwhile.
+                // Sealing may have shortened the file during the check, so check it again.
                 why = self.first_damage(&file)?;
             }
             // Skip a file that was reclaimed in the meantime.

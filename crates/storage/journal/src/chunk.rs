@@ -30,7 +30,7 @@ pub(crate) struct Chunk {
     published: AtomicUsize,
     /// The mapping that the chunk is a window of, and its offset there; `None` if the chunk owns its memory.
     mapping: Option<(Arc<Mapping>, usize)>,
-    /// The memory of its own, freed with the chunk.
+    /// The memory that an unmapped chunk owns. It is freed with the chunk.
     _own: Option<HugePage>,
 }
 
@@ -41,7 +41,7 @@ unsafe impl Send for Chunk {}
 // SAFETY: as above.
 unsafe impl Sync for Chunk {}
 
-/// The right to fill a chunk. There is one for each chunk, and it is not `Clone`.
+/// The only handle that can write to a chunk. Each chunk has one, and it is not `Clone`.
 pub(crate) struct Pen {
     chunk: Arc<Chunk>,
     filled: usize,
@@ -51,7 +51,7 @@ impl Chunk {
     /// The bytes of `range`.
     ///
     /// # Panics
-    /// When `range` reaches beyond what is published: a fault of the caller, never of input.
+    /// When `range` extends past the published bytes. That is a bug in the caller; input cannot cause it.
     pub(crate) fn bytes(&self, range: Range<usize>) -> &[u8] {
         let published = self.published.load(Ordering::Acquire);
         assert!(
@@ -69,7 +69,7 @@ impl Chunk {
         }
     }
 
-    /// Whether the memory is a file's and may be read again from the device at any time.
+    /// Whether the chunk is part of a mapped file, so that the kernel may reload its bytes from the device at any time.
     pub(crate) fn is_mapped(&self) -> bool {
         self.mapping.is_some()
     }

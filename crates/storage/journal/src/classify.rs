@@ -1,6 +1,6 @@
 //! Classifies a scanned file: where its tail is torn, which parts are damaged, and what it has lost.
 //!
-//! Owns the difference between torn and damaged. Writes nothing.
+//! This module decides whether a flaw is a torn write or damage. It writes nothing.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -200,13 +200,13 @@ fn end_of(run: &RunRecord) -> FrameHeader {
     }
 }
 
-/// Byte after the last frame, good or fenced.
+/// The file offset after the last frame, whether that frame is intact or fenced off as damaged.
 pub(crate) fn data_end(scan: &Scan, verdict: &Verdict) -> u64 {
     let fenced = verdict.fenced.iter().map(|flaw| flaw.at + flaw.bytes).max().unwrap_or(0);
     scan.end.max(fenced).next_multiple_of(8)
 }
 
-/// The entries of a scanned file, in order, and where their frames stand. Notes its trim marks.
+/// The entries of a scanned file, in order, with the offsets of their frames. Also records the file's trim marks.
 pub(crate) fn scanned_entries<'a>(
     candidate: &Candidate,
     scan: &'a Scan,

@@ -61,8 +61,8 @@ impl Gather {
         self.flush
     }
 
-    /// Records that a flush served `appends` appends. The next flush is not delayed if more than that, or at least
-    /// [`GROUP_APPENDS_MIN`], arrived in the meantime: they form a large enough group and have already waited.
+    /// Records that a flush served `appends` appends. The next flush is not delayed if the appends that arrived in the meantime
+    /// outnumber those, or number at least [`GROUP_APPENDS_MIN`]. They then form a large enough group, and have already waited.
     pub(crate) fn served(&mut self, appends: usize, now: Duration) {
         if appends > 0 {
             let is_alone = self.pending <= appends && self.pending < GROUP_APPENDS_MIN;

@@ -23,10 +23,10 @@ use bytes::Bytes;
 pub use crate::huge_page::ReadBuffer;
 pub use crate::mapping::Mapping;
 
-/// What the operator asks for.
+/// The I/O method that the operator has configured.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum IoChoice {
-    /// Direct writes where the directory takes them, buffered ones elsewhere.
+    /// Direct writes if the file system supports them, otherwise buffered writes.
     #[default]
     Auto,
     /// Direct writes, or an error at open.
@@ -37,7 +37,7 @@ pub enum IoChoice {
     NoIoUring,
 }
 
-/// How durable writes are done, and why so.
+/// The method chosen for durable writes, and the reason for the choice.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct IoPath {
     /// Durable writes bypass the page cache.
@@ -61,7 +61,7 @@ pub enum Promise {
     Nothing,
     /// The bytes have reached the operating system and survive a process crash.
     Handed,
-    /// The bytes survive loss of power. Says nothing about earlier handed bytes elsewhere.
+    /// The bytes survive loss of power. Bytes of earlier `Handed` writes are not made durable along with them.
     Durable,
 }
 
@@ -81,7 +81,7 @@ pub trait Disk: Send + Sync {
     /// # Errors
     /// `StorageFull` when there is no room; the file is then gone again.
     fn create(&self, name: &str, bytes: u64) -> io::Result<Arc<dyn File>>;
-    /// Opens an existing file for reading and writing, or for reading only where the medium says so.
+    /// Opens an existing file for reading and writing, or only for reading if writing is not permitted.
     ///
     /// # Errors
     /// `NotFound` among others.
@@ -157,20 +157,20 @@ pub trait Disk: Send + Sync {
 pub trait RegroupReplicas: Send {
     /// This node's replica. Writes to it are not replicated.
     fn own(&self) -> Arc<dyn Disk>;
-    /// The rate of each replica.
+    /// The rate, in bytes per second, at which each replica may read and write while it builds the files.
     fn bytes_per_second(&self) -> u64;
-    /// The digest of each other replica that has built its files. The replicas abort unless this is called every few
-    /// seconds.
+    /// One element for each other replica: the digest of its new files, or `None` while it is still building them. The
+    /// replicas abort the regrouping unless this is called every few seconds.
     ///
     /// # Errors
     /// A replica has failed, or no longer follows the leader.
     fn digests(&mut self) -> io::Result<Vec<Option<u32>>>;
-    /// Renames a file that all replicas have built, on all of them, as [`Disk::rename`] does.
+    /// Adopts a file that all replicas have built: renames it on each of them, as [`Disk::rename`] does.
     ///
     /// # Errors
     /// As [`Disk::rename`].
     fn adopt(&self, from: &str, to: &str) -> io::Result<()>;
-    /// Waits a while until the replicas beyond the quorum have adopted their files, too.
+    /// Waits a limited time for the replicas outside the quorum to adopt their files too.
     fn await_adoption(&self);
 }
 
@@ -189,13 +189,13 @@ pub trait Source {
 /// Several threads may write to different blocks concurrently. A write returns `Ok` only after all bytes are written.
 /// After an error, any part of them may have been written.
 pub trait File: Send + Sync {
-    /// Writes `parts` one after the other from byte `at`. Parts and `at` are block-aligned, except
-    /// that a `Handed` write may have any shape.
+    /// Writes `parts` consecutively from byte `at`. The parts and `at` must be block-aligned, except in a `Handed`
+    /// write.
     ///
     /// # Errors
     /// The device failed; `StorageFull` if it has no room.
     fn write_at(&self, parts: &[io::IoSlice<'_>], at: u64, promise: Promise) -> io::Result<()>;
-    /// [`File::write_at`] of parts that a file may keep after the call, such as one with replicas.
+    /// Like [`File::write_at`], but the file may keep references to `parts` after the call, as a replicated file does.
     ///
     /// # Errors
     /// As [`File::write_at`].
@@ -240,9 +240,9 @@ pub trait File: Send + Sync {
     /// Fills `into` from byte `at`.
     ///
     /// # Errors
-    /// `UnexpectedEof` when the file ends before.
+    /// `UnexpectedEof` when the file ends before `into` is full.
     fn read_at(&self, into: &mut [u8], at: u64) -> io::Result<()>;
-    /// `bytes` bytes from byte `at`, in memory of their own.
+    /// Reads `bytes` bytes from byte `at` into a new vector.
     ///
     /// # Errors
     /// As [`File::read_at`].
@@ -295,8 +295,7 @@ pub trait File: Send + Sync {
     }
 }
 
-/// Reads `bytes` bytes from `at` into memory of their own. The caller has checked that they are
-/// within the file.
+/// Reads `bytes` bytes from `at` into a new vector. The caller has checked that the range is within the file.
 pub(crate) fn read_vec(file: &dyn File, at: u64, bytes: u64) -> io::Result<Vec<u8>> {
     file.read_vec(at, crate::format::mem(bytes))
 }

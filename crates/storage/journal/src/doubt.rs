@@ -30,7 +30,8 @@ pub(crate) fn is_tail_doubtful(
     Ok(ends_within || is_rotten(io, flaw, scan.bytes)?)
 }
 
-/// Whether every sector of the flawed frame was written. A torn write leaves the zeros that the file was created with.
+/// Whether every sector of the flawed frame was written, which indicates bit rot. A torn write would leave some of the
+/// zeros that the file was created with.
 fn is_rotten(io: &dyn File, flaw: &ScanFlaw, file_bytes: u64) -> io::Result<bool> {
     let bytes = flaw.header.map_or(HEADER as u64, |header| header.bytes());
     if flaw.at + bytes > file_bytes {
@@ -40,8 +41,8 @@ fn is_rotten(io: &dyn File, flaw: &ScanFlaw, file_bytes: u64) -> io::Result<bool
     Ok(!parts(flaw.at, bytes, SECTOR).any(|part| all_zero(&frame[part])))
 }
 
-/// Looks for damage in the first `written` bytes of the file `sequence`, while it may be appended to. Says where and
-/// what it is.
+/// Looks for damage in the first `written` bytes of the file `sequence`. Appends to the file may continue meanwhile.
+/// Returns the location and the kind of the damage.
 ///
 /// # Errors
 /// The disk failed.

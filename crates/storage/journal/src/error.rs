@@ -8,7 +8,7 @@ use thetis_types::{ErrorKind, HeadVersion, Offset, Outcome, StreamId};
 
 use crate::format::Flaw;
 
-/// Why the journal could not be opened. Nothing was changed that the next open would miss.
+/// Why the journal could not be opened. The failed open changed nothing that the next open needs.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// Another process holds the directory.
@@ -43,7 +43,7 @@ impl OpenError {
         move |source| OpenError::Io { doing, source }
     }
 
-    /// What to do about it.
+    /// The kind of the error, which tells the caller how to react.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         match self {
@@ -86,16 +86,16 @@ pub enum AppendError {
         version: HeadVersion,
         /// Where the stream ends.
         end: Offset,
-        /// Its next version.
+        /// The version that the stream's next entry must have.
         next: HeadVersion,
     },
-    /// There is no room for another file. Appends succeed again once there is.
+    /// There is no room for another file. Appends succeed again once space is free.
     #[error("the disk is full: {reason}; free space or trim streams, then retry")]
     Full {
         /// What the disk said.
         reason: Arc<str>,
     },
-    /// Another file could not be made, though there is room. Appends succeed again once one can.
+    /// Another file could not be created, although there is room. Appends succeed again once creating a file does.
     #[error(
         "no journal file could be created: {reason}; check that the directory exists and is writable, \
          then retry"
@@ -104,7 +104,7 @@ pub enum AppendError {
         /// What the disk said.
         reason: Arc<str>,
     },
-    /// The device did not catch up with what is appended in the time an append waits for it.
+    /// The device did not catch up with the appended data before the append timed out.
     #[error(
         "the device is behind: {unflushed_bytes} bytes wait for their flush (at most \
          {unflushed_bytes_max}) and {unsealed_files} full files for their footer (at most \
@@ -113,16 +113,16 @@ pub enum AppendError {
     Behind {
         /// Bytes appended that are not durable.
         unflushed_bytes: u64,
-        /// How many there may be.
+        /// The limit on `unflushed_bytes`.
         unflushed_bytes_max: u64,
         /// Files that are full and have no footer.
         unsealed_files: usize,
-        /// How many there may be.
+        /// The limit on `unsealed_files`.
         unsealed_files_max: usize,
         /// How long the append waited.
         waited: Duration,
     },
-    /// A write or flush failed before; the journal takes no more until it is opened again.
+    /// An earlier write or flush failed. The journal accepts no appends until it is reopened.
     #[error("the journal stopped after a failed flush: {reason}; reopen it")]
     Poisoned {
         /// The first failure.
@@ -134,7 +134,7 @@ pub enum AppendError {
 }
 
 impl AppendError {
-    /// What to do about it.
+    /// The kind of the error, which tells the caller how to react.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         match self {
@@ -164,13 +164,13 @@ pub enum FlushError {
         /// The first failure.
         reason: Arc<str>,
     },
-    /// The journal was closed or dropped before.
+    /// The journal was closed or dropped before the durability was reached.
     #[error("the journal was closed before the flush")]
     Closed,
 }
 
 impl FlushError {
-    /// What to do about it.
+    /// The kind of the error, which tells the caller how to react.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         ErrorKind::Unavailable
@@ -226,7 +226,7 @@ pub enum ReadError {
 }
 
 impl ReadError {
-    /// What to do about it.
+    /// The kind of the error, which tells the caller how to react.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         match self {
@@ -263,7 +263,7 @@ pub enum ReclaimError {
 }
 
 impl ReclaimError {
-    /// What to do about it.
+    /// The kind of the error, which tells the caller how to react.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         match self {
@@ -274,7 +274,7 @@ impl ReclaimError {
     }
 }
 
-/// Why a regrouping was given up. Its sources stay in use.
+/// Why a regrouping (rewriting old files stream by stream) was aborted. Its source files stay in use.
 #[derive(Debug, thiserror::Error)]
 pub enum RegroupError {
     /// A source cannot be read whole.

@@ -148,7 +148,7 @@ pub(crate) enum Content {
     Scanned(Scan),
 }
 
-/// What a file without a footer is likely to hold.
+/// What a file without a footer is likely to contain.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Expected {
     Frames,
@@ -224,7 +224,8 @@ pub(crate) fn examine(
     Ok(Some(Candidate { file, io, content, spare }))
 }
 
-/// The header of a file of `bytes` bytes named by `sequence`, and what is wrong with one copy.
+/// Reads the header of the file `sequence`, which is `bytes` long. The header is stored twice; if one copy is bad, also
+/// returns its flaw.
 pub(crate) fn read_header(
     io: &dyn File,
     bytes: u64,
@@ -254,7 +255,7 @@ pub(crate) fn read_footer(io: &dyn File, id: u64, bytes: u64) -> io::Result<Resu
         Ok(trailer) => trailer,
         Err(flaw) => return Ok(Err(flaw)),
     };
-    // The trailer was checked against the file's length, so this is at most the file.
+    // The trailer was checked against the file's length, so this read is no larger than the file.
     let tables = read_vec(io, trailer.tables_at, bytes - trailer_bytes - trailer.tables_at)?;
     Ok(trailer.tables(&tables))
 }

@@ -51,11 +51,11 @@ pub fn extent(disk: &dyn Disk) -> Result<Extent, OpenError> {
     Ok(look(disk)?.extent)
 }
 
-/// Like `extent`, but also makes the counted bytes durable, as an open does. Otherwise the longest replica could be
-/// shorter after a power failure. Needs the lock.
+/// Like `extent`, but also makes the bytes within the extent durable, as an open does. Otherwise the longest replica
+/// could be shorter after a power failure. The caller must hold the directory's lock.
 ///
 /// # Errors
-/// As [`extent`]. Then nothing is promised.
+/// As [`extent`]. After an error, the bytes may not be durable.
 pub fn durable_extent(disk: &dyn Disk) -> Result<Extent, OpenError> {
     let Found { extent, candidates, ends } = look(disk)?;
     for (candidate, end) in candidates.iter().zip(ends) {
@@ -90,7 +90,7 @@ pub fn is_blank(disk: &dyn Disk) -> Result<bool, OpenError> {
     Ok(recovery.damage.is_empty())
 }
 
-/// The newest files, and where in each the frames end that an open would keep.
+/// The newest files, each with the end of the frames that an open would keep.
 struct Found {
     extent: Extent,
     candidates: Vec<Candidate>,

@@ -47,16 +47,16 @@ impl Part {
         }
     }
 
-    /// Where they end in the file.
+    /// The file offset at which the fetched bytes of the frame of `row` end.
     pub(crate) fn end(self, row: &Row) -> u64 {
         row.at.saturating_add(self.len(row))
     }
 }
 
-/// Some frames.
+/// The bytes of one or more fetched frames.
 pub(crate) struct Fetched {
     pub(crate) bytes: Bytes,
-    /// Where each frame begins there.
+    /// Where each frame begins in `bytes`.
     pub(crate) places: Vec<usize>,
     pub(crate) trust: Trust,
 }
@@ -87,7 +87,8 @@ impl Shared {
         shared.map_or_else(|| self.fetch_from_file(file, rows, part), Ok)
     }
 
-    /// The byte of `file` at which a read that begins with `row` ends, if it may share sections with others.
+    /// The offset in `file` at which a read that begins with `row` should end, so that it shares sections with the
+    /// reads of other streams. `None` if there are no such reads.
     pub(crate) fn end_of_shared_read(&self, file: &JournalFile, row: &Row) -> Option<u64> {
         // This ignores the size of the entry. A stream that read ahead after one large entry would never align with the
         // others again.
@@ -103,10 +104,10 @@ impl Shared {
         let (base, range) = (file.header.base, section.bytes(file.data_end()));
         let buffers = &self.handles.buffers;
         let (demand, sequence) = (&self.handles.demand, file.header.sequence);
-        // Charge the demand even if the section is in memory. Otherwise a later, lone reader would read it whole.
+        // Clear the demand for a cached section too. Otherwise a later, lone reader would read the section whole.
         let pay = || demand.lock().pay(sequence, section);
         let bytes = buffers.find(base + range.start).inspect(|_| pay()).or_else(|| {
-            // Do not cache for a read of many sections: its later ones would evict its first before other readers reach them.
+            // Do not cache for a read of many sections: the later sections would evict the first before others read it.
             let is_short = rows.last()?.at < section.end_of_read();
             (is_short && demand.lock().is_high(sequence, section)).then_some(())?;
             buffers.keep(&*self.io(file).ok()?, base, range.clone(), pay)
@@ -198,7 +199,8 @@ fn is_in_memory(file: &JournalFile, row: &Row) -> bool {
     file.chunk_to_read(mem(row.at / CHUNK as u64)).is_some()
 }
 
-/// A sealed file never changes. A regrouped one has no streams side by side.
+/// Whether the file can be read in sections. It must be sealed, so that it never changes. Regrouped files are excluded,
+/// because their streams are not interleaved.
 pub(crate) fn has_sections(file: &JournalFile) -> bool {
     file.sealed.load(Ordering::Acquire) && !file.is_regrouped()
 }
@@ -207,13 +209,13 @@ fn section_of(file: &JournalFile, row: &Row) -> Option<Section> {
     Section::of(row).filter(|_| has_sections(file))
 }
 
-/// How many of `rows` lie in one chunk; one, wherever the first lies.
+/// How many of `rows` lie in the same chunk as the first row; at least one.
 fn in_one_chunk(rows: &[Row], part: Part) -> usize {
     let chunk_end = (rows[0].at / CHUNK as u64 + 1) * CHUNK as u64;
     rows.partition_point(|row| part.end(row) <= chunk_end).max(1)
 }
 
-/// How many of `rows` to fetch in one read: as many as a buffer takes, or one that is larger.
+/// How many of `rows` to fetch in one read: as many as fit into a buffer, but at least one.
 fn together(rows: &[Row], part: Part) -> usize {
     let start = rows[0].at;
     let (mut end, mut wanted) = (part.end(&rows[0]), part.len(&rows[0]));
@@ -226,7 +228,7 @@ fn together(rows: &[Row], part: Part) -> usize {
     1 + near.count()
 }
 
-/// How many of `rows` to fetch at once, if they lie at least `apart` bytes apart in the mean.
+/// How many of `rows` to fetch at once, if they are on average at least `apart` bytes apart.
 fn scattered(
     rows: &[Row],
     part: Part,

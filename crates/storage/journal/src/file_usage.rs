@@ -15,7 +15,7 @@ pub struct FileUse {
     pub file: String,
     /// Bytes on disk.
     pub bytes: u64,
-    /// Bytes of frames that live.
+    /// Bytes of live frames.
     pub live_bytes: u64,
     /// Whether it is still written to, or waits to be sealed.
     pub is_open: bool,

@@ -19,7 +19,7 @@ use crate::format::footer::{Fence, ROW, RunRecord, SealedRows};
 use crate::format::mem;
 use crate::sections::Demand;
 
-/// Sealed files held open at once. Descriptors are the scarcer resource: 1024 are usual.
+/// Maximum number of sealed files that are open at once. Descriptors are scarce: a limit of 1024 per process is usual.
 const OPEN_FILES_MAX: usize = 256;
 /// Bytes of footer rows kept for reads of sealed files.
 const ROW_CACHE_BYTES_MAX: usize = 32 << 20;
@@ -28,8 +28,8 @@ const ROW_CACHE_BYTES_MAX: usize = 32 << 20;
 pub(crate) struct JournalFile {
     pub(crate) header: FileHeader,
     io: Mutex<Option<Arc<dyn File>>>,
-    /// The file as memory, until it is sealed; `None` where it is written with calls. Fixed while
-    /// frames are appended.
+    /// The file's memory mapping, until the file is sealed; `None` if the file is written with system calls. It does
+    /// not change while frames are appended.
     mapping: Mutex<Option<Arc<Mapping>>>,
     mapped: bool,
     /// Chunks still in memory, by number; `None` where evicted.
@@ -47,7 +47,7 @@ pub(crate) struct JournalFile {
     /// Whether the file was reclaimed. Sealing holds this lock throughout, so that no spare is written after the file's
     /// removal.
     pub(crate) is_reclaimed: Mutex<bool>,
-    /// The disk has no room for its footer, and files before it are sealed.
+    /// The disk has no room for this file's footer, and all earlier files are sealed.
     pub(crate) lacks_room: AtomicBool,
     /// Bytes on disk, footer included; zero until sealed.
     pub(crate) size: AtomicU64,
@@ -78,7 +78,7 @@ impl JournalFile {
         JournalFile { data_end, size, sealed, ..JournalFile::new(header, None) }
     }
 
-    /// Whether a regrouping has written it. Such a file has no place in the journal.
+    /// Whether a regrouping wrote this file. A regrouped file has no journal positions of its own.
     pub(crate) fn is_regrouped(&self) -> bool {
         self.header.base == 0 && self.header.sequence > 1 && self.sealed.load(Ordering::Acquire)
     }
@@ -94,12 +94,12 @@ impl JournalFile {
         JournalFile { mapping, mapped, ..JournalFile::new(header, Some(io)) }
     }
 
-    /// The file as memory.
+    /// The file's memory mapping, if it has one.
     pub(crate) fn mapping(&self) -> Option<Arc<Mapping>> {
         self.mapping.lock().clone()
     }
 
-    /// Whether frames are copied into the file rather than written to it; stays so.
+    /// Whether frames are written through a memory mapping. The result stays the same after the mapping is released.
     pub(crate) fn is_mapped(&self) -> bool {
         self.mapped
     }
@@ -120,7 +120,7 @@ impl JournalFile {
         file::name(self.header.sequence)
     }
 
-    /// Its place in the journal.
+    /// The range of journal positions that the file covers.
     pub(crate) fn positions(&self) -> Range<u64> {
         self.header.base..self.header.base + self.header.bytes
     }
@@ -163,9 +163,9 @@ impl JournalFile {
         self.chunk(number).filter(|chunk| !chunk.is_let_go())
     }
 
-    /// The bytes of `range` from memory: a slice where they lie in one chunk, a copy where they
-    /// cross a border, `None` where some of them were evicted. Also whether the memory may have
-    /// come back from a device and is to be checked like what is read from one.
+    /// The bytes of `range` from memory: a slice if they lie in one chunk, otherwise a copy. `None` if some were
+    /// evicted. The `Trust` says whether the bytes may have been reloaded from a device, in which case their checksum
+    /// must be verified.
     pub(crate) fn cached(&self, range: Range<u64>, buffers: &Buffers) -> Option<(Bytes, Trust)> {
         let size = CHUNK as u64;
         let (first, last) = (range.start / size, range.end.saturating_sub(1) / size);
@@ -203,12 +203,12 @@ impl Trust {
     }
 }
 
-/// What bounds the memory and descriptors of sealed files.
+/// The caches and open descriptors of sealed files, each within a limit.
 #[derive(Default)]
 pub(crate) struct Handles {
     /// Buffers for large reads.
     pub(crate) buffers: Buffers,
-    /// Which sections are worth reading into them.
+    /// Which sections of files are worth reading whole into `buffers`.
     pub(crate) demand: Mutex<Demand>,
     open: Mutex<VecDeque<Weak<JournalFile>>>,
     rows: Mutex<RowCache>,
@@ -222,10 +222,10 @@ struct RowCache {
 }
 
 impl Handles {
-    /// The open file behind `file`, opened when it is not.
+    /// The open handle of `file`. Opens the file if necessary.
     pub(crate) fn io(&self, disk: &dyn Disk, file: &Arc<JournalFile>) -> io::Result<Arc<dyn File>> {
         if disk.lacks_descriptors() && file.io.lock().is_none() {
-            // Reads alone would use up the reserve, one descriptor for each file.
+            // Close sealed files, or reads would use up the reserved descriptors, one for each file.
             self.close();
         }
         let mut slot = file.io.lock();

@@ -25,14 +25,14 @@ use crate::parked::{Parked, WakeReason};
 use crate::shared::Shared;
 use crate::writer::{Flight, Region, Waiter, Who, Writer};
 
-/// Who does a flush.
+/// The kind of thread that runs a flush.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Leader {
     /// A caller that waits for this position, and is likely to append again.
     Waits(u64),
     /// One of the journal's threads.
     Serves,
-    /// An event loop. It has one flush at a time, so it pads no block for a second one.
+    /// An event loop. It runs one flush at a time, so it need not pad the last block for a concurrent flush.
     Loop,
 }
 
@@ -58,11 +58,11 @@ struct Plan {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum How {
-    /// One durable write, with the number of its flight. Several may run at once.
+    /// One direct, durable write, with the number of its `Flight`. Several may run at once.
     Direct(u64),
-    /// Through the page cache, then sync: the cache holds unwritten bytes.
+    /// A write to the page cache and then a sync. Used when the page cache already holds unwritten bytes.
     Synced,
-    /// Into the page cache.
+    /// A write to the page cache, without a sync.
     Handed,
 }
 
@@ -87,7 +87,7 @@ impl Writer {
                 self.flights.is_empty() && !self.syncing
             }
             Durability::Disk => {
-                // INVARIANT: no two writes in flight share a block, nor meet pages of a mapping.
+                // INVARIANT: no two writes in flight share a block, and no direct write touches a mapped file.
                 let shares = !self.taken.is_multiple_of(BLOCK)
                     && self.flights.back().is_some_and(|flight| !flight.done);
                 let direct = !self.is_mapped_at(self.taken);
@@ -163,11 +163,11 @@ impl Writer {
         Plan { how: How::Direct(number), regions, syncs: Vec::new(), end, appends }
     }
 
-    /// Ends a flush and moves the marks.
+    /// Ends a flush and advances the watermarks.
     fn finish(&mut self, plan: &Plan, outcome: io::Result<()>) {
         if let Err(error) = outcome {
-            // Which bytes are on disk is unknown from here on, and the kernel may call them clean:
-            // flushing again would prove nothing. So nothing is flushed again.
+            // It is now unknown which bytes are on disk, and the kernel may have marked unwritten pages as clean.
+            // Another flush would prove nothing, so none is attempted.
             tracing::error!(%error, "flush failed; the journal accepts no appends until it is reopened");
             self.poisoned.get_or_insert_with(|| error.to_string().into());
         }
@@ -176,7 +176,7 @@ impl Writer {
                 if let Some(flight) = self.flights.iter_mut().find(|it| it.number == number) {
                     flight.done = true;
                 }
-                // A failed flight is done as well, but nothing is counted once poisoned.
+                // A failed flush counts as done too, but `durable` no longer advances once the journal is poisoned.
                 while self.flights.front().is_some_and(|flight| flight.done) {
                     let Some(flight) = self.flights.pop_front() else { break };
                     if self.poisoned.is_none() {
@@ -266,8 +266,8 @@ impl Shared {
         self.wait_led(at, level, level == Durability::Disk)
     }
 
-    /// [`Shared::wait`] for the journal's own frames. It does not influence how the next file is prepared. Otherwise a
-    /// few such waits a minute would cause every file to be filled with zeros on the device.
+    /// Like [`Shared::wait`], for the journal's own frames. This wait does not influence how the next file is prepared.
+    /// Otherwise a few such waits a minute would cause every file to be filled with zeros on the device.
     pub(crate) fn wait_unasked(&self, at: u64, level: Durability) -> Result<(), FlushError> {
         self.wait_led(at, level, false)
     }
@@ -299,7 +299,7 @@ impl Shared {
                     continue;
                 }
             }
-            // One waiter sleeps with a timeout to end the commit delay. The last expected append flushes without one.
+            // One waiter sleeps with a timeout, to end the commit delay. The last expected append flushes at once.
             let until = held.filter(|_| !std::mem::replace(&mut writer.gather.watched, true));
             let parked = Parked::here(until.is_some());
             let who = Who::Thread(Arc::clone(&parked));
@@ -449,7 +449,7 @@ impl Shared {
         writer.gather.watched &= !watcher;
         let (seal, tick) = (!writer.unsealed.is_empty(), writer.lag.has_steps());
         let is_behind = writer.is_behind() && failure.is_none();
-        // PERF: not under the lock, see `appended`.
+        // PERF: wake threads outside the lock; `appended` explains why.
         MutexGuard::unlocked(&mut writer, || {
             // Wake the next leader first, to keep the device busy.
             self.call(next);

@@ -22,7 +22,7 @@ pub enum Flaw {
         /// Bytes needed beyond those given.
         missing: u64,
     },
-    /// Whole and checksummed, but of a format this build does not know.
+    /// The bytes are complete and their checksum matches, but this build does not know their format.
     #[error("format version {found} is newer than {max}, the newest this build reads")]
     Unsupported {
         /// Version (or ordinal) found.

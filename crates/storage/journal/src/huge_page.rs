@@ -33,7 +33,7 @@ impl HugePage {
         let Some(memory) = NonNull::new(memory) else { handle_alloc_error(layout()) };
         if !cfg!(miri) {
             let start = memory.as_ptr().cast();
-            // SAFETY: whole pages of our own; the advice changes no bytes. Without huge pages all is slower.
+            // SAFETY: the pages are whole and ours, and the advice changes no bytes. A failure only costs speed.
             let _ = unsafe { madvise(start, HUGE_PAGE, Advice::LinuxHugepage) };
         }
         HugePage(memory)
@@ -47,8 +47,8 @@ impl HugePage {
 
 /// The target buffer of a device read or a copy. Initially zeroed.
 ///
-/// It is mapped from the system and unmapped on drop. The allocator would retain such memory for each thread that has
-/// read.
+/// The buffer is mapped from the system and unmapped on drop. It bypasses the allocator, which would retain this much
+/// memory for every thread that has ever read.
 pub struct ReadBuffer {
     /// Twice the buffer's length, so that it contains an aligned huge page.
     mapping: NonNull<c_void>,
@@ -71,14 +71,14 @@ impl ReadBuffer {
 impl Default for ReadBuffer {
     fn default() -> ReadBuffer {
         let access = ProtFlags::READ | ProtFlags::WRITE;
-        // SAFETY: the system chooses the place.
+        // SAFETY: the kernel chooses the address, so the mapping overlaps no existing memory.
         let mapping =
             unsafe { mmap_anonymous(null_mut(), 2 * HUGE_PAGE, access, MapFlags::PRIVATE) };
         let Some(mapping) = mapping.ok().and_then(NonNull::new) else {
             handle_alloc_error(layout())
         };
         let buffer = ReadBuffer { mapping };
-        // SAFETY: whole pages of our own; the advice changes no bytes. Without huge pages all is slower.
+        // SAFETY: the pages are whole and ours, and the advice changes no bytes. A failure only costs speed.
         let _ = unsafe { madvise(buffer.start().cast(), HUGE_PAGE, Advice::LinuxHugepage) };
         buffer
     }

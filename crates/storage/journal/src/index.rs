@@ -1,7 +1,7 @@
 //! The in-memory index of each stream's entries, derived from the frames. Sealed files keep their rows in a footer,
 //! from which they are read on demand.
 //!
-//! Owns the order of runs and what is live. Does no I/O.
+//! This module orders the runs (consecutive entries of a stream in one file) and decides which are live. It does no I/O.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -45,10 +45,10 @@ impl Stream {
     }
 }
 
-/// The rows of a run.
+/// Where the rows of a run are stored. A row is the index record of one entry.
 #[derive(Clone)]
 pub(crate) enum Rows {
-    /// Here, because the file has no footer yet.
+    /// In memory, because the file has no footer yet.
     Memory(Vec<Row>),
     /// In the footer of the file.
     Footer,
@@ -58,7 +58,7 @@ pub(crate) enum Rows {
 #[derive(Clone)]
 pub(crate) struct Run {
     pub(crate) file: Arc<JournalFile>,
-    /// What the footer says or will say; `rows_at` and `rows_crc` count only with [`Rows::Footer`].
+    /// The run as the footer describes it, or will. `rows_at` and `rows_crc` are valid only with [`Rows::Footer`].
     pub(crate) record: RunRecord,
     pub(crate) rows: Rows,
 }
@@ -87,7 +87,7 @@ pub(crate) struct Rare {
     pub(crate) shadowed: bool,
     /// The newest durable trim mark, and the sequence number of its file.
     pub(crate) mark: Option<(Offset, u64)>,
-    /// A trim offset, and what its rows say of the bytes before it.
+    /// The cached result of `bytes_before` for a trim offset, with that offset.
     pub(crate) measured: Option<(Offset, (u64, u64))>,
 }
 
@@ -204,7 +204,7 @@ pub(crate) fn push_entry(
 
 fn push_run(runs: &mut Vec<Run>, run: Run) {
     if runs.is_empty() {
-        // Most of many idle streams have one run; room for four would double their memory.
+        // With many idle streams, most have a single run. The default capacity of four would double their memory.
         runs.reserve_exact(1);
     }
     runs.push(run);
@@ -226,7 +226,7 @@ impl Index {
         self.rare.get_or_insert_default()
     }
 
-    /// All runs, copies that are not yet durable among them.
+    /// All runs, including relocated copies that are not yet durable.
     pub(crate) fn runs_and_copies(&mut self) -> impl Iterator<Item = &mut Run> {
         let copies = self.rare.as_mut().map(|rare| &mut rare.moving);
         self.runs.iter_mut().chain(copies.into_iter().flatten())
@@ -299,11 +299,11 @@ impl Index {
         }
     }
 
-    /// Position in `runs` of the run to continue a read at `offset` with: the one that contains
-    /// it, or else the first one above.
+    /// The position in `runs` at which a read at `offset` continues: the run that contains `offset`, or else the first
+    /// run after it.
     pub(crate) fn seek(&self, offset: Offset) -> usize {
         let above = match self.runs.last() {
-            // PERF: most readers are there.
+            // PERF: try the last run first, because most readers are at the end of the stream.
             Some(last) if last.record.first <= offset => self.runs.len(),
             _ => self.runs.partition_point(|run| run.record.first <= offset),
         };
@@ -326,8 +326,8 @@ impl Index {
         self.rare_mut().discarded = true;
     }
 
-    /// Whether anything of the run is live. The last run of a stream that is not discarded always
-    /// is: it carries the head, which must outlive the collection of everything below it.
+    /// Whether any entry of the run is live. Unless the stream is deleted, its last run is always live: that run
+    /// carries the head, which must survive even if all entries are trimmed.
     pub(crate) fn is_live(&self, run: &Run) -> bool {
         !self.rare().discarded
             && (run.record.end > self.trim
@@ -345,8 +345,8 @@ impl Index {
         u64::try_from(u128::from(all) * u128::from(live) / u128::from(span)).unwrap_or(all)
     }
 
-    /// The largest epoch at most `asked` with entries in `[from, until)`, and the offset after
-    /// its last entry there.
+    /// The largest epoch that is at most `asked` and has entries in `[from, until)`. Also returns the offset after that
+    /// epoch's last entry in the range.
     pub(crate) fn epoch_end(
         &self,
         asked: Epoch,

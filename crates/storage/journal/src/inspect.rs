@@ -142,7 +142,8 @@ pub fn frames(disk: &dyn Disk, sequence: u64) -> io::Result<Vec<FrameInfo>> {
     Ok(all)
 }
 
-/// The payload of the frame at byte `at` of a file, unchecked when `header` was found damaged.
+/// Reads the payload of the frame at byte `at` of a file. Never verifies the checksum, so the payload of a damaged
+/// frame is returned as it is on disk.
 ///
 /// # Errors
 /// The disk failed; `UnexpectedEof` when the file ends too early.

@@ -47,9 +47,9 @@ pub enum Integrity {
     Sound,
     /// Bytes have changed, but header and footer still identify the file. An open leaves it as it is.
     Corrupt(String),
-    /// The file is missing, or its header or footer is. An open would go on without what is lost.
+    /// The file is missing, or has lost its header or footer. Opening the journal would continue without the lost data.
     Broken(String),
-    /// An undamaged file with other contents has the name.
+    /// The name now belongs to an undamaged file with other contents.
     Replaced,
 }
 
@@ -105,8 +105,8 @@ impl SealedFile {
         Ok(Some(sealed))
     }
 
-    /// The sealed file with this header, and with the checksum currently at its end. A later check detects a wrong
-    /// checksum.
+    /// Describes a sealed file from its header and from the checksum currently stored at its end. That checksum is not
+    /// verified here; a later check detects a wrong one.
     pub(crate) fn as_it_ends(
         disk: &dyn Disk,
         header: &FileHeader,
@@ -175,7 +175,7 @@ impl SealedFile {
         }
     }
 
-    /// Reads header and footer. Returns the file if both are undamaged and are those of this one.
+    /// Reads the header and the footer. Returns the file if both are undamaged and match `self`.
     fn identify(&self, io: Arc<dyn File>) -> io::Result<Result<Candidate, Integrity>> {
         let bytes = io.len()?;
         let (header, header_flaw) = match read_header(&*io, bytes, self.sequence)? {

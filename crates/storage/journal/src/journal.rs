@@ -42,7 +42,7 @@ impl fmt::Display for Position {
     }
 }
 
-/// One entry to append, with the place its stream's lane gave it.
+/// One entry to append, with the epoch, version and offset that its stream's lane assigned.
 #[derive(Clone, Copy, Debug)]
 pub struct Append<'a> {
     /// Epoch it is committed under.
@@ -87,7 +87,7 @@ pub struct Stats {
 /// Why a journal takes no appends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// There is no room for the next file, or to write to the one in use. Appends are taken again once there is.
+    /// There is no room for the next file, or for writes to the active one. Appends are accepted again once space is free.
     Full {
         /// What the system said.
         reason: Arc<str>,
@@ -107,8 +107,8 @@ struct Threads {
 
 /// One durable log for all streams of a machine. Clones are handles on the same journal.
 ///
-/// Dropping the last handle without [`Journal::close`] leaves what a crash would leave: everything
-/// waited for is safe, the next open scans the last file.
+/// Dropping the last handle without [`Journal::close`] has the effect of a crash: all appends that were waited for are
+/// safe, and the next open scans the last file.
 #[derive(Clone)]
 pub struct Journal {
     pub(crate) shared: Arc<Shared>,
@@ -277,19 +277,19 @@ impl Journal {
         stats
     }
 
-    /// The memory that it keeps for later reads of full files.
+    /// Bytes of memory that the journal keeps as a cache for reads of full files.
     #[must_use]
     pub fn cache_bytes(&self) -> usize {
         self.shared.handles.cache_bytes()
     }
 
-    /// Frees the part of that memory that no reader holds.
+    /// Frees the read caches, except for memory that a reader still holds.
     pub fn drop_caches(&self) {
         self.shared.handles.drop_caches();
     }
 
-    /// A position that the [`extent`](crate::extent()) of the journal reaches after any crash, close to the end of the last
-    /// flush. Zero until something was flushed since the open.
+    /// A position close to the end of the last flush. After any crash, the journal's [`extent`](crate::extent())
+    /// reaches at least this position. Zero until the first flush after the open.
     #[must_use]
     pub fn flushed(&self) -> Position {
         // A flush may end in a gap that is too short for a pad.
@@ -298,7 +298,7 @@ impl Journal {
         )
     }
 
-    /// How long flushes took that made something durable.
+    /// The durations of the flushes that made data durable.
     #[must_use]
     pub fn flush_times(&self) -> LatencySnapshot {
         self.shared.flush_times.snapshot()

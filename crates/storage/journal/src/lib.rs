@@ -31,16 +31,16 @@
 //! | `sections` | which parts of a file are read whole, for many streams |
 //! | `files` | a file: its chunks in memory, its descriptor, its rows |
 //! | `index` | where the entries of each stream are, and which are live |
-//! | `spare` | what a sealed file says of its streams, once more |
-//! | `scan` | the frames of a file, over whatever flaws lie between |
+//! | `spare` | a second copy of a sealed file's index |
+//! | `scan` | reading the frames of a file, past any flaws |
 //! | `examine` | what is found in a directory |
-//! | `classify` | which of it is whole, torn or damaged |
+//! | `classify` | which files are intact, torn or damaged |
 //! | `doubt` | which tails no crash explains |
 //! | `verify` | reading everything and comparing it |
 //! | `inspect` | looking into files, for people |
 //! | `primitive` | atomics and threads, which tests replace with a model checker's |
-//! | `parked` | a thread that sleeps until it is told something |
-//! | `watermarks` | how far things are safe, readable without the lock |
+//! | `parked` | a thread that sleeps until it is notified |
+//! | `watermarks` | the positions up to which data is safe, readable without the lock |
 //! | `commit_delay` | whether a flush waits for more appends |
 //! | `backpressure` | how far the device may fall behind |
 //! | `try_append` | the retries of an append that must not block |
@@ -55,10 +55,10 @@
 //! | `background_flush` | background flushes, and the throttling of appends until they are done |
 //! | `prepare` | the next file, made ahead |
 //! | `seal` | the footers of full files |
-//! | `progress` | telling how far an open is |
-//! | `recover` | the open: what is torn is cut, what is damaged is kept |
+//! | `progress` | logging the progress of recovery |
+//! | `recover` | recovery: truncates torn tails, keeps damaged ranges |
 //! | `journal` | the journal as its callers see it |
-//! | `extent` | how far a directory goes, told without opening it |
+//! | `extent` | where a journal ends, found without opening it |
 //! | `integrity` | checking one sealed file |
 //! | `repair` | repairing a file from its replicas |
 //! | `check` | checking all files of an open journal |
@@ -68,9 +68,9 @@
 //! | `lookup` | times and sizes, from the index alone |
 //! | `locate` | where entries lie, and reading them from a replica |
 //! | `reclaim` | reclaiming space |
-//! | `regroup_build` | writing files in which each stream lies together |
-//! | `regroup` | putting them in the place of old ones |
-//! | `file_usage` | what keeps each file |
+//! | `regroup_build` | writing files in which each stream is contiguous |
+//! | `regroup` | replacing old files with regrouped ones |
+//! | `file_usage` | the live data that prevents each file's removal |
 //! | `sim` | a disk for simulations |
 
 mod append;

@@ -112,8 +112,8 @@ impl Log {
         Ok(best.map(|(time, Reverse(offset))| (offset, time)))
     }
 
-    /// The largest epoch at most `epoch` that has entries in `[from, until)`, and the offset just
-    /// after its last entry there.
+    /// The largest epoch that is at most `epoch` and has entries in `[from, until)`. Also returns the offset after that
+    /// epoch's last entry in the range.
     #[must_use]
     pub fn epoch_end(&self, epoch: Epoch, from: Offset, until: Offset) -> Option<(Epoch, Offset)> {
         self.stream.index.lock().epoch_end(epoch, from, until)
@@ -133,7 +133,8 @@ impl Log {
         Ok((bytes + straddling).saturating_sub(before))
     }
 
-    /// Payload bytes of the stream before the entry that covers `offset`, and those of that entry if it begins earlier.
+    /// Returns two sizes. The first is the stream's payload bytes before the entry that covers `offset`. The second is
+    /// that entry's payload bytes if the entry begins before `offset`, and otherwise zero.
     fn bytes_before(&self, offset: Offset) -> Result<(u64, u64), ReadError> {
         let index = self.stream.index.lock();
         let run = match (index.runs.get(index.seek(offset)), index.rare().measured) {

@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rustix::mm::{Advice, MapFlags, MsyncFlags, ProtFlags};
 
-/// Alignment of memory of our own, as pages have it.
+/// Alignment of a heap-backed mapping, the same as that of a page.
 const ALIGN: usize = 4096;
 /// How far past the last written byte pages are prefaulted. This covers what a fast writer fills while the prefaulting
 /// thread is not running.
@@ -30,7 +30,7 @@ const POPULATE_STEP: usize = 1 << 20;
 /// Maximum bytes synced in one call. Callers use smaller steps where frames allow it (`background_flush`).
 const SYNC_STEP: usize = 32 << 20;
 
-/// The first bytes of a file, as memory.
+/// A memory mapping of the first bytes of a file.
 pub struct Mapping {
     memory: NonNull<u8>,
     bytes: usize,
@@ -155,7 +155,7 @@ impl Mapping {
     pub(crate) fn written_from(&self, from: usize) -> &[u8] {
         let written = self.written.load(Ordering::Acquire).min(self.bytes);
         let from = from.min(written);
-        // SAFETY: inside the mapping, and below the mark, so no thread writes there any more.
+        // SAFETY: the range is inside the mapping and below `written`, so no thread writes there any more.
         unsafe { std::slice::from_raw_parts(self.memory.as_ptr().add(from), written - from) }
     }
 

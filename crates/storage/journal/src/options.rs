@@ -17,8 +17,8 @@ pub struct Options {
     /// Maximum number of concurrent direct flushes. More than one keeps writers from splitting into two groups that
     /// wait for each other, at the cost of padding.
     pub flushes_in_flight_max: usize,
-    /// Bytes of recently written frames kept in memory for readers, and the most that may be
-    /// appended but not yet handed to the operating system; appends wait beyond that.
+    /// Bytes of recently written frames that are kept in memory for readers. It is also the limit on appended bytes
+    /// that have not yet reached the operating system; above that limit, appends wait.
     pub tail_cache_bytes: u64,
     /// Maximum bytes that are appended but not durable, which is what a power loss can lose at level `os`. Appends are
     /// throttled above three quarters of this limit. Above the limit they wait, for up to [`Options::behind_wait_max`].

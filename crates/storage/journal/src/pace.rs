@@ -6,13 +6,13 @@ use thetis_types::thread;
 
 use crate::disk::Disk;
 
-/// Maximum time that a copy may make up after it fell behind its rate, for example while it verified a file.
+/// How far a copy may catch up in a burst after it fell behind its rate, for example while it verified a file.
 const MADE_UP_MAX: Duration = Duration::from_secs(1);
 
 /// The rate of one copy.
 pub struct Pace {
     bytes_per_second: u64,
-    /// When what was copied so far is due, by the disk's clock.
+    /// The time, by the disk's clock, at which the rate allows the bytes copied so far.
     due: Duration,
 }
 
@@ -22,7 +22,7 @@ impl Pace {
         Pace { bytes_per_second: bytes_per_second.max(1), due: disk.elapsed() }
     }
 
-    /// Sleeps until `bytes` more are due.
+    /// Sleeps until the rate allows `bytes` more.
     pub fn wait(&mut self, disk: &dyn Disk, bytes: u64) {
         let now = disk.elapsed();
         let nanos = bytes.saturating_mul(1_000_000_000) / self.bytes_per_second;

@@ -45,11 +45,11 @@ pub(crate) fn prepare(
         io.write_at(&[IoSlice::new(&header.encode())], 0, Promise::Handed)?;
         io.sync()?;
         match made_for {
-            // PERF: one sync for all. A durable write into blocks never written commits the file
-            // system's journal, which takes as long as the write of 1 MiB.
+            // PERF: write all zeros now and sync once. A durable write to a block that was never written commits the
+            // file system's journal, which takes as long as writing 1 MiB.
             Use::Disk => write_zeros(&*io, header.bytes, Promise::Nothing, pace)?,
             Use::Bulk => {}
-            // Zeros in the page cache: large folios, and no hole is filled by a page fault.
+            // Put zeros in the page cache, so that it uses large folios and no page fault has to fill a hole.
             Use::Weaker | Use::Both => write_zeros(&*io, header.bytes, Promise::Handed, pace)?,
         }
         if matches!(made_for, Use::Disk | Use::Both) {
@@ -57,7 +57,7 @@ pub(crate) fn prepare(
         }
         let mapping = if made_for.is_direct() { None } else { io.map()? };
         if made_for == Use::Weaker && mapping.is_none() {
-            // Direct writes are to come: they and the page cache never both hold unwritten bytes.
+            // Sync before the direct writes begin: they must not run while the page cache holds unwritten bytes.
             io.sync()?;
         }
         disk.rename(&temporary, &name)?;
@@ -85,7 +85,7 @@ pub(crate) struct Pace<'a> {
 }
 
 impl Pace<'_> {
-    /// For a file that an open waits for.
+    /// No pacing, for a file that the journal's open is waiting for.
     pub(crate) fn at_once(marks: &Marks) -> Pace<'_> {
         Pace { marks, durable: 0, room: 0 }
     }
@@ -108,7 +108,7 @@ fn write_zeros(io: &dyn File, until: u64, promise: Promise, pace: &Pace<'_>) -> 
     let mut zeros = Pen::new();
     zeros.write(&vec![0; CHUNK]);
     let mut at = FRAMES_AT;
-    // A journal that is about to be closed waits for this, and hardly needs the file.
+    // Stop early if the journal is closing: the close waits for this loop, and is unlikely to need the file.
     while at < until && !pace.marks.is_closing() {
         let now = (until - at).min(pace.step(at - FRAMES_AT, until - FRAMES_AT));
         io.write_at(&[IoSlice::new(zeros.chunk().bytes(0..mem(now)))], at, promise)?;

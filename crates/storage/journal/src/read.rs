@@ -88,9 +88,9 @@ impl SeenRows {
     }
 }
 
-/// The place of the first row that ends above `from`.
+/// The index of the first row that ends after `from`.
 ///
-/// PERF: it is searched from the end, where most readers are. Each step of a search from the middle misses the cache.
+/// PERF: searches from the end, where most readers are. A binary search would miss the CPU cache at every step.
 fn seek(rows: &[Row], from: Offset) -> usize {
     let mut behind = 1;
     while behind < rows.len() && rows[rows.len() - behind].base > from {
@@ -107,9 +107,9 @@ pub(crate) struct Stretch {
 }
 
 impl Log {
-    /// Whole entries covering `[from, until)` in offset order, the one that contains `from` first:
-    /// at most `bytes_max` of payload, but at least one entry. `until` is the committed end the
-    /// caller vouches for: no entry that reaches above it is returned. Empty when `from >= until`.
+    /// Reads the whole entries that cover `[from, until)`, in offset order, starting with the entry that contains `from`. Returns
+    /// at most `bytes_max` of payload, but at least one entry. The caller guarantees that the offsets below `until` are
+    /// committed, and no entry that extends past `until` is returned. The result is empty if `from >= until`.
     ///
     /// # Errors
     /// [`ReadError`] when the first entry cannot be read. If a later entry cannot be read, the entries before it are
@@ -253,7 +253,7 @@ impl Log {
         })
     }
 
-    /// The rows of a view, fetched when they are in a footer.
+    /// The rows of a run that `view` has copied. Reads them from the file's footer if they are not in memory.
     pub(crate) fn rows(&self, view: Run) -> Result<SeenRows, ReadError> {
         let Run { file, record, rows } = view;
         if let Rows::Memory(rows) = rows {
@@ -290,13 +290,13 @@ impl Log {
             return None;
         }
         turn::end_if(|| true);
-        // A repair may give the name to a new file.
+        // Close the file, because a repair may replace it with a new file of the same name.
         file.close_if_sealed();
         Some(Sources::new(LocalSource::open(disk, &file.name()), others))
     }
 
-    /// Turns `error` into an I/O error if an unreachable replica may have the records. A reader might skip records that
-    /// are reported as damaged.
+    /// Turns `error` into an I/O error if an unreachable replica may have the records. If they were reported as
+    /// damaged, a reader might skip records that still exist.
     fn unless_unasked(&self, file: &Arc<JournalFile>, of: &Sources, error: ReadError) -> ReadError {
         // A missing file may have been evacuated, and then the read is repeated.
         let is_missing = matches!(&error, ReadError::Io { source, .. } if source.kind() == io::ErrorKind::NotFound);
@@ -437,8 +437,8 @@ impl Log {
         }
     }
 
-    /// Checks what was fetched of the frame of `row`: its header, and the payload where that is there.
-    /// An error says what is wrong.
+    /// Verifies the fetched frame of `row`: its header, and its payload if that was fetched too. The error says what is
+    /// wrong.
     #[inline]
     fn check(
         &self,
@@ -487,12 +487,12 @@ fn touch(bytes: &[u8], places: &[usize]) {
     std::hint::black_box(lines.fold(0, |sum, byte| sum ^ byte));
 }
 
-/// What a plan may take.
+/// The limits on what one read may fetch.
 #[derive(Clone, Copy)]
 pub(crate) struct Budget {
     entries: usize,
     bytes: u64,
-    /// Whether it may stop where the reads of other streams do, see `sections`.
+    /// Whether the read may end early, at the boundary where the reads of other streams end (see `sections`).
     may_end_early: bool,
 }
 
@@ -506,8 +506,8 @@ impl Budget {
     }
 }
 
-/// `run` with its rows from the one that contains `from` on, at most `max` of them, when they are in
-/// memory; copied, so that the lock is short. Its record stays that of the whole run.
+/// A copy of `run`, so that the index's lock is held only briefly. If the rows are in memory, the copy has at most
+/// `max` of them, starting with the row that contains `from`. Its `record` still describes the whole run.
 pub(crate) fn view(run: &Run, from: Offset, max: usize) -> Run {
     view_within(run, from, Budget::of_entries(max))
 }

@@ -1,17 +1,18 @@
-//! Reclaims space: removes files without live data, and files that are mostly dead after evacuating their live entries.
-//! Only the stream's owner decides what is live (`trim`, `discard`); this module never guesses.
+//! Reclaims space. Removes files without live data. Also evacuates mostly dead files, which means copying their live
+//! entries to the end of the journal, and then removes them too. Only the stream's owner decides what is live (`trim`,
+//! `discard`); this module never guesses.
 //!
 //! The steps in order, and what a crash after each leaves:
 //!
 //! 1. Live entries of the file are appended again as copies; trim marks are appended where the
 //!    file's absence would look like a hole. (Crash: copies and originals both there, row @N.)
-//! 2. Both are made durable. (Crash: the same.)
+//! 2. The copies and the trim marks are made durable. (Crash: as after step 1.)
 //! 3. The index switches to the copies, and drops the dead runs.
 //! 4. The file is removed and the directory synced. (Crash before the sync: the file may be back,
 //!    row @N, or its dead entries are; the next reclaim removes it again.)
 //!
-//! On a full disk nothing can be appended, so only files that need neither a copy nor a mark are removed. That includes
-//! a file that is waiting for room for its footer, which would otherwise block all further reclaims.
+//! On a full disk nothing can be appended, so only files that need neither a copied entry nor a trim mark are removed.
+//! That includes a file that is waiting for room for its footer, which would otherwise block all further reclaims.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io::ErrorKind;
@@ -45,7 +46,7 @@ pub struct ReclaimReport {
     pub relocated_entries: u64,
     /// Payload bytes of them.
     pub relocated_bytes: u64,
-    /// Files kept because a live entry of theirs cannot be read.
+    /// Files that were kept because one of their live entries cannot be read.
     pub kept_damaged: usize,
 }
 
@@ -57,9 +58,9 @@ struct Contents {
 }
 
 impl Journal {
-    /// Removes full files without live data, after copying the few live entries out of mostly dead ones. One call runs
+    /// Removes full files without live data, after copying the few live entries out of mostly dead files. One call runs
     /// at a time, concurrently with appends and reads. Files with fenced-off damage are kept as evidence. Also frees
-    /// the memory that reads have left.
+    /// unused read buffers.
     ///
     /// # Errors
     /// [`ReclaimError`]. Files already removed stay removed, and nothing live is lost. A later call continues the work.
@@ -69,8 +70,8 @@ impl Journal {
         self.reclaim_files(true)
     }
 
-    /// Removes only the files that need neither a copy nor a mark. For a medium on which an append could block
-    /// indefinitely.
+    /// Removes only the files that need no append first, neither a copied entry nor a trim mark. Meant for storage on
+    /// which an append could block indefinitely.
     ///
     /// # Errors
     /// As [`Journal::reclaim`].
@@ -145,8 +146,8 @@ impl Journal {
         full.filter(|_| report.removed_files == 0).map_or(Ok(report), Err)
     }
 
-    /// The contents of the files that have no live data or are worth evacuating, and the sequence numbers of the
-    /// latter.
+    /// Returns the contents of the files that have no live data or are worth evacuating. Also returns the sequence
+    /// numbers of the files that are worth evacuating.
     fn going_or_worth_evacuating(
         &self,
         mut files: Vec<Arc<JournalFile>>,
@@ -218,7 +219,7 @@ impl Journal {
         Ok(readable)
     }
 
-    /// Copies what is live of all runs, durably; false when an entry cannot be read.
+    /// Copies the live entries of all runs and makes the copies durable. Returns false if an entry cannot be read.
     fn copy_runs(
         &self,
         runs: &[(Arc<Stream>, Run)],
@@ -241,7 +242,7 @@ impl Journal {
         Ok(readable)
     }
 
-    /// Copies what is live of one run. `None` when an entry cannot be read.
+    /// Copies the live entries of one run. Returns `None` if an entry cannot be read.
     fn copy_run(
         &self,
         stream: &Arc<Stream>,
@@ -437,7 +438,7 @@ impl Journal {
     }
 }
 
-/// For each stream, its first offset in each of `victims` that has some.
+/// For each stream, its first offset in each file of `victims` that holds entries of the stream.
 fn first_offsets(victims: &[Victim]) -> HashMap<StreamId, Vec<Offset>> {
     let mut firsts = HashMap::<_, Vec<_>>::new();
     for (_, runs) in victims {

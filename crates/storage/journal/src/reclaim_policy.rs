@@ -23,8 +23,8 @@ const EVACUATE_SHARE: u64 = 3;
 /// A file is always evacuated if at most `1 / EVACUATE_SHARE_ALWAYS` of it is live. Fuller files are evacuated only to
 /// meet the space bound in [`worth_evacuating`], because most recently written data soon dies anyway.
 const EVACUATE_SHARE_ALWAYS: u64 = 16;
-/// The same threshold for a regrouped file. It spans a long time, so a reclaim would often find it just before it dies
-/// anyway.
+/// A regrouped file is always evacuated if at most `1 / EVACUATE_SHARE_REGROUPED` of it is live. The share is small
+/// because such a file spans a long time, so a reclaim would often copy its data just before that data is trimmed.
 const EVACUATE_SHARE_REGROUPED: u64 = 256;
 /// Dead bytes tolerated in files with live data: this many files' worth, plus one dead byte for each live byte.
 const DEAD_FILES_MAX: u64 = 2;
@@ -40,18 +40,19 @@ pub(crate) type FileRuns = BTreeMap<u64, Runs>;
 /// A file to remove, and the runs in it.
 pub(crate) type Victim = (Arc<JournalFile>, Runs);
 
-/// What a reclaim leaves to the next one.
+/// Work that one reclaim leaves unfinished for the next one.
 #[derive(Default)]
 pub(crate) struct Unfinished {
     /// Removed, but perhaps not durably.
     pub(crate) going: Vec<Victim>,
-    /// Runs of files that were evacuated but not yet removed. The index no longer lists them, so without this:
+    /// Runs of files that were evacuated but not yet removed. The index no longer lists these runs. Without this field,
+    /// the following could happen:
     ///
     /// 1. A file is evacuated. It holds dead entries of another stream, too, between those of other files.
-    /// 2. The disk is too full for the mark that explains their absence, so it stays.
-    /// 3. It seems to belong to no stream and is removed without the mark, so the next open finds a hole.
+    /// 2. The disk is too full for the trim mark that explains their absence, so the file stays.
+    /// 3. The file seems to belong to no stream and is removed without the mark, so the next open finds a hole.
     pub(crate) evacuated: FileRuns,
-    /// Files that are being regrouped. They are not removed, so marks are still written for the holes after their
+    /// Files that are being regrouped. They are not removed, so trim marks are still written for the holes after their
     /// entries.
     pub(crate) held: BTreeSet<u64>,
 }
@@ -93,8 +94,8 @@ impl Garbage {
         self.tell();
     }
 
-    /// A reclaim begins. Returns how many live bytes it may copy: half of what was written since the last one, so
-    /// that it keeps pace with writing and copying stays a fixed share of it.
+    /// Records the start of a reclaim, and returns how many live bytes it may copy: half of the bytes written since the
+    /// last reclaim. Reclaiming thus keeps pace with appends, and copying stays a fixed share of all writes.
     pub(crate) fn begin_reclaim(&self) -> u64 {
         (self.sealed_bytes.swap(0, Ordering::Relaxed) / 2).max(EVACUATE_BYTES_MIN)
     }

@@ -27,7 +27,8 @@ use crate::scan::WINDOW;
 use crate::seal;
 use crate::spare;
 
-/// A scanned file with more streams than this is sealed after the open. Sealing takes a second for a million streams.
+/// A scanned file with more streams than this is sealed later, so that it does not delay the open. Sealing takes a
+/// second for a million streams.
 const SEALED_AT_ONCE_MAX: usize = 10_000;
 
 /// Upper bound on the number of streams for which the index reserves capacity in advance.
@@ -145,8 +146,9 @@ pub(crate) fn write_again(candidate: &Candidate, proven: u64, end: u64) -> io::R
     Ok(())
 }
 
-/// Removes the unused files, and all files after a cut. Data after a cut was written before the preceding bytes were
-/// durable, so it was never acknowledged as durable. Keeping it would leave a hole in its streams.
+/// Removes the unused files, and all files after the point where a torn tail was cut off. Data after that point was
+/// written before the preceding bytes were durable, so it was never acknowledged as durable. Keeping it would leave a
+/// hole in its streams.
 fn cut_behind(
     disk: &dyn Disk,
     candidates: Vec<Candidate>,

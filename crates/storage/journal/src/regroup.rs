@@ -1,9 +1,9 @@
-//! Regrouping: the live entries of old files are written again, stream by stream, to files of their own. Owns the order of
-//! the steps; `docs/design/regrouping.md` says what a crash after each leaves.
+//! Regrouping rewrites the live entries of old files (the sources) into new files, stream by stream. This module runs
+//! the steps in order; `docs/design/regrouping.md` says what a crash after each step leaves.
 //!
-//! 1. The sources are held against reclaiming, and sequence numbers are set aside.
-//! 2. Every replica builds the new files from its own.
-//! 3. The journal continues after those numbers, and seals all files before them.
+//! 1. The sources are protected from reclaiming, and sequence numbers are reserved for the new files.
+//! 2. Every replica builds the new files from its own copies of the sources.
+//! 3. The journal rolls over to a file after the reserved numbers, and seals all earlier files.
 //! 4. The new files get their names and spares, durably.
 //! 5. The index switches to the new files. The sources then have no live data, and a reclaim removes them.
 
@@ -121,7 +121,8 @@ impl Journal {
         Ok(BTreeSet::new())
     }
 
-    /// Step 1. `None` if a reclaim has taken one of the files meanwhile.
+    /// Step 1: protects the chosen files from reclaiming, and makes the plan. `None` if a reclaim has taken one of them
+    /// meanwhile.
     fn hold(&self, chosen: &BTreeSet<u64>) -> Option<(Plan, FileRuns)> {
         let shared = &*self.shared;
         chosen.first()?;
@@ -150,7 +151,7 @@ impl Journal {
         Some((plan, sources))
     }
 
-    /// Steps 2 to 5.
+    /// Steps 2 to 5: builds the new files and puts them into use.
     fn carry_out(
         &self,
         plan: &Plan,
@@ -219,8 +220,8 @@ impl Watch<'_> {
         Ok(digests.iter().all(Option::is_some))
     }
 
-    /// Step 3. Needed because recovery removes all files after a torn one, and looks for open files only after the last
-    /// sealed one.
+    /// Step 3: rolls over to a file after `sequence`, and waits until the earlier files are sealed. This is needed because
+    /// recovery removes all files after a torn one, and looks for unsealed files only after the last sealed one.
     fn pass(&mut self, sequence: u64) -> io::Result<()> {
         let shared = self.shared;
         let at = shared.go_on_behind(sequence).map_err(io::Error::other)?;
@@ -301,7 +302,7 @@ impl Shared {
         bytes > LARGE_PIECE_BYTES * pieces as u64
     }
 
-    /// Steps 4 and 5.
+    /// Steps 4 and 5: gives the new files their names and spares, and switches the index to them.
     fn publish(
         &self,
         built: &Regrouped,

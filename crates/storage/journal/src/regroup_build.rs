@@ -23,7 +23,7 @@ use crate::pace::Pace;
 use crate::reclaim_policy::FREE_FILES_MIN;
 use crate::regroup_plan::{Plan, SEQUENCES, unfinished_name};
 
-/// Bytes read or written at once. A flush waits for the request that the device is busy with.
+/// Bytes read or written at once. The step is small because a flush has to wait for the device's current request.
 const STEP_BYTES: u64 = 256 << 10;
 /// Total memory for frames that wait to be written. It is divided among the streams, so it sets the size of a write.
 const BUFFER_BYTES: u64 = 64 << 20;
@@ -34,7 +34,7 @@ const RUN_ROWS: u64 = 2_048;
 pub struct Regrouped {
     disk: Arc<dyn Disk>,
     pub(crate) files: Vec<Built>,
-    /// Equal on two replicas if their files are.
+    /// A checksum of the new files. It is equal on two replicas if their files are equal.
     pub digest: u32,
 }
 
@@ -141,7 +141,7 @@ fn unreadable(sequence: u64, error: io::Error) -> RegroupError {
 }
 
 impl Source {
-    /// The rows of a piece, and its run without the entries before them.
+    /// The rows of `piece`, and its run's record adjusted to begin at the first of those rows.
     fn rows(&self, piece: &Piece) -> Result<(Vec<Row>, RunRecord), RegroupError> {
         let (sequence, mut run) = (self.header.sequence, piece.run);
         let bytes = read_vec(&*self.io, run.rows_at, u64::from(run.rows) * ROW as u64);
@@ -171,7 +171,7 @@ impl Builder<'_> {
         (self.goes_on)()
     }
 
-    /// Fails unless appends would have room after `bytes` more.
+    /// Fails if writing `bytes` more would leave the disk too full for appends.
     fn check_room(&self, bytes: u64) -> io::Result<()> {
         let needed = bytes.saturating_add(self.plan.file_bytes.saturating_mul(FREE_FILES_MIN));
         match self.built.disk.free_bytes()? >= needed {
@@ -180,7 +180,8 @@ impl Builder<'_> {
         }
     }
 
-    /// A source and its runs. Brings its rows into the page cache: they are read in the order of their streams.
+    /// Opens a source file and returns its runs. Also loads its rows into the page cache, because they are later read
+    /// in the order of their streams, not of the file.
     fn open(&mut self, sequence: u64, id: u64) -> Result<(Source, Vec<RunRecord>), RegroupError> {
         let read = || {
             let io = self.built.disk.open(&file::name(sequence))?;
@@ -201,7 +202,7 @@ impl Builder<'_> {
         Ok((Source { header, io }, footer.runs))
     }
 
-    /// Gives each of `pieces` its place, in their order, and creates the files.
+    /// Assigns each of `pieces`, in order, its position in the new files, and creates those files.
     fn lay_out(&mut self, sources: &[Source], pieces: &mut [Piece]) -> Result<(), RegroupError> {
         let empty = || Footer { data_end: FRAMES_AT, ..Footer::default() };
         let (mut footer, mut all_rows, mut source_before) = (empty(), Vec::new(), 0);
@@ -321,8 +322,8 @@ impl Builder<'_> {
         self.write(file, at, &bytes)
     }
 
-    /// Whole blocks bypass the page cache, whose large writes would hold up flushes. A block that two lanes share goes
-    /// through it.
+    /// Writes whole blocks directly, because large writes from the page cache would delay flushes. A block that two
+    /// runs share is written through the page cache.
     fn write(&mut self, file: usize, mut at: u64, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             let left = bytes.len() as u64;

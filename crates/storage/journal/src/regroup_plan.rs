@@ -11,7 +11,7 @@ use crate::regroup_policy::BATCH_FILES_MAX;
 /// Sequence numbers that are set aside for the files of one plan.
 pub(crate) const SEQUENCES: u64 = 4 * BATCH_FILES_MAX as u64;
 
-/// What the name of an unfinished file has before [`TEMPORARY`].
+/// The part of an unfinished file's name that precedes [`TEMPORARY`].
 const UNFINISHED: &str = ".regrouped";
 
 #[derive(PartialEq, Eq, Debug)]

@@ -15,11 +15,11 @@ use crate::format::frame::HEADER;
 pub(crate) const LARGE_PIECE_BYTES: u64 = 256 << 10;
 /// A batch takes no more files once its streams have this many bytes on average.
 const PIECE_BYTES_WANTED: u64 = 4 << 20;
-/// The average that is enough if no more files are about to be due.
+/// The average bytes per stream that are enough for a batch if no more files are about to be due.
 const PIECE_BYTES_MIN: u64 = 2 * LARGE_PIECE_BYTES;
 /// Maximum files in a batch. Regrouping needs their disk space a second time, and a descriptor for each.
 pub(crate) const BATCH_FILES_MAX: usize = 64;
-/// Runs in a batch. Each takes about 250 bytes of memory meanwhile.
+/// Maximum runs in a batch. Each takes about 250 bytes of memory during the regrouping.
 const BATCH_RUNS_MAX: usize = 1 << 17;
 /// A batch that stays small is regrouped anyway once its oldest file has waited this multiple of [`Regrouping::after`].
 pub(crate) const WAITS_MAX: u32 = 24;
@@ -53,7 +53,7 @@ pub(crate) struct State {
 pub(crate) struct Seen {
     /// Since when each full file has been waiting, by sequence number. `None`: it will not be regrouped.
     pub(crate) since: BTreeMap<u64, Option<Duration>>,
-    /// The trim offsets at two earlier times, the older first, and when the newer were noted.
+    /// The streams' trim offsets at two earlier times, the older set first, and the time at which the newer set was recorded.
     trims: [HashMap<StreamId, Offset>; 2],
     trims_at: Option<Duration>,
 }
@@ -77,7 +77,7 @@ impl Seen {
         self.trims_at = Some(now);
     }
 
-    /// Where the trim offset of a stream will be in one to two periods, if it goes on as it did.
+    /// Predicts a stream's trim offset one to two periods from now, assuming that it advances at its recent rate.
     pub(crate) fn expected_trim(&self, stream: StreamId, trim: Offset) -> Offset {
         let before = self.trims[0].get(&stream).copied().unwrap_or_default();
         Offset(trim.0.saturating_add(trim.0.saturating_sub(before.0)))
@@ -109,8 +109,8 @@ impl Live {
         }
     }
 
-    /// All live bytes are copied, so that the file can be removed. That is worthwhile if more than an eighth of them
-    /// are scattered, and at most a quarter are about to be trimmed.
+    /// Whether to regroup the file, which copies all its live bytes so that it can be removed. That is worthwhile if
+    /// more than an eighth of those bytes are scattered, and at most a quarter are about to be trimmed.
     pub(crate) fn is_worth_regrouping(&self) -> bool {
         self.scattered_bytes > self.bytes / 8 && self.expiring_bytes <= self.bytes / 4
     }

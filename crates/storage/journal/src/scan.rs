@@ -39,7 +39,7 @@ pub(crate) struct Scan {
     pub(crate) end: u64,
     /// Where a footer's head stands and how long it says the footer is.
     pub(crate) footer: Option<(u64, u64)>,
-    /// Bytes from the last frame up to the last one that is not zero, footer excepted.
+    /// Bytes between the last frame and the last non-zero byte, not counting a footer.
     pub(crate) tail: u64,
     /// Bytes of the file.
     pub(crate) bytes: u64,
@@ -85,7 +85,7 @@ impl Window<'_> {
     }
 }
 
-/// Scans frames of the file with id `id` up to its end, or up to `until` when that is known.
+/// Scans the frames of the file with id `id`, up to `until` if that is given, otherwise to the end of the file.
 pub(crate) fn scan(file: &dyn File, id: u64, until: Option<u64>) -> Result<Scan, ScanError> {
     let bytes = file.len()?;
     let mut scanner = Scanner {
@@ -138,7 +138,7 @@ struct Scanner<'a> {
 struct Searched {
     from: u64,
     until: u64,
-    /// Last byte in between that is not zero.
+    /// The last non-zero byte between `from` and `until`.
     last: Option<u64>,
 }
 
@@ -327,7 +327,7 @@ impl Scan {
         Scan { end: FRAMES_AT, bytes, ..Scan::default() }
     }
 
-    /// Whether this file has so much room left that the next file is unused, unless this one was left early.
+    /// Whether this file has so much room left that the next file must be unused, unless the journal rolled over early.
     pub(crate) fn has_room(&self) -> bool {
         self.flaws.is_empty() && self.end + WINDOW <= self.bytes
     }

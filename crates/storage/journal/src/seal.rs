@@ -147,7 +147,7 @@ fn write_footer(io: &dyn File, id: u64, footer: &mut Footer, rows: &[Row]) -> io
     Ok(size)
 }
 
-/// Gives a file whose frames are durable its footer, and lets the footer keep the rows.
+/// Writes the footer of a file whose frames are durable. The index then reads the file's rows from that footer.
 pub(crate) fn seal(
     streams: &Streams,
     io: &dyn File,

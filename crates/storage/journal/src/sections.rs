@@ -23,8 +23,8 @@ const STRIDE_BYTES: u64 = BUFFER_BYTES - PAYLOAD_BYTES_MAX as u64 - BLOCK;
 /// Sections that one read may use. This is a quarter of the cache: two consumers each send one response while reading
 /// the next.
 const SECTIONS_PER_READ: u64 = 4;
-/// Sections are read whole if at least `1 / WANTED_SHARE` of the bytes are needed. Reading 1 KiB alone has the same
-/// overhead.
+/// Sections are read whole if at least `1 / WANTED_SHARE` of their bytes are needed. Reading a single entry of 1 KiB
+/// wastes about as much, because a device reads whole blocks.
 const WANTED_SHARE: u64 = 5;
 /// How long a stream counts as about to be read.
 const WANTED_FOR: Duration = Duration::from_secs(5);
@@ -95,7 +95,7 @@ pub(crate) struct Demand(HashMap<(u64, u64), Place>);
 struct Place {
     costs: HashMap<StreamId, u64>,
     cost: u64,
-    /// A bit for each section that is worth reading whole, and has not been.
+    /// One bit for each section that is worth reading whole and has not been read yet.
     unread: u8,
     noted_at: Duration,
 }

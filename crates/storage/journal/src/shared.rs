@@ -32,15 +32,15 @@ pub(crate) struct Shared {
     pub(crate) marks: Arc<Marks>,
     /// Wakes a thread that leads flushes for callbacks.
     pub(crate) lead: Condvar,
-    /// Wakes the ticker.
+    /// Wakes the ticker, the thread that runs background flushes.
     pub(crate) tick: Condvar,
-    /// Wakes the preparer.
+    /// Wakes the preparer, the thread that creates the next files.
     pub(crate) prepare: Condvar,
     /// Wakes threads that wait for a prepared file.
     pub(crate) prepared: Condvar,
     /// Wakes appends that wait for the device.
     pub(crate) pace: Condvar,
-    /// Wakes the sealer.
+    /// Wakes the sealer, the thread that writes the footers of full files.
     pub(crate) seal: Condvar,
     /// Durations of the flushes that made data durable.
     pub(crate) flush_times: Latency,

@@ -122,8 +122,8 @@ impl State {
         self.next() & 1 == 1
     }
 
-    /// Counts a call that changes something. `Err` when the power is off; `Ok(true)` when it fails
-    /// during this very call.
+    /// Counts a mutating call. Returns `Err` if the power is already off, and `Ok(true)` if the power fails during this
+    /// call.
     fn tick(&mut self) -> io::Result<bool> {
         if self.dead {
             return Err(power_failure());
@@ -295,8 +295,7 @@ impl SimDisk {
         self.0.state.lock().capacity = bytes;
     }
 
-    /// Whether files may be mapped; they may unless this says otherwise. Holds for files created
-    /// afterwards.
+    /// Sets whether files that are created from now on may be mapped. The default is true.
     pub fn set_may_map(&self, may_map: bool) {
         self.0.state.lock().may_map = may_map;
     }
@@ -545,7 +544,7 @@ impl File for SimFile {
         failed
     }
 
-    /// Every other block is in memory.
+    /// Simulates a page cache that holds every second block.
     fn read_cached(&self, into: &mut [u8], at: u64) -> bool {
         (at / crate::format::BLOCK).is_multiple_of(2) && self.read(into, at).is_ok()
     }

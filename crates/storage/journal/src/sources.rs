@@ -12,7 +12,7 @@ use crate::format::{BLOCK, all_zero, mem};
 const READ_AHEAD_BYTES: u64 = 1 << 20;
 /// The smallest unit that a device writes or loses.
 pub(crate) const SECTOR: u64 = 512;
-/// Combinations of blocks that are tried at once. Each has a chance of 2^-32 to pass a checksum wrongly.
+/// Maximum combinations of blocks that are tried in one attempt. Each has a chance of 2^-32 to pass a checksum wrongly.
 const COMBINATIONS_MAX: usize = 256;
 
 /// A local file as a [`Source`]. Blocks that the device cannot read are zeros.
@@ -86,7 +86,7 @@ impl Cached {
 /// The replicas of one file, the local one first. Each is read only if the earlier ones are not enough.
 pub(crate) struct Sources {
     all: Vec<Cached>,
-    /// How many of them may be used, counted from the first.
+    /// How many of the replicas may be used, counted from the first.
     pub(crate) usable: usize,
 }
 
@@ -103,12 +103,12 @@ impl Sources {
         self.all[1..].iter().any(|it| it.has_failed)
     }
 
-    /// What the local file has in this place.
+    /// The local file's bytes in this range.
     pub(crate) fn local(&mut self, at: u64, bytes: u64) -> &[u8] {
         self.all[0].get(at, bytes)
     }
 
-    /// What each usable replica has in this place.
+    /// Each usable replica's bytes in this range.
     pub(crate) fn each(&mut self, at: u64, bytes: u64) -> impl Iterator<Item = &[u8]> {
         self.all.iter_mut().take(self.usable).map(move |it| it.get(at, bytes))
     }

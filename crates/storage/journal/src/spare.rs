@@ -27,7 +27,7 @@ pub(crate) fn encode(header: &FileHeader, io: &dyn File) -> io::Result<Vec<u8>> 
     Ok([header.encode(), read_vec(io, trailer.tables_at, size - trailer.tables_at)?].concat())
 }
 
-/// Writes the spare of a sealed `file`: from now on the file is damaged when it has no footer.
+/// Writes the spare of a sealed `file`. From then on, recovery treats a missing footer in that file as damage.
 ///
 /// CRASH(@I): the spare gets its name only when it is complete. The rename needs no sync of its own: if a crash loses
 /// the spare, the next open writes it again.

@@ -333,8 +333,8 @@ fn matches(
         && (header.kind == Kind::Relocated) == run.relocated
 }
 
-/// Whether the stream is dense from its first live offset to its head, and its versions, epochs
-/// and byte counts with it.
+/// Checks that the stream's offsets have no gaps from its first live offset to its head, and that its versions, epochs
+/// and byte counts are in order.
 fn verify_stream(id: StreamId, mut index: Index, report: &mut Report) {
     index.settle();
     let Some(head) = index.head() else { return };

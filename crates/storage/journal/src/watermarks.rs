@@ -8,13 +8,13 @@ use crate::primitive::{AtomicBool, AtomicU64, Ordering};
 /// The durability levels that recent appends requested. They determine how the next file is prepared.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Use {
-    /// `disk` alone: written directly, and prewritten with zeros, so that a durable write changes
-    /// no metadata, which halves its time.
+    /// Only `disk` was requested. The file is written directly, and is filled with zeros first. A durable write then
+    /// changes no file system metadata, which halves its time.
     Disk,
     /// `disk` alone, in large flushes: written directly into blocks that are allocated but not zeroed. Writing zeros
     /// first would cost the device more than the metadata updates do.
     Bulk,
-    /// Nothing stronger than `os`: mapped, so that a copy is all an append does.
+    /// Only `os` or `memory` was requested. The file is mapped, so an append is just a memory copy.
     Weaker,
     /// Both `disk` and weaker levels: mapped, and prewritten with zeros that are synced.
     Both,
@@ -30,9 +30,9 @@ impl Use {
 /// Watermarks, which only grow, and flags for the requested durability levels.
 #[derive(Default)]
 pub(crate) struct Marks {
-    /// Everything before survives the process.
+    /// All bytes before this position survive a process crash.
     handed: AtomicU64,
-    /// Everything before survives loss of power.
+    /// All bytes before this position survive loss of power.
     durable: AtomicU64,
     /// The device is far behind what is appended.
     nearly_behind: AtomicBool,
@@ -67,12 +67,12 @@ impl Marks {
             || level != Durability::Disk && self.in_the_way.load(Ordering::Relaxed)
     }
 
-    /// Everything before survives loss of power.
+    /// The position before which all bytes survive loss of power.
     pub(crate) fn durable(&self) -> u64 {
         self.durable.load(Ordering::Acquire)
     }
 
-    /// Whether everything before `at` is safe at `level`. `at` was appended: `memory` is reached.
+    /// Whether everything before `at` is safe at `level`. Always true for `memory`, because `at` has been appended.
     pub(crate) fn reached(&self, at: u64, level: Durability) -> bool {
         match level {
             Durability::Memory => true,
@@ -92,7 +92,7 @@ impl Marks {
         }
     }
 
-    /// What was asked for; `None` when nothing was.
+    /// The durability levels that were requested; `None` if there was no request.
     pub(crate) fn used(&self) -> Option<Use> {
         match (self.disk.load(Ordering::Relaxed), self.weaker.load(Ordering::Relaxed)) {
             (true, false) => Some(Use::Disk),

@@ -3,7 +3,7 @@
 //! Everything here happens under the journal's single, briefly held lock and does no I/O. `flush` decides what is
 //! flushed and when. The next file comes from `prepare`, and full files go to `seal`.
 //!
-//! All marks are journal positions (a file's base plus a byte in it):
+//! All watermarks are journal positions (a file's base plus an offset in the file):
 //!
 //! ```text
 //! durable <= handed <= end        durable <= taken <= end
@@ -43,13 +43,13 @@ const BUSY_FILE_TIME: Duration = Duration::from_secs(2);
 /// Number of files prepared ahead in a busy journal. If files fill faster than one is made, they are made in parallel.
 const BUSY_AHEAD: usize = 3;
 
-/// Room kept for trim marks, in a file that is large.
+/// Bytes reserved for trim marks in a large file.
 const MARKS_BYTES_MAX: u64 = 64 << 10;
 
 /// The file being appended to.
 pub(crate) struct Active {
     pub(crate) file: Arc<JournalFile>,
-    /// The file as memory, if it is written so.
+    /// The file's memory mapping, if the file is written through one.
     mapping: Option<Arc<Mapping>>,
     pen: Pen,
     chunk: usize,
@@ -140,12 +140,12 @@ pub(crate) struct Writer {
     /// An event loop is to flush for the callbacks that wait for `disk`.
     pub(crate) is_in_loop: bool,
     pub(crate) gather: Gather,
-    /// The ticker sleeps until the next append.
+    /// The background flush thread sleeps until the next append.
     pub(crate) ticker_idle: bool,
 
     pub(crate) poisoned: Option<Arc<str>>,
     pub(crate) closed: bool,
-    /// The workers are to end.
+    /// The journal's threads must exit.
     pub(crate) stop: bool,
 
     cached: VecDeque<(Arc<JournalFile>, usize)>,
@@ -279,7 +279,7 @@ impl Writer {
         None
     }
 
-    /// Makes a prepared file the active one; the one before waits for its last flush and footer.
+    /// Makes a prepared file the active one. The previous file then waits for its last flush and its footer.
     pub(crate) fn install(&mut self, file: Arc<JournalFile>) {
         let before = self.active.as_ref().map(|it| (it.file.header.sequence, it.end));
         self.note_window();
@@ -295,8 +295,8 @@ impl Writer {
         };
         file.keep_chunk(0, Arc::clone(pen.chunk()));
         self.cached.push_back((Arc::clone(&file), 0));
-        // No bytes lie between the end of one file and the first frame of the next, so marks that
-        // stand at the end move over.
+        // No bytes lie between the end of one file and the first frame of the next, so watermarks at the end of the old
+        // file advance to that frame.
         let at = file.header.base + FRAMES_AT;
         self.active = Some(Active { file, mapping, pen, chunk: 0, end: FRAMES_AT });
         self.note_window();
@@ -318,8 +318,8 @@ impl Writer {
 
     /// Notes that everything before `end` is durable.
     ///
-    /// CRASH(@F): a mark at the first frame of a file would also prove the bytes between the end
-    /// of the file before and that file, where sealing may have begun to write a footer.
+    /// CRASH(@F): `proven` never advances to the first frame of a file. That would declare the bytes after the previous
+    /// file's last frame durable too, and sealing may have begun to write a footer there.
     pub(crate) fn make_durable(&mut self, end: u64) {
         if end <= self.durable {
             return;
@@ -359,7 +359,7 @@ impl Writer {
         self.lag.is_behind(self.undurable())
     }
 
-    /// Ends the active file where it is.
+    /// Stops appending to the active file, at its current end.
     pub(crate) fn retire_active(&mut self) {
         let Some(active) = self.active.take() else { return };
         active.file.set_data_end(active.end);
@@ -383,8 +383,8 @@ impl Writer {
         self.put_frame(header, payload)
     }
 
-    /// Appends a mark that offsets of `stream` below `before` are dead; returns the sequence of the
-    /// file it stands in. The caller has made sure that it fits.
+    /// Appends a trim mark, which declares the offsets of `stream` below `before` dead. Returns the sequence number of
+    /// the file that holds the mark. The caller has made sure that the mark fits.
     pub(crate) fn put_trim(&mut self, stream: StreamId, before: Offset) -> u64 {
         self.put(&mut FrameHeader::trim(stream, before), &[]);
         let file = self.active_file();
@@ -418,11 +418,11 @@ impl Writer {
         at
     }
 
-    /// Moves the end over `bytes` just copied.
+    /// Advances the end of the journal by the `bytes` that were just copied.
     fn advance(&mut self, bytes: u64) {
         let Some(active) = self.active.as_mut() else { return };
         active.end += bytes;
-        // What is copied into a mapped file is handed, provided everything before it is.
+        // Bytes copied into a mapped file have reached the operating system, so `handed` advances unless it lags.
         if active.mapping.is_some() && self.handed == self.end {
             self.handed += bytes;
         }
@@ -495,7 +495,7 @@ impl Writer {
         }
     }
 
-    /// Evicts the oldest chunks the operating system already has when the cache is full.
+    /// When the tail cache is full, evicts the oldest chunks whose bytes have reached the operating system.
     fn evict(&mut self) {
         let full = |cached: usize| (cached as u64 + 1) * CHUNK as u64 > self.cached_bytes_max;
         while full(self.cached.len()) {
@@ -547,13 +547,12 @@ impl Writer {
         chunks
     }
 
-    /// Appended bytes the operating system does not have.
+    /// Appended bytes that have not yet reached the operating system.
     pub(crate) fn backlog(&self) -> u64 {
         self.end - self.handed.max(self.durable)
     }
 
-    /// The file being filled and those being ended, with the bytes of each between `from` and the
-    /// end of what was appended.
+    /// The active file and the files in `closing`, each with its range of appended bytes from position `from` on.
     pub(crate) fn regions(&self, from: u64) -> Vec<Region> {
         let closing = self.closing.iter().map(|(file, end)| (file, *end));
         let active = self.active.iter().map(|active| (&active.file, self.end));

@@ -21,8 +21,8 @@ const IDLE_MAX: usize = 4;
 /// Bytes of one response.
 const RESPONSE_BYTES_MAX: usize = 512 << 20;
 
-/// What a call is about. The numbers are on the wire: never reused, zero reserved. A call may arrive twice, so it must change
-/// nothing.
+/// The kind of a call. The numbers are sent on the wire, so they are never reused; zero is reserved. A call may arrive
+/// twice, so it must change nothing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum CallKind {
@@ -39,7 +39,7 @@ type CallHandler = Arc<dyn Fn(&[u8]) -> Vec<u8> + Send + Sync>;
 #[derive(Default)]
 pub(crate) struct Calls {
     handlers: RwLock<BTreeMap<u8, CallHandler>>,
-    /// By address.
+    /// The idle connections, by address.
     idle: Mutex<BTreeMap<String, Vec<Arc<dyn Socket>>>>,
 }
 
@@ -63,7 +63,7 @@ impl Calls {
         let (socket, response) = match idle.map(|it| (exchange(&*it, kind, request), it)) {
             Some((Ok(response), socket)) => (socket, response),
             Some((Err(error), _)) if is_timeout(&error) => return Err(error),
-            // The other end may have closed it long ago.
+            // There was no idle connection, or the other end had closed it.
             _ => {
                 let socket = connect_within(network, address, TIMEOUT)?;
                 socket.set_timeout(TIMEOUT)?;

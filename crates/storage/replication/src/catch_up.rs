@@ -1,7 +1,7 @@
-//! Catches up a replica that is new, was restarted or lags far behind. While it continues to write, the leader stages
-//! the missing files beside the replica's own, in rounds. When little is left, it starts to queue changes for the
-//! replica, stages the rest, and tells the replica to switch to the new contents. In the first round, the replica
-//! fetches some of the sealed files from another follower.
+//! Catches up a replica that is new, was restarted or lags far behind. The leader *stages* the missing files: it copies
+//! them to the replica under temporary names. It does so in rounds, while it continues to write. When little is left,
+//! the leader starts to queue changes for the replica, stages the rest, and tells the replica to switch to the staged
+//! files. In the first round, the replica fetches some of the sealed files from another follower.
 //!
 //! SUBTLE: a replica switches to the contents as of one change, `last`:
 //!
@@ -32,10 +32,10 @@ use crate::replicator::{Replicator, live};
 use crate::split_write::shared_pieces;
 use crate::wire::{self, Change, Data, Fetch, Placed, Request, Sealed};
 
-/// The replica starts to follow when at most this many bytes are left to stage.
+/// The leader starts to queue changes for the replica when at most this many bytes are left to stage.
 const REST_BYTES_MAX: u64 = 4 << 20;
-/// With a fast leader, the rounds stop getting shorter. The replica then starts to follow if the remaining bytes fit
-/// this many times into its queue. About as many bytes are queued while they are staged.
+/// If the leader writes fast, the rounds stop getting shorter. The leader then starts to queue changes once the bytes left to
+/// stage fit this many times into the replica's queue. While those bytes are staged, about as many new bytes are queued.
 const STEADY_RESTS_PER_QUEUE: u64 = 2;
 /// Minimum size of a file that is worth fetching from another follower.
 const FETCHED_BYTES_MIN: u64 = 512 << 10;
@@ -116,7 +116,7 @@ pub(crate) fn bring_up(
 impl Stager<'_> {
     /// Starts to track changes. Returns the ranges that the replica lacks.
     fn begin(&mut self, sealed: &HashMap<String, Sealed>) -> io::Result<Ranges> {
-        // The last leader sealed its newest file. A replica that was restored from a snapshot since then lacks it.
+        // The last leader sealed its newest file. Check for all sealed files: a replica restored from a snapshot lacks that one.
         let is_left_equal = self.replicator.options.equal.contains(&self.replica)
             && self
                 .replicator
@@ -333,7 +333,7 @@ impl Stager<'_> {
         let mut order = self.replicator.order.lock();
         let link = live(&mut order, self.replica)?;
         link.bytes_left = link.bytes_left.saturating_sub(bytes);
-        // The shard is not served until a replica has everything.
+        // The shard is not served until a quorum has the leader's initial contents, so do not throttle before then.
         let is_urgent = !order.counts(CONTENTS);
         let written = order.written_bytes - self.written_bytes;
         self.written_bytes = order.written_bytes;

@@ -19,10 +19,11 @@ use crate::wire::{Change, Data, Outgoing, Request};
 
 /// The number of a virtual first change, which stands for the directory's contents at the start of the term.
 pub(crate) const CONTENTS: u64 = 1;
-/// Bytes of changes queued for a follower regardless of their age. More are queued only while all are recent. So a dead
-/// follower costs a slow leader little memory, and a follower that pauses briefly can stay with a fast leader.
+/// Bytes of changes that may be queued for a follower regardless of their age. The queue may grow beyond this only
+/// while all its changes are recent. So a dead follower costs a slow leader little memory, and a follower that pauses
+/// briefly can keep up with a fast leader.
 const OLD_QUEUE_BYTES_MAX: u64 = 64 << 20;
-/// A change is recent for this long, and at most twice as long.
+/// A change counts as recent for at least this long, and for at most twice as long.
 const RECENT_FOR: Duration = Duration::from_secs(2);
 /// Approximate memory overhead of a change, besides its data.
 const CHANGE_BYTES: u64 = 256;
@@ -38,15 +39,15 @@ pub(crate) struct Numbered {
 /// Why a leader may write no more.
 #[derive(Clone, Debug)]
 pub(crate) enum Ended {
-    /// Its disk is no longer used.
+    /// The leader has stopped using its disk.
     Stopped,
     /// A higher epoch has fenced this leader.
     Fenced { epoch: u64 },
-    /// The contents of its own disk are uncertain.
+    /// The contents of the leader's own disk are uncertain.
     Local { why: String },
 }
 
-/// Which thread may send on a link.
+/// Which thread may send on a link, the leader's connection to one follower.
 #[derive(Debug, Default)]
 pub(crate) enum Sender {
     /// The link's own thread.
@@ -60,7 +61,7 @@ pub(crate) enum Sender {
     Unfinished(u64, Outgoing),
 }
 
-/// What is known of another node's replica.
+/// The leader's state for one follower: its progress, its queue and its connection.
 #[derive(Debug, Default)]
 pub(crate) struct Link {
     pub(crate) node: u64,
@@ -72,7 +73,7 @@ pub(crate) struct Link {
     queue_bytes: u64,
     /// Whether new changes are queued for the replica.
     pub(crate) follows: bool,
-    /// The change after which the replica switches to what this connection has staged; else 0.
+    /// The number of the change at which the replica switches to the files staged over this connection; 0 if there is none.
     pub(crate) switch_at: u64,
     /// During a catch-up: the bytes of each file that changed since the last round.
     pub(crate) touched: Option<Ranges>,
@@ -112,10 +113,10 @@ pub(crate) struct Order {
     unfinished: BTreeMap<u64, u64>,
     /// The replica sets, oldest first. A change needs a quorum in each of them.
     pub(crate) sets: Vec<Vec<ReplicaId>>,
-    /// The last change that needed no quorum of the newest set.
+    /// The last change that was committed without needing a quorum of the newest replica set.
     replaced_at: u64,
-    /// A new set that needs no quorum yet, and the last change before it was added. Changes must not wait for its
-    /// replicas to catch up.
+    /// A new replica set that is still catching up, and the last change before the set was added. Changes need no
+    /// quorum of this set yet, because they must not wait for the catch-up.
     joining: Option<(Vec<ReplicaId>, u64)>,
     pub(crate) links: BTreeMap<ReplicaId, Link>,
     pub(crate) ended: Option<Ended>,
@@ -198,7 +199,7 @@ impl Order {
         self.replaced_at = self.last;
     }
 
-    /// Whether the most recently added set needs no quorum yet.
+    /// Whether the newest replica set is still catching up, so that changes do not need its quorum yet.
     pub(crate) fn is_joining(&self) -> bool {
         self.joining.is_some()
     }
@@ -241,7 +242,7 @@ impl Order {
         self.last == CONTENTS && self.is_still()
     }
 
-    /// Only the newest set counts from now on.
+    /// Drops the older replica sets, so that changes need a quorum of the newest set only.
     pub(crate) fn settle(&mut self) {
         let newest = self.sets.split_off(self.sets.len().saturating_sub(1));
         self.sets = newest;
@@ -263,7 +264,7 @@ impl Order {
         set.iter().filter(has).count() >= quorum(set.len())
     }
 
-    /// Whether a quorum of each set has the change. The change must already be done locally.
+    /// Whether the change is committed: a quorum of each replica set has it. The change must already be done locally.
     pub(crate) fn counts(&self, number: u64) -> bool {
         if planted("mirror: an owner serves before a quorum has its contents")
             && self.links.values().all(|link| link.acked == 0)
@@ -278,7 +279,7 @@ impl Order {
         sets.iter().all(|set| self.has_quorum(set, number))
     }
 
-    /// A change begins on the local disk, and gets its number when it is done there.
+    /// Records that a change begins on the local disk. The change gets its number only when it has completed there.
     pub(crate) fn begin(&mut self) -> io::Result<()> {
         match &self.ended {
             Some(ended) => Err(ended.error()),
@@ -400,7 +401,8 @@ impl Link {
         self.queue_bytes = 0;
     }
 
-    /// Whether the replica has yet to confirm its switch. If the connection ended now, all that was staged could be lost.
+    /// Whether the replica has yet to confirm its switch to the staged files. If the connection ended now, those files
+    /// could be lost.
     pub(crate) fn is_switching(&self) -> bool {
         self.acked < self.switch_at
     }

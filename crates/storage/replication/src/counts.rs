@@ -24,7 +24,7 @@ impl Link {
 }
 
 impl Order {
-    /// How many replicas of `set` meet the condition. This node's always does.
+    /// How many replicas of `set` satisfy `is_so`. This node's replica always counts.
     fn count(&self, set: &[ReplicaId], is_so: impl Fn(&Link) -> bool) -> usize {
         let counts = |replica: &&ReplicaId| {
             Some(**replica) == self.own || self.links.get(replica).is_some_and(&is_so)
@@ -32,7 +32,8 @@ impl Order {
         set.iter().filter(counts).count()
     }
 
-    /// The smallest such count among the sets. While the shard's replicas change, a takeover may ask either set.
+    /// The smallest number of replicas that satisfy `is_so` in any replica set. While the shard's replicas are being
+    /// changed, a takeover may ask either the old or the new set.
     fn least(&self, is_so: impl Fn(&Link) -> bool) -> usize {
         self.sets.iter().map(|set| self.count(set, &is_so)).min().unwrap_or(0)
     }

@@ -55,10 +55,11 @@ pub struct FollowerStatus {
     pub state: FollowerState,
 }
 
-/// A shard's directory on this node, with replicas on others. A change returns once a quorum has it, the local disk
-/// included, and waits until then. After another leader was chosen, every change fails.
+/// A shard's directory on this node, with replicas on other nodes. Each change blocks until a quorum has it, and that
+/// quorum includes the local disk. After another leader was chosen, every change fails.
 ///
-/// Reads are local unless they fail. Dropping the disk, after the journal that uses it, ends the leadership.
+/// Reads use the local disk, and other replicas only if that fails. Dropping the disk ends the leadership; drop the
+/// journal that uses it first.
 pub struct ReplicatedDisk {
     pub(crate) replicator: Arc<Replicator>,
     replica: Arc<Replica>,
@@ -80,7 +81,7 @@ impl ReplicatedDisk {
             return Err(Refusal::failed(why));
         }
         if repair::before_leading(replica, epoch, replicas, &network)? {
-            // What is left of a broken file differs from replica to replica.
+            // The repair gave up a broken file, whose remains differ between replicas. So no replicas count as equal.
             options.equal.clear();
         }
         let local = Arc::clone(replica.disk());
@@ -161,14 +162,14 @@ impl ReplicatedDisk {
         self.replicator.order.lock().ended.is_some()
     }
 
-    /// Whether a quorum of the newest set has everything that was ever acknowledged. Until then, metadata must not name
-    /// that set: a takeover could ask its replicas, which may have less than the replicas they replace.
+    /// Whether a quorum of the newest replica set has everything that was ever acknowledged. Until then, metadata must
+    /// not name that set: a takeover could ask its replicas, which may have less than the replicas they replace.
     #[must_use]
     pub fn may_settle(&self) -> bool {
         self.replicator.order.lock().may_settle()
     }
 
-    /// Whether the newest set is still catching up. While it is, another set may be given instead.
+    /// Whether the newest replica set is still catching up. During that time, `replace` may substitute another set for it.
     #[must_use]
     pub fn is_joining(&self) -> bool {
         self.replicator.order.lock().is_joining()
@@ -242,7 +243,7 @@ impl ReplicatedDisk {
         status.collect()
     }
 
-    /// The number of the last change, and of the last one that each replica has applied, this node's among them.
+    /// The number of the leader's last change, and for each replica (this node's too) the number of the last change it applied.
     #[must_use]
     pub fn applied_changes(&self) -> (u64, Vec<(ReplicaId, u64)>) {
         let order = self.replicator.order.lock();

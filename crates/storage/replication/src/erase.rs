@@ -25,8 +25,9 @@ impl ReplicaService {
         Ok(self.replica(shard)?.usage())
     }
 
-    /// Deletes the files of a replica and then calls `remove_directory`, unless its usage has changed or this node
-    /// leads the shard. Returns whether it did. A later request for the shard finds a new, empty replica.
+    /// Deletes the files of a replica and then calls `remove_directory`. Does nothing if the replica's `Usage` has
+    /// changed or this node leads the shard. Returns whether it deleted the replica. A later request for the shard
+    /// finds a new, empty replica.
     ///
     /// # Errors
     /// The disk failed. The remaining files also count as a new replica, and another call erases them.
@@ -42,7 +43,7 @@ impl ReplicaService {
         }
         let disk = replica.disk();
         let erased = disk.list().and_then(|mut names| {
-            // CRASH: the identity goes first. A directory that has lost files must not count as the replica that it was.
+            // CRASH: remove the identity files first. A directory that has lost files must not count as the same replica.
             names.sort_by_key(|name| !name.starts_with(crate::identity::NAME));
             for name in &names {
                 found(disk.remove(name))?;

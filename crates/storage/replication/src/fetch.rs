@@ -20,7 +20,7 @@ pub(crate) const FETCHES_MAX: usize = 2;
 /// Bytes read and staged at once.
 const STEP: u64 = 1 << 20;
 
-/// For each file, whether it is staged and sound; `None` while it is copied.
+/// For each fetched file, whether it was staged and verified; `None` while it is being copied.
 type Outcomes = Mutex<BTreeMap<u64, Option<bool>>>;
 
 /// The fetches of one connection. Dropping this ends them.

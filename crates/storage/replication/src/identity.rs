@@ -10,11 +10,11 @@ use thetis_types::planted;
 use crate::ids::ReplicaId;
 use crate::state_file::StateFile;
 
-/// Its name.
+/// The name of the identity file.
 pub(crate) const NAME: &str = "copy";
 pub(crate) const FILE: StateFile = StateFile { name: NAME, magic: *b"THTSCOPY" };
-/// A second copy of the file. A replica that lost its identity could not count towards a quorum, whatever records it
-/// has.
+/// A second copy of the identity file. A replica that lost its identity could not count towards a quorum, even with all
+/// its records.
 pub(crate) const SPARE: StateFile = StateFile { name: "copy.spare", ..FILE };
 
 /// The stored identity of a replica's directory.
@@ -42,7 +42,7 @@ impl Identity {
     pub(crate) fn read(disk: &dyn Disk) -> io::Result<Option<Identity>> {
         let first: Option<Identity> = FILE.read_if_sound(disk)?;
         let spare = SPARE.read_if_sound(disk)?.filter(|spare: &Identity| {
-            // A release that keeps no spare may have made a new replica.
+            // Ignore a spare with another id: an older release, which keeps no spare, may have made a new replica.
             first.as_ref().is_none_or(|first| first.replica == spare.replica)
                 && !planted("replica: the identity has no spare")
         });

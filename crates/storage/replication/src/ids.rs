@@ -4,12 +4,13 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// One directory that holds, or is to hold, a shard's files. Random: a directory that was emptied is another replica.
+/// The id of one directory that holds, or will hold, a shard's files. The id is random, so a directory that was emptied
+/// becomes a different replica.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct ReplicaId(pub u64);
 
-/// How far a replica's journal goes. A replica with a larger reach has all acknowledged data that one with a smaller
-/// has.
+/// How far a replica's journal goes. A replica with a larger reach has all the acknowledged data of a replica with a
+/// smaller reach.
 ///
 /// The epoch is compared first: a partitioned leader may have written further than its successor, but those writes were
 /// never acknowledged.
@@ -17,7 +18,7 @@ pub struct ReplicaId(pub u64);
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize,
 )]
 pub struct Reach {
-    /// The last epoch whose leader's contents the replica matched, up to its own end. Zero if it never matched any.
+    /// The last epoch in which the replica's contents were a prefix of the leader's. Zero if they never were.
     pub epoch: u64,
     /// The journal position after its last complete frame, or [`Reach::UNKNOWN`].
     pub position: u64,
@@ -27,8 +28,8 @@ pub struct Reach {
 }
 
 impl Reach {
-    /// The position of a replica that may have lost the end of its journal. If its node is chosen to lead, it first
-    /// repairs its files and compares itself with the other replicas, and declines unless it has everything.
+    /// The position of a replica that may have lost the end of its journal. If its node is chosen to lead, the node first repairs
+    /// its files and compares them with the other replicas. The node declines to lead unless it then has everything.
     pub const UNKNOWN: u64 = u64::MAX;
 }
 
@@ -43,7 +44,7 @@ pub struct Member {
     pub address: String,
 }
 
-/// How many of `replicas` must have a change before it counts.
+/// How many of `replicas` must have a change before it is committed.
 #[must_use]
 pub const fn quorum(replicas: usize) -> usize {
     replicas / 2 + 1

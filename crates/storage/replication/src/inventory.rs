@@ -45,7 +45,7 @@ pub(crate) struct Inventory {
 struct Damage {
     /// Sealed files that a check found damaged, and why.
     sealed: BTreeMap<u64, String>,
-    /// Open files that looked doubtful when the node was about to lead.
+    /// Unsealed files that may have lost frames, as found when the node was about to lead.
     open: BTreeSet<u64>,
     /// Files of which a read has failed.
     suspects: BTreeSet<String>,
@@ -61,7 +61,7 @@ struct State {
 }
 
 impl Inventory {
-    /// Reads the inventory of `disk`. A directory without a readable one gets it from the spares.
+    /// Reads the inventory of `disk`. If the stored inventory is missing or unreadable, rebuilds it from the spares.
     pub(crate) fn open(shard: ShardId, disk: Arc<dyn Disk>) -> io::Result<Inventory> {
         let rows: Option<Vec<Row>> = FILE.read_if_sound(&*disk)?;
         let mut state = State::default();
@@ -136,7 +136,7 @@ impl Inventory {
         all
     }
 
-    /// Notes that the replica lacks what it once had.
+    /// Records that the replica has lost data that it once had.
     pub(crate) fn set_outdated(&self, why: String) {
         self.tally.outdated(&why);
         self.damage.lock().outdated = Some(why);
@@ -168,7 +168,7 @@ impl Inventory {
         }
     }
 
-    /// Remembers the damage of the open files beyond the end of the term, when they are no longer watched.
+    /// Keeps the known damage of unsealed files after the term ends, when `watch` stops tracking those files.
     pub(crate) fn keep_open_damage(&self) {
         let damaged = self.watch.damage();
         let sequences = damaged.iter().filter_map(|(name, _)| SealedFile::sequence_of(name));
@@ -198,7 +198,7 @@ impl Inventory {
     /// Checks a file and remembers the result. A file that was reclaimed meanwhile counts as sound.
     pub(crate) fn check(&self, file: &SealedFile, depth: Depth) -> io::Result<Integrity> {
         let mut integrity = file.check(&*self.disk, &file.name(), depth)?;
-        // A release that replaces a file replaces its spare, too.
+        // An older release that replaces a file also replaces its spare. An unchanged spare therefore means damage.
         if integrity == Integrity::Replaced
             && SealedFile::from_spare(&*self.disk, &file.spare_name())? == Some(*file)
         {
@@ -270,7 +270,8 @@ impl Inventory {
         Ok(())
     }
 
-    /// A leader of 0.2.0 may write the spare of a file that it has just removed.
+    /// Whether `file` was reclaimed although its spare exists. A leader of release 0.2.0 may write the spare of a file
+    /// that it has just removed.
     fn was_reclaimed(&self, file: &SealedFile) -> bool {
         !self.open_list.files().contains(&file.sequence)
             && self.disk.open(&file.name()).is_err_and(|it| it.kind() == io::ErrorKind::NotFound)
@@ -305,7 +306,8 @@ impl Inventory {
         Ok(())
     }
 
-    /// Writes the two lists again if they are damaged or missing. Returns the names of those that it wrote.
+    /// Rewrites the stored lists of sealed and of open files if they are damaged or missing. Returns the names of the
+    /// rewritten lists.
     pub(crate) fn scrub(&self) -> io::Result<Vec<&'static str>> {
         let mut rewritten = Vec::from_iter(self.open_list.scrub()?);
         let state = self.state.lock();
@@ -378,7 +380,8 @@ impl Inventory {
         Ok(())
     }
 
-    /// An addition need not be durable: the next open finds it again by its spare or its footer.
+    /// Stores the inventory after files were added. This need not be durable: the next open finds an added file again
+    /// by its spare or its footer.
     fn store_additions(&self, state: &State) {
         if let Err(error) = self.store(state) {
             tracing::warn!(%error, "could not write the list of sealed files");

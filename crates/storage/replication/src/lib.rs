@@ -1,5 +1,5 @@
-//! Replicas of a shard's journal on other nodes, byte for byte alike while it is written, so that no acknowledged
-//! record is lost with a node.
+//! Replicates a shard's journal to other nodes, byte for byte and while it is written, so that the loss of a node loses
+//! no acknowledged record.
 //!
 //! ```text
 //! journal -> ReplicatedDisk (the leader) --+--> the directory of this node
@@ -15,14 +15,14 @@
 //!    [`Journal::open`](thetis_journal::Journal::open), which waits until a quorum has what this replica has, and then
 //!    recovers as after a crash.
 //!
-//! A leader that was replaced can acknowledge nothing: enough replicas refuse it. A restart is no exception: it goes
-//! through all four steps.
+//! A leader that was replaced can acknowledge nothing, because enough replicas refuse its changes. A leader that
+//! restarts also goes through all four steps.
 //!
 //! A reader of the journal gets what the local file has lost from another replica. [`ReplicaService::scrub_step`] finds and
 //! repairs damage in all replicas of the node.
 //!
-//! The messages are described in `docs/design/replication.md`, what a directory knows of itself in
-//! `docs/formats/shard-copy.md`.
+//! `docs/design/replication.md` describes the messages, and `docs/formats/shard-copy.md` the state files in a replica's
+//! directory.
 
 mod calls;
 mod catch_up;

@@ -73,9 +73,9 @@ fn keep(replicator: &Replicator, replica: ReplicaId) {
 /// A connection to a replica that has accepted this leader.
 struct Attached {
     stream: Arc<dyn Socket>,
-    /// The last change that it has applied, if it has followed this session.
+    /// The last change that the replica has applied, if it has already followed this leader session.
     applied: Option<u64>,
-    /// Its sealed files, if it has not followed this session.
+    /// The replica's sealed files, if it has not followed this leader session yet.
     sealed: Vec<(String, Sealed)>,
     /// The protocol version.
     version: u16,
@@ -139,7 +139,7 @@ fn follow(replicator: &Replicator, replica: ReplicaId, address: &str) -> io::Res
         let receive_acks = || {
             let outcome = receive_acks(replicator, replica, &mut responses);
             stream.hang_up();
-            // Under the lock: the sender checks the flag and goes to sleep under it.
+            // Set the flag under the lock: the sender holds the lock while it checks the flag and goes to sleep.
             let order = replicator.order.lock();
             is_over.store(true, Ordering::Release);
             drop(order);

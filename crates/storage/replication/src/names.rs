@@ -32,7 +32,7 @@ impl Names {
         }
     }
 
-    /// The file's number; zero, which replicas ignore, for one that belongs to this node alone.
+    /// The file's number. It is zero for a file that belongs to this node alone; replicas ignore changes to file zero.
     pub(crate) fn number(&self, name: &str) -> u64 {
         self.numbers.get(name).copied().unwrap_or(0)
     }
@@ -42,7 +42,7 @@ impl Names {
         self.last + 1
     }
 
-    /// All files, oldest first: journal files are named in their order.
+    /// All files, oldest first. The names of journal files sort by age.
     pub(crate) fn all(&self) -> impl Iterator<Item = (u64, &str)> {
         self.numbers.iter().map(|(name, number)| (*number, name.as_str()))
     }

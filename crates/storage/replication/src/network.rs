@@ -16,7 +16,7 @@ pub trait Network: Send + Sync {
     /// Connects to the replicas at `address`.
     ///
     /// # Errors
-    /// The node cannot be reached, or one of the two refuses the other.
+    /// The node cannot be reached, or either node refuses the other.
     fn connect(&self, address: &str) -> io::Result<Arc<dyn Socket>>;
     /// Whether the host is reachable and refuses connections to `address`, because no process listens there.
     fn is_refused(&self, address: &str) -> bool;

@@ -12,7 +12,7 @@ use crate::state_file::{StateFile, found};
 
 pub(crate) const FILE: StateFile = StateFile { name: "copy.open", magic: *b"THTSOPEN" };
 
-/// What is stored: [`OpenList::must_compare`], and the sequence numbers.
+/// The stored fields: [`OpenList::must_compare`], and the sequence numbers of the unsealed files.
 pub(crate) type Fields = (bool, BTreeSet<u64>);
 
 pub(crate) struct OpenList {

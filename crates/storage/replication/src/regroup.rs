@@ -23,10 +23,10 @@ use crate::wire::{self, Change, Data, Receiver, Refusal, Request, Response};
 /// How long the leader waits for one follower. It must ping the other followers again before they time out.
 const FOLLOWER_WAIT_MAX: Duration = Duration::from_secs(SILENCE_MAX.as_secs() / 3);
 
-/// The leader's end.
+/// The leader's connections to its followers during one regrouping.
 pub(crate) struct Followers {
     replicator: Arc<Replicator>,
-    /// Each with its address.
+    /// The connection to each follower, with the follower's address.
     sockets: BTreeMap<ReplicaId, (String, Arc<dyn Socket>)>,
     bytes_per_second: u64,
 }
@@ -133,7 +133,7 @@ impl RegroupReplicas for Followers {
         let mut names = replicator.names.lock();
         let file = names.next();
         let change = Change::Adopt { file, from: from.to_owned(), name: to.to_owned() };
-        // For a replica that has just begun to catch up, all of the file is new.
+        // Mark the whole file as changed: a replica that has just begun to catch up has not built it.
         let (touched, act) = (Some((file, 0..u64::MAX)), || replicator.local.rename(from, to));
         let ((), number) = replicator.first_here(touched, act, |()| plain(change))?;
         names.add(to);
@@ -152,7 +152,7 @@ impl Drop for Followers {
     }
 }
 
-/// A follower's end.
+/// A follower's state for one regrouping.
 pub(crate) struct Job {
     pub(crate) epoch: u64,
     pub(crate) session: u64,

@@ -26,15 +26,16 @@ use crate::wire::Refusal;
 const READ_WHOLE_BYTES_MAX: u64 = 16 << 20;
 /// With more damaged files than this, a node first declines to lead, in case another node has no damage.
 const REPAIRED_AT_ONCE_MAX: usize = 8;
-/// How long to wait for the next replica's response: if the node cannot lead without it, and if it can.
+/// How long to wait for the next replica's response. `NEEDED_WAIT_MAX` applies if the node cannot lead without that
+/// response, and `OPTIONAL_WAIT_MAX` if it can.
 const NEEDED_WAIT_MAX: Duration = Duration::from_secs(10);
 const OPTIONAL_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// A sealed file that failed its check.
 struct Damaged {
     file: SealedFile,
-    /// See [`Integrity::Broken`]. A file that is merely corrupt keeps its seal, so it never replaces another replica's
-    /// file.
+    /// See [`Integrity::Broken`]. A file that is merely corrupt still has its header and footer. A catch-up therefore
+    /// takes it for equal to a follower's file, and never replaces that file with it.
     is_broken: bool,
 }
 
@@ -58,7 +59,7 @@ struct Repair<'a> {
     /// Set while the end of the journal has to be compared with the other replicas.
     tail: Option<Tail>,
     responders: Vec<Responder>,
-    /// In the last attempt, a responder could not be read.
+    /// Whether a replica that had responded could not be read during the last attempt.
     has_unasked: bool,
 }
 
@@ -66,7 +67,7 @@ struct Repair<'a> {
 /// to it.
 ///
 /// # Errors
-/// The node must not lead now: a replica goes further, or one that could not be asked may have what is lost here.
+/// The node must not lead now: another replica has more data, or an unreachable replica may have data that is lost here.
 pub(crate) fn before_leading(
     replica: &Replica,
     epoch: u64,
@@ -217,7 +218,7 @@ impl Repair<'_> {
         if lost.is_empty() {
             return Ok(false);
         }
-        // The journal's open keeps what is left of them.
+        // Opening the journal keeps whatever remains of the lost files.
         tracing::warn!(shard = %self.replica.shard(), files = ?lost, "no replica has more of these journal files");
         let inventory = self.replica.inventory();
         self.replica
@@ -241,7 +242,7 @@ fn find_damage(inventory: &Inventory) -> io::Result<Vec<Damaged>> {
         match inventory.check(&file, depth)? {
             Integrity::Sound => {}
             Integrity::Replaced => {
-                // A release that keeps no inventory has used the directory.
+                // An older release, which keeps no inventory, has replaced the file. Update the inventory.
                 inventory.forget([name.as_str()])?;
                 inventory.add_sealed()?;
             }
@@ -252,7 +253,7 @@ fn find_damage(inventory: &Inventory) -> io::Result<Vec<Damaged>> {
     Ok(damaged)
 }
 
-/// Asks all `members` at once how far they go: a node that hangs must not delay the others.
+/// Asks all `members` where their journals end. Asks them concurrently, so that a hanging node delays no other.
 fn greet(
     members: &[Member],
     shard: ShardId,

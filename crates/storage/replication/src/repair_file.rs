@@ -63,8 +63,8 @@ fn build(inventory: &Inventory, file: &SealedFile, remotes: &Remotes) -> io::Res
     sources.extend(remotes.sources(file.sequence));
     let repaired = file.repair(&disk.create(BUILT, HEADER_BYTES)?, sources)?;
     if repaired.allocated.is_some() {
-        // Replace the old file only with a fully intact one. The old file may have intact blocks of frames that are not
-        // complete yet.
+        // Replace the old file only with a fully intact one. The old file may hold intact blocks of frames that no
+        // repair has completed yet.
         let replaces = file.check(disk, BUILT, Depth::Whole)? == Integrity::Sound;
         inventory.restore(file, BUILT, &file.name(), replaces)?;
     }

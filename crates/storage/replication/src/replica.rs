@@ -54,15 +54,15 @@ pub(crate) struct Replica {
 struct State {
     identity: Identity,
     lock: Option<Box<dyn Any + Send + Sync>>,
-    /// Counts connections. Only the last one may change anything.
+    /// The number of leader connections so far. Only the newest connection may change anything.
     connections: u64,
     session: Option<Session>,
     leader: Option<OnFence>,
     /// The connection whose session was ended because of damage.
     abandoned: Option<u64>,
-    /// How far the other replicas with these contents went, when all of them were asked.
+    /// The furthest position of the other replicas with the same leader's contents, once all replicas were asked.
     bound: Option<u64>,
-    /// Whether its files are being deleted. It refuses everything then.
+    /// Whether the replica's files are being deleted. If so, it refuses all requests.
     is_closed: bool,
 }
 
@@ -259,7 +259,7 @@ impl Replica {
         }
         state.admit(epoch, session)?;
         if state.leader.is_some() {
-            // The local leader was replaced and does not know yet. The directory is free once it has stopped.
+            // Stop a leader on this node, which was replaced and does not know yet. That frees the directory.
             state.obey(&*self.disk, epoch, session)?;
             state.stop_leader(epoch);
             return Err(Refusal::Owner);
@@ -304,7 +304,7 @@ impl Replica {
     ) -> Result<(), Refusal> {
         let mut state = self.state.lock();
         if state.session(connection)?.applied.is_some() {
-            // The leader no longer has all the changes that the replica lacks.
+            // Staging is needed because the leader no longer has all the changes that the replica lacks.
             state.begin_staging(&*self.disk)?;
         }
         let session = state.session(connection)?;
@@ -324,7 +324,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Fails unless every byte of the staged `file` is that of `sealed`.
+    /// Fails unless every byte of the staged `file` verifies against `sealed`.
     pub(crate) fn check_staged(&self, file: u64, sealed: &SealedFile) -> Result<(), Refusal> {
         match sealed.check(&*self.disk, &staged(file), Depth::Whole)? {
             Integrity::Sound => Ok(()),
@@ -334,7 +334,7 @@ impl Replica {
 
     /// Refuses a switch that would destroy a sound file. A leader that speaks version 1 does not check its own files.
     ///
-    /// If the leader has the same spare, it once had the same file.
+    /// A matching spare shows that the leader once had the same file, and has lost or damaged it.
     pub(crate) fn check_switch(
         &self,
         connection: Connection,
@@ -400,7 +400,7 @@ impl Replica {
         }
         self.disk.sync_dir()?;
         if files.iter().all(|file| file.is_kept) {
-            // Even the newest file is kept and gets the leader's epoch, so make it durable, as a fence does.
+            // All files are kept, and now count under the leader's epoch. Make the newest durable, as a fence does.
             durable_extent(&*self.disk).map_err(Refusal::failed)?;
         }
         let written =
@@ -491,7 +491,7 @@ impl Replica {
         self.state.lock().usage()
     }
 
-    /// Refuses all leaders from now on, unless its usage differs from `usage` or this node leads the shard.
+    /// Refuses all leaders from now on, unless the replica's usage differs from `usage` or this node leads the shard.
     pub(crate) fn close_if(&self, usage: Usage) -> bool {
         let mut state = self.state.lock();
         if state.usage() != usage || state.leader.is_some() || state.is_closed {

@@ -18,7 +18,7 @@ pub(crate) struct ReplicatedFile {
 }
 
 impl ReplicatedFile {
-    /// `changes` are the same write for the replicas.
+    /// Writes to the local file and to the replicas. `changes` is the same write in the form that is sent to the replicas.
     fn write(
         &self,
         parts: &[IoSlice<'_>],
@@ -61,7 +61,7 @@ impl File for ReplicatedFile {
         let file = self.number;
         let name = self.replicator.names.lock().name(file).map(str::to_owned);
         if let Some(name) = name.filter(|name| self.replicator.inventory.get(name).is_some()) {
-            // Otherwise recovery would seal the file again on every replica, without the data that was lost here.
+            // Resign, or recovery would seal the file again on every replica, without the data that was lost here.
             return Err(self
                 .replicator
                 .resign(&name, "it lost its footer while the journal opened"));

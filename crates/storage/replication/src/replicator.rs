@@ -22,8 +22,8 @@ use crate::wire::{Change, Data};
 /// How a leader begins its term.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// Replicas, this node's among them, that the last leader left equal ([`crate::ReplicatedDisk::end_with`]). They need not be
-    /// compared before the shard is served.
+    /// The replicas, including this node's, that were byte for byte equal when the last leader stopped
+    /// ([`crate::ReplicatedDisk::end_with`]). They need not be compared before the shard is served.
     pub equal: Vec<ReplicaId>,
 }
 
@@ -34,7 +34,8 @@ pub struct Limits {
     /// ongoing writes. A lower rate leaves more network and disk bandwidth to flushes; a higher one restores the
     /// replica sooner.
     pub copied_bytes_per_second: u64,
-    /// Bytes of changes kept for a follower that writers do not wait for. One that is further behind catches up by copying.
+    /// Maximum bytes of changes queued for a follower that writers do not wait for. A follower that lags further
+    /// catches up by copying files.
     pub queue_bytes_max: u64,
 }
 

@@ -14,10 +14,10 @@ use crate::wire::{self, Data, Receiver, Refusal, Request, Response};
 /// Why fencing a node's replica failed, or has an unknown outcome.
 #[derive(Debug, thiserror::Error)]
 pub enum FenceError {
-    /// It refuses.
+    /// The replica refused the fence.
     #[error(transparent)]
     Refused(Refusal),
-    /// It was not reached, or its response was lost: it may be fenced.
+    /// The node was not reached, or its response was lost. The replica may have been fenced.
     #[error("could not reach the node: {0}")]
     Unreached(#[source] io::Error),
 }

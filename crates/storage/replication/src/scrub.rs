@@ -23,7 +23,7 @@ use crate::service::ReplicaService;
 pub const SCRUB_STEP: Duration = Duration::from_secs(1);
 /// Bytes that a node reads in a second unless [`ReplicaService::set_scrub_rate`] says otherwise: 5 TB in a week.
 const SCRUB_BYTES_PER_SECOND: u64 = 8 << 20;
-/// Steps between two checks of names and lengths. The first pass begins after as many.
+/// Steps between two checks of names and lengths. It is also the number of steps before the first pass.
 const CHECK_EVERY_STEPS: u64 = 3;
 /// Steps between the end of a pass and the next one.
 const PAUSE_STEPS: u64 = 10;
@@ -84,7 +84,7 @@ struct Progress {
     /// What is left of this pass: sealed files, and `None` for the open files of a shard.
     pass: VecDeque<(ShardId, Option<SealedFile>)>,
     next_pass_step: u64,
-    /// Bytes read beyond what the rate allowed so far.
+    /// Bytes that were read in excess of the rate so far.
     excess_bytes: u64,
     shards: BTreeMap<ShardId, ShardProgress>,
 }

@@ -120,7 +120,7 @@ impl ReplicaService {
         self.open.lock().clone()
     }
 
-    /// The next use of the shard opens its directory anew.
+    /// Drops the shard's replica from memory, so that the next use opens its directory again.
     pub(crate) fn forget(&self, shard: ShardId) {
         self.open.lock().remove(&shard);
     }
@@ -142,9 +142,9 @@ impl ReplicaService {
         self.replica(shard)?.fence(epoch)
     }
 
-    /// [`ReplicaService::fence`] for a starting node. `named` is the replica that metadata names, and `reached` is how far it
-    /// had got on its disk. If the directory has less, that counts as [damage](ReplicaService::damage) until a leader has
-    /// caught it up.
+    /// Like [`ReplicaService::fence`], for a starting node. `named` is the replica that metadata names, and `reached`
+    /// is how far that replica's journal is known to have gone. If the directory has less data, that counts as
+    /// [damage](ReplicaService::damage) until a leader has caught the replica up.
     ///
     /// # Errors
     /// As [`ReplicaService::fence`].
@@ -158,9 +158,9 @@ impl ReplicaService {
         self.replica(shard)?.fence_and_compare(epoch, named, reached)
     }
 
-    /// Makes this node the leader of a shard, whose journal is to be opened over the returned disk. `replicas` are all
-    /// that metadata names, this node's among them. The epoch is one that metadata gave to this leader alone; a restart
-    /// needs a new one. Damaged files are first restored from the other replicas.
+    /// Makes this node the leader of a shard. The caller opens the shard's journal on the returned disk. `replicas` are
+    /// all replicas that metadata names, including this node's. Metadata must have given `epoch` to this leader alone;
+    /// a restart needs a new epoch. Damaged files are first restored from the other replicas.
     ///
     /// # Errors
     /// `Fenced` when the epoch is too old or was used before; `Owner` while an earlier disk of the shard is in use;

@@ -66,7 +66,8 @@ impl StateFile {
         })
     }
 
-    /// Replaces the file. A crash leaves the old one or the new one; after a sync of the directory, the new one.
+    /// Replaces the file atomically. A crash leaves either the old or the new file; once the directory is synced, it
+    /// leaves the new one.
     ///
     /// # Errors
     /// The disk failed. Either the old or the new file may then be present.

@@ -6,8 +6,9 @@
 //! 2. The record is corrupted here, and the leader fails.
 //! 3. The remaining two agree on a journal without it, and truncate it from the former leader when that node returns.
 //!
-//! So such a replica reports [`Reach::UNKNOWN`] and wins the takeover, unless enough sound replicas respond. It then
-//! leads only when its files are whole again, or when it has asked every other replica.
+//! To prevent that, a replica with damaged open files reports [`Reach::UNKNOWN`], the largest position. It thus wins
+//! the takeover, unless enough undamaged replicas respond. Its node then leads only after it has repaired its files, or
+//! has asked every other replica.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -47,7 +48,7 @@ impl Tail {
         doubtful.extend(inventory.missing_open_files()?);
         doubtful.extend(inventory.watch.check(Depth::Footer)?);
         doubtful.retain(is_open);
-        // A repair would hide the second planted fault, because a missing change looks like damage.
+        // Also skip the repair for the second planted fault: a missing change looks like damage, and would be repaired.
         if planted("replica: a damaged tail counts as torn")
             || planted("copy: changes may be missing")
         {

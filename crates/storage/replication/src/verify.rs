@@ -32,11 +32,12 @@ pub fn verify_replica(disk: &dyn Disk) -> io::Result<Vec<(String, String)>> {
     Ok(damaged)
 }
 
-/// The state files whose condition no crash and no earlier release explains, each with what is wrong.
+/// The state files that are damaged or missing, each with the reason. Leaves out a missing file if a crash or an
+/// earlier release can explain its absence.
 pub(crate) fn damaged_state_files(disk: &dyn Disk) -> io::Result<Vec<(&'static str, String)>> {
     let sealed = condition::<Vec<Row>>(&inventory::FILE, disk)?;
     let open = condition::<Fields>(&open_list::FILE, disk)?;
-    // A list may be missing. It is written only after both files of the identity.
+    // A list may be missing. But lists are written after both identity files, so if one exists, both of those must.
     let has_list = sealed != Condition::Missing || open != Condition::Missing;
     let mut found =
         vec![(inventory::FILE.name, sealed, false), (open_list::FILE.name, open, false)];

@@ -1,7 +1,8 @@
 //! Tracks the length of each open journal file and how far it was written, so that a running node notices when a file
 //! shrinks, vanishes or is rolled back. This state is only in memory.
 //!
-//! A file is watched from when it has its name until it is truncated for its footer, removed or replaced.
+//! A file is watched from the time it gets its final name. Watching ends when the file is removed, replaced, or
+//! truncated for its footer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
@@ -20,7 +21,7 @@ pub(crate) struct Watch {
 
 #[derive(Default)]
 struct State {
-    /// By the numbers that the leader gave them.
+    /// The watched files, by the numbers that the leader gave them.
     files: BTreeMap<u64, Watched>,
     /// Incremented whenever all files are replaced. The same numbers then refer to other files.
     generation: u64,

@@ -50,7 +50,7 @@ pub(crate) enum Request {
     Read { shard: u32, sequence: u64, at: u64, bytes: u64 },
     /// A fence for a replica that reported [`Reach::UNKNOWN`]: say where your last frame is.
     Survey { shard: u32, epoch: u64 },
-    /// The data are a request to another part of the node.
+    /// The message's data is a call to another part of the node.
     Call { kind: u8 },
     /// Stage a sealed file from another replica.
     Fetch(Fetch),
@@ -61,10 +61,10 @@ pub(crate) enum Request {
 /// A sealed file that a replica is to copy from another one.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Fetch {
-    /// The number that the leader gave it, and its bytes.
+    /// The number that the leader gave the file, and the file's length.
     pub(crate) file: u64,
     pub(crate) len: u64,
-    /// Its [`thetis_journal::SealedFile`].
+    /// This and the next three fields form the file's [`thetis_journal::SealedFile`].
     pub(crate) sequence: u64,
     pub(crate) id: u64,
     pub(crate) crc: u32,
@@ -168,19 +168,19 @@ pub enum Refusal {
         "the node has {copy} of the shard, not the one asked for; its disk was replaced or emptied"
     )]
     OtherReplica {
-        /// The one it has.
+        /// The id of the replica that the node has.
         copy: ReplicaId,
     },
     /// The node itself leads the shard, or is about to.
     #[error("the node serves the shard itself")]
     Owner,
-    /// The two speak different versions.
+    /// The two nodes have no protocol version in common.
     #[error(
         "the node speaks version {version} of the protocol, and this one does not; between their releases is \
          another one: upgrade the older node to that first"
     )]
     Version {
-        /// The highest that it speaks.
+        /// The highest version that the refusing node speaks.
         version: u16,
     },
     /// The replica's disk failed, or the request is invalid.
@@ -199,7 +199,7 @@ pub(crate) struct Sealed {
     crc: u32,
 }
 
-/// Bytes of a file on their way, and their checksum, computed once for all replicas.
+/// File data that is being sent, with its checksum, which is computed once for all replicas.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Data {
     pub(crate) parts: Vec<Bytes>,
@@ -316,7 +316,7 @@ pub(crate) struct Receiver<R> {
     fields: Vec<u8>,
     /// A buffer in which the data start at a block boundary, as direct writes require.
     data: Vec<u8>,
-    /// For large data that fit.
+    /// The buffer for large data, if the data fits into a huge page.
     huge: Option<ReadBuffer>,
 }
 

@@ -16,15 +16,15 @@ use super::device::Device;
 use super::ring::{READS_MAX, Rings, is_cached, open_direct};
 use crate::format::{BLOCK, block_ceil, block_floor, mem};
 
-/// Cold reads of a file stop after this many times its size. They take about as long as reading it once through the
-/// page cache, where later readers would find it.
+/// Once cold reads have read this multiple of a file's size, further reads use the page cache. That many cold reads
+/// take about as long as reading the file once into the page cache, where later readers find it.
 const PASSES_MAX: u64 = 4;
 
 /// Limits on the bytes and reads in flight while the device is flushing, because a flush queues behind them.
 const BESIDE_FLUSHES_BYTES_MAX: usize = 512 << 10;
 const BESIDE_FLUSHES_READS_MAX: usize = 16;
 
-/// One file, as cold reads see it.
+/// The state of cold reads for one file.
 pub(super) struct Cold {
     /// Whether the file system supports direct I/O.
     is_direct: bool,

@@ -1,9 +1,9 @@
 //! A directory of the operating system. Uses positioned writes, and direct I/O where the file system supports it.
 //!
-//! A new file is held by two descriptors. The buffered one serves reads, handed writes and syncs;
-//! the direct one serves durable writes with `RWF_DSYNC`, which on a prewritten file cost one
-//! device write and no metadata. The journal never lets both have unwritten bytes at once, and
-//! maps only files it writes nothing to directly.
+//! A new file has two descriptors. The buffered one serves reads, syncs and `Handed` writes (to the page cache). The
+//! direct one serves durable writes with `RWF_DSYNC`. On a file that was filled with zeros, such a write costs one
+//! device write and no metadata update. The journal never has unwritten bytes on both descriptors at once, and never
+//! maps a file that it writes directly.
 
 use std::any::Any;
 use std::fs;
@@ -67,8 +67,8 @@ pub struct OsDisk {
 struct OsFile {
     buffered: fs::File,
     direct: Option<fs::File>,
-    /// Whether a sync failed. The lock is held during each sync: of several at once, the kernel reports an error of
-    /// the device to only one.
+    /// Whether a sync failed. The lock is held during each sync, because the kernel reports a device error to only one
+    /// of several concurrent syncs.
     sync_failed: Mutex<bool>,
     may_map: bool,
     cold: Cold,
@@ -188,7 +188,7 @@ impl Disk for OsDisk {
                 self.prepare_for_copies(&buffered, bytes)?;
             }
             match rustix::fs::fallocate(&buffered, FallocateFlags::empty(), 0, bytes) {
-                // Not every file system can allocate ahead; writing zeros does it there.
+                // This file system cannot preallocate, so allocate the space by writing zeros.
                 Err(rustix::io::Errno::OPNOTSUPP) => {
                     io::copy(&mut io::repeat(0).take(bytes), &mut &buffered)?;
                 }
@@ -325,7 +325,7 @@ impl OsFile {
 
     fn advise(&self, range: Range<u64>, advice: Advice) {
         if let Some(bytes) = NonZeroU64::new(range.end.saturating_sub(range.start)) {
-            // No more than a hint: without it the same happens, more slowly.
+            // This is only a hint, so a failure costs speed but changes no result.
             let _ = rustix::fs::fadvise(&self.buffered, range.start, Some(bytes), advice);
         }
     }
@@ -361,7 +361,7 @@ impl File for OsFile {
         if *has_failed {
             return Err(io::Error::other("an earlier sync of the file failed"));
         }
-        // fdatasync covers the length; it leaves out only times.
+        // fdatasync also makes the file's length durable; it skips only the timestamps.
         self.buffered.sync_data().inspect_err(|_| *has_failed = true)
     }
 
@@ -435,7 +435,7 @@ impl File for OsFile {
     }
 }
 
-/// Fills `into` up to `len` bytes with those of `file` from `at` on.
+/// Appends the bytes of `file` from offset `at` to `into`, until `into` is `len` bytes long.
 fn read_behind(file: &fs::File, mut into: Vec<u8>, at: u64, len: usize) -> io::Result<Vec<u8>> {
     let start = into.len();
     while into.len() < len {
@@ -459,7 +459,7 @@ fn write_all(
 ) -> io::Result<()> {
     let mut parts: Vec<IoSlice<'_>> = parts.iter().map(|part| IoSlice::new(part)).collect();
     let mut rest = parts.as_mut_slice();
-    // Empty parts in front would make a write of nothing look like a full disk.
+    // Skip leading empty parts: a write of zero bytes would look like a full disk.
     IoSlice::advance_slices(&mut rest, 0);
     while !rest.is_empty() {
         let batch = &rest[..rest.len().min(PARTS_MAX)];

@@ -16,7 +16,7 @@ const DESCRIPTORS: usize = 16;
 #[derive(Default)]
 pub(super) struct Reserve {
     spare: Mutex<Vec<File>>,
-    /// Some were given up and could not be replaced yet.
+    /// Some reserved descriptors were released and could not be replaced yet.
     used: AtomicBool,
 }
 
@@ -42,7 +42,7 @@ impl Reserve {
         }
     }
 
-    /// Whether some were given up and not replaced.
+    /// Whether some reserved descriptors were released and not yet replaced.
     pub(super) fn is_used(&self) -> bool {
         self.used.load(Ordering::Relaxed)
     }

@@ -20,7 +20,7 @@ use crate::format::{block_ceil, block_floor, mem};
 
 /// Maximum number of rings, and so of threads that read this way at once. Four keep a device busy.
 const RINGS_MAX: usize = 4;
-/// Reads of one ring under way at once.
+/// Maximum number of reads in flight on one ring.
 pub(super) const READS_MAX: usize = 64;
 
 /// The rings of a disk, made when they are needed.
@@ -55,8 +55,8 @@ impl Rings {
         }
     }
 
-    /// Reads `ranges` of `file`, which is open for direct reads, to `into`, `at_once` at a time. Returns where each
-    /// begins there; `None` if they do not fit, if every ring is in use, or if one read fails.
+    /// Reads `ranges` of `file` into `into`, with `at_once` reads in flight. The file must be open for direct reads. Returns
+    /// where each range begins in `into`. Returns `None` if the ranges do not fit, if every ring is in use, or if a read fails.
     pub(super) fn read(
         &self,
         file: &File,
@@ -171,18 +171,18 @@ fn wait_for_all(
     Ok(is_whole)
 }
 
-/// Whether the page cache has all of `range`. Unlike an attempt to read, this has the kernel read nothing.
+/// Whether the page cache holds all of `range`. Unlike a trial read, this query triggers no I/O.
 ///
 /// # Errors
 /// The kernel does not support the query (before Linux 6.5).
 pub(super) fn is_cached(file: &File, range: &Range<u64>) -> io::Result<bool> {
-    /// `cachestat`, on all processors of 64 bits.
+    /// The number of the `cachestat` system call, which is the same on all 64-bit processors.
     const CACHESTAT: libc::c_long = 451;
     let (from, end) = (block_floor(range.start), block_ceil(range.end));
     let asked = [from, end - from];
     // Pages that are cached, dirty, being written, evicted, and evicted lately.
     let mut pages = [0_u64; 5];
-    // SAFETY: both have the layout that the kernel expects, and are there until it returns.
+    // SAFETY: `asked` and `pages` have the layout that the kernel expects, and outlive the call.
     let outcome = unsafe {
         libc::syscall(CACHESTAT, file.as_raw_fd(), asked.as_ptr(), pages.as_mut_ptr(), 0)
     };
@@ -198,7 +198,7 @@ fn is_passing(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EINTR | libc::EAGAIN | libc::EBUSY))
 }
 
-/// Opens a file once more, for direct reads. By its descriptor, because it may have been renamed or removed.
+/// Reopens a file for direct reads. Uses its descriptor, not its name, because the file may have been renamed or removed.
 pub(super) fn open_direct(file: &File) -> io::Result<File> {
     let flags = i32::try_from(OFlags::DIRECT.bits()).map_err(io::Error::other)?;
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());

@@ -11,8 +11,8 @@ use crate::shared::Shared;
 use crate::writer::{Then, Waiter, Who, Writer};
 
 impl Shared {
-    /// Calls `then` once `at` has reached `level`: at once when it has, otherwise from another
-    /// thread, in the order of the calls.
+    /// Calls `then` once `at` has reached `level`. If it already has, the call is immediate; otherwise another thread
+    /// makes it. Callbacks run in the order in which they were registered.
     pub(crate) fn when(self: &Arc<Self>, at: u64, level: Durability, then: Then) {
         if let Some(writer) = self.add_callback(at, level, then) {
             drop(self.run_callbacks(writer));
@@ -55,7 +55,7 @@ impl Shared {
             writer.put_disk_first(self.disk.elapsed());
         }
         let max = self.options.flushes_in_flight_max;
-        // PERF: a request for many streams would wake a second thread, which finds nothing to do.
+        // PERF: wake only one thread. A request for many streams would otherwise wake a second one, which finds no work.
         let is_called = !writer.gather.watched
             && writer.waiters.back().is_some_and(|last| {
                 let is_alike = matches!(last.who, Who::Callback(_)) && last.level == level;

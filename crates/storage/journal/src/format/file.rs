@@ -4,7 +4,7 @@ use super::{BLOCK, Flaw, VERSION, mem, put, u16_at, u32_at, u64_at};
 
 const MAGIC: [u8; 8] = *b"THTSJRNL";
 const HEADER: usize = 64;
-/// Where the second copy stands: another sector, so that one bad sector leaves one copy.
+/// Offset of the header's second copy. It is in another sector, so that one bad sector cannot destroy both copies.
 const COPY_AT: usize = 2048;
 
 /// Byte of a file at which frames begin.
@@ -22,12 +22,12 @@ pub(crate) fn name(sequence: u64) -> String {
     format!("{sequence:016x}{SUFFIX}")
 }
 
-/// The name of its spare.
+/// The name of the spare of the file with this sequence number.
 pub(crate) fn spare_name(sequence: u64) -> String {
     format!("{sequence:016x}{SPARE}")
 }
 
-/// The sequence number in a file name, when it is a name of ours.
+/// The sequence number in a file name; `None` if the name is not that of a journal file.
 pub(crate) fn sequence(name: &str) -> Option<u64> {
     number(name, SUFFIX)
 }
@@ -48,7 +48,7 @@ fn number(name: &str, suffix: &str) -> Option<u64> {
 /// A file header, decoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct FileHeader {
-    /// Random. Salts every checksum in the file, so that bytes of another file never pass.
+    /// A random id. It salts every checksum in the file, so that bytes from another file never verify.
     pub(crate) id: u64,
     /// Place in the order of files.
     pub(crate) sequence: u64,
@@ -92,8 +92,8 @@ impl FileHeader {
         if crc32c::crc32c(&one[..60]) != u32_at(one, 60) {
             return Err(Flaw::Corrupt { at: 60, why: "file header checksum differs" });
         }
-        // The first 64 bytes keep their meaning in every version, so a newer one is known as
-        // such and not taken for damage.
+        // The first 64 bytes keep their meaning in every version, so a newer version is recognised and not mistaken for
+        // damage.
         let found = u16_at(one, 8);
         if found != VERSION {
             return Err(Flaw::Unsupported { found, max: VERSION });
@@ -116,7 +116,7 @@ impl FileHeader {
     /// Decodes the first block from either copy.
     ///
     /// # Errors
-    /// The flaw of the first copy when neither can be read; `Unsupported` when either says so.
+    /// The flaw of the first copy if neither copy can be read; `Unsupported` if either copy has a newer format.
     pub(crate) fn decode(block: &[u8]) -> Result<HeaderBlock, Flaw> {
         if (block.len() as u64) < BLOCK {
             return Err(Flaw::Incomplete { missing: BLOCK - block.len() as u64 });

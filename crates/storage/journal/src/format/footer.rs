@@ -18,7 +18,7 @@ const TRIM: usize = 16;
 const FENCE: usize = 16;
 pub(crate) const TRAILER: usize = 96;
 
-/// One entry of a run.
+/// The footer's index record for one entry of a run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Row {
     pub(crate) base: Offset,
@@ -105,7 +105,7 @@ impl SealedRows {
         self.encoded().partition_point(|row| Row::decode(row).end() <= offset)
     }
 
-    /// What they take in memory and on disk.
+    /// The size of the rows, which is the same in memory and on disk.
     pub(crate) fn bytes(&self) -> usize {
         self.0.len()
     }
@@ -115,7 +115,7 @@ impl SealedRows {
     }
 }
 
-/// A dense run of entries of one stream and one epoch within one file.
+/// A run: consecutive entries of one stream and one epoch within one file, with no gaps in their offsets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct RunRecord {
     pub(crate) stream: StreamId,
@@ -203,9 +203,9 @@ pub(crate) struct Trailer {
     tables_crc: u32,
 }
 
-/// Lays a footer out for a file whose frames end at `footer.data_end`. `rows` are those of
-/// `footer.runs`, one after the other; `rows_at` and `rows_crc` are filled in there. Returns the
-/// footer's first byte (on a block) and its bytes, which end the file.
+/// Encodes the footer of a file whose frames end at `footer.data_end`. `rows` holds the rows of all `footer.runs`, run
+/// after run. Fills in `rows_at` and `rows_crc` of each run. Returns the block-aligned offset at which the footer
+/// begins, and the footer's bytes, which end the file.
 pub(crate) fn encode(file: u64, footer: &mut Footer, mut rows: &[Row]) -> (u64, Vec<u8>) {
     let footer_at = super::block_ceil(footer.data_end);
     let mut out = vec![0_u8; HEAD];
@@ -255,7 +255,7 @@ pub(crate) fn encode(file: u64, footer: &mut Footer, mut rows: &[Row]) -> (u64, 
     (footer_at, out)
 }
 
-/// Decodes the end of a footer, tables and trailer, wherever it stands.
+/// Decodes the last part of a footer (its tables and trailer), from the file itself or from a copy such as a spare.
 ///
 /// # Errors
 /// As [`Trailer::decode`] and [`Trailer::tables`].

@@ -18,9 +18,9 @@ const CRC_AT: usize = HEADER - 4;
 pub enum Kind {
     /// An entry, where it was committed.
     Entry = 1,
-    /// A copy of an entry, made when its file was evacuated: a new generation, not a commit.
+    /// A copy of an entry, made so that the entry's old file could be removed. It is a new generation, not a commit.
     Relocated = 2,
-    /// Nothing: fills a block, so that two writes in flight never share one.
+    /// Padding that fills a block, so that two writes in flight never share a block.
     Pad = 3,
     /// The stream's owner has declared the offsets below `base_offset` dead.
     Trim = 4,
@@ -103,9 +103,9 @@ pub(crate) const fn frame_bytes(payload: u64) -> u64 {
     HEADER as u64 + payload.next_multiple_of(8)
 }
 
-/// Where the next frame begins when the one before ended at `at`: there, or at the next block
-/// when a header no longer fits into this one. So a header never crosses a block, and every gap
-/// before a block border is either too small for a frame or large enough for a pad.
+/// Where the next frame begins if the previous frame ended at `at`: at `at` itself, or at the next block if a header no
+/// longer fits into the current one. So a header never crosses a block boundary, and every gap before a boundary is
+/// either too small for a frame or large enough for a pad.
 pub(crate) const fn frame_at(at: u64) -> u64 {
     let left = BLOCK - at % BLOCK;
     if left < HEADER as u64 { at + left } else { at }
@@ -146,7 +146,7 @@ impl FrameHeader {
         FrameHeader { stream, base_offset: before, ..Self::bare(Kind::Trim) }
     }
 
-    /// Names the file before and where its frames end.
+    /// The first frame of a file. It records the previous file's sequence number and where that file's frames end.
     pub(crate) fn follows(sequence: u64, data_end: u64) -> FrameHeader {
         FrameHeader {
             version: HeadVersion(sequence),
@@ -294,8 +294,8 @@ impl FrameHeader {
 
 /// Whether `payload` differs from what `crc` was computed over by exactly one bit.
 ///
-/// CRC32C is linear: the xor of both checksums depends on the error alone. A register is stepped
-/// back from the last bit to the first and compared with it; linear in the payload's length.
+/// CRC32C is linear, so the xor of the stored and the computed checksum depends only on which bits flipped. The function compares
+/// that xor with the effect of each single bit, from the last bit to the first. Its time is linear in the payload's length.
 pub(crate) fn one_bit_off(payload: &[u8], crc: u32) -> bool {
     const POLYNOMIAL: u32 = 0x82f6_3b78; // Castagnoli, reflected
     let syndrome = crc32c::crc32c(payload) ^ crc;

@@ -4,8 +4,8 @@
 use super::SimDisk;
 
 impl SimDisk {
-    /// What the next process finds when this one dies now. What was not synced may still be lost with
-    /// the power.
+    /// The disk that the next process would find if this process died now. Unsynced data is still there, but a later
+    /// power failure may lose it.
     #[must_use]
     pub fn kill(&self) -> SimDisk {
         let mut state = self.0.state.lock();

@@ -39,7 +39,7 @@ impl Stall {
     }
 }
 
-/// The state, and how long the thread is held up once it is done with it.
+/// The locked state of the disk, and how long to delay the thread after it releases the lock.
 pub(super) struct Turn<'a> {
     state: Option<MutexGuard<'a, State>>,
     after: u64,

@@ -12,14 +12,15 @@ use crate::tail::Tail;
 use crate::wire::Refusal;
 
 impl Replica {
-    /// Stops using open files that a check found damaged, because they cannot be repaired while they are written. A
-    /// follower has the leader stage them again. A leader resigns, and repairs them before it leads again.
+    /// Stops using unsealed files that a check found damaged, because they cannot be repaired while they are written.
+    /// If this replica is a follower, it makes the leader send the files again. If it is the leader, it resigns, and
+    /// repairs the files before it leads again.
     pub(crate) fn give_up_damaged_open_files(&self) {
         if self.inventory.watch.damage().is_empty() {
             return;
         }
         let mut state = self.state.lock();
-        // They may have been replaced meanwhile.
+        // The damaged files may have been replaced meanwhile.
         let Some((file, why)) = self.inventory.watch.damage().pop() else { return };
         if let Some(end_term) = &state.leader {
             self.inventory.keep_open_damage();
@@ -46,8 +47,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Fences the replica. Records damage if it is not the replica `named`, or goes less far than it is known to have
-    /// `reached`.
+    /// Fences the replica. Records damage if the replica's id is not `named`, or if its journal ends before `reached`,
+    /// which it is known to have reached earlier.
     pub(crate) fn fence_and_compare(
         &self,
         epoch: u64,
@@ -74,7 +75,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Records that no other replica with these contents goes beyond `position`, so no recoverable data does either.
+    /// Records that no other replica with the same leader's contents goes beyond `position`. Data beyond it therefore
+    /// cannot be recovered from them.
     pub(crate) fn bound_doubt(&self, position: u64) {
         self.state.lock().bound = Some(position);
     }

@@ -40,7 +40,7 @@ pub(super) struct Held {
 }
 
 impl Replica {
-    /// Whether a leader has caught it up since it was opened, and no other has fenced it.
+    /// Whether a leader has caught the replica up since the replica was opened, and no other leader has fenced it since.
     pub(crate) fn follows(&self) -> bool {
         self.state.lock().session.as_ref().is_some_and(|session| session.applied.is_some())
     }
@@ -84,7 +84,7 @@ impl Session {
                     let spare = spare.filter(|it| self.files.values().all(|held| held.name != *it));
                     inventory.watch.end(file);
                     found(inventory.remove(&held.name))?;
-                    // The leader does not know of a spare that this node's scrub wrote.
+                    // Remove a spare that this node's scrub wrote: the leader does not know of it, and will not remove it.
                     spare.map_or(Ok(()), |spare| found(disk.remove(&spare)))
                 }
                 None => Ok(()),
