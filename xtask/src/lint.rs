@@ -65,6 +65,7 @@ fn rustdoc(repository: &Path) -> Result<()> {
     for targets in [["--lib", "--bin", "xtask"].as_slice(), &["--bin", "thetis"]] {
         let mut doc = command::cargo(repository);
         doc.args(["doc", "--workspace", "--no-deps", "--document-private-items"]).args(targets);
+        doc.env("RUSTDOC", repository.join("xtask/check-docs"));
         command::run(doc.args(AN_EXAMPLE).env("RUSTDOCFLAGS", "-D warnings"))?;
     }
     Ok(())
