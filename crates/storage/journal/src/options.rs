@@ -14,8 +14,8 @@ pub struct Options {
     pub first_file_bytes: u64,
     /// Maximum time that appended bytes wait for a flush when no caller requests `disk`.
     pub os_flush_interval: Duration,
-    /// Maximum number of concurrent direct flushes. More than one keeps writers from splitting into two groups that
-    /// wait for each other, at the cost of padding.
+    /// Maximum number of concurrent flushes with direct I/O. With one, an append that arrives during a flush waits for that
+    /// flush and then for its own. With more, it need not wait twice, but each flush is padded to a whole block.
     pub flushes_in_flight_max: usize,
     /// Bytes of recently written frames that are kept in memory for readers. It is also the limit on appended bytes
     /// that have not yet reached the operating system; above that limit, appends wait.

@@ -334,7 +334,8 @@ impl Inventory {
         sequences.try_for_each(|sequence| self.add_by_footer(sequence, |_| true))
     }
 
-    /// Adds the open files that were sealed without a spare, as on a disk that is nearly full.
+    /// Adds the files that are still listed as open although they were sealed. The inventory normally learns of a sealed
+    /// file from its spare, but the journal writes no spare on a disk that is nearly full.
     pub(crate) fn add_without_spare(&self) -> io::Result<()> {
         let watched: BTreeSet<u64> = self.watch.files().iter().map(|it| it.sequence).collect();
         // SUBTLE: a file leaves the open list, and then waits for the inventory's lock, before it is removed or replaced.

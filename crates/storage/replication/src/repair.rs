@@ -59,7 +59,7 @@ struct Repair<'a> {
     /// Set while the end of the journal has to be compared with the other replicas.
     tail: Option<Tail>,
     responders: Vec<Responder>,
-    /// Whether a replica that had responded could not be read during the last attempt.
+    /// Whether the last round of repairs could not read from some replica, which may therefore still have the missing bytes.
     has_unasked: bool,
 }
 

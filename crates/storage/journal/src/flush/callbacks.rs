@@ -27,7 +27,8 @@ impl Shared {
         }
     }
 
-    /// Queues `then`. If it can run at once, it is the last entry of `ready` and the lock guard is returned.
+    /// Queues `then`. If its result is already known, it goes to the end of `ready`, the queue of callbacks that can run.
+    /// The lock is then returned, so that the caller can run or remove that callback.
     fn add_callback(
         self: &Arc<Self>,
         at: u64,
