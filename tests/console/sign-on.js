@@ -97,9 +97,13 @@ async function session(page, url) {
   await visit(page, "#/topics/payments/records");
   await shows(page, ["User:alice"]);
 
-  await visit(page, "#/topics");
-  const before = seen.renewals;
-  await until("two renewals", async () => seen.renewals >= before + 2);
+  // The live tail makes no other requests.
+  for (const hash of ["#/topics/orders/records?tail=on", "#/topics"]) {
+    await visit(page, hash);
+    const before = seen.renewals;
+    await until("two renewals", async () => seen.renewals >= before + 2);
+    assert.doesNotMatch(await page.innerText("main"), /expired/);
+  }
   await shows(page, ["orders"]);
   assert.doesNotMatch(await page.innerText("main"), /payments/);
 }

@@ -24,6 +24,8 @@ const TOKEN_KEY = `thetis.token:${location.pathname}`;
 const RENEWAL_KEY = `thetis.renewal:${location.pathname}`;
 /** A node that hangs must not leave old figures on the page as if they were current. */
 const GET_TIMEOUT_MS = 30_000;
+/** How long a stream of events lasts at least, if its token is overdue. */
+const STREAM_MIN_MS = 1000;
 const SESSION_ENDED = "Your session has ended. Log in again.";
 
 /**
@@ -164,7 +166,8 @@ export async function download(path, params, name) {
 }
 
 /**
- * Yields server-sent events until the server ends them. EventSource could not carry the token.
+ * Yields server-sent events until the server ends them, or the token is due for renewal.
+ * EventSource could not carry the token.
  * @template {Path} P
  * @param {P} path @param {Params<Operation<"get", P>>} params @param {AbortSignal} signal
  * @returns {AsyncGenerator<{ name?: string, id?: string, data: unknown }>}
@@ -172,6 +175,9 @@ export async function download(path, params, name) {
 export async function* events(path, params, signal) {
   const response = await request(url(path, params), { signal });
   const reader = (response.body ?? noResponse()).pipeThrough(new TextDecoderStream()).getReader();
+  // The caller then reconnects, which renews the token, or finds that the provider has ended the session.
+  const renewal = keptRenewal();
+  if (renewal) setTimeout(() => reader.cancel().catch(() => {}), Math.max(renewal.dueMs - Date.now(), STREAM_MIN_MS));
   let rest = "";
   for (;;) {
     const { done, value } = await reader.read().catch(noResponse);

@@ -46,7 +46,7 @@ function randomText() {
 async function call(url, form) {
   const post = form && { method: "POST", body: new URLSearchParams(form) };
   const response = await fetch(url, { ...post, signal: AbortSignal.timeout(TIMEOUT_MS) }).catch(() => {
-    throw outage(url, `does not respond, or does not allow ${location.origin} (CORS)`);
+    throw outage(url, `does not respond. Check that address, and that the provider allows ${location.origin} (CORS)`);
   });
   const body = await response.json().catch(() => ({}));
   if (response.ok) return body;

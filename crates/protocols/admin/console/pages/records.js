@@ -167,7 +167,7 @@ function status(scan) {
 }
 
 /** @param {Scan} scan */
-function results({ records, state, isSearch, source }) {
+function results({ records, state, isSearch, where, source }) {
   if (records.length > 0) {
     /** @param {Schemas["Record"]} record */
     const open = ({ partition, offset }) =>
@@ -184,6 +184,7 @@ function results({ records, state, isSearch, source }) {
   if (state === "reading") return loading();
   if (state === "following") return empty("Waiting for records", "They appear here when they are committed.");
   if (state !== "done") return null;
+  if (where) return empty("No matches", "Check the names of the fields too: a missing field counts as null.");
   return isSearch ? empty("No matches") : empty("No records", "There are no committed records from this start.");
 }
 

@@ -51,7 +51,9 @@ impl Conditions {
         let mut all = vec![parser.condition(false)?];
         while !parser.rest.trim().is_empty() {
             if all.len() == CONDITIONS_MAX {
-                return Err(format!("where has over {CONDITIONS_MAX} conditions; remove some"));
+                return Err(format!(
+                    "the filter has over {CONDITIONS_MAX} conditions; remove some"
+                ));
             }
             let is_or = parser.take_word("or");
             if !is_or && !parser.take_word("and") {
@@ -90,7 +92,7 @@ impl<'a> Parser<'a> {
         let operator = OPERATORS.iter().find(|(text, _)| self.take_word(text));
         let (_, operator) =
             operator.ok_or_else(|| self.expected("=, !=, <, <=, >, >= or contains"))?;
-        let test = Test::new(*operator, self.literal()?)?;
+        let test = Test::new(*operator, self.literal(*operator)?)?;
         Ok(Condition { part, path, test, begins_alternative })
     }
 
@@ -109,19 +111,27 @@ impl<'a> Parser<'a> {
             Part::Headers if path.is_empty() => Err(self.expected("a dot and a header's name")),
             Part::Headers => Ok((part, vec![path.join(".")])),
             _ if path.len() > PATH_NAMES_MAX => {
-                Err(format!("a field in where has over {PATH_NAMES_MAX} names; shorten it"))
+                Err(format!("a field in the filter has over {PATH_NAMES_MAX} names; shorten it"))
             }
             _ => Ok((part, path)),
         }
     }
 
-    fn literal(&mut self) -> Result<Literal, String> {
+    fn literal(&mut self, operator: Operator) -> Result<Literal, String> {
         self.rest = self.rest.trim_start();
         if let Some(text) = self.quoted()? {
             return Ok(Literal::Text(text));
         }
+        let start = self.rest;
         let word = self.bare(|it| !it.is_whitespace() && !"=<>()\"".contains(it));
-        word.map(Literal::of_word).ok_or_else(|| self.expected("a number, a text or null"))
+        match word.map(Literal::of_word) {
+            // A mistyped number would be compared as a text, with a result that looks plausible.
+            Some(Literal::Text(text)) if operator.is_ordering() && !is_like_time(&text) => {
+                self.rest = start;
+                Err(self.expected("a number, a date, or a text in quotes"))
+            }
+            literal => literal.ok_or_else(|| self.expected("a number, a text or null")),
+        }
     }
 
     /// A text in single or double quotes, in which a backslash protects the next character.
@@ -161,10 +171,14 @@ impl<'a> Parser<'a> {
 
     fn expected(&self, what: &str) -> String {
         match String::from_iter(self.rest.trim().chars().take(SHOWN_CHARS_MAX)).as_str() {
-            "" => format!("where ends too early: expected {what}"),
-            found => format!("where is not valid at `{found}`: expected {what}"),
+            "" => format!("the filter ends too early: expected {what}"),
+            found => format!("the filter is not valid at `{found}`: expected {what}"),
         }
     }
+}
+
+fn is_like_time(text: &str) -> bool {
+    text.starts_with(|it: char| it.is_ascii_digit()) && text.contains(['-', ':'])
 }
 
 fn is_in_name(char: char) -> bool {
@@ -274,6 +288,8 @@ mod tests {
             ("headers = 1", "a header's name"),
             ("value.a ~ 1", "at `~ 1`: expected ="),
             ("value.a <> 1", "at `> 1`: expected a number"),
+            ("value.a > $100", "at `$100`: expected a number, a date"),
+            ("value.a <= 1O0", "at `1O0`"),
             ("value.a = 'b", "a closing quote"),
             ("value.a = New York", "at `York`: expected `and` or `or`"),
             ("value.a = 1 and", "ends too early"),

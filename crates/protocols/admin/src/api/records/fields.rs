@@ -19,6 +19,12 @@ pub(super) enum Operator {
     Contains,
 }
 
+impl Operator {
+    pub(super) fn is_ordering(self) -> bool {
+        !matches!(self, Operator::Equal | Operator::NotEqual | Operator::Contains)
+    }
+}
+
 #[derive(Debug)]
 pub(super) enum Literal {
     Null,
