@@ -129,6 +129,8 @@ async function ends(page, url) {
   assert((await fetch(renewal.client.revocation_endpoint, { method: "POST", body })).ok);
   await shows(page, ["Your session has ended"]);
 
+  // So that no renewal is in progress at the logout.
+  issued.accessTokenTTL = 3600;
   await signOn(page, "bob");
   await page.locator(".preferences").getByText("bob").waitFor();
   const before = seen.revocations;
