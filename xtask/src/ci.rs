@@ -20,6 +20,7 @@ use crate::compile::{self, BENCH, DEV, SIMULATION, TestBinary};
 use crate::needs::{self, Need};
 use crate::report::Report;
 use crate::runner::{self, Test};
+use crate::spec::Extent;
 use crate::{command, lint, package, spec, tools};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -164,9 +165,11 @@ impl Run<'_> {
     }
 
     fn specification(&self) {
-        if self.has(Stage::Specification) {
+        if self.has(Stage::Specification) || self.has(Stage::Nightly) {
+            let extent =
+                if self.has(Stage::Nightly) { Extent::All } else { Extent::WithoutSlowRules };
             self.report.check("spec", || {
-                ensure!(spec::run(self.repository)?, "a model did not behave as expected");
+                ensure!(spec::run(self.repository, extent)?, "a model did not behave as expected");
                 Ok(())
             });
         }

@@ -61,10 +61,14 @@ fn deny(repository: &Path, checks: &[&str]) -> Result<()> {
 }
 
 fn rustdoc(repository: &Path) -> Result<()> {
+    let sysroot = command::output(Command::new("rustc").args(["--print", "sysroot"]))?;
     // The binary and the library share the name `thetis`, so their pages must not meet in one run.
     for targets in [["--lib", "--bin", "xtask"].as_slice(), &["--bin", "thetis"]] {
         let mut doc = command::cargo(repository);
         doc.args(["doc", "--workspace", "--no-deps", "--document-private-items"]).args(targets);
+        // What `cargo clippy` has just set, so that cargo reuses its results. If these differ, cargo only checks the crates again.
+        doc.env("RUSTC_WORKSPACE_WRAPPER", Path::new(sysroot.trim()).join("bin/clippy-driver"));
+        doc.env("CLIPPY_ARGS", "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__");
         doc.env("RUSTDOC", repository.join("xtask/check-docs"));
         command::run(doc.args(AN_EXAMPLE).env("RUSTDOCFLAGS", "-D warnings"))?;
     }

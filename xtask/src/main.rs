@@ -69,7 +69,7 @@ fn main() -> ExitCode {
         ["install"] => needs::install_all(&repository()).map(|()| true),
         ["package"] => package::build_and_pack(&repository()).map(|()| true),
         ["site"] => site::build(&repository()).map(|()| true),
-        ["spec"] => spec::run(&repository()),
+        ["spec"] => spec::run(&repository(), spec::Extent::All),
         ["tidy"] => tidy::run(&repository()),
         ["experiment", rest @ ..] => experiment::run(&repository(), rest),
         ["conformance", "kafka", rest @ ..] => conformance::run(&repository(), rest),

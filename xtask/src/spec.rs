@@ -111,6 +111,20 @@ const RULES: [(&str, Model); 16] = [
     ("metadata writes are guarded", Model { crashes: 1, suspicions: 1, replacements: 1, ..TWO }),
 ];
 
+/// The rules whose counterexamples take over 100 000 states to find, half of all the work.
+const SLOW_RULES: [&str; 3] = [
+    "a restart needs a new epoch",
+    "metadata writes are guarded",
+    "the epoch of the contents decides first",
+];
+
+/// Which of the runs on small models to make.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Extent {
+    All,
+    WithoutSlowRules,
+}
+
 /// A run of TLC.
 struct Run {
     module: &'static str,
@@ -123,7 +137,7 @@ struct Run {
 }
 
 /// Checks the small models and every rule; true when all is as it must be.
-pub(crate) fn run(repository: &Path) -> Result<bool> {
+pub(crate) fn run(repository: &Path, extent: Extent) -> Result<bool> {
     let mut runs = Vec::from(SMALL.map(|model| model.run("")));
     runs.extend(RULES.map(|(rule, model)| model.run(rule)));
     runs.extend(modules::small());
@@ -140,6 +154,7 @@ pub(crate) fn run(repository: &Path) -> Result<bool> {
             );
         }
     }
+    runs.retain(|run| extent == Extent::All || !SLOW_RULES.contains(&run.without));
     check(repository, &runs)
 }
 

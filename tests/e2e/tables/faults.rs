@@ -62,7 +62,7 @@ fn with_the_built_in_catalog() {
 }
 
 #[test]
-#[ignore = "ci: tables, iceberg"]
+#[ignore = "ci: tables, iceberg, nightly"]
 fn with_a_foreign_catalog_whose_answers_are_lost() {
     let directory = tempfile::tempdir().expect("a directory can be made");
     let foreign = RestCatalog::start(directory.path(), None);
