@@ -44,8 +44,7 @@ const LEFT_OUT: [&str; 8] = [
 
 fn blocks(page: &str, language: &str) -> Vec<String> {
     let page = fs::read_to_string(repository().join("docs").join(page)).expect("the page exists");
-    let all = page.split("```").skip(1).step_by(2);
-    all.filter_map(|it| Some(it.strip_prefix(language)?.strip_prefix('\n')?.to_owned())).collect()
+    crate::readme::blocks(&page, language).map(str::to_owned).collect()
 }
 
 /// Runs a script until a command fails, and returns what it printed.

@@ -81,7 +81,7 @@ fn paste(home: &Path, commands: &str, seconds_max: u32) -> Option<String> {
 }
 
 /// A page's blocks of code in one language.
-fn blocks<'a>(page: &'a str, language: &'a str) -> impl Iterator<Item = &'a str> {
+pub(crate) fn blocks<'a>(page: &'a str, language: &'a str) -> impl Iterator<Item = &'a str> {
     let all = page.split("```").skip(1).step_by(2);
     all.filter_map(move |block| block.strip_prefix(language)?.strip_prefix('\n'))
 }

@@ -57,7 +57,7 @@ function noResponse() {
 }
 
 /** @param {Tokens} tokens */
-export function keep({ token, renewal }) {
+function keep({ token, renewal }) {
   sessionStorage.setItem(TOKEN_KEY, token);
   if (renewal) sessionStorage.setItem(RENEWAL_KEY, JSON.stringify(renewal));
   else sessionStorage.removeItem(RENEWAL_KEY);
