@@ -35,7 +35,7 @@ mod scenarios;
 mod site;
 mod storm;
 
-pub use damage::{play_damage, play_damaged_tail, play_random_damage};
+pub use damage::{play_damage, play_damaged_tail, play_random_damage, play_unnoticed_loss};
 pub use incidents::INCIDENTS;
 pub use moves::MOVE_RULES;
 pub use outages::OUTAGES;

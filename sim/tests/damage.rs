@@ -1,6 +1,6 @@
 //! Damage on one node at a time loses nothing and is repaired, and the simulation finds when a rule for that is broken.
 
-use thetis_sim::cluster::{play_damaged_tail, play_random_damage};
+use thetis_sim::cluster::{play_damaged_tail, play_random_damage, play_unnoticed_loss};
 use thetis_sim::{Outcome, Setting, play_many, seeds};
 
 /// Seeds in which a fault must show.
@@ -26,4 +26,11 @@ fn a_damaged_tail_is_not_cut_off_the_others() {
     let failures = play_many(play_damaged_tail, 2, seeds(1, 6), |_, _| {}).failures;
     assert!(failures.is_empty(), "{failures:#?}");
     assert_found(play_damaged_tail, "replica: a damaged tail counts as torn");
+}
+
+#[test]
+fn committed_bytes_that_a_leader_lacks_are_kept() {
+    let failures = play_many(play_unnoticed_loss, 2, seeds(1, 3), |_, _| {}).failures;
+    assert!(failures.is_empty(), "{failures:#?}");
+    assert_found(play_unnoticed_loss, "replica: committed bytes are replaced unchecked");
 }

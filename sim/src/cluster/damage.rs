@@ -2,6 +2,7 @@
 //! notice nothing, and every replica becomes sound again without an operator.
 
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::time::Duration;
 
 use thetis_journal::disk::Promise;
@@ -11,13 +12,15 @@ use thetis_journal::{Disk, SealedFile};
 use thetis_types::{schedule, thread};
 
 use super::clients::served;
+use super::incidents::FLOOR_REPORTED;
 use super::machine::End;
+use super::metadata::Access;
 use super::network::Way;
 use super::play_steps;
 use super::scenarios::{A, B, C, RECORD, SECOND, SHARD};
 use super::site::Site;
 use crate::chance::{below, one_of};
-use crate::{Outcome, Setting};
+use crate::{Outcome, Setting, run};
 
 /// Records that fill several files.
 const RECORDS: usize = 70;
@@ -64,10 +67,7 @@ pub fn play_damaged_tail(setting: Setting) -> Outcome {
         site.end(A, End::Kill);
         site.end(B, End::Kill);
         let disk = site.machines[&B].disk(SHARD);
-        let mut files = names(&disk, |name| SealedFile::sequence_of(name).is_some());
-        files.retain(|name| data_end(&disk, name) > 4096);
-        let file = files.pop().expect("a file has the records");
-        let end = data_end(&disk, &file);
+        let (file, end) = newest_frames(&disk);
         // Its payload is zeros, in which changed bytes cannot be told from a torn write.
         let in_header = end - RECORD as u64 - 50;
         let damaged = match below(3) {
@@ -79,6 +79,86 @@ pub fn play_damaged_tail(setting: Setting) -> Outcome {
         site.start(B);
         thread::sleep(15 * SECOND);
     })
+}
+
+/// All nodes lose power. One follower lagged, and its merged write is torn; the other has lost its tail. They start first.
+pub(super) fn a_merged_write_is_torn(site: &mut Site) {
+    site.found(3);
+    let ends: Vec<_> = (0..5).map(|_| write_everywhere(site)).collect();
+    thread::sleep(FLOOR_REPORTED);
+    [A, B, C].into_iter().for_each(|node| site.end(node, End::PowerCut));
+    let (torn, short) = one_of(&[(B, C), (C, B)]);
+    zero(site, torn, ends[0] - 1024..ends[0]);
+    zero(site, torn, ends[2]..ends[4]);
+    zero(site, short, ends[3]..ends[4]);
+    [B, C].into_iter().for_each(|node| site.start(node));
+    thread::sleep(15 * SECOND);
+}
+
+/// The last record is on two replicas and above the floor. One of them loses more than that record, and the other stops.
+pub(super) fn a_tail_is_lost_above_the_floor(site: &mut Site) {
+    site.found(3);
+    let ends: Vec<_> = (0..2).map(|_| write_everywhere(site)).collect();
+    thread::sleep(FLOOR_REPORTED);
+    lose_unreported_records(site, ends[0]);
+}
+
+/// The same, but no floor reveals the loss. Records are lost, and the intact replica must keep a copy of its file.
+#[must_use]
+pub fn play_unnoticed_loss(setting: Setting) -> Outcome {
+    run(setting, |tally| {
+        let mut site = Site::new(tally);
+        site.found(3);
+        let end = write_everywhere(&site);
+        lose_unreported_records(&mut site, end);
+        let disk = site.machines[&A].disk(SHARD);
+        let intact = contents(&disk, &newest_frames(&disk).0).expect("the file is there");
+        site.heal();
+        site.await_whole();
+        let disk = site.machines[&A].disk(SHARD);
+        let is_intact = |name: &String| contents(&disk, name).is_ok_and(|it| it == intact);
+        assert!(files_kept_aside(&disk).iter().any(is_intact), "the only intact file is gone");
+        site.shared.tally.rest();
+        [A, B, C].into_iter().for_each(|node| site.end(node, End::Kill));
+    })
+}
+
+/// A and B get records of which metadata never hears. Then A stops, and B loses all from byte `from` on.
+fn lose_unreported_records(site: &mut Site, from: u64) {
+    site.access(A, Access::Cut);
+    site.link(A, C, Way::Cut);
+    (0..2).for_each(|_| assert!(site.write(A, RECORD)));
+    [C, A, B].into_iter().for_each(|node| site.end(node, End::PowerCut));
+    zero(site, B, from..newest_frames(&site.machines[&B].disk(SHARD)).1);
+    [B, C].into_iter().for_each(|node| site.start(node));
+    thread::sleep(15 * SECOND);
+}
+
+/// Writes a record, and returns where its flush ends in the open file.
+fn write_everywhere(site: &Site) -> u64 {
+    assert!(site.write(A, RECORD));
+    thread::sleep(SECOND);
+    newest_frames(&site.machines[&A].disk(SHARD)).1
+}
+
+/// These bytes of a stopped node's open file never reached its disk.
+fn zero(site: &Site, node: u32, bytes: Range<u64>) {
+    let disk = site.machines[&node].disk(SHARD);
+    let zeros = vec![0; usize::try_from(bytes.end - bytes.start).expect("it is small")];
+    let file = disk.open(&newest_frames(&disk).0).expect("the file is there");
+    file.write_at(&[IoSlice::new(&zeros)], bytes.start, Promise::Durable).expect("the disk works");
+}
+
+/// The newest file with frames, and where its data ends.
+fn newest_frames(disk: &SimDisk) -> (String, u64) {
+    let files = names(disk, |name| SealedFile::sequence_of(name).is_some()).into_iter();
+    let mut ends = files.map(|name| (name.clone(), data_end(disk, &name)));
+    ends.rfind(|(_, end)| *end > 4096).expect("a file has the records")
+}
+
+/// The files that a replica has copied because its leader lacked committed bytes.
+pub(super) fn files_kept_aside(disk: &SimDisk) -> Vec<String> {
+    names(disk, |name| name.starts_with("copy.cut-"))
 }
 
 #[derive(Clone, Copy, PartialEq, Debug)]

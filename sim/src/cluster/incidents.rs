@@ -27,12 +27,12 @@ use crate::kafka::ledger::Update;
 use crate::kafka::writer::{Connection as _, OFFSETS, Step, TOPIC, Writer};
 
 /// Time after which metadata knows how far a quorum has got.
-const FLOOR_REPORTED: Duration = Duration::from_secs(4);
+pub(super) const FLOOR_REPORTED: Duration = Duration::from_secs(4);
 const COMMIT: Step = Step::End { commits: true };
 const ABORT: Step = Step::End { commits: false };
 
 /// One for each failure.
-pub const INCIDENTS: [Scenario; 19] = [
+pub const INCIDENTS: [Scenario; 21] = [
     Scenario {
         rule: "the marker of a replaced coordinator arrives late",
         fault: "markers: the coordinator epoch is ignored",
@@ -102,6 +102,16 @@ pub const INCIDENTS: [Scenario; 19] = [
         rule: "a disk goes back in time and forgets a record",
         fault: "cluster: the floor is ignored",
         steps: a_record_is_rolled_back,
+    },
+    Scenario {
+        rule: "a merged write is torn, and another replica has lost its tail",
+        fault: "mirror: a repaired tail needs no floor",
+        steps: super::damage::a_merged_write_is_torn,
+    },
+    Scenario {
+        rule: "a replica loses records on both sides of the floor",
+        fault: "cluster: a replica that went back still counts",
+        steps: super::damage::a_tail_is_lost_above_the_floor,
     },
     Scenario {
         rule: "a disk goes back in time and forgets a fence",

@@ -239,6 +239,10 @@ impl Site {
             self.finish_moves(operators);
         }
         self.check_partitions();
+        for (node, machine) in &self.machines {
+            let kept = super::damage::files_kept_aside(&machine.disk(super::scenarios::SHARD));
+            assert!(kept.is_empty(), "a leader lacked committed bytes of node {node}: {kept:?}");
+        }
         self.shared.tally.rest();
         self.machines.values_mut().for_each(|machine| machine.end(End::Kill, &self.shared.net));
     }

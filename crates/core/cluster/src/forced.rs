@@ -119,9 +119,9 @@ impl Running {
         // A replica that may have lost its end proves nothing, and is the last choice.
         let responded = fenced.replicas.clone();
         if responded.len() < named.len() {
-            fenced.replicas.retain(|(_, reach)| reach.position != Reach::UNKNOWN);
+            fenced.replicas.retain(|(_, reach)| reach.position.is_some());
         }
-        if fenced.suffice(named.len(), state.floor(shard))
+        if fenced.suffice(named.len(), &state.floors(shard))
             || self.skip_epochs(shard, &fenced, version)?
         {
             return Ok(None);
@@ -133,8 +133,7 @@ impl Running {
         };
         let loss = match reach.epoch {
             0 => Loss::Everything,
-            _ if reach.position == Reach::UNKNOWN => Loss::Behind,
-            _ if state.floor(shard).is_reached_by(reach)
+            _ if state.floors(shard).quorum.is_reached_by(reach)
                 && was_in_sync(shard, best.node, state) =>
             {
                 Loss::LastMoments

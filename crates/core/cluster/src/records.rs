@@ -12,8 +12,8 @@ use thetis_meta::record::RecordKind;
 use thetis_meta::{
     Component, Condition, Key, KeyRange, MetaStore, PAGE_ITEMS_MAX, Version, Versioned, Write,
 };
-use thetis_replication::Reach;
-use thetis_types::{ShardId, planted};
+pub(crate) use thetis_replication::Floor;
+use thetis_types::ShardId;
 
 use crate::Error;
 
@@ -176,6 +176,7 @@ pub(crate) struct Status {
     pub(crate) followers: BTreeMap<u32, Follower>,
     /// Files that not all replicas have.
     pub(crate) underreplicated_files: usize,
+    /// How far a quorum of the replicas went.
     pub(crate) floor: Floor,
     /// How far each replica went on its disk, by its id.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -189,14 +190,6 @@ fn is_zero(count: &usize) -> bool {
     *count == 0
 }
 
-/// How far a quorum of the replicas went. The best replica of any quorum goes at least as far, unless one was damaged
-/// or restored from an older state.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Floor {
-    pub(crate) epoch: u64,
-    pub(crate) position: u64,
-}
-
 /// The state of a follower.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "state")]
@@ -204,18 +197,6 @@ pub(crate) enum Follower {
     Follows,
     CatchesUp { bytes_left: u64 },
     Away { why: String },
-}
-
-impl Floor {
-    pub(crate) fn is_reached_by(self, reach: Reach) -> bool {
-        Floor { epoch: reach.epoch, position: reach.position } >= self
-            || planted("copy: the position alone decides")
-            || planted("cluster: the floor is ignored")
-    }
-
-    pub(crate) fn is_reached_by_any(self, replicas: &[(ReplicaRecord, Reach)]) -> bool {
-        replicas.iter().any(|(_, reach)| self.is_reached_by(*reach))
-    }
 }
 
 impl fmt::Display for Follower {

@@ -201,7 +201,8 @@ impl Running {
             self.past.lock().insert(shard, term.epoch);
         }
         let equal = term.equal.iter().copied().map(ReplicaId).collect();
-        let options = thetis_replication::Options { equal };
+        let floors = state.floors(shard);
+        let options = thetis_replication::Options { equal, floors: floors.clone() };
         let disk = self.replica_service.own(shard, term.epoch, &members, options)?;
         let guard = Guard { key: term_key(shard), version };
         let is_optional =
@@ -213,8 +214,8 @@ impl Running {
         };
         let served = Arc::new(Served {
             local,
-            floor: Mutex::new(state.floor(shard)),
-            reached: Mutex::new(Reached::new(state.reached(shard))),
+            floor: Mutex::new(floors.quorum),
+            reached: Mutex::new(Reached::new(floors.replicas)),
             shard,
             epoch: term.epoch,
             guard: guard.clone(),

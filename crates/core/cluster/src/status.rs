@@ -1,14 +1,13 @@
 //! What the leader of a shard tells all nodes through metadata: the state of each follower, and how far a quorum has
 //! the journal. So every node shows the same replicas, and a takeover notices replicas that went back in time.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use thetis_catalog::Level;
 use thetis_journal::Journal;
 use thetis_meta::Write;
-use thetis_replication::FollowerState;
+use thetis_replication::{Floors, FollowerState};
 use thetis_types::{ShardId, thread};
 
 use crate::records::{Floor, Follower, State, Status, seal_status, status_key};
@@ -22,13 +21,10 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 
 impl State {
-    pub(crate) fn floor(&self, shard: ShardId) -> Floor {
-        self.statuses.get(&shard).map(|status| status.floor).unwrap_or_default()
-    }
-
-    /// How far each replica of the shard went, as last reported.
-    pub(crate) fn reached(&self, shard: ShardId) -> BTreeMap<u64, Floor> {
-        self.statuses.get(&shard).map(|status| status.reached.clone()).unwrap_or_default()
+    /// How far the replicas of the shard went, as last reported.
+    pub(crate) fn floors(&self, shard: ShardId) -> Floors {
+        let floors = |it: &Status| Floors { quorum: it.floor, replicas: it.reached.clone() };
+        self.statuses.get(&shard).map(floors).unwrap_or_default()
     }
 
     /// The report of the shard's present leader, if that is there and has made one.

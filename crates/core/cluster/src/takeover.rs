@@ -5,7 +5,7 @@
 //! 3. Whatever was acknowledged is in the replica that goes farthest. Its node is the new leader.
 //!
 //! Step 3 trusts that no replica has lost what it once had. Against one that has, the takeover hears every replica on a
-//! live node, and all replicas if the best falls short of the [floor](crate::records::Floor).
+//! live node, and all replicas unless those that respond meet the [`Floors`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,11 +13,11 @@ use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
 use thetis_meta::{Condition, Version, Write};
-use thetis_replication::{FenceError, Reach, Refusal, ReplicaId, fence, fences_needed};
+use thetis_replication::{FenceError, Floors, Reach, Refusal, ReplicaId, fence, fences_needed};
 use thetis_types::sync::mpsc;
 use thetis_types::{ShardId, planted, thread};
 
-use crate::records::{Floor, ReplicaRecord, State, Term, read_replicas, seal_term, term_key};
+use crate::records::{ReplicaRecord, State, Term, read_replicas, seal_term, term_key};
 use crate::{Error, Running};
 
 /// How long a takeover waits for a replica that it needs.
@@ -49,16 +49,34 @@ pub(crate) struct Fenced {
 }
 
 /// Whether everything that was acknowledged is in one of `fenced`, as far as can be known.
-fn have_everything(fenced: &[(ReplicaRecord, Reach)], named: usize, floor: Floor) -> bool {
-    fenced.len() >= fences_needed(named) && floor.is_reached_by_any(fenced)
+fn have_everything(fenced: &[(ReplicaRecord, Reach)], named: usize, floors: &Floors) -> bool {
+    let by_id: Vec<_> = fenced.iter().map(|(it, reach)| (ReplicaId(it.copy), *reach)).collect();
+    floors.are_met_by(&by_id, named)
 }
 
 impl Fenced {
     /// Whether a leader may be chosen among them. If all replicas fall short of the floor, waiting would not help.
-    pub(crate) fn suffice(&self, named: usize, floor: Floor) -> bool {
+    pub(crate) fn suffice(&self, named: usize, floors: &Floors) -> bool {
         let are_all = self.replicas.len() + self.emptied == named;
-        have_everything(&self.replicas, named, floor)
+        have_everything(&self.replicas, named, floors)
             || (are_all && self.replicas.len() >= fences_needed(named))
+    }
+
+    /// The replicas whose nodes may get the term. If the known positions do not prove enough, a replica without a
+    /// position gets it, but only to repair its files: its node checks the floors again before it leads.
+    fn candidates(&self, named: usize, floors: &Floors) -> Vec<(ReplicaRecord, Reach)> {
+        let newest = self.replicas.iter().map(|(_, reach)| reach.epoch).max();
+        let (doubtful, others): (Vec<_>, Vec<_>) = (self.replicas.iter().copied())
+            .partition(|(_, reach)| reach.position.is_none() && Some(reach.epoch) == newest);
+        if have_everything(&others, named, floors) {
+            others
+        } else if !doubtful.is_empty() && self.replicas.len() >= fences_needed(named) {
+            doubtful
+        } else if self.suffice(named, floors) {
+            others
+        } else {
+            Vec::new()
+        }
     }
 
     fn add(&mut self, shard: ShardId, replica: ReplicaRecord, response: Response) {
@@ -101,18 +119,13 @@ impl Running {
         if self.skip_epochs(shard, &fenced, version)? {
             return Ok(());
         }
-        let floor = state.floor(shard);
-        if !fenced.suffice(replicas.len(), floor) {
+        let floors = state.floors(shard);
+        let candidates = fenced.candidates(replicas.len(), &floors);
+        let Some(best) = choose(candidates, replicas.len(), &floors, state) else {
             tracing::warn!(
                 %shard, replicas = replicas.len(), responded = fenced.replicas.len(),
                 "the replicas that respond may lack acknowledged records; the shard waits for more of them"
             );
-            return Ok(());
-        }
-        if !floor.is_reached_by_any(&fenced.replicas) {
-            tracing::error!(%shard, ?floor, "no replica has all the data that a quorum once had; records may be lost");
-        }
-        let Some(best) = choose(fenced.replicas, replicas.len(), floor, state) else {
             return Ok(());
         };
         if self.write_term(shard, &Term::new(epoch, Some(best)), version)?.is_some() {
@@ -197,9 +210,7 @@ impl Running {
             let own =
                 state.replicas.get(&shard).into_iter().flatten().find(|it| it.node == self.me);
             let Some(own) = own else { continue };
-            let Floor { epoch, position } =
-                state.reached(shard).get(&own.copy).copied().unwrap_or_default();
-            let reached = Reach { epoch, position, sound: true };
+            let reached = state.floors(shard).replicas.remove(&own.copy).unwrap_or_default();
             if let Err(error) = self.replica_service.fence_and_compare(
                 shard,
                 term.epoch,
@@ -256,7 +267,8 @@ impl Running {
                 Err(RecvTimeoutError::Disconnected) => return fenced,
             }
             let has_heard_enough = awaited.is_empty() || waited >= LIVE_MAX;
-            let is_done = has_heard_enough && fenced.suffice(replicas.len(), state.floor(shard));
+            let is_done = has_heard_enough
+                && !fenced.candidates(replicas.len(), &state.floors(shard)).is_empty();
             if is_done || waited >= timeout || self.is_over() || self.is_decided(shard, epoch) {
                 return fenced;
             }
@@ -275,14 +287,14 @@ impl Running {
 fn choose(
     mut fenced: Vec<(ReplicaRecord, Reach)>,
     named: usize,
-    floor: Floor,
+    floors: &Floors,
     state: &State,
 ) -> Option<u32> {
     // Any large enough set has all that was acknowledged, so the others need not be considered.
     let mut prefer = |is_wanted: &dyn Fn(u32, Reach) -> bool| {
         let mut wanted = fenced.clone();
         wanted.retain(|(replica, reach)| is_wanted(replica.node, *reach));
-        if have_everything(&wanted, named, floor) {
+        if have_everything(&wanted, named, floors) {
             fenced = wanted;
         }
     };

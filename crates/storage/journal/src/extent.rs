@@ -9,7 +9,7 @@ use crate::disk::{Disk, File};
 use crate::doubt::is_tail_doubtful;
 use crate::error::OpenError;
 use crate::examine::{Candidate, Content, Expected, Recovery, examine, read_footer, read_header};
-use crate::format::file;
+use crate::format::file::{self, FRAMES_AT};
 use crate::format::{mem, u32_at};
 use crate::journal::Position;
 use crate::recover::write_again;
@@ -26,6 +26,8 @@ pub struct Extent {
     pub farthest: Position,
     /// The position below which the files prove everything durable.
     pub proven: Position,
+    /// The same as the sequence number of a file, and an offset in that file.
+    pub proven_in: Option<(u64, u64)>,
     /// The sequence numbers of the newest files, which have no footer.
     pub open: Vec<u64>,
     /// The files in `open` that are damaged, or end in a way that no crash explains. They may have lost durable frames.
@@ -152,6 +154,10 @@ fn survey(
 ) -> std::io::Result<Extent> {
     let proven = Position(candidates.iter().map(Candidate::proves).max().unwrap_or(0));
     let mut extent = Extent { damaged: recovery.damage.len(), proven, ..Extent::default() };
+    let mut headers = candidates.iter().map(|it| it.file.header);
+    extent.proven_in = headers
+        .rfind(|it| it.base + FRAMES_AT < proven.0)
+        .map(|it| (it.sequence, proven.0 - it.base));
     for sequence in sequences.iter().copied() {
         let name = file::name(sequence);
         let mut is_doubtful = recovery.damage.iter().any(|damage| damage.file == name);

@@ -73,6 +73,7 @@ fn recover_telling(
     }
     let next_base = candidates.iter().map(|it| it.end().next_multiple_of(BLOCK)).max().unwrap_or(0);
     let verdicts = classify(&candidates, &mut recovery)?;
+    check_cut(&candidates, &verdicts).map_err(OpenError::io("cutting a torn tail"))?;
     let (candidates, verdicts) = cut_behind(disk, candidates, verdicts, &mut recovery)?;
     let streams = Streams::default();
     let mut files = BTreeMap::new();
@@ -144,6 +145,21 @@ pub(crate) fn write_again(candidate: &Candidate, proven: u64, end: u64) -> io::R
         at += bytes.len() as u64;
     }
     Ok(())
+}
+
+/// INVARIANT(COLLECT-SAFE): only bytes that were never durable are cut. So no later file may prove otherwise.
+fn check_cut(candidates: &[Candidate], verdicts: &[Verdict]) -> io::Result<()> {
+    let first_cut = verdicts.iter().enumerate().find_map(|(index, it)| Some((index, it.cut?)));
+    let Some((index, at)) = first_cut else { return Ok(()) };
+    let file = &candidates[index].file;
+    match candidates[index + 1..].iter().find(|it| it.proves() > file.header.base + at) {
+        None => Ok(()),
+        Some(later) => Err(io::Error::other(format!(
+            "{} proves byte {at} of {} durable, so nothing was cut; please report this bug",
+            later.file.name(),
+            file.name()
+        ))),
+    }
 }
 
 /// Removes the unused files, and all files after the point where a torn tail was cut off. Data after that point was

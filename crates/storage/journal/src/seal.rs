@@ -130,6 +130,16 @@ impl Shared {
 /// CRASH(@F): until the sync returns, the footer may be partly there and the file still long. The
 /// frames say the same as before, so the next open scans them and writes the footer again.
 fn write_footer(io: &dyn File, id: u64, footer: &mut Footer, rows: &[Row]) -> io::Result<u64> {
+    // INVARIANT(COLLECT-SAFE): the footer overwrites and cuts off all that lies behind the frames. In a damaged file,
+    // rows may stand for frames that are gone.
+    if let Some(row) = rows.iter().find(|it| it.at + u64::from(it.payload_bytes) > footer.data_end)
+        && footer.fences.is_empty()
+    {
+        let (at, end) = (row.at, footer.data_end);
+        let why =
+            format!("a footer at byte {end} would cut the frame at {at}; please report this bug");
+        return Err(io::Error::other(why));
+    }
     let (at, bytes) = footer::encode(id, footer, rows);
     let size = at + bytes.len() as u64;
     // Keep the file longer than its final size, so that it never ends with a partial footer. Keep it only one block

@@ -80,7 +80,7 @@ impl ReplicatedDisk {
             let why = format!("{own} of this node is not among the shard's replicas");
             return Err(Refusal::failed(why));
         }
-        if repair::before_leading(replica, epoch, replicas, &network)? {
+        if repair::before_leading(replica, epoch, replicas, &options.floors, &network)? {
             // The repair gave up a broken file, whose remains differ between replicas. So no replicas count as equal.
             options.equal.clear();
         }

@@ -20,17 +20,29 @@ pub struct ReplicaId(pub u64);
 pub struct Reach {
     /// The last epoch in which the replica's contents were a prefix of the leader's. Zero if they never were.
     pub epoch: u64,
-    /// The journal position after its last complete frame, or [`Reach::UNKNOWN`].
-    pub position: u64,
+    /// The journal position after its last complete frame. `None` if the replica may have lost the end of its journal:
+    /// that loses every comparison within an epoch, and reaches no [`Floor`](crate::Floor).
+    #[serde(with = "position_on_wire")]
+    pub position: Option<u64>,
     /// Whether its newest files are undamaged, and no check has found damage in older ones. This breaks ties between
     /// replicas that go equally far.
     pub sound: bool,
 }
 
-impl Reach {
-    /// The position of a replica that may have lost the end of its journal. If its node is chosen to lead, the node first repairs
-    /// its files and compares them with the other replicas. The node declines to lead unless it then has everything.
-    pub const UNKNOWN: u64 = u64::MAX;
+/// On the wire, the largest number stands for an unknown position.
+mod position_on_wire {
+    use serde::{Deserialize as _, Deserializer, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(
+        position: &Option<u64>,
+        to: S,
+    ) -> Result<S::Ok, S::Error> {
+        to.serialize_u64(position.unwrap_or(u64::MAX))
+    }
+
+    pub(super) fn deserialize<'a, D: Deserializer<'a>>(from: D) -> Result<Option<u64>, D::Error> {
+        Ok(Some(u64::deserialize(from)?).filter(|position| *position != u64::MAX))
+    }
 }
 
 /// One of the replicas that metadata names for a shard.

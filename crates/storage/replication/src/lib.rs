@@ -31,6 +31,7 @@ mod counts;
 mod disk;
 mod erase;
 mod fetch;
+mod floor;
 mod identity;
 mod ids;
 mod inventory;
@@ -60,6 +61,7 @@ mod wire;
 
 pub use calls::CallKind;
 pub use disk::{FollowerState, FollowerStatus, ReplicatedDisk};
+pub use floor::{Floor, Floors};
 pub use ids::{Member, Reach, ReplicaId, Usage, fences_needed, quorum};
 pub use inventory::WHOLE_REPLICA;
 pub use network::{Network, SILENCE_MAX, Socket};

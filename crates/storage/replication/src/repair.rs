@@ -11,7 +11,8 @@ use thetis_journal::{Depth, Integrity, SealedFile};
 use thetis_types::sync::mpsc;
 use thetis_types::{ShardId, planted, thread};
 
-use crate::ids::{Member, Reach, fences_needed};
+use crate::floor::Floors;
+use crate::ids::{Member, Reach};
 use crate::inventory::Inventory;
 use crate::network::Network;
 use crate::remote::Remotes;
@@ -53,8 +54,9 @@ struct Repair<'a> {
     replica: &'a Replica,
     epoch: u64,
     network: &'a Arc<dyn Network>,
-    /// How many replicas must respond to a takeover.
-    needed: usize,
+    /// How many replicas the shard has.
+    named: usize,
+    floors: &'a Floors,
     damaged: Vec<Damaged>,
     /// Set while the end of the journal has to be compared with the other replicas.
     tail: Option<Tail>,
@@ -72,6 +74,7 @@ pub(crate) fn before_leading(
     replica: &Replica,
     epoch: u64,
     members: &[Member],
+    floors: &Floors,
     network: &Arc<dyn Network>,
 ) -> Result<bool, Refusal> {
     if planted("mirror: a leader does not check its files") {
@@ -82,7 +85,12 @@ pub(crate) fn before_leading(
     let damaged = replica.while_idle(epoch, || find_damage(inventory))?;
     let tail = replica.while_idle(epoch, || Tail::look(inventory))?;
     let doubted = tail.doubtful.clone();
-    let must_compare = !doubted.is_empty() || inventory.open_list.must_compare();
+    let no_floors = Floors::default();
+    let floors =
+        if planted("mirror: a repaired tail needs no floor") { &no_floors } else { floors };
+    // INVARIANT(KNOWN-END): checked here too, because the node that chose this leader saw the replica before its repair.
+    let must_compare = !floors.quorum.is_reached_by(reach_of(replica, &tail))
+        || inventory.open_list.must_compare();
     if damaged.is_empty() && !must_compare {
         return Ok(false);
     }
@@ -101,7 +109,8 @@ pub(crate) fn before_leading(
         replica,
         epoch,
         network,
-        needed: fences_needed(members.len()),
+        named: members.len(),
+        floors,
         damaged,
         tail: must_compare.then_some(tail),
         responders: Vec::new(),
@@ -178,16 +187,19 @@ impl Repair<'_> {
 
     /// A node whose replica goes further than this one.
     fn ahead(&self) -> Option<u64> {
-        let own = (self.replica.contents(), self.tail.as_ref()?.position);
+        let own = (self.replica.contents(), Some(self.tail.as_ref()?.position));
         let is_ahead = |it: &&Responder| it.reach.is_some_and(|it| (it.epoch, it.position) > own);
         self.responders.iter().find(is_ahead).map(|it| it.member.node)
     }
 
     /// Whether further responses would not change what is known of the end of the journal.
     fn is_tail_settled(&self) -> bool {
-        let certain = self.responders.iter().filter(|it| it.reach.is_some() && !it.is_doubtful);
-        let is_enough = 1 + certain.count() >= self.needed || self.ahead().is_some();
-        self.tail.as_ref().is_none_or(|tail| tail.doubtful.is_empty() && is_enough)
+        let Some(tail) = &self.tail else { return true };
+        let certain = self.responders.iter().filter(|it| !it.is_doubtful);
+        let mut fenced: Vec<_> = certain.filter_map(|it| Some((it.member.id, it.reach?))).collect();
+        fenced.push((self.replica.id(), reach_of(self.replica, tail)));
+        tail.doubtful.is_empty()
+            && (self.ahead().is_some() || self.floors.are_met_by(&fenced, self.named))
     }
 
     /// Decides whether the node may lead. Returns whether a file was given up because no replica has it.
@@ -198,7 +210,7 @@ impl Repair<'_> {
             let contents = self.replica.contents();
             let current = self.responders.iter().filter_map(|it| it.reach);
             let current = current.filter(|reach| reach.epoch == contents);
-            self.replica.bound_doubt(current.map(|reach| reach.position).max().unwrap_or(0));
+            self.replica.bound_doubt(current.filter_map(|reach| reach.position).max().unwrap_or(0));
             unasked.extend(others.iter().map(|it| it.node).filter(|_| self.has_unasked));
         }
         if let Some(node) = self.ahead() {
@@ -215,6 +227,13 @@ impl Repair<'_> {
                  remove them from the cluster to continue without its records"
             )));
         }
+        let found =
+            |tail: &Tail| Reach { position: Some(tail.position), ..reach_of(self.replica, tail) };
+        let floor = self.floors.quorum;
+        if self.tail.as_ref().is_some_and(|tail| !floor.is_reached_by(found(tail))) {
+            let shard = self.replica.shard();
+            tracing::error!(%shard, ?floor, "no replica has all the data that a quorum once had; records may be lost");
+        }
         if lost.is_empty() {
             return Ok(false);
         }
@@ -225,6 +244,10 @@ impl Repair<'_> {
             .while_idle(self.epoch, || inventory.forget(lost.iter().map(String::as_str)))?;
         Ok(true)
     }
+}
+
+fn reach_of(replica: &Replica, tail: &Tail) -> Reach {
+    Reach { epoch: replica.contents(), position: tail.claim(None), sound: tail.doubtful.is_empty() }
 }
 
 /// Checks every file of the inventory.
@@ -267,7 +290,7 @@ fn greet(
         let network = Arc::clone(network);
         let ask = move || {
             let (id, mut reach) = fence(&member.address, &*network, shard, epoch)?;
-            let is_doubtful = reach.position == Reach::UNKNOWN;
+            let is_doubtful = reach.position.is_none();
             if is_doubtful {
                 reach = survey(&member.address, &*network, shard, epoch)?;
             }

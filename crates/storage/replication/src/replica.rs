@@ -4,6 +4,7 @@
 //! contents are always a state that a crash of the leader could have left. New contents are staged beside the old ones
 //! and replace them atomically.
 
+mod committed;
 mod damage;
 mod session;
 #[cfg(test)]
@@ -62,6 +63,8 @@ struct State {
     abandoned: Option<u64>,
     /// The furthest position of the other replicas with the same leader's contents, once all replicas were asked.
     bound: Option<u64>,
+    /// The file and the place in it up to which the last fence found undamaged, committed bytes.
+    committed: Option<(u64, u64)>,
     /// Whether the replica's files are being deleted. If so, it refuses all requests.
     is_closed: bool,
 }
@@ -140,6 +143,7 @@ impl Replica {
             leader: None,
             abandoned: None,
             bound: None,
+            committed: None,
             is_closed: false,
         };
         let inventory = Arc::new(Inventory::open(shard, Arc::clone(&disk))?);
@@ -199,14 +203,14 @@ impl Replica {
 
     /// Like `fence`, but reports the position of the last frame found, even if frames may be lost.
     pub(crate) fn survey(&self, epoch: u64) -> Result<(ReplicaId, Reach), Refusal> {
-        self.fence_with(&mut self.state.lock(), epoch, |tail, _| tail.position)
+        self.fence_with(&mut self.state.lock(), epoch, |tail, _| Some(tail.position))
     }
 
     fn fence_with(
         &self,
         state: &mut State,
         epoch: u64,
-        position: fn(&Tail, Option<u64>) -> u64,
+        position: fn(&Tail, Option<u64>) -> Option<u64>,
     ) -> Result<(ReplicaId, Reach), Refusal> {
         state.check_open()?;
         state.finish_switch(&*self.disk, &self.inventory)?;
@@ -240,6 +244,7 @@ impl Replica {
                 && tail.doubtful.is_empty()
                 && self.inventory.damaged().is_empty(),
         };
+        state.committed = extent.proven_in.filter(|_| reach.sound);
         Ok((state.identity.replica, reach))
     }
 
@@ -380,8 +385,12 @@ impl Replica {
         files: Vec<Placed>,
     ) -> Result<(), Refusal> {
         let mut state = self.state.lock();
+        let committed = state.committed.filter(|_| state.identity.contents < connection.epoch);
         let session = state.session(connection)?;
         files.iter().try_for_each(|file| check_name(&file.name))?;
+        if let Some(committed) = committed {
+            self.keep_committed(committed, &files, connection.epoch)?;
+        }
         let names: HashSet<&String> = files.iter().map(|file| &file.name).collect();
         let mut removals: Vec<String> = self.disk.list()?;
         // Files that were lost here leave the inventory, too.
@@ -416,6 +425,7 @@ impl Replica {
         new.write(&*self.disk)?;
         state.identity = new;
         state.bound = None;
+        state.committed = None;
         self.count_replaced(&state.identity);
         state.finish_switch(&*self.disk, &self.inventory)?;
         self.watch_staged(&written)?;
@@ -471,6 +481,7 @@ impl Replica {
         new.write(&*self.disk)?;
         state.identity = new;
         state.bound = None;
+        state.committed = None;
         self.inventory.watch.end_all();
         self.inventory.open_files_repaired();
         self.inventory.open_list.set_must_compare(false)?;

@@ -11,6 +11,7 @@ use thetis_types::ShardId;
 use thetis_types::sync::{Condvar, Mutex};
 
 use crate::change_order::{Ended, Link, Order};
+use crate::floor::Floors;
 use crate::ids::ReplicaId;
 use crate::inventory::Inventory;
 use crate::link;
@@ -25,6 +26,8 @@ pub struct Options {
     /// The replicas, including this node's, that were byte for byte equal when the last leader stopped
     /// ([`crate::ReplicatedDisk::end_with`]). They need not be compared before the shard is served.
     pub equal: Vec<ReplicaId>,
+    /// What the last leader has reported. A node whose replica falls short of it leads only after it has asked all others.
+    pub floors: Floors,
 }
 
 /// Limits on the resources that a leader spends on a lagging follower.

@@ -36,7 +36,7 @@ pub fn fence(
     ask_reach(address, network, |version| Request::Fence { version, shard: shard.0, epoch })
 }
 
-/// Like `fence`, for a replica that has reported [`Reach::UNKNOWN`]. Returns the position of its last frame.
+/// Like `fence`, for a replica that has reported no position. Returns the position of its last frame.
 pub(crate) fn survey(
     address: &str,
     network: &dyn Network,

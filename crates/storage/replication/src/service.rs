@@ -13,6 +13,7 @@ use thetis_types::sync::Mutex;
 use crate::calls::{CallKind, Calls};
 use crate::disk::ReplicatedDisk;
 use crate::fetch::Fetches;
+use crate::floor::Floor;
 use crate::ids::{Member, Reach, ReplicaId};
 use crate::merge_writes::MergedWrites;
 use crate::network::{Network, Socket, connect_within};
@@ -153,7 +154,7 @@ impl ReplicaService {
         shard: ShardId,
         epoch: u64,
         named: ReplicaId,
-        reached: Reach,
+        reached: Floor,
     ) -> Result<(), Refusal> {
         self.replica(shard)?.fence_and_compare(epoch, named, reached)
     }

@@ -6,9 +6,9 @@
 //! 2. The record is corrupted here, and the leader fails.
 //! 3. The remaining two agree on a journal without it, and truncate it from the former leader when that node returns.
 //!
-//! To prevent that, a replica with damaged open files reports [`Reach::UNKNOWN`], the largest position. It thus wins
-//! the takeover, unless enough undamaged replicas respond. Its node then leads only after it has repaired its files, or
-//! has asked every other replica.
+//! To prevent that, a replica with damaged open files reports no position. Unless the other replicas suffice, its node
+//! gets the term in order to repair the files. It leads only if the repaired replica meets the floors, or after it has
+//! asked every other replica.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -16,7 +16,6 @@ use std::io;
 use thetis_journal::{Depth, Extent, Integrity, Position, SealedFile, extent, repair_open};
 use thetis_types::planted;
 
-use crate::ids::Reach;
 use crate::inventory::Inventory;
 use crate::remote::Remotes;
 use crate::repair_file::BUILT;
@@ -109,10 +108,10 @@ impl Tail {
 
     /// The position to report in response to a fence. `bound` is how far the other replicas went when all of them were
     /// asked.
-    pub(crate) fn claim(&self, bound: Option<u64>) -> u64 {
+    pub(crate) fn claim(&self, bound: Option<u64>) -> Option<u64> {
         if self.doubtful.is_empty() {
-            return self.position;
+            return Some(self.position);
         }
-        bound.map_or(Reach::UNKNOWN, |bound| bound.max(self.position))
+        bound.map(|bound| bound.max(self.position))
     }
 }

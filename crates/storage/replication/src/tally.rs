@@ -30,6 +30,15 @@ impl Tally {
         tracing::error!(shard = %self.shard, why, "a replica has lost data that it once had");
     }
 
+    /// The leader lacks committed bytes of `file`, which was copied to `kept`.
+    pub(crate) fn cut(&self, file: &str, kept: &str) {
+        self.found.fetch_add(1, Ordering::Relaxed);
+        tracing::error!(
+            shard = %self.shard, file, kept,
+            "records may be lost: the leader lacks committed bytes of this replica's file; the file was copied aside"
+        );
+    }
+
     pub(crate) fn renewed(&self) {
         self.repaired.fetch_add(1, Ordering::Relaxed);
         tracing::warn!(shard = %self.shard, "repaired a replica that had lost data");

@@ -48,7 +48,7 @@ pub(crate) enum Request {
     Ping,
     /// Send these bytes of the journal file with this sequence number.
     Read { shard: u32, sequence: u64, at: u64, bytes: u64 },
-    /// A fence for a replica that reported [`Reach::UNKNOWN`]: say where your last frame is.
+    /// A fence for a replica that reported no position: say where your last frame is.
     Survey { shard: u32, epoch: u64 },
     /// The message's data is a call to another part of the node.
     Call { kind: u8 },

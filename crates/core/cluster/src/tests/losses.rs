@@ -77,7 +77,7 @@ fn a_takeover_waits_for_the_replica_that_did_not_go_back_in_time() {
     let second = place.start(12);
     appends(&[&first], "second");
     let floor = first.newest_status(SHARD, &State::default()).unwrap().floor;
-    let reported = || State::read(&*place.environment.meta).unwrap().floor(SHARD);
+    let reported = || State::read(&*place.environment.meta).unwrap().floors(SHARD).quorum;
     eventually("the leader reports it", || (reported() >= floor).then_some(()));
     drop((second, first));
     place.await_stopped(12);
@@ -161,12 +161,12 @@ fn a_restored_replica_is_reported_and_one_that_lags_is_not() {
     copy_tree(&disk, &backup);
     appends(&[&first, &second], "second");
     let floor = floor(&[&first, &second]);
-    eventually("the leader reports it", || (state().floor(SHARD) >= floor).then_some(()));
+    eventually("the leader reports it", || (state().floors(SHARD).quorum >= floor).then_some(()));
     let third = place.start(13);
     assert_eq!(third.damage().found, 0);
 
     let replica = state().replicas[&SHARD].iter().find(|it| it.node == third.node()).unwrap().copy;
-    let has_caught_up = || state().reached(SHARD).get(&replica) >= Some(&floor);
+    let has_caught_up = || state().floors(SHARD).replicas.get(&replica) >= Some(&floor);
     eventually("the replica has caught up", || has_caught_up().then_some(()));
     drop((third, second, first));
     [11, 12, 13].into_iter().for_each(|name| place.await_stopped(name));

@@ -130,10 +130,11 @@ fn the_end_is_final_and_its_first_reason_stays() {
 
 #[test]
 fn the_epoch_of_the_contents_decides_before_the_position() {
-    let reach = |epoch, position, sound| Reach { epoch, position, sound };
+    let reach = |epoch, position, sound| Reach { epoch, position: Some(position), sound };
     let mut found =
         [reach(2, 10, true), reach(1, 99, true), reach(2, 10, false), reach(2, 9, true)];
     found.sort_unstable();
     let order = [reach(1, 99, true), reach(2, 9, true), reach(2, 10, false), reach(2, 10, true)];
     assert_eq!(found, order);
+    assert!(Reach { epoch: 2, position: None, sound: true } < reach(2, 0, false));
 }

@@ -39,7 +39,7 @@ fn version_1_has_these_bytes() {
         change(Change::SyncDir),
         Request::Ping,
     ];
-    let reach = Reach { epoch: 300, position: 5, sound: true };
+    let reach = Reach { epoch: 300, position: Some(5), sound: true };
     let sealed = Sealed::from(thetis_journal::Seal { file: 1, bytes: 2, crc: 3 });
     let refused = Response::Refused;
     let responses = [

@@ -6,8 +6,9 @@ use thetis_journal::SealedFile;
 
 use super::{Connection, Replica};
 use crate::change_order::Ended;
+use crate::floor::Floor;
 use crate::identity::Identity;
-use crate::ids::{Reach, ReplicaId};
+use crate::ids::ReplicaId;
 use crate::tail::Tail;
 use crate::wire::Refusal;
 
@@ -53,7 +54,7 @@ impl Replica {
         &self,
         epoch: u64,
         named: ReplicaId,
-        reached: Reach,
+        reached: Floor,
     ) -> Result<(), Refusal> {
         // Hold the lock throughout: a switch that repairs the damage must not happen between detecting and recording
         // it.
@@ -64,12 +65,14 @@ impl Replica {
         }
         if id != named {
             self.inventory.set_outdated(format!("its directory no longer has {named}"));
-        } else if reach.position == Reach::UNKNOWN {
+        } else if reach.position.is_none() {
             self.inventory.doubt(&Tail::look(&self.inventory)?.doubtful);
-        } else if (reach.epoch, reach.position) < (reached.epoch, reached.position) {
+        } else if let Some(position) = reach.position
+            && !reached.is_reached_by(reach)
+        {
             self.inventory.set_outdated(format!(
                 "it is older than it was: it ends at position {} of epoch {}, and had reached position {} of epoch {}",
-                reach.position, reach.epoch, reached.position, reached.epoch
+                position, reach.epoch, reached.position, reached.epoch
             ));
         }
         Ok(())

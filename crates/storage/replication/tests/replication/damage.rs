@@ -506,7 +506,7 @@ fn a_replica_that_is_restored_during_a_handover_does_not_count_as_equal() {
     shard.cluster.nodes[2].start();
 
     let Cluster { nodes, epoch, members, .. } = &shard.cluster;
-    let options = thetis_replication::Options { equal };
+    let options = thetis_replication::Options { equal, ..Default::default() };
     let next = nodes[1].replicas().own(SHARD, epoch + 1, members, options).unwrap();
     next.wait_for(2, WAIT_MAX);
     next.stop();

@@ -199,12 +199,16 @@ impl Cluster {
         Member { node: node as u64, id: replica, address }
     }
 
-    /// Raises the epoch and fences the replicas of `nodes`. Returns who goes farthest.
+    /// Raises the epoch and fences the replicas of `nodes`. Returns the node that must repair its end, or
+    /// else the one that goes farthest.
     pub(crate) fn fence(&mut self, nodes: &[usize]) -> usize {
         assert!(nodes.len() >= fences_needed(self.members.len()));
         self.epoch += 1;
         let found = nodes.iter().map(|node| (self.fence_one(*node), *node));
-        found.max().map(|(_, node)| node).unwrap()
+        found
+            .max_by_key(|&(reach, node)| (reach.epoch, reach.position.is_none(), reach, node))
+            .map(|(_, node)| node)
+            .unwrap()
     }
 
     /// Fences one replica. A node that was just restarted may not have its directory back yet.
@@ -237,7 +241,9 @@ impl Cluster {
         options: thetis_journal::Options,
     ) -> Leader {
         let replicas = self.nodes[node].replicas();
-        let disk = replicas.own(SHARD, self.epoch, &self.members, Options { equal }).unwrap();
+        let disk = replicas
+            .own(SHARD, self.epoch, &self.members, Options { equal, ..Default::default() })
+            .unwrap();
         let (journal, recovery) = Journal::open(disk.clone(), options).unwrap();
         assert_eq!(!recovery.damage.is_empty(), self.is_damaged, "{:?}", recovery.damage);
         Leader { node, disk, journal }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use thetis_journal::sim::append_next;
-use thetis_replication::{Reach, Refusal};
+use thetis_replication::Refusal;
 use thetis_types::testing::eventually;
 use thetis_types::{Durability, Offset};
 
@@ -137,7 +137,7 @@ fn a_damaged_replica_that_lags_gives_way() {
     shard.cluster.nodes[0].kill();
     assert_eq!(shard.cluster.fence(&[1, 2]), 1);
     let Cluster { nodes, epoch, members, .. } = &shard.cluster;
-    assert_eq!(nodes[1].replicas().fence(SHARD, *epoch).unwrap().1.position, Reach::UNKNOWN);
+    assert_eq!(nodes[1].replicas().fence(SHARD, *epoch).unwrap().1.position, None);
     let refused = nodes[1].replicas().own(SHARD, *epoch, members, Default::default()).err();
     assert!(refused.is_some_and(|it| it.to_string().contains("node 2 has more data")));
     let leader = shard.cluster.take_over(&[1, 2], options());

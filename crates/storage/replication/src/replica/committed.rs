@@ -1,0 +1,65 @@
+//! The last check before a leader's files replace those of a replica: the new contents must have the bytes that the
+//! replica's own frames prove committed (invariant COLLECT-SAFE).
+//!
+//! The check fails only after a forced election, or after faults of several disks that no floor revealed. The leader has
+//! acknowledged other records at those offsets by then, so the replica must follow it. It first copies its file aside.
+
+use std::io::{self, IoSlice};
+
+use thetis_journal::disk::{File, Promise};
+use thetis_journal::{SealedFile, is_damage};
+use thetis_types::planted;
+
+use super::{Replica, staged};
+use crate::wire::Placed;
+
+/// Bytes that are compared or copied at once. Frames have checksums, so the last committed bytes stand for all.
+const STEP_BYTES: u64 = 64 << 10;
+
+impl Replica {
+    /// Copies the journal file `sequence` aside if its replacement among `files` differs before `end`.
+    pub(super) fn keep_committed(
+        &self,
+        (sequence, end): (u64, u64),
+        files: &[Placed],
+        epoch: u64,
+    ) -> io::Result<()> {
+        let name = SealedFile::name_of(sequence);
+        // A file that the leader does not have may have been reclaimed.
+        let Some(new) = files.iter().find(|it| it.name == name && !it.is_kept) else {
+            return Ok(());
+        };
+        let last_bytes = |name: &str| match self
+            .disk
+            .open(name)
+            .and_then(|io| read(&*io, end.saturating_sub(STEP_BYTES), end))
+        {
+            Ok(bytes) => Ok(Some(bytes)),
+            Err(error) if is_damage(&error) => Ok(None),
+            Err(error) => Err(error),
+        };
+        let own = last_bytes(&name)?;
+        if own.is_none()
+            || own == last_bytes(&staged(new.file))?
+            || self.inventory.is_damaged(&name)
+            || planted("replica: committed bytes are replaced unchecked")
+        {
+            return Ok(());
+        }
+        let kept = format!("copy.cut-{epoch}-{sequence:016x}");
+        let from = self.disk.open(&name)?;
+        let len = from.len()?;
+        let to = self.disk.create(&kept, len)?;
+        for at in (0..len.div_ceil(STEP_BYTES)).map(|step| step * STEP_BYTES) {
+            let bytes = read(&*from, at, len.min(at + STEP_BYTES))?;
+            to.write_at(&[IoSlice::new(&bytes)], at, Promise::Handed)?;
+        }
+        to.sync()?;
+        self.inventory.tally().cut(&name, &kept);
+        Ok(())
+    }
+}
+
+fn read(io: &dyn File, from: u64, until: u64) -> io::Result<Vec<u8>> {
+    io.read_vec(from, usize::try_from(until - from).map_err(io::Error::other)?)
+}
