@@ -32,7 +32,7 @@ const COMMIT: Step = Step::End { commits: true };
 const ABORT: Step = Step::End { commits: false };
 
 /// One for each failure.
-pub const INCIDENTS: [Scenario; 21] = [
+pub const INCIDENTS: [Scenario; 22] = [
     Scenario {
         rule: "the marker of a replaced coordinator arrives late",
         fault: "markers: the coordinator epoch is ignored",
@@ -132,6 +132,11 @@ pub const INCIDENTS: [Scenario; 21] = [
         rule: "a partition moves twice",
         fault: "move: the next part names only the last one",
         steps: a_partition_moves_twice,
+    },
+    Scenario {
+        rule: "a request to move arrives after its shard has retired",
+        fault: "move: a request stays with a retired shard",
+        steps: super::moves::retirement::a_request_follows_the_retirement,
     },
     Scenario {
         rule: "a subscription is asked for where it has left, while the commit has no response",

@@ -2,7 +2,7 @@
 
 pub(super) mod handovers;
 pub(super) mod operators;
-mod retirement;
+pub(super) mod retirement;
 mod rules;
 
 use std::collections::BTreeSet;

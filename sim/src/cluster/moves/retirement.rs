@@ -1,5 +1,6 @@
 //! The steps for the rules about a shard that retires: that of a fourth node, which is decommissioned.
 
+use thetis_catalog::{MoveRequest, move_requests_key};
 use thetis_cluster::Balancing;
 use thetis_meta::Key;
 use thetis_types::{ShardId, thread};
@@ -67,4 +68,19 @@ pub(super) fn the_commit_follows_the_retirement(site: &mut Site) {
     let is_served =
         || site.running().flat_map(|it| served(it.catalog())).any(|it| it.part() != it.id());
     assert!(site.wait(2 * STEP_MAX, |_| is_served()), "the partition has no leader");
+}
+
+pub(in crate::cluster) fn a_request_follows_the_retirement(site: &mut Site) {
+    set_up(site);
+    site.move_to(A, D);
+    let (_, stream) = site.partition(D, TOPIC).expect("it has moved");
+    thread::sleep(SECOND);
+    let catalog = site.node(B).expect("it runs").catalog();
+    site.access(B, Access::LateOnce(move_requests_key()));
+    let _ = catalog.request_moves(&[(stream.id(), MoveRequest::default())]);
+    decommission(site);
+    await_retirement(site);
+    site.deliver(B);
+    let is_done = || catalog.requested_moves().is_ok_and(|it| it.is_empty());
+    assert!(site.wait(STEP_MAX, |_| is_done()), "the request is never carried out");
 }

@@ -1,12 +1,12 @@
 //! Requests to move partitions (docs/formats/places.md). Any node writes one, and the partition's leader carries it out. A
 //! request has no authority: losing or repeating one harms no record.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Component, Condition, Item, Key, KeyRange, Write, write_all};
-use thetis_types::{ErrorKind, ShardId, StreamId, thread};
+use thetis_types::{ErrorKind, ShardId, StreamId, planted, thread};
 
 use crate::{Catalog, CatalogError, TopicId};
 
@@ -152,7 +152,47 @@ impl Catalog {
                 write_all(&*self.environment().meta, writes)?;
             }
         }
+        if !planted("move: a request stays with a retired shard") {
+            self.forward_stranded()?;
+        }
         Ok(false)
+    }
+
+    /// Forwards the requests that were addressed to a shard that has retired, and so has no leader to read them. The leader
+    /// of the first shard does this.
+    fn forward_stranded(&self) -> Result<(), CatalogError> {
+        let view = self.view();
+        if view.shards.keys().next().is_none_or(|first| self.shards.store(*first).is_none()) {
+            return Ok(());
+        }
+        let mut from = ShardId(0);
+        while let Some(shard) = self.next_shard_with_requests(from)? {
+            from = ShardId(shard.0 + 1);
+            if view.shards.contains_key(&shard) {
+                continue;
+            }
+            let found = self.requests_under(shard_key(shard))?;
+            self.refresh()?;
+            self.refresh_places()?;
+            let topics = self.list();
+            let streams: BTreeSet<_> =
+                topics.iter().flat_map(|it| &it.partitions).map(|it| it.id()).collect();
+            let writes = found.iter().flat_map(|it| match streams.contains(&it.stream) {
+                true => self.run_move(shard, it),
+                false => vec![it.removal()],
+            });
+            write_all(&*self.environment().meta, writes.collect())?;
+        }
+        Ok(())
+    }
+
+    fn next_shard_with_requests(&self, from: ShardId) -> Result<Option<ShardId>, CatalogError> {
+        let rest = KeyRange::under(move_requests_key()).starting_at(shard_key(from));
+        let first = self.environment().meta.range(&rest, 1)?.items.pop();
+        Ok(first.and_then(|item| match item.key.components().get(1)? {
+            Component::Number(shard) => u32::try_from(*shard).ok().map(ShardId),
+            _ => None,
+        }))
     }
 
     /// Returns the writes that are due to the request.
