@@ -50,6 +50,7 @@ mod losses;
 mod moves;
 mod names;
 mod partition;
+pub mod producers;
 mod record;
 mod replicas;
 mod retain;

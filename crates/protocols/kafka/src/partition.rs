@@ -13,12 +13,14 @@ mod markers;
 mod memory;
 pub mod producers;
 mod registry;
+mod saved_producers;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
+use thetis_catalog::producers::{Admission, PRODUCERS_MAX, TooManyProducers};
 use thetis_isolation::kafka::walk;
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Key, MetaError, MetaStore, Write, write_all};
@@ -31,6 +33,7 @@ use crate::isolation::{Confirmation, Ends, Isolation, Saved};
 use crate::partition::fence::{Fence, Fences};
 use crate::partition::first_batches::FirstBatches;
 use crate::partition::producers::{BatchFacts, Producers, Refusal, Settings, Verdict};
+use crate::partition::saved_producers::SavedProducers;
 use crate::records::{BatchError, BatchHeader};
 
 pub use copy::Writers;
@@ -38,14 +41,8 @@ pub(crate) use markers::ActiveProducer;
 pub use markers::{End, Producer};
 pub(crate) use registry::Registry;
 
-/// The envelope of snapshots.
-const PRODUCERS: RecordKind = RecordKind { kind: 0x0403, schema: 1 };
-
 /// The envelope of the coordinator epochs.
 const FENCES: RecordKind = RecordKind { kind: 0x0406, schema: 1 };
-
-/// Producers remembered for one partition; their snapshot must fit a metadata value.
-const PRODUCERS_MAX: usize = 4_000;
 
 /// Batches after which the state is saved: the most that a load has to walk, about.
 const SNAPSHOT_AFTER_BATCHES: u64 = 10_000;
@@ -91,6 +88,9 @@ struct State {
     first_batches: FirstBatches,
     /// For those two.
     charge: Charge,
+    admission: Admission,
+    /// The most parts after the first that the snapshot of the producers has had.
+    further_parts: usize,
     isolation: Isolation,
     saved: Saved,
     ends: Ends,
@@ -148,6 +148,9 @@ pub enum Refused {
     /// The node has no memory for another producer.
     #[error(transparent)]
     Memory(#[from] Full),
+    /// The partition has no room for another producer.
+    #[error(transparent)]
+    Crowded(#[from] TooManyProducers),
     /// By the stream.
     #[error(transparent)]
     Append(#[from] AppendError),
@@ -270,7 +273,7 @@ impl Partition {
         let is_next = is_transactional && epoch.is_some_and(|it| it < header.producer_epoch);
         let is_first = producer_id >= 0 && epoch.is_none();
         if is_first {
-            state.check_room_for_producer()?;
+            state.admit_producer(self.stream.id(), facts, now_ms)?;
         }
         match (is_transactional, state.isolation.has_open(producer_id) && !is_next) {
             (false, true) => return Err(Refused::OutsideTransaction),
@@ -335,7 +338,9 @@ impl Partition {
     fn count(&self, state: &mut State, append: &Append) {
         state.batches_since_snapshot += 1;
         state.bytes_since_snapshot += append.entry.payload.len() as u64;
-        if state.batches_since_snapshot >= SNAPSHOT_AFTER_BATCHES
+        // PERF: a snapshot after a storm of producers takes megabytes.
+        if state.batches_since_snapshot
+            >= SNAPSHOT_AFTER_BATCHES.max(state.producers.count() as u64)
             || state.bytes_since_snapshot >= SNAPSHOT_AFTER_BYTES
             || (state.batches_since_snapshot.is_multiple_of(OBJECT_SNAPSHOT_AFTER_BATCHES)
                 && self.stream.profile().needs_objects()
@@ -362,8 +367,8 @@ impl Partition {
             && self.stream.head().bytes <= SHORT_BYTES_MAX
             && !self.stream.profile().needs_objects();
         let mut stale = Vec::new();
-        let (mut producers, from) = match is_short {
-            true => (Producers::new(self.settings.clone()), trim),
+        let SavedProducers { mut producers, covered: from, further_parts } = match is_short {
+            true => self.no_producers(),
             false => self.load_producers(&mut stale)?,
         };
         let loaded = match is_short {
@@ -408,6 +413,8 @@ impl Partition {
             producers,
             first_batches: FirstBatches::default(),
             charge: self.account.count(Purpose::Producers, 0),
+            admission: Admission::default(),
+            further_parts,
             isolation,
             saved,
             ends: Ends::default(),
@@ -418,28 +425,6 @@ impl Partition {
             bytes_since_snapshot: walked.bytes,
             snapshot_ms: self.stream.believed_ms(),
         })
-    }
-
-    /// The producers as they were saved, and the offset from which on batches are to be replayed. What must not be found
-    /// again goes to `stale`.
-    fn load_producers(&self, stale: &mut Vec<Write>) -> Result<(Producers, Offset), Refused> {
-        let fault = |fault: &dyn std::fmt::Display| Refused::Load(fault.to_string());
-        let stored = self.meta.get(&key(self.stream.id())).map_err(|error| fault(&error))?;
-        if let Some(stored) = stored {
-            let (_, payload) = PRODUCERS.open(&stored.value).map_err(|error| fault(&error))?;
-            match Producers::decode(&payload, self.settings.clone()) {
-                Ok(found) if found.1 <= self.stream.committed_end() => return Ok(found),
-                // The log lost what the snapshot knew: records of a level that did not survive. Others take their offsets.
-                Ok(_) => stale.push(Write::delete(key(self.stream.id()))),
-                Err(error @ crate::partition::producers::SnapshotError::Unsupported { .. }) => {
-                    return Err(fault(&error));
-                }
-                Err(error) => {
-                    tracing::warn!(stream = %self.stream.id(), %error, "a damaged snapshot of producers is skipped; the log is replayed");
-                }
-            }
-        }
-        Ok((Producers::new(self.settings.clone()), Offset(0)))
     }
 
     /// The coordinator epochs as they were saved.
@@ -508,17 +493,11 @@ impl State {
         self.confirm_copied(end);
     }
 
-    /// Forgets idle producers. One with an open transaction stays, which may take longer.
-    fn expire_producers(&mut self, now_ms: i64) {
-        self.producers.expire_unless(now_ms, |id| self.isolation.open_from(id).is_some());
-        self.count_producers();
-    }
-
     fn snapshot(&mut self, stream: &Stream) -> Snapshot {
         let covered = stream.committed_end();
         self.confirm(covered);
         self.snapshot_ms = stream.believed_ms();
-        self.expire_producers(self.snapshot_ms);
+        self.expire_producers(self.snapshot_ms, self.producers.expiration_ms());
         self.batches_since_snapshot = 0;
         self.bytes_since_snapshot = 0;
         let (id, trim) = (stream.id(), stream.trim_offset());
@@ -529,7 +508,7 @@ impl State {
             writes.push(Write::put(fences_key(id), FENCES.seal(&self.fences.encode())));
         }
         writes.extend(self.saved.update(id, &mut self.isolation, covered, trim));
-        writes.push(Write::put(key(id), PRODUCERS.seal(&self.producers.encode(covered))));
+        writes.extend(self.save_producers(id, covered));
         // The catalog may have removed the records already.
         if stream.lifecycle() == Lifecycle::Deleting {
             writes.clear();

@@ -1,31 +1,39 @@
 //! Messages that a producer sends twice, where a namespace or a topic is told to drop them: the highest sequence number of
 //! each producer. They are found in a snapshot (docs/formats/pulsar-sequences.md), and in the messages behind it.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use thetis_catalog::producers::{Admission, IDLE_AFTER_MS, PRODUCERS_MAX};
 use thetis_meta::record::RecordKind;
-use thetis_meta::{Key, MetaStore};
+use thetis_meta::{Key, MetaStore, parts, write_all};
 use thetis_records::pulsar::{Metadata, parse};
 use thetis_stream::{Read, Stream};
 use thetis_types::account::{Account, Charge, Purpose};
 use thetis_types::{EntryFormat, Offset, planted, within_reach};
+use tokio::task::block_in_place;
 
 use crate::error::Refused;
 use crate::policies::Policies;
 use crate::stored::Stored;
+use crate::wire::ServerError;
 
 /// The envelope of a snapshot.
 const SEQUENCES: RecordKind = RecordKind { kind: 0x0a05, schema: 1 };
 
-/// Producers that are remembered for one partition; those that have been silent longest are forgotten.
-const PRODUCERS_MAX: usize = 10_000;
+/// Producers that a partition keeps for ever. More are kept only until they are idle.
+const IDLE_PRODUCERS_MAX: usize = 10_000;
 
 /// Bytes of memory for a producer, besides its name.
-const PRODUCER_BYTES: usize = 128;
+const PRODUCER_BYTES: usize = 192;
 
-/// Bytes of the producers in a snapshot; those that have been silent longest are left out.
-const SNAPSHOT_BYTES_MAX: usize = thetis_meta::VALUE_BYTES_MAX - 1_024;
+/// Bytes of the producers in one part of a snapshot, and the most that the time of a producer adds.
+const PART_BYTES_MAX: usize = thetis_meta::VALUE_BYTES_MAX - 1_024;
+const TIME_BYTES_MAX: usize = 21;
+
+/// Parts of a snapshot. Only names of hundreds of bytes fill them; the producers that were silent longest are then left out.
+const PARTS_MAX: usize = 16;
 
 /// Bytes of new entries after which another snapshot is saved.
 const SNAPSHOT_AFTER_BYTES: u64 = 64 << 20;
@@ -47,20 +55,34 @@ pub(crate) fn is_enabled(policies: &Policies) -> bool {
     policies.get("deduplicationEnabled") == Some(&true.into())
 }
 
-/// What the messages below an offset say.
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
+/// What the messages below an offset say, or a part of it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Snapshot {
     covered: u64,
     /// Name, highest number and the offset of its message; the latest first.
     producers: Vec<(String, u64, u64)>,
+    /// When each was last seen. Only in a snapshot of several parts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    seen_ms: Vec<i64>,
+}
+
+/// The last message of a producer.
+#[derive(Clone, Copy, Debug)]
+struct Last {
+    number: u64,
+    at: Offset,
+    /// When this node stored or read it. The client's own time could be wrong.
+    seen_ms: i64,
 }
 
 /// What producers have sent.
 #[derive(Debug, Default)]
 pub(crate) struct Sequences {
-    /// The highest number, and where its message is.
-    highest: HashMap<String, (u64, Offset)>,
+    highest: HashMap<Arc<str>, Last>,
+    /// The producers by the offset of their last message.
+    by_age: BTreeSet<(Offset, Arc<str>)>,
     charge: Charge,
+    admission: Admission,
 }
 
 /// Whether a snapshot is due when `bytes` of new entries follow so many.
@@ -84,13 +106,21 @@ impl Sequences {
         // deduplication was off, a producer may have begun anew in messages that are gone: its next ones would count as repeats.
         let usable =
             found.as_ref().filter(|it| (stream.trim_offset().0..=end.0).contains(&it.covered));
+        let further = match found.as_ref().is_some_and(|it| !it.seen_ms.is_empty()) {
+            true => block_in_place(|| parts::read_further(meta, &key))?,
+            false => Vec::new(),
+        };
+        let now_ms = stream.believed_ms();
         let mut sequences = Sequences::default();
         let from = match usable {
-            Some(Snapshot { covered, producers }) => {
-                let known =
-                    producers.iter().map(|(name, last, at)| (name.clone(), (*last, Offset(*at))));
-                sequences.highest.extend(known);
-                sequences.charge.set(sequences.highest.keys().map(|name| bytes_of(name)).sum());
+            Some(first @ Snapshot { covered, .. }) => {
+                for part in &further {
+                    let part: Snapshot = stored.open(part)?;
+                    if (*covered..=end.0).contains(&part.covered) {
+                        sequences.absorb(&part, now_ms);
+                    }
+                }
+                sequences.absorb(first, now_ms);
                 if planted("deduplication: only the snapshot is read") {
                     end
                 } else {
@@ -100,17 +130,40 @@ impl Sequences {
             None => thetis_catalog::start_of_last(stream, FIRST_READ_BYTES_MAX)?,
         };
         sequences.replay(stream, from, end)?;
+        let idle_ms = now_ms.saturating_sub(IDLE_AFTER_MS);
+        let freed = forget_silent(
+            &mut sequences.highest,
+            &mut sequences.by_age,
+            idle_ms,
+            IDLE_PRODUCERS_MAX,
+        );
+        sequences.charge.set(sequences.charge.bytes() - freed);
+        let snapshot = sequences.snapshot(end);
+        let sealed: Vec<_> = snapshot[1..].iter().map(|part| stored.seal(part)).collect();
+        if sealed != further {
+            block_in_place(|| {
+                write_all(meta, parts::replace_further(&key, sealed, further.len()))
+            })?;
+        }
         stored.change(&key, |now: &mut Option<Snapshot>| {
             // Otherwise another thread has saved a later one.
             if *now == found || now.as_ref().is_none_or(|it| it.covered < end.0) {
-                *now = Some(sequences.snapshot(end));
+                *now = Some(snapshot[0].clone());
             }
             Ok(())
         })?;
         Ok(sequences)
     }
 
+    fn absorb(&mut self, part: &Snapshot, now_ms: i64) {
+        for (index, (name, number, at)) in part.producers.iter().enumerate() {
+            let seen_ms = part.seen_ms.get(index).copied().unwrap_or(now_ms);
+            self.insert(name, Last { number: *number, at: Offset(*at), seen_ms });
+        }
+    }
+
     fn replay(&mut self, stream: &Stream, mut at: Offset, end: Offset) -> Result<(), Refused> {
+        let now_ms = stream.believed_ms();
         while at < end {
             let entries = match stream.scan(at, READ_BYTES) {
                 Ok(Read::Entries(entries)) => entries,
@@ -129,62 +182,124 @@ impl Sequences {
                 if entry.format == EntryFormat::PulsarMessage
                     && let Ok(parsed) = parse(&entry.payload)
                 {
-                    self.note(&parsed.metadata, entry.base_offset);
+                    self.note(&parsed.metadata, entry.base_offset, now_ms);
                 }
             }
         }
         Ok(())
     }
 
-    fn snapshot(&self, covered: Offset) -> Snapshot {
-        let all = self.highest.iter().map(|(name, (last, at))| (name.clone(), *last, at.0));
-        let mut producers: Vec<_> = all.collect();
-        producers.sort_unstable_by_key(|(_, _, at)| std::cmp::Reverse(*at));
-        let mut room = SNAPSHOT_BYTES_MAX;
-        producers.retain(|producer| {
-            let json = serde_json::to_vec(producer).expect("text and numbers are always JSON");
-            room.checked_sub(json.len() + 1).map(|left| room = left).is_some()
-        });
-        Snapshot { covered: covered.0, producers }
+    /// The parts of the snapshot; at least one.
+    fn snapshot(&self, covered: Offset) -> Vec<Snapshot> {
+        let empty = Snapshot { covered: covered.0, ..Snapshot::default() };
+        let mut parts = Vec::new();
+        let mut part = empty.clone();
+        let mut room = PART_BYTES_MAX;
+        for (_, name) in self.by_age.iter().rev() {
+            let last = self.highest[name];
+            let producer = (name.to_string(), last.number, last.at.0);
+            let json = serde_json::to_vec(&producer).expect("text and numbers are always JSON");
+            let bytes = json.len() + 1 + TIME_BYTES_MAX;
+            if bytes > PART_BYTES_MAX {
+                continue;
+            }
+            if bytes > room || part.producers.len() == IDLE_PRODUCERS_MAX {
+                if parts.len() + 1 == PARTS_MAX {
+                    break;
+                }
+                parts.push(std::mem::replace(&mut part, empty.clone()));
+                room = PART_BYTES_MAX;
+            }
+            room -= bytes;
+            part.producers.push(producer);
+            part.seen_ms.push(last.seen_ms);
+        }
+        if parts.is_empty() {
+            part.seen_ms.clear();
+        }
+        parts.push(part);
+        parts
     }
 
     /// Where the message is that a producer sends again; none if it is new.
     pub(crate) fn repeats(&self, metadata: &Metadata) -> Option<Offset> {
-        let (highest, at) = self.highest.get(&metadata.producer_name)?;
-        (last_of(metadata) <= *highest && is_complete(metadata)).then_some(*at)
+        let last = self.highest.get(&*metadata.producer_name)?;
+        (last_of(metadata) <= last.number && is_complete(metadata)).then_some(last.at)
     }
 
     /// A message has its place.
-    pub(crate) fn note(&mut self, metadata: &Metadata, at: Offset) {
-        if !is_complete(metadata) {
-            return;
-        }
-        if self.highest.len() >= PRODUCERS_MAX
-            && !self.highest.contains_key(&metadata.producer_name)
-        {
-            let oldest = self.highest.iter().min_by_key(|(_, (_, at))| *at);
-            if let Some(oldest) = oldest.map(|(name, _)| name.clone()) {
-                self.highest.remove(&oldest);
-                self.charge.set(self.charge.bytes() - bytes_of(&oldest));
-            }
-        }
-        if self.highest.insert(metadata.producer_name.clone(), (last_of(metadata), at)).is_none() {
-            self.charge.set(self.charge.bytes() + bytes_of(&metadata.producer_name));
+    pub(crate) fn note(&mut self, metadata: &Metadata, at: Offset, seen_ms: i64) {
+        if is_complete(metadata) {
+            self.insert(&metadata.producer_name, Last { number: last_of(metadata), at, seen_ms });
         }
     }
 
-    /// Refuses the first message of a producer if the node has no room to remember it.
-    pub(crate) fn check_room(&self, metadata: &Metadata) -> Result<(), Refused> {
-        match self.highest.contains_key(&metadata.producer_name) {
-            true => Ok(()),
-            false => Ok(self.charge.check_more(bytes_of(&metadata.producer_name))?),
+    fn insert(&mut self, name: &str, last: Last) {
+        let known =
+            self.highest.remove_entry(name).and_then(|(name, it)| self.by_age.take(&(it.at, name)));
+        let name = known.map(|(_, name)| name).unwrap_or_else(|| {
+            // Only a replay finds more producers than are admitted.
+            let freed =
+                forget_silent(&mut self.highest, &mut self.by_age, i64::MAX, 2 * PRODUCERS_MAX);
+            self.charge.set(self.charge.bytes() + bytes_of(name) - freed);
+            name.into()
+        });
+        self.by_age.insert((last.at, Arc::clone(&name)));
+        self.highest.insert(name, last);
+    }
+
+    /// Makes room for the producer of a message if it is new, or refuses it.
+    pub(crate) fn admit(&mut self, stream: &Stream, metadata: &Metadata) -> Result<(), Refused> {
+        if self.highest.contains_key(&*metadata.producer_name) {
+            return Ok(());
         }
+        let count = self.highest.len();
+        if count >= IDLE_PRODUCERS_MAX {
+            let mut freed = 0;
+            let forget = |since_ms| {
+                freed = forget_silent(
+                    &mut self.highest,
+                    &mut self.by_age,
+                    since_ms,
+                    IDLE_PRODUCERS_MAX - 1,
+                );
+                freed > 0
+            };
+            let admitted = self.admission.admit(
+                stream.id(),
+                count,
+                &self.charge,
+                stream.believed_ms(),
+                forget,
+            );
+            admitted.map_err(|it| Refused::new(ServerError::ServiceNotReady, it.to_string()))?;
+            self.charge.set(self.charge.bytes() - freed);
+        }
+        Ok(self.charge.check_more(bytes_of(&metadata.producer_name))?)
     }
 
     /// The highest number of a producer.
     pub(crate) fn last(&self, producer: &str) -> Option<u64> {
-        self.highest.get(producer).map(|(highest, _)| *highest)
+        self.highest.get(producer).map(|last| last.number)
     }
+}
+
+/// Forgets producers that have been silent since `since_ms`, the oldest first, until `kept` are left. Returns their bytes.
+fn forget_silent(
+    highest: &mut HashMap<Arc<str>, Last>,
+    by_age: &mut BTreeSet<(Offset, Arc<str>)>,
+    since_ms: i64,
+    kept: usize,
+) -> usize {
+    let mut freed = 0;
+    while highest.len() > kept
+        && by_age.first().is_some_and(|(_, name)| highest[name].seen_ms <= since_ms)
+        && let Some((_, name)) = by_age.pop_first()
+    {
+        highest.remove(&name);
+        freed += bytes_of(&name);
+    }
+    freed
 }
 
 fn bytes_of(producer: &str) -> usize {
@@ -211,21 +326,27 @@ mod tests {
     #[test]
     fn the_record_is_the_golden_one() {
         let golden = bytes::Bytes::from_static(include_bytes!("../golden/sequences-v1.bin"));
-        let sequences = Sequences {
-            highest: [("p".to_owned(), (7, Offset(3)))].into(),
-            ..Sequences::default()
-        };
-        let snapshot = sequences.snapshot(Offset(5));
+        let mut sequences = Sequences::default();
+        sequences.insert("p", Last { number: 7, at: Offset(3), seen_ms: 0 });
+        let snapshot = sequences.snapshot(Offset(5)).remove(0);
         assert_eq!(SEQUENCES.seal(&serde_json::to_vec(&snapshot).unwrap()), golden);
         let (_, payload) = SEQUENCES.open(&golden).unwrap();
         assert_eq!(serde_json::from_slice::<Snapshot>(&payload).unwrap(), snapshot);
     }
 
     #[test]
-    fn a_snapshot_fits_a_record_and_keeps_the_latest_producers() {
-        let producers = (0..3).map(|at| (at.to_string().repeat(400_000), (0, Offset(at))));
-        let snapshot =
-            Sequences { highest: producers.collect(), ..Sequences::default() }.snapshot(Offset(3));
-        assert_eq!(snapshot.producers.iter().map(|it| it.2).collect::<Vec<_>>(), [2, 1]);
+    fn each_part_of_a_snapshot_fits_a_record_and_the_first_has_the_latest_producers() {
+        let mut sequences = Sequences::default();
+        for at in 0..3 {
+            sequences.insert(
+                &at.to_string().repeat(400_000),
+                Last { number: 0, at: Offset(at), seen_ms: 0 },
+            );
+        }
+        let offsets = |part: &Snapshot| Vec::from_iter(part.producers.iter().map(|it| it.2));
+        assert_eq!(
+            Vec::from_iter(sequences.snapshot(Offset(3)).iter().map(offsets)),
+            [vec![2, 1], vec![0]]
+        );
     }
 }

@@ -20,6 +20,10 @@ impl Stored<'_> {
         serde_json::from_slice(&payload).map_err(|it| broken(it.to_string()))
     }
 
+    pub(crate) fn seal(&self, record: &impl Serialize) -> Bytes {
+        self.1.seal(&serde_json::to_vec(record).expect("text and numbers are always JSON"))
+    }
+
     pub(crate) fn get<T: DeserializeOwned>(&self, key: &Key) -> Result<Option<T>, Refused> {
         block_in_place(|| self.0.get(key))?.map(|it| self.open(&it.value)).transpose()
     }
@@ -34,9 +38,7 @@ impl Stored<'_> {
             let before = block_in_place(|| self.0.get(key))?;
             let mut record = before.as_ref().map(|it| self.open(&it.value)).transpose()?;
             let result = change(&mut record)?;
-            let json =
-                record.map(|it| serde_json::to_vec(&it).expect("text and numbers are always JSON"));
-            let write = match json.map(|json| self.1.seal(&json)) {
+            let write = match record.map(|it| self.seal(&it)) {
                 after if after.as_ref() == before.as_ref().map(|it| &it.value) => {
                     return Ok(result);
                 }

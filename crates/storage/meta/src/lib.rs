@@ -31,6 +31,7 @@ mod feed;
 mod key;
 mod lease;
 mod memory;
+pub mod parts;
 pub mod record;
 pub mod replica;
 mod resolve;

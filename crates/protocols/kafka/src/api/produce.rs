@@ -340,7 +340,7 @@ impl Refused {
                 ErrorCode::from_code(refusal.number()).unwrap_or(ErrorCode::UnknownServerError)
             }
             // OUT_OF_ORDER_SEQUENCE_NUMBER is fatal for librdkafka if there is no earlier batch.
-            Partition::MayHavePredecessor => ErrorCode::NotEnoughReplicas,
+            Partition::MayHavePredecessor | Partition::Crowded(_) => ErrorCode::NotEnoughReplicas,
             Partition::Append(failed) => error_codes::of_append(failed),
             Partition::Memory(_) => ErrorCode::PolicyViolation,
             Partition::OutsideTransaction => ErrorCode::InvalidTxnState,

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use thetis_stream::{Append, AppendBackoff, Appending};
 use thetis_types::{EntryFormat, Offset, OffsetRange, planted};
 
+use super::memory::IDLE_PRODUCERS_MAX;
 use super::{End, Partition, Producer, Refused, State, facts};
 use crate::partition::fence::Fence;
 use crate::records::{Batch, BatchHeader};
@@ -106,6 +107,9 @@ impl State {
                 || self.check_room_for_producer().is_ok()
             {
                 self.producers.replay(&facts(header, header.max_timestamp), offset, placed_ms);
+                // A link copies the producers of days in minutes, and none of them retries here.
+                self.producers
+                    .forget_silent(placed_ms, IDLE_PRODUCERS_MAX, |id| self.isolation.has_open(id));
             }
             self.isolation.replay(&batch, offsets);
             if let Some(coordinator_epoch) = batch.coordinator_epoch() {

@@ -19,6 +19,7 @@
 //! (invariant CERTAIN). State after a restart is a snapshot (`docs/formats/producer-snapshot.md`) and a
 //! walk over the batch headers behind it.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
@@ -49,7 +50,7 @@ pub struct Settings {
     /// How long a producer that sends nothing is remembered (`producer.id.expiration.ms`).
     pub expiration: Duration,
     /// Producers of one partition. The one that was silent longest is forgotten for a new one, and
-    /// with it the protection against its repeats.
+    /// with it the protection against its repeats. A partition admits no more, so only a replay gets that far.
     pub producers_max: usize,
 }
 
@@ -263,7 +264,7 @@ impl Producers {
     /// remembered, and so is not to be confirmed.
     pub fn marked(&mut self, producer_id: i64, epoch: i16, offset: Offset, now_ms: i64) -> bool {
         let has_room =
-            self.producers.contains_key(&producer_id) || self.check_room() == Verdict::Append;
+            self.producers.contains_key(&producer_id) || self.count() < self.settings.producers_max;
         if producer_id < 0 || epoch < 0 || !has_room {
             return false;
         }
@@ -341,21 +342,32 @@ impl Producers {
     /// Forgets producers that have been silent for the expiration; those with batches in flight
     /// stay. Returns how many went.
     pub fn expire(&mut self, now_ms: i64) -> usize {
-        self.expire_unless(now_ms, |_| false)
+        self.forget_silent(now_ms.saturating_sub(self.expiration_ms()), 0, |_| false)
     }
 
-    /// The same, but for the producer ids that `stays` names.
-    pub(crate) fn expire_unless(&mut self, now_ms: i64, stays: impl Fn(i64) -> bool) -> usize {
-        let kept = self.expiration_ms();
-        let is_over = |(last, _): &&(i64, i64)| last.saturating_add(kept) <= now_ms;
-        let old: Vec<(i64, i64)> = self.by_age.iter().take_while(is_over).copied().collect();
-        let before = self.count();
-        for entry in old {
-            if self.producers[&entry.1].in_flight.is_empty() && !stays(entry.1) {
-                self.remove(entry);
+    /// Forgets producers that have been silent since `since_ms`, the oldest first, until `kept` are left. Those with batches
+    /// in flight stay, and those that `stays` names. Returns how many went.
+    pub(crate) fn forget_silent(
+        &mut self,
+        since_ms: i64,
+        kept: usize,
+        stays: impl Fn(i64) -> bool,
+    ) -> usize {
+        let silent = self.by_age.range(..=(since_ms, i64::MAX)).copied();
+        let may_go = |(_, id): &(i64, i64)| self.producers[id].in_flight.is_empty() && !stays(*id);
+        let gone: Vec<_> = silent.filter(may_go).take(self.count().saturating_sub(kept)).collect();
+        gone.iter().for_each(|entry| self.remove(*entry));
+        gone.len()
+    }
+
+    /// Adds the producers of another part of a snapshot, unless they are known.
+    pub(crate) fn absorb(&mut self, part: Producers) {
+        for (id, producer) in part.producers {
+            if let Entry::Vacant(entry) = self.producers.entry(id) {
+                self.by_age.insert((producer.last_append_ms, id));
+                entry.insert(producer);
             }
         }
-        before - self.count()
     }
 
     /// How long a silent producer is remembered.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
+use thetis_catalog::producers::IDLE_AFTER_MS;
 use thetis_catalog::{Catalog, Format, HookError, Topic};
 use thetis_isolation::CommittedError;
 use thetis_isolation::kafka::Transactions;
@@ -20,8 +21,8 @@ use thetis_stream::{Lifecycle, Stream};
 use thetis_types::account::{Account, Purpose};
 use thetis_types::{IdHashes, Offset, OffsetRange, ShardId, StreamId};
 
-use super::memory::{PRODUCER_BYTES, SHORT_EXPIRATION_MS};
-use super::{PRODUCERS_MAX, Partition, Refused};
+use super::memory::{IDLE_PRODUCERS_MAX, PRODUCER_BYTES};
+use super::{Partition, Refused};
 use crate::cluster::leadership::is_served;
 use crate::isolation::Aborted;
 
@@ -143,16 +144,17 @@ impl Registry {
     /// Forgets idle producers, in the partitions that are not in use at this moment. It forgets them early while the node has
     /// no room for new ones.
     pub(crate) fn expire_producers(&self) {
-        let is_short = self.account.free_bytes(Purpose::Producers) < PRODUCER_BYTES * PRODUCERS_MAX;
+        let is_short =
+            self.account.free_bytes(Purpose::Producers) < PRODUCER_BYTES * IDLE_PRODUCERS_MAX;
         let all: Vec<Arc<Partition>> = self.partitions.read().values().cloned().collect();
         for partition in all {
             if let Some(mut slot) = partition.state.try_lock()
                 && let Some(state) = slot.as_mut()
             {
                 state.confirm(partition.stream.committed_end());
-                let early_ms = state.producers.expiration_ms() - SHORT_EXPIRATION_MS;
-                let early_ms = if is_short { early_ms.max(0) } else { 0 };
-                state.expire_producers(partition.stream.believed_ms().saturating_add(early_ms));
+                let usual_ms = state.producers.expiration_ms();
+                let expiration_ms = if is_short { usual_ms.min(IDLE_AFTER_MS) } else { usual_ms };
+                state.expire_producers(partition.stream.believed_ms(), expiration_ms);
             }
         }
     }

@@ -81,6 +81,29 @@ async fn a_new_producer_needs_room_and_idle_ones_make_some() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_storm_of_producers_pushes_out_none_that_may_still_retry() {
+    let node = Node::new(Profile::WalOnly);
+    node.create(TOPIC, &[]);
+    for producer in 0..4_100 {
+        assert_eq!(produce(&node.broker, producer, 0).await.base_offset, producer);
+    }
+    assert_eq!(produce(&node.broker, 0, 0).await.base_offset, 0);
+    node.broker.partitions.save().unwrap();
+    let meta = node.meta.clone();
+    let node = node.reopen(meta);
+    let broker = &node.broker;
+    assert_eq!(produce(broker, 0, 0).await.base_offset, 0, "the snapshot has all");
+    let rest = fill(broker, Purpose::Producers);
+    assert_eq!(produce(broker, 5_000, 0).await.error_code, ErrorCode::NotEnoughReplicas);
+    assert_eq!(produce(broker, 0, 1).await.base_offset, 4_100);
+    node.clock.advance(Duration::from_secs(5 * 60));
+    assert_eq!(produce(broker, 5_000, 1).await.error_code, ErrorCode::OutOfOrderSequenceNumber);
+    drop(rest);
+    assert_eq!(produce(broker, 5_000, 0).await.base_offset, 4_101);
+    assert_eq!(produce(broker, 0, 1).await.base_offset, 4_100);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_new_group_needs_room() {
     let node = Node::new(Profile::WalOnly);
     node.create(TOPIC, &[]);

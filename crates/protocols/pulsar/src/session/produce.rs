@@ -360,11 +360,11 @@ async fn write(
     entry: Entry,
     metadata: &Metadata,
 ) -> Result<Placed, Refused> {
-    if let Some(sequences) = &*partition.sequences.lock() {
+    if let Some(sequences) = &mut *partition.sequences.lock() {
         if let Some(at) = sequences.repeats(metadata) {
             return Ok(Placed::Repeat(at));
         }
-        sequences.check_room(metadata)?;
+        sequences.admit(&partition.stream, metadata)?;
     }
     if !partition.name.is_persistent && !partition.has_consumers() {
         return Ok(Placed::Dropped);
@@ -372,7 +372,7 @@ async fn write(
     let bytes = entry.payload.len() as u64;
     let appending = place(&partition.stream, &Append::of(entry)).await?;
     if let Some(sequences) = &mut *partition.sequences.lock() {
-        sequences.note(metadata, appending.range().start);
+        sequences.note(metadata, appending.range().start, partition.stream.believed_ms());
         partition.count_for_snapshot(bytes);
     }
     Ok(Placed::New(appending))

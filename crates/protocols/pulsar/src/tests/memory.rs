@@ -1,8 +1,9 @@
 //! A node that has no room for more: it refuses what is new, and serves what it has.
 
-use thetis_types::Offset;
+use thetis_stream::Append;
 use thetis_types::account::{Account, Charge, Purpose};
 use thetis_types::testing::eventually;
+use thetis_types::{Entry, EntryFormat, Offset};
 
 use super::fencing::write;
 use super::*;
@@ -57,7 +58,38 @@ async fn new_subscriptions_consumers_and_deduplicated_producers_need_room() {
     client.send(1).await;
     assert!(matches!(client.response().await, Command::SendReceipt(_)));
     let other = Metadata { producer_name: "other".into(), ..metadata(0) };
-    assert!(cluster.partition(0).sequences.lock().as_ref().unwrap().check_room(&other).is_err());
+    let partition = cluster.partition(0);
+    assert!(partition.sequences.lock().as_mut().unwrap().admit(&partition.stream, &other).is_err());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_storm_of_producers_pushes_out_none_that_may_still_retry() {
+    let cluster = Cluster::new().await;
+    let _client = cluster.producer(0).await;
+    let stream = cluster.partition(0).stream.clone();
+    let of = |producer: u32| Metadata { producer_name: producer.to_string(), ..metadata(0) };
+    for producer in 0..10_100 {
+        let metadata = of(producer).encode_to_vec();
+        let length = u32::try_from(metadata.len()).unwrap().to_be_bytes();
+        let payload = [&length[..], &metadata].concat().into();
+        let entry = Entry {
+            record_count: 1,
+            max_timestamp: 0,
+            format: EntryFormat::PulsarMessage,
+            payload,
+        };
+        stream.append(&Append::of(entry)).unwrap().wait().unwrap();
+    }
+    let meta = &*cluster.fronts[0].catalog.environment().meta;
+    for source in ["the messages", "the snapshot"] {
+        let mut sequences = crate::dedup::Sequences::catch_up(meta, &stream).unwrap();
+        sequences.count_in(cluster.account(0));
+        sequences.admit(&stream, &of(20_000)).unwrap();
+        let _all = cluster.fill(Purpose::Producers);
+        let refused = sequences.admit(&stream, &of(20_000)).unwrap_err();
+        assert_eq!(refused.error, ServerError::ServiceNotReady);
+        assert_eq!(sequences.repeats(&of(0)), Some(Offset(0)), "from {source}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

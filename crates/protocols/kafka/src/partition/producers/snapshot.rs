@@ -67,9 +67,28 @@ impl Producers {
     /// confirmed here; the replay begins there. What is in flight is left out.
     #[must_use]
     pub fn encode(&self, covered: Offset) -> Bytes {
-        let durable = || self.producers.iter().filter(|(_, p)| !p.window.is_empty());
+        self.encode_parts(covered, usize::MAX).0
+    }
+
+    /// The same in parts of so many producers: the part with the latest ones, and the others.
+    pub(crate) fn encode_parts(
+        &self,
+        covered: Offset,
+        producers_max: usize,
+    ) -> (Bytes, Vec<Bytes>) {
+        let latest_first = self.by_age.iter().rev().map(|(_, id)| *id);
+        let mut ids: Vec<i64> =
+            latest_first.filter(|id| !self.producers[id].window.is_empty()).collect();
+        let mut parts = ids.chunks_mut(producers_max);
+        let first = self.encode_part(covered, parts.next().unwrap_or_default());
+        (first, parts.map(|ids| self.encode_part(covered, ids)).collect())
+    }
+
+    fn encode_part(&self, covered: Offset, ids: &mut [i64]) -> Bytes {
+        ids.sort_unstable();
+        let durable = || ids.iter().map(|id| (id, &self.producers[id]));
         let batches: usize = durable().map(|(_, p)| p.window.len()).sum();
-        let count = durable().count();
+        let count = ids.len();
         let size = HEADER_BYTES + count * PRODUCER_BYTES + batches * BATCH_BYTES;
         let mut out = BytesMut::with_capacity(size);
         out.put_slice(&MAGIC);
