@@ -101,6 +101,9 @@ fn no_seed_breaks_a_promise_of_coordinators() {
 #[test]
 fn no_seed_breaks_a_promise_while_partitions_move() {
     play_all(MOVES, seeds(0, cluster::MOVE_KINDS));
+    // A move closes Pulsar's producers, and their order must be the seed's too.
+    let fingerprint = || cluster::play_moves(Setting { seed: 4, ..Setting::default() }).fingerprint;
+    assert_eq!(fingerprint(), fingerprint());
 }
 
 #[test]

@@ -5,7 +5,7 @@ mod gate;
 pub(crate) mod places;
 pub(crate) mod subscription;
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -67,7 +67,7 @@ pub(crate) struct Seat {
 
 #[derive(Default)]
 struct Producers {
-    seated: HashMap<String, Seat>,
+    seated: BTreeMap<String, Seat>,
     /// Those that wait until they are alone.
     waiting: VecDeque<Seat>,
     /// Rises whenever another producer gets the topic for itself.
@@ -284,7 +284,7 @@ impl Partition {
                 return Ok(());
             }
             (AccessMode::ExclusiveWithFencing, _) => {
-                for (_, other) in producers.seated.drain() {
+                for (_, other) in std::mem::take(&mut producers.seated) {
                     other.outbox.send(&Command::CloseProducer(Close::unasked(other.id)));
                 }
             }
@@ -480,9 +480,11 @@ impl Partition {
         let Some(context) = self.context.upgrade() else { return self.disconnect() };
         let urls = context.topics.next_urls(&self.stream);
         match &urls {
-            Some(urls) => self.producers.lock().seated.drain().for_each(|(_, seat)| {
-                seat.receipts.then_close(moves::close_for(seat.id, urls.clone()));
-            }),
+            Some(urls) => std::mem::take(&mut self.producers.lock().seated).into_iter().for_each(
+                |(_, seat)| {
+                    seat.receipts.then_close(moves::close_for(seat.id, urls.clone()));
+                },
+            ),
             None => self.disconnect_producers(),
         }
         let meta = context.topics.catalog.environment().meta.clone();
@@ -490,6 +492,8 @@ impl Partition {
     }
 
     pub(crate) fn disconnect_producers(&self) {
-        self.producers.lock().seated.drain().for_each(|(_, it)| it.receipts.close_soon(it.id));
+        std::mem::take(&mut self.producers.lock().seated)
+            .into_iter()
+            .for_each(|(_, it)| it.receipts.close_soon(it.id));
     }
 }

@@ -13,7 +13,7 @@ mod transact;
 mod validate;
 mod watchers;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
@@ -183,8 +183,8 @@ async fn run(
         watchers: HashMap::new(),
         watchers_turn: Arc::default(),
         joined: HashMap::new(),
-        producers: HashMap::new(),
-        consumers: HashMap::new(),
+        producers: BTreeMap::new(),
+        consumers: BTreeMap::new(),
     };
     if let Some(user) = user {
         session.caller = Some(Arc::new(user.caller(&session.front.settings.access)));
@@ -264,8 +264,8 @@ struct Session {
     watchers: HashMap<u64, tokio::task::JoinHandle<()>>,
     watchers_turn: Arc<tokio::sync::Mutex<()>>,
     joined: transact::Joined,
-    producers: HashMap<u64, Writer>,
-    consumers: HashMap<u64, (ConsumerId, Arc<Subscription>, Charge)>,
+    producers: BTreeMap<u64, Writer>,
+    consumers: BTreeMap<u64, (ConsumerId, Arc<Subscription>, Charge)>,
 }
 
 impl Session {
@@ -442,10 +442,10 @@ impl Session {
 
     fn leave_all(&mut self) {
         self.watchers.drain().for_each(|(_, watcher)| watcher.abort());
-        for (id, writer) in self.producers.drain() {
+        for (id, writer) in std::mem::take(&mut self.producers) {
             writer.partition.leave(&self.outbox, id, &writer.name);
         }
-        for (_, (id, subscription, _)) in self.consumers.drain() {
+        for (_, (id, subscription, _)) in std::mem::take(&mut self.consumers) {
             subscription.leave(id);
         }
     }
