@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use thetis_journal::Disk;
 use thetis_journal::sim::SimDisk;
-use thetis_replication::{Network, ReplicaService, Socket};
+use thetis_replication::{Network, Peer, ReplicaService, Socket};
 use thetis_types::ShardId;
 
 use crate::input::Input;
@@ -94,11 +94,11 @@ impl Socket for Leader {
 struct Nowhere;
 
 impl Network for Nowhere {
-    fn connect(&self, _: &str) -> io::Result<Arc<dyn Socket>> {
+    fn connect(&self, _: &Peer) -> io::Result<Arc<dyn Socket>> {
         Err(io::ErrorKind::ConnectionRefused.into())
     }
 
-    fn is_refused(&self, _: &str) -> bool {
+    fn is_refused(&self, _: &Peer) -> bool {
         true
     }
 }

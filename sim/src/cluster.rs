@@ -12,6 +12,7 @@
 //! | `scenarios` | for each rule of the protocol, the faults that lose a record without it |
 //! | `outages` | faults that last, beside which a shard must be served |
 //! | `damage` | sealed files that are damaged on one node, which then leads |
+//! | `identity` | calls that reach the wrong node, and the records that older releases wrote after such calls |
 //! | `broker` | coordinators, partitions and cursors on a node, and calls to them |
 //! | `applications` | transactional producers, groups and a subscription, and what they were promised |
 //! | `pulsar` | Pulsar's server on each node, its clients, and what they were promised |
@@ -23,6 +24,7 @@ mod applications;
 mod broker;
 mod clients;
 mod damage;
+mod identity;
 mod incidents;
 mod machine;
 mod metadata;
@@ -36,6 +38,7 @@ mod site;
 mod storm;
 
 pub use damage::{play_damage, play_damaged_tail, play_random_damage, play_unnoticed_loss};
+pub use identity::{IDENTITY_RULES, play_misnamed};
 pub use incidents::INCIDENTS;
 pub use moves::MOVE_RULES;
 pub use outages::OUTAGES;

@@ -1,7 +1,9 @@
 //! Each rule of the cluster's protocol is needed, and the simulation of several nodes finds when it is broken. Beside
 //! faults that leave a quorum, shards are served.
 
-use thetis_sim::cluster::{INCIDENTS, MOVE_RULES, OUTAGES, SCENARIOS, Scenario, play_damage};
+use thetis_sim::cluster::{
+    IDENTITY_RULES, INCIDENTS, MOVE_RULES, OUTAGES, SCENARIOS, Scenario, play_damage, play_misnamed,
+};
 use thetis_sim::{Setting, play_many, seeds};
 use thetis_types::thread::each;
 
@@ -50,6 +52,17 @@ fn a_planted_fault_is_found_for_each_incident() {
 #[test]
 fn a_planted_fault_is_found_for_each_rule_of_moves() {
     assert_found(&MOVE_RULES, SEEDS_MAX);
+}
+
+#[test]
+fn a_planted_fault_is_found_for_each_rule_of_identity() {
+    assert_found(&IDENTITY_RULES, INCIDENT_SEEDS_MAX);
+}
+
+#[test]
+fn a_record_that_misnames_replicas_is_repaired() {
+    let failures = play_many(play_misnamed, 2, seeds(0, 8), |_, _| {}).failures;
+    assert!(failures.is_empty(), "{failures:#?}");
 }
 
 #[test]

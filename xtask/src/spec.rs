@@ -142,7 +142,7 @@ pub(crate) fn run(repository: &Path, extent: Extent) -> Result<bool> {
     runs.extend(RULES.map(|(rule, model)| model.run(rule)));
     runs.extend(modules::small());
     runs.extend(moves::small());
-    for module in [SHARD, modules::REPAIR, modules::COORDINATOR, moves::MOVE] {
+    for module in [SHARD, modules::REPAIR, modules::COORDINATOR, modules::IDENTITY, moves::MOVE] {
         let text = fs::read_to_string(repository.join(format!("spec/{module}.tla")))
             .with_context(|| format!("could not read {module}.tla"))?;
         let mut named = text.split("Rule(\"").skip(1).filter_map(|rest| rest.split('"').next());

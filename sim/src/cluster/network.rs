@@ -1,14 +1,14 @@
 //! The network between replicas. It behaves as TCP does over a bad network: packets that are lost, doubled or reordered show
 //! as bytes that come late, or as a connection that ends. Different connections overtake each other freely.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::io::{self, IoSlice};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
-use thetis_replication::{Network, ReplicaService, SILENCE_MAX, Socket};
+use thetis_replication::{Network, Peer, ReplicaService, SILENCE_MAX, Socket};
 use thetis_types::sync::{Condvar, Mutex};
 use thetis_types::{schedule, thread};
 
@@ -39,6 +39,12 @@ pub(super) struct Net {
     ways: parking_lot::Mutex<BTreeMap<(u32, u32), Way>>,
     listeners: parking_lot::Mutex<BTreeMap<String, Listener>>,
     pipes: parking_lot::Mutex<Vec<Weak<Pipe>>>,
+    /// For a caller and the node that it means, the node that it reaches instead.
+    misled: parking_lot::Mutex<BTreeMap<(u32, u32), u32>>,
+    /// Nodes that do not know their number yet, and so accept no connection.
+    starting: parking_lot::Mutex<BTreeSet<u32>>,
+    /// Nodes that do not give their number, like those before 0.5.0.
+    pub(super) anonymous: parking_lot::Mutex<BTreeSet<u32>>,
 }
 
 /// A process, and what answers there.
@@ -79,7 +85,15 @@ impl Net {
         self.change_pipes(|ends| ends == (from, to), |_| {});
     }
 
+    /// Calls of `from` to `meant` reach `reached`, as after a stale answer of DNS. Their connections break.
+    pub(super) fn mislead(&self, from: u32, meant: u32, reached: u32) {
+        self.misled.lock().insert((from, meant), reached);
+        let is_between = |ends| ends == (from, meant) || ends == (meant, from);
+        self.change_pipes(is_between, |flow| flow.is_broken = true);
+    }
+
     pub(super) fn open_all(&self) {
+        self.misled.lock().clear();
         self.ways.lock().clear();
         self.change_pipes(|_| true, |_| {});
     }
@@ -148,19 +162,34 @@ impl Pipe {
     }
 }
 
+fn node_at(address: &str) -> Option<u32> {
+    address.split_once(':')?.0.parse().ok()
+}
+
 impl Port {
     /// Has `service` respond for as long as the process lives; returns its address.
     pub(super) fn listen(&self, number: u64, service: &Arc<ReplicaService>) -> String {
         let address = format!("{}:{number}", self.node);
         let listener = (Arc::clone(&self.line), Arc::downgrade(service));
         self.net.listeners.lock().insert(address.clone(), listener);
+        self.net.starting.lock().insert(self.node);
         address
+    }
+
+    /// The address to which a call to `peer` goes.
+    fn resolve(&self, peer: &Peer) -> String {
+        let misled = self.net.misled.lock();
+        let reached = node_at(peer.address()).and_then(|meant| misled.get(&(self.node, meant)));
+        let Some(&reached) = reached else { return peer.address().to_owned() };
+        let listeners = self.net.listeners.lock();
+        let found =
+            listeners.iter().find(|(at, (line, _))| node_at(at) == Some(reached) && !line.is_cut());
+        found.map(|(at, _)| at.clone()).unwrap_or_default()
     }
 
     fn reach(&self, address: &str) -> io::Result<(Port, Arc<ReplicaService>)> {
         self.line.call(TRAVEL)?;
-        let node = address.split_once(':').and_then(|(node, _)| node.parse().ok());
-        let node: u32 = node.ok_or(io::ErrorKind::InvalidInput)?;
+        let node = node_at(address).ok_or(io::ErrorKind::InvalidInput)?;
         if [(self.node, node), (node, self.node)].iter().any(|it| self.net.way(*it) == Way::Cut) {
             return Err(io::ErrorKind::TimedOut.into());
         }
@@ -177,12 +206,15 @@ impl Port {
 }
 
 impl Network for Port {
-    fn connect(&self, address: &str) -> io::Result<Arc<dyn Socket>> {
-        let (other, service) = self.reach(address).inspect_err(|error| {
+    fn connect(&self, peer: &Peer) -> io::Result<Arc<dyn Socket>> {
+        let (other, service) = self.reach(&self.resolve(peer)).inspect_err(|error| {
             if error.kind() == io::ErrorKind::TimedOut {
                 thread::sleep(CONNECT_WAIT);
             }
         })?;
+        if self.net.starting.lock().contains(&other.node) {
+            return Err(io::Error::other("the node is starting"));
+        }
         let there = self.net.pipe(self.node, other.node);
         let back = self.net.pipe(other.node, self.node);
         let name = format!("copy on {}", other.node);
@@ -191,8 +223,13 @@ impl Network for Port {
         Ok(Arc::new(self.clone().end(back, there)))
     }
 
-    fn is_refused(&self, address: &str) -> bool {
-        self.reach(address).is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
+    fn identify(&self, node: u32) {
+        self.net.starting.lock().remove(&node);
+    }
+
+    fn is_refused(&self, peer: &Peer) -> bool {
+        self.reach(peer.address())
+            .is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
     }
 }
 
@@ -204,6 +241,11 @@ impl End {
 }
 
 impl Socket for End {
+    fn node(&self) -> Option<u64> {
+        let (_, node) = self.outgoing.ends;
+        (!self.port.net.anonymous.lock().contains(&node)).then_some(node.into())
+    }
+
     fn receive(&self, into: &mut [u8]) -> io::Result<usize> {
         let until = schedule::elapsed() + *self.timeout.lock();
         let mut flow = self.incoming.flow.lock();

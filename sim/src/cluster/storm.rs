@@ -21,7 +21,7 @@ const NODES_MAX: usize = 4;
 /// Strikes a node; some faults concern a second one.
 type Strike = fn(&mut Site, u32, u32);
 
-const FAULTS: [(&str, Strike); 19] = [
+const FAULTS: [(&str, Strike); 20] = [
     ("node: killed", |site, node, _| restart(site, node, End::Kill)),
     ("node: power cut", |site, node, _| restart(site, node, End::PowerCut)),
     ("node: stopped in order", |site, node, _| {
@@ -50,6 +50,9 @@ const FAULTS: [(&str, Strike); 19] = [
     ("network: one way cut", |site, node, other| site.shared.net.set(node, other, Way::Cut)),
     ("network: slow", |site, node, other| {
         site.link(node, other, Way::Slow(time_below(Duration::from_secs(3))));
+    }),
+    ("network: a call reaches the wrong node", |site, node, other| {
+        site.shared.net.mislead(node, other, one_of(&nodes(site)));
     }),
     ("network: connections broken", |site, node, _| site.shared.net.reset(node)),
     ("metadata: cut off", |site, node, _| site.access(node, Access::Cut)),

@@ -1,9 +1,11 @@
-//! The models of `Repair.tla` and `Coordinator.tla`. A rule is checked against the one promise that it is there for.
+//! The models of `Repair.tla`, `Coordinator.tla` and `Identity.tla`. A rule is checked against the one promise that it is
+//! there for.
 
 use super::Run;
 
 pub(super) const REPAIR: &str = "Repair";
 pub(super) const COORDINATOR: &str = "Coordinator";
+pub(super) const IDENTITY: &str = "Identity";
 
 /// The constants of `Repair.tla`.
 #[derive(Clone, Copy)]
@@ -70,12 +72,23 @@ const COORDINATOR_RUNS: [(&str, &str, Coordinator); 10] = [
     ("the confirmed term is that of the memory", "Fresh", RESPONSES),
 ];
 
+const IDENTITY_RUNS: [(&str, &str); 3] = [
+    ("", "Replicated Placed"),
+    ("a replica counts once", "Replicated"),
+    ("a connection proves which node it has reached", "Placed"),
+];
+
 /// What holds in small models, and every rule.
 pub(super) fn small() -> Vec<Run> {
     let repair = REPAIR_RUNS.map(|(without, promises, model)| model.run(without, promises));
     let coordinator =
         COORDINATOR_RUNS.map(|(without, promises, model)| model.run(without, promises));
-    repair.into_iter().chain(coordinator).collect()
+    let identity = IDENTITY_RUNS.map(|(without, promises)| {
+        let settings =
+            format!("SPECIFICATION Spec\nINVARIANTS {promises}\nCONSTANTS\nNodes = {{a, b, c}}\n");
+        Run { module: IDENTITY, without, settings, is_short: true }
+    });
+    repair.into_iter().chain(coordinator).chain(identity).collect()
 }
 
 /// What holds with more of everything.

@@ -1,5 +1,6 @@
 //! The one port between the nodes of a cluster (docs/design/peer-port.md). Owns how a node reaches another one, how both
-//! prove that they belong to the cluster, and which service gets a connection. Knows no message of any service.
+//! prove that they belong to the cluster, that the right node was reached, and which service gets a connection. Knows no
+//! message of any service.
 //!
 //! ```text
 //!  Peers::connect(node, service) ==TLS, greeting==> Port --> Incoming of that service --> its sessions
@@ -12,6 +13,8 @@ mod blocking;
 mod call;
 mod dial;
 mod greeting;
+mod identity;
+mod names;
 mod port;
 mod released;
 mod secret;
@@ -26,6 +29,8 @@ pub use blocking::BlockingConnection;
 pub use call::{CallError, Framing};
 pub use dial::{Directory, Endpoint, ForeignCall, Link, Peers};
 pub use greeting::{Refusal, fuzz_greeting};
+pub use identity::Target;
+pub use names::Names;
 pub use port::{Incoming, Port};
 pub use secret::{SECRET_BYTES_MIN, Secret, ShortSecret};
 

@@ -32,7 +32,7 @@ impl Running {
             for (node, record) in others {
                 scope.spawn(move || {
                     if let Err(error) =
-                        self.replica_service.call(&record.copies, CallKind::CatchUp, announcement)
+                        self.replica_service.call(&record.peer(), CallKind::CatchUp, announcement)
                     {
                         tracing::debug!(node, %error, "a node will learn of a change later");
                     }

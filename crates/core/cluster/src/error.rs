@@ -67,6 +67,17 @@ pub enum Error {
         /// The number that it has.
         node: u32,
     },
+    /// Another process runs on a copy of this node's directory.
+    #[error(
+        "the data directory is a copy of that of node {node}, which is running at {address}; start a new node with an \
+         empty directory"
+    )]
+    Cloned {
+        /// The number of both.
+        node: u32,
+        /// Where the other process listens.
+        address: String,
+    },
     /// A replica of this node cannot be used.
     #[error("{0}")]
     Replica(#[from] thetis_replication::Refusal),

@@ -174,7 +174,7 @@ impl Running {
         state
             .nodes
             .get(&node)
-            .is_none_or(|it| self.replica_service.can_call(&it.copies, PROBE_TIMEOUT))
+            .is_none_or(|it| self.replica_service.can_call(&it.peer(), PROBE_TIMEOUT))
     }
 
     fn lasts(&self, hindrance: &Hindrance, state: &State) -> bool {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use thetis_catalog::shard_key;
 use thetis_meta::{Key, MetaStore, Write};
-use thetis_replication::{Reach, ReplicaId, fence};
+use thetis_replication::{Reach, ReplicaId};
 use thetis_stream::{OpenError, Store};
 use thetis_types::{ShardId, thread};
 
@@ -141,7 +141,7 @@ impl Running {
             _ => Loss::Behind,
         };
         let is_missing = |replica: &&ReplicaRecord| {
-            **replica != best && responded.iter().all(|(it, _)| it != *replica)
+            **replica != best && responded.iter().all(|(it, _)| it.copy != replica.copy)
         };
         let given_up = named.iter().filter(is_missing).map(|replica| replica.node).collect();
         if is_forced {
@@ -172,12 +172,12 @@ impl Running {
         epoch: u64,
         state: &State,
     ) -> Result<(ReplicaRecord, Reach), Error> {
-        let record = |node, (ReplicaId(copy), reach)| (ReplicaRecord { node, copy }, reach);
-        let own = record(self.me, self.replica_service.fence(shard, epoch)?);
-        let others = state.alive.iter().filter(|node| **node != self.me).filter_map(|node| {
-            let address = &state.nodes.get(node)?.copies;
-            Some(record(*node, fence(address, self.replica_service.network(), shard, epoch).ok()?))
-        });
+        let (ReplicaId(copy), reach) = self.replica_service.fence(shard, epoch)?;
+        let own = (ReplicaRecord { node: self.me, copy }, reach);
+        let named = state.replicas.get(&shard).map(Vec::as_slice).unwrap_or_default();
+        let others = state.alive.iter().filter(|node| **node != self.me);
+        let others =
+            others.filter_map(|node| self.fence_node(*node, named, shard, epoch, state).ok());
         Ok(others.fold(own, |best, other| if other.1 > best.1 { other } else { best }))
     }
 }

@@ -22,6 +22,7 @@
 //! | `records` | what metadata says of nodes and shards |
 //! | `presence` | the lease by which others see that a node is there |
 //! | `level` | which records and messages the nodes may use, and raising that |
+//! | `identity` | which node has which replica |
 //! | `takeover` | finding a new leader |
 //! | `served` | a shard that this node serves, from opening to letting go |
 //! | `moving` | the threads that move partitions between shards |
@@ -49,6 +50,7 @@ mod error;
 mod fitness;
 mod forced;
 mod health;
+mod identity;
 mod level;
 mod load;
 mod moving;
@@ -192,7 +194,9 @@ impl Cluster {
         let meta = Arc::clone(&environment.meta);
         let clock = Arc::clone(&environment.clock);
         let record = NodeRecord::new(node, name, address);
+        retry(keep_waiting, || identity::refuse_clone(&*meta, name, &replica_service))?;
         let me = retry(keep_waiting, || register(&*meta, record.clone(), options.is_founder))?;
+        replica_service.network().identify(me);
         let presence = retry(keep_waiting, || Ok(Presence::begin(Arc::clone(&meta), me)?))?;
         let state = retry(keep_waiting, || State::read(&*meta))?;
         // It may have risen while this node registered.
@@ -484,6 +488,8 @@ impl Running {
         // Once for each absence: a node that renews its lease and still refuses is behind a firewall.
         let mut missed = std::mem::take(&mut *self.missed.lock());
         missed.retain(|node| away.contains(node));
+        // The next lease of such a node may be that of a process at another address.
+        missed.extend(away.difference(&state.alive));
         for node in away.intersection(&state.alive) {
             if missed.contains(node) {
                 continue;

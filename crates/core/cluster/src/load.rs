@@ -131,10 +131,10 @@ impl Running {
         for (&node, record) in state.nodes.iter().filter(|(node, _)| is_asked(node)) {
             let (replica_service, sender) =
                 (Arc::clone(&self.replica_service), Arc::clone(&sender));
-            let address = record.copies.clone();
+            let peer = record.peer();
             let ask = move || {
                 let request = if with_largest { WITH_LARGEST } else { b"" };
-                let response = replica_service.call(&address, CallKind::Load, request);
+                let response = replica_service.call(&peer, CallKind::Load, request);
                 match response.and_then(|it| Ok(serde_json::from_slice::<Report>(&it)?)) {
                     // Nobody may wait for it any more.
                     Ok(report) => drop(sender.try_send((node, report))),

@@ -33,7 +33,7 @@ impl ShardCalls for Leaders {
         let state = Arc::clone(&node.seen.lock().0);
         let leader = leader.and_then(|leader| state.nodes.get(&leader));
         let leader = leader.ok_or_else(|| io::Error::other("it has no leader at the moment"))?;
-        node.replica_service.call(&leader.copies, CallKind::EarlierPart, request)
+        node.replica_service.call(&leader.peer(), CallKind::EarlierPart, request)
     }
 }
 

@@ -10,6 +10,7 @@ use thetis_catalog::REPLICAS_MAX;
 use thetis_meta::Version;
 use thetis_types::ShardId;
 
+use crate::identity::distinct;
 use crate::records::{ReplicaRecord, State};
 use crate::{Cluster, Running};
 
@@ -25,8 +26,10 @@ impl Cluster {
 
 /// The replicas of a shard as its leader wants them.
 pub(crate) struct Plan {
-    /// Those that metadata names.
-    settled: Vec<ReplicaRecord>,
+    /// Those that metadata names, without the mistakes of older releases.
+    pub(crate) settled: Vec<ReplicaRecord>,
+    /// Whether the record has such mistakes, and must be replaced.
+    is_misnamed: bool,
     /// The version of their record.
     version: Version,
     /// Those that are to take their place, once they have everything.
@@ -36,8 +39,16 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    pub(crate) fn of((settled, version): (Vec<ReplicaRecord>, Version)) -> Plan {
-        Plan { settled, version, next: None, missed: BTreeMap::new() }
+    /// The plan of the leader that has the replica `own`.
+    pub(crate) fn of((stored, version): (Vec<ReplicaRecord>, Version), own: ReplicaRecord) -> Plan {
+        let settled = distinct(&stored, own);
+        Plan {
+            is_misnamed: settled != stored,
+            settled,
+            version,
+            next: None,
+            missed: BTreeMap::new(),
+        }
     }
 
     /// The nodes that are to have replicas, once lost ones are given up.

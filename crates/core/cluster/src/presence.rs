@@ -75,7 +75,7 @@ pub(crate) fn miss(meta: &dyn MetaStore, network: &dyn Network, node: u32) -> Re
     let (Some(lease), Some((record, _))) = (lease, read_node(meta, node)?) else {
         return Ok(false);
     };
-    let is_gone = network.is_refused(&record.copies);
+    let is_gone = network.is_refused(&record.peer());
     if is_gone {
         tracing::info!(node, "a node has stopped unexpectedly");
         meta.revoke_lease(LeaseId(lease))?;
@@ -131,8 +131,7 @@ mod tests {
         let address = listener.local_addr().unwrap();
         // A connection keeps the kernel from giving the port to another listener.
         let _held = (TcpStream::connect(address).unwrap(), listener.accept().unwrap());
-        // Where that name has an IPv6 address, too, nobody listens on it.
-        let replica_address = format!("localhost:{}", address.port());
+        let replica_address = address.to_string();
         let kafka = ("localhost".to_owned(), 9092);
         let node = Node {
             id: 3,

@@ -195,7 +195,9 @@ impl Running {
         state: &State,
     ) -> Result<(), Error> {
         let Some(named) = read_replicas(&*self.environment.meta, shard)? else { return Ok(()) };
-        let members = members(&named.0, state);
+        let own = ReplicaRecord { node: self.me, copy: self.replica_service.id(shard)?.0 };
+        let plan = Plan::of(named, own);
+        let members = members(&plan.settled, state);
         // An epoch is good for one attempt: replicas accept only one session of each.
         if !planted("cluster: a failed opening keeps its epoch") {
             self.past.lock().insert(shard, term.epoch);
@@ -228,7 +230,7 @@ impl Running {
         // From now on it is stopped when another node takes over, also while the next steps wait for a quorum.
         self.served.lock().insert(shard, Arc::clone(&served));
         let (node, kept) = (Arc::clone(self), Arc::clone(&served));
-        let keep = move || kept.keep_replicas(&node, Plan::of(named));
+        let keep = move || kept.keep_replicas(&node, plan);
         let keeping = thread::Builder::new().name("cluster-copies".into()).spawn(keep);
         let (node, reported) = (Arc::clone(self), Arc::clone(&served));
         let report = move || reported.keep_reporting(&node);

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 
 use thetis_catalog::Level;
 use thetis_meta::{Condition, Write};
-use thetis_replication::fence;
 use thetis_types::ShardId;
 
 use crate::records::{self, Purpose, ReplicaRecord, ShardRecord, State, Term};
@@ -135,16 +134,13 @@ impl Running {
         nodes: &[u32],
         state: &State,
     ) -> Result<Vec<ReplicaRecord>, Error> {
-        let mut replicas = Vec::new();
+        let mut replicas: Vec<ReplicaRecord> = Vec::new();
         for &node in nodes {
-            let address = state.nodes.get(&node).map(|it| it.copies.as_str()).unwrap_or_default();
-            let fenced = match node == self.me {
-                true => self.replica_service.fence(shard, epoch).map_err(|error| error.to_string()),
-                false => fence(address, self.replica_service.network(), shard, epoch)
-                    .map_err(|it| it.to_string()),
-            };
-            match fenced {
-                Ok((replica, _)) => replicas.push(ReplicaRecord { node, copy: replica.0 }),
+            match self.fence_node(node, &replicas, shard, epoch, state).map_err(|it| it.to_string())
+            {
+                // A copied directory. The leader gives it an id of its own.
+                Ok((replica, _)) if replicas.iter().any(|it| it.copy == replica.copy) => {}
+                Ok((replica, _)) => replicas.push(replica),
                 Err(why) if replicas.is_empty() => return Err(Error::NotReached { node, why }),
                 Err(why) => {
                     tracing::debug!(%shard, node, why, "a replica cannot be created there yet")

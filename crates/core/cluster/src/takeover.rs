@@ -17,6 +17,7 @@ use thetis_replication::{FenceError, Floors, Reach, Refusal, ReplicaId, fence, f
 use thetis_types::sync::mpsc;
 use thetis_types::{ShardId, planted, thread};
 
+use crate::identity::{Responses, elsewhere};
 use crate::records::{ReplicaRecord, State, Term, read_replicas, seal_term, term_key};
 use crate::{Error, Running};
 
@@ -44,6 +45,7 @@ pub(crate) struct Fenced {
     pub(crate) replicas: Vec<(ReplicaRecord, Reach)>,
     /// Nodes that have another replica than metadata names. The named one will never respond.
     emptied: usize,
+    responses: Responses,
     /// The highest epoch that one obeys instead.
     later_epoch: Option<u64>,
 }
@@ -82,15 +84,13 @@ impl Fenced {
     fn add(&mut self, shard: ShardId, replica: ReplicaRecord, response: Response) {
         let node = replica.node;
         match response {
-            Ok((id, reach))
-                if id == ReplicaId(replica.copy)
-                    || planted("copy: an emptied disk counts as the old one") =>
-            {
-                self.replicas.push((replica, reach));
-            }
-            Ok((id, _)) => {
-                self.emptied += 1;
-                tracing::warn!(%shard, node, %id, "the node has another replica: its disk was emptied");
+            Ok((id, reach)) => {
+                if id != ReplicaId(replica.copy) {
+                    tracing::warn!(%shard, node, %id, "the node has another replica than metadata names");
+                }
+                self.responses.add(replica, id, reach);
+                self.replicas = self.responses.fenced();
+                self.emptied = self.responses.count() - self.replicas.len();
             }
             Err(FenceError::Refused(Refusal::Fenced { epoch })) => {
                 self.later_epoch = self.later_epoch.max(Some(epoch));
@@ -237,12 +237,13 @@ impl Running {
         for replica in replicas.iter().copied() {
             let Some(record) = state.nodes.get(&replica.node) else { continue };
             let (own, sender) = (Arc::clone(&self.replica_service), sender.clone());
-            let address = record.copies.clone();
+            let peer = record.peer();
+            let elsewhere = elsewhere(replica.node, replicas);
             let is_here = replica.node == self.me;
             let ask = move || {
                 let response = match is_here {
                     true => own.fence(shard, epoch).map_err(FenceError::Refused),
-                    false => fence(&address, own.network(), shard, epoch),
+                    false => fence(&peer, &elsewhere, own.network(), shard, epoch),
                 };
                 // Nobody may wait for it any more.
                 let _ = sender.try_send((replica, response));

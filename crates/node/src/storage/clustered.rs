@@ -14,7 +14,7 @@ use thetis_catalog::{Defaults, Environment, Node};
 use thetis_cluster::{Cluster, Objects, Options, ReplicaService, Serving, Tcp};
 use thetis_journal::{Disk, OsDisk};
 use thetis_meta::MetaError;
-use thetis_net::peer::{Peers, Service};
+use thetis_net::peer::{Names, Peers, Service};
 use thetis_types::ShardId;
 use thetis_types::clock::{Clock, Entropy};
 use thetis_types::measure::Samples;
@@ -232,7 +232,7 @@ impl ClusterMember for Clustered {
                 call.from
             )
         });
-        self.warning.iter().cloned().chain(call).collect()
+        self.warning.iter().cloned().chain(call).chain(Names::default().troubles()).collect()
     }
 
     fn verify_metadata(&self) -> Result<Verified, MetaError> {

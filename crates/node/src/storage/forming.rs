@@ -13,7 +13,9 @@ use thetis_meta::{
     EMBEDDED_FILE, EmbeddedStore, Key, KeyRange, MetaError, MetaStore as _, Refusal,
 };
 use thetis_net::peer::{Peers, Service};
-use thetis_raft::{Forming, FormingError, LOG_FILE, Member, Options, Standing, Tcp};
+use thetis_raft::{
+    Forming, FormingError, LOG_FILE, Member, Options, Standing, Tcp, running_original,
+};
 use thetis_types::clock::Clock;
 use tokio::time::timeout;
 
@@ -27,6 +29,9 @@ use crate::supervisor::blocking;
 
 /// How often a founder checks whether another node has joined.
 const MEMBERS_CHECK_EVERY: Duration = Duration::from_millis(200);
+
+/// How long a starting member waits for a response from another process with its id.
+const ORIGINAL_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Blocks until the node is a member. `check_founding` may still refuse a new cluster.
 pub(super) fn member(
@@ -53,6 +58,11 @@ pub(super) fn member(
     let member = if Member::owns(data).map_err(not_opened)? {
         if origin == Some(Origin::Superseded) {
             return Err(superseded(data));
+        }
+        if let Some((node, address)) =
+            running_original(data, port.peers.credentials(), ORIGINAL_WAIT_MAX)
+        {
+            return Err(failed(thetis_cluster::Error::Cloned { node, address }));
         }
         Member::open_with_seeds(data, options, seeds)
     } else {
@@ -84,6 +94,7 @@ pub(super) fn member(
     };
     let member = member.map_err(not_opened)?;
     port.peers.set_cluster(member.status().cluster.0);
+    port.peers.set_member(member.status().member.0);
     while has_seeds && let Err(error) = member.ask_to_be_added(port.address.to_string()) {
         check_running(&member)?;
         startup.pause(&format!("the cluster to add this node: {}", cause(&error)))?;

@@ -17,8 +17,8 @@ use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use rustls::pki_types::ServerName;
+use thetis_net::peer::Names;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio_rustls::TlsConnector;
 
@@ -107,7 +107,7 @@ impl Dialer for Network {
         trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
         impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 
-        let socket = TcpStream::connect(endpoint).await?;
+        let socket = Names::default().connect(endpoint, LOOKUP_WAIT_MAX).await?;
         socket.set_nodelay(true)?;
         let tls = tls(&self.0)?;
         let socket: Box<dyn Socket> = match tls {
@@ -127,6 +127,9 @@ impl Dialer for Network {
         Ok(Arc::new(sender))
     }
 }
+
+/// How long a connection waits for the first lookup of a name. The lookup goes on for the next attempt.
+const LOOKUP_WAIT_MAX: Duration = Duration::from_millis(1500);
 
 const CLOSED: &str = "it closed the connection; check the port, and the options ca and certificate";
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
-use thetis_net::peer::{Peers, Service};
+use thetis_net::peer::{Peers, Service, Target};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio::time::timeout;
 
@@ -36,8 +36,8 @@ pub type Dialing = Pin<Box<dyn Future<Output = io::Result<Box<dyn Stream>>> + Se
 
 /// How nodes reach each other. A test cuts and delays here what they say.
 pub trait Network: Send + Sync {
-    /// Connects to the node at `address`, `host:port`.
-    fn dial(&self, address: &str) -> Dialing;
+    /// Connects to the member `to`, or to any node, at `address`, `host:port`.
+    fn dial(&self, address: &str, to: Option<MemberId>) -> Dialing;
 }
 
 /// The real network: the port between nodes.
@@ -45,11 +45,12 @@ pub trait Network: Send + Sync {
 pub struct Tcp(pub Peers);
 
 impl Network for Tcp {
-    fn dial(&self, address: &str) -> Dialing {
+    fn dial(&self, address: &str, to: Option<MemberId>) -> Dialing {
         let address = address.to_owned();
         let peers = self.0.clone();
         Box::pin(async move {
-            let stream = peers.connect_at(&address, Service::Metadata).await?;
+            let target = to.map_or(Target::Any, |member| Target::Member(member.0));
+            let stream = peers.connect_at(target, &address, Service::Metadata).await?;
             Ok(Box::new(stream) as Box<dyn Stream>)
         })
     }
@@ -70,7 +71,7 @@ impl Link {
         hello: Hello,
     ) -> io::Result<Link> {
         let greeting = async {
-            let mut stream = network.dial(address).await?;
+            let mut stream = network.dial(address, hello.to).await?;
             hello.write(&mut stream).await?;
             let peer = Welcome::read(&mut stream).await?;
             Ok::<_, io::Error>(Link { stream, peer })

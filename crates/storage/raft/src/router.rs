@@ -158,7 +158,10 @@ impl Router {
         let answer = answer.map_err(|error| {
             Failure::Unknown(format!("the response of the leader at {address} was lost: {error}"))
         })?;
-        self.links.put_back(address, link);
+        // A member that names this address as the leader's was reached by a stale name.
+        if !matches!(&answer, Err(Failure::NotLeader(Some((_, leader)))) if leader == address) {
+            self.links.put_back(address, link);
+        }
         answer
     }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use thetis_types::sync::{Mutex, RwLock};
 
 use crate::network::{Network, Socket, connect_within};
+use crate::peer::Peer;
 use crate::wire::{self, DATA_BYTES_MAX, Data, Receiver, Refusal, Request, Response};
 
 /// How long a node may take to accept a connection, and for each piece of a response.
@@ -39,8 +40,8 @@ type CallHandler = Arc<dyn Fn(&[u8]) -> Vec<u8> + Send + Sync>;
 #[derive(Default)]
 pub(crate) struct Calls {
     handlers: RwLock<BTreeMap<u8, CallHandler>>,
-    /// The idle connections, by address.
-    idle: Mutex<BTreeMap<String, Vec<Arc<dyn Socket>>>>,
+    /// The idle connections.
+    idle: Mutex<BTreeMap<Peer, Vec<Arc<dyn Socket>>>>,
 }
 
 impl Calls {
@@ -55,24 +56,24 @@ impl Calls {
     pub(crate) fn call(
         &self,
         network: &Arc<dyn Network>,
-        address: &str,
+        peer: &Peer,
         kind: CallKind,
         request: &[u8],
     ) -> io::Result<Vec<u8>> {
-        let idle = self.idle.lock().get_mut(address).and_then(Vec::pop);
+        let idle = self.idle.lock().get_mut(peer).and_then(Vec::pop);
         let (socket, response) = match idle.map(|it| (exchange(&*it, kind, request), it)) {
             Some((Ok(response), socket)) => (socket, response),
             Some((Err(error), _)) if is_timeout(&error) => return Err(error),
             // There was no idle connection, or the other end had closed it.
             _ => {
-                let socket = connect_within(network, address, TIMEOUT)?;
+                let socket = connect_within(network, peer, TIMEOUT)?;
                 socket.set_timeout(TIMEOUT)?;
                 let response = exchange(&*socket, kind, request)?;
                 (socket, response)
             }
         };
         let mut idle = self.idle.lock();
-        let its = idle.entry(address.to_owned()).or_default();
+        let its = idle.entry(peer.clone()).or_default();
         if its.len() < IDLE_MAX {
             its.push(socket);
         }

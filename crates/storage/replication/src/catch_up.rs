@@ -220,13 +220,25 @@ impl Stager<'_> {
         };
         let len = self.replicator.inventory.length(&sealed.name());
         let keeps_up = |link: &&Link| link.follows && link.touched.is_none() && link.away.is_none();
-        let from =
-            self.replicator.order.lock().links.values().find(keeps_up).map(|it| it.address.clone());
-        let Some(from) = from.filter(|_| len >= FETCHED_BYTES_MIN) else { return Ok(false) };
+        let from = self
+            .replicator
+            .order
+            .lock()
+            .links
+            .values()
+            .find(keeps_up)
+            .map(|it| (it.node, it.address.clone()));
+        let Some((node, from)) = from.filter(|_| len >= FETCHED_BYTES_MIN) else {
+            return Ok(false);
+        };
         let SealedFile { sequence, id, crc, end } = sealed;
         let bytes_per_second = self.replicator.limits.copied_bytes_per_second / FETCHES_MAX as u64;
         let fetch = Fetch { file, len, sequence, id, crc, end: end.0, from, bytes_per_second };
-        wire::send(&mut &*self.stream, &Request::Fetch(fetch), &Data::default())?;
+        wire::send(
+            &mut &*self.stream,
+            &Request::Fetch(fetch),
+            &Data::new(node.to_le_bytes().into()),
+        )?;
         self.fetching.insert(file, len);
         Ok(true)
     }

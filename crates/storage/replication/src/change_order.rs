@@ -15,6 +15,7 @@ use thetis_types::planted;
 
 use crate::ids::{Member, ReplicaId, quorum};
 use crate::network::Socket;
+use crate::peer::ReplicaSet;
 use crate::wire::{Change, Data, Outgoing, Request};
 
 /// The number of a virtual first change, which stands for the directory's contents at the start of the term.
@@ -173,7 +174,7 @@ impl Order {
 
     /// Gives the shard a new replica set. Changes need a quorum of the new set too, once [`Order::may_settle`] finds
     /// that such a quorum has caught up. Returns the replicas that had no link yet.
-    pub(crate) fn replace(&mut self, replicas: &[Member], now: Duration) -> Vec<ReplicaId> {
+    pub(crate) fn replace(&mut self, replicas: &ReplicaSet, now: Duration) -> Vec<ReplicaId> {
         let mut new = Vec::new();
         for Member { node, id: replica, address } in
             replicas.iter().filter(|it| Some(it.id) != self.own)

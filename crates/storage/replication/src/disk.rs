@@ -18,6 +18,7 @@ use crate::change_order::{CONTENTS, Ended, Link, Order};
 use crate::ids::{Member, ReplicaId};
 use crate::link;
 use crate::network::Network;
+use crate::peer::ReplicaSet;
 use crate::replica::{Replica, is_content};
 use crate::replicated_file::ReplicatedFile;
 use crate::replicator::{Limits, Options, Replicator, plain};
@@ -126,10 +127,10 @@ impl ReplicatedDisk {
     /// [`ReplicatedDisk::settle`] once that write is confirmed.
     ///
     /// # Errors
-    /// No thread can be started.
+    /// The set has a node or a replica twice, or no thread can be started.
     pub fn replace(&self, replicas: &[Member]) -> io::Result<()> {
         let now = self.replicator.local.elapsed();
-        let new = self.replicator.order.lock().replace(replicas, now);
+        let new = self.replicator.order.lock().replace(&ReplicaSet::new(replicas)?, now);
         self.replicator.progressed.notify_all();
         new.into_iter().try_for_each(|replica| link::start(&self.replicator, replica))
     }

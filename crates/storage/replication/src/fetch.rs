@@ -10,6 +10,7 @@ use thetis_types::sync::Mutex;
 use thetis_types::thread;
 
 use crate::network::Network;
+use crate::peer::Peer;
 use crate::remote::Remotes;
 use crate::replica::{Connection, Replica};
 use crate::wire::{Fetch, Refusal, Response};
@@ -28,13 +29,14 @@ type Outcomes = Mutex<BTreeMap<u64, Option<bool>>>;
 pub(crate) struct Fetches(Arc<Outcomes>);
 
 impl Fetches {
-    /// Begins to copy a file, in a thread of its own.
+    /// Begins to copy a file, in a thread of its own. `data` are those of the request.
     pub(crate) fn begin(
         &self,
         replica: &Arc<Replica>,
         connection: Connection,
         network: &Arc<dyn Network>,
         fetch: Fetch,
+        data: &[u8],
     ) -> Result<(), Refusal> {
         let mut outcomes = self.0.lock();
         if outcomes.len() >= FETCHES_MAX || outcomes.insert(fetch.file, None).is_some() {
@@ -44,8 +46,10 @@ impl Fetches {
         drop(outcomes);
         let (replica, network) = (Arc::clone(replica), Arc::clone(network));
         let outcomes = Arc::downgrade(&self.0);
+        let node = data.try_into().ok().map(u64::from_le_bytes);
+        let from = Peer { node, address: fetch.from.clone() };
         let work = move || {
-            let copied = copy(&replica, connection, network, &fetch, &outcomes);
+            let copied = copy(&replica, connection, network, from, &fetch, &outcomes);
             if let Some(outcomes) = outcomes.upgrade() {
                 if let Err(why) = &copied {
                     let (shard, from) = (replica.shard(), &fetch.from);
@@ -70,11 +74,12 @@ fn copy(
     replica: &Replica,
     connection: Connection,
     network: Arc<dyn Network>,
+    from: Peer,
     fetch: &Fetch,
     wanted: &Weak<Outcomes>,
 ) -> Result<(), Refusal> {
     let &Fetch { file, len, sequence, id, crc, end, .. } = fetch;
-    let remotes = Remotes { network, shard: replica.shard(), addresses: vec![fetch.from.clone()] };
+    let remotes = Remotes { network, shard: replica.shard(), peers: vec![from] };
     let source = remotes.sources(sequence).pop();
     let mut source = source.ok_or_else(|| Refusal::failed("the other replica has no address"))?;
     let mut pace = Pace::new(&**replica.disk(), fetch.bytes_per_second);

@@ -48,7 +48,7 @@ mod position_on_wire {
 /// One of the replicas that metadata names for a shard.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Member {
-    /// The node that holds the replica. Used only in reports.
+    /// The node that holds the replica.
     pub node: u64,
     /// The replica's id. If the node now has a replica with another id, that replica does not count.
     pub id: ReplicaId,

@@ -14,6 +14,7 @@ use crate::catch_up;
 use crate::change_order::{Ended, Link, Sender};
 use crate::ids::ReplicaId;
 use crate::network::{SILENCE_MAX, Socket};
+use crate::peer::Peer;
 use crate::replicator::{Replicator, live};
 use crate::request::{begin, unexpected};
 use crate::wire::{self, Data, Outgoing, Receiver, Refusal, Request, Response, Sealed};
@@ -39,11 +40,11 @@ pub(crate) fn start(replicator: &Arc<Replicator>, replica: ReplicaId) -> io::Res
 fn keep(replicator: &Replicator, replica: ReplicaId) {
     let mut backoff = BACKOFF_MIN;
     loop {
-        let address = match live(&mut replicator.order.lock(), replica) {
-            Ok(link) => link.address.clone(),
+        let peer = match live(&mut replicator.order.lock(), replica) {
+            Ok(link) => link.peer(),
             Err(_) => return,
         };
-        let outcome = follow(replicator, replica, &address);
+        let outcome = follow(replicator, replica, &peer);
         let was_silent = outcome.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::TimedOut);
         let why = outcome
             .err()
@@ -81,15 +82,14 @@ struct Attached {
     version: u16,
 }
 
-fn attach(replicator: &Replicator, replica: ReplicaId, address: &str) -> io::Result<Attached> {
+fn attach(replicator: &Replicator, replica: ReplicaId, peer: &Peer) -> io::Result<Attached> {
     let spoken = Cell::new(0);
     let first = |version| {
         spoken.set(version);
         let Replicator { epoch, session, .. } = *replicator;
         Request::Attach { version, shard: replicator.shard.0, epoch, session, replica }
     };
-    let (stream, response) =
-        begin(address, &*replicator.network, wire::VERSIONS, SILENCE_MAX, first)?;
+    let (stream, response) = begin(peer, &*replicator.network, wire::VERSIONS, SILENCE_MAX, first)?;
     let mut order = replicator.order.lock();
     let link = live(&mut order, replica)?;
     link.socket = Some(Arc::clone(&stream));
@@ -125,12 +125,12 @@ fn end_following(
 }
 
 /// One connection, from the first message to its end.
-fn follow(replicator: &Replicator, replica: ReplicaId, address: &str) -> io::Result<()> {
-    let mut attached = attach(replicator, replica, address)?;
+fn follow(replicator: &Replicator, replica: ReplicaId, peer: &Peer) -> io::Result<()> {
+    let mut attached = attach(replicator, replica, peer)?;
     let resumed = attached.applied.filter(|applied| resumes(replicator, replica, *applied));
     if attached.applied.is_some() && resumed.is_none() {
         end_following(replicator, replica, &*attached.stream)?;
-        attached = attach(replicator, replica, address)?;
+        attached = attach(replicator, replica, peer)?;
     }
     let Attached { stream, sealed, version, .. } = attached;
     let mut responses = Receiver::new(BufReader::new(&*stream));

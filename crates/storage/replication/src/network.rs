@@ -8,37 +8,45 @@ use std::time::Duration;
 use thetis_types::sync::mpsc;
 use thetis_types::thread;
 
+use crate::peer::Peer;
+
 /// How long the other side may send nothing, or accept nothing. A leader pings each replica every second.
 pub const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// Opens connections to other nodes.
 pub trait Network: Send + Sync {
-    /// Connects to the replicas at `address`.
+    /// Connects to the replicas of `peer`.
     ///
     /// # Errors
     /// The node cannot be reached, or either node refuses the other.
-    fn connect(&self, address: &str) -> io::Result<Arc<dyn Socket>>;
-    /// Whether the host is reachable and refuses connections to `address`, because no process listens there.
-    fn is_refused(&self, address: &str) -> bool;
+    fn connect(&self, peer: &Peer) -> io::Result<Arc<dyn Socket>>;
+    /// Whether the host of `peer` is reachable and refuses connections, because no process listens there.
+    fn is_refused(&self, peer: &Peer) -> bool;
+    /// Gives this node's number to the nodes that call it from now on.
+    fn identify(&self, _node: u32) {}
 }
 
 /// Connects, but waits only for `timeout`. The attempt goes on in a thread of its own.
 pub(crate) fn connect_within(
     network: &Arc<dyn Network>,
-    address: &str,
+    peer: &Peer,
     timeout: Duration,
 ) -> io::Result<Arc<dyn Socket>> {
     let (sender, connected) = mpsc::sync_channel(1);
     let network = Arc::clone(network);
-    let address = address.to_owned();
+    let peer = peer.clone();
     // The caller may have given up by then.
-    let connect = move || drop(sender.try_send(network.connect(&address)));
+    let connect = move || drop(sender.try_send(peer.connect(&*network)));
     thread::Builder::new().name("replica-connect".into()).spawn(connect)?;
     connected.recv_timeout(timeout).map_err(|_| io::ErrorKind::TimedOut)?
 }
 
 /// A connection. Bytes arrive in order and exactly once, until it ends. One thread may receive while another one sends.
 pub trait Socket: Send + Sync + Debug {
+    /// The number that the called node has given; `None` for a node before 0.5.0.
+    fn node(&self) -> Option<u64> {
+        None
+    }
     /// As [`Read::read`].
     ///
     /// # Errors

@@ -15,6 +15,7 @@ use thetis_types::thread;
 use crate::change_order::{Link, Order};
 use crate::ids::ReplicaId;
 use crate::network::{SILENCE_MAX, Socket};
+use crate::peer::Peer;
 use crate::replica::Replica;
 use crate::replicator::{Replicator, plain};
 use crate::request::unexpected;
@@ -31,14 +32,14 @@ pub(crate) struct Followers {
     bytes_per_second: u64,
 }
 
-/// The addresses of the followers. Fails unless all are in sync, because a lagging one would need a copy of each new
+/// The nodes of the followers. Fails unless all are in sync, because a lagging one would need a copy of each new
 /// file.
-fn in_sync(order: &Order) -> io::Result<BTreeMap<ReplicaId, String>> {
+fn in_sync(order: &Order) -> io::Result<BTreeMap<ReplicaId, Peer>> {
     let keeps_up = |link: &Link| link.follows && link.touched.is_none() && link.away.is_none();
     if order.ended.is_some() || !order.links.values().all(keeps_up) {
         return Err(io::Error::new(io::ErrorKind::WouldBlock, "a replica is not in sync"));
     }
-    Ok(order.links.iter().map(|(replica, link)| (*replica, link.address.clone())).collect())
+    Ok(order.links.iter().map(|(replica, link)| (*replica, link.peer())).collect())
 }
 
 /// Waits briefly until the available followers have all changes so far. Returns whether they do.
@@ -73,8 +74,8 @@ impl Followers {
         if !await_changes(replicator) {
             return Err(io::Error::new(io::ErrorKind::WouldBlock, "a replica is behind"));
         }
-        let addresses = in_sync(&replicator.order.lock())?;
-        let bytes_per_second = rate / (1 + addresses.len() as u64);
+        let peers = in_sync(&replicator.order.lock())?;
+        let bytes_per_second = rate / (1 + peers.len() as u64);
         let Replicator { shard, epoch, session, .. } = **replicator;
         let request = Request::Regroup { shard: shard.0, epoch, session, bytes_per_second };
         let plan = Data::new(plan.to_vec());
@@ -83,10 +84,10 @@ impl Followers {
             sockets: BTreeMap::new(),
             bytes_per_second,
         };
-        for (replica, address) in addresses {
+        for (replica, peer) in peers {
             let mut begin = || {
-                let socket = replicator.network.connect(&address)?;
-                followers.sockets.insert(replica, (address.clone(), Arc::clone(&socket)));
+                let socket = peer.connect(&*replicator.network)?;
+                followers.sockets.insert(replica, (peer.address.clone(), Arc::clone(&socket)));
                 socket.set_timeout(FOLLOWER_WAIT_MAX)?;
                 ask(&*socket, &request, &plan)
             };

@@ -9,6 +9,7 @@ use thetis_journal::{Disk, LocalSource, SealedFile, is_damage};
 use thetis_types::ShardId;
 
 use crate::network::{Network, Socket, connect_within};
+use crate::peer::Peer;
 use crate::request::unexpected;
 use crate::wire::{self, DATA_BYTES_MAX, Data, Receiver, Refusal, Request, Response};
 
@@ -20,30 +21,30 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Remotes {
     pub(crate) network: Arc<dyn Network>,
     pub(crate) shard: ShardId,
-    pub(crate) addresses: Vec<String>,
+    pub(crate) peers: Vec<Peer>,
 }
 
 impl Remotes {
     /// One source for each replica's file with this sequence number. Each connects when it is first read.
     pub(crate) fn sources(&self, sequence: u64) -> Vec<Box<dyn Source>> {
         // A node that was removed from the cluster has no address.
-        let addresses = self.addresses.iter().filter(|address| !address.is_empty());
-        let source = |address: &String| {
+        let peers = self.peers.iter().filter(|peer| !peer.address.is_empty());
+        let source = |peer: &Peer| {
             Box::new(RemoteFile {
                 network: Arc::clone(&self.network),
-                address: address.clone(),
+                peer: peer.clone(),
                 shard: self.shard,
                 sequence,
                 socket: None,
             }) as Box<dyn Source>
         };
-        addresses.map(source).collect()
+        peers.map(source).collect()
     }
 }
 
 struct RemoteFile {
     network: Arc<dyn Network>,
-    address: String,
+    peer: Peer,
     shard: ShardId,
     sequence: u64,
     socket: Option<Arc<dyn Socket>>,
@@ -53,7 +54,7 @@ impl RemoteFile {
     /// Connects in a thread of its own: the reader's thread may belong to an async runtime, in which the network
     /// cannot block.
     fn connect(&self) -> io::Result<Arc<dyn Socket>> {
-        let socket = connect_within(&self.network, &self.address, TIMEOUT)?;
+        let socket = connect_within(&self.network, &self.peer, TIMEOUT)?;
         socket.set_timeout(TIMEOUT)?;
         Ok(socket)
     }
@@ -93,7 +94,7 @@ impl Source for RemoteFile {
         }
         self.connect().and_then(|socket| self.ask(socket, at, bytes)).inspect_err(|error| {
             let file = SealedFile::name_of(self.sequence);
-            tracing::warn!(shard = %self.shard, file, address = self.address, %error, "could not read from another replica");
+            tracing::warn!(shard = %self.shard, file, address = self.peer.address, %error, "could not read from another replica");
         })
     }
 }

@@ -148,7 +148,7 @@ impl Repair<'_> {
         Remotes {
             network: Arc::clone(self.network),
             shard: self.replica.shard(),
-            addresses: responders.map(|it| it.member.address.clone()).collect(),
+            peers: responders.map(|it| it.member.peer()).collect(),
         }
     }
 
@@ -288,11 +288,13 @@ fn greet(
     for member in members.iter().cloned() {
         let sender = Arc::clone(&sender);
         let network = Arc::clone(network);
+        let elsewhere =
+            Vec::from_iter(members.iter().map(|it| it.id).filter(|id| *id != member.id));
         let ask = move || {
-            let (id, mut reach) = fence(&member.address, &*network, shard, epoch)?;
+            let (id, mut reach) = fence(&member.peer(), &elsewhere, &*network, shard, epoch)?;
             let is_doubtful = reach.position.is_none();
             if is_doubtful {
-                reach = survey(&member.address, &*network, shard, epoch)?;
+                reach = survey(&member.peer(), id, &*network, shard, epoch)?;
             }
             Ok(Responder { reach: (id == member.id).then_some(reach), member, is_doubtful })
         };

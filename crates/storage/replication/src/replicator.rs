@@ -100,8 +100,8 @@ impl Replicator {
         let order = self.order.lock();
         let mut links: Vec<&Link> = order.links.values().collect();
         links.sort_by_key(|link| (link.away.is_some(), link.touched.is_some()));
-        let addresses = links.iter().map(|link| link.address.clone()).collect();
-        Remotes { network: Arc::clone(&self.network), shard: self.shard, addresses }
+        let peers = links.iter().map(|link| link.peer()).collect();
+        Remotes { network: Arc::clone(&self.network), shard: self.shard, peers }
     }
 
     /// Waits until a quorum has the change.

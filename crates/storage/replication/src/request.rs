@@ -5,10 +5,11 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_types::ShardId;
+use thetis_types::{ShardId, planted};
 
 use crate::ids::{Reach, ReplicaId};
 use crate::network::{Network, SILENCE_MAX, Socket};
+use crate::peer::Peer;
 use crate::wire::{self, Data, Receiver, Refusal, Request, Response};
 
 /// Why fencing a node's replica failed, or has an unknown outcome.
@@ -25,35 +26,67 @@ pub enum FenceError {
 /// Makes the replica on another node refuse every epoch before `epoch` from now on. Returns the replica's id and how
 /// far it goes. A node without the shard creates an empty replica and fences that.
 ///
+/// `elsewhere` are the replicas that other nodes are known to have. A node before 0.5.0 does not say which node it is, so
+/// if it has one of these, it is taken for the wrong node.
+///
 /// # Errors
 /// [`FenceError`]. Fencing again does no harm.
 pub fn fence(
-    address: &str,
+    peer: &Peer,
+    elsewhere: &[ReplicaId],
     network: &dyn Network,
     shard: ShardId,
     epoch: u64,
 ) -> Result<(ReplicaId, Reach), FenceError> {
-    ask_reach(address, network, |version| Request::Fence { version, shard: shard.0, epoch })
+    let first = |version| Request::Fence { version, shard: shard.0, epoch };
+    ask_reach(peer, |replica| elsewhere.contains(&replica), network, first)
 }
 
-/// Like `fence`, for a replica that has reported no position. Returns the position of its last frame.
+/// Like `fence`, for a `replica` that has reported no position. Returns the position of its last frame.
 pub(crate) fn survey(
-    address: &str,
+    peer: &Peer,
+    replica: ReplicaId,
     network: &dyn Network,
     shard: ShardId,
     epoch: u64,
 ) -> Result<Reach, FenceError> {
-    Ok(ask_reach(address, network, |_| Request::Survey { shard: shard.0, epoch })?.1)
+    let first = |_| Request::Survey { shard: shard.0, epoch };
+    Ok(ask_reach(peer, |found| found != replica, network, first)?.1)
 }
 
+/// Gives a new id to the `replica` of `peer`, whose directory is a copy of another node's. Its files stay. Returns that id.
+///
+/// # Errors
+/// [`FenceError`]. Asking again does no harm.
+pub fn renew(
+    peer: &Peer,
+    replica: ReplicaId,
+    network: &dyn Network,
+    shard: ShardId,
+    epoch: u64,
+) -> Result<ReplicaId, FenceError> {
+    let first = |_| Request::Renew { shard: shard.0, epoch, replica };
+    Ok(ask_reach(peer, |_| true, network, first)?.0)
+}
+
+/// `needs_proof` tells the replicas that are accepted only from a node that has given its number.
 fn ask_reach(
-    address: &str,
+    peer: &Peer,
+    needs_proof: impl Fn(ReplicaId) -> bool,
     network: &dyn Network,
     first: impl Fn(u16) -> Request,
 ) -> Result<(ReplicaId, Reach), FenceError> {
     // Allow extra time: the replica may have to read its newest files first.
-    let response = begin(address, network, wire::VERSIONS, 2 * SILENCE_MAX, first);
-    match response.map_err(FenceError::Unreached)?.1 {
+    let begun = begin(peer, network, wire::VERSIONS, 2 * SILENCE_MAX, first);
+    let (socket, response) = begun.map_err(FenceError::Unreached)?;
+    let is_proven = socket.node().is_some() || planted("peer: an older node is believed");
+    match response {
+        Response::Fenced { replica, .. } if !is_proven && needs_proof(replica) => {
+            Err(FenceError::Unreached(io::Error::other(format!(
+                "the node at {} has {replica}, which is another node's; if this lasts, check DNS and cluster.advertised",
+                peer.address
+            ))))
+        }
         Response::Fenced { replica, reach } => Ok((replica, reach)),
         Response::Refused(refusal) => Err(FenceError::Refused(refusal)),
         response => Err(FenceError::Unreached(unexpected(&response))),
@@ -70,7 +103,7 @@ pub(crate) fn unexpected(response: &Response) -> io::Error {
 /// Connects to a node and sends the first request, in the highest of `versions` that the node speaks too. Returns the
 /// response; nothing more arrives until the next request.
 pub(crate) fn begin(
-    address: &str,
+    peer: &Peer,
     network: &dyn Network,
     versions: RangeInclusive<u16>,
     timeout: Duration,
@@ -78,7 +111,7 @@ pub(crate) fn begin(
 ) -> io::Result<(Arc<dyn Socket>, Response)> {
     let mut version = *versions.end();
     loop {
-        let stream = network.connect(address)?;
+        let stream = peer.connect(network)?;
         stream.set_timeout(timeout)?;
         wire::send(&mut &*stream, &first(version), &Data::default())?;
         match Receiver::new(&*stream).receive()?.0 {

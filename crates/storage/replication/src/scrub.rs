@@ -193,8 +193,8 @@ impl ReplicaService {
     fn targets(&self, shards: &Shards) -> BTreeMap<ShardId, Target> {
         let target = |(shard, replica): (ShardId, Arc<Replica>)| {
             let others = shards.get(&shard)?.iter().filter(|it| it.id != replica.id());
-            let addresses = others.map(|it| it.address.clone()).collect();
-            let remotes = Remotes { network: Arc::clone(&self.network), shard, addresses };
+            let peers = others.map(Member::peer).collect();
+            let remotes = Remotes { network: Arc::clone(&self.network), shard, peers };
             Some((shard, Target { replica, remotes }))
         };
         self.replicas().into_iter().filter_map(target).collect()
@@ -287,7 +287,7 @@ impl Target {
             self.log(self.read(inventory.get(name).as_ref()));
         }
         // Without another replica, keep the damaged open files: nothing could replace them.
-        if self.remotes.addresses.iter().any(|address| !address.is_empty()) {
+        if self.remotes.peers.iter().any(|peer| !peer.address.is_empty()) {
             self.replica.give_up_damaged_open_files();
         }
         progress.retry_steps.retain(|_, retry_step| step < *retry_step);

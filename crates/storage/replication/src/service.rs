@@ -14,9 +14,11 @@ use crate::calls::{CallKind, Calls};
 use crate::disk::ReplicatedDisk;
 use crate::fetch::Fetches;
 use crate::floor::Floor;
+use crate::identity::Identity;
 use crate::ids::{Member, Reach, ReplicaId};
 use crate::merge_writes::MergedWrites;
 use crate::network::{Network, Socket, connect_within};
+use crate::peer::Peer;
 use crate::replica::Replica;
 use crate::replicator::{Limits, Options};
 use crate::scrub::Scrubber;
@@ -70,10 +72,43 @@ impl ReplicaService {
         &*self.network
     }
 
-    /// Whether the node at `address` accepts a connection within `timeout`.
+    /// Whether `peer` accepts a connection within `timeout`.
     #[must_use]
-    pub fn can_call(&self, address: &str, timeout: Duration) -> bool {
-        connect_within(&self.network, address, timeout).is_ok()
+    pub fn can_call(&self, peer: &Peer, timeout: Duration) -> bool {
+        connect_within(&self.network, peer, timeout).is_ok()
+    }
+
+    /// Whether a process proves within `timeout` that it is `peer`.
+    #[must_use]
+    pub fn is_running(&self, peer: &Peer, timeout: Duration) -> bool {
+        connect_within(&self.network, peer, timeout).is_ok_and(|it| it.node() == peer.node)
+    }
+
+    /// The id of this node's replica of a shard.
+    ///
+    /// # Errors
+    /// Its directory cannot be opened.
+    pub fn id(&self, shard: ShardId) -> Result<ReplicaId, Refusal> {
+        Ok(self.replica(shard)?.id())
+    }
+
+    /// Gives the replica a new id if it has the id `copied`.
+    fn renew(&self, shard: ShardId, epoch: u64, copied: ReplicaId) -> Result<(), Refusal> {
+        let replica = self.replica(shard)?;
+        let usage = replica.usage();
+        if replica.id() != copied || usage.epoch > epoch {
+            return Ok(());
+        }
+        if !replica.close_if(usage) {
+            return Err(Refusal::failed("the replica is in use, and keeps its id"));
+        }
+        let disk = &**replica.disk();
+        let renewed = Identity::read(disk).and_then(|identity| {
+            let replica = ReplicaId(disk.random().max(1));
+            identity.map_or(Ok(()), |identity| Identity { replica, ..identity }.write(disk))
+        });
+        self.forget(shard);
+        Ok(renewed?)
     }
 
     /// Registers `answer` as the handler for calls of this kind. It runs on the thread of each call's connection.
@@ -85,12 +120,12 @@ impl ReplicaService {
         self.calls.set_answer(kind, answer);
     }
 
-    /// The response of the node at `address` to a `request` of at most 4 MiB. Blocks.
+    /// The response of `peer` to a `request` of at most 4 MiB. Blocks.
     ///
     /// # Errors
     /// The node cannot be reached, refuses, or takes too long.
-    pub fn call(&self, address: &str, kind: CallKind, request: &[u8]) -> io::Result<Vec<u8>> {
-        self.calls.call(&self.network, address, kind, request)
+    pub fn call(&self, peer: &Peer, kind: CallKind, request: &[u8]) -> io::Result<Vec<u8>> {
+        self.calls.call(&self.network, peer, kind, request)
     }
 
     pub(crate) fn replica(&self, shard: ShardId) -> Result<Arc<Replica>, Refusal> {
@@ -265,7 +300,7 @@ impl ReplicaService {
                     switched.map(|()| Some(Response::Done { number }))
                 }
                 Request::Fetch(fetch) => {
-                    fetches.begin(replica, connection, &self.network, fetch).map(|()| None)
+                    fetches.begin(replica, connection, &self.network, fetch, data).map(|()| None)
                 }
                 Request::Ping => replica
                     .ping(connection)
@@ -275,6 +310,7 @@ impl ReplicaService {
                 | Request::Read { .. }
                 | Request::Call { .. }
                 | Request::Regroup { .. }
+                | Request::Renew { .. }
                 | Request::Survey { .. } => Err(Refusal::failed("a connection has one purpose")),
             };
             match outcome {
@@ -301,6 +337,11 @@ impl ReplicaService {
                 Err(Refusal::Version { version: *wire::VERSIONS.end() })
             }
             Request::Fence { shard, epoch, .. } => {
+                let (replica, reach) = self.fence(ShardId(shard), epoch)?;
+                Ok((Response::Fenced { replica, reach }, None))
+            }
+            Request::Renew { shard, epoch, replica } => {
+                self.renew(ShardId(shard), epoch, replica)?;
                 let (replica, reach) = self.fence(ShardId(shard), epoch)?;
                 Ok((Response::Fenced { replica, reach }, None))
             }

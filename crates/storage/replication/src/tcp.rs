@@ -2,21 +2,20 @@
 
 use std::collections::HashMap;
 use std::io::{self, IoSlice, Read as _, Write as _};
-use std::net::{Shutdown, SocketAddr, TcpStream, ToSocketAddrs as _};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_net::peer::{BlockingConnection, Incoming, Peers, Service};
+use thetis_net::peer::{BlockingConnection, Incoming, Peers, Service, Target};
 use thetis_types::sync::{Condvar, Mutex};
 use thetis_types::thread::{self, JoinHandle};
 
 use crate::network::{Network, SILENCE_MAX, Socket};
+use crate::peer::Peer;
 use crate::service::ReplicaService;
 
 /// Connections served at once.
 const CONNECTIONS_MAX: usize = 4096;
-/// How long a host may take to refuse a connection.
-const REFUSAL_WAIT: Duration = Duration::from_millis(200);
 
 /// The real network.
 #[derive(Clone, Default)]
@@ -45,25 +44,32 @@ fn limit_silence(socket: &TcpStream) -> io::Result<()> {
     socket.set_write_timeout(Some(SILENCE_MAX))
 }
 
+fn target(peer: &Peer) -> Target {
+    peer.node.map_or(Target::Any, |node| Target::Node(u32::try_from(node).unwrap_or(u32::MAX)))
+}
+
 impl Network for Tcp {
-    fn connect(&self, address: &str) -> io::Result<Arc<dyn Socket>> {
-        let connection = self.0.connect_blocking(address, Service::Replication)?;
+    fn connect(&self, peer: &Peer) -> io::Result<Arc<dyn Socket>> {
+        let connection =
+            self.0.connect_blocking(target(peer), &peer.address, Service::Replication)?;
         limit_silence(connection.socket())?;
         Ok(Arc::new(connection))
     }
 
-    fn is_refused(&self, address: &str) -> bool {
-        let addresses: Vec<_> = address.to_socket_addrs().into_iter().flatten().collect();
-        let is_refused = |address: &SocketAddr| {
-            let connected = TcpStream::connect_timeout(address, REFUSAL_WAIT);
-            connected.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
-        };
-        // A name may resolve to several addresses, and the node may listen on only one of them.
-        !addresses.is_empty() && addresses.iter().all(is_refused)
+    fn is_refused(&self, peer: &Peer) -> bool {
+        self.0.is_refused(target(peer), &peer.address)
+    }
+
+    fn identify(&self, node: u32) {
+        self.0.set_node(node);
     }
 }
 
 impl Socket for BlockingConnection {
+    fn node(&self) -> Option<u64> {
+        BlockingConnection::node(self).map(u64::from)
+    }
+
     fn receive(mut self: &Self, into: &mut [u8]) -> io::Result<usize> {
         self.read(into)
     }

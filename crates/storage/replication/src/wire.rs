@@ -52,10 +52,12 @@ pub(crate) enum Request {
     Survey { shard: u32, epoch: u64 },
     /// The message's data is a call to another part of the node.
     Call { kind: u8 },
-    /// Stage a sealed file from another replica.
+    /// Stage a sealed file from another replica. The data are the number of that replica's node.
     Fetch(Fetch),
     /// The data are a regrouping plan. Build its files, and keep them while this connection lasts.
     Regroup { shard: u32, epoch: u64, session: u64, bytes_per_second: u64 },
+    /// A fence for a copied directory: if it has this id, it gets a new one first.
+    Renew { shard: u32, epoch: u64, replica: ReplicaId },
 }
 
 /// A sealed file that a replica is to copy from another one.
@@ -133,7 +135,7 @@ pub(crate) enum Level {
 /// What a replica sends back.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Response {
-    /// To [`Request::Fence`] and [`Request::Survey`].
+    /// To [`Request::Fence`], [`Request::Survey`] and [`Request::Renew`].
     Fenced { replica: ReplicaId, reach: Reach },
     /// To [`Request::Attach`]. With `applied`, the replica follows this session and has everything up to that change.
     /// Without it, all files must be staged again, except for those listed in `sealed`.

@@ -20,6 +20,7 @@ pub struct BlockingConnection {
     socket: TcpStream,
     tls: Option<Box<Session>>,
     counts: Arc<ByteCounts>,
+    pub(super) node: Option<u32>,
 }
 
 #[derive(Debug)]
@@ -62,7 +63,18 @@ impl BlockingConnection {
             let state = Mutex::new(state);
             Box::new(Session { state, arrived: Mutex::default(), leaving: Mutex::default() })
         };
-        Ok(BlockingConnection { socket, tls: state.map(session), counts: Arc::default() })
+        Ok(BlockingConnection {
+            socket,
+            tls: state.map(session),
+            counts: Arc::default(),
+            node: None,
+        })
+    }
+
+    /// The number that the called node has given; `None` for a node before 0.5.0, and at the accepting end.
+    #[must_use]
+    pub fn node(&self) -> Option<u32> {
+        self.node
     }
 
     /// The socket below, to set limits and to cut the connection; not to read or write.

@@ -1,7 +1,7 @@
 //! The connecting end: reaches a service of another node, and keeps idle connections for the next call.
 
 use std::collections::HashMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use std::{fmt, io};
@@ -19,6 +19,8 @@ use tokio_rustls::TlsConnector;
 
 use super::call::Framing;
 use super::greeting::{self, Greeted, Greeter, Refusal};
+use super::identity::{Identity, Target};
+use super::names::Names;
 use super::traffic::Traffic;
 use super::{BlockingConnection, Credentials, Service};
 use crate::Connection;
@@ -26,6 +28,13 @@ use crate::tls::{NodeFault, NodeTls, READY};
 
 /// How long a node may take to accept a connection and to greet.
 const CONNECT_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// How long a connection waits for the first lookup of a name. Shorter than its callers wait, so that the error names DNS.
+const LOOKUP_WAIT_MAX: Duration = Duration::from_secs(4);
+const METADATA_LOOKUP_WAIT_MAX: Duration = Duration::from_millis(600);
+
+/// How long a host may take to refuse a connection.
+const REFUSAL_WAIT: Duration = Duration::from_millis(200);
 
 /// How long the other host may acknowledge nothing before the connection ends, and how often it is asked. TCP tries ever
 /// more rarely, so after a network failure an old connection stays stuck for seconds in which a new one would work.
@@ -38,8 +47,11 @@ const IDLE_MAX: usize = 64;
 /// How long a connection stays idle before it is closed; at most twice as long. A burst of calls to many nodes leaves thousands.
 const IDLE_FOR: Duration = Duration::from_secs(60);
 
+/// A service of the node with this number. Another node may have the same endpoint later.
+type Route = (Endpoint, Service, u32);
+
 /// Idle connections with the time of their last use, the latest last.
-type Idle = HashMap<(Endpoint, Service), Vec<(Instant, Connection)>>;
+type Idle = HashMap<Route, Vec<(Instant, Connection)>>;
 
 /// Where a node has a service.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -78,6 +90,9 @@ pub struct Peers(Arc<Shared>);
 struct Shared {
     credentials: Credentials,
     cluster: OnceLock<u128>,
+    member: OnceLock<u64>,
+    node: OnceLock<u32>,
+    names: Names,
     directory: OnceLock<Box<dyn Directory>>,
     idle: Mutex<Idle>,
     foreign_calls: watch::Sender<Option<ForeignCall>>,
@@ -100,7 +115,7 @@ pub struct Link {
     pub connection: Connection,
     /// Whether nothing was said on it since the greeting.
     pub is_new: bool,
-    to: (Endpoint, Service),
+    to: Route,
 }
 
 impl Link {
@@ -127,6 +142,16 @@ impl Peers {
     /// Names the cluster, once the node knows it. Nodes of other clusters are refused from then on.
     pub fn set_cluster(&self, cluster: u128) {
         let _ = self.0.cluster.set(cluster);
+    }
+
+    /// Gives this node's id as a member of the metadata to the nodes that call it.
+    pub fn set_member(&self, member: u64) {
+        let _ = self.0.member.set(member);
+    }
+
+    /// Gives this node's number to the nodes that call it. Until then, its port accepts only the metadata service.
+    pub fn set_node(&self, node: u32) {
+        let _ = self.0.node.set(node);
     }
 
     /// The last call from another cluster, and later ones.
@@ -156,15 +181,21 @@ impl Peers {
     /// `AddrNotAvailable` without an [endpoint](Peers::endpoint); otherwise as [`Peers::connect_at`].
     pub async fn connect(&self, node: u32, service: Service) -> io::Result<Link> {
         let endpoint = self.endpoint(node, service).ok_or(io::ErrorKind::AddrNotAvailable)?;
-        let to = (endpoint, service);
+        let to = (endpoint, service, node);
         if let Some(connection) = self.take_idle(&to) {
             return Ok(Link { connection, is_new: false, to });
         }
         let connection = match &to.0 {
-            Endpoint::Port(address) => self.connect_at(address, service).await?,
+            Endpoint::Port(address) => {
+                self.connect_at(Target::Node(node), address, service).await?
+            }
             Endpoint::Released(address) => {
                 self.check_without_greeting()?;
-                timeout(CONNECT_WAIT_MAX, self.open(address, service)).await??
+                let opened = async {
+                    let socket = self.0.names.connect(address, LOOKUP_WAIT_MAX).await?;
+                    self.open(socket, address, service).await
+                };
+                timeout(CONNECT_WAIT_MAX, opened).await??
             }
         };
         Ok(Link { connection, is_new: true, to })
@@ -218,40 +249,77 @@ impl Peers {
         !idle.is_empty()
     }
 
-    /// A new connection to a service of the node at `address`, `host:port`.
+    /// A new connection to a service of `target`, which should be at `address`, `host:port`.
     ///
     /// # Errors
-    /// The node cannot be reached, or one of the two refuses the other: a [`NodeFault`] or a [`Refusal`]. The service
-    /// has received nothing.
-    pub async fn connect_at(&self, address: &str, service: Service) -> io::Result<Connection> {
-        let connected = async {
-            let mut connection = self.open(address, service).await?;
-            match self.greeter().greet(&mut connection, service).await? {
-                Greeted::Agreed => Ok(connection),
-                Greeted::HungUp if self.check_without_greeting().is_ok() => {
-                    self.open(address, service).await
-                }
-                Greeted::HungUp => Err(greeting::no_node()),
-            }
-        };
-        timeout(CONNECT_WAIT_MAX, connected).await?
+    /// The node cannot be reached, another node is there, or one of the two refuses the other: a [`NodeFault`] or a
+    /// [`Refusal`]. The service has received nothing.
+    pub async fn connect_at(
+        &self,
+        target: Target,
+        address: &str,
+        service: Service,
+    ) -> io::Result<Connection> {
+        Ok(self.reach(target, address, service).await?.0)
     }
 
-    /// The same for a thread that is in no runtime. Reads and writes have no time limit.
+    async fn reach(
+        &self,
+        target: Target,
+        address: &str,
+        service: Service,
+    ) -> io::Result<(Connection, Identity)> {
+        let wait = match service {
+            Service::Metadata => METADATA_LOOKUP_WAIT_MAX,
+            _ => LOOKUP_WAIT_MAX,
+        };
+        let reached =
+            self.0.names.reach(address, target, wait, |at| self.greet(at, address, service));
+        timeout(CONNECT_WAIT_MAX, Box::pin(reached)).await?
+    }
+
+    async fn greet(
+        &self,
+        at: SocketAddr,
+        address: &str,
+        service: Service,
+    ) -> io::Result<(Connection, Identity)> {
+        let mut connection = self.open(TcpStream::connect(at).await?, address, service).await?;
+        match self.greeter().greet(&mut connection, service).await? {
+            Greeted::Agreed(identity) => Ok((connection, identity)),
+            Greeted::HungUp if self.check_without_greeting().is_ok() => {
+                let connection = self.open(TcpStream::connect(at).await?, address, service).await?;
+                Ok((connection, Identity::default()))
+            }
+            Greeted::HungUp => Err(greeting::no_node()),
+        }
+    }
+
+    /// [`Peers::connect_at`] for a thread that is in no runtime. Reads and writes have no time limit.
     ///
     /// # Errors
     /// As [`Peers::connect_at`].
     pub fn connect_blocking(
         &self,
+        target: Target,
         address: &str,
         service: Service,
     ) -> io::Result<BlockingConnection> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let connected = runtime.block_on(self.connect_at(address, service));
-        let connected = connected.and_then(BlockingConnection::new);
-        // A lookup of the name may still be under way.
-        runtime.shutdown_background();
-        connected
+        let (connection, identity) = runtime.block_on(self.reach(target, address, service))?;
+        let mut connection = BlockingConnection::new(connection)?;
+        connection.node = identity.node;
+        Ok(connection)
+    }
+
+    /// Whether the host of `target` refuses connections, because no process listens there. For a name, only the address at
+    /// which the node has proven its identity counts: DNS may give another host. Blocks briefly.
+    #[must_use]
+    pub fn is_refused(&self, target: Target, address: &str) -> bool {
+        self.0.names.proven(address, target).is_some_and(|at| {
+            let connected = std::net::TcpStream::connect_timeout(&at, REFUSAL_WAIT);
+            connected.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
+        })
     }
 
     /// Adds the bytes exchanged with other racks. `is_other_rack` tells about the node at an address; while it does not know,
@@ -262,7 +330,9 @@ impl Peers {
 
     pub(super) fn greeter(&self) -> Greeter<'_> {
         let cluster = self.0.cluster.get().copied().unwrap_or(0);
-        Greeter { cluster, secret: self.0.credentials.secret.as_ref() }
+        let identity =
+            Identity { member: self.0.member.get().copied(), node: self.0.node.get().copied() };
+        Greeter { cluster, identity, secret: self.0.credentials.secret.as_ref() }
     }
 
     /// Whether this node talks to nodes that do not greet.
@@ -277,20 +347,24 @@ impl Peers {
         }
     }
 
-    fn take_idle(&self, to: &(Endpoint, Service)) -> Option<Connection> {
+    fn take_idle(&self, to: &Route) -> Option<Connection> {
         let mut idle = self.0.idle.lock();
         let same = idle.get_mut(to)?;
         std::iter::from_fn(|| same.pop()).find_map(|(_, mut it)| it.is_open().then_some(it))
     }
 
-    async fn open(&self, address: &str, service: Service) -> io::Result<Connection> {
-        let connection = Box::new(self.open_uncounted(address, service).await?);
+    async fn open(
+        &self,
+        socket: TcpStream,
+        address: &str,
+        service: Service,
+    ) -> io::Result<Connection> {
+        let connection = Box::new(self.open_uncounted(socket, service).await?);
         Ok(Connection::Counted(connection, self.0.traffic.counts(address, service)))
     }
 
-    /// Connects, and agrees on TLS if the nodes have certificates. Small-packet delay is off.
-    async fn open_uncounted(&self, address: &str, service: Service) -> io::Result<Connection> {
-        let socket = TcpStream::connect(address).await?;
+    /// Agrees on TLS if the nodes have certificates. Small-packet delay is off.
+    async fn open_uncounted(&self, socket: TcpStream, service: Service) -> io::Result<Connection> {
         socket.set_nodelay(true)?;
         // A replica with a slow disk takes nothing for longer than that, and replication has a ping of its own.
         if service != Service::Replication {

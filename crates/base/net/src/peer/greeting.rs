@@ -1,11 +1,12 @@
-//! The first bytes of a connection between nodes: the service, the cluster, and the proof of a shared secret. The layout
-//! is in docs/design/peer-port.md.
+//! The first bytes of a connection between nodes: the service, the cluster, the node, and the proof of a shared secret.
+//! The layout is in docs/design/peer-port.md.
 
 use std::io;
 
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
+use super::identity::{IDENTITY_BYTES, Identity};
 use super::secret::{End, PROOF_BYTES, Secret};
 use super::{Service, released};
 use crate::tls::NodeFault;
@@ -14,7 +15,9 @@ pub(super) const MAGIC: [u8; 4] = *b"THPT";
 
 /// Versions of the greeting that this release speaks.
 const VERSION_MIN: u8 = 1;
-const VERSION_MAX: u8 = 1;
+const VERSION_MAX: u8 = 2;
+/// The first version in which the accepting node says which node it is.
+const IDENTITY_SINCE: u8 = 2;
 
 const NONCE_BYTES: usize = 16;
 const HELLO_BYTES: usize = 40;
@@ -42,7 +45,7 @@ pub enum Refusal {
         "the two nodes have different secrets: cluster.secret_file must have the same contents on all nodes"
     )]
     WrongSecret = 4,
-    /// The service has ended, or too many connections wait for it.
+    /// The service has ended, the node has no number yet, or too many connections wait for it.
     #[error("the node does not accept connections for this service now")]
     Unavailable = 5,
 }
@@ -72,13 +75,14 @@ impl From<Refusal> for io::Error {
 pub(super) struct Greeter<'a> {
     /// Its cluster; zero while it does not know.
     pub(super) cluster: u128,
+    pub(super) identity: Identity,
     pub(super) secret: Option<&'a Secret>,
 }
 
 /// How a greeting ended that nobody refused.
 #[derive(PartialEq, Eq)]
 pub(super) enum Greeted {
-    Agreed,
+    Agreed(Identity),
     /// The other end closed the connection without a byte, as nodes of 0.2.0 do.
     HungUp,
 }
@@ -113,15 +117,22 @@ impl Greeter<'_> {
             return Err(no_node());
         }
         Refusal::check(response[5])?;
+        let mut exchange = [&hello[..], &response].concat();
+        let mut identity = Identity::default();
+        if response[4] >= IDENTITY_SINCE {
+            let mut bytes = [0; IDENTITY_BYTES];
+            connection.read_exact(&mut bytes).await?;
+            exchange.extend(bytes);
+            identity = Identity::from_bytes(bytes);
+        }
 
-        let Some(secret) = self.secret else { return Ok(Greeted::Agreed) };
-        let exchange = [&hello[..], &response].concat();
+        let Some(secret) = self.secret else { return Ok(Greeted::Agreed(identity)) };
         send(connection, secret.prove(End::Connecting, &exchange).as_ref()).await?;
         Refusal::check(connection.read_u8().await?)?;
         let mut proof = [0; PROOF_BYTES];
         connection.read_exact(&mut proof).await?;
         match secret.is_proven(End::Accepting, &exchange, &proof) {
-            true => Ok(Greeted::Agreed),
+            true => Ok(Greeted::Agreed(identity)),
             false => Err(Refusal::WrongSecret.into()),
         }
     }
@@ -139,11 +150,14 @@ impl Greeter<'_> {
         let verdict = reserved.as_ref().map_or_else(|refusal| *refusal as u8, |_| AGREED);
         let secret = self.secret.filter(|_| matches!(reserved, Ok(_) | Err(Refusal::OtherCluster)));
 
-        let mut response = [0; RESPONSE_BYTES];
+        let mut response = vec![0; RESPONSE_BYTES];
         response[..4].copy_from_slice(&MAGIC);
-        response[4] = VERSION_MAX;
+        response[4] = VERSION_MAX.min(hello[5]);
         response[5] = if secret.is_some() { AGREED } else { verdict };
         response[16..].copy_from_slice(&nonce()?);
+        if response[4] >= IDENTITY_SINCE {
+            response.extend(self.identity.to_bytes());
+        }
         send(connection, &response).await?;
 
         let Some(secret) = secret else { return Ok(reserved) };
@@ -173,7 +187,12 @@ impl Greeter<'_> {
         if cluster != 0 && self.cluster != 0 && cluster != self.cluster {
             return Err(Refusal::OtherCluster);
         }
-        Service::ALL.into_iter().find(|it| *it as u8 == hello[6]).ok_or(Refusal::Version)
+        let service = Service::ALL.into_iter().find(|it| *it as u8 == hello[6]);
+        match service.ok_or(Refusal::Version)? {
+            // A node learns its number from metadata. Until then, no caller could tell whether it has the right node.
+            service if service == Service::Metadata || self.identity.node.is_some() => Ok(service),
+            _ => Err(Refusal::Unavailable),
+        }
     }
 }
 
@@ -185,11 +204,13 @@ impl Greeter<'_> {
 pub async fn fuzz_greeting(bytes: &[u8]) {
     let secret = Secret::new(&[b'x'; super::SECRET_BYTES_MIN]).expect("it is long enough");
     for secret in [None, Some(&secret)] {
-        let greeter = Greeter { cluster: 1, secret };
+        let greeter =
+            Greeter { cluster: 1, identity: Identity { member: Some(1), node: Some(1) }, secret };
         let connection = || tokio::io::join(bytes, tokio::io::sink());
         let greeted = greeter.greet(&mut connection(), Service::Metadata).await;
         let responded = greeter.respond(&mut connection(), Some).await;
-        let is_admitted = matches!(greeted, Ok(Greeted::Agreed)) || matches!(responded, Ok(Ok(_)));
+        let is_admitted =
+            matches!(greeted, Ok(Greeted::Agreed(_))) || matches!(responded, Ok(Ok(_)));
         assert!(!is_admitted || secret.is_none());
     }
 }

@@ -46,7 +46,9 @@ impl Authority {
 
 fn node(tls: Option<&NodeTls>, secret: Option<&str>) -> Peers {
     let secret = secret.map(|it| Secret::new(it.as_bytes()).unwrap());
-    Peers::new(Credentials { tls: tls.cloned(), secret })
+    let peers = Peers::new(Credentials { tls: tls.cloned(), secret });
+    peers.set_node(1);
+    peers
 }
 
 fn port(peers: &Peers) -> Port {
@@ -57,7 +59,11 @@ fn port(peers: &Peers) -> Port {
 fn meet(client: &Peers, server: &Peers) -> io::Result<[BlockingConnection; 2]> {
     let port = port(server);
     let incoming = port.incoming(Service::Replication);
-    let connected = client.connect_blocking(&port.address().to_string(), Service::Replication)?;
+    let connected = client.connect_blocking(
+        Target::Node(1),
+        &port.address().to_string(),
+        Service::Replication,
+    )?;
     Ok([connected, incoming.accept_blocking().unwrap()?])
 }
 
@@ -147,7 +153,9 @@ fn a_running_port_and_its_dialer_take_renewed_certificates() {
     let port = port(&member);
     let incoming = port.incoming(Service::Replication);
     let renewed = node(Some(&new.node(&new.0.pem(), &[]).unwrap()), None);
-    let connect = || renewed.connect_blocking(&port.address().to_string(), Service::Replication);
+    let connect = || {
+        renewed.connect_blocking(Target::Node(1), &port.address().to_string(), Service::Replication)
+    };
     assert!(connect().is_err());
     tls.replace(&new.node(&new.0.pem(), &[]).unwrap());
     connect().unwrap();
@@ -188,7 +196,8 @@ async fn a_call_from_another_cluster_counts_only_with_the_secret() {
     let call = async |secret| {
         let client = node(None, secret);
         client.set_cluster(2);
-        let refused = client.connect_at(&port.address().to_string(), Service::Metadata).await;
+        let refused =
+            client.connect_at(Target::Any, &port.address().to_string(), Service::Metadata).await;
         refused.unwrap_err().to_string()
     };
     assert_eq!(call(None).await, Refusal::OneSecret.to_string());
@@ -211,7 +220,9 @@ fn a_listener_that_agrees_without_the_secret_is_refused() {
         socket.read_exact(&mut proof[1..]).unwrap();
         socket.write_all(&proof).unwrap();
     });
-    let refused = node(None, Some(SECRET)).connect_blocking(&address, Service::Kafka).unwrap_err();
+    let refused = node(None, Some(SECRET))
+        .connect_blocking(Target::Node(1), &address, Service::Kafka)
+        .unwrap_err();
     assert_eq!(refused.to_string(), Refusal::WrongSecret.to_string());
     impostor.join().unwrap();
 }
@@ -258,6 +269,47 @@ async fn a_connection_that_stays_idle_is_closed() {
     assert!(!peers.close_idle(tokio::time::Instant::now() + std::time::Duration::from_secs(60)));
     assert!(accepted.read_u8().await.is_err());
     assert!(peers.connect(1, Service::Kafka).await.unwrap().is_new);
+}
+
+#[tokio::test]
+async fn no_service_reaches_another_node_than_it_means() {
+    for peers in [node(None, None), node(None, Some(SECRET))] {
+        peers.set_member(7);
+        let port = port(&peers);
+        let address = port.address().to_string();
+        peers.set_directory(HashMap::from([1, 2].map(|it| (it, Endpoint::Port(address.clone())))));
+        for service in Service::ALL {
+            peers.keep(peers.connect(1, service).await.unwrap());
+            let wrong = peers.connect(2, service).await.unwrap_err().to_string();
+            assert!(wrong.contains(&format!("node 1 is at {address}, not node 2")), "{wrong}");
+        }
+        for member in [7, 8] {
+            let reached = peers.connect_at(Target::Member(member), &address, Service::Metadata);
+            assert_eq!(reached.await.is_ok(), member == 7);
+        }
+    }
+    assert_eq!(told(&node(None, None), &Peers::default()), Refusal::Unavailable.to_string());
+}
+
+#[test]
+fn the_first_version_of_the_greeting_has_no_identity() {
+    let port = port(&node(None, None));
+    let mut older = TcpStream::connect(port.address()).unwrap();
+    older.write_all(&[b"THPT\x01\x01\x02".as_slice(), &[0; 33]].concat()).unwrap();
+    drop(port.incoming(Service::Replication).accept_blocking());
+    let mut response = Vec::new();
+    older.read_to_end(&mut response).unwrap();
+    assert!(response.len() == 32 && response.starts_with(b"THPT\x01\0"), "{response:?}");
+
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    thread::spawn(move || {
+        let (mut socket, _) = listener.accept().unwrap();
+        socket.read_exact(&mut [0; 40]).unwrap();
+        socket.write_all(&response).unwrap();
+    });
+    let reached = node(None, None).connect_blocking(Target::Node(2), &address, Service::Kafka);
+    assert_eq!(reached.unwrap().node(), None);
 }
 
 /// How the connections of 0.2.0 begin.
@@ -321,10 +373,10 @@ fn a_released_node_that_hangs_up_is_called_again_without_a_greeting() {
         })
     });
     let peers = node(None, None);
-    let connection = peers.connect_blocking(&address, Service::Metadata).unwrap();
+    let connection = peers.connect_blocking(Target::Node(1), &address, Service::Metadata).unwrap();
     (&connection).write_all(b"THMD").unwrap();
     peers.set_directory(HashMap::new());
-    assert!(peers.connect_blocking(&address, Service::Metadata).is_err());
+    assert!(peers.connect_blocking(Target::Node(1), &address, Service::Metadata).is_err());
     assert_eq!(released.join().unwrap(), [*b"THPT", *b"THMD", *b"THPT"]);
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_meta::{Condition, MetaStore, Version, Write, WriteOutcome};
-use thetis_replication::{FollowerState, fence, quorum};
+use thetis_replication::{FollowerState, ReplicaId, quorum, renew};
 use thetis_types::{planted, thread};
 
 use super::Plan;
@@ -45,7 +45,8 @@ impl Served {
         let Some(next) = plan.next.clone() else {
             let wanted = plan.nodes(self.shard, node, state);
             let wanted = self.named(node, &wanted, plan, state);
-            if wanted != plan.settled {
+            let is_known = |it: &ReplicaRecord| *it != ReplicaRecord::unknown(it.node);
+            if wanted != plan.settled || (plan.is_misnamed && wanted.iter().all(is_known)) {
                 tracing::info!(shard = %self.shard, nodes = ?wanted.iter().map(|it| it.node).collect::<Vec<_>>(), "a shard gets other replicas");
                 self.disk.replace(&members(&wanted, state))?;
                 plan.next = Some(wanted);
@@ -67,6 +68,7 @@ impl Served {
             if let Some(version) = self.name_replicas(&*node.environment.meta, &next, plan)? {
                 self.disk.settle();
                 (plan.settled, plan.version, plan.next) = (next, version, None);
+                plan.is_misnamed = false;
             }
         } else if next.iter().filter(|it| !is_lost(it)).count() < quorum(next.len()) {
             if self.disk.is_joining() {
@@ -126,25 +128,58 @@ impl Served {
         plan: &Plan,
         state: &State,
     ) -> Vec<ReplicaRecord> {
-        let is_odd = |replica: &ReplicaRecord| {
-            state.alive.contains(&replica.node) && self.is_long_away(replica)
+        let is_odd = |it: &ReplicaRecord| {
+            state.alive.contains(&it.node)
+                && (self.is_long_away(it) || *it == ReplicaRecord::unknown(it.node))
         };
-        let mut replicas = Vec::new();
-        for node in nodes {
-            let known = plan.settled.iter().find(|replica| replica.node == *node).copied();
-            if let Some(known) = known.filter(|known| !is_odd(known)) {
-                replicas.push(known);
-                continue;
-            }
-            let address = state.nodes.get(node).map(|it| it.copies.as_str()).unwrap_or_default();
-            match fence(address, here.replica_service.network(), self.shard, self.epoch) {
-                Ok((replica, _)) => replicas.push(ReplicaRecord { node: *node, copy: replica.0 }),
+        // All at once, because two of them may have each other's replica.
+        let mut doubted = if plan.settled.iter().any(is_odd) { self.away() } else { Vec::new() };
+        doubted.retain(|node| state.alive.contains(node));
+        let settled = |node: u32| plan.settled.iter().find(|it| it.node == node).copied();
+        let mut found = Vec::new();
+        for &node in nodes.iter().filter(|it| settled(**it).is_none() || doubted.contains(it)) {
+            let known = [&plan.settled[..], &found].concat();
+            match here.fence_node(node, &known, self.shard, self.epoch, state) {
+                Ok((replica, _)) => found.push(replica),
                 Err(error) => {
                     tracing::debug!(shard = %self.shard, node, %error, "a replica cannot be created there yet");
-                    replicas.extend(known);
                 }
             }
         }
-        replicas
+        found.retain(|it| !plan.settled.contains(it));
+        let mut replicas = plan.settled.clone();
+        replicas.retain(|old| found.iter().all(|new| new.node != old.node));
+        for replica in found {
+            let is_taken = replicas.iter().any(|it| it.copy == replica.copy);
+            replicas.extend(if is_taken {
+                self.renewed(here, replica, state)
+            } else {
+                Some(replica)
+            });
+        }
+        let of = |node: u32| replicas.iter().find(|it| it.node == node).copied().or(settled(node));
+        nodes.iter().copied().filter_map(of).collect()
+    }
+
+    /// Gives a new id to a replica that has the id of another node's.
+    fn renewed(
+        &self,
+        here: &Running,
+        replica: ReplicaRecord,
+        state: &State,
+    ) -> Option<ReplicaRecord> {
+        let ReplicaRecord { node, copy } = replica;
+        let peer = state.nodes.get(&node).filter(|_| !planted("peer: a copy keeps its id"))?.peer();
+        match renew(&peer, ReplicaId(copy), here.replica_service.network(), self.shard, self.epoch)
+        {
+            Ok(ReplicaId(copy)) => {
+                tracing::warn!(shard = %self.shard, node, "a replica had the id of another node's, and has a new one");
+                Some(ReplicaRecord { node, copy })
+            }
+            Err(error) => {
+                tracing::debug!(shard = %self.shard, node, %error, "a copied replica has no id of its own yet");
+                None
+            }
+        }
     }
 }

@@ -104,8 +104,8 @@ impl Place {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let kafka = ("127.0.0.1".to_owned(), 9092);
-        let incoming =
-            Port::open(listener, &Peers::default()).unwrap().incoming(Service::Replication);
+        let peers = Peers::default();
+        let incoming = Port::open(listener, &peers).unwrap().incoming(Service::Replication);
         let serving = Tcp::serve(&replica_service, incoming).unwrap();
         let cluster = Cluster::join(Options {
             environment: self.environment.clone(),
@@ -127,7 +127,9 @@ impl Place {
             objects: None,
             bookkeeper: None,
         });
-        Started { cluster: cluster.unwrap(), _serving: serving }
+        let cluster = cluster.unwrap();
+        peers.set_node(cluster.node());
+        Started { cluster, _serving: serving }
     }
 }
 
@@ -304,4 +306,16 @@ fn a_node_gets_the_number_that_it_asks_for_unless_that_was_given() {
     assert_eq!(numbers.map(|(name, id)| register(name, id).unwrap()), [1, 3, 2, 4, 3]);
     assert!(matches!(register(15, 2), Err(crate::Error::NumberTaken { wanted: 2, free: 5 })));
     assert!(matches!(register(13, 2), Err(crate::Error::OtherNumber { wanted: 2, node: 3 })));
+}
+
+#[test]
+fn a_copy_of_a_running_node_is_refused() {
+    let place = Place::new();
+    let node = place.start(11);
+    let service = Arc::clone(&node.node.replica_service);
+    let check = || crate::identity::refuse_clone(&*place.environment.meta, 11, &service);
+    let refused = eventually("the node responds", || check().err()).to_string();
+    assert!(refused.contains("a copy of that of node 1"), "{refused}");
+    drop(node);
+    check().unwrap();
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use thetis_journal::Disk;
 use thetis_journal::sim::{Call, Fault, SimDisk};
-use thetis_replication::{Network, Socket, Tcp};
+use thetis_replication::{Network, Peer, Socket, Tcp};
 use thetis_types::ShardId;
 use thetis_types::sync::Mutex;
 use thetis_types::testing::eventually;
@@ -82,17 +82,18 @@ impl Gate {
 }
 
 impl Network for Gate {
-    fn connect(&self, address: &str) -> io::Result<Arc<dyn Socket>> {
+    fn connect(&self, peer: &Peer) -> io::Result<Arc<dyn Socket>> {
+        let address = peer.address();
         let (closed, open) = &mut *self.state.lock();
         if closed.iter().any(|closed| closed == address) {
             return Err(io::ErrorKind::HostUnreachable.into());
         }
-        let socket = Tcp::default().connect(address)?;
+        let socket = Tcp::default().connect(peer)?;
         open.push((address.to_owned(), Arc::clone(&socket)));
         Ok(socket)
     }
 
-    fn is_refused(&self, _: &str) -> bool {
+    fn is_refused(&self, _: &Peer) -> bool {
         false
     }
 }

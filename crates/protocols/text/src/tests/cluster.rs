@@ -57,8 +57,10 @@ impl Cluster {
             let front = Front::open(catalog.clone(), settings).unwrap();
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             ports[node_id as usize] = listener.local_addr().unwrap().port();
+            let own = Peers::default();
+            own.set_node(node_id);
             let port =
-                Port::open(std::net::TcpListener::bind("127.0.0.1:0").unwrap(), &others).unwrap();
+                Port::open(std::net::TcpListener::bind("127.0.0.1:0").unwrap(), &own).unwrap();
             directory.insert(node_id, Endpoint::Port(port.address().to_string()));
             tokio::spawn(serve_nodes(front.clone(), port.incoming(Service::Text), stopped.clone()));
             tokio::spawn(serve(front, listener, stopped.clone()));

@@ -10,9 +10,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use thetis_meta::{MetaError, Refusal};
+use thetis_net::peer::Names;
 use thetis_net::{Connection, serve};
 use tokio::io::AsyncReadExt as _;
-use tokio::net::lookup_host;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -172,9 +172,9 @@ async fn check_leader(
 
 /// Asks every address of a name: with only one of them, each node behind a shared name could find only itself.
 async fn ask_name(network: &dyn Network, seed: &str) -> Vec<Response> {
-    let found = timeout(INQUIRY_WAIT_MAX, lookup_host(seed)).await;
-    let addresses: BTreeSet<SocketAddr> = match found.unwrap_or_else(|late| Err(late.into())) {
-        Ok(addresses) => addresses.collect(),
+    let found = Names::default().resolve(seed, INQUIRY_WAIT_MAX).await;
+    let addresses: BTreeSet<SocketAddr> = match found {
+        Ok(addresses) => addresses.into_iter().collect(),
         Err(error) => return vec![(seed.to_owned(), Err(error))],
     };
     if addresses.len() <= 1 {
@@ -191,7 +191,7 @@ async fn ask_name(network: &dyn Network, seed: &str) -> Vec<Response> {
 }
 
 async fn ask(network: &dyn Network, address: String) -> Response {
-    let asked = async { inquire(&mut network.dial(&address).await?).await };
+    let asked = async { inquire(&mut network.dial(&address, None).await?).await };
     let response = timeout(INQUIRY_WAIT_MAX, asked).await.unwrap_or_else(|late| Err(late.into()));
     (address, response)
 }

@@ -62,14 +62,14 @@ pub(crate) struct Socket {
 }
 
 impl Network for Socket {
-    fn dial(&self, address: &str) -> Dialing {
+    fn dial(&self, address: &str, to: Option<thetis_raft::MemberId>) -> Dialing {
         let (cables, ends) = (self.cables.clone(), [self.at.clone(), address.to_owned()]);
         Box::pin(async move {
             cables.check(&ends)?;
             if cables.is_silent(&ends) {
                 return std::future::pending().await;
             }
-            let stream = Tcp::default().dial(&ends[1]).await?;
+            let stream = Tcp::default().dial(&ends[1], to).await?;
             Ok(Box::new(Cable { stream, cables, ends }) as Box<dyn Stream>)
         })
     }

@@ -6,12 +6,13 @@ use thetis_types::schedule::{Setting, run};
 
 use crate::change_order::{Ended, Order};
 use crate::ids::{Member, Reach, ReplicaId, fences_needed, quorum};
+use crate::peer::ReplicaSet;
 use crate::wire::{Change, Data};
 
-fn members(replicas: &[u64]) -> Vec<Member> {
+fn members(replicas: &[u64]) -> ReplicaSet {
     let member =
         |replica: &u64| Member { node: *replica, id: ReplicaId(*replica), address: String::new() };
-    replicas.iter().map(member).collect()
+    ReplicaSet::new(&Vec::from_iter(replicas.iter().map(member))).unwrap()
 }
 
 /// The leader has replica 1.
@@ -137,4 +138,12 @@ fn the_epoch_of_the_contents_decides_before_the_position() {
     let order = [reach(1, 99, true), reach(2, 9, true), reach(2, 10, false), reach(2, 10, true)];
     assert_eq!(found, order);
     assert!(Reach { epoch: 2, position: None, sound: true } < reach(2, 0, false));
+}
+
+#[test]
+fn a_set_has_no_node_or_replica_twice() {
+    let member = |(node, id)| Member { node, id: ReplicaId(id), address: String::new() };
+    for third in [(3, 1), (3, 2), (1, 3)] {
+        assert!(ReplicaSet::new(&[(1, 1), (2, 2), third].map(member)).is_err());
+    }
 }

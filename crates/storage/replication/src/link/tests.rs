@@ -10,6 +10,7 @@ use thetis_types::ShardId;
 
 use super::*;
 use crate::ids::Reach;
+use crate::peer::Peer;
 use crate::request::fence;
 use crate::service::ReplicaService;
 use crate::tcp::Tcp;
@@ -88,13 +89,21 @@ fn the_messages_of_regrouping_have_these_bytes() {
     assert_eq!(postcard::to_allocvec(&regrouped).unwrap(), [8, 3]);
 }
 
+#[test]
+fn the_request_for_a_new_id_keeps_its_bytes() {
+    let renew = Request::Renew { shard: 7, epoch: 3, replica: ReplicaId(5) };
+    assert_eq!(postcard::to_allocvec(&renew).unwrap(), [11, 7, 3, 5]);
+}
+
 fn hex(bytes: Vec<u8>) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn ask(address: SocketAddr, versions: RangeInclusive<u16>) -> Response {
     let first = |version| Request::Fence { version, shard: SHARD.0, epoch: 1 };
-    begin(&address.to_string(), &Tcp::default(), versions, SILENCE_MAX, first).unwrap().1
+    begin(&Peer::new(1, &address.to_string()), &Tcp::default(), versions, SILENCE_MAX, first)
+        .unwrap()
+        .1
 }
 
 #[test]
@@ -104,7 +113,9 @@ fn a_later_release_speaks_as_an_earlier_one_does() {
     let open = move |_| Ok(Arc::new(OsDisk::new(&path)?) as Arc<dyn Disk>);
     let replicas = ReplicaService::new(open, Arc::new(Tcp::default()));
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let incoming = Port::open(listener, &Peers::default()).unwrap().incoming(Service::Replication);
+    let peers = Peers::default();
+    peers.set_node(1);
+    let incoming = Port::open(listener, &peers).unwrap().incoming(Service::Replication);
     let serving = Tcp::serve(&replicas, incoming).unwrap();
     let next = *VERSIONS.end() + 1;
     assert!(matches!(ask(serving.address(), *VERSIONS.start()..=next), Response::Fenced { .. }));
@@ -120,7 +131,9 @@ fn a_later_release_speaks_as_an_earlier_one_does() {
 fn releases_that_are_too_far_apart_are_told_so() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
-    let incoming = Port::open(listener, &Peers::default()).unwrap().incoming(Service::Replication);
+    let peers = Peers::default();
+    peers.set_node(1);
+    let incoming = Port::open(listener, &peers).unwrap().incoming(Service::Replication);
     let asked = AtomicU16::new(0);
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -131,8 +144,9 @@ fn releases_that_are_too_far_apart_are_told_so() {
             let response = Response::Refused(Refusal::Version { version: 99 });
             wire::send(&mut &stream, &response, &Data::default()).unwrap();
         });
-        let refused =
-            fence(&address.to_string(), &Tcp::default(), SHARD, 1).unwrap_err().to_string();
+        let refused = fence(&Peer::new(1, &address.to_string()), &[], &Tcp::default(), SHARD, 1)
+            .unwrap_err()
+            .to_string();
         assert!(refused.contains("speaks version 99") && refused.contains("upgrade"), "{refused}");
     });
     assert_eq!(asked.load(Ordering::SeqCst), *VERSIONS.end());

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use thetis_journal::{Disk, Journal, OsDisk};
 use thetis_replication::{
-    FenceError, Member, Options, Reach, Refusal, ReplicaId, ReplicaService, ReplicatedDisk,
+    FenceError, Member, Options, Peer, Reach, Refusal, ReplicaId, ReplicaService, ReplicatedDisk,
     Serving, Tcp, fence, fences_needed,
 };
 use thetis_types::testing::eventually;
@@ -100,16 +100,20 @@ pub(crate) struct Node {
     pub(crate) gate: Gate,
     pub(crate) bad_sector: BadSector,
     pub(crate) lacks_room: Arc<AtomicBool>,
+    peers: Peers,
     running: Option<(Arc<ReplicaService>, Serving)>,
 }
 
 impl Node {
-    fn new(path: PathBuf) -> Node {
+    fn new(number: u32, path: PathBuf) -> Node {
+        let peers = Peers::default();
+        peers.set_node(number);
         let mut node = Node {
             path,
             gate: Gate::new(),
             bad_sector: BadSector::default(),
             lacks_room: Arc::default(),
+            peers,
             running: None,
         };
         node.start();
@@ -132,8 +136,7 @@ impl Node {
             Arc::new(Tcp::default()),
         );
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let incoming =
-            Port::open(listener, &Peers::default()).unwrap().incoming(Service::Replication);
+        let incoming = Port::open(listener, &self.peers).unwrap().incoming(Service::Replication);
         let serving = Tcp::serve(&replicas, incoming).unwrap();
         self.gate.lead(Some(serving.address().to_string()));
         self.running = Some((replicas, serving));
@@ -185,7 +188,7 @@ pub(crate) struct Leader {
 impl Cluster {
     pub(crate) fn new(directory: &Path) -> Cluster {
         let nodes: Vec<_> =
-            (0..3).map(|node| Node::new(directory.join(node.to_string()))).collect();
+            (0..3).map(|node| Node::new(node, directory.join(node.to_string()))).collect();
         let mut cluster = Cluster { nodes, epoch: 0, members: Vec::new(), is_damaged: false };
         cluster.members = (0..3).map(|node| cluster.member(node)).collect();
         cluster
@@ -194,8 +197,9 @@ impl Cluster {
     /// What the node says of its replica now.
     pub(crate) fn member(&self, node: usize) -> Member {
         let address = self.nodes[node].gate.address.clone();
-        let (replica, _) =
-            eventually("the node responds", || fence(&address, &Tcp::default(), SHARD, self.epoch));
+        let (replica, _) = eventually("the node responds", || {
+            fence(&Peer::new(node as u64, &address), &[], &Tcp::default(), SHARD, self.epoch)
+        });
         Member { node: node as u64, id: replica, address }
     }
 
@@ -213,11 +217,11 @@ impl Cluster {
 
     /// Fences one replica. A node that was just restarted may not have its directory back yet.
     fn fence_one(&self, node: usize) -> Reach {
-        let Member { id: replica, address, .. } = &self.members[node];
+        let member = &self.members[node];
         eventually(&format!("node {node} is fenced"), || {
-            match fence(address, &Tcp::default(), SHARD, self.epoch) {
+            match fence(&member.peer(), &[], &Tcp::default(), SHARD, self.epoch) {
                 Ok((found, reach)) => {
-                    assert_eq!(found, *replica, "metadata names another replica of node {node}");
+                    assert_eq!(found, member.id, "metadata names another replica of node {node}");
                     Ok(reach)
                 }
                 Err(FenceError::Refused(Refusal::Fenced { epoch })) => {

@@ -68,7 +68,7 @@ fn a_longer_replica_of_a_former_leader_does_not_win() {
     let former = old.node;
     old.crash();
     let reach = |node: usize| {
-        fence(&cluster.members[node].address, &Tcp::default(), SHARD, cluster.epoch).unwrap().1
+        fence(&cluster.members[node].peer(), &[], &Tcp::default(), SHARD, cluster.epoch).unwrap().1
     };
     assert!(reach(former).position > reach(left).position && reach(former) < reach(left));
     let last = cluster.take_over(&[former, left], Options::default());
