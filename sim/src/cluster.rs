@@ -13,6 +13,7 @@
 //! | `outages` | faults that last, beside which a shard must be served |
 //! | `damage` | sealed files that are damaged on one node, which then leads |
 //! | `identity` | calls that reach the wrong node, and the records that older releases wrote after such calls |
+//! | `clocks` | machines and clients with wrong clocks, beside retention |
 //! | `broker` | coordinators, partitions and cursors on a node, and calls to them |
 //! | `applications` | transactional producers, groups and a subscription, and what they were promised |
 //! | `pulsar` | Pulsar's server on each node, its clients, and what they were promised |
@@ -23,6 +24,7 @@
 mod applications;
 mod broker;
 mod clients;
+mod clocks;
 mod damage;
 mod identity;
 mod incidents;
@@ -37,6 +39,7 @@ mod scenarios;
 mod site;
 mod storm;
 
+pub use clocks::WRONG_CLOCKS;
 pub use damage::{play_damage, play_damaged_tail, play_random_damage, play_unnoticed_loss};
 pub use identity::{IDENTITY_RULES, play_misnamed};
 pub use incidents::INCIDENTS;

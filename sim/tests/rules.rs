@@ -2,7 +2,8 @@
 //! faults that leave a quorum, shards are served.
 
 use thetis_sim::cluster::{
-    IDENTITY_RULES, INCIDENTS, MOVE_RULES, OUTAGES, SCENARIOS, Scenario, play_damage, play_misnamed,
+    IDENTITY_RULES, INCIDENTS, MOVE_RULES, OUTAGES, SCENARIOS, Scenario, WRONG_CLOCKS, play_damage,
+    play_misnamed,
 };
 use thetis_sim::{Setting, play_many, seeds};
 use thetis_types::thread::each;
@@ -63,6 +64,13 @@ fn a_planted_fault_is_found_for_each_rule_of_identity() {
 fn a_record_that_misnames_replicas_is_repaired() {
     let failures = play_many(play_misnamed, 2, seeds(0, 8), |_, _| {}).failures;
     assert!(failures.is_empty(), "{failures:#?}");
+}
+
+#[test]
+fn a_planted_fault_is_found_for_each_wrong_clock() {
+    assert_found(&WRONG_CLOCKS, INCIDENT_SEEDS_MAX);
+    let listed = first_column(include_str!("../README.md"), "| wrong clock |");
+    assert_eq!(listed, WRONG_CLOCKS.map(|scenario| scenario.rule));
 }
 
 #[test]

@@ -236,16 +236,18 @@ fn the_clock_of_one_node_jumps() {
 
     set_clock(&clock, "+30d");
     // A static binary, such as the release's, ignores the library and fails here.
-    nodes[1].await_log("the system clock is days ahead");
+    nodes[1].await_log("the clocks of the nodes disagree");
+    nodes[0].await_health("ahead of the cluster's time");
+    assert!(nodes[1].metric("thetis_cluster_clock_skew_seconds") > 0.0);
     step(&mut clients, "ahead");
-    await_whole(&nodes);
     let written = writer.finish();
 
     set_clock(&clock, "-3h");
+    nodes[0].await_health("behind the cluster's time");
     step(&mut clients, "behind");
-    await_whole(&nodes);
 
     set_clock(&clock, "+0");
+    await_whole(&nodes);
     step(&mut clients, "right");
     clients.finish();
     written.check(&nodes[1]);

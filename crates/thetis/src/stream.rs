@@ -142,7 +142,7 @@ impl Stream {
     }
 
     fn now_ms(&self) -> i64 {
-        self.catalog.store().clock().wall_ms()
+        self.inner.stamp_ms()
     }
 
     fn one(&self, value: impl AsRef<[u8]>) -> Entry {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -18,6 +19,7 @@ use thetis_types::{Durability, ShardId, schedule, thread};
 
 use super::applications::Applications;
 use super::clients::Clients;
+use super::clocks::MachineClock;
 use super::metadata::Uplink;
 use super::moves::operators::Operators;
 use super::network::{Net, Port};
@@ -58,6 +60,8 @@ pub(super) struct Machine {
     /// Where its next process listens.
     pub(super) port: u64,
     pub(super) uplink: Arc<Uplink>,
+    /// How far its wall clock is ahead.
+    pub(super) skew_ms: Arc<AtomicI64>,
     disks: Disks,
     pub(super) process: Option<Process>,
 }
@@ -123,7 +127,14 @@ impl Host for KeepsMembers {
 
 impl Machine {
     pub(super) fn new(node: u32, uplink: Uplink) -> Machine {
-        Machine { node, port: 0, uplink: Arc::new(uplink), disks: Arc::default(), process: None }
+        Machine {
+            node,
+            port: 0,
+            uplink: Arc::new(uplink),
+            skew_ms: Arc::default(),
+            disks: Arc::default(),
+            process: None,
+        }
     }
 
     pub(super) fn disk(&self, shard: ShardId) -> SimDisk {
@@ -165,10 +176,11 @@ impl Machine {
                 as Arc<dyn Disk>)
         };
         let replica_service = ReplicaService::new(device, Arc::new(port.clone()));
+        let clock = MachineClock { time: shared.time.clone(), skew_ms: self.skew_ms.clone() };
         let joined = Cluster::join(Options {
             environment: Environment {
                 meta: Arc::new(records),
-                clock: shared.time.clone(),
+                clock: Arc::new(clock),
                 entropy,
                 durability: Durability::Disk,
             },

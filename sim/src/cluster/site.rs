@@ -196,6 +196,7 @@ impl Site {
         for machine in self.machines.values() {
             machine.uplink.set(Access::Open);
             machine.repair_disks();
+            machine.skew_ms.store(0, Ordering::Relaxed);
             if let Some(process) = &machine.process {
                 process.meta.set_rates(FaultRates::default());
             }

@@ -80,6 +80,10 @@ const FAULTS: [(&str, Strike); 20] = [
         disk.set_capacity(disk.used() + below(100_000));
     }),
     ("clock: set", |site, _, _| site.shared.time.set_wall(one_of(&[-3_600_000, 3_600_000]))),
+    ("clock: wrong at start", |site, node, _| {
+        site.set_clock(node, one_of(&[-9, 9]) * super::clocks::HOUR_MS);
+        restart(site, node, End::Kill);
+    }),
     ("metadata: late writes arrive", |site, node, _| site.machines[&node].uplink.deliver()),
 ];
 

@@ -52,7 +52,7 @@ def fill():
         send(transactional, "kept", everywhere("open"))
         kept.transactions.append(transactional)
     kept.pulsar = wire.Connection(NODE.pulsar).begin(HOUR_MS // 4)
-    connected(wire.Producer, NODE, "events-partition-0").send("timed out", kept.pulsar)
+    connected(wire.Producer, NODE, "events-partition-0").send("open", kept.pulsar)
 
 
 def ahead():
@@ -72,14 +72,13 @@ def ahead():
     wanted = [["before", "open", "open", "open"]] * len(PARTITIONS)
     eventually("no record is deleted and no transaction aborted", lambda: values("kept") == wanted)
 
-    ended = wire.outcome(wire.Connection(sys.argv[3]).end, kept.pulsar)
-    expect(isinstance(ended, int), True, f"the commit of a Pulsar transaction is refused, with {ended}")
+    wire.Connection(sys.argv[3]).end(kept.pulsar)
     connected(wire.Producer, NODE, "events-partition-0").send("later")
-    expect(connected(wire.Consumer, NODE, "events-partition-0").values(1), ["later"], "the subscription")
+    expect(connected(wire.Consumer, NODE, "events-partition-0").values(2), ["open", "later"], "the subscription")
 
 
 def behind():
-    eventually("one partition refuses records", lambda: errors() == ["INVALID_TIMESTAMP"])
+    expect(errors(), [], "refused records")
 
 
 def right():

@@ -14,6 +14,35 @@ pub trait Clock: Send + Sync {
     fn wall_ms(&self) -> i64;
     /// Time since an arbitrary fixed point.
     fn monotonic(&self) -> Duration;
+
+    /// Whether other nodes confirm [`Clock::wall_ms`].
+    fn agreement(&self) -> Agreement {
+        Agreement::Alone
+    }
+
+    /// The time by which grace periods end: the wall time, or 1970 while a cluster has no agreed time.
+    fn expiry_ms(&self) -> i64 {
+        match self.agreement() {
+            Agreement::Alone | Agreement::Majority => self.wall_ms(),
+            Agreement::Missing { .. } => 0,
+        }
+    }
+}
+
+/// Whether other nodes confirm a clock's wall time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Agreement {
+    /// There is no other node.
+    Alone,
+    /// A majority of the cluster's nodes has agreed on it.
+    Majority,
+    /// No majority has agreed, so the wall time is only this machine's.
+    Missing {
+        /// The earliest time that a node shows, in milliseconds since 1970.
+        earliest_ms: i64,
+        /// The latest such time.
+        latest_ms: i64,
+    },
 }
 
 /// Long work asks it whether to tell how far it is: after a second, and again each time as much has

@@ -4,7 +4,7 @@
 //! A partition keeps a few thousand idle producers. A storm of new ones may push those out, but never one that could still
 //! retry: the table grows instead, and at its limit the new producers wait.
 
-use thetis_types::StreamId;
+use thetis_stream::Stream;
 use thetis_types::account::Charge;
 
 /// Producers of one partition, idle or not.
@@ -41,12 +41,12 @@ impl Admission {
     /// There is no room, and no producer is idle.
     pub fn admit(
         &mut self,
-        stream: StreamId,
+        stream: &Stream,
         count: usize,
         charge: &Charge,
-        now_ms: i64,
         forget: impl FnOnce(i64) -> bool,
     ) -> Result<(), TooManyProducers> {
+        let now_ms = stream.believed_ms();
         // A storm leaves as much memory to others as it takes.
         let has_room = count < PRODUCERS_MAX && charge.check_more(charge.bytes()).is_ok();
         let silence_ms = if has_room { IDLE_AFTER_MS } else { IDLE_WITHOUT_ROOM_AFTER_MS };
@@ -54,7 +54,7 @@ impl Admission {
         if self.warned_ms.is_none_or(|at| now_ms.saturating_sub(at) >= WARN_EVERY_MS) {
             self.warned_ms = Some(now_ms);
             tracing::warn!(
-                %stream, producers = count, has_room,
+                stream = %stream.id(), producers = count, has_room,
                 "a partition has very many producers, so idle ones are forgotten early; find the application that does not reuse its producers"
             );
         }

@@ -63,6 +63,13 @@ impl Catalog {
         Ok(start)
     }
 
+    /// [`Stream::stamp_ms`] for a record whose partition is not chosen yet, or is on another node.
+    #[must_use]
+    pub fn stamp_ms(&self) -> i64 {
+        let latest = self.stores().iter().map(|store| store.stamp_ms()).max();
+        latest.unwrap_or_else(|| self.environment().clock.wall_ms())
+    }
+
     /// Waits for the trims that are under way. Call it after a subscription was created or set back, and before its client is
     /// told: later trims see the subscription, and the running ones may not have.
     pub fn await_trims(&self) {
@@ -291,8 +298,7 @@ impl Policies<'_> {
         stream: &'t Stream,
         rule: Rule,
     ) -> Result<Option<Trim<'t>>, HookError> {
-        let now_ms = stream.believed_ms();
-        let limits = Limits::of(rule.retention, now_ms);
+        let limits = Limits::now(rule.retention, stream);
         let mut end = stream.committed_end();
         let table = catalog.table_offset(topic, stream).zip(rule.table_hold_bytes);
         if let Some((needed, hold_bytes)) = table.filter(|(needed, _)| *needed < end) {
@@ -300,7 +306,7 @@ impl Policies<'_> {
         }
         let forced = match rule.of_backlog {
             Retention::FOREVER => None,
-            of_backlog => cut_of(stream, Limits::of(of_backlog, now_ms), end)?,
+            of_backlog => cut_of(stream, Limits::now(of_backlog, stream), end)?,
         };
         let acknowledged = match rule.of_backlog == rule.retention {
             true => None,

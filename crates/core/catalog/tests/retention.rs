@@ -175,8 +175,8 @@ fn a_young_record_keeps_the_older_ones_behind_it() {
     assert_eq!(start(&catalog, &stream), 1);
 }
 
-/// Without a timestamp a record is as old as the next one that has one; one stamped in the future stays, and so
-/// does what is behind it.
+/// Without a timestamp a record is as old as the next one that has one; one stamped in the future stays for the
+/// retention, and so does what is behind it.
 #[test]
 fn odd_timestamps_cut_nothing_that_cannot_be_judged() {
     let future = NOW + 99 * HOUR;
@@ -192,6 +192,67 @@ fn odd_timestamps_cut_nothing_that_cannot_be_judged() {
         append(&stream, -1, 0);
         append(&stream, NOW, 0);
         assert_eq!(start(&catalog, &stream), then, "before a young one");
+    }
+}
+
+#[test]
+fn a_record_from_the_future_counts_from_its_arrival_across_restarts() {
+    for ahead in [HOUR / 2, 9_000 * HOUR, i64::MAX - NOW] {
+        let rig = Rig::new();
+        let catalog = rig.open();
+        let stream = topic(&catalog, &[("retention.ms", "3600000")]);
+        append(&stream, NOW + ahead, 0);
+        append(&stream, NOW - 2 * HOUR, 0);
+        assert_eq!(start(&catalog, &stream), 0);
+        rig.clock.advance(Duration::from_secs(3_600));
+        append(&stream, i64::MAX, 0);
+        assert_eq!(start(&catalog, &stream), 0);
+
+        drop((catalog, stream));
+        rig.clock.advance(Duration::from_secs(1));
+        let (catalog, stream) = reopen(&rig);
+        assert_eq!(stream.first_within_age(3_600_000).unwrap(), Some(Offset(2)), "for a TTL");
+        assert_eq!(start(&catalog, &stream), 2);
+        rig.clock.advance(Duration::from_secs(3_600));
+        assert_eq!([start(&catalog, &stream), start(&catalog, &stream)], [3, 3]);
+        let marks = thetis_meta::KeyRange::under(thetis_meta::Key::of("store").word("arrivals"));
+        assert!(rig.meta.range(&marks, 1).unwrap().items.is_empty());
+    }
+}
+
+fn reopen(rig: &Rig) -> (Catalog, Stream) {
+    let catalog = rig.open();
+    let stream = catalog.get("orders").unwrap().partition(0).unwrap().clone();
+    (catalog, stream)
+}
+
+#[test]
+fn a_start_with_a_clock_that_is_behind_makes_no_record_old() {
+    let rig = Rig::new();
+    topic(&rig.open(), &[]);
+    rig.clock.set_ahead(-720 * HOUR);
+    let (catalog, stream) = reopen(&rig);
+    rig.clock.advance(Duration::from_secs(3_600));
+    assert_eq!(stream.stamp_ms(), NOW + HOUR);
+    append(&stream, NOW + HOUR, 0);
+    assert_eq!(start(&catalog, &stream), 0);
+    rig.clock.set_ahead(720 * HOUR);
+    assert_eq!(start(&catalog, &stream), 0);
+}
+
+/// The node has never known the right time, so it takes a sound timestamp for one in the future.
+#[test]
+fn arrival_times_are_dropped_when_the_clock_is_corrected() {
+    let rig = Rig::new();
+    rig.clock.set_ahead(-720 * HOUR);
+    let catalog = rig.open();
+    let stream = topic(&catalog, &[]);
+    append(&stream, NOW, 0);
+    assert_eq!(start(&catalog, &stream), 0);
+    rig.clock.set_ahead(720 * HOUR);
+    for _ in 0..48 {
+        assert_eq!(start(&catalog, &stream), 0);
+        rig.clock.advance(Duration::from_secs(3_600));
     }
 }
 

@@ -118,6 +118,7 @@ impl Cluster {
         let all = silent
             .into_iter()
             .chain([without_quorum, unserved, nodes_away, unfit, underreplicated].concat())
+            .chain(self.node.clock_faults().into_values())
             .chain(self.damage_faults());
         all.map(Fault::transient).collect()
     }
@@ -145,6 +146,7 @@ impl Cluster {
             self.node.served.lock().values().map(|it| it.disk.underreplicated_files()).sum();
         let help = "Journal files that not all of their replicas have, of the shards that this node serves";
         into.gauge("cluster_underreplicated_files", help, files as u64);
+        self.node.measure_time(into);
         self.measure_damage(into);
         self.measure_balance(into);
     }

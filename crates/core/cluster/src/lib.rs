@@ -35,6 +35,7 @@
 //! | `shards`, `retire`, `assign` | what a shard is for; founding and ending one; shards for reassignments |
 //! | `load`, `planner`, `balancer` | measuring load; deciding what should move; the thread that does both |
 //! | `fitness` | whether this node should lead, given its disk and its network |
+//! | `time` | the time that a majority of the nodes agrees on |
 //! | `damage` | scrubbing this node's replicas, and reporting their damage |
 //! | `health`, `overview` | what is wrong, and how all nodes and shards are, for operators |
 //! | `caught_up` | whether this node's replicas are in sync, for rolling restarts |
@@ -72,6 +73,7 @@ mod status;
 mod takeover;
 #[cfg(test)]
 mod tests;
+mod time;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -93,6 +95,7 @@ use thetis_meta::{Condition, Key, MetaStore, Write};
 pub use thetis_replication::{
     Limits as ReplicationLimits, ReplicaService, Serving, Tcp, verify_replica,
 };
+use thetis_types::clock::Clock as _;
 use thetis_types::sync::Mutex;
 use thetis_types::thread::{self, JoinHandle};
 use thetis_types::{ShardId, planted};
@@ -140,6 +143,8 @@ pub struct Cluster {
 struct Running {
     me: u32,
     environment: Environment,
+    /// The clock of `environment`.
+    clock: Arc<time::ClusterClock>,
     catalog: Arc<Catalog>,
     replica_service: Arc<ReplicaService>,
     journal: thetis_journal::Options,
@@ -189,10 +194,11 @@ impl Cluster {
     ) -> Result<Cluster, Error> {
         let Options { mut environment, defaults, name, node, address, replica_service, .. } =
             options;
+        let clock = Arc::new(time::ClusterClock::new(environment.clock));
+        environment.clock = clock.clone();
         let objects = options.objects.map(|it| objects::Bucket::open(it, &mut environment));
         let objects = objects.transpose()?;
         let meta = Arc::clone(&environment.meta);
-        let clock = Arc::clone(&environment.clock);
         let record = NodeRecord::new(node, name, address);
         retry(keep_waiting, || identity::refuse_clone(&*meta, name, &replica_service))?;
         let me = retry(keep_waiting, || register(&*meta, record.clone(), options.is_founder))?;
@@ -222,6 +228,7 @@ impl Cluster {
             lost: Mutex::default(),
             served: Mutex::default(),
             seen: Mutex::new((Arc::new(state), clock.monotonic())),
+            clock,
             reclaimer: Arc::default(),
             busy: Mutex::default(),
             missed: Mutex::default(),
@@ -232,6 +239,7 @@ impl Cluster {
         });
         let state = Arc::clone(&node.seen.lock().0);
         node.fence_own(&state);
+        node.share_time();
         node.share_parts();
         node.share_announcements();
         retry(keep_waiting, || node.found_shards())?;
@@ -242,6 +250,7 @@ impl Cluster {
         let threads = vec![
             spawn("cluster", Running::keep_up)?,
             spawn("cluster-fitness", Running::watch_fitness)?,
+            spawn("cluster-time", Running::keep_time)?,
             spawn("cluster-topics", Running::follow_topics)?,
             spawn("cluster-places", Running::follow_places)?,
             spawn("cluster-moves", Running::run_moves)?,
@@ -556,6 +565,7 @@ impl Running {
             if is_mine && !is_past {
                 let (term, version) = (term.clone(), *version);
                 self.begin(shard, state, move |node, state| {
+                    node.seek_agreed_time(state);
                     let served = node.serve(shard, &term, version, state);
                     served.inspect_err(|_| node.note_failure(shard, term.epoch))
                 });

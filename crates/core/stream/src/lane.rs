@@ -19,6 +19,7 @@ use crate::state::{Presence, Refused, Session, StreamState};
 use crate::store::Shared;
 
 mod acts;
+mod age;
 mod appending;
 mod backoff;
 mod bill;
@@ -129,6 +130,8 @@ pub(crate) struct Lane {
     /// The cached result of [`Stream::oldest`], with the trim offset and the rewrite count for
     /// which it is valid.
     oldest: Mutex<Option<((Offset, u64), EntrySummary)>>,
+    /// The offset up to which [`Stream::aged_until`] has searched for future timestamps.
+    timestamps_checked: AtomicU64,
 }
 
 impl Lane {
@@ -157,6 +160,7 @@ impl Lane {
             traffic: usage::Counters::default(),
             rewrites: AtomicU64::new(0),
             oldest: Mutex::default(),
+            timestamps_checked: AtomicU64::new(0),
         };
         lane.begin_copying();
         Stream { lane: Arc::new(lane) }

@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use thetis_meta::{
     BATCH_WRITES_MAX, Condition, Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Resolved,
@@ -25,6 +25,7 @@ use crate::materialize::{Agenda, Materializing};
 use crate::record::{INCARNATION, Segment, StreamRecord};
 use crate::recover::{self, FoundLogs};
 
+pub(crate) mod arrivals;
 mod calendar;
 mod create;
 mod delete;
@@ -118,6 +119,9 @@ pub(crate) struct Shared {
     /// How earlier parts of streams are reached.
     pub(crate) calls: SharedCalls,
     calendar: Mutex<Calendar>,
+    /// The calendar's time when it was last read. A clock that is behind it was set back.
+    stamp_floor_ms: AtomicI64,
+    arrivals: Mutex<arrivals::Arrivals>,
     incarnation: u32,
     /// Ids that are reserved and not yet assigned.
     free_ids: Mutex<Range<u64>>,
@@ -293,6 +297,8 @@ impl Store {
             outcomes: Outcomes::default(),
             calls: SharedCalls::default(),
             calendar: Mutex::default(),
+            stamp_floor_ms: AtomicI64::new(0),
+            arrivals: Mutex::default(),
             incarnation: 0,
             free_ids: Mutex::default(),
             above_logs: first.0,

@@ -110,8 +110,6 @@ impl Clustered {
             check_objects(objects, &*metadata.store())?;
         }
         let replica_service = replica_service(settings, port);
-        let racks = Racks::open(&replica_service, self::objects(settings, &clock)?, &clock)
-            .map_err(failed)?;
         let defaults = Defaults::new(topic_defaults(settings));
         let node = Node {
             id: settings.cluster_node_id,
@@ -141,6 +139,9 @@ impl Clustered {
             bookkeeper: bookies.clone().map(|client| super::local::ledgers(client, settings)),
         };
         let cluster = join(options, &metadata, startup)?;
+        let clock = &cluster.catalog().environment().clock;
+        let racks = Racks::open(&replica_service, self::objects(settings, clock)?, clock)
+            .map_err(failed)?;
         cluster.set_replace_after(settings.cluster_replace_after);
         // Only now: joining has renewed the fences of replicas that went back in time.
         let serving = Tcp::serve(&replica_service, port.port.incoming(Service::Replication))

@@ -273,7 +273,7 @@ impl Partition {
         let is_next = is_transactional && epoch.is_some_and(|it| it < header.producer_epoch);
         let is_first = producer_id >= 0 && epoch.is_none();
         if is_first {
-            state.admit_producer(self.stream.id(), facts, now_ms)?;
+            state.admit_producer(&self.stream, facts)?;
         }
         match (is_transactional, state.isolation.has_open(producer_id) && !is_next) {
             (false, true) => return Err(Refused::OutsideTransaction),

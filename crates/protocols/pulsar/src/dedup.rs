@@ -110,7 +110,7 @@ impl Sequences {
             true => block_in_place(|| parts::read_further(meta, &key))?,
             false => Vec::new(),
         };
-        let now_ms = stream.believed_ms();
+        let now_ms = stream.stamp_ms();
         let mut sequences = Sequences::default();
         let from = match usable {
             Some(first @ Snapshot { covered, .. }) => {
@@ -130,7 +130,7 @@ impl Sequences {
             None => thetis_catalog::start_of_last(stream, FIRST_READ_BYTES_MAX)?,
         };
         sequences.replay(stream, from, end)?;
-        let idle_ms = now_ms.saturating_sub(IDLE_AFTER_MS);
+        let idle_ms = stream.believed_ms().saturating_sub(IDLE_AFTER_MS);
         let freed = forget_silent(
             &mut sequences.highest,
             &mut sequences.by_age,
@@ -163,7 +163,7 @@ impl Sequences {
     }
 
     fn replay(&mut self, stream: &Stream, mut at: Offset, end: Offset) -> Result<(), Refused> {
-        let now_ms = stream.believed_ms();
+        let now_ms = stream.stamp_ms();
         while at < end {
             let entries = match stream.scan(at, READ_BYTES) {
                 Ok(Read::Entries(entries)) => entries,
@@ -265,13 +265,7 @@ impl Sequences {
                 );
                 freed > 0
             };
-            let admitted = self.admission.admit(
-                stream.id(),
-                count,
-                &self.charge,
-                stream.believed_ms(),
-                forget,
-            );
+            let admitted = self.admission.admit(stream, count, &self.charge, forget);
             admitted.map_err(|it| Refused::new(ServerError::ServiceNotReady, it.to_string()))?;
             self.charge.set(self.charge.bytes() - freed);
         }

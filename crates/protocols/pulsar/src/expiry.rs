@@ -84,9 +84,12 @@ async fn expire_subscription(
         return Ok(());
     }
     let now_ms = partition.stream.believed_ms();
-    let Some(since_ms) = front.notes.of(partition, name)?.idle_since_ms else {
+    let stamp_ms = partition.stream.stamp_ms();
+    // A time that was noted while the clock was ahead is replaced.
+    let since_ms = front.notes.of(partition, name)?.idle_since_ms;
+    let Some(since_ms) = since_ms.filter(|ms| *ms <= stamp_ms.saturating_add(MINUTE_MS)) else {
         let noted = front.notes.change(partition, name, &turn, |notes| {
-            notes.idle_since_ms = Some(now_ms);
+            notes.idle_since_ms = Some(stamp_ms);
         });
         return noted.await;
     };
@@ -159,7 +162,7 @@ fn has_been_inactive(partition: &Partition, rule: Inactivity) -> bool {
     match *since {
         _ if is_kept => *since = None,
         Some((at, since_ms)) if at == end => return now_ms - since_ms >= rule.after_ms,
-        _ => *since = Some((end, now_ms)),
+        _ => *since = Some((end, partition.stream.stamp_ms())),
     }
     false
 }

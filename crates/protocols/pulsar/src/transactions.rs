@@ -280,12 +280,13 @@ impl Transactions {
         place_of: impl Fn(&Part) -> Result<Option<Place>, Refused>,
     ) -> Result<(), Refused> {
         let now_ms = self.now_ms();
+        let expiry_ms = self.catalog.environment().clock.expiry_ms();
         self.begun.lock().retain(|_, open| open.last().is_some_and(|(ms, _)| *ms > now_ms));
         let mut open = Vec::new();
         self.records().each(all_key(), |key, seen: Transaction| {
             match seen.aborted_ms {
                 None if seen.deadline_ms <= now_ms => return self.get(seen.id).map(drop),
-                Some(aborted_ms) if now_ms - aborted_ms > LATE_MS_MAX => {}
+                Some(aborted_ms) if expiry_ms - aborted_ms > LATE_MS_MAX => {}
                 Some(_) => return Ok(()),
                 None => {
                     open.extend(

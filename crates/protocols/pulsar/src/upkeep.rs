@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use thetis_catalog::{Cut, Loss, Partition as Place, Topic};
 use thetis_report::{ReaderKind, Source as _};
+use thetis_types::clock::Agreement;
 use thetis_types::{Offset, OffsetRange};
 use tokio::runtime::Handle;
 
@@ -32,7 +33,9 @@ pub(crate) fn keep_up(front: &Front) {
         tracing::warn!(why = refused.message, "aborted transactions are kept for now");
     }
     let environment = front.catalog.environment();
-    if let Err(refused) = resumption::sweep(&*environment.meta, environment.clock.wall_ms()) {
+    if !matches!(environment.clock.agreement(), Agreement::Missing { .. })
+        && let Err(refused) = resumption::sweep(&*environment.meta, environment.clock.wall_ms())
+    {
         tracing::debug!(why = refused.message, "old positions of readers stay for now");
     }
     for cursors in front.cursors.loaded().into_values() {

@@ -111,7 +111,7 @@ async fn place(
         return Err(Error::NeedsKeys { name: topic.name.clone() });
     }
     let replicas = MinInSync::check(&front.catalog, &topic, stream.id())?;
-    let now_ms = front.catalog.environment().clock.wall_ms();
+    let now_ms = stream.stamp_ms();
     let entry = match append.values.as_slice() {
         [only] => Entry::of_record(only.clone(), now_ms),
         several => Entry::of_records(several, now_ms)?,

@@ -365,7 +365,7 @@ impl Compacted {
             self.aborts_gone = None;
         }
         if self.progress.unique_until > self.aborts_forgotten_until {
-            self.aborts_gone.get_or_insert((now_ms, self.progress.unique_until));
+            self.aborts_gone.get_or_insert((self.stream.stamp_ms(), self.progress.unique_until));
         }
         Ok(())
     }

@@ -106,9 +106,9 @@ impl Round<'_> {
             true => Vec::new(),
             false => protocol.save(stream)?,
         };
-        let kept_ms = self.policy.tombstones_kept_ms;
+        let horizon_ms = stream.stamp_ms().saturating_add(self.policy.tombstones_kept_ms);
         let mut cleaner =
-            Cleaner::new(self.target, latest, last_batches, until, now_ms, kept_ms, self.hold);
+            Cleaner::new(self.target, latest, last_batches, until, now_ms, horizon_ms, self.hold);
         let walk = Walk { stream, protocol, decided_until: until };
         let mut message_ends = MessageEnds::default();
         // That of the entry before, for the empty batch that may stand for it.
@@ -170,7 +170,10 @@ impl Round<'_> {
         let until = match self.policy.lag_ms_min {
             _ if planted("compaction: open transactions take part") => end,
             0 => needed,
-            lag_ms => first_since(stream, progress.until, needed, now_ms.saturating_sub(lag_ms))?,
+            lag_ms => {
+                let from = progress.until.max(stream.aged_until(lag_ms.unsigned_abs()));
+                first_since(stream, from, needed, now_ms.saturating_sub(lag_ms))?
+            }
         };
         // A subscription may be in the middle of an entry.
         let entry = (until < end).then(|| stream.summaries(until, 1)).transpose()?;
@@ -200,7 +203,9 @@ impl Round<'_> {
             return Ok(true);
         }
         let oldest = stream.summaries(dirty_from, 1)?.first().map_or(now_ms, |it| it.max_timestamp);
-        Ok(now_ms.saturating_sub(oldest) > self.policy.lag_ms_max)
+        let lag_ms = self.policy.lag_ms_max;
+        Ok(now_ms.saturating_sub(oldest) > lag_ms
+            || (lag_ms < i64::MAX && dirty_from < stream.aged_until(lag_ms.unsigned_abs())))
     }
 }
 

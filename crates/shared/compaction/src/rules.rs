@@ -91,14 +91,14 @@ pub(crate) struct Cleaner {
 }
 
 impl Cleaner {
-    /// For a round that ends at `until`. Tombstones stay for `kept_ms` after `now_ms`.
+    /// For a round that ends at `until`. Tombstones that it sees first stay until `horizon_ms`.
     pub(crate) fn new(
         target: Target,
         latest: Latest,
         last_batches: Vec<LastBatch>,
         until: Offset,
         now_ms: i64,
-        kept_ms: i64,
+        horizon_ms: i64,
         hold: Option<Hold>,
     ) -> Cleaner {
         Cleaner {
@@ -106,7 +106,7 @@ impl Cleaner {
             latest,
             last_batches: last_batches.into_iter().collect(),
             now_ms,
-            horizon_ms: now_ms.saturating_add(kept_ms),
+            horizon_ms,
             has_hidden_keys: false,
             hold,
             progress: Progress { until, unique_until: until, ..Progress::default() },

@@ -1,6 +1,7 @@
 //! A node on a store in memory, with one topic, and writers of both protocols. A record is written as `key=value`; `key=` is a
 //! tombstone, and `=value` has no key.
 
+mod clocks;
 mod topics;
 mod views;
 

@@ -33,6 +33,8 @@ pub enum CallKind {
     Load = 2,
     /// Asks the node to read some metadata keys again.
     CatchUp = 3,
+    /// The time on the node.
+    Time = 4,
 }
 
 type CallHandler = Arc<dyn Fn(&[u8]) -> Vec<u8> + Send + Sync>;

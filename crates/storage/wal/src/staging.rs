@@ -87,7 +87,8 @@ impl Staging {
         let prefix = ObjectKey::new(PREFIX).expect("one short segment");
         for page in pages(&*self.store, &prefix) {
             for object in page.map_err(io::Error::other)? {
-                let age_ms = u64::try_from(self.clock.wall_ms().saturating_sub(object.created_ms));
+                let age_ms =
+                    u64::try_from(self.clock.expiry_ms().saturating_sub(object.created_ms));
                 if age_ms.is_ok_and(|ms| Duration::from_millis(ms) >= ABANDONED_AFTER) {
                     self.store.delete(&object.key).map_err(io::Error::other)?;
                 }

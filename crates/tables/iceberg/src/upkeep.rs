@@ -75,7 +75,7 @@ impl Upkeep {
         for _ in 0..TRIES_MAX {
             let metadata = &table.state.metadata;
             let (expired_refs, expired) =
-                expired(metadata, retention, table.shared.clock.wall_ms());
+                expired(metadata, retention, table.shared.clock.expiry_ms());
             if expired_refs.is_empty() && expired.is_empty() {
                 break;
             }
@@ -104,7 +104,7 @@ impl Upkeep {
         names.extend(self.foreign.iter().cloned());
         names.retain(|name| !reached.contains(file_name(name)));
 
-        let old = table.shared.clock.wall_ms().saturating_sub(ms(grace));
+        let old = table.shared.clock.expiry_ms().saturating_sub(ms(grace));
         let orphans = names.iter().filter_map(|name| match Stamp::of(name, table.uuid()) {
             Some(Stamp::Data(written)) if written < old => Some(written),
             _ => None,

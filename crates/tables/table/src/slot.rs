@@ -298,8 +298,10 @@ impl Slot {
             let Some(lane) = lane.filter(|it| it.stream.is_same(&spans[&partition].stream)) else {
                 continue;
             };
-            catalog
-                .set_table_offset(lane.stream.id(), Some(Offset(position.needed(clock.wall_ms()))));
+            catalog.set_table_offset(
+                lane.stream.id(),
+                Some(Offset(position.needed(clock.expiry_ms()))),
+            );
             lane.first_start.take_if(|start| position.next > *start);
             // Until it has caught up, the oldest record counts as waiting since the table fell behind.
             lane.waiting = lane.waiting.map(|(_, since)| (spans[&partition].end, since));

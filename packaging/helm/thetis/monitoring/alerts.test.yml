@@ -32,6 +32,15 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'thetis_cluster_clock_skew_seconds{job="thetis-bad"}', values: "30x60"}
+      - {series: 'thetis_cluster_clock_agreed{job="thetis-fine"}', values: "1+0x56 0x3"}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="ThetisClockWrong", job="thetis-bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
       - {series: 'process_start_time_seconds{job="thetis-bad"}', values: "0+60x60"}
       - {series: 'process_start_time_seconds{job="thetis-fine"}', values: "0+0x50 3000x9"}
     promql_expr_test:

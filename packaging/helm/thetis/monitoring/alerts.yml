@@ -27,6 +27,14 @@ groups:
           summary: "{{ $labels.job }} misses {{ $value }} of its nodes."
           runbook: docs/operations/alerts.md#thetisnodeaway
 
+      - alert: ThetisClockWrong
+        expr: thetis_cluster_clock_skew_seconds{job=~"thetis.*"} > 0 or thetis_cluster_clock_agreed{job=~"thetis.*"} == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "No majority of the nodes agrees with the clock of {{ $labels.instance }}."
+          runbook: docs/operations/alerts.md#thetisclockwrong
+
       - alert: ThetisNodeRestarting
         expr: changes(process_start_time_seconds{job=~"thetis.*"}[30m]) > 3
         for: 1m

@@ -2,7 +2,7 @@
 //!
 //! Decides from the index alone, and while the oldest entry is not due, from memory. Every entry that goes was looked at: there is no bound that could be missing. What cannot
 //! be judged stays: an entry without a timestamp goes only with a later one that is old. What time it is, the store says: a
-//! system clock that jumps ahead makes no record old.
+//! system clock that jumps ahead makes no record old. An entry with a future timestamp counts from its arrival.
 
 use thetis_stream::{ReadError, Stream, StreamError};
 use thetis_types::Offset;
@@ -22,18 +22,26 @@ const STREAM_ENTRIES_MAX: usize = 256 * PAGE_ENTRIES;
 const UNDATED_ENTRIES_MAX: usize = PAGE_ENTRIES - 1;
 
 /// What an entry must exceed to stay.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Limits {
     /// Entries whose largest timestamp is below this go.
     pub(super) keep_from_ms: Option<i64>,
+    /// Entries below this offset go, because they arrived before that time.
+    aged_until: Offset,
     /// Entries go while at least this many bytes remain after them.
     keep_bytes: Option<u64>,
 }
 
 impl Limits {
-    pub(super) fn of(retention: Retention, now_ms: i64) -> Limits {
+    pub(super) fn now(retention: Retention, stream: &Stream) -> Limits {
+        let aged_until = retention.age_ms.map_or(Offset(0), |age_ms| stream.aged_until(age_ms));
+        Limits { aged_until, ..Limits::of(retention, stream.believed_ms()) }
+    }
+
+    fn of(retention: Retention, now_ms: i64) -> Limits {
         Limits {
             keep_from_ms: retention.age_ms.map(|age_ms| now_ms.saturating_sub_unsigned(age_ms)),
+            aged_until: Offset(0),
             keep_bytes: retention.bytes,
         }
     }
@@ -54,13 +62,17 @@ impl Limits {
         let bytes = self.keep_bytes.map(|_| stream.bytes_between(at, Offset(u64::MAX)));
         let bytes_after =
             bytes.transpose()?.unwrap_or(0).saturating_sub(entry.payload_bytes.into());
-        Ok(self.lets_go(entry.max_timestamp, bytes_after))
+        Ok(entry.end() <= self.aged_until || self.lets_go(entry.max_timestamp, bytes_after))
+    }
+
+    fn first_young(&self, stream: &Stream, since_ms: i64) -> Result<Option<Offset>, ReadError> {
+        stream.first_at_time_in(self.aged_until, Offset(u64::MAX), since_ms)
     }
 
     /// About where the records end that they let go. It searches, and so is for reports, not for trims.
     pub(super) fn boundary(&self, stream: &Stream) -> Result<Offset, ReadError> {
         let (start, end) = (stream.trim_offset(), stream.committed_end());
-        let by_age = self.keep_from_ms.map(|ms| stream.first_at_time(ms)).transpose()?;
+        let by_age = self.keep_from_ms.map(|ms| self.first_young(stream, ms)).transpose()?;
         let by_size = self.keep_bytes.map(|bytes| start_of_last(stream, bytes)).transpose()?;
         Ok(by_age.map_or(start, |it| it.unwrap_or(end)).max(by_size.unwrap_or(start)))
     }
@@ -92,11 +104,12 @@ pub(super) fn beyond_hold(
 ) -> Result<Offset, HookError> {
     let mut kept = limits.keep_bytes.unwrap_or(u64::MAX);
     if let Some(ms) = limits.keep_from_ms {
-        let young = stream.first_at_time(ms)?.map(|it| stream.bytes_between(it, Offset(u64::MAX)));
+        let young =
+            limits.first_young(stream, ms)?.map(|it| stream.bytes_between(it, Offset(u64::MAX)));
         kept = kept.min(young.transpose()?.unwrap_or(0));
     }
     let with_hold =
-        Limits { keep_from_ms: None, keep_bytes: Some(kept.saturating_add(hold_bytes)) };
+        Limits { keep_bytes: Some(kept.saturating_add(hold_bytes)), ..Limits::default() };
     Ok(cut_of(stream, with_hold, end)?.unwrap_or_default())
 }
 
@@ -135,7 +148,8 @@ pub(super) fn cut_of(
             at = entry.end();
             bytes = bytes.saturating_sub(u64::from(entry.payload_bytes));
             judged += 1;
-            if at <= end && limits.lets_go(entry.max_timestamp, bytes) {
+            if at <= end && (at <= limits.aged_until || limits.lets_go(entry.max_timestamp, bytes))
+            {
                 cut = at;
                 undated = 0;
             } else if at < end && entry.max_timestamp < 0 && undated < UNDATED_ENTRIES_MAX {
@@ -164,13 +178,13 @@ mod tests {
 
     #[test]
     fn what_cannot_be_judged_stays() {
-        let by_age = Limits { keep_from_ms: Some(1_000), keep_bytes: None };
+        let by_age = Limits { keep_from_ms: Some(1_000), ..Limits::default() };
         assert!(by_age.lets_go(999, 0));
         assert!(!by_age.lets_go(1_000, 0));
         assert!(!by_age.lets_go(-1, 0), "no timestamp");
         assert!(!by_age.lets_go(i64::MAX, 0), "stamped in the future");
         assert!(by_age.lets_go(0, 0), "1970");
-        let by_size = Limits { keep_from_ms: None, keep_bytes: Some(10) };
+        let by_size = Limits { keep_bytes: Some(10), ..Limits::default() };
         assert!(by_size.lets_go(-1, 10));
         assert!(!by_size.lets_go(-1, 9));
     }

@@ -117,7 +117,7 @@ impl Outlook<'_> {
         let soon = |retention: Retention| -> Result<u64, HookError> {
             let near = |limit: Option<u64>| limit.map(|it| it - it / SOON_PARTS);
             let near = Retention { age_ms: near(retention.age_ms), bytes: near(retention.bytes) };
-            let limits = Limits::of(near, stream.believed_ms());
+            let limits = Limits::now(near, stream);
             let is_reached = retention != Retention::FOREVER && limits.reach(stream, from)?;
             Ok(if is_reached { limits.boundary(stream)?.0 } else { 0 })
         };
@@ -189,8 +189,7 @@ impl Outlook<'_> {
     ) -> Result<Offset, HookError> {
         let start = stream.trim_offset();
         let Some(rule) = self.policies.rule(topic) else { return Ok(start) };
-        let now_ms = stream.believed_ms();
-        let limits = Limits::of(rule.retention, now_ms);
+        let limits = Limits::now(rule.retention, stream);
         let due = if limits.reach(stream, start)? { limits.boundary(stream)? } else { start };
         if let Some(known) = &self.policies.known
             && rule.of_backlog != rule.retention
@@ -217,10 +216,10 @@ impl Outlook<'_> {
             let when =
                 if delay_ms > age_ms { "in the future" } else { "later than the records after it" };
             let why = format!(
-                "offset {} has a timestamp {when}, so no later record expires for {} s; use `thetis topic trim`, and check \
+                "offset {} has a timestamp {when}, so no later record expires for up to {} s; use `thetis topic trim`, and check \
                  the producer's clock",
                 due.0,
-                delay_ms / 1_000
+                delay_ms.min(age_ms) / 1_000
             );
             add(Holder::Timestamp, due, stream.committed_end(), why)?;
         }

@@ -163,7 +163,11 @@ impl Stream {
     /// Replaces `found` with a "moved" error if the stream has left this part and either the read
     /// failed or the part was trimmed since. Such a part is trimmed and deleted once other parts
     /// have its records, so clients must not see those records as trimmed or lost.
-    fn unless_moved<T>(&self, at: Offset, found: Result<T, ReadError>) -> Result<T, ReadError> {
+    pub(super) fn unless_moved<T>(
+        &self,
+        at: Offset,
+        found: Result<T, ReadError>,
+    ) -> Result<T, ReadError> {
         let is_moved = {
             let state = &self.lane.open.lock().state;
             state.trim_when_left.is_some_and(|trim| found.is_err() || trim < state.trim)

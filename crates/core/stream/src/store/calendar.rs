@@ -6,11 +6,19 @@
 //! day, whichever is shorter. Until then, the trusted time continues from its old value, so nothing
 //! is deleted early and nothing is kept forever. The store saves the trusted time in metadata, so
 //! it also detects a jump across a restart.
+//!
+//! In a cluster, the clock shows the time of a majority, so these rules only catch clocks that go
+//! wrong together. While no majority agrees, no jump is trusted, however long it lasts.
+//!
+//! Two times result. Deadlines are checked against the earliest plausible time, `believed_ms`, and
+//! ages count from the latest, `stamp_ms`. So nothing expires early, whichever of them is right.
+
+use std::sync::atomic::Ordering;
 
 use thetis_meta::record::RecordKind;
 use thetis_meta::{MetaError, Write};
-use thetis_types::Offset;
-use thetis_types::clock::Clock;
+use thetis_types::clock::{Agreement, Clock};
+use thetis_types::{Offset, planted};
 
 use super::{Shared, Store, store_key};
 use crate::lane::Stream;
@@ -24,6 +32,12 @@ const DOUBTED_MAX_MS: i64 = 24 * 60 * 60 * 1000;
 
 /// The interval at which the trusted time is saved.
 const WRITE_EVERY_MS: i64 = 60 * 60 * 1000;
+
+/// A larger jump is saved at once, so that a restart or a takeover does not mistake it for downtime.
+pub(super) const JUMP_MS_MAX: i64 = 60_000;
+
+/// Stamps follow a clock that is set back by no more than this.
+const SET_BACK_MS_MAX: i64 = 1000;
 
 /// What the store's metadata says about time, in milliseconds since 1970.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -42,6 +56,9 @@ struct Known {
 pub(crate) struct Calendar {
     /// The last trusted reading; `None` until there is a time to compare the clock with.
     believed: Option<i64>,
+    /// Whether the store is new, and has had only this machine's clock to go by. The first node of a
+    /// cluster opens its store before the others join.
+    is_provisional: bool,
     doubt: Option<Doubt>,
     /// When [`Known`] was written last, by the monotonic clock, and whether the clock was in doubt.
     written: Option<(i64, bool)>,
@@ -62,19 +79,26 @@ fn read(clock: &dyn Clock) -> (i64, i64) {
     (passed, clock.wall_ms().saturating_sub(passed))
 }
 
+fn lacks_agreement(clock: &dyn Clock) -> bool {
+    matches!(clock.agreement(), Agreement::Missing { .. })
+}
+
 impl Calendar {
     /// Resumes from the time that an earlier process saved.
     fn resume(&mut self, known: Known, clock: &dyn Clock) {
+        // Before the reading, which is this machine's own until there is an agreement.
+        let is_trusted = !lacks_agreement(clock);
         let (passed, ahead) = read(clock);
         let now = ahead.saturating_add(passed);
         let believed = known.believed_ms.saturating_sub(passed);
         let gap = ahead.saturating_sub(believed);
-        if (0..=DOUBTED_MAX_MS).contains(&gap) {
+        let differed = known.clock_ms.saturating_sub(known.believed_ms);
+        let is_same_jump = differed > JUMP_MS_MAX && gap >= differed;
+        if (0..=DOUBTED_MAX_MS).contains(&gap) && is_trusted && !is_same_jump {
             self.believed = Some(ahead);
             return;
         }
         self.believed = Some(believed);
-        let differed = known.clock_ms.saturating_sub(known.believed_ms);
         let since = known.differs_since_ms;
         if differed.signum() == gap.signum() && since <= now {
             let since = passed.saturating_sub(now.saturating_sub(since));
@@ -82,10 +106,17 @@ impl Calendar {
         }
     }
 
-    /// The trusted time in milliseconds since 1970; the distant past while it is unknown.
+    /// The trusted time in milliseconds since 1970; 0 while it is unknown.
     fn now_ms(&mut self, clock: &dyn Clock) -> i64 {
+        let agreement = clock.agreement();
         let (passed, ahead) = read(clock);
-        let Some(believed) = self.believed else { return i64::MIN };
+        if agreement == Agreement::Majority && self.is_provisional {
+            *self = Calendar { believed: Some(ahead), ..Calendar::default() };
+        }
+        let Some(believed) = self.believed else { return 0 };
+        if let Agreement::Missing { earliest_ms, .. } = agreement {
+            return believed.saturating_add(passed).min(earliest_ms);
+        }
         let gap = ahead.saturating_sub(believed);
         let doubt = self.doubt.take().filter(|doubt| (doubt.nearest > believed) == (gap > 0));
         let mut doubt = doubt.unwrap_or(Doubt { since: passed, nearest: ahead, is_told: false });
@@ -126,7 +157,7 @@ impl Calendar {
         let (passed, _) = read(clock);
         let believed = self.believed?;
         let width = |doubt: &Doubt| doubt.nearest.saturating_sub(believed).saturating_abs();
-        let is_far = |doubt: &Doubt| width(doubt) > DOUBTED_MAX_MS;
+        let is_far = |doubt: &Doubt| width(doubt) > JUMP_MS_MAX;
         let doubts = self.doubt.as_ref().is_some_and(is_far);
         if let Some((at, doubted)) = self.written
             && doubted == doubts
@@ -172,21 +203,49 @@ impl Known {
 impl Shared {
     /// See [`Store::believed_ms`].
     pub(crate) fn believed_ms(&self) -> i64 {
-        self.calendar.lock().now_ms(&*self.clock)
+        self.read_calendar(&mut self.calendar.lock())
+    }
+
+    /// Returns the trusted time, and renews the floor of stamps.
+    fn read_calendar(&self, calendar: &mut Calendar) -> i64 {
+        let now_ms = calendar.now_ms(&*self.clock);
+        let floor_ms = calendar.believed.map_or(0, |it| it.saturating_add(read(&*self.clock).0));
+        self.stamp_floor_ms.store(floor_ms, Ordering::Relaxed);
+        now_ms
+    }
+
+    /// See [`Stream::stamp_ms`]. Takes no lock while the clock is sound.
+    pub(crate) fn stamp_ms(&self) -> i64 {
+        let clock_ms = match self.clock.agreement() {
+            Agreement::Missing { latest_ms, .. } => latest_ms,
+            Agreement::Alone | Agreement::Majority => self.clock.wall_ms(),
+        };
+        let floor_ms = || self.stamp_floor_ms.load(Ordering::Relaxed);
+        if clock_ms.saturating_add(SET_BACK_MS_MAX) >= floor_ms()
+            || planted("time: stamps follow a clock that is set back")
+        {
+            return clock_ms;
+        }
+        self.read_calendar(&mut self.calendar.lock());
+        clock_ms.max(floor_ms())
     }
 
     /// Loads the saved time, and returns the write that updates it, if any. A store that `is_new`
-    /// has nothing that could be deleted early, so it trusts the clock.
+    /// has no time to compare with, so it trusts the clock. Without a majority it trusts none, because
+    /// partitions may move into it.
     pub(super) fn open_calendar(&self, is_new: bool) -> Result<Option<Write>, MetaError> {
         let stored = self.meta.get(&store_key("calendar"))?;
         let known = stored.and_then(|stored| Known::decode(&CALENDAR.open(&stored.value).ok()?.1));
         let mut calendar = self.calendar.lock();
         match known {
             Some(known) => calendar.resume(known, &*self.clock),
-            None if is_new => calendar.believed = Some(read(&*self.clock).1),
+            None if is_new => {
+                calendar.is_provisional = true;
+                calendar.believed = (!lacks_agreement(&*self.clock)).then(|| read(&*self.clock).1);
+            }
             None => return Ok(None),
         }
-        calendar.now_ms(&*self.clock);
+        self.read_calendar(&mut calendar);
         Ok(calendar.due_write(&*self.clock))
     }
 }
@@ -200,11 +259,17 @@ impl Store {
         self.shared.believed_ms()
     }
 
+    /// See [`Stream::stamp_ms`].
+    #[must_use]
+    pub fn stamp_ms(&self) -> i64 {
+        self.shared.stamp_ms()
+    }
+
     /// Returns [`Store::believed_ms`], and occasionally saves it for the next process to compare
     /// its clock with. Call this periodically.
     pub fn keep_calendar(&self) -> i64 {
         let clock = &*self.shared.clock;
-        if self.shared.calendar.lock().believed.is_none() {
+        if !lacks_agreement(clock) && self.shared.calendar.lock().believed.is_none() {
             let now = clock.wall_ms();
             let believed_ms = self.newest_record_ms(now).unwrap_or(now);
             let known = Known { believed_ms, clock_ms: believed_ms, differs_since_ms: believed_ms };
@@ -212,10 +277,13 @@ impl Store {
         }
         let (now, write) = {
             let mut calendar = self.shared.calendar.lock();
-            (calendar.now_ms(clock), calendar.due_write(clock))
+            (self.shared.read_calendar(&mut calendar), calendar.due_write(clock))
         };
         if let Some(Err(error)) = write.map(|write| self.shared.meta.write(write)) {
             tracing::warn!(%error, "could not record the time; retrying in an hour");
+        }
+        if let Err(error) = self.forget_arrivals() {
+            tracing::debug!(%error, "old arrival times stay for now");
         }
         now
     }
@@ -350,6 +418,17 @@ mod tests {
         assert_eq!(node.run(1), 0);
         node.clock.set_ahead(-3 * HOUR);
         assert_eq!(node.run(4), 0, "one set back keeps more, at once");
+    }
+
+    #[test]
+    fn a_restart_does_not_turn_a_jump_of_hours_into_downtime() {
+        let mut node = Node::new();
+        node.run(1);
+        node.clock.set_ahead(9 * HOUR);
+        node.look();
+        node.restart(0);
+        assert_eq!(node.run(8), -9 * HOUR);
+        assert_eq!(node.run(1), 0);
     }
 
     #[test]

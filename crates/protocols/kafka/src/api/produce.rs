@@ -218,7 +218,7 @@ async fn place_one(
     let bytes = partition.records.unwrap_or_default();
     let header = records::validate(&bytes)?;
     check_fits_request(&header, version, transactional_id)?;
-    let now_ms = broker.catalog.environment().clock.wall_ms();
+    let now_ms = stream.stamp_ms();
     let (header, entry, log_append_time_ms) =
         entry_of(topic, Batch { header, bytes }, now_ms, &broker.settings).await?;
     let Entry { record_count, max_timestamp, .. } = entry;

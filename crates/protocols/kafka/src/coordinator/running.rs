@@ -281,7 +281,7 @@ impl<M: Machine> Drop for Inner<M> {
 }
 
 fn now(clock: &dyn Clock, stream: &Stream) -> Now {
-    let (wall_ms, believed_ms) = (clock.wall_ms(), stream.believed_ms());
+    let (wall_ms, believed_ms) = (stream.stamp_ms(), stream.believed_ms());
     Now { wall_ms, believed_ms, monotonic: clock.monotonic() }
 }
 

@@ -288,12 +288,12 @@ impl Coordinator {
     fn new_fence(&self, now: Now, end: End) -> Option<Fence> {
         let is_current = |fence: Fence| {
             fence.coordinator_epoch == end.coordinator_epoch
-                && now.believed_ms.saturating_sub(fence.written_ms) < FENCE_RENEWED_AFTER_MS
+                && now.wall_ms.saturating_sub(fence.written_ms) < FENCE_RENEWED_AFTER_MS
         };
         let is_needed = has_epoch(end.coordinator_epoch)
             && !self.fences.get(end.producer.id).is_some_and(is_current);
         let coordinator_epoch = end.coordinator_epoch;
-        is_needed.then_some(Fence { coordinator_epoch, written_ms: now.believed_ms })
+        is_needed.then_some(Fence { coordinator_epoch, written_ms: now.wall_ms })
     }
 
     /// Removes the fences of producers that have ended no transaction for long.

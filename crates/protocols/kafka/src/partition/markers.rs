@@ -225,7 +225,7 @@ impl Partition {
     }
 
     pub(super) fn look<T>(&self, look: impl FnOnce(&mut State) -> T) -> Result<T, Refused> {
-        let look = |slot: &mut _| Ok(look(self.loaded(slot, self.stream.believed_ms())?));
+        let look = |slot: &mut _| Ok(look(self.loaded(slot, self.stream.stamp_ms())?));
         match self.state.try_lock() {
             Some(mut slot) => look(&mut slot),
             // Perhaps it is loaded at this moment.

@@ -1,7 +1,7 @@
 //! How many producers a partition keeps, and what they count as in the node's account of memory.
 
 use thetis_catalog::producers::IDLE_AFTER_MS;
-use thetis_types::StreamId;
+use thetis_stream::Stream;
 use thetis_types::account::Full;
 
 use super::producers::BatchFacts;
@@ -32,9 +32,8 @@ impl State {
     /// Makes room for a producer that is not known here, or refuses it.
     pub(super) fn admit_producer(
         &mut self,
-        stream: StreamId,
+        stream: &Stream,
         batch: &BatchFacts,
-        now_ms: i64,
     ) -> Result<(), Refused> {
         let count = self.producers.count();
         if count < IDLE_PRODUCERS_MAX {
@@ -43,7 +42,7 @@ impl State {
         let is_open = |id| self.isolation.has_open(id);
         let forget =
             |since_ms| self.producers.forget_silent(since_ms, IDLE_PRODUCERS_MAX - 1, is_open) > 0;
-        let admitted = self.admission.admit(stream, count, &self.charge, now_ms, forget);
+        let admitted = self.admission.admit(stream, count, &self.charge, forget);
         // The producer retries, and its second batch must not get in first.
         Ok(admitted.inspect_err(|_| self.first_batches.see(batch))?)
     }

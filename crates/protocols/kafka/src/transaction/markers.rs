@@ -111,7 +111,7 @@ impl MarkerWriter {
         if found.as_ref().is_some_and(|topic| topic.origin().is_some()) {
             return Err(ErrorCode::UnknownTopicOrPartition);
         }
-        let now_ms = self.catalog.environment().clock.wall_ms();
+        let now_ms = stream.stamp_ms();
         self.partitions.of(stream).end_transaction(end, now_ms).await.map_err(|refused| match refused {
         Refused::Sequence(Refusal::InvalidProducerEpoch) => ErrorCode::InvalidProducerEpoch,
         Refused::CoordinatorFenced => ErrorCode::TransactionCoordinatorFenced,

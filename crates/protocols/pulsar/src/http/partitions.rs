@@ -223,8 +223,9 @@ fn time_ms(text: &str) -> Result<u64, Failure> {
 }
 
 fn younger_than(partition: &Partition, seconds: u64) -> Result<Offset, Refused> {
-    let now_ms = partition.stream.believed_ms().cast_unsigned();
-    partition.offset_at(&partition.whole(), now_ms.saturating_sub(seconds.saturating_mul(1_000)))
+    let end = partition.stream.committed_end();
+    let search = || partition.stream.first_within_age(seconds.saturating_mul(1_000));
+    Ok(tokio::task::block_in_place(search)?.unwrap_or(end))
 }
 
 /// Where a subscription is after `count` more messages.

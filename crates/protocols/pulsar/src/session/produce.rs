@@ -372,7 +372,7 @@ async fn write(
     let bytes = entry.payload.len() as u64;
     let appending = place(&partition.stream, &Append::of(entry)).await?;
     if let Some(sequences) = &mut *partition.sequences.lock() {
-        sequences.note(metadata, appending.range().start, partition.stream.believed_ms());
+        sequences.note(metadata, appending.range().start, partition.stream.stamp_ms());
         partition.count_for_snapshot(bytes);
     }
     Ok(Placed::New(appending))

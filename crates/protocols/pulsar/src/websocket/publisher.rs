@@ -271,7 +271,7 @@ impl<T> Publisher<T> {
             sequence_id: sequence,
             highest_sequence_id: is_batch.then_some(sequence + count - 1),
             num_messages_in_batch: i32::try_from(count).ok().filter(|_| is_batch),
-            publish_time: self.client.now_ms().cast_unsigned(),
+            publish_time: self.client.front.catalog.stamp_ms().cast_unsigned(),
             deliver_at_time: deliver_at,
             ..Metadata::default()
         };

@@ -263,7 +263,7 @@ impl Shared {
     /// The index records of a log that are no longer needed: their merged replacements are old
     /// enough and are known to exist.
     fn unneeded(&self, log: LogId, index: &Index) -> Result<Vec<Arc<Filed>>, AppendError> {
-        let since_ms = self.clock.wall_ms().saturating_sub(self.sources_kept_ms());
+        let since_ms = self.clock.expiry_ms().saturating_sub(self.sources_kept_ms());
         let mut unneeded = Vec::new();
         for (filed, better) in index.superseded(since_ms) {
             // SUBTLE: an owner that was stalled for a long time may have referenced an object that
@@ -482,7 +482,7 @@ impl Shared {
         let wait = i64::try_from(self.options.abandoned_after.as_millis()).unwrap_or(i64::MAX);
         let over = record.since_ms.saturating_add(wait);
         if record.state == ObjectState::Prepared {
-            if now < over {
+            if self.clock.expiry_ms() < over {
                 return Ok(Some(over));
             }
             record = ObjectRecord { state: ObjectState::Abandoned, since_ms: now, ..record };
@@ -502,8 +502,8 @@ impl Shared {
             return Ok(None);
         }
         objects.delete(&object.key()).map_err(|error| refused(&error))?;
-        let is_last =
-            record.state == ObjectState::Going || now >= record.since_ms.saturating_add(wait);
+        let is_last = record.state == ObjectState::Going
+            || self.clock.expiry_ms() >= record.since_ms.saturating_add(wait);
         if !is_last {
             reclaimed.files += 1;
             reclaimed.bytes += record.bytes;

@@ -61,7 +61,7 @@ impl Shared {
             let page = objects.list(&ObjectId::prefix(), listing.after.as_ref(), PAGE_KEYS_MAX);
             let page = page.map_err(|error| refused(&error))?;
             for info in &page.objects {
-                if self.is_late(info, listing, now)? {
+                if self.is_late(info, listing, self.clock.expiry_ms())? {
                     objects.delete(&info.key).map_err(|error| refused(&error))?;
                     tracing::info!(key = %info.key, "an object that came too late was deleted");
                     reclaimed.files += 1;
@@ -106,7 +106,7 @@ impl Shared {
     /// Ends a listing, and deletes the run records of old runs that have no objects left.
     fn end_listing(&self, listing: &mut Listing, next_ms: i64) -> Result<(), AppendError> {
         let grace = millis(self.options.abandoned_after).saturating_mul(2);
-        let old = self.clock.wall_ms().saturating_sub(grace);
+        let old = self.clock.expiry_ms().saturating_sub(grace);
         let mut over = Vec::new();
         let mut runs = BTreeSet::new();
         let mut range = Some(KeyRange::under(record::runs()));

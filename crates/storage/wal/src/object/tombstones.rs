@@ -51,7 +51,7 @@ impl Shared {
 
     /// Deletes the heads of discarded logs that have been kept long enough.
     pub(crate) fn drop_tombstones(&self, collector: &mut Collector) -> Result<(), AppendError> {
-        let now = self.clock.wall_ms();
+        let now = self.clock.expiry_ms();
         let busy: BTreeSet<LogId> =
             collector.retired.iter().map(|retired| retired.log.id).collect();
         let is_due = |(at, log, _): &(i64, LogId, Version)| *at <= now && !busy.contains(log);

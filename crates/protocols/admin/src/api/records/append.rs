@@ -81,7 +81,7 @@ fn batches_of(
     mut encoders: Encoders,
 ) -> Result<(ByPartition<Binary>, Vec<AppendedRecord>), Error> {
     let random_key = backend.catalog.environment().entropy.next_u64().to_le_bytes();
-    let now_ms = backend.now_ms();
+    let now_ms = backend.catalog.stamp_ms();
     let mut builders = ByPartition::new();
     let mut places = Vec::new();
     for (index, record) in records.iter().enumerate() {

@@ -1,0 +1,177 @@
+//! Compares this node's clock with those of the other nodes (docs/design/peer-port.md#time), and reports the ones that are
+//! wrong. `vote` decides what time it is, and `clock` shows that time. A node with a wrong clock goes on leading,
+//! because it works with the cluster's time (docs/reference/clocks.md).
+
+mod clock;
+mod vote;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use thetis_catalog::Level;
+use thetis_replication::CallKind;
+use thetis_types::clock::{Agreement, Clock as _};
+use thetis_types::measure::Samples;
+use thetis_types::sync::mpsc;
+use thetis_types::thread;
+
+pub(crate) use self::clock::ClusterClock;
+use self::vote::{Reading, Readings, SKEW_MS_MAX};
+use crate::records::State;
+use crate::{LOOK_EVERY, Running};
+
+/// The longest time between two comparisons.
+const COMPARE_EVERY: Duration = Duration::from_secs(5);
+
+/// How long a comparison waits for responses. This also limits the error of a reading.
+const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(3);
+
+/// A node's response, in milliseconds since 1970.
+#[derive(Serialize, Deserialize)]
+struct TimeResponse {
+    system_ms: i64,
+    agreed_ms: Option<i64>,
+}
+
+impl Running {
+    /// From now on other nodes can read this node's clock.
+    pub(crate) fn share_time(&self) {
+        let clock = Arc::clone(&self.clock);
+        self.replica_service.answer_calls(CallKind::Time, move |_| {
+            let Reading { system, agreed } = clock.own_reading();
+            let agreed_ms = agreed.map(|it| clock.time_of(it));
+            let response = TimeResponse { system_ms: clock.time_of(system), agreed_ms };
+            serde_json::to_vec(&response).unwrap_or_default()
+        });
+    }
+
+    /// Compares clocks until the node leaves: at intervals, when the system clock jumps, and when nodes or leaders
+    /// change. A change of leaders is all that a machine notices of having been paused together with its clocks.
+    pub(crate) fn keep_time(self: &Arc<Running>) {
+        let mut logged = BTreeMap::new();
+        while !self.is_over() {
+            let state = Arc::clone(&self.seen.lock().0);
+            let system = self.clock.own_reading().system;
+            let due = self.clock.monotonic() + COMPARE_EVERY;
+            self.compare_clocks(&state, |_| false);
+            let faults = self.clock_faults();
+            log_changes(&logged, &faults);
+            logged = faults;
+            while !self.is_over() {
+                thread::sleep(LOOK_EVERY);
+                let now = Arc::clone(&self.seen.lock().0);
+                let has_changed = now.alive != state.alive || now.terms != state.terms;
+                let has_jumped = !self.clock.own_reading().system.agrees_with(system);
+                if has_changed || has_jumped || self.clock.monotonic() >= due {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Compares clocks now unless a majority has agreed already. Call it before a shard opens: the other nodes may not
+    /// have been up at the last comparison.
+    pub(crate) fn seek_agreed_time(&self, state: &State) {
+        if self.clock.agreement() != Agreement::Majority {
+            self.compare_clocks(state, |it| {
+                vote::majority(it, self.me, state.nodes.len()).is_some()
+            });
+        }
+    }
+
+    /// Reads the clocks of the live nodes, until all have responded or the readings `suffice`.
+    ///
+    /// SUBTLE: no reading is kept for the next round. A clock that was wrong a moment ago and another that is wrong now
+    /// would make a majority.
+    fn compare_clocks(&self, state: &State, suffice: impl Fn(&Readings) -> bool) {
+        let until = self.clock.monotonic() + RESPONSE_WAIT_MAX;
+        let system = self.clock.own_reading().system;
+        let mut readings = Readings::from([(self.me, Reading { system, agreed: None })]);
+        let responses = self.ask_for_time(state);
+        while !suffice(&readings)
+            && let Some(left) = until.checked_sub(self.clock.monotonic())
+            && let Ok((node, reading)) = responses.recv_timeout(left)
+        {
+            readings.insert(node, reading);
+        }
+        // Only now, because another thread may have found a majority meanwhile.
+        readings.insert(self.me, Reading { system, agreed: self.clock.own_reading().agreed });
+        self.clock.set(readings, self.me, state.nodes.len());
+    }
+
+    fn ask_for_time(&self, state: &State) -> mpsc::Receiver<(u32, Reading)> {
+        let (sender, responses) = mpsc::sync_channel(state.nodes.len());
+        let sender = Arc::new(sender);
+        let is_asked = |node: &u32| {
+            *node != self.me && state.alive.contains(node) && state.level >= Level::ONE_PORT
+        };
+        for (&node, record) in state.nodes.iter().filter(|(node, _)| is_asked(node)) {
+            let service = Arc::clone(&self.replica_service);
+            let peer = record.peer();
+            let call = move || service.call(&peer, CallKind::Time, b"");
+            let clock = Arc::clone(&self.clock);
+            let sender = Arc::clone(&sender);
+            let ask = move || match read_clock(&clock, call) {
+                // Nobody may wait for it any more.
+                Ok(reading) => drop(sender.try_send((node, reading))),
+                Err(error) => tracing::debug!(node, %error, "the time on a node is not known"),
+            };
+            if let Err(error) = thread::Builder::new().name("cluster-time".into()).spawn(ask) {
+                tracing::warn!(node, %error, "no thread to ask a node for its time");
+            }
+        }
+        responses
+    }
+
+    /// A sentence for each node whose clock disagrees.
+    pub(crate) fn clock_faults(&self) -> BTreeMap<u32, String> {
+        let consequence = match self.clock.lacks_agreement() {
+            true => format!(
+                "that of node {}, and no majority agrees on the time, so expiry is delayed; set the clock that is wrong",
+                self.me
+            ),
+            false => "the cluster's time, which the node uses instead; set its clock".to_owned(),
+        };
+        let fault = |(node, ms): (u32, i64)| {
+            let side = if ms > 0 { "ahead of" } else { "behind" };
+            (node, format!("the clock of node {node} is {} s {side} {consequence}", seconds(ms)))
+        };
+        self.wrong_clocks().map(fault).collect()
+    }
+
+    fn wrong_clocks(&self) -> impl Iterator<Item = (u32, i64)> {
+        self.clock.skews_ms(self.me).into_iter().filter(|(_, ms)| ms.unsigned_abs() > SKEW_MS_MAX)
+    }
+
+    pub(crate) fn measure_time(&self, into: &mut Samples) {
+        let own = self.wrong_clocks().find(|(node, _)| *node == self.me);
+        let help = "How far this node's system clock is from the cluster's time; 0 within a second";
+        into.gauge("cluster_clock_skew_seconds", help, own.map_or(0, |(_, ms)| seconds(ms)));
+        let help = "1 if this node has a time that a majority of the nodes agreed on";
+        into.gauge("cluster_clock_agreed", help, u64::from(!self.clock.lacks_agreement()));
+    }
+}
+
+fn read_clock(clock: &ClusterClock, call: impl Fn() -> io::Result<Vec<u8>>) -> io::Result<Reading> {
+    let sent_ms = clock.monotonic_ms();
+    let TimeResponse { system_ms, agreed_ms } = serde_json::from_slice(&call()?)?;
+    let origin = |ms| clock.origin_of(ms, sent_ms);
+    Ok(Reading { system: origin(system_ms), agreed: agreed_ms.map(origin) })
+}
+
+/// The size of a skew, to the nearest second.
+fn seconds(ms: i64) -> u64 {
+    (ms.unsigned_abs() + 500) / 1_000
+}
+
+fn log_changes(before: &BTreeMap<u32, String>, faults: &BTreeMap<u32, String>) {
+    for (node, why) in faults.iter().filter(|(node, _)| !before.contains_key(node)) {
+        tracing::warn!(node, why, "the clocks of the nodes disagree");
+    }
+    if faults.is_empty() && !before.is_empty() {
+        tracing::info!("the clocks of all nodes that respond agree again");
+    }
+}

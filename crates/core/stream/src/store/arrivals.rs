@@ -1,0 +1,172 @@
+//! When records arrived, for streams in which a client has stamped a record in the future. Expiry removes a prefix of a
+//! stream, so such a record would keep all later ones. It counts from its arrival instead, and keeps its timestamp.
+//!
+//! Appends do nothing for this. `lane/age.rs` finds such records afterwards, whichever protocol or release wrote them.
+//! This module keeps the marks (docs/formats/stream-record.md#arrival-times). A lost mark only delays expiry.
+
+use std::collections::BTreeMap;
+
+use bytes::{Buf as _, BufMut as _};
+use thetis_meta::record::RecordKind;
+use thetis_meta::{Key, KeyRange, MetaError, PAGE_ITEMS_MAX, Write};
+use thetis_types::{Epoch, Offset, StreamId};
+
+use super::calendar::JUMP_MS_MAX;
+use super::{Shared, Store, store_key};
+
+const ARRIVALS: RecordKind = RecordKind { kind: 0x0108, schema: 1 };
+
+/// Marks of one stream.
+const MARKS_MAX: usize = 64;
+
+/// All records below `until` had arrived at `at_ms`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Arrival {
+    pub(crate) until: Offset,
+    /// The stream's epoch at that time. A later epoch reuses the offsets of records that were not durable.
+    pub(crate) epoch: Epoch,
+    pub(crate) at_ms: i64,
+}
+
+/// The marks by part, oldest first; `None` until they are loaded.
+pub(super) type Arrivals = Option<BTreeMap<StreamId, Vec<Arrival>>>;
+
+fn all_key() -> Key {
+    store_key("arrivals")
+}
+
+fn encode(marks: &[Arrival]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for mark in marks {
+        bytes.put_u64_le(mark.until.0);
+        bytes.put_u32_le(mark.epoch.0);
+        bytes.put_i64_le(mark.at_ms);
+    }
+    bytes
+}
+
+fn decode(mut bytes: &[u8]) -> Option<Vec<Arrival>> {
+    let mut marks = Vec::new();
+    while !bytes.is_empty() {
+        marks.push(Arrival {
+            until: Offset(bytes.try_get_u64_le().ok()?),
+            epoch: Epoch(bytes.try_get_u32_le().ok()?),
+            at_ms: bytes.try_get_i64_le().ok()?,
+        });
+    }
+    Some(marks)
+}
+
+/// Adds a mark. At the limit, drops the one whose neighbours are closest for their age, so that the marks serve a short
+/// TTL and a long retention alike.
+fn push(marks: &mut Vec<Arrival>, new: Arrival) {
+    marks.push(new);
+    let closeness = |index: &usize| {
+        let older_ms = marks[index - 1].at_ms;
+        new.at_ms.abs_diff(older_ms) / marks[index + 1].at_ms.abs_diff(older_ms).max(1)
+    };
+    if marks.len() > MARKS_MAX
+        && let Some(index) = (1..marks.len() - 1).max_by_key(closeness)
+    {
+        marks.remove(index);
+    }
+}
+
+impl Shared {
+    fn load_arrivals(&self) -> Result<(), MetaError> {
+        if self.arrivals.lock().is_some() {
+            return Ok(());
+        }
+        let mut all = BTreeMap::new();
+        let mut range = Some(KeyRange::under(all_key()));
+        while let Some(rest) = range {
+            let page = self.meta.range(&rest, PAGE_ITEMS_MAX)?;
+            for item in page.items {
+                let marks = ARRIVALS.open(&item.stored.value).ok().and_then(|it| decode(&it.1));
+                all.extend(item.key.number_under(&all_key()).map(StreamId).zip(marks));
+            }
+            range = page.next;
+        }
+        self.arrivals.lock().get_or_insert(all);
+        Ok(())
+    }
+
+    /// The marks of a part. Only the first call in a store reads metadata.
+    pub(crate) fn arrivals_of(&self, part: StreamId) -> Result<Vec<Arrival>, MetaError> {
+        self.load_arrivals()?;
+        Ok(self
+            .arrivals
+            .lock()
+            .as_ref()
+            .and_then(|all| all.get(&part))
+            .cloned()
+            .unwrap_or_default())
+    }
+
+    /// Replaces the marks of a part with `marks` and `new`. If the write fails, they still count in this process.
+    pub(crate) fn add_arrival(&self, part: StreamId, mut marks: Vec<Arrival>, new: Arrival) {
+        push(&mut marks, new);
+        let write = Write::put(all_key().number(part.0), ARRIVALS.seal(&encode(&marks)));
+        self.arrivals.lock().get_or_insert_default().insert(part, marks);
+        if let Err(error) = self.meta.write(write) {
+            tracing::debug!(%part, %error, "an arrival time is not saved");
+        }
+    }
+
+    /// Whether the clock is far ahead of the trusted time.
+    pub(crate) fn has_jumped_ahead(&self) -> bool {
+        self.clock.expiry_ms().saturating_sub(self.believed_ms()) > JUMP_MS_MAX
+    }
+}
+
+impl Store {
+    /// Deletes the marks of streams that are gone or trimmed beyond them. After the clock has jumped ahead it deletes
+    /// all marks, because the clock may have been behind when they were made.
+    pub(super) fn forget_arrivals(&self) -> Result<(), MetaError> {
+        let shared = &self.shared;
+        shared.load_arrivals()?;
+        let all = shared.arrivals.lock().clone();
+        for (part, marks) in all.into_iter().flatten() {
+            let stream = self.streams.read().get(&part).cloned();
+            let until = marks.last().map_or(Offset(0), |mark| mark.until);
+            let is_needed = stream.as_ref().is_some_and(|stream| stream.trim_offset() < until);
+            if is_needed && !shared.has_jumped_ahead() {
+                continue;
+            }
+            let _ = shared.meta.write(Write::delete(all_key().number(part.0)))?;
+            shared.arrivals.lock().get_or_insert_default().remove(&part);
+            stream.inspect(|stream| stream.recheck_timestamps());
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn golden_bytes_read_back() {
+        let marks = vec![Arrival { until: Offset(9), epoch: Epoch(2), at_ms: 0x0103 }];
+        let bytes = ARRIVALS.seal(&encode(&marks));
+        assert_eq!(
+            bytes[..],
+            [8, 1, 1, 0, 9, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 3, 1, 0, 0, 0, 0, 0, 0]
+        );
+        assert_eq!(decode(&bytes[4..]), Some(marks));
+        assert_eq!(decode(&bytes[5..]), None);
+    }
+
+    #[test]
+    fn at_the_limit_marks_of_every_age_remain() {
+        const ROUNDS: i64 = 20_000;
+        let mut marks = Vec::new();
+        for at_ms in 0..ROUNDS {
+            push(&mut marks, Arrival { until: Offset(1), epoch: Epoch(0), at_ms });
+        }
+        assert_eq!((marks.len(), marks[0].at_ms), (MARKS_MAX, 0));
+        for pair in marks.windows(2) {
+            assert!(pair[1].at_ms - pair[0].at_ms <= 1 + (ROUNDS - pair[1].at_ms) / 3, "{marks:?}");
+        }
+    }
+}
