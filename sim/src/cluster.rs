@@ -37,6 +37,7 @@ mod pulsar;
 mod racks;
 mod scenarios;
 mod site;
+mod slowness;
 mod storm;
 
 pub use clocks::WRONG_CLOCKS;

@@ -3,11 +3,11 @@
 use std::any::Any;
 use std::io::{self, IoSlice};
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use thetis_journal::disk::{Disk, File, IoChoice, IoPath, Mapping, Promise};
+use thetis_journal::disk::{CallTimer, Disk, File, IoChoice, IoPath, Mapping, Promise};
 use thetis_journal::sim::SimDisk;
 use thetis_types::{planted, schedule, thread};
 
@@ -19,6 +19,9 @@ pub(crate) struct Line {
     is_cut: AtomicBool,
     /// Until when it is paused, microseconds of simulated time.
     held_until: AtomicU64,
+    /// How much longer a flush takes, and until when.
+    flush_delay: parking_lot::Mutex<(Duration, Duration)>,
+    timer: OnceLock<CallTimer>,
 }
 
 impl Line {
@@ -34,6 +37,21 @@ impl Line {
     pub(crate) fn hold(&self, time: Duration) {
         let until = u64::try_from((schedule::elapsed() + time).as_micros());
         self.held_until.store(until.expect("no simulation is that long"), Ordering::Relaxed);
+    }
+
+    /// For the next `time`, each flush takes `delay` longer. All return when that time is over.
+    pub(crate) fn delay_flushes(&self, delay: Duration, time: Duration) {
+        *self.flush_delay.lock() = (delay, schedule::elapsed() + time);
+    }
+
+    fn flush(&self) -> io::Result<()> {
+        // Only in a cluster does anything ask for the timer.
+        let _call = self.timer.get().map(CallTimer::begin);
+        let (delay, until) = *self.flush_delay.lock();
+        if schedule::elapsed() < until {
+            thread::sleep(delay.min(until - schedule::elapsed()));
+        }
+        self.call(SYNC)
     }
 
     /// A call that takes up to `most`, now and then a hundred times that.
@@ -99,7 +117,7 @@ impl Disk for Device {
     }
 
     fn sync_dir(&self) -> io::Result<()> {
-        self.line.call(SYNC)?;
+        self.line.flush()?;
         if planted("disk: the directory is not flushed") {
             return Ok(());
         }
@@ -126,6 +144,10 @@ impl Disk for Device {
     fn elapsed(&self) -> Duration {
         schedule::elapsed()
     }
+
+    fn timer(&self) -> Option<&CallTimer> {
+        Some(self.line.timer.get_or_init(|| CallTimer::new(schedule::elapsed)))
+    }
 }
 
 fn lies() -> bool {
@@ -139,13 +161,17 @@ fn told(flushed: io::Result<()>) -> io::Result<()> {
 
 impl File for Opened {
     fn write_at(&self, parts: &[IoSlice<'_>], at: u64, promise: Promise) -> io::Result<()> {
-        self.line.call(if promise == Promise::Durable { SYNC } else { WRITE })?;
+        if promise == Promise::Durable {
+            self.line.flush()?
+        } else {
+            self.line.call(WRITE)?
+        }
         let promise = if lies() { Promise::Nothing } else { promise };
         told(self.file.write_at(parts, at, promise))
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.line.call(SYNC)?;
+        self.line.flush()?;
         if lies() { Ok(()) } else { told(self.file.sync()) }
     }
 
@@ -155,7 +181,7 @@ impl File for Opened {
     }
 
     fn sync_mapped(&self, mapping: &Mapping, range: Range<u64>) -> io::Result<()> {
-        self.line.call(SYNC)?;
+        self.line.flush()?;
         if lies() { Ok(()) } else { told(self.file.sync_mapped(mapping, range)) }
     }
 

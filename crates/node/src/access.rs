@@ -8,11 +8,13 @@ use std::sync::{Arc, OnceLock, Weak};
 use thetis_access::Access;
 use thetis_catalog::Environment;
 use thetis_input::secret;
+use thetis_meta::MetaError;
 
 use crate::Error;
 use crate::config::settings::Settings;
 use crate::login::Login;
 use crate::reload::Reloads;
+use crate::startup::Startup;
 use crate::storage::Storage;
 use crate::supervisor::Tasks;
 
@@ -21,6 +23,7 @@ pub(crate) fn open(
     storage: &Storage,
     settings: &Settings,
     reloads: &Reloads,
+    startup: &Startup,
     tasks: &mut Tasks,
 ) -> Result<Arc<Access>, Error> {
     let opened = Arc::new(OnceLock::new());
@@ -28,19 +31,23 @@ pub(crate) fn open(
     let catalog = storage.catalog();
     let Environment { meta, entropy, clock, .. } = catalog.environment();
     let issuer = provider::issuer(settings, clock.clone(), reloads, tasks)?;
-    let access = Access::open(
-        meta.clone(),
-        entropy.clone(),
-        thetis_access::Settings {
-            admin: admin.map(|it| (it.user, it.password)),
-            issuer,
-            super_users: settings.access_super_users.0.clone(),
-            proxies: settings.pulsar_proxy_roles.0.clone(),
-            obeys_rules: settings.access_enforce_acls,
-            allows_without_rules: settings.access_allow_without_acls,
-        },
-    );
-    let access = access.map_err(|error| Error::failed(format!("the users and ACLs: {error}")))?;
+    let admin = admin.map(|it| (it.user, it.password));
+    let open = || {
+        Access::open(
+            meta.clone(),
+            entropy.clone(),
+            thetis_access::Settings {
+                admin: admin.clone(),
+                issuer: issuer.clone(),
+                super_users: settings.access_super_users.0.clone(),
+                proxies: settings.pulsar_proxy_roles.0.clone(),
+                obeys_rules: settings.access_enforce_acls,
+                allows_without_rules: settings.access_allow_without_acls,
+            },
+        )
+    };
+    let is_retryable = |error: &MetaError| storage.is_worth_waiting(error.kind());
+    let access = startup.retry("the users and ACLs", is_retryable, open)?;
     opened.get_or_init(|| Arc::downgrade(&access));
     let principals = [&settings.access_super_users, &settings.pulsar_proxy_roles];
     for name in principals.into_iter().flat_map(|it| &it.0).filter(|name| is_like_list(name)) {

@@ -24,6 +24,7 @@ use crate::reload::Reloads;
 use crate::service::{Context, Listening, Protocol, Service};
 use crate::services::admin::{Admin, Servers};
 use crate::services::compaction::Compaction;
+use crate::services::disk::DiskHealth;
 use crate::services::links::LinkService;
 use crate::services::maintenance::Maintenance;
 use crate::services::peers::ForNodes;
@@ -118,7 +119,8 @@ impl Node {
             admin.iter().for_each(|admin| admin.publish(&mut endpoints));
             endpoints.add_port(port, text.as_ref().map(|it| it.bound), pulsar.has_listeners());
         }
-        let (storage, port) = open_storage(settings.clone(), endpoints, port, startup).await?;
+        let (storage, port) =
+            open_storage(settings.clone(), endpoints, port, startup.clone()).await?;
         if is_clustered_by_settings {
             // Other nodes may join now, so a start without these settings has to be refused. Mostly there is no such file.
             let _ = std::fs::remove_file(settings.data_dir.join(RECOVERED_CLUSTER_FILE));
@@ -136,22 +138,25 @@ impl Node {
             maintenance_interval: settings.maintenance_interval,
         };
 
-        node.serve(settings, Sockets { kafka, text, pulsar, registry, port }, clients, process)?;
-        Ok(node)
+        let (settings, sockets) =
+            (settings.clone(), Sockets { kafka, text, pulsar, registry, port });
+        blocking(move || node.serve(&settings, sockets, clients, process, &startup).map(|()| node))
+            .await
     }
 
-    /// Opens the services and runs them.
+    /// Opens the services and runs them. Blocks while the cluster's metadata is unavailable.
     fn serve(
         &mut self,
         settings: &Settings,
         sockets: Sockets,
         clients: Clients,
         process: Process,
+        startup: &Startup,
     ) -> Result<(), Error> {
         let Sockets { kafka, text, pulsar, registry: registry_api, port } = sockets;
         let storage = &self.storage.clone();
         let reloads = self.reloads.clone();
-        let access = block_in_place(|| access::open(storage, settings, &reloads, &mut self.tasks))?;
+        let access = access::open(storage, settings, &reloads, startup, &mut self.tasks)?;
         storage.catalog().limit_partitions(settings.topic_partitions_total_max as usize);
         storage.catalog().charge_to(&clients.account);
         let phase = self.phase.clone();
@@ -170,6 +175,7 @@ impl Node {
         let context = Context {
             settings,
             storage,
+            startup,
             access,
             committed,
             compactor,
@@ -197,6 +203,7 @@ impl Node {
         let registry_api = registry_api.map(|it| it.open(&context, kafka.broker.cluster_id()));
 
         self.run(Maintenance::open(&context));
+        self.run(DiskHealth::open(&context));
         self.run(Compaction::open(&context, pulsar.server.clone()));
         self.run(tables.clone());
         self.run(links);

@@ -14,6 +14,7 @@ use thetis_types::measure::Samples;
 
 use crate::config::settings::Settings;
 use crate::reload::Reloads;
+use crate::startup::Startup;
 use crate::storage::Storage;
 use crate::supervisor::{Stop, Tasks};
 
@@ -46,6 +47,7 @@ pub(crate) trait Service: Send + Sync + 'static {
 pub(crate) struct Context<'a> {
     pub(crate) settings: &'a Settings,
     pub(crate) storage: &'a Storage,
+    pub(crate) startup: &'a Startup,
     pub(crate) access: Arc<Access>,
     /// The filter that hides aborted and open transactions from the readers of every protocol.
     pub(crate) committed: Arc<Committed>,

@@ -1,6 +1,7 @@
 //! A start in progress. Tells probes and the log what the node waits for, and tells the waiting threads when the start
 //! is cancelled. No wait for other nodes or for names has a time limit: a restart would only begin it again.
 
+use std::fmt::Display;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -64,6 +65,21 @@ impl Startup {
         }
         std::thread::sleep(RETRY_PAUSE);
         Ok(())
+    }
+
+    /// Calls `open` until it succeeds, or fails for good. `what` names the thing that it opens. Blocks.
+    pub(crate) fn retry<T, E: Display>(
+        &self,
+        what: &str,
+        is_retryable: impl Fn(&E) -> bool,
+        open: impl Fn() -> Result<T, E>,
+    ) -> Result<T, Error> {
+        loop {
+            match open() {
+                Err(error) if is_retryable(&error) => self.pause(&format!("{what}: {error}"))?,
+                opened => return opened.map_err(|error| Error::failed(format!("{what}: {error}"))),
+            }
+        }
     }
 
     /// Waits until the host of a listener resolves. An orchestrator publishes a node's name after it has started it.

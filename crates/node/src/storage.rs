@@ -15,8 +15,8 @@ use std::sync::Arc;
 
 use thetis::Thetis;
 use thetis_catalog::Catalog;
-use thetis_types::Fault;
 use thetis_types::measure::{Figure, LatencySnapshot, Samples};
+use thetis_types::{ErrorKind, Fault};
 use thetis_wal::Reclaimed;
 
 use self::origin::Origin;
@@ -160,6 +160,12 @@ impl Storage {
             Storage::Alone(_) => None,
             Storage::Clustered(clustered) => Some(clustered),
         }
+    }
+
+    /// Whether a starting node should wait after such an error of the metadata. Only other nodes can end one by themselves.
+    pub(crate) fn is_worth_waiting(&self, error: ErrorKind) -> bool {
+        matches!(error, ErrorKind::Unavailable | ErrorKind::Throttled)
+            && self.clustered().is_some_and(|node| node.metadata.check_running().is_ok())
     }
 
     /// What keeps it from its work.

@@ -23,6 +23,7 @@ use super::moves::handovers;
 use super::network::Way;
 use super::scenarios::{A, B, C, RECORD, SECOND, SHARD, Scenario};
 use super::site::Site;
+use super::slowness;
 use crate::kafka::ledger::Update;
 use crate::kafka::writer::{Connection as _, OFFSETS, Step, TOPIC, Writer};
 
@@ -32,7 +33,7 @@ const COMMIT: Step = Step::End { commits: true };
 const ABORT: Step = Step::End { commits: false };
 
 /// One for each failure.
-pub const INCIDENTS: [Scenario; 22] = [
+pub const INCIDENTS: [Scenario; 26] = [
     Scenario {
         rule: "the marker of a replaced coordinator arrives late",
         fault: "markers: the coordinator epoch is ignored",
@@ -127,6 +128,26 @@ pub const INCIDENTS: [Scenario; 22] = [
         rule: "the links of a leader work in one direction",
         fault: "cluster: the network is no hindrance",
         steps: a_leader_cannot_send,
+    },
+    Scenario {
+        rule: "the flushes of a leader hang",
+        fault: "cluster: no disk counts as hung",
+        steps: slowness::a_flush_hangs,
+    },
+    Scenario {
+        rule: "the disk of a leader is slow",
+        fault: "cluster: a slow disk is no hindrance",
+        steps: slowness::a_disk_is_slow,
+    },
+    Scenario {
+        rule: "all disks are slow, and then hang",
+        fault: "cluster: a disk is not compared with others",
+        steps: slowness::all_disks_are_slow,
+    },
+    Scenario {
+        rule: "all nodes are starved of CPU",
+        fault: "cluster: a lease does not grow",
+        steps: slowness::all_nodes_are_starved,
     },
     Scenario {
         rule: "a partition moves twice",

@@ -70,6 +70,10 @@ const FAULTS: [(&str, Strike); 20] = [
             });
         }
     }),
+    ("disk: flushes hang or are slow", |site, node, _| {
+        let delay = one_of(&[Duration::from_millis(400), Duration::MAX, Duration::MAX]);
+        site.delay_flushes(node, delay, Duration::from_millis(below(20_000)));
+    }),
     ("disk: a call fails", |site, node, other| {
         let call = one_of(&[Call::Write, Call::Sync, Call::Create, Call::Rename, Call::SyncDir]);
         let fault = Fault { call, after: below(4), sticky: once_in(4) };

@@ -14,6 +14,7 @@ use tokio::sync::{Notify, Semaphore};
 use crate::memory::{Memory, SMALL_BYTES, USUAL_REQUEST_BYTES_MAX};
 use crate::newcomer::LOGINS_MAX;
 use crate::presence::Presence;
+use crate::suspension::Suspension;
 use crate::turns::Turns;
 use crate::usage::Usage;
 
@@ -45,6 +46,8 @@ pub struct Clients {
     pub turns: Turns,
     /// What each of them sends and receives.
     pub usage: Arc<Usage>,
+    /// For disconnecting all of them.
+    pub suspension: Arc<Suspension>,
 }
 
 #[derive(Debug)]
@@ -115,6 +118,7 @@ impl Clients {
             account: Account::default(),
             turns: Turns::default(),
             usage: Arc::default(),
+            suspension: Arc::default(),
         }
     }
 

@@ -93,6 +93,11 @@ impl Options {
         }
     }
 
+    /// Whether it serves the admin API, to operators or to the nodes that ask on their behalf.
+    fn is_for_operators(&self) -> bool {
+        self.is_reserved && (self.is_for_clients() || self.protocol == "api-nodes")
+    }
+
     /// Whether clients and operators connect here, and not other nodes.
     fn is_for_clients(&self) -> bool {
         !self.is_reserved || Protocol::Http.is_of(self.protocol)
@@ -386,7 +391,13 @@ async fn one(
             return;
         }
     };
-    match Presence::of(&mut connection).scope(session(connection, peer, stop)).await {
+    let presence = Presence::of(&mut connection);
+    let registered =
+        (!options.is_for_operators()).then(|| options.clients.suspension.register(presence));
+    if matches!(registered, Some(None)) {
+        return;
+    }
+    match presence.scope(session(connection, peer, stop)).await {
         Ok(()) => tracing::debug!(protocol, %peer, "connection ended"),
         Err(error) if options.limits_error_log && !said.is_news(peer.ip(), error.clone()) => {}
         Err(error) => tracing::info!(protocol, %peer, %error, "connection closed"),

@@ -12,7 +12,7 @@ tokio::task_local! {
 }
 
 /// The client that a task works for. The default is none, and never leaves.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Presence(Option<(RawFd, SocketAddr)>);
 
 impl Presence {
@@ -39,14 +39,28 @@ impl Presence {
 
     /// False once either side has closed the connection.
     #[must_use]
-    #[expect(unsafe_code, reason = "a second descriptor would halve the connections of a node")]
     pub fn is_connected(self) -> bool {
-        let Some((descriptor, peer)) = self.0 else { return true };
-        // SAFETY: the number is not -1. It may be closed or used again by now, but the two calls below change nothing about
-        // any file, and the address tells whether it is still this connection.
-        let socket = unsafe { BorrowedFd::borrow_raw(descriptor) };
+        let Some((socket, peer)) = self.socket() else { return true };
         let ended = poll(&mut [PollFd::new(&socket, PollFlags::RDHUP)], Some(&Timespec::default()));
         ended != Ok(1) && rustix::net::getpeername(socket) == Ok(Some(peer.into()))
+    }
+
+    /// Ends the connection, even if its session is blocked.
+    pub(crate) fn disconnect(self) {
+        // Through a duplicate, which cannot become another socket between the check and the shutdown.
+        if let Some((socket, peer)) = self.socket().filter(|_| self.is_connected())
+            && let Ok(socket) = socket.try_clone_to_owned().map(std::net::TcpStream::from)
+            && socket.peer_addr().is_ok_and(|it| it == peer)
+        {
+            let _ = socket.shutdown(std::net::Shutdown::Both);
+        }
+    }
+
+    #[expect(unsafe_code, reason = "a second descriptor would halve the connections of a node")]
+    fn socket(&self) -> Option<(BorrowedFd<'_>, SocketAddr)> {
+        // SAFETY: the number is not -1. It may be closed or used again by now, but callers change no file through it, and
+        // the address tells them whether it is still this connection.
+        self.0.map(|(descriptor, peer)| (unsafe { BorrowedFd::borrow_raw(descriptor) }, peer))
     }
 }
 

@@ -147,7 +147,8 @@ pub enum Error {
 
 impl Error {
     /// Whether another attempt may succeed.
-    pub(crate) fn is_retryable(&self) -> bool {
+    #[must_use]
+    pub fn is_retryable(&self) -> bool {
         let kind = match self {
             Error::Meta(error) => error.kind(),
             Error::Catalog(error) => error.kind(),

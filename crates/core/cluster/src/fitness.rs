@@ -30,6 +30,7 @@ const FAILURES_WITHIN: Duration = Duration::from_secs(30);
 enum Hindrance {
     NoRoom(Arc<ReplicatedDisk>),
     Failures,
+    SlowDisk,
     /// It cannot call these nodes, which others can.
     CannotCall(Vec<u32>),
     CannotBeCalled,
@@ -47,6 +48,9 @@ impl Hindrance {
         match self {
             Hindrance::NoRoom(_) => "its disk is full; free some space",
             Hindrance::Failures => "its journals fail again and again; see its log",
+            Hindrance::SlowDisk => {
+                "its disk flushes much more slowly than those of other nodes; check the device"
+            }
             Hindrance::CannotCall(_) => "it cannot call other nodes; check the network",
             Hindrance::CannotBeCalled => {
                 "its replicas are unavailable to all other nodes; check its disk and the network"
@@ -103,6 +107,7 @@ impl Running {
             hindrance = hindrance
                 .filter(|hindrance| self.lasts(hindrance, &state))
                 .or_else(|| self.disk_hindrance())
+                .or_else(|| self.disk_watch.is_slow().then_some(Hindrance::SlowDisk))
                 .or(network.filter(|_| has_lasted));
             self.publish(hindrance.as_ref().map(Hindrance::text), &state);
             thread::sleep(LOOK_EVERY);
@@ -184,6 +189,7 @@ impl Running {
                 disk.free_bytes().is_ok_and(|free| free / 2 < self.journal.file_bytes)
             }
             Hindrance::Failures => self.fails_repeatedly(),
+            Hindrance::SlowDisk => self.disk_watch.is_slow(),
             Hindrance::CannotCall(nodes) => {
                 nodes.iter().any(|node| state.alive.contains(node) && !self.can_call(*node, state))
             }

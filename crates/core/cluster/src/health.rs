@@ -29,12 +29,17 @@ struct Health {
 }
 
 impl Health {
-    fn look_at_nodes(&mut self, state: &State) {
+    fn look_at_nodes(&mut self, state: &State, hung: &[u32]) {
         for (node, record) in &state.nodes {
             if state.alive.contains(node) {
                 let unfit =
                     |why| format!("node {node} leads no shard that another node can: {why}");
                 self.unfit.extend(record.hindrance.as_ref().map(unfit));
+                continue;
+            }
+            if hung.contains(node) {
+                self.nodes_away
+                    .push(format!("node {node} is unavailable: its disk hangs; check the device"));
                 continue;
             }
             let remedy = match state.shards_that_need(*node).is_empty() {
@@ -154,7 +159,7 @@ impl Cluster {
     fn health(&self) -> Health {
         let state = Arc::clone(&self.node.seen.lock().0);
         let mut health = Health::default();
-        health.look_at_nodes(&state);
+        health.look_at_nodes(&state, &self.hung_nodes());
         for &shard in state.terms.keys() {
             let leader = state.leader(shard);
             if leader.is_none() {

@@ -36,6 +36,7 @@
 //! | `load`, `planner`, `balancer` | measuring load; deciding what should move; the thread that does both |
 //! | `fitness` | whether this node should lead, given its disk and its network |
 //! | `time` | the time that a majority of the nodes agrees on |
+//! | `slow_disk` | whether its disk hangs, or is much slower than the others |
 //! | `damage` | scrubbing this node's replicas, and reporting their damage |
 //! | `health`, `overview` | what is wrong, and how all nodes and shards are, for operators |
 //! | `caught_up` | whether this node's replicas are in sync, for rolling restarts |
@@ -69,6 +70,7 @@ mod replicas;
 mod retire;
 mod served;
 mod shards;
+mod slow_disk;
 mod status;
 mod takeover;
 #[cfg(test)]
@@ -90,6 +92,7 @@ pub use planner::votes::VOTERS_MAX;
 pub use planner::{DiskUse, PlannedMove, Reason};
 pub use records::Purpose;
 pub use relocate::{NodeLoad, Rebalancing};
+pub use slow_disk::DiskState;
 use thetis_catalog::{Catalog, Defaults, Drains, Environment, Level, Node, View};
 use thetis_meta::{Condition, Key, MetaStore, Write};
 pub use thetis_replication::{
@@ -168,6 +171,7 @@ struct Running {
     missed: Mutex<BTreeSet<u32>>,
     /// Recent terms that this node could not serve.
     failures: Mutex<Vec<fitness::Failure>>,
+    disk_watch: slow_disk::DiskWatch,
     /// See [`Cluster::set_replace_after`].
     replace_after: Mutex<Duration>,
     balancing: Mutex<balancer::Shared>,
@@ -203,7 +207,7 @@ impl Cluster {
         retry(keep_waiting, || identity::refuse_clone(&*meta, name, &replica_service))?;
         let me = retry(keep_waiting, || register(&*meta, record.clone(), options.is_founder))?;
         replica_service.network().identify(me);
-        let presence = retry(keep_waiting, || Ok(Presence::begin(Arc::clone(&meta), me)?))?;
+        let presence = retry(keep_waiting, || Ok(Presence::begin(&environment, me)?))?;
         let state = retry(keep_waiting, || State::read(&*meta))?;
         // It may have risen while this node registered.
         level::check_known(&state)?;
@@ -233,6 +237,7 @@ impl Cluster {
             busy: Mutex::default(),
             missed: Mutex::default(),
             failures: Mutex::default(),
+            disk_watch: slow_disk::DiskWatch::new(Arc::clone(&presence.control)),
             replace_after: Mutex::new(placement::REPLACED_AFTER),
             balancing: Mutex::default(),
             is_over: AtomicBool::new(false),
@@ -251,6 +256,7 @@ impl Cluster {
             spawn("cluster", Running::keep_up)?,
             spawn("cluster-fitness", Running::watch_fitness)?,
             spawn("cluster-time", Running::keep_time)?,
+            spawn("cluster-disk", Running::watch_disk)?,
             spawn("cluster-topics", Running::follow_topics)?,
             spawn("cluster-places", Running::follow_places)?,
             spawn("cluster-moves", Running::run_moves)?,

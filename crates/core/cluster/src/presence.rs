@@ -2,62 +2,80 @@
 //! lapse says no more than that it is worth taking over; what a node may still do is decided by the replicas.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use thetis_meta::{LeaseId, MetaError, MetaStore, Renewal, Write};
+use thetis_catalog::Environment;
+use thetis_meta::{AdaptiveTimeout, LeaseId, MetaError, MetaStore, Renewal, Write};
 use thetis_replication::Network;
+use thetis_types::clock::Clock;
+use thetis_types::planted;
 use thetis_types::sync::{Condvar, Mutex};
 use thetis_types::thread::{self, JoinHandle};
 
 use crate::Error;
 use crate::records::{alive_key, read_node};
 
-/// How long a node that fell silent counts as there. Most of the time that its partitions pause.
+/// How long a node that fell silent counts as there. Most of the time that its partitions pause. A node whose renewals are
+/// slow takes a longer lease.
 const TTL: Duration = Duration::from_secs(3);
 const RENEW_EVERY: Duration = Duration::from_millis(500);
 /// Pause after a try that failed.
 const RETRY: Duration = Duration::from_millis(100);
 
 pub(crate) struct Presence {
-    shared: Arc<(Mutex<bool>, Condvar)>,
+    pub(crate) control: Arc<Control>,
     thread: Option<JoinHandle<()>>,
+}
+
+/// What other threads tell the one that renews.
+#[derive(Default)]
+pub(crate) struct Control {
+    is_over: Mutex<bool>,
+    ended: Condvar,
+    is_withdrawn: AtomicBool,
+    lease: Mutex<Option<LeaseId>>,
+}
+
+impl Control {
+    /// Stops or resumes the renewals. Returns the lease that a withdrawn node no longer wants.
+    pub(crate) fn withdraw(&self, is_withdrawn: bool) -> Option<LeaseId> {
+        self.is_withdrawn.store(is_withdrawn, Ordering::Relaxed);
+        self.lease().filter(|_| is_withdrawn)
+    }
+
+    fn lease(&self) -> Option<LeaseId> {
+        *self.lease.lock()
+    }
+
+    /// Returns false, perhaps early, once the node leaves.
+    fn pause(&self, time: Duration) -> bool {
+        let mut is_over = self.is_over.lock();
+        if !*is_over {
+            self.ended.wait_for(&mut is_over, time);
+        }
+        !*is_over
+    }
 }
 
 impl Presence {
     /// Shows `node` to others until this is dropped.
-    pub(crate) fn begin(meta: Arc<dyn MetaStore>, node: u32) -> Result<Presence, MetaError> {
-        let mut lease = Some(appear(&*meta, node)?);
-        let mut pause = RENEW_EVERY;
-        let shared = Arc::new((Mutex::new(false), Condvar::new()));
-        let ending = Arc::clone(&shared);
-        let work = move || {
-            let (is_over, ended) = &*ending;
-            let mut over = is_over.lock();
-            while !*over {
-                ended.wait_for(&mut over, pause);
-                if *over {
-                    break;
-                }
-                drop(over);
-                (lease, pause) = stay(&*meta, node, lease, pause == RETRY);
-                over = is_over.lock();
-            }
-            drop(over);
-            // Others need not wait for the lapse.
-            if let Some(lease) = lease {
-                let _ = meta.revoke_lease(lease);
-            }
-        };
+    pub(crate) fn begin(environment: &Environment, node: u32) -> Result<Presence, MetaError> {
+        let Environment { meta, clock, .. } = environment.clone();
+        let lease = Mutex::new(Some(appear(&*meta, node, TTL)?));
+        let control = Arc::new(Control { lease, ..Control::default() });
+        let renewer = Renewer { meta, node, control: Arc::clone(&control), ttl: TTL };
+        let work = move || renewer.run(&*clock);
         let thread = thread::Builder::new().name("cluster-lease".into()).spawn(work);
         let thread = thread.map_err(|error| MetaError::Unknown { cause: Arc::new(error) })?;
-        Ok(Presence { shared, thread: Some(thread) })
+        Ok(Presence { control, thread: Some(thread) })
     }
 }
 
 impl Drop for Presence {
     fn drop(&mut self) {
-        *self.shared.0.lock() = true;
-        self.shared.1.notify_all();
+        *self.control.is_over.lock() = true;
+        self.control.ended.notify_all();
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }
@@ -83,33 +101,76 @@ pub(crate) fn miss(meta: &dyn MetaStore, network: &dyn Network, node: u32) -> Re
     Ok(is_gone)
 }
 
-fn appear(meta: &dyn MetaStore, node: u32) -> Result<LeaseId, MetaError> {
-    let lease = meta.grant_lease(TTL)?;
+fn appear(meta: &dyn MetaStore, node: u32, ttl: Duration) -> Result<LeaseId, MetaError> {
+    let lease = meta.grant_lease(ttl)?;
     // Whatever an earlier process of the node has left is replaced.
     let _ = meta.write(Write::put(alive_key(node), lease.0.to_string()).with_lease(lease))?;
     Ok(lease)
 }
 
-/// Renews the lease, or takes another; `None` while metadata does not answer. With the time until the next try.
-fn stay(
-    meta: &dyn MetaStore,
+struct Renewer {
+    meta: Arc<dyn MetaStore>,
     node: u32,
-    lease: Option<LeaseId>,
-    is_retry: bool,
-) -> (Option<LeaseId>, Duration) {
-    match lease.map(|lease| (lease, meta.renew_lease(lease))) {
-        Some((lease, Ok(Renewal::Renewed))) => (Some(lease), RENEW_EVERY),
-        Some((lease, Err(_))) if is_retry => (Some(lease), RETRY),
-        Some((lease, Err(error))) => {
-            tracing::warn!(%error, "could not report to the cluster that this node is alive");
-            (Some(lease), RETRY)
+    control: Arc<Control>,
+    /// Of the present lease.
+    ttl: Duration,
+}
+
+impl Renewer {
+    fn run(mut self, clock: &dyn Clock) {
+        let needed = AdaptiveTimeout::new(TTL);
+        let mut pause = RENEW_EVERY;
+        loop {
+            let due = clock.monotonic() + pause;
+            if !self.control.pause(pause) {
+                break;
+            }
+            if self.control.is_withdrawn.load(Ordering::Relaxed) {
+                continue;
+            }
+            let renewed = self.renew(needed.get());
+            match &renewed {
+                Ok(()) if planted("cluster: a lease does not grow") => {}
+                Ok(()) => needed.observe(clock.monotonic().saturating_sub(due)),
+                Err(_) if pause == RETRY => {}
+                Err(error) => {
+                    tracing::warn!(%error, "could not report to the cluster that this node is alive");
+                }
+            }
+            pause = if renewed.is_ok() { RENEW_EVERY } else { RETRY };
         }
-        Some((_, Ok(Renewal::Lapsed))) | None => {
-            tracing::warn!("the cluster considered this node lost; the node is rejoining");
-            let back = appear(meta, node).inspect_err(|error| tracing::warn!(%error, "not yet"));
-            let pause = if back.is_ok() { RENEW_EVERY } else { RETRY };
-            (back.ok(), pause)
+        // Others need not wait for the lapse.
+        if let Some(lease) = self.control.lease() {
+            let _ = self.meta.revoke_lease(lease);
         }
+    }
+
+    /// Renews the lease. Takes another if it has lapsed, or does not suit the time to live that is `needed`.
+    fn renew(&mut self, needed: Duration) -> Result<(), MetaError> {
+        if let Some(lease) = self.control.lease() {
+            let suits =
+                needed <= self.ttl && self.ttl <= if needed > TTL { needed * 3 } else { TTL };
+            match self.meta.renew_lease(lease)? {
+                Renewal::Renewed if suits => return Ok(()),
+                Renewal::Renewed => {}
+                Renewal::Lapsed => {
+                    tracing::warn!("the cluster considered this node lost; the node is rejoining");
+                }
+            }
+        }
+        // With a margin, because each new lease costs writes. The old one lapses without its key.
+        let ttl = if needed > TTL { needed * 3 / 2 } else { TTL };
+        // After a failure, the key may be bound to either lease, so neither is renewed.
+        *self.control.lease.lock() = None;
+        let lease = appear(&*self.meta, self.node, ttl)?;
+        *self.control.lease.lock() = Some(lease);
+        if std::mem::replace(&mut self.ttl, ttl) < ttl {
+            tracing::warn!(
+                ?ttl,
+                "this node or the metadata is slow, so the node takes a longer lease; check CPU and disks"
+            );
+        }
+        Ok(())
     }
 }
 
@@ -144,7 +205,7 @@ mod tests {
         };
         let record = NodeRecord::new(node, 7, replica_address);
         meta.write(Write::put(node_key(3), seal_node(&record))).unwrap().done().unwrap();
-        appear(&meta, 3).unwrap();
+        appear(&meta, 3, TTL).unwrap();
         miss(&meta, &crate::Tcp::default(), 3).unwrap();
         assert!(meta.get(&alive_key(3)).unwrap().is_some());
         drop(listener);

@@ -98,6 +98,20 @@ async fn a_cluster_of_three_goes_on_without_its_founder() {
     block_in_place(|| drop(voters));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_waits_for_the_metadata_until_the_start_is_cancelled() {
+    let data = tempfile::tempdir().unwrap();
+    let settings = settings(data.path(), &[("cluster.listen", ANY_PORT)]);
+    let mut node = Node::start(&settings).await.unwrap();
+    // The end of a watchdog makes the metadata unavailable.
+    drop(node.storage.clustered().map(Watchdog::start));
+    let (startup, canceller) = Startup::begin();
+    drop(canceller);
+    let opened = access::open(&node.storage, &settings, &node.reloads, &startup, &mut node.tasks);
+    assert_eq!(opened.err().unwrap().to_string(), "the start was cancelled");
+    node.stop().await.unwrap();
+}
+
 #[derive(Clone, Copy)]
 enum Faulty {
     Ends,

@@ -15,6 +15,7 @@ use thetis_types::Fault;
 use thetis_types::measure::{Figure, Samples};
 use tokio::net::TcpListener;
 
+use super::disk::DiskHealth;
 use super::producer::BrokerProducer;
 use crate::config::settings::Settings;
 use crate::config::sites::sites;
@@ -158,6 +159,7 @@ impl Admin {
                 broker,
                 clients,
                 storage,
+                disk: DiskHealth::of(context),
             }),
         }
     }
@@ -214,11 +216,13 @@ struct WholeNode {
     pulsar: Arc<thetis_pulsar::Front>,
     clients: Clients,
     storage: Storage,
+    disk: DiskHealth,
 }
 
 impl thetis_admin::Node for WholeNode {
     fn faults(&self) -> Vec<Fault> {
-        self.storage.faults()
+        // The other faults follow from a disk that hangs, and looking for them may wait for it.
+        self.disk.hang().map_or_else(|| self.storage.faults(), |hang| vec![hang])
     }
 
     fn metrics(&self) -> Samples {

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use thetis_catalog::CatalogError;
 use thetis_kafka::{Broker, ConsumerTimes, Listener, Other, group, transaction};
 use thetis_types::measure::Samples;
 use tokio::net::TcpListener;
@@ -53,8 +54,12 @@ impl Sockets {
     }
 
     pub(crate) fn open(self, context: &Context<'_>) -> Result<Kafka, Error> {
-        let broker = Broker::open(context.storage.catalog().clone(), self.settings(context))
-            .map_err(|error| Error::failed(format!("the Kafka service: {error}")))?;
+        let Context { storage, startup, .. } = context;
+        let broker = startup.retry(
+            "the Kafka service",
+            |error: &CatalogError| storage.is_worth_waiting(error.kind()),
+            || Broker::open(storage.catalog().clone(), self.settings(context)),
+        )?;
         broker.join_compaction(&context.compactor);
         let listening = |(listener, _, bound): &(Listener, _, _)| {
             let name = listener.other.as_ref().map_or("", |it| &it.name);

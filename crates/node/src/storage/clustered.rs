@@ -11,9 +11,10 @@ use std::time::Duration;
 use thetis::{SystemClock, SystemEntropy};
 use thetis_admin::{ClusterMember, Verified};
 use thetis_catalog::{Defaults, Environment, Node};
-use thetis_cluster::{Cluster, Objects, Options, ReplicaService, Serving, Tcp};
+use thetis_cluster::{Cluster, DiskState, Objects, Options, ReplicaService, Serving, Tcp};
 use thetis_journal::{Disk, OsDisk};
 use thetis_meta::MetaError;
+use thetis_net::Suspension;
 use thetis_net::peer::{Names, Peers, Service};
 use thetis_types::ShardId;
 use thetis_types::clock::{Clock, Entropy};
@@ -33,6 +34,10 @@ use crate::startup::Startup;
 
 /// How long `/health` warns of a call from another cluster.
 const FOREIGN_CALL_SHOWN: Duration = Duration::from_secs(60);
+
+/// How long clients stay connected to a node whose disk hangs: about the time of a takeover. They would find no new leader
+/// before, and each failed attempt doubles their backoff.
+const DISCONNECT_AFTER: Duration = Duration::from_secs(2);
 
 /// The addresses that a node publishes to its cluster.
 pub(crate) struct Endpoints {
@@ -107,7 +112,7 @@ impl Clustered {
             || Origin::read(&data)?.is_some_and(Origin::is_founder);
         port.peers.set_cluster(metadata.cluster());
         if let (Metadata::External(_), Some(objects)) = (&metadata, &objects) {
-            check_objects(objects, &*metadata.store())?;
+            check_objects(objects, &*metadata.store(), startup)?;
         }
         let replica_service = replica_service(settings, port);
         let defaults = Defaults::new(topic_defaults(settings));
@@ -159,6 +164,17 @@ impl Clustered {
 
     pub(crate) fn cluster(&self) -> &Cluster {
         &self.cluster
+    }
+
+    /// From now on, a slow disk ends this node's leadership of the metadata, and one that hangs suspends its `clients`.
+    pub(crate) fn follow_disk_state(&self, clients: Arc<Suspension>) {
+        let metadata = Arc::downgrade(&self.metadata);
+        self.cluster.follow_disk_state(move |state, age| {
+            clients.set(state == DiskState::Hung && age >= DISCONNECT_AFTER);
+            if let Some(Metadata::BuiltIn(member)) = metadata.upgrade().as_deref() {
+                member.set_unfit(state != DiskState::Sound);
+            }
+        });
     }
 
     /// What another node names in `cluster.join`; none with an external metadata store.
@@ -317,11 +333,17 @@ fn objects(settings: &Settings, clock: &Arc<dyn Clock>) -> Result<Option<Objects
 
 /// Refuses a used object store for a cluster that has no shard yet. With external metadata, no setting says which node
 /// is the first. The objects are looked at first, because another node may found its shard and write some meanwhile.
-fn check_objects(objects: &Objects, meta: &dyn thetis_meta::MetaStore) -> Result<(), Error> {
+fn check_objects(
+    objects: &Objects,
+    meta: &dyn thetis_meta::MetaStore,
+    startup: &Startup,
+) -> Result<(), Error> {
     if !is_used(objects) {
         return Ok(());
     }
-    let view = thetis_cluster::view(meta).map_err(|it| Error::failed(it.to_string()))?;
+    let view = startup.retry("the list of shards", thetis_cluster::Error::is_retryable, || {
+        thetis_cluster::view(meta)
+    })?;
     if view.shards.is_empty() { Err(objects_of_another()) } else { Ok(()) }
 }
 

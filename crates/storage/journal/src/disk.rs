@@ -8,8 +8,10 @@ mod device;
 mod os;
 mod reserve;
 mod ring;
+mod timer;
 
 pub use os::OsDisk;
+pub use timer::{CallTimer, TimedCall};
 
 use std::any::Any;
 use std::fmt;
@@ -130,6 +132,10 @@ pub trait Disk: Send + Sync {
     /// Time since a fixed point, used for delays, timeouts and rate limits. It may stand still.
     fn elapsed(&self) -> Duration {
         Duration::ZERO
+    }
+    /// How long the changes of this directory take, if it is on a local device.
+    fn timer(&self) -> Option<&CallTimer> {
+        None
     }
     /// Reports that a read of the journal file `name` has failed. Returns the replicas of the file on other disks, the
     /// most promising first. A disk that has replicas also arranges the repair of its own file.

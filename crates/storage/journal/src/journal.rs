@@ -234,6 +234,12 @@ impl Journal {
         self.shared.io_path.clone()
     }
 
+    /// The age of the oldest unfinished change on a local disk. Never waits for that disk.
+    #[must_use]
+    pub fn disk_stall(&self) -> std::time::Duration {
+        self.shared.disk.timer().map(crate::disk::CallTimer::stall).unwrap_or_default()
+    }
+
     /// Why appends are refused, or will be as soon as the active file is full. If the disk had no space for the next
     /// file and now has, this call also retries creating that file.
     #[must_use]

@@ -32,6 +32,8 @@ pub enum Renewal {
 struct Term {
     ttl: Duration,
     deadline: Duration,
+    /// How far the deadline was postponed since the last renewal.
+    postponed: Duration,
 }
 
 /// Leases that have not been removed, the lapsed among them until an engine has deleted their
@@ -60,7 +62,10 @@ impl Leases {
 
     /// Begins the time of a lease.
     pub fn begin(&mut self, lease: LeaseId, ttl: Duration, now: Duration) {
-        self.terms.insert(lease, Term { ttl, deadline: now.saturating_add(ttl) });
+        self.terms.insert(
+            lease,
+            Term { ttl, deadline: now.saturating_add(ttl), postponed: Duration::ZERO },
+        );
     }
 
     /// Takes over what a medium holds: forgets leases that are not there and begins those that are
@@ -89,9 +94,19 @@ impl Leases {
         match self.terms.get_mut(&lease) {
             Some(term) if now < term.deadline => {
                 term.deadline = now.saturating_add(term.ttl);
+                term.postponed = Duration::ZERO;
                 Renewal::Renewed
             }
             _ => Renewal::Lapsed,
+        }
+    }
+
+    /// Gives the leases that are alive more time, but at most `total_max` between two renewals.
+    pub fn postpone(&mut self, by: Duration, total_max: Duration, now: Duration) {
+        for term in self.terms.values_mut().filter(|term| now < term.deadline) {
+            let by = by.min(total_max.saturating_sub(term.postponed));
+            term.postponed += by;
+            term.deadline = term.deadline.saturating_add(by);
         }
     }
 
@@ -111,5 +126,19 @@ impl Leases {
     pub fn lapsed(&self, now: Duration) -> Vec<LeaseId> {
         let over = self.terms.iter().filter(|(_, term)| now >= term.deadline);
         over.map(|(lease, _)| *lease).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn postponing_is_limited_and_revives_no_lease() {
+        let (mut leases, seconds) = (Leases::default(), Duration::from_secs);
+        leases.begin(LeaseId(1), seconds(1), seconds(0));
+        leases.begin(LeaseId(2), seconds(3), seconds(0));
+        (0..9).for_each(|_| leases.postpone(seconds(2), seconds(5), seconds(1)));
+        assert_eq!([1, 7, 8].map(|now| leases.lapsed(seconds(now)).len()), [1, 1, 2]);
     }
 }

@@ -36,6 +36,7 @@ pub mod record;
 pub mod replica;
 mod resolve;
 mod scoped;
+mod timeout;
 mod watch;
 mod write;
 
@@ -52,6 +53,7 @@ pub use lease::{LeaseId, Leases, Renewal};
 pub use memory::MemoryStore;
 pub use resolve::{Resolved, resolve};
 pub use scoped::ScopedStore;
+pub use timeout::AdaptiveTimeout;
 pub use watch::{Wake, Watch, Watches};
 pub use write::{
     Change, Condition, Guard, Write, WriteOutcome, batches, check_batch, check_key, delete_under,

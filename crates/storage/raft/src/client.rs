@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 use crate::engine::Engine;
 use crate::founding::find;
 use crate::link::{Links, Network};
+use crate::member::Options;
 use crate::message::{News, Request};
 use crate::router::Router;
 use crate::session::QUIET;
@@ -51,7 +52,7 @@ impl Client {
     pub fn connect(network: Arc<dyn Network>, members: Vec<String>) -> Result<Client, MetaError> {
         let engine = Engine::start().map_err(unavailable)?;
         let cluster = engine.wait(find(Arc::clone(&network), members.clone(), Duration::ZERO))?;
-        let links = Arc::new(Links::new(network, cluster));
+        let links = Arc::new(Links::new(network, cluster, Options::SILENCE));
         let router = Arc::new(Router::new(links, None, members));
         let news = Following { watches: Watches::default(), heard: watch::Sender::new(None) };
         Ok(Client { engine, router, news: Arc::new(news), is_following: Mutex::new(false) })

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::engine::Engine;
 use crate::frame::Hello;
-use crate::link::{Link, Network};
+use crate::link::{Link, Network, RESPONSE_WAIT_MIN};
 use crate::log::{Identity, Log};
 use crate::member::{Member, Options};
 use crate::message::MembersChange;
@@ -156,11 +156,17 @@ pub(crate) async fn find(
         let mut failure = io::Error::other("no member was named; give the address of at least one");
         let mut may_be_starting = false;
         for address in &members {
-            let error =
-                match Link::open(&*network, address, Hello { cluster: None, to: None }).await {
-                    Ok(link) => return Ok(link.peer.cluster),
-                    Err(error) => error,
-                };
+            let error = match Link::open(
+                &*network,
+                address,
+                Hello { cluster: None, to: None },
+                RESPONSE_WAIT_MIN,
+            )
+            .await
+            {
+                Ok(link) => return Ok(link.peer.cluster),
+                Err(error) => error,
+            };
             may_be_starting |=
                 error.raw_os_error().is_some() || error.kind() == io::ErrorKind::TimedOut;
             failure = io::Error::new(error.kind(), format!("{address}: {error}"));

@@ -10,6 +10,7 @@
 //! 3. The entry that ends leases is refused by the log unless the leader that decided it still leads.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -17,9 +18,9 @@ use openraft::errors::{
     ChangeMembershipError, ClientWriteError, ForwardToLeader, LinearizableReadError, RaftError,
 };
 use openraft::impls::{BasicNode, ProgressResponder};
-use openraft::{ChangeMembers, RaftMetrics, ReadPolicy};
+use openraft::{ChangeMembers, Instant as _, RaftMetrics, ReadPolicy};
 use thetis_meta::replica::{Command, CommandOutcome};
-use thetis_meta::{LeaseId, MetaError, Renewal};
+use thetis_meta::{AdaptiveTimeout, LeaseId, MetaError, Renewal};
 use tokio::task::block_in_place;
 use tokio::time::{sleep, timeout};
 
@@ -29,6 +30,9 @@ use crate::types::{LeaderId, Library, MemberId, Types};
 
 /// How long the leader works on a call before it gives up on a quorum.
 pub(crate) const WORK_MAX: Duration = Duration::from_secs(8);
+
+/// Election timeouts after which a leader stops waiting for a confirmation, so that the caller looks for another leader.
+const CONFIRM_TIMEOUTS: u32 = 3;
 
 /// Pause before a change of members is tried again that found another one under way.
 const CHANGE_AGAIN: Duration = Duration::from_millis(50);
@@ -41,6 +45,7 @@ type Changed =
 pub(crate) struct Leader {
     pub(crate) raft: Library,
     pub(crate) applied: Applied,
+    pub(crate) timeout: Arc<AdaptiveTimeout>,
 }
 
 impl Leader {
@@ -89,14 +94,27 @@ impl Leader {
     /// Confirms with a quorum that this member leads; returns the entry up to which everybody has to read, which is
     /// applied here.
     async fn confirm(&self) -> Result<u64, Failure> {
-        match self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await {
+        let confirmed = self.raft.ensure_linearizable(ReadPolicy::ReadIndex);
+        let confirmed = timeout(self.timeout.get() * CONFIRM_TIMEOUTS, confirmed).await;
+        match confirmed.map_err(|_| Failure::NotLeader(None))? {
             Ok(read) => Ok(read.log_id().index()),
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to))) => {
                 Err(not_leader(to))
             }
-            // One round of answers was late, or this run has ended: the caller asks again.
+            // This run has ended: the caller asks again.
             Err(error) => Err(Failure::Unknown(error.to_string())),
         }
+    }
+
+    /// Whether a quorum has responded to this leader within the election timeout.
+    pub(crate) fn has_quorum(&self) -> bool {
+        let acked = self.raft.metrics().borrow_watched().last_quorum_acked;
+        acked.is_some_and(|acked| acked.elapsed() < self.timeout.get())
+    }
+
+    /// Refuses a change on a leader that is cut off. Once the change is in the log, its outcome would be unknown.
+    async fn check_quorum(&self) -> Result<(), Failure> {
+        if self.has_quorum() { Ok(()) } else { self.confirm().await.map(drop) }
     }
 
     /// The term in which this member leads, its leases' time begun.
@@ -139,6 +157,7 @@ impl Leader {
         command: Command,
         only: Option<LeaderId>,
     ) -> Result<(CommandOutcome, u64), Failure> {
+        self.check_quorum().await?;
         let (responder, answer) = ProgressResponder::complete_only();
         let mut write = self.raft.write(command).responder(responder);
         if let Some(leader) = only {
@@ -199,6 +218,7 @@ impl Leader {
     async fn change_members(&self, change: MembersChange) -> Result<Reply, Failure> {
         let changed = loop {
             self.lead()?;
+            self.check_quorum().await?;
             if let MembersChange::Move(member, address) = &change {
                 // A deposed leader may not know a new member.
                 self.confirm().await?;

@@ -23,6 +23,7 @@ mod addresses;
 mod card;
 mod chores;
 mod client;
+mod elections;
 mod engine;
 mod files;
 mod force;

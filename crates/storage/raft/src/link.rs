@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
+use thetis_meta::AdaptiveTimeout;
 use thetis_net::peer::{Peers, Service, Target};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio::time::timeout;
@@ -20,8 +21,8 @@ use crate::frame::{self, Hello, Verdict, Welcome};
 use crate::message::Request;
 use crate::types::{ClusterId, MemberId, decode, encode};
 
-/// How long a node may take to accept a connection and to greet.
-const CONNECT_MAX: Duration = Duration::from_secs(1);
+/// The least time that a node gets to accept a connection and to greet, or to respond to a heartbeat.
+pub(crate) const RESPONSE_WAIT_MIN: Duration = Duration::from_secs(2);
 
 /// Idle connections kept for calls, for each address.
 const IDLE_LINKS_MAX: usize = 16;
@@ -69,6 +70,7 @@ impl Link {
         network: &dyn Network,
         address: &str,
         hello: Hello,
+        at_most: Duration,
     ) -> io::Result<Link> {
         let greeting = async {
             let mut stream = network.dial(address, hello.to).await?;
@@ -76,7 +78,7 @@ impl Link {
             let peer = Welcome::read(&mut stream).await?;
             Ok::<_, io::Error>(Link { stream, peer })
         };
-        let link = timeout(CONNECT_MAX, greeting).await??;
+        let link = timeout(at_most, greeting).await??;
         match link.peer.verdict {
             Verdict::Agreed => Ok(link),
             refused => Err(io::Error::new(io::ErrorKind::ConnectionRefused, refused)),
@@ -111,20 +113,28 @@ pub(crate) struct Links {
     network: Arc<dyn Network>,
     cluster: ClusterId,
     pub(crate) addresses: Addresses,
+    /// See [`crate::run::Run::timeout`].
+    pub(crate) timeout: Arc<AdaptiveTimeout>,
     idle: Mutex<HashMap<String, Vec<Link>>>,
     /// Why a member could not be reached last, by address.
     unreached: Mutex<HashMap<String, String>>,
 }
 
 impl Links {
-    pub(crate) fn new(network: Arc<dyn Network>, cluster: ClusterId) -> Links {
+    pub(crate) fn new(network: Arc<dyn Network>, cluster: ClusterId, silence: Duration) -> Links {
         Links {
             network,
             cluster,
             addresses: Addresses::default(),
+            timeout: Arc::new(AdaptiveTimeout::new(silence)),
             idle: Mutex::default(),
             unreached: Mutex::default(),
         }
+    }
+
+    /// How long a member may take to greet, or to respond to a heartbeat.
+    pub(crate) fn response_max(&self) -> Duration {
+        self.timeout.get().max(RESPONSE_WAIT_MIN)
     }
 
     /// Connects to a member, or to any that is there. The log says once why that fails.
@@ -132,7 +142,7 @@ impl Links {
         let hello = Hello { cluster: Some(self.cluster), to };
         // Beforehand, since the caller may give up first.
         to.inspect(|member| self.addresses.set_missed(*member, true));
-        let opened = Link::open(&*self.network, address, hello).await;
+        let opened = Link::open(&*self.network, address, hello, self.response_max()).await;
         to.inspect(|member| self.addresses.set_missed(*member, opened.is_err()));
         let mut unreached = self.unreached.lock();
         if let Err(error) = &opened {
@@ -150,7 +160,8 @@ impl Links {
     /// Which member of this cluster is at an address.
     pub(crate) async fn who_is_at(&self, address: &str) -> Option<MemberId> {
         let hello = Hello { cluster: Some(self.cluster), to: None };
-        Link::open(&*self.network, address, hello).await.ok().map(|link| link.peer.member)
+        let opened = Link::open(&*self.network, address, hello, self.response_max()).await;
+        opened.ok().map(|link| link.peer.member)
     }
 
     /// Sends one request to a member, wherever it is.

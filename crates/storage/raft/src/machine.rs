@@ -3,6 +3,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::{Stream, TryStreamExt as _};
 use openraft::entry::RaftEntry as _;
@@ -23,6 +24,9 @@ const UNFLUSHED_COMMANDS_MAX: u64 = 4096;
 
 /// Groups of changes that somebody who follows them may be behind.
 const CHANGES_MAX: usize = 1024;
+
+/// How much later a slow leader may end a lease.
+const POSTPONED_MAX: Duration = Duration::from_secs(20);
 
 /// What one transaction changed.
 #[derive(Clone, Debug)]
@@ -110,6 +114,11 @@ impl Applied {
             time.leases.restart(self.clock.monotonic());
             time.of = Some(leader);
         }
+    }
+
+    /// Does not count `delay` against the leases: a leader that is held up cannot receive renewals.
+    pub(crate) fn postpone_leases(&self, delay: Duration) {
+        self.leases.lock().leases.postpone(delay, POSTPONED_MAX, self.clock.monotonic());
     }
 
     /// Leases whose time is over.

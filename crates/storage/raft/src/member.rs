@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -41,7 +42,8 @@ pub struct Options {
     /// Names the cluster and the member.
     pub entropy: Arc<dyn Entropy>,
     /// How long a leader may be silent before the members elect another one, from 50 ms on; usually
-    /// [`Options::SILENCE`]. An election takes up to three times as long. The same on all members.
+    /// [`Options::SILENCE`]. An election takes up to three times as long. The same on all members. A member that is slow
+    /// itself waits up to ten times as long.
     pub silence: Duration,
 }
 
@@ -120,7 +122,7 @@ impl Member {
         let findings = Arc::new(Findings::default());
         findings.note_damage(std::mem::take(&mut files.damage));
         let identity = files.log.card().identity;
-        let links = Arc::new(Links::new(options.network, identity.cluster));
+        let links = Arc::new(Links::new(options.network, identity.cluster, options.silence));
         let engine = Engine::start().map_err(unavailable)?;
         let run = Run::start(files, Arc::clone(&links), options.clock, options.silence);
         let run = Arc::new(watch::Sender::new(engine.wait(run)?));
@@ -177,6 +179,12 @@ impl Member {
         let mut failure = self.findings.failure.subscribe();
         let failure = failure.wait_for(Option::is_some).await;
         failure.ok().and_then(|why| why.clone()).unwrap_or_default()
+    }
+
+    /// Says whether this member's disk is much slower than those of the others. Such a member hands its leadership over,
+    /// and stands for election last. Does not block.
+    pub fn set_unfit(&self, is_unfit: bool) {
+        self.host.run().is_unfit.store(is_unfit, Ordering::Relaxed);
     }
 
     /// Makes all present and later calls of this node fail at once, for a node that stops without a quorum. The member

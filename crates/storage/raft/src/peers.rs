@@ -27,9 +27,6 @@ use crate::types::{MemberId, Types};
 /// How long a member may take to answer. It may have to flush, and install a snapshot.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 
-/// How long a member may take to say how it votes.
-const VOTE_MAX: Duration = Duration::from_secs(1);
-
 /// Bytes of rows in one message of a snapshot.
 const PART_BYTES: usize = 1 << 20;
 
@@ -96,12 +93,11 @@ impl Peer {
                     self.links.open(address, Some(self.member)).await?
                 }
             };
-            let answer: Result<T, Broken> = link.ask(request).await?;
+            let answer: Result<T, Broken> = timeout(at_most, link.ask(request)).await??;
             self.link = Some(link);
             answer.map_err(io::Error::other)
         };
-        let answer = timeout(at_most, asked).await.unwrap_or_else(|late| Err(late.into()));
-        answer.map_err(|error| Unreachable::new(&error))
+        asked.await.map_err(|error| Unreachable::new(&error))
     }
 }
 
@@ -117,7 +113,9 @@ impl RaftNetworkV2<Types> for Peer {
             let error = io::Error::other("the leader has no majority, and lets the others elect");
             return Err(Unreachable::new(&error).into());
         }
-        let answer: Appended = self.ask(&Request::Append(rpc), ANSWER_MAX).await?;
+        // No further heartbeat is sent while one waits on a dead connection.
+        let at_most = if rpc.entries.is_empty() { self.links.response_max() } else { ANSWER_MAX };
+        let answer: Appended = self.ask(&Request::Append(rpc), at_most).await?;
         Ok(answer.into())
     }
 
@@ -126,15 +124,7 @@ impl RaftNetworkV2<Types> for Peer {
         rpc: VoteRequest<Types>,
         _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        Ok(self.ask(&Request::Vote(rpc), VOTE_MAX).await?)
-    }
-
-    async fn pre_vote(
-        &mut self,
-        rpc: VoteRequest<Types>,
-        _: RPCOption,
-    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        Ok(self.ask(&Request::PreVote(rpc), VOTE_MAX).await?)
+        Ok(self.ask(&Request::Vote(rpc), ANSWER_MAX).await?)
     }
 
     async fn transfer_leader(

@@ -10,9 +10,10 @@
 pub(crate) mod probing;
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::sync::Arc;
 
 use parking_lot::Mutex;
+use thetis_meta::AdaptiveTimeout;
 use tokio::time::Instant;
 
 use crate::types::MemberId;
@@ -21,7 +22,7 @@ use crate::types::MemberId;
 const UNCALLED_SILENCES: u32 = 3;
 
 pub(crate) struct Reach {
-    silence: Duration,
+    timeout: Arc<AdaptiveTimeout>,
     started_at: Instant,
     called_at: Mutex<Option<Instant>>,
     shunned: Mutex<BTreeSet<MemberId>>,
@@ -30,9 +31,9 @@ pub(crate) struct Reach {
 }
 
 impl Reach {
-    pub(crate) fn new(silence: Duration) -> Reach {
+    pub(crate) fn new(timeout: Arc<AdaptiveTimeout>) -> Reach {
         Reach {
-            silence,
+            timeout,
             started_at: Instant::now(),
             called_at: Mutex::default(),
             shunned: Mutex::default(),
@@ -52,7 +53,7 @@ impl Reach {
     /// Whether no leader has called for a while.
     pub(crate) fn is_uncalled(&self) -> bool {
         self.called_at.lock().unwrap_or(self.started_at).elapsed()
-            > self.silence * UNCALLED_SILENCES
+            > self.timeout.get() * UNCALLED_SILENCES
     }
 
     pub(crate) fn shuns(&self, member: MemberId) -> bool {

@@ -17,7 +17,6 @@ use tokio::task::{JoinSet, block_in_place};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::addresses::search::{report, search};
-use crate::chores;
 use crate::files::{Before, FORCE_ADVICE, Files, set_aside};
 use crate::message::REMOVED;
 use crate::reach::probing;
@@ -26,6 +25,7 @@ use crate::run::Run;
 use crate::session::Host;
 use crate::types::unavailable;
 use crate::voting::regain::regain;
+use crate::{chores, elections};
 
 /// Time between two attempts to begin a run.
 const RESTART_BACKOFF: Duration = Duration::from_secs(1);
@@ -176,8 +176,11 @@ impl Supervisor {
             }
             regain(&run, &this.router).await?;
             this.findings.note_repair();
-            Ok(())
+            elections::campaign(&run).await.map_err(io::Error::other)
         });
+        let (run, _) = shared();
+        tasks
+            .spawn(async move { elections::send_heartbeats(&run).await.map_err(io::Error::other) });
         let (run, this) = shared();
         tasks.spawn(async move {
             tokio::join!(

@@ -2,6 +2,7 @@
 //! holds the old one keeps a view that is consistent, and that no longer advances.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -9,7 +10,7 @@ use openraft::raft::AppendEntriesRequest;
 use openraft::type_config::alias::{LogIdOf, StoredMembershipOf};
 use openraft::{Config, SnapshotPolicy};
 use parking_lot::Mutex;
-use thetis_meta::MetaError;
+use thetis_meta::{AdaptiveTimeout, MetaError};
 use thetis_types::clock::Clock;
 
 use crate::files::Files;
@@ -31,6 +32,8 @@ pub(crate) struct Run {
     pub(crate) reach: Arc<Reach>,
     /// As [`crate::Options::silence`].
     pub(crate) silence: Duration,
+    /// See [`crate::Member::set_unfit`].
+    pub(crate) is_unfit: AtomicBool,
     /// How the metadata contradicts the leader's log.
     pub(crate) divergence: Mutex<Option<String>>,
     /// The members when the run began, from the card.
@@ -49,7 +52,7 @@ impl Run {
         let member = card.identity.member;
         let applied = Applied::new(replica, clock).map_err(unavailable)?;
         let machine = Machine::new(applied.clone()).map_err(unavailable)?;
-        let reach = Arc::new(Reach::new(silence));
+        let reach = Arc::new(Reach::new(Arc::clone(&links.timeout)));
         let peers = Peers { links: Arc::clone(&links), reach: Arc::clone(&reach) };
         let raft = Library::new(member.0, config(silence), peers, log.clone(), machine).await;
         let raft = raft.map_err(unavailable)?;
@@ -61,12 +64,13 @@ impl Run {
         }
         let run = Run {
             member,
-            leader: Leader { raft, applied },
+            leader: Leader { raft, applied, timeout: Arc::clone(&links.timeout) },
             log,
             links,
             voting: Voting::new(gap),
             reach,
             silence,
+            is_unfit: AtomicBool::new(false),
             divergence: Mutex::new(None),
             first_members: Arc::new(card.members),
         };
@@ -80,6 +84,11 @@ impl Run {
         let is_behind =
             self.voting.gap().is_some() && logged.log_id() < self.first_members.log_id();
         if is_behind { Arc::clone(&self.first_members) } else { logged }
+    }
+
+    /// How long a leader may be silent now: [`Run::silence`], or more while this member is slow.
+    pub(crate) fn timeout(&self) -> Duration {
+        self.links.timeout.get()
     }
 
     /// The voters other than this member.
@@ -148,16 +157,14 @@ impl Run {
 }
 
 fn config(silence: Duration) -> Arc<Config> {
-    let silence_ms = u64::try_from(silence.as_millis()).unwrap_or(u64::MAX).max(50);
+    let longest = silence * AdaptiveTimeout::GROWTH_MAX;
+    let longest_ms = u64::try_from(longest.as_millis()).unwrap_or(u64::MAX / 4).max(500);
     let config = Config {
-        heartbeat_interval: silence_ms / 5,
-        // Each member draws its own time, so that one is first.
-        election_timeout_min: silence_ms / 5 * 3,
-        election_timeout_max: silence_ms,
-        // Until `Voting` allows it.
+        // These are only time limits; `elections` has the timers.
+        heartbeat_interval: longest_ms,
+        election_timeout_min: longest_ms * 2,
+        election_timeout_max: longest_ms * 3,
         enable_elect: false,
-        // A member that was away does not end the term of a leader that works.
-        enable_pre_vote: Some(true),
         // A leader that was killed may have sent entries that it had not flushed. In the same term it would give their
         // places in the log to others.
         enable_leader_restore: Some(false),

@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use tokio::task::block_in_place;
 use tokio::time::timeout;
 
+use crate::elections;
 use crate::frame::{self, Hello, MESSAGE_BYTES_MAX, Verdict, Welcome};
 use crate::machine::SnapshotRows;
 use crate::message::{Appended, Broken, Call, Failure, MembersChange, News, Reply, Request};
@@ -94,8 +95,10 @@ impl Host {
         let raft = &run.leader.raft;
         Ok(match request {
             Request::Append(rpc) => said(append(&run, rpc).await),
-            Request::Vote(rpc) if supports(&run, &rpc) => said(raft.vote(rpc).await),
-            Request::PreVote(rpc) if supports(&run, &rpc) => said(raft.pre_vote(rpc).await),
+            Request::Vote(rpc) if supports(&run, &rpc) => said(elections::vote(&run, rpc).await),
+            Request::PreVote(rpc) if supports(&run, &rpc) => {
+                said(elections::pre_vote(&run, rpc).await)
+            }
             Request::Vote(_) | Request::PreVote(_) => said(refuse_vote(&run).await),
             Request::Transfer(_) if run.voting.gap().is_some() => said(Err::<(), _>(UNDER_REPAIR)),
             Request::Transfer(rpc) => said(raft.handle_transfer_leader(rpc).await),

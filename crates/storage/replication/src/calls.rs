@@ -35,6 +35,8 @@ pub enum CallKind {
     CatchUp = 3,
     /// The time on the node.
     Time = 4,
+    /// How long the disks of the two nodes take for a flush.
+    DiskDelay = 5,
 }
 
 type CallHandler = Arc<dyn Fn(&[u8]) -> Vec<u8> + Send + Sync>;

@@ -38,6 +38,8 @@ pub struct ReplicaService {
     directories: Directories,
     pub(crate) network: Arc<dyn Network>,
     open: Mutex<BTreeMap<ShardId, Arc<Replica>>>,
+    /// The directories of `open`, whose own lock is held while a disk is used.
+    disks: Mutex<BTreeMap<ShardId, Arc<dyn Disk>>>,
     pub(crate) scrubber: Scrubber,
     calls: Calls,
     limits: Mutex<Limits>,
@@ -55,6 +57,7 @@ impl ReplicaService {
             directories: Box::new(directory),
             network,
             open: Mutex::default(),
+            disks: Mutex::default(),
             scrubber: Scrubber::default(),
             calls: Calls::default(),
             limits: Mutex::default(),
@@ -134,6 +137,7 @@ impl ReplicaService {
             return Ok(Arc::clone(replica));
         }
         let replica = Arc::new(Replica::open(shard, (self.directories)(shard)?)?);
+        self.disks.lock().insert(shard, Arc::clone(replica.disk()));
         open.insert(shard, Arc::clone(&replica));
         Ok(replica)
     }
@@ -142,6 +146,12 @@ impl ReplicaService {
     #[must_use]
     pub fn disk_of(&self, shard: ShardId) -> Option<Arc<dyn Disk>> {
         self.open.lock().get(&shard).map(|replica| Arc::clone(replica.disk()))
+    }
+
+    /// The directories of all replicas that are in use. Never waits for a disk.
+    #[must_use]
+    pub fn disks(&self) -> Vec<Arc<dyn Disk>> {
+        self.disks.lock().values().cloned().collect()
     }
 
     /// Whether the replica of `shard` has caught up with its leader since this node started.
@@ -158,6 +168,7 @@ impl ReplicaService {
 
     /// Drops the shard's replica from memory, so that the next use opens its directory again.
     pub(crate) fn forget(&self, shard: ShardId) {
+        self.disks.lock().remove(&shard);
         self.open.lock().remove(&shard);
     }
 

@@ -27,7 +27,7 @@ use super::cold::{Cold, try_rings};
 use super::device::Device;
 use super::reserve::Reserve;
 use super::ring::{Rings, is_cached};
-use super::{Disk, File, IoChoice, IoPath, Mapping, Promise, ReadBuffer};
+use super::{CallTimer, Disk, File, IoChoice, IoPath, Mapping, Promise, ReadBuffer};
 use crate::format::{BLOCK, mem};
 
 /// Name of the file the lock is taken on.
@@ -62,6 +62,7 @@ pub struct OsDisk {
     device: Arc<Device>,
     reserve: Reserve,
     opened: Instant,
+    timer: Arc<CallTimer>,
 }
 
 struct OsFile {
@@ -72,6 +73,7 @@ struct OsFile {
     sync_failed: Mutex<bool>,
     may_map: bool,
     cold: Cold,
+    timer: Arc<CallTimer>,
 }
 
 impl OsDisk {
@@ -97,6 +99,7 @@ impl OsDisk {
 
     #[expect(clippy::disallowed_methods, reason = "this is the port's engine")]
     fn over(path: &Path) -> io::Result<OsDisk> {
+        let opened = Instant::now();
         Ok(OsDisk {
             path: path.to_owned(),
             direct: AtomicBool::new(false),
@@ -105,7 +108,8 @@ impl OsDisk {
             rings: Mutex::new(None),
             device: Device::numbered(fs::metadata(path)?.dev()),
             reserve: Reserve::default(),
-            opened: Instant::now(),
+            opened,
+            timer: Arc::new(CallTimer::new(move || opened.elapsed())),
         })
     }
 
@@ -124,6 +128,11 @@ impl OsDisk {
         let _ = flags.and_then(|flags| rustix::fs::ioctl_setflags(file, flags | IFlags::NOCOW));
         let needed = bytes.saturating_mul(1 + UNFILLED_FILES_MAX);
         if self.free_bytes()? < needed { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+    }
+
+    fn file(&self, buffered: fs::File, direct: Option<fs::File>, may_map: bool) -> Arc<dyn File> {
+        let (cold, timer) = (self.cold(), Arc::clone(&self.timer));
+        Arc::new(OsFile { buffered, direct, sync_failed: Mutex::new(false), may_map, cold, timer })
     }
 
     /// The strategy for cold reads of the next file that is opened.
@@ -179,6 +188,7 @@ impl Disk for OsDisk {
     }
 
     fn create(&self, name: &str, bytes: u64) -> io::Result<Arc<dyn File>> {
+        let _call = self.timer.begin();
         let path = self.path.join(name);
         let outcome = (|| {
             let mut options = fs::OpenOptions::new();
@@ -199,7 +209,7 @@ impl Disk for OsDisk {
                 false => None,
             };
             let may_map = self.mapped.load(Ordering::Relaxed);
-            Ok(Arc::new(OsFile::new(buffered, direct, may_map, self.cold())) as Arc<dyn File>)
+            Ok(self.file(buffered, direct, may_map))
         })();
         if outcome.is_err() {
             let _ = fs::remove_file(&path);
@@ -223,18 +233,21 @@ impl Disk for OsDisk {
             }
             other => other?,
         };
-        Ok(Arc::new(OsFile::new(buffered, None, false, self.cold())))
+        Ok(self.file(buffered, None, false))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
+        let _call = self.timer.begin();
         fs::remove_file(self.path.join(name))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        let _call = self.timer.begin();
         fs::rename(self.path.join(from), self.path.join(to))
     }
 
     fn sync_dir(&self) -> io::Result<()> {
+        let _call = self.timer.begin();
         self.reserve.open(|| fs::File::open(&self.path))?.sync_all()
     }
 
@@ -316,13 +329,13 @@ impl Disk for OsDisk {
     fn elapsed(&self) -> Duration {
         self.opened.elapsed()
     }
+
+    fn timer(&self) -> Option<&CallTimer> {
+        Some(&self.timer)
+    }
 }
 
 impl OsFile {
-    fn new(buffered: fs::File, direct: Option<fs::File>, may_map: bool, cold: Cold) -> OsFile {
-        OsFile { buffered, direct, sync_failed: Mutex::new(false), may_map, cold }
-    }
-
     fn advise(&self, range: Range<u64>, advice: Advice) {
         if let Some(bytes) = NonZeroU64::new(range.end.saturating_sub(range.start)) {
             // This is only a hint, so a failure costs speed but changes no result.
@@ -339,6 +352,7 @@ impl OsFile {
 
 impl File for OsFile {
     fn write_at(&self, parts: &[IoSlice<'_>], at: u64, promise: Promise) -> io::Result<()> {
+        let _call = self.timer.begin();
         let none = ReadWriteFlags::empty();
         if promise == Promise::Durable {
             self.cold.device.flushes();
@@ -357,6 +371,7 @@ impl File for OsFile {
     }
 
     fn sync(&self) -> io::Result<()> {
+        let _call = self.timer.begin();
         let mut has_failed = self.sync_failed.lock();
         if *has_failed {
             return Err(io::Error::other("an earlier sync of the file failed"));
@@ -378,10 +393,12 @@ impl File for OsFile {
     }
 
     fn sync_mapped(&self, mapping: &Mapping, range: Range<u64>) -> io::Result<()> {
+        let _call = self.timer.begin();
         mapping.sync(mem(range.start)..mem(range.end))
     }
 
     fn begin_sync_mapped(&self, mapping: &Mapping, range: Range<u64>) {
+        let _call = self.timer.begin();
         mapping.begin_sync(&self.buffered, mem(range.start)..mem(range.end));
     }
 
@@ -431,6 +448,7 @@ impl File for OsFile {
     }
 
     fn truncate(&self, bytes: u64) -> io::Result<()> {
+        let _call = self.timer.begin();
         self.buffered.set_len(bytes)
     }
 }

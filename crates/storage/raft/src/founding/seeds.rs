@@ -166,7 +166,7 @@ async fn check_leader(
     cluster: ClusterId,
     members: &[String],
 ) -> Result<(), MetaError> {
-    let links = Arc::new(Links::new(Arc::clone(&options.network), cluster));
+    let links = Arc::new(Links::new(Arc::clone(&options.network), cluster, options.silence));
     Router::new(links, None, members.to_vec()).call(Call::Barrier).await.map(drop)
 }
 

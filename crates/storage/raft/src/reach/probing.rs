@@ -30,7 +30,7 @@ pub(crate) async fn watch(run: &Run) {
         suspects.extend(run.other_leader());
         suspects.retain(|suspect| others.contains(suspect));
         failing.retain(|member, _| suspects.contains(member));
-        let probes = suspects.iter().map(|it| probe(&run.links, *it, run.silence * 3 / 4));
+        let probes = suspects.iter().map(|it| probe(&run.links, *it, run.timeout() * 3 / 4));
         for (suspect, response) in suspects.iter().zip(join_all(probes).await) {
             if response.is_ok() {
                 failing.remove(suspect);
@@ -39,7 +39,7 @@ pub(crate) async fn watch(run: &Run) {
             }
         }
         // One failure may be a pause of this process.
-        let overdue = failing.iter().filter(|(_, since)| since.elapsed() > run.silence / 2);
+        let overdue = failing.iter().filter(|(_, since)| since.elapsed() > run.timeout() / 2);
         let mut shunned: BTreeSet<MemberId> = overdue.map(|(member, _)| *member).collect();
         if !shunned.is_empty() && !reaches_majority(run, &others, &shunned).await {
             shunned.clear();
@@ -54,7 +54,7 @@ pub(crate) async fn watch(run: &Run) {
 async fn reaches_majority(run: &Run, others: &[MemberId], without: &BTreeSet<MemberId>) -> bool {
     let voters = run.members().voter_ids().count();
     let rest = others.iter().filter(|other| !without.contains(other));
-    let responses = join_all(rest.map(|it| probe(&run.links, *it, run.silence * 3 / 4))).await;
+    let responses = join_all(rest.map(|it| probe(&run.links, *it, run.timeout() * 3 / 4))).await;
     let reached = responses.iter().filter(|response| matches!(response, Ok(Ok(_)))).count();
     let is_voter = voters > others.len();
     is_voter && (reached + 1) * 2 > voters
@@ -66,14 +66,14 @@ async fn pause_without_majority(run: &Run) {
         let metrics = metrics.borrow_watched();
         (metrics.current_term, metrics.last_quorum_acked)
     };
-    let is_cut_off = acked.is_some_and(|acked| acked.elapsed() > run.silence * TRY_SILENCES);
+    let is_cut_off = acked.is_some_and(|acked| acked.elapsed() > run.timeout() * TRY_SILENCES);
     // Among three, a leader that reaches any follower has a majority.
     if run.leads() && is_cut_off && run.other_voters().len() > 2 {
         *run.reach.paused.lock() = Some(term);
-        sleep(run.silence * PAUSE_SILENCES).await;
+        sleep(run.timeout() * PAUSE_SILENCES).await;
         *run.reach.paused.lock() = None;
         if run.leads() {
-            sleep(run.silence * TRY_SILENCES).await;
+            sleep(run.timeout() * TRY_SILENCES).await;
         }
     }
 }

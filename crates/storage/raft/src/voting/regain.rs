@@ -17,12 +17,10 @@ use crate::run::Run;
 /// How long a member with sound files waits for all other voters, in [`crate::Options::silence`]s.
 const DOUBT_SILENCES: u32 = 3;
 
-/// How long another voter may take to say where its log ends, and the pause before it is asked again.
-const PROBE_MAX: Duration = Duration::from_secs(1);
-
+/// The pause before another voter is asked again where its log ends.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
 
-/// Returns when the member votes and stands like any other.
+/// Returns when the member votes, and may stand, like any other.
 pub(crate) async fn regain(run: &Run, router: &Router) -> io::Result<()> {
     if run.voting.gap().is_some() {
         tokio::select! {
@@ -37,7 +35,6 @@ pub(crate) async fn regain(run: &Run, router: &Router) -> io::Result<()> {
         }
     }
     *run.voting.state.lock() = State { gap: None, floor: Some(None) };
-    run.leader.raft.runtime_config().elect(true);
     Ok(())
 }
 
@@ -60,7 +57,9 @@ async fn longest_log(run: &Run) -> Option<End> {
     if others.is_empty() {
         return run.voting.gap().is_none().then_some(None);
     }
-    let responses = join_all(others.into_iter().map(|it| probe(&run.links, it, PROBE_MAX))).await;
+    let responses =
+        join_all(others.into_iter().map(|it| probe(&run.links, it, run.links.response_max())))
+            .await;
     responses.into_iter().try_fold(None, |longest: End, end| Some(longest.max(end.ok()?.ok()?)))
 }
 

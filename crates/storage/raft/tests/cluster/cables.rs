@@ -5,10 +5,12 @@ use std::collections::HashSet;
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use thetis_raft::{Dialing, Network, Stream, Tcp};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Sleep, sleep};
 
 /// The cables between all nodes.
 #[derive(Clone, Default)]
@@ -17,6 +19,7 @@ pub(crate) struct Cables {
     silent: Arc<Mutex<HashSet<String>>>,
     /// Caller and callee.
     blocked: Arc<Mutex<HashSet<[String; 2]>>>,
+    delay: Arc<Mutex<Duration>>,
 }
 
 impl Cables {
@@ -33,6 +36,11 @@ impl Cables {
     /// Drops all that is sent on connections which one node opens to another, as a firewall does.
     pub(crate) fn block(&self, from: impl ToString, to: impl ToString) {
         self.blocked.lock().unwrap().insert([from.to_string(), to.to_string()]);
+    }
+
+    /// Every response takes at least so long from now on.
+    pub(crate) fn delay(&self, delay: Duration) {
+        *self.delay.lock().unwrap() = delay;
     }
 
     fn is_silent(&self, ends: &[String; 2]) -> bool {
@@ -70,7 +78,7 @@ impl Network for Socket {
                 return std::future::pending().await;
             }
             let stream = Tcp::default().dial(&ends[1], to).await?;
-            Ok(Box::new(Cable { stream, cables, ends }) as Box<dyn Stream>)
+            Ok(Box::new(Cable { stream, cables, ends, response: None }) as Box<dyn Stream>)
         })
     }
 }
@@ -79,6 +87,7 @@ struct Cable {
     stream: Box<dyn Stream>,
     cables: Cables,
     ends: [String; 2],
+    response: Option<Pin<Box<Sleep>>>,
 }
 
 impl AsyncRead for Cable {
@@ -88,6 +97,9 @@ impl AsyncRead for Cable {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         self.cables.check(&self.ends)?;
+        if let Some(response) = &mut self.response {
+            ready!(response.as_mut().poll(context));
+        }
         let unread = buffer.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(context, buffer);
         if self.cables.is_silent(&self.ends) {
@@ -108,6 +120,8 @@ impl AsyncWrite for Cable {
         if self.cables.is_silent(&self.ends) {
             return Poll::Ready(Ok(bytes.len()));
         }
+        let delay = *self.cables.delay.lock().unwrap();
+        self.response = (!delay.is_zero()).then(|| Box::pin(sleep(delay)));
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 

@@ -12,3 +12,4 @@ mod kills;
 mod links;
 mod membership;
 mod rig;
+mod slow;

@@ -1,0 +1,283 @@
+//! Notices that this node's disk hangs, or is much slower than those of the other nodes
+//! (docs/design/slow-nodes.md). Owns the measurements and the withdrawal of a node; `rules` decides.
+//!
+//! The thread that watches never waits for a disk or another node, nor for metadata, which is on the same disk. While all
+//! calls to the disk are quick, it sends and writes nothing.
+
+mod rules;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, IoSlice};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use thetis_journal::Disk;
+use thetis_journal::disk::Promise;
+use thetis_meta::LeaseId;
+use thetis_replication::CallKind;
+use thetis_types::sync::Mutex;
+use thetis_types::{planted, thread};
+
+pub use self::rules::DiskState;
+use self::rules::{Rules, SLOW_MIN};
+use crate::presence::Control;
+use crate::{Cluster, LOOK_EVERY, Running};
+
+/// Replication and recovery ignore a file of this name.
+const PROBE_FILE: &str = "copy.probe.prepare";
+const PROBE_BYTES: usize = 4096;
+/// How long the report of another node counts.
+const REPORT_AGE_MAX: Duration = Duration::from_secs(2);
+/// How long metadata may be silent before the disk is probed. An idle node writes nothing else.
+const METADATA_SILENCE_MAX: Duration = Duration::from_secs(1);
+
+/// The request and the response of [`CallKind::DiskDelay`].
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Report {
+    node: u32,
+    delay_ms: u64,
+    /// The lease that the node has given up because its disk hangs.
+    withdrawn: Option<LeaseId>,
+}
+
+type Listener = Box<dyn Fn(DiskState, Duration) + Send + Sync>;
+
+/// What a node knows of its own disk and of the others.
+pub(crate) struct DiskWatch {
+    presence: Arc<Control>,
+    listener: OnceLock<Listener>,
+    known: Mutex<Known>,
+}
+
+#[derive(Default)]
+struct Known {
+    state: DiskState,
+    withdrawn: Option<LeaseId>,
+    /// The time of the slowest directory in the last probe.
+    probed: Duration,
+    /// When the running probe began with its present directory.
+    probing: Option<Duration>,
+    /// The last report of each node, and when it arrived.
+    reports: BTreeMap<u32, (Report, Duration)>,
+    /// The threads that are running.
+    jobs: BTreeSet<Job>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Job {
+    Probe,
+    Ask(u32),
+    Revoke(LeaseId),
+}
+
+impl DiskWatch {
+    pub(crate) fn new(presence: Arc<Control>) -> DiskWatch {
+        DiskWatch { presence, listener: OnceLock::new(), known: Mutex::default() }
+    }
+
+    /// Whether the node should lead nothing.
+    pub(crate) fn is_slow(&self) -> bool {
+        self.known.lock().state != DiskState::Sound
+            && !planted("cluster: a slow disk is no hindrance")
+    }
+}
+
+/// Writes and flushes one block. Unlike the flushes of a journal, that is the same work on every node.
+fn probe(disk: &dyn Disk) -> io::Result<()> {
+    let file = disk.create(PROBE_FILE, PROBE_BYTES as u64)?;
+    disk.remove(PROBE_FILE)?;
+    file.write_at(&[IoSlice::new(&[1; PROBE_BYTES])], 0, Promise::Handed)?;
+    file.sync()
+}
+
+impl Running {
+    /// Watches the disk until the node leaves.
+    pub(crate) fn watch_disk(self: &Arc<Running>) {
+        let node = Arc::downgrade(self);
+        self.replica_service.answer_calls(CallKind::DiskDelay, move |request| {
+            let Some(node) = node.upgrade().filter(|it| !it.is_over()) else { return Vec::new() };
+            node.note_disk_report(request);
+            // For the caller's next request.
+            node.start_job(Job::Probe, Running::probe_disks);
+            node.disk_report()
+        });
+        let mut rules = Rules::default();
+        let mut changed_at = Duration::ZERO;
+        while !self.is_over() {
+            let now = self.environment.clock.monotonic();
+            let delay = self.disk_delay();
+            let others =
+                self.disk_reports().into_iter().map(|it| Duration::from_millis(it.delay_ms));
+            let state = rules.update(now, delay, others.collect());
+            if self.set_disk_state(state, delay) {
+                changed_at = now;
+            }
+            self.disk_watch
+                .listener
+                .get()
+                .inspect(|tell| tell(state, now.saturating_sub(changed_at)));
+            let disks = self.replica_service.disks();
+            let timers = disks.iter().filter_map(|disk| disk.timer());
+            let longest = timers.map(|it| it.take_longest().max(it.stall())).fold(delay, Ord::max);
+            let is_silent = now.saturating_sub(self.seen.lock().1) > METADATA_SILENCE_MAX;
+            let is_suspect = longest >= SLOW_MIN || state != DiskState::Sound;
+            if is_suspect || is_silent {
+                self.start_job(Job::Probe, Running::probe_disks);
+            }
+            if is_suspect {
+                self.ask_for_disk_reports();
+            }
+            thread::sleep(LOOK_EVERY);
+        }
+    }
+
+    /// Returns whether the state has changed.
+    fn set_disk_state(&self, state: DiskState, delay: Duration) -> bool {
+        let watch = &self.disk_watch;
+        let withdrawn = watch.presence.withdraw(state == DiskState::Hung);
+        let before = {
+            let mut known = watch.known.lock();
+            known.withdrawn = withdrawn;
+            std::mem::replace(&mut known.state, state)
+        };
+        match (before, state) {
+            _ if before == state => {}
+            (_, DiskState::Hung) => {
+                tracing::error!(
+                    ?delay,
+                    "the disk hangs; this node gives up its shards and disconnects its clients"
+                );
+            }
+            (DiskState::Hung, _) => tracing::info!(?delay, "this node accepts clients again"),
+            (_, DiskState::Slow) => {
+                tracing::warn!(
+                    ?delay,
+                    "the disk flushes much more slowly than those of other nodes"
+                );
+            }
+            (_, DiskState::Sound) => tracing::info!(?delay, "the disk keeps up again"),
+        }
+        before != state
+    }
+
+    /// Does `work` in a thread of its own, unless the same job is still running.
+    fn start_job(self: &Arc<Running>, job: Job, work: impl FnOnce(&Arc<Running>) + Send + 'static) {
+        if !self.disk_watch.known.lock().jobs.insert(job) {
+            return;
+        }
+        let node = Arc::clone(self);
+        let run = move || {
+            work(&node);
+            node.disk_watch.known.lock().jobs.remove(&job);
+        };
+        if thread::Builder::new().name("cluster-probe".into()).spawn(run).is_err() {
+            self.disk_watch.known.lock().jobs.remove(&job);
+        }
+    }
+
+    /// Probes the directory of each replica, because they may be on different devices.
+    fn probe_disks(self: &Arc<Running>) {
+        let (clock, known) = (&self.environment.clock, &self.disk_watch.known);
+        let mut slowest = Duration::ZERO;
+        for disk in self.replica_service.disks() {
+            let began = clock.monotonic();
+            known.lock().probing = Some(began);
+            // Only the time counts here. Even a full disk can flush.
+            let _ = probe(&*disk).or_else(|_| disk.sync_dir());
+            slowest = slowest.max(clock.monotonic().saturating_sub(began));
+            if slowest >= SLOW_MIN {
+                break;
+            }
+        }
+        let mut known = known.lock();
+        (known.probed, known.probing) = (slowest, None);
+    }
+
+    fn disk_stall(&self) -> Duration {
+        let disks = self.replica_service.disks();
+        disks.iter().filter_map(|disk| Some(disk.timer()?.stall())).max().unwrap_or_default()
+    }
+
+    fn disk_delay(&self) -> Duration {
+        let (now, stall) = (self.environment.clock.monotonic(), self.disk_stall());
+        let known = self.disk_watch.known.lock();
+        let running = known.probing.map_or(Duration::ZERO, |began| now.saturating_sub(began));
+        rules::delay(known.probed.max(running), stall)
+    }
+
+    fn disk_report(&self) -> Vec<u8> {
+        let delay_ms = u64::try_from(self.disk_delay().as_millis()).unwrap_or(u64::MAX);
+        let withdrawn = self.disk_watch.known.lock().withdrawn;
+        let report = Report { node: self.me, delay_ms, withdrawn };
+        serde_json::to_vec(&report).expect("numbers are always JSON")
+    }
+
+    /// The recent reports of other nodes.
+    fn disk_reports(&self) -> Vec<Report> {
+        let now = self.environment.clock.monotonic();
+        let reports = &mut self.disk_watch.known.lock().reports;
+        reports.retain(|_, (_, at)| now.saturating_sub(*at) <= REPORT_AGE_MAX);
+        reports.values().map(|(report, _)| *report).collect()
+    }
+
+    /// Exchanges reports with the nodes that share a shard with this one.
+    fn ask_for_disk_reports(self: &Arc<Running>) {
+        let state = Arc::clone(&self.seen.lock().0);
+        let sets = state.replicas.keys().map(|shard| state.replica_nodes(*shard));
+        let others: BTreeSet<u32> = sets.filter(|it| it.contains(&self.me)).flatten().collect();
+        for other in others.into_iter().filter(|it| *it != self.me) {
+            let Some(peer) = state.nodes.get(&other).map(|it| it.peer()) else {
+                continue;
+            };
+            self.start_job(Job::Ask(other), move |node| {
+                let response =
+                    node.replica_service.call(&peer, CallKind::DiskDelay, &node.disk_report());
+                node.note_disk_report(&response.unwrap_or_default());
+            });
+        }
+    }
+
+    /// Also ends the lease of a node that has withdrawn. That node may be unable to, and the lapse takes seconds.
+    fn note_disk_report(self: &Arc<Running>, report: &[u8]) {
+        let Ok(report) = serde_json::from_slice::<Report>(report) else { return };
+        let now = self.environment.clock.monotonic();
+        self.disk_watch.known.lock().reports.insert(report.node, (report, now));
+        let is_alive = self.seen.lock().0.alive.contains(&report.node);
+        if let Some(lease) = report.withdrawn.filter(|_| is_alive) {
+            // After a failure, the next report repeats it.
+            self.start_job(Job::Revoke(lease), move |node| {
+                drop(node.environment.meta.revoke_lease(lease))
+            });
+        }
+    }
+}
+
+impl Cluster {
+    /// Tells `listener` the state of this node's disk, and how long it has been so, at short intervals. It must not block.
+    /// Only the first call counts.
+    pub fn follow_disk_state(
+        &self,
+        listener: impl Fn(DiskState, Duration) + Send + Sync + 'static,
+    ) {
+        let _ = self.node.disk_watch.listener.set(Box::new(listener));
+    }
+
+    /// How this node's disk compares with those of the other nodes.
+    #[must_use]
+    pub fn disk_state(&self) -> DiskState {
+        self.node.disk_watch.known.lock().state
+    }
+
+    /// The age of the oldest unfinished change of a replica on this node.
+    #[must_use]
+    pub fn disk_stall(&self) -> Duration {
+        self.node.disk_stall()
+    }
+
+    /// The other nodes that have given up their lease because their disk hangs.
+    pub(crate) fn hung_nodes(&self) -> Vec<u32> {
+        let reports = self.node.disk_reports().into_iter();
+        reports.filter(|it| it.withdrawn.is_some()).map(|it| it.node).collect()
+    }
+}
