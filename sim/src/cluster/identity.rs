@@ -1,5 +1,7 @@
 //! Calls that reach the wrong node, copied directories, and the records of replicas that older releases wrote after such calls.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 use thetis_meta::record::RecordKind;
 use thetis_meta::{MetaStore as _, Write};
@@ -97,17 +99,19 @@ fn a_leader_is_named_twice(site: &mut Site) {
 /// The nodes start one by one on a wrong record. A replica that it does not name lacks the last append.
 fn recover(site: &mut Site, holders: [u32; 3]) {
     site.found(3);
-    let right = site.named();
     let lagging = [B, C].into_iter().find(|it| !holders.contains(it));
     site.link(A, lagging.unwrap_or(one_of(&[B, C])), Way::Cut);
     site.write(A, RECORD);
     site.misname(holders);
+    let wrong = site.named();
     site.shared.net.open_all();
     for node in one_of(&[[A, B, C], [B, C, A], [C, A, B]]) {
         site.start(node);
         thread::sleep(STEP_MAX / 3);
     }
-    assert!(site.wait(HEALING_MAX / 3, |_| site.named() == right), "the record stays wrong");
+    assert!(site.wait(HEALING_MAX / 3, |_| site.named() != wrong), "the record stays wrong");
+    site.await_whole();
+    assert_eq!(BTreeSet::from(site.named()).len(), 3, "a replica is still named twice");
 }
 
 fn a_directory_is_copied(site: &mut Site) {

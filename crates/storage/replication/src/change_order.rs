@@ -181,8 +181,14 @@ impl Order {
         {
             let link = self.links.entry(*replica).or_insert_with(|| {
                 new.push(*replica);
-                Link { away: Some((now, "not reached yet".to_owned())), ..Link::default() }
+                Link::default()
             });
+            // Also for a replica that was named for the wrong node: its absence there says nothing about this node.
+            if new.contains(replica) || link.node != *node {
+                link.away = Some((now, "not reached yet".to_owned()));
+                link.acked = 0;
+                link.hang_up();
+            }
             link.node = *node;
             link.address.clone_from(address);
         }

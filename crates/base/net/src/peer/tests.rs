@@ -288,6 +288,10 @@ async fn no_service_reaches_another_node_than_it_means() {
             assert_eq!(reached.await.is_ok(), member == 7);
         }
     }
+}
+
+#[test]
+fn a_node_without_a_number_is_not_called() {
     assert_eq!(told(&node(None, None), &Peers::default()), Refusal::Unavailable.to_string());
 }
 

@@ -58,11 +58,14 @@ impl Served {
         };
         // Otherwise the shard would have one replica fewer for as long as the new one takes to copy.
         let in_sync = self.in_sync();
+        // By its id: the node may also have an entry for a replica that it does not have, which is never in sync.
+        let follows = |replica: &ReplicaRecord| {
+            self.state_of(replica) == Some(FollowerState::Follows)
+                && !self.disk.silent().contains(&replica.node.into())
+        };
         let is_early =
             plan.settled.iter().any(|it| !next.contains(it) && in_sync.contains(&it.node))
-                && next.iter().any(|it| {
-                    !plan.settled.contains(it) && !in_sync.contains(&it.node) && !is_lost(it)
-                });
+                && next.iter().any(|it| !plan.settled.contains(it) && !follows(it) && !is_lost(it));
         if (!is_early && self.disk.may_settle()) || planted("cluster: new copies are named at once")
         {
             if let Some(version) = self.name_replicas(&*node.environment.meta, &next, plan)? {
@@ -84,11 +87,12 @@ impl Served {
         Ok(())
     }
 
+    fn state_of(&self, replica: &ReplicaRecord) -> Option<FollowerState> {
+        self.disk.status().into_iter().find(|it| it.id.0 == replica.copy).map(|it| it.state)
+    }
+
     fn is_long_away(&self, replica: &ReplicaRecord) -> bool {
-        let status = self.disk.status().into_iter().find(|it| it.id.0 == replica.copy);
-        status.is_some_and(
-            |it| matches!(it.state, FollowerState::Away { since, .. } if since > ASKED_AFTER),
-        )
+        matches!(self.state_of(replica), Some(FollowerState::Away { since, .. }) if since > ASKED_AFTER)
     }
 
     /// Has metadata name `next`, and returns the version of that record; `None` if the shard has another leader.
