@@ -96,7 +96,7 @@ impl Client {
                 1 => Some(Offset(below(50))),
                 _ => None,
             };
-            let append = Append { entry, expected, session, attempt };
+            let append = Append { expected, session, attempt, ..Append::of(entry) };
             match stream.append(&append) {
                 Ok(mut appending) => {
                     let is_there = expected.is_none_or(|at| at == appending.range().start);

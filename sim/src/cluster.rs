@@ -26,6 +26,7 @@ mod broker;
 mod clients;
 mod clocks;
 mod damage;
+mod full_disks;
 mod identity;
 mod incidents;
 mod machine;
@@ -42,6 +43,7 @@ mod storm;
 
 pub use clocks::WRONG_CLOCKS;
 pub use damage::{play_damage, play_damaged_tail, play_random_damage, play_unnoticed_loss};
+pub use full_disks::FULL_DISKS;
 pub use identity::{IDENTITY_RULES, play_misnamed};
 pub use incidents::INCIDENTS;
 pub use moves::MOVE_RULES;

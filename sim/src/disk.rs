@@ -133,6 +133,10 @@ impl Disk for Device {
         self.disk.free_bytes()
     }
 
+    fn total_bytes(&self) -> Option<u64> {
+        self.disk.total_bytes()
+    }
+
     fn choose_io(&self, choice: IoChoice) -> io::Result<IoPath> {
         self.disk.choose_io(choice)
     }

@@ -2,8 +2,8 @@
 //! faults that leave a quorum, shards are served.
 
 use thetis_sim::cluster::{
-    IDENTITY_RULES, INCIDENTS, MOVE_RULES, OUTAGES, SCENARIOS, Scenario, WRONG_CLOCKS, play_damage,
-    play_misnamed,
+    FULL_DISKS, IDENTITY_RULES, INCIDENTS, MOVE_RULES, OUTAGES, SCENARIOS, Scenario, WRONG_CLOCKS,
+    play_damage, play_misnamed,
 };
 use thetis_sim::{Setting, play_many, seeds};
 use thetis_types::thread::each;
@@ -78,6 +78,11 @@ fn a_planted_fault_is_found_for_each_wrong_clock() {
     assert_found(&WRONG_CLOCKS, INCIDENT_SEEDS_MAX);
     let listed = first_column(include_str!("../README.md"), "| wrong clock |");
     assert_eq!(listed, WRONG_CLOCKS.map(|scenario| scenario.rule));
+}
+
+#[test]
+fn a_planted_fault_is_found_for_each_safeguard_of_full_disks() {
+    assert_found(&FULL_DISKS, INCIDENT_SEEDS_MAX);
 }
 
 #[test]

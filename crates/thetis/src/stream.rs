@@ -114,7 +114,7 @@ impl Stream {
         attempt: AttemptId,
     ) -> Result<Receipt, Error> {
         let entry = records::batch(values, self.now_ms())?;
-        self.submit(&Append { entry, expected, session, attempt })?.wait()
+        self.submit(&Append { expected, session, attempt, ..Append::of(entry) })?.wait()
     }
 
     /// [`Stream::append`] for async code.

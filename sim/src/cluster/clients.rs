@@ -104,6 +104,16 @@ impl Clients {
 
     /// Appends a record; whether it was acknowledged.
     pub(super) fn write(&self, stream: &Stream, bytes: usize) -> bool {
+        self.write_as(Append::of, stream, bytes)
+    }
+
+    /// The same for another kind of append.
+    pub(super) fn write_as(
+        &self,
+        kind: fn(Entry) -> Append,
+        stream: &Stream,
+        bytes: usize,
+    ) -> bool {
         let number = self.know(stream, |known| {
             known.sent.push(bytes);
             known.sent.len() - 1
@@ -111,7 +121,7 @@ impl Clients {
         let (payload, epoch) = (payload(number, bytes).into(), stream.epoch());
         let entry =
             Entry { record_count: 1, max_timestamp: 1, format: EntryFormat::Record, payload };
-        let receipt = stream.append(&Append::of(entry)).and_then(|appending| appending.wait());
+        let receipt = stream.append(&kind(entry)).and_then(|appending| appending.wait());
         let offset = receipt.map(|receipt| receipt.range.start).map_err(|error| error.outcome());
         schedule::note(format_args!("{} {epoch:?}: record {number}: {offset:?}", stream.id()));
         self.tally.count(if offset.is_ok() { "append: acknowledged" } else { "append: failed" });

@@ -172,13 +172,13 @@ impl Site {
         self.add_brokers([A, B, C])
     }
 
-    /// Appends until the first shard has no room on the disk of A.
+    /// Appends until the first shard has no room on the disk of A, not even for bookkeeping.
     pub(super) fn fill_disk(&self) {
         let disk = self.machines[&A].disk(SHARD);
         disk.set_capacity(disk.used());
         let stream = clients::served(self.node(A).expect("it runs").catalog()).remove(0);
         for bytes in [RECORD, 20] {
-            while self.shared.clients.write(&stream, bytes) {}
+            while self.shared.clients.write_as(Append::bookkeeping, &stream, bytes) {}
         }
     }
 

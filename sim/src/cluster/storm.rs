@@ -83,6 +83,7 @@ const FAULTS: [(&str, Strike); 20] = [
         let disk = site.machines[&node].disk(ShardId(other - 1));
         disk.set_capacity(disk.used() + below(100_000));
     }),
+    ("all disks: full", super::full_disks::fill_all),
     ("clock: set", |site, _, _| site.shared.time.set_wall(one_of(&[-3_600_000, 3_600_000]))),
     ("clock: wrong at start", |site, node, _| {
         site.set_clock(node, one_of(&[-9, 9]) * super::clocks::HOUR_MS);

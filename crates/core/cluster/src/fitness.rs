@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_journal::{Disk, Refusal};
+use thetis_journal::Refusal;
 use thetis_replication::ReplicatedDisk;
 use thetis_types::{ShardId, planted, thread};
 
@@ -132,6 +132,7 @@ impl Running {
         let is_full = |served: &Arc<Served>| {
             let journal = served.journal.lock().clone();
             journal.is_some_and(|it| matches!(it.refusal(), Some(Refusal::Full { .. })))
+                && self.replica_service.has_room_elsewhere(&served.disk, self.journal.file_bytes)
         };
         let full = self.all_served().into_iter().find(is_full);
         let full = full.filter(|_| !planted("cluster: a full disk is no hindrance"));
@@ -184,10 +185,7 @@ impl Running {
 
     fn lasts(&self, hindrance: &Hindrance, state: &State) -> bool {
         match hindrance {
-            // Room for two files, or the shard would come back only to leave again.
-            Hindrance::NoRoom(disk) => {
-                disk.free_bytes().is_ok_and(|free| free / 2 < self.journal.file_bytes)
-            }
+            Hindrance::NoRoom(disk) => !disk.has_room_here(self.journal.file_bytes),
             Hindrance::Failures => self.fails_repeatedly(),
             Hindrance::SlowDisk => self.disk_watch.is_slow(),
             Hindrance::CannotCall(nodes) => {

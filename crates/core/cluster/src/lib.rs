@@ -96,7 +96,7 @@ pub use slow_disk::DiskState;
 use thetis_catalog::{Catalog, Defaults, Drains, Environment, Level, Node, View};
 use thetis_meta::{Condition, Key, MetaStore, Write};
 pub use thetis_replication::{
-    Limits as ReplicationLimits, ReplicaService, Serving, Tcp, verify_replica,
+    Limits as ReplicationLimits, ReplicaService, Serving, Tcp, make_room_to_start, verify_replica,
 };
 use thetis_types::clock::Clock as _;
 use thetis_types::sync::Mutex;

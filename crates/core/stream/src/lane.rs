@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use thetis_types::sync::Mutex;
 use thetis_types::{AttemptId, Durability, Entry, Epoch, Head, Offset, Profile, StreamId, planted};
-use thetis_wal::{Append as WalAppend, EntrySummary, FlushError, Log, Position};
+use thetis_wal::{Append as WalAppend, EntrySummary, FlushError, Log, Position, Priority};
 
 use crate::error::{AppendError, Refusal, StreamError};
 use crate::record::Lifecycle;
@@ -62,13 +62,27 @@ pub struct Append {
     pub session: Option<Session>,
     /// Names the attempt; see [`Stream::attempt`].
     pub attempt: AttemptId,
+    /// How much of a full disk's reserve the append may use.
+    pub priority: Priority,
 }
 
 impl Append {
     /// An append of `entry` at the current end, without a session or an attempt id.
     #[must_use]
     pub fn of(entry: Entry) -> Append {
-        Append { entry, expected: None, session: None, attempt: AttemptId::NONE }
+        Append {
+            entry,
+            expected: None,
+            session: None,
+            attempt: AttemptId::NONE,
+            priority: Priority::Records,
+        }
+    }
+
+    /// [`Append::of`] for a small entry that consumers need even while the disk is full.
+    #[must_use]
+    pub fn bookkeeping(entry: Entry) -> Append {
+        Append { priority: Priority::Bookkeeping, ..Append::of(entry) }
     }
 }
 
@@ -305,6 +319,16 @@ impl Stream {
         appending.inspect_err(|error| self.lane.shared.outcomes.refuse(error.kind()))
     }
 
+    /// Checks that the stream's disks have room for records.
+    ///
+    /// # Errors
+    /// The error that an append would get from a full disk.
+    pub fn check_space(&self) -> Result<(), AppendError> {
+        let log = self.lane.open.lock().log.clone();
+        let checked = log.check_space(Priority::Records, 0);
+        checked.map_err(|source| AppendError::Wal { stream: self.lane.id, source })
+    }
+
     fn append_uncounted(&self, append: &Append) -> Result<Appending, AppendError> {
         let lane = &self.lane;
         // Throttle before taking the lock, so that a slow engine does not block readers.
@@ -360,10 +384,10 @@ impl Stream {
             entry: &append.entry,
         };
         let asked = self.durability();
-        let taken = match &mut backoff {
+        let taken = log.check_space(append.priority, bytes).and_then(|()| match &mut backoff {
             None => log.append(&[wal_append]).map(Some),
             Some(backoff) => log.try_append(&[wal_append], asked, &mut backoff.medium),
-        };
+        });
         let at = match taken {
             Ok(Some(at)) => at,
             not_taken => {

@@ -62,6 +62,6 @@ pub use store::{
     Limits, NewStream, NextPart, OpenError, OpenReport, Store, StreamSpec, earlier_parts,
     erase_streams, has_streams, plan_elsewhere, reserve_parts,
 };
-pub use thetis_wal::EntrySummary;
 pub use thetis_wal::reference::{Origin, Reference, Resolver};
 pub use thetis_wal::staging::Staging;
+pub use thetis_wal::{EntrySummary, Priority};

@@ -106,6 +106,7 @@ impl Clustered {
             Some(objects) if is_new && is_used(objects) => Err(objects_of_another()),
             _ => Ok(()),
         };
+        make_room(&settings.data_dir);
         let metadata = Metadata::start(settings, &kafka, port, &clock, startup, &check_founding)?;
         let data = settings.data_dir.clone();
         let is_founder = settings.cluster_join.0.is_empty()
@@ -305,6 +306,17 @@ fn replica_service(settings: &Settings, port: &NodePort) -> Arc<ReplicaService> 
         queue_bytes_max: settings.cluster_replica_queue.0,
     });
     replica_service
+}
+
+/// On a full disk, frees the space that the replicas do not use, because the metadata cannot start without room.
+fn make_room(data: &std::path::Path) {
+    for shard in super::journals_in(data).unwrap_or_default() {
+        let disk = OsDisk::existing(data.join(super::journal_of(shard)));
+        if let Err(error) = disk.and_then(|disk| thetis_cluster::make_room_to_start(&disk)) {
+            // Opening the replica fails too, and reports it.
+            tracing::debug!(%shard, %error, "could not free the unused space of a replica");
+        }
+    }
 }
 
 /// The directory of a shard's journal.

@@ -122,7 +122,8 @@ async fn place(
         Box::pin(front.settings.clients.decode(entry.payload.len(), check)).await?;
     }
     let (expected, session, attempt) = (append.expected, append.session, append.attempt);
-    let append = thetis_stream::Append { entry, expected, session, attempt };
+    let append =
+        thetis_stream::Append { expected, session, attempt, ..thetis_stream::Append::of(entry) };
     let mut backoff = AppendBackoff::default();
     loop {
         if topic.segments().is_none() {

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use thetis_meta::{MetaError, MetaStore};
-use thetis_stream::{Append, AppendError, Appending, Read, ReadError, Stream};
+use thetis_stream::{Append, AppendError, Appending, Priority, Read, ReadError, Stream};
 use thetis_types::sync::Mutex;
 use thetis_types::{Entry, Offset, OffsetRange, StoredEntry};
 
@@ -194,7 +194,8 @@ struct Copying<'a> {
 impl Copying<'_> {
     fn append(&mut self, entry: Entry) -> Result<(), AppendError> {
         self.bytes += entry.payload.len() as u64;
-        let append = Append { expected: Some(self.next), ..Append::of(entry) };
+        let priority = Priority::Compaction;
+        let append = Append { expected: Some(self.next), priority, ..Append::of(entry) };
         let appending = self.stream.append(&append)?;
         self.next = appending.range().end;
         self.last = Some(appending);

@@ -437,7 +437,7 @@ fn noted<'a>(stream: StreamId, name: &'a str, kept: &Kept) -> Change<'a> {
 fn entry_of(change: &Change<'_>) -> Append {
     let envelope = if matches!(change, Change::Noted { .. }) { CHANGE } else { CHANGE_V1 };
     let payload = postcard::to_allocvec(change).expect("numbers and text can always be written");
-    Append::of(Entry::of_record(envelope.seal(&payload), -1))
+    Append::bookkeeping(Entry::of_record(envelope.seal(&payload), -1))
 }
 
 /// Reads the log from its start; returns the number of records. One that is damaged for good is passed over: its cursor is

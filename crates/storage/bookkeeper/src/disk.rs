@@ -107,6 +107,11 @@ impl Disk for LedgerDisk {
         Ok(if self.owned.client.full().is_some() { 0 } else { u64::MAX / 2 })
     }
 
+    /// Bookies keep a reserve of their own.
+    fn space(&self, _file_bytes: u64) -> thetis_journal::Space {
+        thetis_journal::Space::UNLIMITED
+    }
+
     /// A ledger has no room set aside, so appends are refused as soon as the bookies are full.
     fn room_to_write(&self) -> u64 {
         1

@@ -34,7 +34,11 @@ impl Shared {
 
     /// Makes room for frames of at most `bytes`. If the active file is full, waits until the next file is prepared and
     /// rolls over to it.
-    fn reserve(&self, writer: &mut MutexGuard<'_, Writer>, bytes: u64) -> Result<(), AppendError> {
+    pub(crate) fn reserve(
+        &self,
+        writer: &mut MutexGuard<'_, Writer>,
+        bytes: u64,
+    ) -> Result<(), AppendError> {
         let mut asked = false;
         while !self.try_reserve(writer, bytes, &mut asked)? {
             self.prepared.wait(writer);

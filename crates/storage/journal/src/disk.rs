@@ -24,6 +24,7 @@ use bytes::Bytes;
 
 pub use crate::huge_page::ReadBuffer;
 pub use crate::mapping::Mapping;
+use crate::space::Space;
 
 /// The I/O method that the operator has configured.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -117,6 +118,15 @@ pub trait Disk: Send + Sync {
     /// # Errors
     /// The file system failed.
     fn free_bytes(&self) -> io::Result<u64>;
+    /// The used and the free bytes of the file system together, if they are known.
+    fn total_bytes(&self) -> Option<u64> {
+        None
+    }
+    /// The space that limits a journal with files of `file_bytes`. With replicas, it may be that of another node.
+    fn space(&self, file_bytes: u64) -> Space {
+        let space = |free_bytes| Space::new(free_bytes, self.total_bytes(), file_bytes);
+        self.free_bytes().map_or(Space::UNLIMITED, space)
+    }
     /// Bytes that must be free in order to write to allocated space. Zero, except on a copy-on-write file system. Valid
     /// once [`Disk::choose_io`] has returned.
     fn room_to_write(&self) -> u64 {
@@ -294,6 +304,14 @@ pub trait File: Send + Sync {
     /// # Errors
     /// The file system failed.
     fn truncate(&self, bytes: u64) -> io::Result<()>;
+    /// Frees the blocks of `range`, which then reads as zeros.
+    ///
+    /// # Errors
+    /// `Unsupported` on some file systems, and for a file with replicas.
+    fn punch(&self, range: Range<u64>) -> io::Result<()> {
+        let _ = range;
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// Declares that the file is sealed and will not change again. Returns true if the medium itself records where the
     /// file ends, so that the file needs no spare.
     fn finish(&self) -> bool {

@@ -89,7 +89,7 @@ pub enum AppendError {
         /// The version that the stream's next entry must have.
         next: HeadVersion,
     },
-    /// There is no room for another file. Appends succeed again once space is free.
+    /// The disk has only its reserve left, or no room for another file. Appends succeed again once space is free.
     #[error("the disk is full: {reason}; free space or trim streams, then retry")]
     Full {
         /// What the disk said.

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use thetis_types::StreamId;
 
 use crate::journal::Journal;
-use crate::reclaim_policy::{Filling, worth_evacuating};
+use crate::reclaim_policy::Filling;
 
 /// A file of the journal, and the live data that prevents its removal.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,7 +58,7 @@ impl Journal {
         let may_go = |file: &FileUse| !file.is_open && !file.is_damaged;
         let fillings = files.iter().zip(&uses).filter(|(_, it)| may_go(it));
         let fillings = fillings.map(|(file, it)| Filling::of(file, it.live_bytes));
-        let evacuated = worth_evacuating(fillings, self.shared.options.file_bytes, u64::MAX);
+        let evacuated = self.shared.worth_evacuating(fillings, u64::MAX);
         for (file, it) in files.iter().zip(&mut uses) {
             let is_evacuated = evacuated.contains(&file.header.sequence);
             it.goes = may_go(it) && (it.live_bytes == 0 || is_evacuated);

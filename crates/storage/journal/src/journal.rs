@@ -18,7 +18,7 @@ use crate::files::{Handles, JournalFile};
 use crate::flush::Leader;
 use crate::format::block_ceil;
 use crate::format::file::FileHeader;
-use crate::free_space::Room;
+use crate::free_space::{Measured, Room};
 use crate::index::Stream;
 use crate::options::Options;
 use crate::prepare::{Pace, prepare};
@@ -29,7 +29,7 @@ use crate::watermarks::{Marks, Use};
 use crate::writer::{Then, Writer};
 
 /// Smallest file: the header block, a pad and a block of frames.
-const FILE_BYTES_MIN: u64 = 16 << 10;
+pub(crate) const FILE_BYTES_MIN: u64 = 16 << 10;
 
 /// A position in the journal, after everything appended before it. It grows with each append, also across reopens, and
 /// is unrelated to the offsets of any stream.
@@ -87,7 +87,7 @@ pub struct Stats {
 /// Why a journal takes no appends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// There is no room for the next file, or for writes to the active one. Appends are accepted again once space is free.
+    /// The disk has only its reserve left, or no room for the next file. Appends are accepted again once space is free.
     Full {
         /// What the system said.
         reason: Arc<str>,
@@ -154,6 +154,7 @@ impl Journal {
             files.write().insert(first.header.sequence, first);
         }
         let shared = Arc::new(Shared {
+            measured: Measured::new(disk.space(options.file_bytes)),
             disk,
             options,
             io_path,
@@ -250,9 +251,12 @@ impl Journal {
         }
         let reason = writer.full.clone();
         drop(writer);
+        let space = self.shared.measure();
+        if self.shared.measured.is_full() {
+            return Some(Refusal::Full { reason: space.to_string().into() });
+        }
         let reason = reason.or_else(|| self.shared.lack_of_room())?;
-        let free_bytes = self.shared.disk.free_bytes();
-        if free_bytes.is_ok_and(|free| free >= self.shared.options.file_bytes) {
+        if self.shared.disk.free_bytes().is_ok_and(|free| free > 0) {
             self.shared.made_room();
         }
         Some(Refusal::Full { reason })
@@ -376,11 +380,12 @@ fn first_file(
     writer: &mut Writer,
     marks: &Marks,
 ) -> Result<Option<Arc<JournalFile>>, OpenError> {
+    let bytes_max = options.file_bytes.min(disk.space(options.file_bytes).file_bytes_max());
     let header = FileHeader {
         id: disk.random(),
         sequence: writer.next_sequence,
         base: writer.next_base,
-        bytes: block_ceil(options.file_bytes.min(options.first_file_bytes.max(FILE_BYTES_MIN))),
+        bytes: block_ceil(bytes_max.min(options.first_file_bytes.max(FILE_BYTES_MIN))),
     };
     match prepare(disk, header, Use::Disk, &Pace::at_once(marks)) {
         Ok(file) => {

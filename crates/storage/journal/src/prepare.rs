@@ -8,6 +8,7 @@ use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::time::Duration;
 
+use thetis_types::sync::MutexGuard;
 use thetis_types::thread;
 
 use crate::chunk::{CHUNK, Pen};
@@ -16,6 +17,7 @@ use crate::files::{Handles, JournalFile};
 use crate::format::file::{self, FRAMES_AT, FileHeader};
 use crate::format::{block_ceil, mem};
 use crate::shared::Shared;
+use crate::space::Space;
 use crate::watermarks::{Marks, Use};
 use crate::writer::{Next, Writer, file_bytes_for};
 
@@ -133,7 +135,9 @@ impl Shared {
         // How many flushes had begun when a file was last prepared, and where the last of them ended.
         let mut before = (0, writer.taken);
         let mut has_looked = false;
+        let mut measured = None;
         loop {
+            let space = measured.take();
             if let Some(unwanted) = writer.unwanted.pop() {
                 drop(writer);
                 if let Err(error) = self.disk.remove(&unwanted.name()) {
@@ -159,6 +163,14 @@ impl Shared {
                 let _ = self.prepare.wait_for(&mut writer, LOOK);
                 continue;
             }
+            let Some(bytes_max) = space.map(Space::file_bytes_max) else {
+                measured = Some(MutexGuard::unlocked(&mut writer, || self.measure()));
+                continue;
+            };
+            writer.ahead = writer.ahead.min(mem(bytes_max / self.options.file_bytes).max(1));
+            if writer.wanted().is_none() {
+                continue;
+            }
             let made_for = match made_for {
                 // PERF: if files fill as fast as the device can write, syncing the zeros would halve the throughput.
                 // The few waiters for `disk` have to wait for the other writers' bytes anyway.
@@ -166,10 +178,11 @@ impl Shared {
                 Use::Disk if is_in_bulk(&writer, before) => Use::Bulk,
                 asked => asked,
             };
-            let first = self.next_header(&mut writer, bytes, made_for);
+            let first = self.next_header(&mut writer, bytes, bytes_max, made_for);
             let others = 1..writer.missing();
-            let others =
-                others.map(|_| self.next_header(&mut writer, 0, made_for)).collect::<Vec<_>>();
+            let others = others
+                .map(|_| self.next_header(&mut writer, 0, bytes_max, made_for))
+                .collect::<Vec<_>>();
             let is_asked = matches!(writer.next, Next::Wanted(_));
             self.marks.forget_use();
             before = (writer.flushes, writer.taken);
@@ -181,29 +194,42 @@ impl Shared {
             let unsealed: Vec<_> = writer.unsealed.iter().cloned().collect();
             drop(writer);
             self.free_descriptors(unsealed);
-            let prepare = |header| prepare(&*self.disk, header, made_for, &pace);
-            // PERF: preparing a file spends half its time waiting for the device, so several are prepared in parallel.
-            thread::scope(|scope| {
-                let start = |header| {
-                    let thread = thread::Builder::new().name("journal-prepare".into());
-                    thread.spawn_scoped(scope, move || prepare(header))
-                };
-                let others: Vec<_> = others.into_iter().map(start).collect();
-                self.hand_over(prepare(first), is_asked);
-                for other in others {
-                    let joined = |it: thread::ScopedJoinHandle<'_, _>| it.join();
-                    let outcome = other.map(joined);
-                    let outcome = outcome.and_then(|it| it.unwrap_or_else(|it| resume_unwind(it)));
-                    self.hand_over(outcome, false);
-                }
-            });
+            self.prepare_all(first, others, made_for, &pace, is_asked);
             writer = self.writer.lock();
         }
+    }
+
+    /// Prepares the files and hands them over. `is_asked` says whether an append waits for the first.
+    fn prepare_all(
+        &self,
+        first: FileHeader,
+        others: Vec<FileHeader>,
+        made_for: Use,
+        pace: &Pace<'_>,
+        is_asked: bool,
+    ) {
+        let prepare = |header| prepare(&*self.disk, header, made_for, pace);
+        // PERF: preparing a file spends half its time waiting for the device, so several are prepared in parallel.
+        thread::scope(|scope| {
+            let start = |header| {
+                let thread = thread::Builder::new().name("journal-prepare".into());
+                thread.spawn_scoped(scope, move || prepare(header))
+            };
+            let others: Vec<_> = others.into_iter().map(start).collect();
+            self.hand_over(prepare(first), is_asked);
+            for other in others {
+                let joined = |it: thread::ScopedJoinHandle<'_, _>| it.join();
+                let outcome = other.map(joined);
+                let outcome = outcome.and_then(|it| it.unwrap_or_else(|it| resume_unwind(it)));
+                self.hand_over(outcome, false);
+            }
+        });
     }
 
     /// Passes a prepared file, or the error, to the appending threads. `is_asked` says whether an append was already
     /// waiting when the preparation began. Files arrive in sequence order.
     fn hand_over(&self, outcome: io::Result<JournalFile>, is_asked: bool) {
+        self.measure();
         let mut writer = self.writer.lock();
         let full = outcome.as_ref().err().filter(|error| is_full(error));
         writer.full = full.map(|error| error.to_string().into());
@@ -232,8 +258,15 @@ impl Shared {
         self.prepared.notify_all();
     }
 
-    /// The header of the next file, which has room for frames of `bytes` bytes.
-    fn next_header(&self, writer: &mut Writer, bytes: u64, made_for: Use) -> FileHeader {
+    /// The header of the next file, which has room for frames of `bytes` bytes. It exceeds `bytes_max` only if they
+    /// need that.
+    fn next_header(
+        &self,
+        writer: &mut Writer,
+        bytes: u64,
+        bytes_max: u64,
+        made_for: Use,
+    ) -> FileHeader {
         let usual = match &writer.active {
             // PERF: the zeros are written while the active file fills, and they delay its flushes. The first file is
             // small, so sizes grow gradually.
@@ -247,7 +280,7 @@ impl Shared {
             id: self.disk.random(),
             sequence: writer.next_sequence,
             base: writer.next_base,
-            bytes: bytes.max(block_ceil(usual)),
+            bytes: bytes.max(block_ceil(usual.min(bytes_max))),
         };
         writer.next_sequence += 1;
         writer.next_base += header.bytes;

@@ -11,7 +11,8 @@
 //! 4. The file is removed and the directory synced. (Crash before the sync: the file may be back,
 //!    row @N, or its dead entries are; the next reclaim removes it again.)
 //!
-//! On a full disk nothing can be appended, so only files that need neither a copied entry nor a trim mark are removed.
+//! Copies and marks may use the whole reserve (`space`). While space is low, the steps are repeated for a few files at
+//! a time. If nothing can be appended, only files that need neither a copied entry nor a trim mark are removed.
 //! That includes a file that is waiting for room for its footer, which would otherwise block all further reclaims.
 
 use std::collections::{BTreeSet, HashMap};
@@ -30,10 +31,15 @@ use crate::format::frame::{FrameHeader, Kind};
 use crate::index::{Run, Stream};
 use crate::journal::{Journal, Log, Position};
 use crate::read::view;
-use crate::reclaim_policy::{FileRuns, Filling, Runs, Unfinished, Victim, worth_evacuating};
+use crate::reclaim_policy::{FileRuns, Filling, Runs, Unfinished, Victim};
+use crate::space::Space;
 
 /// Payload bytes read at once while copying.
 const COPY_BYTES_MAX: u64 = 1 << 20;
+/// One pass copies about `1 / COPY_SHARE` of the free space at most, because other journals may share the disk.
+const COPY_SHARE: u64 = 4;
+/// Passes of one reclaim while space is low.
+const PASSES_MAX: usize = 32;
 
 /// What a reclaim did.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -67,7 +73,19 @@ impl Journal {
     pub fn reclaim(&self) -> Result<ReclaimReport, ReclaimError> {
         self.shared.handles.buffers.shrink();
         self.shared.handles.demand.lock().forget_old(self.shared.disk.elapsed());
-        self.reclaim_files(true)
+        let mut report = ReclaimReport::default();
+        for _ in 0..PASSES_MAX {
+            let space = self.shared.measure();
+            if self.shared.measured.is_full() {
+                self.shared.release_large_files(space);
+            }
+            let removed_before = report.removed_files;
+            report = self.reclaim_files(Some(space), report)?;
+            if !space.is_low() || report.removed_files == removed_before {
+                break;
+            }
+        }
+        Ok(report)
     }
 
     /// Removes only the files that need no append first, neither a copied entry nor a trim mark. Meant for storage on
@@ -76,14 +94,20 @@ impl Journal {
     /// # Errors
     /// As [`Journal::reclaim`].
     pub fn reclaim_without_appends(&self) -> Result<ReclaimReport, ReclaimError> {
-        self.reclaim_files(false)
+        self.reclaim_files(None, ReclaimReport::default())
     }
 
-    fn reclaim_files(&self, may_append: bool) -> Result<ReclaimReport, ReclaimError> {
+    /// One pass, which adds to `report`. Without `space` it appends nothing.
+    fn reclaim_files(
+        &self,
+        space: Option<Space>,
+        mut report: ReclaimReport,
+    ) -> Result<ReclaimReport, ReclaimError> {
         let mut unfinished = self.shared.garbage.unfinished.lock();
         let Unfinished { going, evacuated, held } = &mut *unfinished;
-        let mut report = ReclaimReport::default();
-        let copied_bytes_max = self.shared.garbage.begin_reclaim();
+        let free_bytes = space.map_or(0, |it| it.free_bytes);
+        let copied_bytes_max = self.shared.garbage.begin_reclaim().min(free_bytes / COPY_SHARE);
+        report.kept_damaged = 0;
         // Finish earlier removals first. A file that still exists, or could reappear, might precede a hole that this
         // reclaim leaves.
         self.remove(going, Vec::new(), &mut report)?;
@@ -104,10 +128,11 @@ impl Journal {
         for Contents { file, runs, live_bytes } in found {
             let sequence = file.header.sequence;
             if live_bytes > 0 {
-                if !may_append || !worth_it.contains(&sequence) {
+                if space.is_none() || !worth_it.contains(&sequence) {
                     continue;
                 }
-                match self.evacuate(&file, &runs, &mut report) {
+                let room = self.make_room_to_copy(&file, &runs, live_bytes);
+                match room.and_then(|()| self.evacuate(&file, &runs, &mut report)) {
                     Ok(true) => drop(evacuated.insert(sequence, runs.clone())),
                     Ok(false) => {
                         report.kept_damaged += 1;
@@ -124,7 +149,7 @@ impl Journal {
             let runs = evacuated.get(&sequence).cloned().unwrap_or(runs);
             victims.push((file, runs));
         }
-        match may_append.then(|| self.mark_trims(&victims)) {
+        match space.map(|_| self.mark_trims(&victims)) {
             None => self.remove_oldest(going, victims, &mut report)?,
             Some(Ok(())) => self.remove(going, victims, &mut report)?,
             Some(Err(error)) if is_full(&error) => {
@@ -164,7 +189,7 @@ impl Journal {
         let live_bytes = |file: &JournalFile| live.get(&file.header.sequence).copied().unwrap_or(0);
         let sealed = files.iter().filter(|file| file.sealed.load(Ordering::Acquire));
         let sealed = sealed.map(|file| Filling::of(file, live_bytes(file)));
-        let worth_it = worth_evacuating(sealed, self.shared.options.file_bytes, copied_bytes_max);
+        let worth_it = self.shared.worth_evacuating(sealed, copied_bytes_max);
         files.retain(|file| live_bytes(file) == 0 || worth_it.contains(&file.header.sequence));
         let sequences = BTreeSet::from_iter(files.iter().map(|file| file.header.sequence));
         let mut by_file = match sequences.is_empty() {
@@ -355,6 +380,23 @@ impl Journal {
         victims: Vec<Victim>,
         report: &mut ReclaimReport,
     ) -> Result<(), ReclaimError> {
+        // INVARIANT(COLLECT-SAFE): an evacuated run has left the index, so any run that is still there must be dead.
+        for (file, runs) in &victims {
+            let is_needed = |stream: &Stream| {
+                let index = stream.index.lock();
+                index.runs.iter().any(|run| Arc::ptr_eq(&run.file, file) && index.is_live(run))
+            };
+            if let Some((stream, _)) = runs.iter().find(|(stream, _)| is_needed(stream)) {
+                let why = format!(
+                    "it has live entries of {}, and stays; please report this bug",
+                    stream.id
+                );
+                return Err(ReclaimError::Remove {
+                    file: file.name(),
+                    source: std::io::Error::other(why),
+                });
+            }
+        }
         going.extend(victims);
         let Some((last, _)) = going.last() else { return Ok(()) };
         let name = last.name();
@@ -429,7 +471,7 @@ impl Journal {
     }
 
     /// Removes a file and returns whether it existed. An earlier attempt may have removed it.
-    fn remove_name(&self, name: String) -> Result<bool, ReclaimError> {
+    pub(crate) fn remove_name(&self, name: String) -> Result<bool, ReclaimError> {
         match self.shared.disk.remove(&name) {
             Ok(()) => Ok(true),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),

@@ -6,11 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use thetis_types::planted;
 use thetis_types::sync::Mutex;
 
 use crate::disk::Disk;
 use crate::files::JournalFile;
+use crate::format::BLOCK;
 use crate::index::{Run, Stream};
+use crate::shared::Shared;
 
 /// Number of files that fill between two reclaims. Each reclaim moves the data that stays live, so fewer reclaims write
 /// less, but need more disk space.
@@ -30,6 +33,12 @@ const EVACUATE_SHARE_REGROUPED: u64 = 256;
 const DEAD_FILES_MAX: u64 = 2;
 /// Live bytes that one reclaim may copy even if little was written since the previous one.
 const EVACUATE_BYTES_MIN: u64 = 64 << 20;
+/// While space is low, a file is evacuated if `1 / DEAD_SHARE_LOW` of it is dead.
+const DEAD_SHARE_LOW: u64 = 3;
+/// The same while producers are refused. Copying is then the only way to take records again.
+const DEAD_SHARE_FULL: u64 = 16;
+/// Bytes of header and padding that the copies would take again. They do not count as dead.
+const OVERHEAD_BYTES: u64 = 3 * BLOCK;
 
 type Listener = Arc<dyn Fn() + Send + Sync>;
 
@@ -86,10 +95,10 @@ impl Garbage {
     }
 
     fn is_short(&self, disk: &dyn Disk) -> bool {
-        disk.free_bytes().is_ok_and(|free| free < FREE_FILES_MIN * self.file_bytes)
+        disk.space(self.file_bytes).free_bytes < FREE_FILES_MIN * self.file_bytes
     }
 
-    /// The next file could not be created because the disk is full.
+    /// An append or a new file was refused because the disk is full.
     pub(crate) fn lacks_room(&self) {
         self.tell();
     }
@@ -123,28 +132,52 @@ pub(crate) struct Filling {
     pub(crate) sequence: u64,
     pub(crate) bytes: u64,
     pub(crate) live_bytes: u64,
+    pub(crate) dead_bytes: u64,
     pub(crate) is_regrouped: bool,
 }
 
 impl Filling {
     pub(crate) fn of(file: &JournalFile, live_bytes: u64) -> Filling {
         let (bytes, is_regrouped) = (file.disk_bytes(), file.is_regrouped());
-        Filling { sequence: file.header.sequence, bytes, live_bytes, is_regrouped }
+        let dead_bytes = file.data_end().saturating_sub(live_bytes + OVERHEAD_BYTES);
+        Filling { sequence: file.header.sequence, bytes, live_bytes, dead_bytes, is_regrouped }
+    }
+}
+
+impl Shared {
+    /// [`worth_evacuating`] for the free space of the moment.
+    pub(crate) fn worth_evacuating(
+        &self,
+        files: impl Iterator<Item = Filling>,
+        copied_bytes_max: u64,
+    ) -> BTreeSet<u64> {
+        let is_low = self.measure().is_low() && !planted("journal: a full disk copies no more");
+        let dead_share = if self.measured.is_full() { DEAD_SHARE_FULL } else { DEAD_SHARE_LOW };
+        worth_evacuating(
+            files,
+            self.options.file_bytes,
+            copied_bytes_max,
+            is_low.then_some(dead_share),
+        )
     }
 }
 
 /// Which of `files` to evacuate, by their sequence numbers, copying about `copied_bytes_max` at most.
 ///
 /// The remaining files take at most twice their live bytes, plus two files of `file_bytes`. They may take three times
-/// their live bytes if live and dead bytes are spread so evenly that more copying would cost more than it frees.
-pub(crate) fn worth_evacuating(
+/// their live bytes if live and dead bytes are spread so evenly that more copying would cost more than it frees. With
+/// `dead_share`, every file of which `1 / dead_share` is dead is evacuated too.
+fn worth_evacuating(
     files: impl Iterator<Item = Filling>,
     file_bytes: u64,
     copied_bytes_max: u64,
+    dead_share: Option<u64>,
 ) -> BTreeSet<u64> {
     let mut files: Vec<_> = files.filter(|file| file.live_bytes > 0).collect();
     files.sort_by_key(|file| {
-        (file.live_bytes.saturating_mul(1 << 20) / file.bytes.max(1), file.sequence)
+        // On a full disk, a file that is too large to copy now must not keep the smaller ones waiting.
+        let excess = dead_share.map(|_| file.live_bytes.saturating_sub(copied_bytes_max));
+        (excess, file.live_bytes.saturating_mul(1 << 20) / file.bytes.max(1), file.sequence)
     });
     let live_bytes: u64 = files.iter().map(|file| file.live_bytes).sum();
     let mut bytes: u64 = files.iter().map(|file| file.bytes).sum();
@@ -153,7 +186,8 @@ pub(crate) fn worth_evacuating(
     let mut worth_it = BTreeSet::new();
     for file in files {
         let has_at_most = |share| file.live_bytes.saturating_mul(share) <= file.bytes;
-        let is_needed = bytes > bytes_max && has_at_most(EVACUATE_SHARE);
+        let is_needed = (bytes > bytes_max && has_at_most(EVACUATE_SHARE))
+            || dead_share.is_some_and(|share| file.dead_bytes * share >= file.bytes);
         let share =
             if file.is_regrouped { EVACUATE_SHARE_REGROUPED } else { EVACUATE_SHARE_ALWAYS };
         if !is_needed && !has_at_most(share) {
@@ -181,9 +215,10 @@ mod tests {
             sequence,
             bytes: FILE,
             live_bytes: *live,
+            dead_bytes: FILE - live,
             is_regrouped: false,
         });
-        worth_evacuating(files, FILE, copied_bytes_max).into_iter().collect()
+        worth_evacuating(files, FILE, copied_bytes_max, None).into_iter().collect()
     }
 
     #[test]

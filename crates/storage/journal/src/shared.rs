@@ -12,7 +12,7 @@ use thetis_types::sync::{Condvar, Mutex, RwLock};
 
 use crate::disk::{Disk, File, IoPath};
 use crate::files::{Handles, JournalFile};
-use crate::free_space::Room;
+use crate::free_space::{Measured, Room};
 use crate::index::Streams;
 use crate::options::Options;
 use crate::reclaim_policy::Garbage;
@@ -48,6 +48,7 @@ pub(crate) struct Shared {
     pub(crate) garbage: Garbage,
     pub(crate) regrouping: regroup_policy::State,
     pub(crate) room: Room,
+    pub(crate) measured: Measured,
     /// The lock on the directory; `None` once closed.
     pub(crate) lock: Mutex<Option<Box<dyn Any + Send + Sync>>>,
 }

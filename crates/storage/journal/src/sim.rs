@@ -52,6 +52,7 @@ struct State {
     inodes: BTreeMap<u64, Inode>,
     next_inode: u64,
     capacity: u64,
+    size: Option<u64>,
     fault: Option<Fault>,
     /// Number of calls that the fault has failed.
     failures: u64,
@@ -105,6 +106,7 @@ impl State {
             inodes,
             next_inode: self.next_inode,
             capacity: self.capacity,
+            size: self.size,
             fault: None,
             failures: 0,
             reads: Reads::default(),
@@ -241,6 +243,7 @@ impl SimDisk {
             inodes: BTreeMap::new(),
             next_inode: 1,
             capacity: u64::MAX,
+            size: None,
             fault: None,
             failures: 0,
             reads: Reads::default(),
@@ -290,9 +293,16 @@ impl SimDisk {
         self.0.state.lock().failures
     }
 
-    /// Limits the bytes of all files together.
+    /// Limits the bytes of all files together, as if another program had taken the rest of the disk.
     pub fn set_capacity(&self, bytes: u64) {
-        self.0.state.lock().capacity = bytes;
+        let mut state = self.0.state.lock();
+        (state.capacity, state.size) = (bytes, None);
+    }
+
+    /// Makes this a disk of `bytes` that holds nothing else.
+    pub fn set_size(&self, bytes: u64) {
+        let mut state = self.0.state.lock();
+        (state.capacity, state.size) = (bytes, Some(bytes));
     }
 
     /// Sets whether files that are created from now on may be mapped. The default is true.
@@ -455,6 +465,10 @@ impl Disk for SimDisk {
         Ok(state.capacity.saturating_sub(state.used()))
     }
 
+    fn total_bytes(&self) -> Option<u64> {
+        self.0.state.lock().size
+    }
+
     fn choose_io(&self, choice: IoChoice) -> io::Result<IoPath> {
         Ok(IoPath { direct: choice != IoChoice::Buffered, why: "simulated".to_owned() })
     }
@@ -556,6 +570,15 @@ impl File for SimFile {
 
     fn len(&self) -> io::Result<u64> {
         Ok(self.sim.call().inode(self.inode)?.now.len() as u64)
+    }
+
+    /// The file keeps its length, so the disk grows instead.
+    fn punch(&self, range: std::ops::Range<u64>) -> io::Result<()> {
+        let bytes = range.end - range.start;
+        self.write_at(&[io::IoSlice::new(&vec![0; mem(bytes)])], range.start, Promise::Handed)?;
+        let mut state = self.sim.call();
+        state.capacity = state.capacity.saturating_add(bytes);
+        Ok(())
     }
 
     fn truncate(&self, bytes: u64) -> io::Result<()> {

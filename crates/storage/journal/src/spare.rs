@@ -52,7 +52,8 @@ pub(crate) fn write_or_tell(disk: &dyn Disk, file: &JournalFile, io: &dyn File) 
     if io.finish() {
         return;
     }
-    let has_room = disk.free_bytes().is_ok_and(|free| free >= 2 * file.header.bytes);
+    let space = disk.space(file.header.bytes);
+    let has_room = space.free_bytes >= 2 * file.header.bytes && !space.is_exhausted();
     if !has_room {
         tracing::warn!(file = file.name(), "no room for the spare of a journal file");
     } else if let Err(error) = write(disk, file, io) {

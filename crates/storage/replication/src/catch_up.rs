@@ -28,6 +28,7 @@ use crate::fetch::FETCHES_MAX;
 use crate::ids::ReplicaId;
 use crate::network::Socket;
 use crate::repair_file::{repair, repair_spare};
+use crate::replica::staging::Reclaimed;
 use crate::replicator::{Replicator, live};
 use crate::split_write::shared_pieces;
 use crate::wire::{self, Change, Data, Fetch, Placed, Request, Sealed};
@@ -89,7 +90,9 @@ pub(crate) fn bring_up(
     // rate.
     let mut may_fetch = version >= wire::FETCHES_SINCE;
     let steady_bytes_max = replicator.limits.queue_bytes_max / STEADY_RESTS_PER_QUEUE;
-    let mut lacking = stager.begin(&sealed.into_iter().collect())?;
+    let sealed = sealed.into_iter().collect();
+    let mut lacking = stager.begin(&sealed)?;
+    stager.tell_reclaimed(&sealed)?;
     let mut bytes_before = u64::MAX;
     loop {
         let bytes_left = stager.measure(&lacking)?;
@@ -126,7 +129,7 @@ impl Stager<'_> {
                 .all(|file| sealed.contains_key(&file.name()));
         let names = self.replicator.names.lock();
         let mut order = self.replicator.order.lock();
-        let is_equal = is_left_equal && order.is_untouched();
+        let is_equal = is_left_equal && order.is_untouched() && !order.has_diverged;
         let link = live(&mut order, self.replica)?;
         link.unfollow();
         link.touched = Some(BTreeMap::new());
@@ -162,6 +165,24 @@ impl Stager<'_> {
             }
         }
         Ok(lacking)
+    }
+
+    /// Tells the replica which of its `sealed` files it may remove early if it lacks room for the staged ones.
+    fn tell_reclaimed(&self, sealed: &HashMap<String, Sealed>) -> io::Result<()> {
+        let names = self.replicator.names.lock();
+        let gone = sealed.keys().filter(|name| names.number(name) == 0);
+        let mut files = Vec::from_iter(gone.filter_map(|name| SealedFile::sequence_of(name)));
+        drop(names);
+        // INVARIANT(COLLECT-SAFE): until a quorum has this leader's contents, the next leader may need those files.
+        if files.is_empty() || !self.replicator.order.lock().counts(CONTENTS) {
+            return Ok(());
+        }
+        files.sort_unstable();
+        // A file is sealed only after a quorum has its frames.
+        let committed = self.replicator.inventory.newest().map_or(0, |it| it.end.0);
+        let data =
+            postcard::to_allocvec(&Reclaimed { committed, files }).map_err(io::Error::other)?;
+        wire::send(&mut &*self.stream, &Request::Ping, &Data::new(data))
     }
 
     /// The ranges that changed since the last call.

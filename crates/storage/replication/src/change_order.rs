@@ -16,6 +16,7 @@ use thetis_types::planted;
 use crate::ids::{Member, ReplicaId, quorum};
 use crate::network::Socket;
 use crate::peer::ReplicaSet;
+use crate::space::Report;
 use crate::wire::{Change, Data, Outgoing, Request};
 
 /// The number of a virtual first change, which stands for the directory's contents at the start of the term.
@@ -85,6 +86,8 @@ pub(crate) struct Link {
     pub(crate) files_left: usize,
     pub(crate) socket: Option<Arc<dyn Socket>>,
     pub(crate) sender: Sender,
+    /// The free space that it last reported.
+    pub(crate) space: Option<Report>,
     /// When it last responded.
     pub(crate) heard: Duration,
     /// Since when the replica has been unavailable, and why.
@@ -96,6 +99,8 @@ pub(crate) struct Link {
 pub(crate) struct Order {
     /// This node's replica.
     pub(crate) own: Option<ReplicaId>,
+    /// The directory changed before the term began, so no replica is known to be equal to it.
+    pub(crate) has_diverged: bool,
     /// The last change.
     pub(crate) last: u64,
     /// Bytes written to files.

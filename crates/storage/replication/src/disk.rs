@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use thetis_journal::disk::{File, RegroupReplicas, Source};
-use thetis_journal::{Disk, IoChoice, IoPath, SealedFile};
+use thetis_journal::{Disk, IoChoice, IoPath, SealedFile, Space};
 use thetis_types::planted;
 use thetis_types::sync::{Condvar, Mutex};
 
@@ -22,6 +22,7 @@ use crate::peer::ReplicaSet;
 use crate::replica::{Replica, is_content};
 use crate::replicated_file::ReplicatedFile;
 use crate::replicator::{Limits, Options, Replicator, plain};
+use crate::space::check_fits;
 use crate::state_file::found;
 use crate::wire::{Change, Refusal};
 use crate::{regroup, repair};
@@ -64,6 +65,7 @@ pub struct FollowerStatus {
 pub struct ReplicatedDisk {
     pub(crate) replicator: Arc<Replicator>,
     replica: Arc<Replica>,
+    pub(crate) node: u64,
     is_released: AtomicBool,
 }
 
@@ -77,10 +79,10 @@ impl ReplicatedDisk {
         network: Arc<dyn Network>,
     ) -> Result<Arc<ReplicatedDisk>, Refusal> {
         let own = replica.id();
-        if !replicas.iter().any(|member| member.id == own) {
+        let Some(node) = replicas.iter().find(|member| member.id == own).map(|it| it.node) else {
             let why = format!("{own} of this node is not among the shard's replicas");
             return Err(Refusal::failed(why));
-        }
+        };
         if repair::before_leading(replica, epoch, replicas, &options.floors, &network)? {
             // The repair gave up a broken file, whose remains differ between replicas. So no replicas count as equal.
             options.equal.clear();
@@ -106,10 +108,13 @@ impl ReplicatedDisk {
                 replicator.stop_writing(why);
             }
         };
-        replica.lend(epoch, replicator.session, Box::new(on_fence))?;
+        if replica.lend(epoch, replicator.session, Box::new(on_fence))? {
+            replicator.order.lock().has_diverged = true;
+        }
         let disk = ReplicatedDisk {
             replicator: Arc::clone(&replicator),
             replica: Arc::clone(replica),
+            node,
             is_released: AtomicBool::new(false),
         };
         for name in replicator.local.list()?.iter().filter(|name| is_content(name)) {
@@ -282,6 +287,8 @@ impl Disk for ReplicatedDisk {
     }
 
     fn create(&self, name: &str, bytes: u64) -> io::Result<Arc<dyn File>> {
+        // If the followers refused the file, no later change could be committed, not even a removal.
+        check_fits(bytes, self.least_space(0).free_bytes)?;
         let mut names = self.replicator.names.lock();
         let file = names.next();
         let change = Change::Create { file, name: name.to_owned(), bytes };
@@ -290,7 +297,11 @@ impl Disk for ReplicatedDisk {
             self.replicator.first_here(Some((file, 0..0)), act, |_| plain(change))?;
         names.add(name);
         drop(names);
-        self.replicator.wait(number)?;
+        if let Err(error) = self.await_created(number, bytes) {
+            // Without the file, the followers can catch up again.
+            drop(local);
+            return self.remove(name).and(Err(error));
+        }
         Ok(self.file(file, local))
     }
 
@@ -345,6 +356,10 @@ impl Disk for ReplicatedDisk {
 
     fn free_bytes(&self) -> io::Result<u64> {
         self.replicator.local.free_bytes()
+    }
+
+    fn space(&self, file_bytes: u64) -> Space {
+        self.least_space(file_bytes)
     }
 
     fn room_to_write(&self) -> u64 {

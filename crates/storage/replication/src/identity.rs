@@ -12,10 +12,10 @@ use crate::state_file::StateFile;
 
 /// The name of the identity file.
 pub(crate) const NAME: &str = "copy";
-pub(crate) const FILE: StateFile = StateFile { name: NAME, magic: *b"THTSCOPY" };
+pub(crate) const FILE: StateFile<'_> = StateFile { name: NAME, magic: *b"THTSCOPY" };
 /// A second copy of the identity file. A replica that lost its identity could not count towards a quorum, even with all
 /// its records.
-pub(crate) const SPARE: StateFile = StateFile { name: "copy.spare", ..FILE };
+pub(crate) const SPARE: StateFile<'_> = StateFile { name: "copy.spare", ..FILE };
 
 /// The stored identity of a replica's directory.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

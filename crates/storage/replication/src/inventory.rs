@@ -17,7 +17,7 @@ use crate::state_file::{StateFile, found};
 use crate::tally::Tally;
 use crate::watch::Watch;
 
-pub(crate) const FILE: StateFile = StateFile { name: "copy.sealed", magic: *b"THTSSEAL" };
+pub(crate) const FILE: StateFile<'_> = StateFile { name: "copy.sealed", magic: *b"THTSSEAL" };
 
 /// Used in place of a file name when a replica as a whole has lost data.
 pub const WHOLE_REPLICA: &str = ".";

@@ -17,6 +17,7 @@ use crate::network::{SILENCE_MAX, Socket};
 use crate::peer::Peer;
 use crate::replicator::{Replicator, live};
 use crate::request::{begin, unexpected};
+use crate::space::Report;
 use crate::wire::{self, Data, Outgoing, Receiver, Refusal, Request, Response, Sealed};
 
 /// How often an idle replica is pinged.
@@ -262,12 +263,13 @@ fn receive_acks(
     responses: &mut Receiver<BufReader<&dyn Socket>>,
 ) -> io::Result<()> {
     loop {
-        let response = responses.receive()?.0;
+        let (response, data) = responses.receive()?;
         let mut order = replicator.order.lock();
         let now = replicator.local.elapsed();
         order.note_time(now);
         if let Some(link) = order.links.get_mut(&replica) {
             link.heard = now;
+            link.space = Report::decode(data).or(link.space);
         }
         match response {
             Response::Done { number } => {

@@ -10,7 +10,7 @@ use thetis_types::sync::Mutex;
 
 use crate::state_file::{StateFile, found};
 
-pub(crate) const FILE: StateFile = StateFile { name: "copy.open", magic: *b"THTSOPEN" };
+pub(crate) const FILE: StateFile<'_> = StateFile { name: "copy.open", magic: *b"THTSOPEN" };
 
 /// The stored fields: [`OpenList::must_compare`], and the sequence numbers of the unsealed files.
 pub(crate) type Fields = (bool, BTreeSet<u64>);

@@ -6,17 +6,18 @@
 
 mod committed;
 mod damage;
+mod patch;
 mod session;
+pub(crate) mod staging;
 #[cfg(test)]
 mod tests;
 
 use std::any::Any;
 use std::collections::{BTreeMap, HashSet};
-use std::io::{self, IoSlice};
+use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use thetis_journal::disk::Promise;
 use thetis_journal::{
     Depth, Disk, Integrity, IoChoice, SealedFile, durable_extent, extent, is_being_regrouped,
     is_damage, seal_of,
@@ -25,15 +26,16 @@ use thetis_types::ShardId;
 use thetis_types::planted;
 use thetis_types::sync::{Mutex, MutexGuard};
 
-use self::session::{Held, Session, write};
+use self::session::{Held, Session};
+use self::staging::{Staging, remove_staged};
 use crate::change_order::Ended;
 use crate::identity::{self, Identity};
 use crate::ids::{Reach, ReplicaId, Usage};
 use crate::inventory::Inventory;
+use crate::space::check_fits;
 use crate::state_file::found;
 use crate::tail::Tail;
 use crate::verify::damaged_state_files;
-use crate::watch::written_end;
 use crate::wire::{Change, Placed, Refusal, Sealed};
 
 /// Suffix of staged files. Opening the journal removes them, like all files that end in `.prepare`.
@@ -58,6 +60,7 @@ struct State {
     /// The number of leader connections so far. Only the newest connection may change anything.
     connections: u64,
     session: Option<Session>,
+    staging: Staging,
     leader: Option<OnFence>,
     /// The connection whose session was ended because of damage.
     abandoned: Option<u64>,
@@ -79,7 +82,7 @@ pub(crate) struct Connection {
 
 /// Whether the name belongs to the shard's contents, and not to this node's directory.
 pub(crate) fn is_content(name: &str) -> bool {
-    let is_unfinished = name.ends_with(STAGED) || is_being_regrouped(name);
+    let is_unfinished = name.contains(STAGED) || is_being_regrouped(name);
     name != LOCK && name != identity::NAME && !name.starts_with("copy.") && !is_unfinished
 }
 
@@ -140,6 +143,7 @@ impl Replica {
             lock: Some(lock),
             connections: 0,
             session: None,
+            staging: Staging::default(),
             leader: None,
             abandoned: None,
             bound: None,
@@ -221,6 +225,7 @@ impl Replica {
         let is_passed_over =
             planted("copy: an empty one is not fenced") && state.identity.contents == 0;
         if epoch > known && !is_passed_over {
+            self.make_room(state)?;
             state.obey(&*self.disk, epoch, 0)?;
             state.stop_leader(epoch);
         }
@@ -271,6 +276,7 @@ impl Replica {
         }
         state.hold(&*self.disk)?;
         if state.identity.session != session || state.identity.fence != epoch {
+            self.make_room(&mut state)?;
             state.obey(&*self.disk, epoch, session)?;
         }
         state.finish_switch(&*self.disk, &self.inventory)?;
@@ -295,38 +301,6 @@ impl Replica {
             }
         }
         Ok(sealed)
-    }
-
-    /// Stages part of a file of the new contents.
-    pub(crate) fn stage(
-        &self,
-        connection: Connection,
-        file: u64,
-        len: u64,
-        at: u64,
-        data: &[u8],
-        zeros: u64,
-    ) -> Result<(), Refusal> {
-        let mut state = self.state.lock();
-        if state.session(connection)?.applied.is_some() {
-            // Staging is needed because the leader no longer has all the changes that the replica lacks.
-            state.begin_staging(&*self.disk)?;
-        }
-        let session = state.session(connection)?;
-        if !session.files.contains_key(&file) {
-            let io = self.disk.create(&staged(file), len)?;
-            session.hold(file, Held { name: staged(file), io: Some(io) })?;
-        }
-        let io = session.io(&*self.disk, file)?.ok_or_else(|| Refusal::failed("no such file"))?;
-        if io.len()? != len {
-            io.truncate(len)?;
-        }
-        // PERF: clients wait for this after a takeover, and the newest files are mostly zeros.
-        let (end, staged) =
-            (at.saturating_add(data.len() as u64), session.staged.entry(file).or_default());
-        write(&*io, at, data, zeros.min(staged.saturating_sub(end)), Promise::Handed)?;
-        *staged = written_end(&[IoSlice::new(data)], at).unwrap_or(0).max(*staged);
-        Ok(())
     }
 
     /// Fails unless every byte of the staged `file` verifies against `sealed`.
@@ -386,10 +360,12 @@ impl Replica {
     ) -> Result<(), Refusal> {
         let mut state = self.state.lock();
         let committed = state.committed.filter(|_| state.identity.contents < connection.epoch);
+        state.session(connection)?;
+        let patches = std::mem::take(&mut state.staging).patches;
         let session = state.session(connection)?;
         files.iter().try_for_each(|file| check_name(&file.name))?;
         if let Some(committed) = committed {
-            self.keep_committed(committed, &files, connection.epoch)?;
+            self.keep_committed(committed, &files, &patches, connection.epoch)?;
         }
         let names: HashSet<&String> = files.iter().map(|file| &file.name).collect();
         let mut removals: Vec<String> = self.disk.list()?;
@@ -401,6 +377,12 @@ impl Replica {
         removals.retain(|name| is_content(name) && !names.contains(name));
         let mut moves = Vec::new();
         for file in files.iter().filter(|file| !file.is_kept) {
+            if let Some(patch) = patches.get(&file.file) {
+                let from = format!("{:016x}{}", file.file, patch::SUFFIX);
+                patch.store(&*self.disk, &from, &file.name)?;
+                moves.push((from, file.name.clone()));
+                continue;
+            }
             let Some(io) = session.io(&*self.disk, file.file)? else {
                 return Err(Refusal::failed(format!("{} was never staged", file.name)));
             };
@@ -429,6 +411,8 @@ impl Replica {
         self.count_replaced(&state.identity);
         state.finish_switch(&*self.disk, &self.inventory)?;
         self.watch_staged(&written)?;
+        // The leader may have removed a file after staging it.
+        remove_staged(&*self.disk)?;
         state.session(connection)?.applied = Some(number);
         Ok(())
     }
@@ -449,7 +433,13 @@ impl Replica {
             let applied = session.applied;
             return Err(Refusal::failed(format!("change {number} came after {applied:?}")));
         }
-        match session.apply(&*self.disk, &self.inventory, change, data) {
+        let room = match change {
+            Change::Create { bytes, .. } => {
+                self.disk.free_bytes().and_then(|it| check_fits(bytes, it))
+            }
+            _ => Ok(()),
+        };
+        match room.and_then(|()| session.apply(&*self.disk, &self.inventory, change, data)) {
             Ok(()) => {
                 session.applied = Some(last);
                 Ok(())
@@ -462,8 +452,14 @@ impl Replica {
         }
     }
 
-    /// Gives the directory to a leader on this node, whose epoch must not have been used before.
-    pub(crate) fn lend(&self, epoch: u64, session: u64, on_fence: OnFence) -> Result<(), Refusal> {
+    /// Gives the directory to a leader on this node, whose epoch must not have been used before. Returns whether
+    /// that changed its contents.
+    pub(crate) fn lend(
+        &self,
+        epoch: u64,
+        session: u64,
+        on_fence: OnFence,
+    ) -> Result<bool, Refusal> {
         let mut state = self.state.lock();
         state.admit(epoch, session)?;
         if state.leader.is_some() {
@@ -475,7 +471,8 @@ impl Replica {
             // The previous leader handed over without a fence. Make the end durable, as `fence_with` does.
             durable_extent(&*self.disk).map_err(Refusal::failed)?;
         }
-        state.session = None;
+        // Followers would need room to stage the unused space, which opening the journal frees anyway.
+        let has_changed = self.release_unused(&mut state)?;
         let contents = epoch;
         let new = Identity { fence: epoch, session, contents, ..state.identity.clone() };
         new.write(&*self.disk)?;
@@ -490,7 +487,7 @@ impl Replica {
         }
         state.leader = Some(on_fence);
         state.lock = None;
-        Ok(())
+        Ok(has_changed)
     }
 
     /// The leader on this node is done with the directory.
@@ -564,9 +561,8 @@ impl State {
 
     /// Starts to stage new contents, and removes the staged files of earlier attempts.
     fn begin_staging(&mut self, disk: &dyn Disk) -> io::Result<()> {
-        for name in disk.list()?.iter().filter(|name| name.ends_with(STAGED)) {
-            disk.remove(name)?;
-        }
+        remove_staged(disk)?;
+        self.staging = Staging::default();
         if planted("copy: it has the epoch of new contents before them") {
             self.identity.contents = self.identity.fence;
         }
@@ -589,7 +585,8 @@ impl State {
         let replaced = self.identity.moves.iter().map(|(_, to)| to);
         inventory.forget(replaced.chain(&self.identity.removals).map(String::as_str))?;
         for (from, to) in &self.identity.moves {
-            found(disk.rename(from, to))?;
+            let is_patch = from.ends_with(patch::SUFFIX);
+            found(if is_patch { patch::apply(disk, from, to) } else { disk.rename(from, to) })?;
         }
         for name in &self.identity.removals {
             found(disk.remove(name))?;

@@ -22,6 +22,7 @@ use crate::peer::Peer;
 use crate::replica::Replica;
 use crate::replicator::{Limits, Options};
 use crate::scrub::Scrubber;
+use crate::space::Reporter;
 use crate::wire::{self, Data, Receiver, Refusal, Request, Response};
 use crate::{regroup, remote};
 
@@ -263,7 +264,7 @@ impl ReplicaService {
             }
             Err(refusal) => return respond(&Response::Refused(refusal)),
         };
-        self.follow(&replica, connection, is_unchecked, receiver, respond)
+        self.follow(&replica, connection, is_unchecked, receiver, socket)
     }
 
     /// Carries out the requests of a leader that is attached, until one is refused.
@@ -273,9 +274,10 @@ impl ReplicaService {
         connection: crate::replica::Connection,
         is_unchecked: bool,
         receiver: Receiver<impl io::Read>,
-        mut respond: impl FnMut(&Response) -> io::Result<()>,
+        mut socket: &dyn Socket,
     ) -> io::Result<()> {
         let fetches = Fetches::default();
+        let mut reporter = Reporter::default();
         let mut receiver = receiver.buffered(FOLLOWER_READ_BYTES);
         let mut merged = MergedWrites::default();
         let apply = |numbers: RangeInclusive<u64>, change, data: &[u8]| {
@@ -284,6 +286,10 @@ impl ReplicaService {
         };
         loop {
             let (request, data, has_more) = receiver.receive_and_peek::<Request>()?;
+            reporter.note(&request);
+            let mut respond = |it: &Response| {
+                wire::send(&mut socket, it, &reporter.data(self, &**replica.disk()))
+            };
             let is_merged = (has_more || !merged.is_empty()) && merged.add(&request, data);
             if !(is_merged && has_more)
                 && let Some((numbers, change, data)) = merged.take()
@@ -315,6 +321,7 @@ impl ReplicaService {
                 }
                 Request::Ping => replica
                     .ping(connection)
+                    .and_then(|()| replica.note_reclaimed(connection, data))
                     .map(|()| fetches.take_ended().or(Some(Response::Alive))),
                 Request::Fence { .. }
                 | Request::Attach { .. }

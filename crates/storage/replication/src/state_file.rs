@@ -13,12 +13,12 @@ const VERSION: u16 = 1;
 const HEAD: usize = 16;
 
 /// One such file.
-pub(crate) struct StateFile {
-    pub(crate) name: &'static str,
+pub(crate) struct StateFile<'a> {
+    pub(crate) name: &'a str,
     pub(crate) magic: [u8; 8],
 }
 
-impl StateFile {
+impl StateFile<'_> {
     /// Reads the fields; `None` if there is no such file.
     ///
     /// # Errors

@@ -59,7 +59,7 @@ enum Condition {
     Damaged(String),
 }
 
-fn condition<T: DeserializeOwned>(file: &StateFile, disk: &dyn Disk) -> io::Result<Condition> {
+fn condition<T: DeserializeOwned>(file: &StateFile<'_>, disk: &dyn Disk) -> io::Result<Condition> {
     match file.read::<T>(disk) {
         Ok(Some(_)) => Ok(Condition::Sound),
         Ok(None) => Ok(Condition::Missing),

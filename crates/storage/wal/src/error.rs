@@ -5,7 +5,7 @@ use thetis_types::{ErrorKind, Offset, Outcome, StreamId};
 /// An append that was not taken into the log.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum AppendError {
-    /// The device has no room for another file.
+    /// The device has only its reserve left, or no room for another file.
     #[error("could not append: the device of the WAL is full ({detail}); free space, then retry")]
     Full {
         /// The device's error message.

@@ -12,7 +12,7 @@ use thetis_types::{Durability, Epoch, Fault, Offset, StoredEntry, StreamId};
 use crate::reference::{self, Reference};
 use crate::{
     Append, AppendError, Backoff, Candidate, EntryHeader, EntrySummary, FlushError, Form,
-    FormState, Hold, Log, LogId, Position, ReadError, Reclaimed, RecoveredLog, Then, Wal,
+    FormState, Hold, Log, LogId, Position, Priority, ReadError, Reclaimed, RecoveredLog, Then, Wal,
 };
 
 /// The storage that holds the journal's files.
@@ -133,9 +133,9 @@ impl Wal for JournalWal {
                 Fault::stopped(format!("the journal stopped: {reason}; restart"))
             }
             Refusal::Full { reason } => {
-                let why = "the disk has no room for the next journal file";
+                let why = "the disk has no room for more records";
                 Fault::transient(format!(
-                    "{why} ({reason}): producers are refused until space is freed"
+                    "{why} ({reason}): producers are refused until space is freed; delete or shrink a topic, or enlarge the disk"
                 ))
             }
         })
@@ -168,6 +168,10 @@ struct JournalLog {
 }
 
 impl Log for JournalLog {
+    fn check_space(&self, priority: Priority, bytes: u64) -> Result<(), AppendError> {
+        self.log.check_space(priority, bytes).map_err(append_error)
+    }
+
     fn append(&self, entries: &[Append<'_>]) -> Result<Position, AppendError> {
         self.log.append(entries).map_err(append_error)
     }

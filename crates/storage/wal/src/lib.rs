@@ -25,7 +25,7 @@ use thetis_types::{Durability, Epoch, Fault, Head, Offset, OffsetRange, StoredEn
 
 pub use error::{AppendError, FlushError, ReadError};
 pub use space::{Bill, Candidate, Hold, Spending};
-pub use thetis_journal::{Append, Backoff, EntryHeader, EntrySummary, Position};
+pub use thetis_journal::{Append, Backoff, EntryHeader, EntrySummary, Position, Priority};
 pub use thetis_object::{Request, metered::Purpose};
 
 /// A callback that runs when a position is safe, or when it can no longer become safe.
@@ -187,6 +187,16 @@ pub enum FormState {
 /// Entries of one log become safe in append order: if a position is safe at a level, so is every
 /// smaller position of that log. Positions of different logs cannot be compared.
 pub trait Log: Send + Sync {
+    /// Checks that the medium has room for `bytes` at `priority`. Call it before an append, which
+    /// does not protect the medium's reserve by itself.
+    ///
+    /// # Errors
+    /// [`AppendError::Full`].
+    fn check_space(&self, priority: Priority, bytes: u64) -> Result<(), AppendError> {
+        let _ = (priority, bytes);
+        Ok(())
+    }
+
     /// Appends `entries` to the log, contiguously and in order. They are safe once [`Log::wait`]
     /// succeeds for the returned position.
     ///

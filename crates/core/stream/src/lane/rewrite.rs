@@ -21,7 +21,7 @@ use thetis_types::{
     AttemptId, Durability, Entry, Epoch, HeadVersion, Home, Offset, OffsetRange, StoredEntry,
     planted,
 };
-use thetis_wal::{Append as WalAppend, Log, LogId, Position};
+use thetis_wal::{Append as WalAppend, Log, LogId, Position, Priority};
 
 use super::{Form, Stream, copy};
 use crate::error::StreamError;
@@ -134,12 +134,13 @@ impl Rewriting {
     /// # Errors
     /// The WAL refused the entry.
     pub fn append(&mut self, epoch: Epoch, base: Offset, entry: &Entry) -> Result<(), StreamError> {
-        self.append_as(AttemptId::NONE, epoch, base, entry)
+        self.append_as(Priority::Compaction, AttemptId::NONE, epoch, base, entry)
     }
 
     /// Adds the next entry unchanged, so that the outcome of its attempt can still be looked up.
     pub(super) fn append_stored(&mut self, stored: &StoredEntry) -> Result<(), StreamError> {
-        self.append_as(stored.attempt, stored.epoch, stored.base_offset, &copy::entry(stored))
+        let entry = copy::entry(stored);
+        self.append_as(Priority::Records, stored.attempt, stored.epoch, stored.base_offset, &entry)
     }
 
     /// Whether the next entry may begin at `base`.
@@ -155,6 +156,7 @@ impl Rewriting {
 
     fn append_as(
         &mut self,
+        priority: Priority,
         attempt: AttemptId,
         epoch: Epoch,
         base: Offset,
@@ -167,6 +169,7 @@ impl Rewriting {
             source: thetis_wal::FlushError { detail: error.to_string() },
         };
         lane.shared.engines.keep_pace(self.segment.home, Durability::Disk).map_err(failed)?;
+        self.log.check_space(priority, entry.payload.len() as u64).map_err(failed)?;
         if self.at.is_none() {
             self.segment.start = base;
         }

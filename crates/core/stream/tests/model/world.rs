@@ -134,10 +134,10 @@ impl World {
     fn start(&mut self, records: u32, expected: Option<Offset>) {
         let entry = self.entry(records);
         let append = Append {
-            entry: entry.clone(),
             expected,
             session: self.session,
             attempt: self.stream.attempt(),
+            ..Append::of(entry.clone())
         };
         match self.stream.append(&append) {
             Ok(appending) => {

@@ -204,7 +204,7 @@ impl<M: Machine> Running<M> {
             tracing::error!(topic = M::TOPIC, stream = %self.stream.id(), %error, "could not encode the records as a batch");
             Outcome::NotCommitted
         })?;
-        let mut appending = self.place(&Append::of(entry)).map_err(|error| {
+        let mut appending = self.place(&Append::bookkeeping(entry)).map_err(|error| {
             if !self.stream.has_left() {
                 tracing::warn!(topic = M::TOPIC, stream = %self.stream.id(), %error, "records were not accepted");
             }

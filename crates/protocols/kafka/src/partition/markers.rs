@@ -138,7 +138,7 @@ impl Partition {
         let payload = end_marker(producer_facts, coordinator_epoch, commits, now_ms)?;
         let format = EntryFormat::KafkaBatch;
         let entry = Entry { record_count: 1, max_timestamp: now_ms, format, payload };
-        let append = Append::of(entry);
+        let append = Append::bookkeeping(entry);
         let Some(appending) = self.stream.try_append(&append, backoff)? else { return Ok(None) };
         let offset = appending.range().start;
         state.isolation.marked(Marker { offset, producer_id: producer.id, commits });

@@ -156,9 +156,10 @@ impl Session {
     /// Refuses a producer if another node may lead the partition.
     fn check_may_write(&self, partition: &Partition, producer: &Producer) -> Result<(), Refused> {
         self.front.topics.confirm(&partition.stream)?;
-        // One that was disconnected for too few replicas backs off only if it is refused.
+        // One that was disconnected for too few replicas or a full disk backs off only if it is refused.
         if producer.epoch() > 0 {
             self.min_in_sync(partition)?;
+            partition.stream.check_space()?;
         }
         match producer.producer_access_mode() {
             AccessMode::Shared => Ok(()),

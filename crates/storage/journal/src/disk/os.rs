@@ -271,7 +271,18 @@ impl Disk for OsDisk {
 
     fn free_bytes(&self) -> io::Result<u64> {
         let stat = rustix::fs::statvfs(&self.path)?;
+        // Some file systems report no size at all, such as ramfs and many that use FUSE.
+        if stat.f_blocks == 0 {
+            return Ok(u64::MAX);
+        }
         Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
+    }
+
+    fn total_bytes(&self) -> Option<u64> {
+        let stat = rustix::fs::statvfs(&self.path).ok()?;
+        // Blocks that only root may use do not count.
+        let blocks = stat.f_blocks.saturating_sub(stat.f_bfree).saturating_add(stat.f_bavail);
+        Some(blocks.saturating_mul(stat.f_frsize))
     }
 
     fn room_to_write(&self) -> u64 {
@@ -441,6 +452,11 @@ impl File for OsFile {
 
     fn read_cold(&self, ranges: &[Range<u64>], into: &mut ReadBuffer) -> Option<Vec<usize>> {
         self.cold.read(&self.buffered, ranges, into)
+    }
+
+    fn punch(&self, range: Range<u64>) -> io::Result<()> {
+        let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        Ok(rustix::fs::fallocate(&self.buffered, flags, range.start, range.end - range.start)?)
     }
 
     fn len(&self) -> io::Result<u64> {

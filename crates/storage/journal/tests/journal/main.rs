@@ -8,6 +8,7 @@ mod descriptors;
 mod event_loop;
 mod extent;
 mod faults;
+mod full_disk;
 mod golden;
 mod histories;
 mod orderings;

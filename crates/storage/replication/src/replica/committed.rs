@@ -4,12 +4,14 @@
 //! The check fails only after a forced election, or after faults of several disks that no floor revealed. The leader has
 //! acknowledged other records at those offsets by then, so the replica must follow it. It first copies its file aside.
 
+use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 
 use thetis_journal::disk::{File, Promise};
 use thetis_journal::{SealedFile, is_damage};
 use thetis_types::planted;
 
+use super::patch::Patch;
 use super::{Replica, staged};
 use crate::wire::Placed;
 
@@ -22,6 +24,7 @@ impl Replica {
         &self,
         (sequence, end): (u64, u64),
         files: &[Placed],
+        patches: &BTreeMap<u64, Patch>,
         epoch: u64,
     ) -> io::Result<()> {
         let name = SealedFile::name_of(sequence);
@@ -29,18 +32,19 @@ impl Replica {
         let Some(new) = files.iter().find(|it| it.name == name && !it.is_kept) else {
             return Ok(());
         };
-        let last_bytes = |name: &str| match self
-            .disk
-            .open(name)
-            .and_then(|io| read(&*io, end.saturating_sub(STEP_BYTES), end))
-        {
-            Ok(bytes) => Ok(Some(bytes)),
-            Err(error) if is_damage(&error) => Ok(None),
-            Err(error) => Err(error),
+        let start = end.saturating_sub(STEP_BYTES);
+        let last_bytes =
+            |name: &str| match self.disk.open(name).and_then(|io| read(&*io, start, end)) {
+                Ok(bytes) => Ok(Some(bytes)),
+                Err(error) if is_damage(&error) => Ok(None),
+                Err(error) => Err(error),
+            };
+        let Some(own) = last_bytes(&name)? else { return Ok(()) };
+        let replacement = match patches.get(&new.file) {
+            Some(patch) => patch.read(start, end)?,
+            None => last_bytes(&staged(new.file))?.unwrap_or_default(),
         };
-        let own = last_bytes(&name)?;
-        if own.is_none()
-            || own == last_bytes(&staged(new.file))?
+        if own == replacement
             || self.inventory.is_damaged(&name)
             || planted("replica: committed bytes are replaced unchecked")
         {
