@@ -102,6 +102,8 @@ impl Running {
                 network = self.uncallable_leader(&state).map(|it| Hindrance::CannotCall(vec![it]));
             }
             let network = network.filter(|_| !planted("cluster: the network is no hindrance"));
+            // If all disks stall, all replicas fall silent, and that says nothing about the network.
+            let network = network.filter(|_| self.disk_delay() < LOOK_EVERY * 2);
             since = network.as_ref().and(since.or(Some(now)));
             let has_lasted = since.is_some_and(|it| now.saturating_sub(it) >= NETWORK_FAULT_MIN);
             hindrance = hindrance

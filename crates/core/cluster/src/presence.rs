@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
 use thetis_catalog::Environment;
@@ -10,7 +11,7 @@ use thetis_meta::{AdaptiveTimeout, LeaseId, MetaError, MetaStore, Renewal, Write
 use thetis_replication::Network;
 use thetis_types::clock::Clock;
 use thetis_types::planted;
-use thetis_types::sync::{Condvar, Mutex};
+use thetis_types::sync::{Condvar, Mutex, mpsc};
 use thetis_types::thread::{self, JoinHandle};
 
 use crate::Error;
@@ -155,22 +156,40 @@ impl Renewer {
                 Renewal::Renewed => {}
                 Renewal::Lapsed => {
                     tracing::warn!("the cluster considered this node lost; the node is rejoining");
+                    *self.control.lease.lock() = None;
                 }
             }
         }
         // With a margin, because each new lease costs writes. The old one lapses without its key.
-        let ttl = if needed > TTL { needed * 3 / 2 } else { TTL };
-        // After a failure, the key may be bound to either lease, so neither is renewed.
-        *self.control.lease.lock() = None;
-        let lease = appear(&*self.meta, self.node, ttl)?;
+        let ttl = if needed > TTL { (needed * 3 / 2).max(TTL * 3) } else { TTL };
+        // After a failure, the key may be bound to either lease, so the old one no longer suits.
+        let before = std::mem::take(&mut self.ttl);
+        let lease = self.while_renewing(|| appear(&*self.meta, self.node, ttl))?;
         *self.control.lease.lock() = Some(lease);
-        if std::mem::replace(&mut self.ttl, ttl) < ttl {
+        self.ttl = ttl;
+        if ttl > before.max(TTL) {
             tracing::warn!(
                 ?ttl,
                 "this node or the metadata is slow, so the node takes a longer lease; check CPU and disks"
             );
         }
         Ok(())
+    }
+
+    /// Keeps the present lease, if there is one, during writes that may take longer than it lasts.
+    fn while_renewing<T>(&self, write: impl FnOnce() -> T) -> T {
+        let Some(lease) = self.control.lease() else { return write() };
+        let (written, writing) = mpsc::sync_channel::<()>(1);
+        thread::scope(|scope| {
+            scope.spawn(move || {
+                while writing.recv_timeout(RENEW_EVERY) == Err(RecvTimeoutError::Timeout) {
+                    let _ = self.meta.renew_lease(lease);
+                }
+            });
+            let outcome = write();
+            drop(written);
+            outcome
+        })
     }
 }
 

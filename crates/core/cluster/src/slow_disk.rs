@@ -199,7 +199,8 @@ impl Running {
         disks.iter().filter_map(|disk| Some(disk.timer()?.stall())).max().unwrap_or_default()
     }
 
-    fn disk_delay(&self) -> Duration {
+    /// How long the disk makes a write wait.
+    pub(crate) fn disk_delay(&self) -> Duration {
         let (now, stall) = (self.environment.clock.monotonic(), self.disk_stall());
         let known = self.disk_watch.known.lock();
         let running = known.probing.map_or(Duration::ZERO, |began| now.saturating_sub(began));

@@ -1,13 +1,15 @@
-//! What a member does by itself once a second: it ends leases, flushes, compacts its log, scrubs its files, and
+//! What a member does by itself at intervals: it ends leases, flushes, compacts its log, scrubs its files, and
 //! notices that it was removed.
 
 use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use openraft::Instant as _;
+use openraft::async_runtime::watch::WatchReceiver as _;
 use thetis_meta::EMBEDDED_FILE;
 use tokio::task::block_in_place;
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use crate::card::{CARD_FILE, Card};
 use crate::log::LOG_FILE;
@@ -33,6 +35,23 @@ pub(crate) async fn sweep(run: &Run) {
         sleep(CHORES).await;
         if run.leads() {
             let _ = run.leader.answer(Call::Sweep).await;
+        }
+    }
+}
+
+/// Stops the time of leases while this leader is held up, or waits for a quorum: no node could renew its lease then. Never
+/// returns.
+pub(crate) async fn postpone_leases(run: &Run) {
+    let step = run.silence / 4;
+    loop {
+        let began = Instant::now();
+        sleep(step).await;
+        let acked = run.leader.raft.metrics().borrow_watched().last_quorum_acked;
+        let is_waiting =
+            acked.is_some_and(|it| it.elapsed() > run.silence) && !run.other_voters().is_empty();
+        let delay = if is_waiting { began.elapsed() } else { began.elapsed().saturating_sub(step) };
+        if run.leads() && delay > step / 2 {
+            run.leader.applied.postpone_leases(delay);
         }
     }
 }

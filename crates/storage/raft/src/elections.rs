@@ -54,11 +54,7 @@ pub(crate) async fn send_heartbeats(run: &Run) -> Result<(), Fatal<Types>> {
         // Like every message, this waits for a processor, and for a flush of the log. Only the member's own delays count,
         // so sound followers replace a starved leader.
         raft.with_raft_state(|_| ()).await?;
-        let delay = due.elapsed();
-        run.links.timeout.observe(delay);
-        if run.leads() && delay > interval / 2 {
-            run.leader.applied.postpone_leases(delay);
-        }
+        run.links.timeout.observe(due.elapsed());
     }
 }
 

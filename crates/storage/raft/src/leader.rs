@@ -46,6 +46,8 @@ pub(crate) struct Leader {
     pub(crate) raft: Library,
     pub(crate) applied: Applied,
     pub(crate) timeout: Arc<AdaptiveTimeout>,
+    /// Held while leases are ended. Otherwise every call would write the same entry, and a slow log would fall behind.
+    pub(crate) ending: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Leader {
@@ -127,10 +129,15 @@ impl Leader {
     /// Ends the leases whose time is over, before anything is read or written that could show it. Returns how many
     /// keys went, and the entry that did it.
     async fn end_lapsed(&self) -> Result<(u64, u64), Failure> {
+        self.lead()?;
+        if self.applied.lapsed().is_empty() {
+            return Ok((0, 0));
+        }
+        let _ending = self.ending.lock().await;
         let leader = self.lead()?;
         let lapsed = self.applied.lapsed();
         if lapsed.is_empty() {
-            return Ok((0, 0));
+            return Ok((0, *self.applied.index.borrow()));
         }
         match self.write(Command::End(lapsed), Some(leader)).await? {
             (CommandOutcome::Ended(count), index) => Ok((count, index)),
@@ -139,7 +146,8 @@ impl Leader {
     }
 
     async fn renew(&self, lease: LeaseId) -> Result<Reply, Failure> {
-        self.end_lapsed().await?;
+        // No write comes first: the lease could lapse during it.
+        self.lead()?;
         self.applied.renew(lease);
         let index = self.confirm().await?;
         // Now every earlier entry is applied, also one by which an earlier leader ended it.

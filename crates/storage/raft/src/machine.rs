@@ -116,7 +116,7 @@ impl Applied {
         }
     }
 
-    /// Does not count `delay` against the leases: a leader that is held up cannot receive renewals.
+    /// Does not count `delay` against the leases.
     pub(crate) fn postpone_leases(&self, delay: Duration) {
         self.leases.lock().leases.postpone(delay, POSTPONED_MAX, self.clock.monotonic());
     }

@@ -185,6 +185,7 @@ impl Supervisor {
         tasks.spawn(async move {
             tokio::join!(
                 chores::sweep(&run),
+                chores::postpone_leases(&run),
                 probing::watch(&run),
                 search(&run, &this.router),
                 report(&run, &this.router, &this.address),

@@ -64,7 +64,12 @@ impl Run {
         }
         let run = Run {
             member,
-            leader: Leader { raft, applied, timeout: Arc::clone(&links.timeout) },
+            leader: Leader {
+                raft,
+                applied,
+                timeout: Arc::clone(&links.timeout),
+                ending: Arc::default(),
+            },
             log,
             links,
             voting: Voting::new(gap),
