@@ -20,12 +20,12 @@
 //! | upgrade | `cluster::nodes_are_restarted_one_after_the_other_under_load`, and the experiment `upgrade` |
 
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 
 use serde_json::Value;
 use thetis_e2e::builder::Builder;
 use thetis_e2e::builder::Listener::{Peer, Pulsar};
+use thetis_e2e::clock::{self, FakeClock};
 use thetis_e2e::cluster::list;
 use thetis_e2e::driver::Driver;
 use thetis_e2e::network::Network;
@@ -199,34 +199,14 @@ fn a_node_comes_back_after_its_replicas_were_given_up() {
     written.check(&nodes[1]);
 }
 
-/// Sets the clock of the process that reads `file`, such as to `+30d`.
-fn set_clock(file: &Path, offset: &str) {
-    let next = file.with_extension("next");
-    fs::write(&next, format!("{offset}\n")).expect("it can be written");
-    fs::rename(next, file).expect("it can be renamed");
-}
-
 /// libfaketime changes the time of day of one process, and leaves its monotonic clock alone.
 #[test]
 #[ignore = "ci: faketime"]
 fn the_clock_of_one_node_jumps() {
-    let library =
-        Command::new("faketime").args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]).output();
-    let Ok(library) = library else { return skip("there is no faketime") };
+    let Ok(library) = clock::library().inspect_err(|why| skip(why)) else { return };
     let mut nodes = node().cluster(3);
     await_whole(&nodes);
-    let clock = nodes[1].data().expect("it has a directory").with_file_name("clock");
-    set_clock(&clock, "+0");
-    for (name, value) in [
-        ("LD_PRELOAD", String::from_utf8_lossy(&library.stdout).trim()),
-        ("FAKETIME_TIMESTAMP_FILE", clock.to_str().expect("it is text")),
-        ("FAKETIME_CACHE_DURATION", "1"),
-        ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
-        ("FAKETIME_DISABLE_SHM", "1"),
-        ("NO_FAKE_STAT", "1"),
-    ] {
-        nodes[1].add_variable(name, value);
-    }
+    let clock = FakeClock::attach(&mut nodes[1], &library, "+0");
     nodes[1].restart(Stop::Term);
     await_whole(&nodes);
     let addresses = [nodes[0].bootstrap(), nodes[0].pulsar(), nodes[1].pulsar()];
@@ -234,19 +214,18 @@ fn the_clock_of_one_node_jumps() {
     step(&mut clients, "fill");
     let writer = write_to(&nodes);
 
-    set_clock(&clock, "+30d");
-    // A static binary, such as the release's, ignores the library and fails here.
+    clock.set("+30d");
     nodes[1].await_log("the clocks of the nodes disagree");
     nodes[0].await_health("ahead of the cluster's time");
     assert!(nodes[1].metric("thetis_cluster_clock_skew_seconds") > 0.0);
     step(&mut clients, "ahead");
     let written = writer.finish();
 
-    set_clock(&clock, "-3h");
+    clock.set("-3h");
     nodes[0].await_health("behind the cluster's time");
     step(&mut clients, "behind");
 
-    set_clock(&clock, "+0");
+    clock.set("+0");
     await_whole(&nodes);
     step(&mut clients, "right");
     clients.finish();

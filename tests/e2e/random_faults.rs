@@ -7,12 +7,21 @@
 mod brokers;
 mod clients;
 mod compacted;
+mod conditions;
 mod damage;
+mod full;
 mod history;
+mod idle;
+mod kinds;
 mod mover;
 mod nodes;
 mod pauses;
+mod raw;
+mod storm;
+mod throttle;
+mod torn;
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,16 +29,20 @@ use std::time::{Duration, Instant};
 
 use thetis_e2e::network::Network;
 use thetis_e2e::seed::{Dice, process_seed};
-use thetis_e2e::{reproduce, say};
+use thetis_e2e::{clock, reproduce, say};
 
 use crate::experiment::option;
 use brokers::Brokers;
 use clients::{Clients, KAFKA_PROGRAMS, PROGRAMS};
 use damage::{Form, Target};
+use idle::Idle;
+use kinds::{Condition, Fault, KINDS, Kind, parse_faults};
 use mover::Mover;
 use nodes::Supervisor;
 
 const DURATION_IN_CI: Duration = Duration::from_secs(30);
+/// With conditions, the disks and the retention suffice for so long.
+const DURATION_MAX: Duration = Duration::from_secs(4 * 3600);
 /// The kinds of faults that Apache Kafka gets too.
 const KINDS_BESIDE_KAFKA: &str = "kill,term,pause,cut-off,one-way";
 
@@ -43,51 +56,16 @@ const AGE_MS: std::ops::Range<u64> = 1_000..8_000;
 const RECOVERY_MAX: Duration = Duration::from_secs(180);
 const POLL_EVERY: Duration = Duration::from_millis(200);
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Kind {
-    Kill,
-    Term,
-    Pause,
-    CutOff,
-    OneWay,
-    Wipe,
-    Restore,
-    Move,
-    Damage(Target),
-}
-
-const KINDS: [(&str, Kind); 13] = [
-    ("kill", Kind::Kill),
-    ("term", Kind::Term),
-    ("pause", Kind::Pause),
-    ("cut-off", Kind::CutOff),
-    ("one-way", Kind::OneWay),
-    ("wipe", Kind::Wipe),
-    ("restore", Kind::Restore),
-    ("move", Kind::Move),
-    ("sealed-file", Kind::Damage(Target::SealedFile)),
-    ("open-file", Kind::Damage(Target::OpenFile)),
-    ("state-file", Kind::Damage(Target::StateFile)),
-    ("metadata", Kind::Damage(Target::Metadata)),
-    ("raft-log", Kind::Damage(Target::RaftLog)),
-];
-
-fn parse_kinds(list: &str) -> Vec<Kind> {
-    let parse = |name: &str| {
-        let found = KINDS.iter().find(|(known, _)| *known == name);
-        let names = KINDS.map(|(known, _)| known).join(",");
-        found.unwrap_or_else(|| panic!("{name:?} is no kind of fault; choose from {names}")).1
-    };
-    list.split(',').map(parse).collect()
-}
-
 #[test]
 #[ignore = "ci: root, java, pulsar, alone"]
 fn a_cluster_outlasts_a_few_faults() {
     let test = "random_faults::a_cluster_outlasts_a_few_faults";
     reproduce(test);
     let setup = Setup { nodes: 3, clients: PROGRAMS, has_brokers: false };
-    run(test, setup, &KINDS.map(|(_, kind)| kind), End::After(DURATION_IN_CI));
+    let mut faults = KINDS.map(|(_, kind)| Fault { kind, second: None }).to_vec();
+    // One of these would take the whole time.
+    faults.retain(|fault| !fault.kind.is_condition());
+    run(test, setup, &faults, End::After(DURATION_IN_CI));
 }
 
 #[test]
@@ -113,7 +91,7 @@ fn a_cluster_outlasts_all_kinds_of_faults() {
     ));
     let test = "random_faults::a_cluster_outlasts_all_kinds_of_faults";
     let setup = Setup { nodes, clients: &clients, has_brokers: beside.is_some() };
-    run(test, setup, &parse_kinds(&faults), End::After(Duration::from_secs(60 * minutes)));
+    run(test, setup, &parse_faults(&faults), End::After(Duration::from_secs(60 * minutes)));
 }
 
 #[test]
@@ -129,7 +107,7 @@ fn nothing_is_lost_or_doubled_by_many_moves() {
     ));
     let test = "random_faults::nothing_is_lost_or_doubled_by_many_moves";
     let setup = Setup { nodes: 3, clients: &clients, has_brokers: false };
-    run(test, setup, &parse_kinds(&faults), End::Moves(moves));
+    run(test, setup, &parse_faults(&faults), End::Moves(moves));
 }
 
 /// The list in the option `name`, or without it all that is `possible`. Both are separated by commas.
@@ -137,7 +115,7 @@ fn some_of(name: &str, possible: &str) -> String {
     let chosen = option(name).unwrap_or_else(|| possible.to_owned());
     let is_possible = |word| possible.split(',').any(|it| it == word);
     assert!(
-        chosen.split(',').all(is_possible),
+        chosen.split([',', '+']).all(is_possible),
         "--{name} cannot be {chosen}; choose from {possible}"
     );
     chosen
@@ -160,9 +138,15 @@ enum End {
     Moves(u64),
 }
 
-fn run(test: &str, setup: Setup, kinds: &[Kind], end: End) {
+fn run(test: &str, setup: Setup, faults: &[Fault], end: End) {
+    let has_conditions = faults.iter().any(|fault| fault.kind.is_condition());
+    let is_too_long = has_conditions && matches!(end, End::After(time) if time > DURATION_MAX);
+    assert!(!is_too_long, "with these faults, a run lasts at most {DURATION_MAX:?}");
+    if faults.iter().any(|it| it.kind.is_clock() || it.second.is_some_and(Kind::is_clock)) {
+        clock::library().expect("a clock can be made wrong");
+    }
     Network::run_in(|network| match network {
-        Ok(network) => Run::start(&network, setup).play(kinds, end),
+        Ok(network) => Run::start(&network, setup, has_conditions).play(faults, end),
         Err(why) => say(&format!("SKIPPED {test}: needs root, to make a network: {why}")),
     });
 }
@@ -183,20 +167,27 @@ struct Run<'a> {
     faults: Vec<(Instant, String)>,
     /// The node with damage that may be unrepaired.
     damaged: Option<usize>,
+    /// Only in a run with conditions.
+    idle: Option<Idle>,
+    /// Whether the present fault comes during another one.
+    is_second: bool,
+    /// How many effects the conditions of each kind have had.
+    effects: BTreeMap<Condition, u64>,
 }
 
 impl<'a> Run<'a> {
-    fn start(network: &'a Network, setup: Setup) -> Run<'a> {
+    fn start(network: &'a Network, setup: Setup, has_conditions: bool) -> Run<'a> {
         let name = format!("random-faults/{}-{}", process_seed(), std::process::id());
         let logs = thetis_e2e::target().join(name);
         fs::create_dir_all(&logs).expect("the directory for logs can be made");
-        let nodes = Supervisor::start(network, setup.nodes);
+        let nodes = Supervisor::start(network, setup.nodes, has_conditions);
         let brokers = if setup.has_brokers {
             Brokers::start(network, setup.nodes, &logs)
         } else {
             Brokers::default()
         };
         Run {
+            idle: has_conditions.then(|| Idle::create(&nodes)),
             clients: Clients::start(&nodes, &brokers, setup.clients, &logs),
             mover: Mover::start(&nodes, &mut Dice::new(process_seed())),
             fault_ms: FAULT_MS,
@@ -208,21 +199,24 @@ impl<'a> Run<'a> {
             began: Instant::now(),
             faults: Vec::new(),
             damaged: None,
+            is_second: false,
+            effects: BTreeMap::new(),
         }
     }
 
-    fn play(&mut self, kinds: &[Kind], end: End) {
+    fn play(&mut self, faults: &[Fault], end: End) {
         self.await_clients();
         self.began = Instant::now();
         // Every kind is drawn once before any is drawn again, so that a short run has many kinds.
         let mut left = Vec::new();
         while self.goes_on(end) {
             if left.is_empty() {
-                left = kinds.to_vec();
+                left = faults.to_vec();
             }
-            let kind = left.swap_remove(self.dice.index(left.len()));
+            let Fault { kind, second } = left.swap_remove(self.dice.index(left.len()));
             let node = self.dice.index(self.nodes.count());
-            self.strike(kind, node);
+            let second = second.or_else(|| self.draw_second(kind, faults));
+            self.strike(kind, node, second);
             // Some faults meet a cluster that has not recovered from the last one.
             match self.dice.between(0, 4) {
                 0 => {}
@@ -248,6 +242,19 @@ impl<'a> Run<'a> {
             self.nodes.regroupings(),
             self.nodes.exits()
         ));
+        assert!(
+            self.effects.values().all(|it| *it > 0),
+            "a fault had no effect: {:?}",
+            self.effects
+        );
+    }
+
+    /// Every other condition gets a second fault.
+    fn draw_second(&mut self, first: Kind, faults: &[Fault]) -> Option<Kind> {
+        let admitted =
+            Vec::from_iter(faults.iter().map(|it| it.kind).filter(|it| first.admits(*it)));
+        (!admitted.is_empty() && self.dice.once_in(2))
+            .then(|| admitted[self.dice.index(admitted.len())])
     }
 
     /// Whether another fault is due. In a run of moves, starts these again, and lets them run for a while.
@@ -268,7 +275,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    fn strike(&mut self, kind: Kind, node: usize) {
+    fn strike(&mut self, kind: Kind, node: usize, second: Option<Kind>) {
         // Drawn before anything that depends on the state of the cluster, so that a seed repeats the list of faults.
         let mut dice = Dice::new(self.dice.next_u64());
         let time = Duration::from_millis(dice.between(self.fault_ms.start, self.fault_ms.end));
@@ -301,7 +308,7 @@ impl<'a> Run<'a> {
                 self.await_whole();
                 self.note(node, "disk wiped");
                 self.nodes.stop(node, "KILL");
-                fs::remove_dir_all(self.nodes.data(node)).expect("the directory can be removed");
+                self.nodes.wipe(node);
                 self.nodes.start_again(node);
                 self.damaged = Some(node);
             }
@@ -313,6 +320,7 @@ impl<'a> Run<'a> {
             }
             Kind::Restore => self.restore(node, &mut dice),
             Kind::Damage(target) => self.damage(node, target, &mut dice),
+            Kind::Condition(condition) => self.impose(condition, node, second, dice),
         }
     }
 
@@ -358,9 +366,7 @@ impl<'a> Run<'a> {
         let backup = self.back_up(node, dice);
         self.note(node, "directory restored from a backup");
         self.nodes.stop(node, if dice.once_in(2) { "KILL" } else { "TERM" });
-        let data = self.nodes.data(node);
-        fs::remove_dir_all(&data).expect("the directory can be removed");
-        fs::rename(backup, data).expect("the backup can be moved");
+        self.nodes.restore(node, &backup);
         self.nodes.start_again(node);
         self.damaged = Some(node);
     }
@@ -388,12 +394,21 @@ impl<'a> Run<'a> {
     /// Waits until the cluster is whole. Damage that no node has noticed does not show in `/health`, so the damaged node
     /// is first made to read its files.
     fn await_whole(&mut self) {
+        // The first fault has waited, and still lasts.
+        if self.is_second {
+            return;
+        }
         if let Some(node) = self.damaged.take() {
             self.wait_until("the cluster is whole", |run| run.nodes.defect());
             self.wait_until("the damaged node is verified", |run| run.nodes.verify(node).err());
         }
         self.wait_until("the cluster is whole", |run| run.nodes.defect());
         self.wait_until("Apache Kafka is whole", |run| run.brokers.defect());
+        self.check_idle();
+    }
+
+    fn check_idle(&mut self) {
+        self.wait_until("all that is idle is served", |run| run.idle.as_ref()?.check().err());
     }
 
     /// Waits until every client has made progress on every partition. Moves end: on a slow machine, each transaction of
@@ -405,7 +420,7 @@ impl<'a> Run<'a> {
     }
 
     /// Waits until `obstacle` finds none.
-    fn wait_until(&mut self, what: &str, obstacle: impl Fn(&Run) -> Option<String>) {
+    fn wait_until(&mut self, what: &str, mut obstacle: impl FnMut(&Run) -> Option<String>) {
         let began = Instant::now();
         while let Some(obstacle) = obstacle(self) {
             assert!(began.elapsed() < RECOVERY_MAX, "waited in vain until {what}: {obstacle}");
@@ -429,7 +444,12 @@ impl<'a> Run<'a> {
 
     fn note_at(&mut self, at: Instant, node: usize, what: &str) {
         let seconds = at.duration_since(self.began).as_secs();
-        let line = format!("#{} at {seconds} s, node {}: {what}", self.faults.len() + 1, node + 1);
+        let meanwhile = if self.is_second { " meanwhile" } else { "" };
+        let line = format!(
+            "#{} at {seconds} s,{meanwhile} node {}: {what}",
+            self.faults.len() + 1,
+            node + 1
+        );
         say(&format!("  {} {line}", time_of_day()));
         self.faults.push((at, line));
     }

@@ -19,6 +19,8 @@ use volatile::Device;
 
 /// Bytes of a disk; its image has holes. xfs makes none smaller than 300 MiB.
 const DISK_BYTES: u64 = 1 << 30;
+/// The same for [`Kind::Large`].
+const LARGE_DISK_BYTES: u64 = 4 << 30;
 
 /// What the disk is, and how its power is cut.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -29,8 +31,16 @@ pub enum Kind {
     Xfs,
     /// ext4 on a device with a volatile cache.
     Volatile,
+    /// ext4 for hours of load: on a larger device of that kind, whose cache is off because it is slow.
+    Large,
     /// btrfs, which copies on write. Its power cannot be cut.
     Btrfs,
+}
+
+impl Kind {
+    fn has_device(self) -> bool {
+        matches!(self, Kind::Volatile | Kind::Large)
+    }
 }
 
 /// A mounted disk. Dropping it unmounts and deletes it.
@@ -57,17 +67,20 @@ impl Disk {
         let mut image = File::options();
         let image = image.create_new(true).read(true).write(true).open(home.path().join("image"));
         let image = image.expect("an image can be made");
-        image.set_len(DISK_BYTES).expect("an image can be made");
+        let bytes = if kind == Kind::Large { LARGE_DISK_BYTES } else { DISK_BYTES };
+        image.set_len(bytes).expect("an image can be made");
         let format = match kind {
-            Kind::Ext4 | Kind::Volatile => &["mkfs.ext4", "-q", "-F", "-O", "^metadata_csum"][..],
+            Kind::Ext4 | Kind::Volatile | Kind::Large => {
+                &["mkfs.ext4", "-q", "-F", "-O", "^metadata_csum"][..]
+            }
             Kind::Xfs => &["mkfs.xfs", "-q", "-f"],
             Kind::Btrfs => &["mkfs.btrfs", "-q", "-f"],
         };
         run(Command::new(format[0]).args(&format[1..]).arg(home.path().join("image")))?;
         let mut disk = Disk { kind, home, mount: mount.to_owned(), device: None };
-        if kind == Kind::Volatile {
+        if kind.has_device() {
             File::create(disk.block_file()).expect("a file can be made");
-            let device = Device::serve(image, DISK_BYTES, &disk.block_file());
+            let device = Device::serve(image, bytes, kind == Kind::Volatile, &disk.block_file());
             disk.device = Some(device.map_err(|error| hint(&error.to_string()))?);
         }
         disk.mount()?;
@@ -136,7 +149,7 @@ impl Disk {
 
     /// What the file system lies on.
     fn block_file(&self) -> PathBuf {
-        let name = if self.kind == Kind::Volatile { "device" } else { "image" };
+        let name = if self.kind.has_device() { "device" } else { "image" };
         self.home.path().join(name)
     }
 }

@@ -11,12 +11,14 @@
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
 use std::os::fd::AsFd as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::thread;
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-use crate::server::free_address;
+use crate::server::{free_address, without_settings};
 
 /// The user id of the node numbered 0. Nobody has these.
 const FIRST_USER: u32 = 61_000;
@@ -33,6 +35,13 @@ echo ready
 exec cat
 ";
 
+/// Runs in a new mount namespace. A process with libfaketime leaves files in `/dev/shm` when it is killed.
+const ENTER_HOST: &str = r#"
+mount --bind "$0" /etc/resolv.conf
+mount -t tmpfs tmpfs /dev/shm
+exec setpriv --clear-groups "$@"
+"#;
+
 /// Where a node runs.
 #[derive(Clone, Debug)]
 pub struct Host {
@@ -40,12 +49,14 @@ pub struct Host {
     pub address: String,
     /// As whom it runs, if not as the test.
     pub(crate) user: Option<u32>,
+    /// What it sees as `/etc/resolv.conf`, if not this machine's file.
+    pub(crate) resolv_conf: Option<PathBuf>,
 }
 
 impl Default for Host {
     /// This machine, as the test.
     fn default() -> Host {
-        Host { address: "127.0.0.1".to_owned(), user: None }
+        Host { address: "127.0.0.1".to_owned(), user: None, resolv_conf: None }
     }
 }
 
@@ -54,6 +65,25 @@ impl Host {
     #[must_use]
     pub fn free_address(&self) -> String {
         free_address().replace("127.0.0.1", &self.address)
+    }
+
+    /// The command that runs a program on this host. The child process becomes that program.
+    pub(crate) fn command(&self, program: &Path, variables: &[(String, String)]) -> Command {
+        let variables = variables.iter().cloned();
+        let (Some(user), Some(resolv_conf)) = (self.user, &self.resolv_conf) else {
+            let mut command = without_settings(program);
+            command.envs(variables);
+            if let Some(user) = self.user {
+                command.uid(user);
+            }
+            return command;
+        };
+        let mut command = without_settings(Path::new("unshare"));
+        command.args(["--mount", "sh", "-ec", ENTER_HOST]).arg(resolv_conf);
+        command.arg(format!("--reuid={user}")).arg("env");
+        // A preloaded library is meant only for the program.
+        command.args(variables.map(|(name, value)| format!("{name}={value}"))).arg(program);
+        command
     }
 }
 
@@ -107,7 +137,7 @@ impl Network {
         // It always reaches itself.
         let itself = format!("u32 match ip src {address} match ip dst {address}");
         run(&format!("tc filter add dev lo parent 1: protocol ip prio 1 {itself} flowid 1:0"));
-        Host { address, user: Some(user) }
+        Host { address, user: Some(user), resolv_conf: None }
     }
 
     /// From now on the host reaches nobody and nobody reaches it.

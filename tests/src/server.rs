@@ -11,7 +11,6 @@ mod access;
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
-use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -101,6 +100,7 @@ impl Server {
         let data = self.data().expect("our own server has a directory");
         std::fs::create_dir(&data).expect("the directory can be made");
         self.disk = Some(Disk::make(kind, &data).inspect_err(|why| skip(why)).ok()?);
+        std::os::unix::fs::chown(data, self.node.host.user, None).expect("it can be given away");
         Some(())
     }
 
@@ -289,6 +289,11 @@ impl Server {
 
     /// Keeps the directory with the server's data and log when the server is dropped, and returns it.
     pub fn keep(&mut self) -> Option<PathBuf> {
+        if let Some(data) = self.data().filter(|_| self.disk.is_some()) {
+            // The disk is deleted with the server. A running one may remove files meanwhile.
+            let copy = data.with_file_name("data-copy");
+            let _ignored = Command::new("cp").arg("-a").arg(data).arg(copy).status();
+        }
         self.home.take().map(TempDir::keep)
     }
 
@@ -337,12 +342,10 @@ impl Server {
         self.log_start = self.log().len();
         let home = self.home.as_ref().expect("an external broker is never started");
         let log = open_log(&home.path().join("log"));
-        let mut command = run_with(&self.node.program.clone().unwrap_or_else(program), "serve");
-        command.arg("--data").arg(home.path().join("data")).arg("--kafka").arg(&self.address);
-        command.args(&self.node.flags).envs(self.node.environment.iter().cloned());
-        if let Some(user) = self.node.host.user {
-            command.uid(user);
-        }
+        let program = self.node.program.clone().unwrap_or_else(program);
+        let mut command = self.node.host.command(&program, &self.node.environment);
+        command.args(["serve", "--data"]).arg(home.path().join("data"));
+        command.arg("--kafka").arg(&self.address).args(&self.node.flags);
         let mut child = command
             .stdout(Stdio::piped())
             .stderr(log.try_clone().expect("a file handle can be cloned"))
@@ -390,12 +393,14 @@ pub fn serve(data: &Path, address: &str) -> Command {
 /// The command line of one act of the program under test.
 #[must_use]
 pub fn run(act: &str) -> Command {
-    run_with(&program(), act)
+    let mut command = without_settings(&program());
+    command.arg(act);
+    command
 }
 
-fn run_with(program: &Path, act: &str) -> Command {
+pub(crate) fn without_settings(program: &Path) -> Command {
     let mut command = Command::new(program);
-    command.arg(act).stdin(Stdio::null());
+    command.stdin(Stdio::null());
     // A place without saved profiles.
     command.env("XDG_CONFIG_HOME", "/dev/null");
     // Neither our own variables nor settings of the developer's shell are meant for it.

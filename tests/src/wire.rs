@@ -71,9 +71,23 @@ impl Connection {
     /// # Errors
     /// When nobody listens.
     pub fn open(address: &str) -> std::io::Result<Connection> {
-        let stream = TcpStream::connect(address)?;
+        Connection::over(TcpStream::connect(address)?, ANSWER_WAIT)
+    }
+
+    /// The same for a node that may never respond: `limit` holds for connecting, and for every read and write.
+    ///
+    /// # Errors
+    /// When nobody accepts in time, or the address is not numeric.
+    pub fn open_within(address: &str, limit: Duration) -> std::io::Result<Connection> {
+        let address = address.parse().map_err(std::io::Error::other)?;
+        let stream = TcpStream::connect_timeout(&address, limit)?;
+        stream.set_write_timeout(Some(limit))?;
+        Connection::over(stream, limit)
+    }
+
+    fn over(stream: TcpStream, read_limit: Duration) -> std::io::Result<Connection> {
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(ANSWER_WAIT))?;
+        stream.set_read_timeout(Some(read_limit))?;
         Ok(Connection { stream, correlation: 0 })
     }
 

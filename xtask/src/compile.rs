@@ -163,6 +163,17 @@ pub(crate) fn server(repository: &Path) -> Result<PathBuf> {
     }
 }
 
+/// The same, but linked dynamically, so that a test can preload a library.
+pub(crate) fn dynamic_server(repository: &Path) -> Result<PathBuf> {
+    if std::env::var_os(SERVER_ENV).is_some() {
+        return server(repository);
+    }
+    let profile = profile(RELEASE);
+    let mut cargo = command::cargo(repository);
+    command::run(cargo.args(["build", "--profile", &profile, "--package", SERVER]))?;
+    Ok(profile_directory(repository, &profile)?.join("thetis"))
+}
+
 /// The directory that cargo builds into.
 pub(crate) fn target_directory(repository: &Path) -> Result<PathBuf> {
     let metadata = tidy::metadata(repository)?;

@@ -72,7 +72,7 @@ const EXPERIMENTS: &[Experiment] = &[
     Experiment {
         words: &["random-faults"],
         tests: &["random_faults::a_cluster_outlasts_all_kinds_of_faults"],
-        needs: &[Need::Root, Need::Java, Need::Pulsar],
+        needs: &[Need::Root, Need::Java, Need::Pulsar, Need::Faketime],
         options: &["--times", "--nodes", "--clients", "--faults", "--beside"],
     },
     Experiment {
@@ -184,7 +184,11 @@ impl Experiment {
     fn run(&self, repository: &Path, options: &[&str]) -> Result<bool> {
         let options = Options::parse(options, &[self.options, &["--seed"]].concat())?;
         needs::install(repository, &self.needs.iter().copied().collect())?;
-        let mut cargo = end_to_end_tests(repository)?;
+        let mut cargo = if self.needs.contains(&Need::Faketime) {
+            end_to_end_tests_on(repository, &compile::dynamic_server(repository)?)?
+        } else {
+            end_to_end_tests(repository)?
+        };
         cargo.env("THETIS_EXPERIMENT", self.words.join(" "));
         for (option, value) in options.0 {
             match option.trim_start_matches('-') {
@@ -290,9 +294,13 @@ fn build_released(repository: &Path, commit: &str) -> Result<PathBuf> {
 
 /// The end-to-end tests on an optimised server, ready for filters.
 pub(crate) fn end_to_end_tests(repository: &Path) -> Result<Command> {
+    end_to_end_tests_on(repository, &compile::server(repository)?)
+}
+
+fn end_to_end_tests_on(repository: &Path, server: &Path) -> Result<Command> {
     tools::python_clients(repository)?;
     let mut cargo = tests(repository, &[BENCH, SIMULATION], &["--test", END_TO_END]);
-    cargo.env(SERVER_ENV, compile::server(repository)?);
+    cargo.env(SERVER_ENV, server);
     Ok(cargo)
 }
 

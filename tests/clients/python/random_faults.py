@@ -305,7 +305,10 @@ def reread():
 
 threading.excepthook = fail
 admin = AdminClient({"bootstrap.servers": sys.argv[1]})
-for created in admin.create_topics([NewTopic(topic, len(PARTITIONS)) for topic in (INPUT, OUTPUT)]).values():
+# The nodes stamp these records, so a node's wrong clock could make them expire early.
+config = {"message.timestamp.type": "LogAppendTime"}
+topics = [NewTopic(topic, len(PARTITIONS), config=config) for topic in (INPUT, OUTPUT)]
+for created in admin.create_topics(topics).values():
     created.result()
 del admin
 for role in (produce, consume, copy, reread):

@@ -162,6 +162,11 @@ impl Clients {
         self.find(|history| history.stalled(since))
     }
 
+    /// The same for the producers alone.
+    pub(super) fn unwritten(&self, since: Instant) -> Option<String> {
+        self.find(|history| history.unwritten(since))
+    }
+
     /// A client that has not read everything that was written.
     pub(super) fn unread(&self) -> Option<String> {
         self.find(History::unread)

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use thetis_e2e::seed::Dice;
 
-const SECTOR_BYTES: usize = 512;
+pub(super) const SECTOR_BYTES: usize = 512;
 
 /// A kind of file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -34,7 +34,7 @@ impl Form {
 }
 
 impl Target {
-    fn of(file: &Path) -> Target {
+    pub(super) fn of(file: &Path) -> Target {
         match file.extension().and_then(|extension| extension.to_str()) {
             _ if file.ends_with("copy.spare") => Target::StateFile,
             Some("journal") if !file.with_extension("spare").exists() => Target::OpenFile,
@@ -122,7 +122,7 @@ fn damage(
     }))
 }
 
-fn files_below(directory: &Path) -> Vec<PathBuf> {
+pub(super) fn files_below(directory: &Path) -> Vec<PathBuf> {
     let paths = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     paths.flat_map(|path| if path.is_dir() { files_below(&path) } else { vec![path] }).collect()
 }

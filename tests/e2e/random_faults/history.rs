@@ -138,11 +138,18 @@ impl History {
             let (partition, _) = self.compacted.iter().find(|(_, it)| it.is_stalled(since))?;
             return Some(format!("partition {partition} is stalled"));
         }
-        PROGRESS.iter().find_map(|(role, _)| {
-            let progressed = |partition| self.position(role, partition)?.progressed;
-            let partition = (0..self.partitions).find(|it| progressed(*it) < Some(since))?;
-            Some(format!("{role} is stalled on partition {partition}"))
-        })
+        self.roles().find_map(|role| self.stalled_role(role, since))
+    }
+
+    /// The same for the role `producer` alone.
+    pub(super) fn unwritten(&self, since: Instant) -> Option<String> {
+        self.stalled_role("producer", since).filter(|_| self.compacted.is_empty())
+    }
+
+    fn stalled_role(&self, role: &str, since: Instant) -> Option<String> {
+        let progressed = |partition| self.position(role, partition)?.progressed;
+        let partition = (0..self.partitions).find(|it| progressed(*it) < Some(since))?;
+        Some(format!("{role} is stalled on partition {partition}"))
     }
 
     /// A role that has not read exactly what was written.

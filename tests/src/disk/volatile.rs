@@ -61,9 +61,13 @@ struct State {
     bytes: u64,
     /// Sectors written and not flushed.
     cache: BTreeMap<u64, [u8; SECTOR]>,
+    has_cache: bool,
     powered: bool,
     /// Flushes are not answered, nor anything that comes behind one.
     stalled: bool,
+    flush_delay: Duration,
+    /// Flushes that were stalled or delayed.
+    late_flushes: u64,
     /// Requests that still go well before one fails, and whether all fail from there on.
     faults: BTreeMap<Request, (u64, bool)>,
     /// Requests that failed because they were to.
@@ -75,14 +79,17 @@ impl Device {
     ///
     /// # Errors
     /// When this process may not mount, or the kernel has no FUSE.
-    pub fn serve(medium: File, bytes: u64, path: &Path) -> io::Result<Device> {
+    pub fn serve(medium: File, bytes: u64, has_cache: bool, path: &Path) -> io::Result<Device> {
         medium.set_len(bytes)?;
         let state = State {
             medium,
             bytes,
             cache: BTreeMap::new(),
+            has_cache,
             powered: true,
             stalled: false,
+            flush_delay: Duration::ZERO,
+            late_flushes: 0,
             faults: BTreeMap::new(),
             failures: 0,
         };
@@ -126,6 +133,17 @@ impl Device {
         Stall(self.clone())
     }
 
+    /// From now on each flush takes so long.
+    pub fn delay_flushes(&self, delay: Duration) {
+        self.state().flush_delay = delay;
+    }
+
+    /// How many flushes were stalled or delayed since the device was made.
+    #[must_use]
+    pub fn late_flushes(&self) -> u64 {
+        self.state().late_flushes
+    }
+
     /// After `count` more requests of this kind one fails; with `sticky`, all that follow fail, too.
     pub fn fail_after(&self, request: Request, count: u64, sticky: bool) {
         self.state().faults.insert(request, (count, sticky));
@@ -147,9 +165,7 @@ impl Device {
         while let Ok(length) = channel.read(&mut request) {
             let request = &request[..length];
             if opcode::of(request) == opcode::FSYNC {
-                while self.state().stalled {
-                    std::thread::sleep(STALL_PAUSE);
-                }
+                self.hold_flush();
             }
             let answer = match opcode::of(request) {
                 // Nobody waits for an answer to these.
@@ -167,6 +183,17 @@ impl Device {
             framed.extend_from_slice(&body);
             // A request that was given up is not answered; the kernel says so and goes on.
             let _ignored = channel.write_all(&framed);
+        }
+    }
+
+    fn hold_flush(&self) {
+        let mut state = self.state();
+        let delay = state.flush_delay;
+        state.late_flushes += u64::from(state.stalled || !delay.is_zero());
+        drop(state);
+        std::thread::sleep(delay);
+        while self.state().stalled {
+            std::thread::sleep(STALL_PAUSE);
         }
     }
 
@@ -232,6 +259,9 @@ impl State {
 
     fn write(&mut self, at: u64, bytes: &[u8]) -> Result<(), i32> {
         self.gate(Request::Write)?;
+        if !self.has_cache {
+            return self.medium.write_all_at(bytes, at).map_err(|_| ERROR_IO);
+        }
         assert_eq!(at % SECTOR_BYTES, 0, "a loop device writes whole sectors");
         for (sector, content) in (at / SECTOR_BYTES..).zip(bytes.chunks(SECTOR)) {
             let content = content.try_into().expect("a loop device writes whole sectors");

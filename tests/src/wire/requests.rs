@@ -29,7 +29,7 @@ use crate::wait::{eventually, such_that};
 const BROKER_TIMEOUT_MS: i32 = 30_000;
 
 /// The version of `produce_body` and `read_produced`.
-const PRODUCE_VERSION: i16 = 7;
+pub const PRODUCE_VERSION: i16 = 7;
 /// The version of `fetch_body` and `read_fetched`.
 const FETCH_VERSION: i16 = 11;
 
