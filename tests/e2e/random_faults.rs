@@ -29,6 +29,7 @@ use std::time::{Duration, Instant};
 
 use thetis_e2e::network::Network;
 use thetis_e2e::seed::{Dice, process_seed};
+use thetis_e2e::wait::deadline;
 use thetis_e2e::{clock, reproduce, say};
 
 use crate::experiment::option;
@@ -52,8 +53,6 @@ const FAULT_MS: std::ops::Range<u64> = 200..15_000;
 const FAULT_MS_BESIDE_MOVES: std::ops::Range<u64> = 100..4_000;
 /// How much older a restored file or directory is.
 const AGE_MS: std::ops::Range<u64> = 1_000..8_000;
-/// How long the cluster may take to become whole, and a client to go on. It only ends a run that is stuck.
-const RECOVERY_MAX: Duration = Duration::from_secs(180);
 const POLL_EVERY: Duration = Duration::from_millis(200);
 
 #[test]
@@ -263,7 +262,7 @@ impl<'a> Run<'a> {
             End::After(duration) => self.began.elapsed() < duration,
             End::Moves(count) => {
                 self.fault_ms = FAULT_MS_BESIDE_MOVES;
-                self.mover.move_for(RECOVERY_MAX);
+                self.mover.move_for(deadline());
                 let before = self.mover.done();
                 self.wait_until("partitions move", |run| {
                     (run.mover.done() == before).then(|| format!("{before} have"))
@@ -423,7 +422,7 @@ impl<'a> Run<'a> {
     fn wait_until(&mut self, what: &str, mut obstacle: impl FnMut(&Run) -> Option<String>) {
         let began = Instant::now();
         while let Some(obstacle) = obstacle(self) {
-            assert!(began.elapsed() < RECOVERY_MAX, "waited in vain until {what}: {obstacle}");
+            assert!(began.elapsed() < deadline(), "waited in vain until {what}: {obstacle}");
             self.wait(POLL_EVERY);
         }
     }
