@@ -76,3 +76,15 @@ fn o04_aborted_records_stay_hidden() {
     consume.args([&topic, "--committed", "--server", server.bootstrap()]);
     assert_eq!(Driver::spawn(&mut consume).finish(), ["committed"]);
 }
+
+/// Unless the node closes one of its connections, librdkafka waits for a group coordinator that it has dropped.
+#[test]
+fn librdkafka_commits_offsets_again_after_a_restart() {
+    let mut server = Server::builder().start();
+    let mut client = Driver::python("offsets_after_restart.py", &[server.bootstrap()]);
+    client.await_word("committed");
+    server.restart(Stop::Kill);
+    client.send("restarted");
+    client.await_word("committed");
+    client.finish();
+}

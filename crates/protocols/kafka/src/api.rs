@@ -23,7 +23,7 @@ mod zones;
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use thetis_access::{Caller, Change, ChangeError, Limit, Operation, Resource};
 use thetis_net::memory::Held;
@@ -135,6 +135,10 @@ pub(crate) struct Consumer {
 }
 
 impl Consumer {
+    pub(crate) fn is_librdkafka(&self) -> bool {
+        self.is_librdkafka.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn charge(&self) -> &Current {
         &self.fetches.charge
     }

@@ -15,6 +15,7 @@ mod decode;
 mod login;
 mod oversized;
 mod responses;
+mod stuck_offsets;
 mod throttle;
 
 use std::future::Future;
@@ -35,6 +36,7 @@ use arrivals::{Arrivals, READ_BYTES};
 use decode::{Encoded, USUAL_ELEMENTS_MAX};
 use login::{Login, UNFRAMED};
 use responses::Responses;
+use stuck_offsets::CoordinatorCache;
 use throttle::{Metered, Mute, Throttle};
 
 use crate::api::authorize::{Amend, Gate, Verdict, completed};
@@ -180,8 +182,17 @@ pub(crate) async fn run(
     };
     let (send, receive) = mpsc::channel(OUTSTANDING_MAX);
     let (gate, throttle) = (Gate::default(), Throttle::default());
-    let requests =
-        Requests { responses: &responses, peer, newcomer, login, gate, throttle, consumer, send };
+    let requests = Requests {
+        responses: &responses,
+        peer,
+        newcomer,
+        login,
+        gate,
+        throttle,
+        consumer,
+        cache: CoordinatorCache::Unknown,
+        send,
+    };
     let writes = responses.write_all(receive, writer);
     tokio::pin!(writes);
     let reads = requests.read(reader, stop);
@@ -214,6 +225,7 @@ struct Requests<'a> {
     gate: Gate,
     throttle: Throttle,
     consumer: Consumer,
+    cache: CoordinatorCache,
     send: mpsc::Sender<Outstanding>,
 }
 
@@ -235,6 +247,10 @@ impl Requests<'_> {
             if !arrivals.buffer.is_empty() && !self.responses.unblocked(&mut arrivals.stop).await {
                 return Ok(());
             }
+            arrivals.set_idle_max(match self.cache {
+                CoordinatorCache::Suspected => idle_max.min(stuck_offsets::SILENCE_MAX),
+                _ => idle_max,
+            });
             let bytes_max = self.newcomer.request_bytes_max(request_bytes_max);
             let is_open = match split_frame(&mut arrivals.buffer, bytes_max) {
                 Ok(Some(frame)) => self.take(frame).await?,
@@ -419,6 +435,9 @@ impl Requests<'_> {
                 self.respond_later(Outstanding { asked, reply, blocks: false }).await
             }
             (request, _) => {
+                if self.consumer.is_librdkafka() {
+                    self.cache = self.cache.after(&request);
+                }
                 let client = Client {
                     id: client_id.unwrap_or_default(),
                     host: format!("/{}", self.peer.ip()),

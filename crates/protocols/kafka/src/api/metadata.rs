@@ -111,8 +111,8 @@ pub(super) fn metadata(
     let create = request.allow_auto_topic_creation && settings.auto_create_topics;
     let nodes = Nodes::of(&broker.cluster);
     // Its producers name their topics. Its admin client names none before it calls every broker.
-    let keeps_absent = client.consumer.is_librdkafka.load(Ordering::Relaxed)
-        && asked.as_ref().is_some_and(|topics| !topics.is_empty());
+    let keeps_absent =
+        client.consumer.is_librdkafka() && asked.as_ref().is_some_and(|topics| !topics.is_empty());
     let mut topics: Array<MetadataTopic> = match asked {
         None if !with_operations && is_shared(broker, client) => shared(broker, client, version),
         None => broker.catalog.list().iter().map(|topic| found(&nodes, topic)).collect(),

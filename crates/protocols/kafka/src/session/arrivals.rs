@@ -40,6 +40,12 @@ impl<R: AsyncRead + Unpin> Arrivals<R> {
         }
     }
 
+    pub(super) fn set_idle_max(&mut self, idle_max: Duration) {
+        if std::mem::replace(&mut self.idle_max, idle_max) > idle_max {
+            self.idle_timer = Standing::new(async {});
+        }
+    }
+
     /// Waits until more has arrived; false when nothing more will, or the node stops.
     pub(super) async fn more(&mut self) -> Result<bool, SessionError> {
         // The front of a buffer that is not shared is still in the processor's cache.
