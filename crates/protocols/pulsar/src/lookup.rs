@@ -2,7 +2,7 @@
 
 use thetis_access::rights::pulsar;
 use thetis_access::{Caller, Operation, Resource};
-use thetis_catalog::{Location, Named, Node};
+use thetis_catalog::{Location, Named, Node, Partition};
 
 use crate::creation::create_for;
 use crate::error::Refused;
@@ -49,13 +49,31 @@ pub(crate) fn service_urls_of(
     caller: &Caller,
     name: &TopicName,
 ) -> Result<Urls, Refused> {
+    urls_at(front, name, place_for(front, caller, name)?.as_ref())
+}
+
+/// The partition of this name, if there is one and `caller` may look it up.
+pub(crate) fn place_for(
+    front: &Front,
+    caller: &Caller,
+    name: &TopicName,
+) -> Result<Option<Partition>, Refused> {
     if name.is_coordinator() {
-        return Ok(front.settings.service_urls());
+        return Ok(None);
     }
     front.policies.check_namespace(name)?;
     front.topics.allow(caller, pulsar::LOOKUP, name)?;
-    let node = match front.topics.place_of(name)?.map(|partition| front.catalog.locate(&partition))
-    {
+    front.topics.place_of(name)
+}
+
+/// Where clients connect for what [`place_for`] has found.
+pub(crate) fn urls_at(
+    front: &Front,
+    name: &TopicName,
+    place: Option<&Partition>,
+) -> Result<Urls, Refused> {
+    let node = match place.map(|partition| front.catalog.locate(partition)) {
+        None if name.is_coordinator() => return Ok(front.settings.service_urls()),
         None => match creator_of(front, name) {
             Some(node) => node,
             None => return Ok(front.settings.service_urls()),

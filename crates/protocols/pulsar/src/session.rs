@@ -1,9 +1,10 @@
 //! One connection: commands in, answers and messages out. Owns who the client is, and its producers and consumers; what
-//! the commands mean is in `requests`, `produce`, `consume`, `transact` and `watchers`. `input` reads them, and `metered`
-//! counts them.
+//! the commands mean is in `requests`, `lookups`, `produce`, `consume`, `transact` and `watchers`. `input` reads them, and
+//! `metered` counts them.
 
 mod consume;
 mod input;
+mod lookups;
 mod metered;
 mod produce;
 mod requests;
@@ -180,6 +181,7 @@ async fn run(
         proof: Proof::default(),
         newcomer,
         stalled: None,
+        lookups: None,
         watchers: HashMap::new(),
         watchers_turn: Arc::default(),
         joined: HashMap::new(),
@@ -261,6 +263,8 @@ struct Session {
     newcomer: Newcomer,
     /// What it had read when it was first found to keep memory that others need, and when that was.
     stalled: Option<(usize, Duration)>,
+    /// From the first lookup that has to wait.
+    lookups: Option<lookups::Lookups>,
     watchers: HashMap<u64, tokio::task::JoinHandle<()>>,
     watchers_turn: Arc<tokio::sync::Mutex<()>>,
     joined: transact::Joined,

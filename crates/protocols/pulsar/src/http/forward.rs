@@ -78,6 +78,13 @@ pub(super) async fn ask(
     Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, reason))
 }
 
+/// Whether another node confirms that it serves a partition.
+pub(crate) async fn is_served_by(front: &Front, node: u32, name: &TopicName) -> bool {
+    // In every release, only the leader goes as far as to refuse this request, which does nothing.
+    let reply = ask_at(front, node, name, &AdminRequest::plain(Method::HEAD, &[])).await;
+    reply.is_some_and(|reply| !reply.is_err_and(|it| it.status == StatusCode::BAD_GATEWAY))
+}
+
 async fn ask_here(
     front: &Arc<Front>,
     name: &TopicName,

@@ -12,14 +12,10 @@ use crate::error::Refused;
 use crate::lookup;
 use crate::names::TopicName;
 use crate::wire::{
-    Close, Command, GetTopics, GetTopicsResponse, LookupTopic, LookupTopicResponse, Nothing,
-    PartitionMetadataResponse, ServerError, Subscribe, Success,
+    Close, Command, GetTopics, GetTopicsResponse, Nothing, PartitionMetadataResponse, ServerError,
+    Subscribe, Success,
 };
 
-/// The answer to a lookup that says where to connect.
-const CONNECT: i32 = 1;
-/// The answer that says why not.
-const LOOKUP_FAILED: i32 = 2;
 /// The answer to a question about partitions that says why not.
 const METADATA_FAILED: i32 = 1;
 
@@ -85,6 +81,7 @@ impl Session {
                 (of.request_id, self.send_topics(&of, caller).await.map(|()| None))
             }
             Command::GetOrCreateSchema(of) => return self.take_schema(&of, caller).await,
+            Command::LookupTopic(of) => return self.look_up(&of, caller).await,
             question => {
                 let answer = block_in_place(|| self.tell(question, caller));
                 return self.outbox.send(&answer);
@@ -147,7 +144,6 @@ impl Session {
                     },
                 })
             }
-            Command::LookupTopic(of) => Command::LookupTopicResponse(self.look_up(&of, caller)),
             Command::GetSchema(of) => Command::GetSchemaResponse(self.tell_schema(&of, caller)),
             Command::TransactionCoordinator(of) => Command::TransactionCoordinatorResponse(of),
             Command::NewTransaction(of) => Command::NewTransactionResponse(self.begin(&of, caller)),
@@ -166,39 +162,6 @@ impl Session {
             }
             // Answers, which are the server's to give.
             _ => Command::Ping(Nothing {}),
-        }
-    }
-
-    /// Where clients of a topic connect.
-    fn look_up(&self, of: &LookupTopic, caller: &Caller) -> LookupTopicResponse {
-        let request_id = of.request_id;
-        let found = name_of(&of.topic).and_then(|name| match &of.advertised_listener_name {
-            Some(wanted) if !wanted.is_empty() => {
-                let message = format!("there is no listener {wanted:?}: name none");
-                Err(Refused::new(ServerError::NotAllowedError, message))
-            }
-            _ => lookup::service_urls_of(&self.front, caller, &name),
-        });
-        let (plain, tls) = match found {
-            Ok(urls) => urls,
-            Err(Refused { error, message }) => {
-                return LookupTopicResponse {
-                    response: Some(LOOKUP_FAILED),
-                    request_id,
-                    error: Some(error.into()),
-                    message: Some(message),
-                    ..LookupTopicResponse::default()
-                };
-            }
-        };
-        LookupTopicResponse {
-            broker_service_url: plain,
-            broker_service_url_tls: tls,
-            response: Some(CONNECT),
-            request_id,
-            authoritative: Some(true),
-            proxy_through_service_url: Some(false),
-            ..LookupTopicResponse::default()
         }
     }
 

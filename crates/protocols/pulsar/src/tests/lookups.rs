@@ -36,3 +36,27 @@ async fn a_consumer_at_the_wrong_node_is_refused_and_closed() {
     assert_eq!(error_of(&client.ask(subscribe("t")).await), Some(ServerError::ServiceNotReady));
     assert!(matches!(client.receive().await, Command::CloseConsumer(wire::Close { id: 7, .. })));
 }
+
+/// These nodes cannot call each other, so to node 1 the leader looks dead.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lookup_waits_for_the_next_leader_and_holds_up_no_other_request() {
+    let mut cluster = Cluster::new().await;
+    cluster.partition(0);
+    let mut client = cluster.client(1).await;
+    client.socket.write_all(&look_up("t").frame(0)).await.unwrap();
+    assert!(matches!(client.ask(Command::Ping(wire::Nothing {})).await, Command::Pong(_)));
+    cluster.shards.serve(0, 1);
+    let Command::LookupTopicResponse(response) = client.receive().await else {
+        panic!("no lookup")
+    };
+    assert_eq!(response.broker_service_url, cluster.fronts[1].settings.service_urls().0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lookup_names_a_leader_that_this_node_cannot_reach_in_the_end() {
+    let cluster = Cluster::new().await;
+    cluster.partition(0);
+    let response = cluster.client(1).await.ask(look_up("t")).await;
+    let Command::LookupTopicResponse(response) = response else { panic!("no lookup") };
+    assert_eq!(response.broker_service_url, cluster.fronts[0].settings.service_urls().0);
+}

@@ -1,0 +1,157 @@
+//! The lookups of one connection. One for a partition of another node waits until that node confirms that it serves it.
+//!
+//! A client doubles its backoff after each failed attempt, up to a minute. If lookups at once named a leader that is dead
+//! or still recovering, a failover would cost several attempts, and the client would sleep long after its end.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use thetis_access::Caller;
+use thetis_catalog::Partition;
+use thetis_types::{ShardId, StreamId};
+use tokio::sync::mpsc;
+use tokio::task::block_in_place;
+
+use super::requests::name_of;
+use super::{Session, UNANSWERED_MAX};
+use crate::error::Refused;
+use crate::front::Front;
+use crate::names::TopicName;
+use crate::outbox::Outbox;
+use crate::settings::Urls;
+use crate::wire::{Command, LookupTopic, LookupTopicResponse, ServerError};
+use crate::{http, lookup, runtime};
+
+/// How long a lookup waits at most: about one failover. This node may be the one that is cut off.
+const WAIT_MAX: Duration = Duration::from_secs(4);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// The response that says where to connect.
+const CONNECT: i32 = 1;
+/// The response that says why not.
+const FAILED: i32 = 2;
+
+/// The lookups that wait. They have a task of their own, so that receipts and other requests pass them.
+pub(super) struct Lookups {
+    queue: mpsc::Sender<Waiting>,
+    task: runtime::Spawned<()>,
+}
+
+struct Waiting {
+    request_id: u64,
+    name: TopicName,
+    stream: StreamId,
+    /// On the monotonic clock.
+    arrived: Duration,
+}
+
+impl Lookups {
+    fn start(front: &Arc<Front>, outbox: &Arc<Outbox>) -> Lookups {
+        let (queue, waiting) = mpsc::channel(UNANSWERED_MAX);
+        Lookups {
+            queue,
+            task: runtime::spawn(respond_to_all(front.clone(), waiting, outbox.clone())),
+        }
+    }
+}
+
+impl Drop for Lookups {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl Session {
+    /// Tells the client where to connect for a topic.
+    pub(super) async fn look_up(&mut self, request: &LookupTopic, caller: &Caller) {
+        let Session { front, outbox, lookups, .. } = self;
+        let request_id = request.request_id;
+        let urls = match block_in_place(|| find(front, request, caller)) {
+            Ok((name, Some(Partition::Elsewhere(stream)))) => {
+                let lookups = lookups.get_or_insert_with(|| Lookups::start(front, outbox));
+                let waiting = Waiting { request_id, name, stream, arrived: now(front) };
+                // The task ends with the session.
+                let _ = lookups.queue.send(waiting).await;
+                return;
+            }
+            Ok((name, place)) => block_in_place(|| lookup::urls_at(front, &name, place.as_ref())),
+            Err(refused) => Err(refused),
+        };
+        outbox.send(&response(request_id, urls));
+    }
+}
+
+fn find(
+    front: &Front,
+    request: &LookupTopic,
+    caller: &Caller,
+) -> Result<(TopicName, Option<Partition>), Refused> {
+    let name = name_of(&request.topic)?;
+    if let Some(wanted) = request.advertised_listener_name.as_ref().filter(|it| !it.is_empty()) {
+        let message = format!("there is no listener {wanted:?}: name none");
+        return Err(Refused::new(ServerError::NotAllowedError, message));
+    }
+    lookup::place_for(front, caller, &name).map(|place| (name, place))
+}
+
+async fn respond_to_all(
+    front: Arc<Front>,
+    mut queue: mpsc::Receiver<Waiting>,
+    outbox: Arc<Outbox>,
+) {
+    // A confirmation also counts for the lookups that have arrived before it, so many partitions share one.
+    let mut confirmed: HashMap<ShardId, Duration> = HashMap::new();
+    while let Some(Waiting { request_id, name, stream, arrived }) = queue.recv().await {
+        let shard = front.catalog.view().place(stream).shard();
+        if confirmed.get(&shard).is_none_or(|at| *at <= arrived)
+            && let Some(left) = (arrived + WAIT_MAX).checked_sub(now(&front))
+            // Boxed: an idle connection need not hold the room for this.
+            && runtime::timeout(left, Box::pin(until_served(&front, &name))).await.is_ok()
+        {
+            confirmed.insert(shard, now(&front));
+        }
+        let urls = block_in_place(|| {
+            lookup::urls_at(&front, &name, front.topics.place_of(&name)?.as_ref())
+        });
+        outbox.send(&response(request_id, urls));
+    }
+}
+
+/// Also returns if the partition has come to this node, or is deleted.
+async fn until_served(front: &Front, name: &TopicName) {
+    while let Ok(Some(Partition::Elsewhere(stream))) = front.topics.place_of(name) {
+        let leader = front.catalog.view().server_of(stream).map(|node| node.id);
+        if let Some(leader) = leader
+            && http::is_served_by(front, leader, name).await
+        {
+            return;
+        }
+        runtime::sleep(RETRY_DELAY).await;
+    }
+}
+
+fn now(front: &Front) -> Duration {
+    front.catalog.environment().clock.monotonic()
+}
+
+fn response(request_id: u64, urls: Result<Urls, Refused>) -> Command {
+    Command::LookupTopicResponse(match urls {
+        Ok((plain, tls)) => LookupTopicResponse {
+            broker_service_url: plain,
+            broker_service_url_tls: tls,
+            response: Some(CONNECT),
+            request_id,
+            authoritative: Some(true),
+            proxy_through_service_url: Some(false),
+            ..LookupTopicResponse::default()
+        },
+        Err(Refused { error, message }) => LookupTopicResponse {
+            response: Some(FAILED),
+            request_id,
+            error: Some(error.into()),
+            message: Some(message),
+            ..LookupTopicResponse::default()
+        },
+    })
+}
