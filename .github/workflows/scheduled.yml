@@ -29,6 +29,7 @@ jobs:
           - experiment seeds tables --times 60
           - experiment seeds links --times 20
           - experiment upgrade
+          - experiment upgrade --from 0.3.0
           - conformance pulsar
     steps:
       - uses: actions/checkout@v4
@@ -51,6 +52,7 @@ jobs:
           - test
           - ci e2e packages
           - ci nightly
+          - experiment random-faults --times 30
     env:
       # The stages run on the binary of the packages, and `cargo install` optimises.
       XTASK_PROFILE: full

@@ -218,9 +218,11 @@ fn commands() {
     };
     json("version --json", "", "");
     json("config explain --json", "", "");
+    json("config check --json", "", "");
     json("topic create --json", &format!("new --partitions 1 --server {at}"), "");
     json("topic list --json", &format!("--internal --server {at}"), "");
     json("topic describe --json", &format!("orders --server {at}"), "");
+    json("topic alter --json", &format!("new --set retention.ms=86400000 --server {at}"), "");
     json("topic delete --json", &format!("new --server {at}"), "");
     json("produce --json", &format!("orders --server {at}"), "a cake\n");
     json("consume --json", &format!("orders --server {at}"), "");
@@ -231,9 +233,10 @@ fn commands() {
     let password = tempfile::NamedTempFile::new().expect("a temporary file can be made");
     let password = password.path();
     fs::write(password, "a password of the tests").expect("a file can be written");
-    let add = format!("user add alice --password-file {} --server {at}", password.display());
-    assert_eq!(run(&add, "").0, 0);
+    let add = format!("alice --password-file {} --server {at}", password.display());
+    json("user add --json", &add, "");
     json("user list --json", &format!("--server {at}"), "");
+    json("user remove --json", &format!("alice --server {at}"), "");
     json("repl --json", &format!("--addr {text}"), "REGISTER t\nPUT t one\nGET t\nGET t\nTOPICS\n");
     json("explain --json", &format!("orders@0 --admin {admin}"), "");
     json("cost --json", &format!("orders --admin {admin}"), "");

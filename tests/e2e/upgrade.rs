@@ -170,13 +170,14 @@ fn nothing_is_lost_doubled_or_wrongly_visible() {
     upgrade.await_progress();
     let aged = (!upgrade.is_from_level_0).then(|| regrouping::fill(&upgrade.nodes));
 
+    let level = upgrade.nodes[0].status()["level"].as_u64().unwrap_or(0);
     upgrade.restart(0);
     upgrade.restart(1);
     if upgrade.is_from_level_0 {
         let early = upgrade.raise_level();
         assert_eq!(early.status.code(), Some(1), "one node is still old: {early:?}");
     }
-    assert_eq!(upgrade.nodes[0].status()["level"], u32::from(!upgrade.is_from_level_0));
+    assert_eq!(upgrade.nodes[0].status()["level"], level);
     upgrade.restart(2);
 
     let raised = upgrade.raise_level();

@@ -1,4 +1,4 @@
-//! A program against the library as it was released with 0.1.0 to 0.3.0: every public item of it, with its
+//! A program against the library as it was released with 0.1.0 to 0.4.0: every public item of it, with its
 //! signature, fields, variants and traits, and at the end two programs that run. What is not here was not
 //! promised (docs/compatibility.md).
 //!
@@ -644,5 +644,15 @@ mod third_release {
             Error::NoTopics | Error::ClusterRuns | Error::NeedsValidation => {}
             _ => {}
         };
+    }
+}
+
+/// What 0.4.0 added.
+mod fourth_release {
+    use super::*;
+
+    #[test]
+    fn items_have_their_signatures() {
+        given::<u64>(thetis_journal::Options::default().first_file_bytes);
     }
 }

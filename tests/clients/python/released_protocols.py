@@ -1,6 +1,6 @@
 """Writes what the protocols keep besides plain records with a release, and checks it with a later one: transactions,
 compaction, offsets of groups, users and ACLs, Pulsar's subscriptions, schemas and policies, text topics with segments,
-quotas, the schema registry, tables, and a partition that has moved.
+quotas, the schema registry, tables, a partition that has moved, a link, and regrouped files.
 
 `write --program THETIS --nodes N --out DIRECTORY` starts one node or a cluster of the release, writes, kills all nodes,
 and lists what was acknowledged in acknowledged.json; tests/released/README.md says how it is run.
@@ -9,6 +9,8 @@ and lists what was acknowledged in acknowledged.json; tests/released/README.md s
 
 import argparse
 import atexit
+import contextlib
+import glob
 import json
 import os
 import shutil
@@ -32,13 +34,16 @@ from released_common import (
     read,
     send,
 )
+from released_links import check_link, write_link
 from released_moves import check_moved, write_moved
 from released_pulsar import check_pulsar, check_pulsar_transactions, write_pulsar, write_pulsar_transactions
-from released_schemas import check_registry, check_tables, write_registry, write_tables
+from released_schemas import check_cdc, check_registry, check_tables, write_cdc, write_registry, write_tables
 
 TEXT_TOKEN = "a-token-of-the-tests"
 # The nodes of a cluster store each other's addresses, so they get hosts that nothing else uses.
 HOSTS = ["127.84.72.1", "127.84.72.2", "127.84.72.3"]
+# The same for the source of the link, by the number of nodes.
+SOURCE_HOSTS = {1: "127.84.72.4", 3: "127.84.72.5"}
 CLUSTER_PORT = 9384
 # Clients that do not authenticate may do everything; ACLs are tried on a second Kafka listener.
 FLAGS = [
@@ -280,10 +285,46 @@ def check_text(node, wanted, round_):
     expect(text(f"PUT lines line {end}"), "OK", "PUT")
 
 
-def start(options, number):
+# Regrouped files
+
+AGED_PARTITIONS = range(6)
+AGED_RECORDS = 30
+# Where the header of a journal file has its sequence number, and its position in the journal.
+SEQUENCE, BASE = slice(24, 32), slice(32, 40)
+
+
+def aged_value(partition, offset):
+    return f"{partition} {offset}".ljust(20_000, ".")
+
+
+def has_regrouped_file(data):
+    def is_regrouped(path):
+        with contextlib.suppress(FileNotFoundError), open(path, "rb") as file:
+            header = file.read(BASE.stop)
+            return int.from_bytes(header[SEQUENCE], "little") > 1 and not any(header[BASE])
+
+    return any(map(is_regrouped, glob.glob(f"{data}/journal*/*.journal")))
+
+
+def write_regrouped(node):
+    api(node, "POST", "/topics", {"name": "aged", "partitions": len(AGED_PARTITIONS)})
+    producer = Producer(kafka_settings(node))
+    for offset in range(AGED_RECORDS):
+        send(producer, "aged", [(partition, None, aged_value(partition, offset)) for partition in AGED_PARTITIONS])
+    eventually("a file is regrouped", lambda: has_regrouped_file(node.data))
+    return AGED_RECORDS
+
+
+def check_regrouped(node, count):
+    for partition, found in enumerate(read(node, "aged", AGED_PARTITIONS)):
+        wanted = [[offset, None, aged_value(partition, offset)] for offset in range(count)]
+        expect(found == wanted, True, f"aged/{partition} has its records")
+
+
+def start(options, name, host):
     """Starts a node of the release, and returns its process and its addresses."""
-    host = HOSTS[number]
     node = argparse.Namespace(
+        data=f"{options.out}/{name}",
         kafka=f"{host}:9380",
         sasl=f"{host}:9381",
         pulsar=f"{host}:9382",
@@ -296,8 +337,9 @@ def start(options, number):
         options.program,
         "serve",
         "--data",
-        f"{options.out}/node-{number + 1}",
+        node.data,
         *FLAGS,
+        "--journal-regroup-after=1s",
         "--kafka",
         node.kafka,
         "--kafka-listeners",
@@ -317,9 +359,9 @@ def start(options, number):
         "--table-location",
         options.tables,
     ]
-    if options.nodes > 1:
+    if options.nodes > 1 and host in HOSTS:
         command += ["--cluster", f"{host}:{CLUSTER_PORT}"]
-    if number > 0:
+    if host in HOSTS[1:]:
         command += ["--join", f"{HOSTS[0]}:{CLUSTER_PORT}"]
     node.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
     atexit.register(node.process.kill)
@@ -345,16 +387,22 @@ def write(options):
     os.makedirs(options.tables)
     with open(f"{options.out}/token", "w") as file:
         print(TEXT_TOKEN, file=file)
-    nodes = [start(options, number) for number in range(options.nodes)]
+    nodes = [start(options, f"node-{number + 1}", HOSTS[number]) for number in range(options.nodes)]
     if options.nodes > 1:
         eventually("each shard has all replicas", lambda: is_replicated(options, nodes))
     node = nodes[0]
+    source = start(options, "source", SOURCE_HOSTS[options.nodes])
+    nodes.append(source)
     add_user(node, OPERATOR)
+    add_user(source, OPERATOR)
     acknowledged = {
         "flags": FLAGS,
         "table_location": options.tables,
         "registry": write_registry(node),
         "tables": write_tables(node),
+        "cdc": write_cdc(node),
+        "link": write_link(node, source),
+        "regrouped": write_regrouped(node),
         "moved": write_moved(node),
         "quotas": write_quotas(node),
         "compacted": write_compacted(node),
@@ -369,6 +417,7 @@ def write(options):
         node.process.kill()
     for node in nodes:
         node.process.wait()
+    expect(has_regrouped_file(nodes[0].data), True, "a regrouped file is left")
     shutil.move(options.tables, f"{options.out}/tables")
     with open(f"{options.out}/acknowledged.json", "w") as file:
         json.dump(acknowledged, file)
@@ -390,13 +439,18 @@ def check(options):
         check_registry(options, wanted["registry"], options.round)
         check_tables(options, wanted["tables"], options.round)
         check_moved(options, wanted["moved"], options.round)
+    # From 0.4.0 on.
+    if "link" in wanted:
+        check_regrouped(options, wanted["regrouped"])
+        check_cdc(options, wanted["cdc"], options.round)
+        check_link(options, argparse.Namespace(kafka=options.source), wanted["link"], options.round)
 
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser()
     parser.add_argument("act", choices=["write", "check"])
     listeners = ["--kafka", "--sasl", "--pulsar", "--http", "--text", "--admin", "--registry"]
-    for option in ["--program", "--out", "--acknowledged", *listeners]:
+    for option in ["--program", "--out", "--acknowledged", "--source", *listeners]:
         parser.add_argument(option)
     parser.add_argument("--nodes", type=int, choices=[1, len(HOSTS)], default=1)
     parser.add_argument("--round", type=int, default=0)

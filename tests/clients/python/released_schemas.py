@@ -188,3 +188,41 @@ def check_tables(node, wanted, round_):
     metadata, files = caught_up(node, "stock")
     expect(identity(metadata), wanted["identities"]["stock"], "the table of stock")
     expect(rows(files), wanted["stock"] - round_ - 1, "the rows of stock")
+
+
+# A copy of a database table
+
+ID = {"field": "id", "type": "int32", "optional": False}
+CUSTOMER = {"type": "struct", "optional": True, "fields": [ID, {"field": "name", "type": "string", "optional": True}]}
+CHANGE = [CUSTOMER | {"field": "before"}, CUSTOMER | {"field": "after"}, {"field": "op", "type": "string"}]
+
+
+def change_customers(node, changes):
+    """Appends an event of Debezium for each operation and id, in the JSON of Kafka Connect."""
+
+    def encoded(name, fields, payload):
+        schema = {"type": "struct", "name": f"shop.customers.{name}", "fields": fields}
+        return json.dumps({"schema": schema, "payload": payload})
+
+    def event(operation, id_):
+        row = {"before" if operation == "d" else "after": {"id": id_, "name": operation}}
+        value = {"before": None, "after": None, "op": operation} | row
+        return 0, encoded("Key", [ID], {"id": id_}), encoded("Envelope", CHANGE, value)
+
+    send(Producer(kafka_settings(node)), "customers", [event(*change) for change in changes])
+    metadata, files = caught_up(node, "customers")
+    return {"identity": identity(metadata), "columns": metadata["schemas"][-1]["fields"], "rows": rows(files)}
+
+
+def write_cdc(node):
+    api(node, "POST", "/topics", {"name": "customers", "partitions": 1, "settings": TABLE | {"thetis.table": "cdc"}})
+    change_customers(node, [("c", id_) for id_ in range(20)])
+    table = change_customers(node, [("u", 0), ("d", 1)])
+    expect(table["rows"], 19, "the rows of customers")
+    return table
+
+
+def check_cdc(node, wanted, round_):
+    # Each replaces or deletes a row in a file of the release.
+    table = change_customers(node, [("u", 10 + round_), ("d", 2 + round_)])
+    expect_part(table, wanted | {"rows": wanted["rows"] - round_ - 1}, "the table of customers")

@@ -211,11 +211,58 @@ fn commands() {
         ("acl list", ""),
         ("acl delete", "--user alice"),
     ] {
-        let line = format!("{command} {arguments} --json --admin {}", server.admin());
-        let (code, said) = run(&line, r#""string""#);
-        assert_eq!(code, 0, "{line}: {said}");
-        let fields = fields_of(&said).into_iter().filter(|field| !field.ends_with(" null"));
-        found.add(&format!("thetis {command} --json"), fields);
+        add_command(&mut found, &server, command, arguments);
     }
     found.keeps("api-commands.txt");
+}
+
+fn add_command(found: &mut Found, server: &Server, command: &str, arguments: &str) {
+    let line = format!("{command} {arguments} --json --admin {}", server.admin());
+    let (code, said) = run(&line, r#""string""#);
+    assert_eq!(code, 0, "{line}: {said}");
+    let fields = fields_of(&said).into_iter().filter(|field| !field.ends_with(" null"));
+    found.add(&format!("thetis {command} --json"), fields);
+}
+
+#[test]
+#[ignore = "ci: slow"]
+fn links() {
+    let source = Server::builder().start();
+    let server = Server::builder().listen(&[Admin]).start();
+    let at = source.bootstrap();
+    let produce =
+        |topic| assert_eq!(run(&format!("produce {topic} --server {at}"), "a tea\n").0, 0);
+    produce("first");
+    produce("second");
+    let mut found = Found::default();
+    let mut link = |command, arguments: &str| {
+        add_command(&mut found, &server, &format!("link {command}"), arguments);
+    };
+    link("plan", &format!("site --source {at}"));
+    link("create", &format!("site --source {at}"));
+    link("sync", "site");
+    link("alter", "site --rate 5MB");
+    link("pause", "site");
+    link("resume", "site");
+    link("promote", "site --topics first --wait 3m");
+    eventually("the link has no lag", || {
+        such_that(server.api().get("/links/site"), |it| it["lag_records"] == 0)
+    });
+    let mut metrics = Found::default();
+    add_metrics(&mut metrics, server.admin());
+    metrics.retain(|name| name.starts_with("thetis_link_"));
+    metrics.keeps("link-metrics.txt");
+    link("list", "");
+    link("status", "site");
+    link("verify", "site");
+    link("failover", "site");
+    produce("second");
+    link("rescue", "site");
+    link("delete", "site --force");
+    // Whether these are known depends on the moment. `api.txt` has their types.
+    for items in found.0.values_mut() {
+        items
+            .retain(|item| !["lag_", "partitions[]", "notes[]"].iter().any(|it| item.contains(it)));
+    }
+    found.keeps("link-commands.txt");
 }

@@ -1,6 +1,7 @@
 //! What the protocols keep besides plain records, as one node and as a cluster of a release left it: transactions,
 //! compaction, users and ACLs, Pulsar's subscriptions, schemas and policies; from 0.3.0 on also the registry, tables and
-//! a partition that has moved. `released_protocols.py` wrote it and checks it.
+//! a partition that has moved; from 0.4.0 on a link, regrouped files and a `cdc` table.
+//! `released_protocols.py` wrote it and checks it.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -19,7 +20,7 @@ use thetis_e2e::wait::{eventually, such_that};
 use super::{KEEP_OFFSETS, acknowledged, unpack};
 
 /// The releases that have these protocols.
-const RELEASES: &[&str] = &["0.2.0", "0.3.0"];
+const RELEASES: &[&str] = &["0.2.0", "0.3.0", "0.4.0"];
 
 /// Where the nodes of the archived clusters reach each other. They have stored these addresses.
 const CLUSTER_ADDRESSES: [&str; 3] = ["127.84.72.1:9384", "127.84.72.2:9384", "127.84.72.3:9384"];
@@ -42,6 +43,8 @@ struct Archive {
     directory: TempDir,
     /// Iceberg stores absolute paths, so its tables are where the release wrote them, until it is dropped.
     table_location: Option<PathBuf>,
+    /// The source of its link. It runs at the address that the link has stored.
+    source: Option<Server>,
 }
 
 impl Archive {
@@ -57,13 +60,23 @@ impl Archive {
                 Command::new("mv").arg(directory.path().join("tables")).arg(location).status();
             assert!(moved.expect("mv is installed").success(), "the tables cannot be moved");
         }
-        Archive { directory, table_location }
+        let mut archive = Archive { directory, table_location, source: None };
+        if let Some(address) = acknowledged(archive.directory.path())["link"]["source"].as_str() {
+            let mut source = archive.server("source", address);
+            source.start_again();
+            archive.source = Some(source);
+        }
+        archive
     }
 
     /// The node `number` with a listener for each protocol, not running yet, and the address where users log in.
     fn node(&self, number: usize) -> (Server, String) {
-        let archive = self.directory.path();
         let sasl = free_address();
+        (self.server(&format!("node-{number}"), &sasl), sasl)
+    }
+
+    fn server(&self, directory: &str, sasl: &str) -> Server {
+        let archive = self.directory.path();
         let written_with = acknowledged(archive)["flags"].take();
         let written_with: Vec<String> = serde_json::from_value(written_with).expect("a list");
         let tables =
@@ -76,8 +89,8 @@ impl Archive {
             .flags([format!("--text-token-file={}", archive.join("token").display())])
             .build();
         let data = node.data().expect("our own server has a directory");
-        fs::rename(archive.join(format!("node-{number}")), data).expect("the archive has the node");
-        (node, sasl)
+        fs::rename(archive.join(directory), data).expect("the archive has the node");
+        node
     }
 
     /// Finds all that was acknowledged, and what `round` earlier checks have added.
@@ -94,6 +107,7 @@ impl Archive {
             ["--text", node.text()],
             ["--admin", node.admin()],
             ["--registry", node.address(Registry)],
+            ["--source", self.source.as_ref().map_or("", Server::bootstrap)],
         ];
         let arguments = [&["check"], options.as_flattened()].concat();
         Driver::python("released_protocols.py", &arguments).finish();
@@ -158,7 +172,7 @@ fn a_cluster_of_the_last_release_opens_whole() {
 }
 
 #[test]
-#[ignore = "ci: slow"]
+#[ignore = "ci: nightly"]
 fn clusters_of_earlier_releases_open_whole() {
     RELEASES[..RELEASES.len() - 1].iter().for_each(|release| cluster(release));
 }
