@@ -33,7 +33,7 @@ const COMMIT: Step = Step::End { commits: true };
 const ABORT: Step = Step::End { commits: false };
 
 /// One for each failure.
-pub const INCIDENTS: [Scenario; 26] = [
+pub const INCIDENTS: [Scenario; 27] = [
     Scenario {
         rule: "the marker of a replaced coordinator arrives late",
         fault: "markers: the coordinator epoch is ignored",
@@ -158,6 +158,11 @@ pub const INCIDENTS: [Scenario; 26] = [
         rule: "a request to move arrives after its shard has retired",
         fault: "move: a request stays with a retired shard",
         steps: super::moves::retirement::a_request_follows_the_retirement,
+    },
+    Scenario {
+        rule: "the commit of a move arrives again after its topic was deleted",
+        fault: "move: the place of a deleted topic is not read again",
+        steps: super::moves::rules::the_first_commit_follows_the_deletion,
     },
     Scenario {
         rule: "a subscription is asked for where it has left, while the commit has no response",

@@ -3,7 +3,7 @@
 pub(super) mod handovers;
 pub(super) mod operators;
 pub(super) mod retirement;
-mod rules;
+pub(super) mod rules;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

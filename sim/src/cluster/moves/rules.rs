@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_catalog::{Catalog, MoveRequest, Topic, places_key, shard_key};
-use thetis_meta::Key;
+use thetis_meta::{Key, KeyRange, MetaStore as _};
 use thetis_stream::Stream;
 use thetis_types::sync::mpsc;
 use thetis_types::{Offset, ShardId, thread};
@@ -459,4 +459,18 @@ fn the_successor_misses_the_deletion(site: &mut Site) {
         site.successor();
         site.assert_deleted();
     }
+}
+
+pub(in crate::cluster) fn the_first_commit_follows_the_deletion(site: &mut Site) {
+    site.found_with_doomed(3);
+    site.access(A, Access::LateOnce(places_key()));
+    site.move_topic(DOOMED, (A, B), false);
+    site.move_topic(DOOMED, (B, C), false);
+    thread::sleep(SECOND);
+    site.access(B, Access::Deaf(places_key()));
+    assert!(site.delete_doomed(C));
+    site.deliver(A);
+    site.access(B, Access::Open);
+    let places = || site.meta.range(&KeyRange::under(places_key()), 1).expect("memory works").items;
+    assert!(site.wait(STEP_MAX, |_| places().is_empty()), "the place of a deleted topic stays");
 }

@@ -17,6 +17,9 @@ use crate::{Catalog, CatalogError, Change, Topic, TopicId};
 /// Topics whose places are looked for one by one; for more, all places are read.
 const FEW_TOPICS: usize = 32;
 
+/// Places of deleted topics that one round reads again.
+const ORPHANS_MAX: usize = 64;
+
 impl Catalog {
     /// Takes over the changes of places that this node has heard of, and goes on with moves whose outcome is open. Blocks.
     ///
@@ -76,6 +79,30 @@ impl Catalog {
         // SUBTLE: the topic goes first. Otherwise the stream's first part would count as its current one again.
         if !is_bound(self.topic_now(&known)?.as_deref(), stream) {
             self.shards.places.remove(stream);
+        }
+        Ok(())
+    }
+
+    /// Reads the places of deleted topics again, so that none stays for ever. Following changes does not suffice:
+    ///
+    /// 1. A partition moves twice, and its topic is deleted. Its place is removed.
+    /// 2. A late copy of the first commit creates the place again.
+    /// 3. Its shard's leader has missed the removal, and ignores that place as older than the one it knows.
+    pub(super) fn reread_orphaned_places(&self) -> Result<(), CatalogError> {
+        let places = &self.shards.places;
+        let orphans = places.topics().into_iter().filter(|(_, it)| self.get_by_id(*it).is_none());
+        for (stream, topic) in orphans.take(ORPHANS_MAX) {
+            let _act = self.acts.lock();
+            let Some(known) = places.known(stream) else { continue };
+            if is_bound(self.topic_now(&known)?.as_deref(), stream) {
+                continue;
+            }
+            let key = place_key(topic, stream);
+            let stored = self.environment().meta.get(&key)?;
+            places.remove(stream);
+            self.learn_key(&key, stored)?;
+            // Its part may have been opened although this node never took the topic over.
+            self.shards.abandon(&[stream]);
         }
         Ok(())
     }

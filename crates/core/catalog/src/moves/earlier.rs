@@ -91,6 +91,11 @@ impl Catalog {
     /// Trims and deletes parts that were left, as far as their partitions do not need them: all of closed shards, and some of
     /// the others in turn. Blocks. Failures are logged and left for a later call.
     pub fn collect_parts(&self) {
+        if !planted("move: the place of a deleted topic is not read again")
+            && let Err(error) = self.reread_orphaned_places()
+        {
+            tracing::debug!(%error, "the places of deleted topics stay for now");
+        }
         let view = self.view();
         let last = StreamId(self.moves.collected.load(Ordering::Relaxed));
         let left: Vec<Stream> = self.moves.left.lock().values().cloned().collect();

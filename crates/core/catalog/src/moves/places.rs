@@ -119,6 +119,11 @@ impl Places {
         self.0.all.read().iter().map(|(stream, it)| place_key(it.topic, *stream)).collect()
     }
 
+    /// The topic of each stream that has a place.
+    pub(super) fn topics(&self) -> Vec<(StreamId, TopicId)> {
+        self.0.all.read().iter().map(|(stream, it)| (*stream, it.topic)).collect()
+    }
+
     /// The shards that places name.
     pub(crate) fn shards(&self) -> BTreeSet<ShardId> {
         self.0.all.read().values().map(|it| it.place.shard()).collect()
