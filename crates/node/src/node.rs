@@ -165,11 +165,10 @@ impl Node {
         let peers = port.as_ref().map(|port| port.peers.clone()).unwrap_or_default();
         let compactor = Arc::new(Compactor::new(storage.catalog().clone(), committed.clone()));
         let registry = schema_registry(storage, &clients);
-        let has_acls = settings.access_enforce_acls;
         let resolver = Resolver::new(
             storage.catalog().clone(),
             registry.clone(),
-            has_acls,
+            settings.access_enforce_acls,
             clients.account.clone(),
         );
         let context = Context {
