@@ -4,10 +4,11 @@
 //! Lock order: the stream's index, then the writer. `flush` makes the bytes durable.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use thetis_types::sync::MutexGuard;
-use thetis_types::{Durability, Head, Offset, StreamId, limits};
+use thetis_types::{Durability, Head, Offset, StreamId, limits, planted};
 
 use crate::crc::crc32c;
 use crate::error::{AppendError, FlushError};
@@ -16,6 +17,7 @@ use crate::format::frame::{FrameHeader, HEADER, Kind};
 use crate::index::{Index, push_entry};
 use crate::journal::{Append, Journal, Log, Position};
 use crate::shared::Shared;
+use crate::space::Priority;
 use crate::try_append::Backoff;
 use crate::writer::{Next, Writer, frames_bytes_max};
 
@@ -214,6 +216,37 @@ impl Log {
     #[must_use]
     pub fn stream(&self) -> StreamId {
         self.stream.id
+    }
+
+    /// Checks that `bytes` may be appended at `priority`. An append without this check may use the whole reserve.
+    ///
+    /// # Errors
+    /// [`AppendError::Full`], which names the disk.
+    pub fn check_space(&self, priority: Priority, bytes: u64) -> Result<(), AppendError> {
+        let shared = &*self.journal.shared;
+        let measured = &shared.measured;
+        if !measured.is_full() && bytes <= measured.file_bytes_max.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let space = shared.measure();
+        let left = space.free_bytes.saturating_sub(bytes);
+        let reserve = space.reserve_bytes.min(measured.free_bytes_peak.load(Ordering::Relaxed));
+        let is_allowed = match priority {
+            // The margin lets an ordinary batch make the disk full, so that all producers get the same answer.
+            Priority::Records => !measured.is_full() && left >= space.reserve_bytes / 4 * 3,
+            _ if planted("journal: bookkeeping may not use the reserve") => !measured.is_full(),
+            Priority::Compaction => left > reserve / 4 * 3,
+            Priority::Bookkeeping => {
+                let writer = shared.writer.lock();
+                let frames = frames_bytes_max([bytes].into_iter());
+                left > reserve / 2 || writer.fits(frames + writer.room_for_marks())
+            }
+        };
+        if is_allowed {
+            return Ok(());
+        }
+        shared.garbage.lacks_room();
+        Err(AppendError::Full { reason: Arc::from(space.to_string()) })
     }
 
     /// Copies the entries into the write buffer, consecutively and within one file. Returns the position to wait for.

@@ -261,8 +261,8 @@ impl Handles {
         }
     }
 
-    /// Closes a file whose frames are durable and that waits for its footer. Sealing opens it again.
-    pub(crate) fn close_unsealed(file: &JournalFile) {
+    /// Closes a file that is no longer flushed. Sealing or a read opens it again.
+    pub(crate) fn close_file(file: &JournalFile) {
         file.io.lock().take();
     }
 

@@ -1,4 +1,4 @@
-//! Measures the free space, and refuses appends before the disk is full. `space` says how large the reserve is.
+//! What is known of the free space, so that appends are refused in time. `space` says how large the reserve is.
 //!
 //! The journal takes space only when it prepares a file, so it measures then. An append measures only if it is large,
 //! or if the last measurement found the disk full.
@@ -8,29 +8,23 @@
 //! which stops the journal. So [`Room`] refuses all appends there before that happens.
 
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use thetis_types::planted;
 use thetis_types::sync::Mutex;
 
 use crate::disk::Disk;
-use crate::error::AppendError;
-use crate::journal::Log;
-use crate::shared::Shared;
-use crate::space::{Priority, Space};
-use crate::writer::frames_bytes_max;
+use crate::space::Space;
 
 /// How long a measurement of free space stays valid. Each one takes 10 to 40 us.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// What appends need to know of the last measurement.
 pub(crate) struct Measured {
-    is_full: AtomicBool,
-    file_bytes_max: AtomicU64,
+    pub(crate) is_full: AtomicBool,
+    pub(crate) file_bytes_max: AtomicU64,
     /// The most free space seen since the open. It is less than the reserve on a disk that was already full.
-    free_bytes_peak: AtomicU64,
+    pub(crate) free_bytes_peak: AtomicU64,
 }
 
 impl Measured {
@@ -45,75 +39,6 @@ impl Measured {
     /// Whether producers are refused.
     pub(crate) fn is_full(&self) -> bool {
         self.is_full.load(Ordering::Relaxed)
-    }
-}
-
-impl Shared {
-    /// Measures the free space. Must not be called under the writer's lock.
-    pub(crate) fn measure(&self) -> Space {
-        let (space, measured) = (self.disk.space(self.options.file_bytes), &self.measured);
-        measured.file_bytes_max.store(space.file_bytes_max(), Ordering::Relaxed);
-        measured.free_bytes_peak.fetch_max(space.free_bytes, Ordering::Relaxed);
-        let is_full = space.is_full(measured.is_full());
-        match (measured.is_full.swap(is_full, Ordering::Relaxed), is_full) {
-            (false, true) => {
-                tracing::warn!(why = %space, "the disk is full; producers are refused");
-                self.garbage.lacks_room();
-            }
-            (true, false) => tracing::info!("the disk has room again; producers are accepted"),
-            _ => {}
-        }
-        space
-    }
-
-    /// Frees the unwritten space of files that were created when there was much more room.
-    pub(crate) fn release_large_files(&self, space: Space) {
-        let bytes_max = 4 * space.file_bytes_max();
-        let mut writer = self.writer.lock();
-        if writer.prepared.iter().any(|file| file.header.bytes > bytes_max) {
-            let unused = std::mem::take(&mut writer.prepared);
-            writer.unwanted.extend(unused);
-            self.prepare.notify_one();
-        }
-        let active = writer.active.as_ref().map(|it| it.file.header);
-        drop(writer);
-        // Sealing truncates the file, and lets a reclaim remove it. If this fails, the next reclaim tries again.
-        if let Some(large) = active.filter(|header| header.bytes > bytes_max) {
-            let _ = self.go_on_behind(large.sequence);
-        }
-    }
-}
-
-impl Log {
-    /// Checks that `bytes` may be appended at `priority`. An append without this check may use the whole reserve.
-    ///
-    /// # Errors
-    /// [`AppendError::Full`], which names the disk.
-    pub fn check_space(&self, priority: Priority, bytes: u64) -> Result<(), AppendError> {
-        let shared = &*self.journal.shared;
-        let measured = &shared.measured;
-        if !measured.is_full() && bytes <= measured.file_bytes_max.load(Ordering::Relaxed) {
-            return Ok(());
-        }
-        let space = shared.measure();
-        let left = space.free_bytes.saturating_sub(bytes);
-        let reserve = space.reserve_bytes.min(measured.free_bytes_peak.load(Ordering::Relaxed));
-        let is_allowed = match priority {
-            // The margin lets an ordinary batch make the disk full, so that all producers get the same answer.
-            Priority::Records => !measured.is_full() && left >= space.reserve_bytes / 4 * 3,
-            _ if planted("journal: bookkeeping may not use the reserve") => !measured.is_full(),
-            Priority::Compaction => left > reserve / 4 * 3,
-            Priority::Bookkeeping => {
-                let writer = shared.writer.lock();
-                let frames = frames_bytes_max([bytes].into_iter());
-                left > reserve / 2 || writer.fits(frames + writer.room_for_marks())
-            }
-        };
-        if is_allowed {
-            return Ok(());
-        }
-        shared.garbage.lacks_room();
-        Err(AppendError::Full { reason: Arc::from(space.to_string()) })
     }
 }
 

@@ -25,11 +25,9 @@ use crate::prepare::{Pace, prepare};
 use crate::reclaim_policy::Garbage;
 use crate::recover;
 use crate::shared::Shared;
+use crate::space::FILE_BYTES_MIN;
 use crate::watermarks::{Marks, Use};
 use crate::writer::{Then, Writer};
-
-/// Smallest file: the header block, a pad and a block of frames.
-pub(crate) const FILE_BYTES_MIN: u64 = 16 << 10;
 
 /// A position in the journal, after everything appended before it. It grows with each append, also across reopens, and
 /// is unrelated to the offsets of any stream.
@@ -366,6 +364,8 @@ impl Journal {
             // If this fails, the next open removes the file.
             let _ = shared.disk.remove(&file.name());
         }
+        // Handles on this journal may outlive it. An open file would keep its space after the next leader removes it.
+        shared.files.read().values().for_each(|file| Handles::close_file(file));
         let _publishing = shared.regrouping.publishing.lock();
         shared.lock.lock().take();
         outcome

@@ -20,6 +20,7 @@
 //! |---|---|
 //! | `crc` | checksums |
 //! | `format` | the bytes on disk, encoded and decoded |
+//! | `space` | the reserve of a disk |
 //! | `error` | what can go wrong |
 //! | `huge_page` | memory as large as a huge page |
 //! | `mapping` | a file as memory |
@@ -45,7 +46,7 @@
 //! | `backpressure` | how far the device may fall behind |
 //! | `try_append` | the retries of an append that must not block |
 //! | `options` | the settings |
-//! | `free_space` | whether a copy-on-write file system has room for writes |
+//! | `free_space` | what is known of the free space |
 //! | `reclaim_policy` | which files are worth reclaiming |
 //! | `regroup_policy` | which files are worth regrouping, and when |
 //! | `regroup_plan` | what one regrouping copies |
@@ -59,6 +60,7 @@
 //! | `recover` | recovery: truncates torn tails, keeps damaged ranges |
 //! | `journal` | the journal as its callers see it |
 //! | `extent` | where a journal ends, found without opening it |
+//! | `unused` | freeing the unwritten space of a journal that is not open |
 //! | `integrity` | checking one sealed file |
 //! | `repair` | repairing a file from its replicas |
 //! | `check` | checking all files of an open journal |
@@ -67,6 +69,7 @@
 //! | `read` | reads of a stream |
 //! | `lookup` | times and sizes, from the index alone |
 //! | `locate` | where entries lie, and reading them from a replica |
+//! | `reclaim_room` | room for a reclaim on a full disk |
 //! | `reclaim` | reclaiming space |
 //! | `regroup_build` | writing files in which each stream is contiguous |
 //! | `regroup` | replacing old files with regrouped ones |

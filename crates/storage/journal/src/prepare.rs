@@ -124,7 +124,7 @@ impl Shared {
     /// descriptors.
     fn free_descriptors(&self, unsealed: Vec<Arc<JournalFile>>) {
         if self.disk.lacks_descriptors() {
-            unsealed.into_iter().for_each(|file| Handles::close_unsealed(&file));
+            unsealed.into_iter().for_each(|file| Handles::close_file(&file));
             self.handles.close();
         }
     }

@@ -16,7 +16,6 @@
 //! That includes a file that is waiting for room for its footer, which would otherwise block all further reclaims.
 
 use std::collections::{BTreeSet, HashMap};
-use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -468,15 +467,6 @@ impl Journal {
         }
         // CRASH: if only the spare is left, the next open removes it.
         self.remove_name(file::spare_name(file.header.sequence)).map(drop)
-    }
-
-    /// Removes a file and returns whether it existed. An earlier attempt may have removed it.
-    pub(crate) fn remove_name(&self, name: String) -> Result<bool, ReclaimError> {
-        match self.shared.disk.remove(&name) {
-            Ok(()) => Ok(true),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
-            Err(source) => Err(ReclaimError::Remove { file: name, source }),
-        }
     }
 }
 

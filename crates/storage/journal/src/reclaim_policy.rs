@@ -6,14 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use thetis_types::planted;
 use thetis_types::sync::Mutex;
 
 use crate::disk::Disk;
 use crate::files::JournalFile;
 use crate::format::BLOCK;
 use crate::index::{Run, Stream};
-use crate::shared::Shared;
 
 /// Number of files that fill between two reclaims. Each reclaim moves the data that stays live, so fewer reclaims write
 /// less, but need more disk space.
@@ -34,9 +32,9 @@ const DEAD_FILES_MAX: u64 = 2;
 /// Live bytes that one reclaim may copy even if little was written since the previous one.
 const EVACUATE_BYTES_MIN: u64 = 64 << 20;
 /// While space is low, a file is evacuated if `1 / DEAD_SHARE_LOW` of it is dead.
-const DEAD_SHARE_LOW: u64 = 3;
+pub(crate) const DEAD_SHARE_LOW: u64 = 3;
 /// The same while producers are refused. Copying is then the only way to take records again.
-const DEAD_SHARE_FULL: u64 = 16;
+pub(crate) const DEAD_SHARE_FULL: u64 = 16;
 /// Bytes of header and padding that the copies would take again. They do not count as dead.
 const OVERHEAD_BYTES: u64 = 3 * BLOCK;
 
@@ -144,30 +142,12 @@ impl Filling {
     }
 }
 
-impl Shared {
-    /// [`worth_evacuating`] for the free space of the moment.
-    pub(crate) fn worth_evacuating(
-        &self,
-        files: impl Iterator<Item = Filling>,
-        copied_bytes_max: u64,
-    ) -> BTreeSet<u64> {
-        let is_low = self.measure().is_low() && !planted("journal: a full disk copies no more");
-        let dead_share = if self.measured.is_full() { DEAD_SHARE_FULL } else { DEAD_SHARE_LOW };
-        worth_evacuating(
-            files,
-            self.options.file_bytes,
-            copied_bytes_max,
-            is_low.then_some(dead_share),
-        )
-    }
-}
-
 /// Which of `files` to evacuate, by their sequence numbers, copying about `copied_bytes_max` at most.
 ///
 /// The remaining files take at most twice their live bytes, plus two files of `file_bytes`. They may take three times
 /// their live bytes if live and dead bytes are spread so evenly that more copying would cost more than it frees. With
 /// `dead_share`, every file of which `1 / dead_share` is dead is evacuated too.
-fn worth_evacuating(
+pub(crate) fn worth_evacuating(
     files: impl Iterator<Item = Filling>,
     file_bytes: u64,
     copied_bytes_max: u64,

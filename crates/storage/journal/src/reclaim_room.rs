@@ -1,9 +1,11 @@
 //! Finds room for the copies of an evacuation, also on a disk whose reserve is gone. `reclaim` makes the copies.
 
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
 use std::ops::Range;
 use std::sync::Arc;
 
-use thetis_types::Offset;
+use thetis_types::{Offset, planted};
 
 use crate::error::{AppendError, ReclaimError};
 use crate::extent::seal_of;
@@ -12,7 +14,40 @@ use crate::format::frame::{frame_at, frame_bytes};
 use crate::format::{BLOCK, block_ceil, file};
 use crate::journal::{Journal, Log};
 use crate::read::view;
-use crate::reclaim_policy::Runs;
+use crate::reclaim_policy::{DEAD_SHARE_FULL, DEAD_SHARE_LOW, Filling, Runs, worth_evacuating};
+use crate::shared::Shared;
+use crate::space::Space;
+
+impl Shared {
+    /// [`worth_evacuating`] for the free space of the moment.
+    pub(crate) fn worth_evacuating(
+        &self,
+        files: impl Iterator<Item = Filling>,
+        copied_bytes_max: u64,
+    ) -> BTreeSet<u64> {
+        let is_low = self.measure().is_low() && !planted("journal: a full disk copies no more");
+        let dead_share = if self.measured.is_full() { DEAD_SHARE_FULL } else { DEAD_SHARE_LOW };
+        let dead_share = is_low.then_some(dead_share);
+        worth_evacuating(files, self.options.file_bytes, copied_bytes_max, dead_share)
+    }
+
+    /// Frees the unwritten space of files that were created when there was much more room.
+    pub(crate) fn release_large_files(&self, space: Space) {
+        let bytes_max = 4 * space.file_bytes_max();
+        let mut writer = self.writer.lock();
+        if writer.prepared.iter().any(|file| file.header.bytes > bytes_max) {
+            let unused = std::mem::take(&mut writer.prepared);
+            writer.unwanted.extend(unused);
+            self.prepare.notify_one();
+        }
+        let active = writer.active.as_ref().map(|it| it.file.header);
+        drop(writer);
+        // Sealing truncates the file, and lets a reclaim remove it. If this fails, the next reclaim tries again.
+        if let Some(large) = active.filter(|header| header.bytes > bytes_max) {
+            let _ = self.go_on_behind(large.sequence);
+        }
+    }
+}
 
 impl Journal {
     /// Refuses an evacuation that cannot finish. It would take the last free space from the metadata.
@@ -55,6 +90,15 @@ impl Journal {
         // Some file systems free the blocks only when they commit. If this fails, so does the next file.
         let _ = self.shared.disk.sync_dir();
         Ok(())
+    }
+
+    /// Removes a file and returns whether it existed. An earlier attempt may have removed it.
+    pub(crate) fn remove_name(&self, name: String) -> Result<bool, ReclaimError> {
+        match self.shared.disk.remove(&name) {
+            Ok(()) => Ok(true),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+            Err(source) => Err(ReclaimError::Remove { file: name, source }),
+        }
     }
 
     /// Frees the blocks of the file's dead frames, if they have at least `bytes`.

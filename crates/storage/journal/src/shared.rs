@@ -6,6 +6,7 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use thetis_types::measure::Latency;
 use thetis_types::sync::{Condvar, Mutex, RwLock};
@@ -17,6 +18,7 @@ use crate::index::Streams;
 use crate::options::Options;
 use crate::reclaim_policy::Garbage;
 use crate::regroup_policy;
+use crate::space::Space;
 use crate::watermarks::Marks;
 use crate::writer::{Next, Writer};
 
@@ -56,6 +58,23 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn io(&self, file: &Arc<JournalFile>) -> io::Result<Arc<dyn File>> {
         self.handles.io(&*self.disk, file)
+    }
+
+    /// Measures the free space. Must not be called under the writer's lock.
+    pub(crate) fn measure(&self) -> Space {
+        let (space, measured) = (self.disk.space(self.options.file_bytes), &self.measured);
+        measured.file_bytes_max.store(space.file_bytes_max(), Ordering::Relaxed);
+        measured.free_bytes_peak.fetch_max(space.free_bytes, Ordering::Relaxed);
+        let is_full = space.is_full(measured.is_full());
+        match (measured.is_full.swap(is_full, Ordering::Relaxed), is_full) {
+            (false, true) => {
+                tracing::warn!(why = %space, "the disk is full; producers are refused");
+                self.garbage.lacks_room();
+            }
+            (true, false) => tracing::info!("the disk has room again; producers are accepted"),
+            _ => {}
+        }
+        space
     }
 
     /// The reason to refuse appends, if the disk is out of space.

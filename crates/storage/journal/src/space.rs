@@ -1,12 +1,14 @@
 //! The reserve: free disk space that producers may not use (`docs/design/full-disks.md`). This module only computes;
-//! `free_space` measures the disk and refuses appends.
+//! `append` refuses.
 
 use std::fmt;
 
 use thetis_types::planted;
 
 use crate::format::block_ceil;
-use crate::journal::FILE_BYTES_MIN;
+
+/// Smallest file: the header block, a pad and a block of frames.
+pub(crate) const FILE_BYTES_MIN: u64 = 16 << 10;
 
 /// The reserve in journal files: one for the copies that a reclaim makes, and one for bookkeeping.
 const RESERVE_FILES: u64 = 2;

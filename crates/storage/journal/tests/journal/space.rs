@@ -112,3 +112,17 @@ fn no_file_has_more_live_bytes_than_bytes() {
         assert!(files.iter().all(|file| file.live_bytes <= file.bytes), "{files:?}");
     }
 }
+
+/// In a cluster, the next leader removes the files while handles on the former leader's journal still exist.
+#[test]
+fn a_closed_journal_holds_no_removed_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let journal = open(directory.path());
+    let at = append_next(&journal.log(StreamId(1)), |_| Bytes::from_static(b"entry")).unwrap();
+    journal.wait(at, Durability::Disk).unwrap();
+    journal.close().unwrap();
+    for file in std::fs::read_dir(directory.path()).unwrap() {
+        std::fs::remove_file(file.unwrap().path()).unwrap();
+    }
+    assert_eq!(taken(directory.path()), (0, 0));
+}
