@@ -192,13 +192,10 @@ impl Run<'_> {
         self.note(plan.node, "a topic fills its disk, as on all nodes");
         let _ballast =
             Vec::from_iter((0..count).map(|it| full::ballast(self.nodes.data(it), &mut plan.dice)));
-        let mut refusing = 0;
-        self.wait_until("producers get a storage error", |run| {
-            refusing = full::flood(&run.nodes.cluster.bootstrap(), &topic, count);
-            (refusing == 0).then(|| run.free_space())
-        });
-        say(&format!("    {}", self.free_space()));
+        self.flood(&topic);
         self.hold(plan);
+        // The nodes have reclaimed what they could meanwhile.
+        let refusing = self.flood(&topic);
         self.check_idle();
         self.wait_until("offsets are committed on full disks", |run| {
             run.idle.as_ref().filter(|it| !it.can_commit()).map(|_| run.free_space())
@@ -212,6 +209,17 @@ impl Run<'_> {
         self.delete_topic(&topic);
         // With the ballast still there.
         self.await_clients();
+        refusing
+    }
+
+    /// Returns how many partitions refuse records.
+    fn flood(&mut self, topic: &str) -> u64 {
+        let mut refusing = 0;
+        self.wait_until("producers get a storage error", |run| {
+            refusing = full::flood(&run.nodes.cluster.bootstrap(), topic, run.nodes.count());
+            (refusing == 0).then(|| run.free_space())
+        });
+        say(&format!("    {}", self.free_space()));
         refusing
     }
 
