@@ -21,7 +21,7 @@ const NODES_MAX: usize = 4;
 /// Strikes a node; some faults concern a second one.
 type Strike = fn(&mut Site, u32, u32);
 
-const FAULTS: [(&str, Strike); 20] = [
+const FAULTS: [(&str, Strike); 23] = [
     ("node: killed", |site, node, _| restart(site, node, End::Kill)),
     ("node: power cut", |site, node, _| restart(site, node, End::PowerCut)),
     ("node: stopped in order", |site, node, _| {

@@ -97,7 +97,7 @@ async fn a_repeated_message_gets_no_receipt_if_the_first_was_never_committed() {
     let mut client = cluster.producer(0).await;
     let partition = cluster.partition(0);
     // As if the first had its place, and waited for replicas.
-    partition.sequences.lock().get_or_insert_default().note(&metadata(5), Offset(0));
+    partition.sequences.lock().get_or_insert_default().note(&metadata(5), Offset(0), 0);
     client.send(5).await;
     assert!(matches!(client.ask(Command::Ping(wire::Nothing {})).await, Command::Pong(_)));
     cluster.shards.serve(0, 1);

@@ -74,7 +74,7 @@ fn what_a_replica_says_survives_the_power() {
             }
             let disk = disk.kill();
             let (_, said) = open(&disk).fence(2).unwrap();
-            assert_eq!(said.position, at.0);
+            assert_eq!(said.position, Some(at.0));
             let (_, left) = open(&disk.crash()).fence(3).unwrap();
             assert_eq!(left, said, "seed {seed}");
         }
