@@ -59,6 +59,8 @@ pub(crate) struct Calendar {
     /// Whether the store is new, and has had only this machine's clock to go by. The first node of a
     /// cluster opens its store before the others join.
     is_provisional: bool,
+    /// The saved time, if the store was opened without a majority. The first majority tells the downtime.
+    unconfirmed: Option<Known>,
     doubt: Option<Doubt>,
     /// When [`Known`] was written last, by the monotonic clock, and whether the clock was in doubt.
     written: Option<(i64, bool)>,
@@ -88,6 +90,7 @@ impl Calendar {
     fn resume(&mut self, known: Known, clock: &dyn Clock) {
         // Before the reading, which is this machine's own until there is an agreement.
         let is_trusted = !lacks_agreement(clock);
+        self.unconfirmed = (!is_trusted).then_some(known);
         let (passed, ahead) = read(clock);
         let now = ahead.saturating_add(passed);
         let believed = known.believed_ms.saturating_sub(passed);
@@ -100,7 +103,10 @@ impl Calendar {
         }
         self.believed = Some(believed);
         let since = known.differs_since_ms;
-        if differed.signum() == gap.signum() && since <= now {
+        // A small difference, such as one of rounding, does not vouch for a large jump that follows it.
+        let continues = differed.saturating_abs() > DOUBTED_MAX_MS
+            || (differed.saturating_abs() > JUMP_MS_MAX && gap.saturating_abs() <= DOUBTED_MAX_MS);
+        if continues && differed.signum() == gap.signum() && since <= now {
             let since = passed.saturating_sub(now.saturating_sub(since));
             self.doubt = Some(Doubt { since, nearest: ahead, is_told: false });
         }
@@ -112,6 +118,9 @@ impl Calendar {
         let (passed, ahead) = read(clock);
         if agreement == Agreement::Majority && self.is_provisional {
             *self = Calendar { believed: Some(ahead), ..Calendar::default() };
+        }
+        if let Some(known) = self.unconfirmed.take_if(|_| agreement == Agreement::Majority) {
+            self.resume(known, clock);
         }
         let Some(believed) = self.believed else { return 0 };
         if let Agreement::Missing { earliest_ms, .. } = agreement {
@@ -429,6 +438,43 @@ mod tests {
         node.restart(0);
         assert_eq!(node.run(8), -9 * HOUR);
         assert_eq!(node.run(1), 0);
+    }
+
+    #[test]
+    fn a_small_difference_before_a_restart_does_not_vouch_for_a_large_jump() {
+        for difference in [1, HOUR] {
+            let mut node = Node::new();
+            node.clock.set_ahead(difference);
+            node.look();
+            node.restart(400 * DAY);
+            assert_eq!(node.run(23), -400 * DAY - difference);
+        }
+    }
+
+    #[test]
+    fn the_first_majority_tells_the_downtime() {
+        struct Clustered<'a>(&'a ManualClock, Agreement);
+        impl Clock for Clustered<'_> {
+            fn wall_ms(&self) -> i64 {
+                self.0.wall_ms()
+            }
+            fn monotonic(&self) -> Duration {
+                self.0.monotonic()
+            }
+            fn agreement(&self) -> Agreement {
+                self.1
+            }
+        }
+        let mut node = Node::new();
+        node.look();
+        node.clock.set_ahead(HOUR);
+        let now = node.clock.wall_ms();
+        let outvoted =
+            Clustered(&node.clock, Agreement::Missing { earliest_ms: now, latest_ms: now });
+        let mut calendar = Calendar::default();
+        calendar.resume(node.known.unwrap(), &outvoted);
+        assert_eq!(calendar.now_ms(&outvoted), now - HOUR);
+        assert_eq!(calendar.now_ms(&Clustered(&node.clock, Agreement::Majority)), now);
     }
 
     #[test]

@@ -219,8 +219,10 @@ async fn place_one(
     let header = records::validate(&bytes)?;
     check_fits_request(&header, version, transactional_id)?;
     let now_ms = stream.stamp_ms();
+    let now =
+        batch::Now { stamp_ms: now_ms, clock_ms: broker.catalog.environment().clock.wall_ms() };
     let (header, entry, log_append_time_ms) =
-        entry_of(topic, Batch { header, bytes }, now_ms, &broker.settings).await?;
+        entry_of(topic, Batch { header, bytes }, now, &broker.settings).await?;
     let Entry { record_count, max_timestamp, .. } = entry;
     let replicas_min = if before.acks == ACKS_ALL { topic.config().min_insync_replicas } else { 1 };
     let enough = broker.catalog.check_replicas(stream.id(), replicas_min);

@@ -29,14 +29,14 @@ type Prepared = (BatchHeader, Entry, i64);
 pub(super) async fn entry_of(
     topic: &Topic,
     batch: Batch,
-    now_ms: i64,
+    now: Now,
     settings: &Settings,
 ) -> Result<Prepared, Refused> {
     check_size(topic, &batch.bytes)?;
     let bytes_max = expanded_bytes_max(topic);
     let attempt = |bytes_max| {
         let mut expansion = Expansion { batch: batch.clone(), bytes_max, records: None };
-        let prepared = prepare(topic, &mut expansion, now_ms, settings);
+        let prepared = prepare(topic, &mut expansion, now, settings);
         (prepared, expansion.records.map_or(0, |it| it.len_bytes()))
     };
     let usual_max = bytes_max.min(USUAL_BYTES_MAX);
@@ -87,17 +87,17 @@ impl Expansion {
 fn prepare(
     topic: &Topic,
     expansion: &mut Expansion,
-    now_ms: i64,
+    now: Now,
     settings: &Settings,
 ) -> Result<Prepared, Refused> {
     let is_stamped = topic.config().timestamp_type == TimestampType::LogAppendTime;
     if !is_stamped {
-        correct_timestamp(topic, expansion, now_ms, settings)?;
+        correct_timestamp(topic, expansion, now.stamp_ms, settings)?;
     }
-    check_topic_rules(topic, expansion, (!is_stamped).then_some(now_ms))?;
+    check_topic_rules(topic, expansion, (!is_stamped).then_some(now))?;
     let (header, bytes) = compressed(topic, expansion)?;
     let (payload, max_timestamp, log_append_time_ms) = match is_stamped {
-        true => (stamp(&bytes, now_ms)?, now_ms, now_ms),
+        true => (stamp(&bytes, now.stamp_ms)?, now.stamp_ms, now.stamp_ms),
         false => (bytes, header.max_timestamp, -1),
     };
     let record_count = header.record_count.cast_unsigned();
@@ -140,25 +140,32 @@ fn correct_timestamp(
     Ok(())
 }
 
-/// What the topic's configuration demands of a batch. Its timestamps are compared with `now_ms`, if they are kept.
+/// The time, in milliseconds since 1970. After a clock was set back, stamps are ahead of it, and a client may have either time.
+#[derive(Clone, Copy)]
+pub(super) struct Now {
+    pub(super) stamp_ms: i64,
+    pub(super) clock_ms: i64,
+}
+
+/// What the topic's configuration demands of a batch. Its timestamps are compared with `now`, if they are kept.
 fn check_topic_rules(
     topic: &Topic,
     expansion: &mut Expansion,
-    now_ms: Option<i64>,
+    now: Option<Now>,
 ) -> Result<(), Refused> {
     let header = expansion.batch.header;
     let config = topic.config();
-    if let Some(now_ms) = now_ms
+    if let Some(Now { stamp_ms, clock_ms }) = now
         && header.max_timestamp >= 0
     {
-        let after = header.max_timestamp.saturating_sub(now_ms);
-        let before = now_ms.saturating_sub(header.base_timestamp);
+        let after = header.max_timestamp.saturating_sub(stamp_ms);
+        let before = clock_ms.saturating_sub(header.base_timestamp);
         if after > config.timestamp_after_max_ms
             || before > config.timestamp_before_max_ms
             || after.max(before) > config.timestamp_difference_max_ms
         {
             let message = Some(format!(
-                "timestamps up to {} are outside what the topic allows around {now_ms}",
+                "timestamps up to {} are outside what the topic allows around {clock_ms}",
                 header.max_timestamp
             ));
             return Err(Refused {
