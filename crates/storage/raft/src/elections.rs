@@ -32,16 +32,28 @@ const PRE_VOTE_TIMEOUTS: u32 = 3;
 /// Further timeouts that a member with a slow disk leaves to the other candidates.
 const UNFIT_TIMEOUTS: u32 = 2;
 
+/// Silences between two terms that an unfit member hands over.
+const HANDOVER_SILENCES: u32 = 5;
+
+/// The last time that this member handed a term over.
+#[derive(Clone, Copy)]
+struct Handover {
+    term: u64,
+    to: u64,
+    at: Instant,
+}
+
 /// Sends the heartbeats of a leader, and measures how slow this member is. Returns when the library has stopped.
 pub(crate) async fn send_heartbeats(run: &Run) -> Result<(), Fatal<Types>> {
     let raft = &run.leader.raft;
     let interval = run.silence / HEARTBEATS;
     let mut beats_since_removal = 0;
+    let mut handover = None;
     loop {
         let due = Instant::now() + interval;
         sleep(interval).await;
         if run.leads() {
-            match successor(run) {
+            match successor(run, &mut handover) {
                 Some(successor) => raft.trigger().transfer_leader(successor).await?,
                 None => raft.trigger().heartbeat().await?,
             }
@@ -63,19 +75,27 @@ fn is_removed_leader(run: &Run) -> bool {
     run.leads() && members.get_node(&run.member.0).is_none()
 }
 
-/// The voter to which an unfit leader hands over: one that responds, and has all committed entries.
-fn successor(run: &Run) -> Option<u64> {
+/// The voter to which an unfit leader hands over: one that responds, and has all committed entries. That voter may be
+/// unfit too and hand back, so the next handover comes after a pause, and prefers another voter.
+fn successor(run: &Run, last: &mut Option<Handover>) -> Option<u64> {
     if !run.is_unfit.load(Ordering::Relaxed) {
         return None;
     }
     let metrics = run.leader.raft.metrics().borrow_watched().clone();
+    let term = metrics.current_term;
+    if last.is_some_and(|it| it.term != term && it.at.elapsed() < run.silence * HANDOVER_SILENCES) {
+        return None;
+    }
+    let is_preferred = |voter| last.is_some_and(|it| (it.to == voter) == (it.term == term));
     let progress = |voter: MemberId| {
         let heard = (*metrics.heartbeat.as_ref()?.get(&voter.0)?)?;
         let matched = *metrics.replication.as_ref()?.get(&voter.0)?;
         let is_ready = heard.elapsed() < run.timeout() && matched >= metrics.local_committed;
-        is_ready.then_some((matched, voter.0))
+        is_ready.then_some((is_preferred(voter.0), matched, voter.0))
     };
-    run.other_voters().into_iter().filter_map(progress).max().map(|(_, voter)| voter)
+    let (.., to) = run.other_voters().into_iter().filter_map(progress).max()?;
+    *last = Some(Handover { term, to, at: Instant::now() });
+    Some(to)
 }
 
 /// Stands for election whenever there is no leader. Returns when the library has stopped.

@@ -60,6 +60,8 @@ impl Rules {
         let limit = match others.get(1) {
             _ if planted("cluster: a disk is not compared with others") => SLOW_MIN,
             Some(other) => other.saturating_mul(SLOW_FACTOR).max(SLOW_MIN),
+            // Without a comparison, a disk that still hangs has not recovered.
+            None if self.state == DiskState::Hung => PROBE_HANGS,
             None => Duration::MAX,
         };
         let is_sound = self.state == DiskState::Sound;
@@ -106,6 +108,16 @@ mod tests {
             }
             assert_eq!(rules.state, expected, "after {now:?}");
         }
+    }
+
+    #[test]
+    fn a_disk_that_hangs_does_not_recover_because_another_node_falls_silent() {
+        let mut rules = Rules::default();
+        for second in 0..60 {
+            let others = vec![Duration::ZERO; if second < 2 { 2 } else { 1 }];
+            rules.update(Duration::from_secs(second), CALL_HANGS, others);
+        }
+        assert_eq!(rules.state, Hung);
     }
 
     #[test]
