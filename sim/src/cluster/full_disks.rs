@@ -18,7 +18,7 @@ const RECORDS_MAX: usize = 300;
 const FILLER: &str = "filler";
 
 /// One for each safeguard.
-pub const FULL_DISKS: [Scenario; 8] = [
+pub const FULL_DISKS: [Scenario; 9] = [
     Scenario {
         rule: "all disks are full, and a topic is trimmed",
         fault: "journal: there is no reserve",
@@ -57,7 +57,12 @@ pub const FULL_DISKS: [Scenario; 8] = [
     Scenario {
         rule: "a follower returns with a disk full of reclaimed files",
         fault: "replica: reclaimed files stay until the switch",
-        steps: a_full_follower_returns,
+        steps: |site| a_full_follower_returns(site, None),
+    },
+    Scenario {
+        rule: "a new leader needs a follower whose disk is full of reclaimed files",
+        fault: "replica: reclaimed files stay until the switch",
+        steps: |site| a_full_follower_returns(site, Some(A)),
     },
 ];
 
@@ -167,7 +172,8 @@ fn an_open_file_does_not_fit(site: &mut Site) {
     site.await_leader();
 }
 
-fn a_full_follower_returns(site: &mut Site) {
+/// The node `lost` fails just before.
+fn a_full_follower_returns(site: &mut Site, lost: Option<u32>) {
     site.found_on_small_disks();
     let filler = site.filler(A);
     while append(&filler, Append::of, 2 * RECORD) {}
@@ -176,7 +182,11 @@ fn a_full_follower_returns(site: &mut Site) {
     for count in 0..30 {
         assert!(site.write(A, 2 * RECORD), "record {count}: {:?}", filler.check_space());
     }
+    thread::sleep(3 * SECOND);
+    lost.inspect(|node| site.lose(*node));
     site.start(C);
     thread::sleep(3 * SECOND);
+    site.await_leader();
+    site.start(A);
     site.await_whole();
 }

@@ -21,8 +21,8 @@ pub fn read_further(meta: &dyn MetaStore, key: &Key) -> Result<Vec<Bytes>, MetaE
 #[must_use]
 pub fn replace_further(key: &Key, parts: Vec<Bytes>, before: usize) -> Vec<Write> {
     let key_of = |index: usize| key.clone().number(index as u64 + 1);
-    // The last one first, so that a crash leaves no gap.
+    // The last one first, so that a crash leaves no gap, and loses nothing that has moved to a later part.
     let deletes = (parts.len()..before).rev().map(|index| Write::delete(key_of(index)));
     let puts = parts.into_iter().enumerate().map(|(index, part)| Write::put(key_of(index), part));
-    puts.chain(deletes).collect()
+    puts.rev().chain(deletes).collect()
 }

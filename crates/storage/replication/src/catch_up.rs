@@ -25,6 +25,7 @@ use thetis_types::{planted, thread};
 
 use crate::change_order::{CONTENTS, Link, Ranges, widen};
 use crate::fetch::FETCHES_MAX;
+use crate::floor::Floor;
 use crate::ids::ReplicaId;
 use crate::network::Socket;
 use crate::repair_file::{repair, repair_spare};
@@ -173,13 +174,17 @@ impl Stager<'_> {
         let gone = sealed.keys().filter(|name| names.number(name) == 0);
         let mut files = Vec::from_iter(gone.filter_map(|name| SealedFile::sequence_of(name)));
         drop(names);
-        // INVARIANT(COLLECT-SAFE): until a quorum has this leader's contents, the next leader may need those files.
-        if files.is_empty() || !self.replicator.order.lock().counts(CONTENTS) {
+        if files.is_empty() {
             return Ok(());
         }
         files.sort_unstable();
         // A file is sealed only after a quorum has its frames.
-        let committed = self.replicator.inventory.newest().map_or(0, |it| it.end.0);
+        let position = self.replicator.inventory.newest().map_or(0, |it| it.end.0);
+        // INVARIANT(COLLECT-SAFE): until a quorum has this leader's contents, only the last leader's report is certain.
+        let committed = match self.replicator.order.lock().counts(CONTENTS) {
+            true => Floor { epoch: self.replicator.epoch, position },
+            false => self.replicator.options.floors.quorum,
+        };
         let data =
             postcard::to_allocvec(&Reclaimed { committed, files }).map_err(io::Error::other)?;
         wire::send(&mut &*self.stream, &Request::Ping, &Data::new(data))

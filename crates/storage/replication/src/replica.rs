@@ -359,14 +359,11 @@ impl Replica {
         files: Vec<Placed>,
     ) -> Result<(), Refusal> {
         let mut state = self.state.lock();
-        let committed = state.committed.filter(|_| state.identity.contents < connection.epoch);
         state.session(connection)?;
         let patches = std::mem::take(&mut state.staging).patches;
-        let session = state.session(connection)?;
         files.iter().try_for_each(|file| check_name(&file.name))?;
-        if let Some(committed) = committed {
-            self.keep_committed(committed, &files, &patches, connection.epoch)?;
-        }
+        self.keep_committed(&state, &files, &patches)?;
+        let session = state.session(connection)?;
         let names: HashSet<&String> = files.iter().map(|file| &file.name).collect();
         let mut removals: Vec<String> = self.disk.list()?;
         // Files that were lost here leave the inventory, too.

@@ -8,25 +8,34 @@ use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 
 use thetis_journal::disk::{File, Promise};
-use thetis_journal::{SealedFile, is_damage};
+use thetis_journal::{SealedFile, extent, is_damage};
 use thetis_types::planted;
 
 use super::patch::Patch;
-use super::{Replica, staged};
+use super::{Replica, State, staged};
 use crate::wire::Placed;
 
 /// Bytes that are compared or copied at once. Frames have checksums, so the last committed bytes stand for all.
 const STEP_BYTES: u64 = 64 << 10;
 
 impl Replica {
-    /// Copies the journal file `sequence` aside if its replacement among `files` differs before `end`.
+    /// Copies the file with the last committed bytes aside, unless its replacement among `files` has them too.
     pub(super) fn keep_committed(
         &self,
-        (sequence, end): (u64, u64),
+        state: &State,
         files: &[Placed],
         patches: &BTreeMap<u64, Patch>,
-        epoch: u64,
     ) -> io::Result<()> {
+        let epoch = state.identity.fence;
+        if state.identity.contents == epoch || files.iter().all(|it| it.is_kept) {
+            return Ok(());
+        }
+        // A replica that was cut off during the takeover has had no fence.
+        let look = || {
+            let found = extent(&*self.disk).ok()?;
+            found.proven_in.filter(|_| found.damaged == 0 && found.doubtful.is_empty())
+        };
+        let Some((sequence, end)) = state.committed.or_else(look) else { return Ok(()) };
         let name = SealedFile::name_of(sequence);
         // A file that the leader does not have may have been reclaimed.
         let Some(new) = files.iter().find(|it| it.name == name && !it.is_kept) else {
@@ -53,7 +62,9 @@ impl Replica {
         let kept = format!("copy.cut-{epoch}-{sequence:016x}");
         let from = self.disk.open(&name)?;
         let len = from.len()?;
-        let to = self.disk.create(&kept, len)?;
+        let to = self.disk.create(&kept, len).map_err(|error| {
+            io::Error::other(format!("records may be lost: the leader lacks committed bytes of {name}, which cannot be copied aside: {error}"))
+        })?;
         for at in (0..len.div_ceil(STEP_BYTES)).map(|step| step * STEP_BYTES) {
             let bytes = read(&*from, at, len.min(at + STEP_BYTES))?;
             to.write_at(&[IoSlice::new(&bytes)], at, Promise::Handed)?;

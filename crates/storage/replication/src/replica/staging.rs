@@ -11,6 +11,7 @@ use thetis_types::planted;
 use super::patch::Patch;
 use super::session::{Held, write};
 use super::{Connection, Replica, STAGED, State, is_content, staged};
+use crate::floor::Floor;
 use crate::identity::Identity;
 use crate::space::check_fits;
 use crate::state_file::found;
@@ -29,11 +30,11 @@ pub(super) struct Staging {
     reclaimed: Reclaimed,
 }
 
-/// The data of a leader's ping at the start of a catch-up. It is sent only once a quorum has the leader's contents.
+/// The data of a leader's ping at the start of a catch-up.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Reclaimed {
-    /// A journal position that a quorum has reached.
-    pub(crate) committed: u64,
+    /// How far a quorum has gone.
+    pub(crate) committed: Floor,
     /// The sequence numbers of the replica's sealed files that the leader no longer has.
     pub(crate) files: Vec<u64>,
 }
@@ -112,6 +113,10 @@ impl Replica {
         len: u64,
         start: &[u8],
     ) -> Result<(), Refusal> {
+        // As late as possible: if the other replicas are lost before the switch, those files have the only old records.
+        if self.disk.free_bytes()?.saturating_sub(WORKING_BYTES_MIN) / 2 < len {
+            self.remove_reclaimed(state)?;
+        }
         if self.disk.free_bytes()? / WHOLE_COPIES_MIN < len {
             if !planted("replica: an open file is always staged whole")
                 && let Some(patch) = Patch::find(&self.inventory, start)?
@@ -119,7 +124,6 @@ impl Replica {
                 state.staging.patches.insert(file, patch);
                 return Ok(());
             }
-            self.remove_reclaimed(state)?;
             if let Err(full) = check_fits(len, self.disk.free_bytes()?) {
                 self.release_unused(state)?;
                 return Err(full.into());
@@ -156,9 +160,12 @@ impl Replica {
             return Ok(());
         }
         let own = extent(&*self.disk).map_err(Refusal::failed)?;
-        let is_behind = state.identity.contents < state.identity.fence
-            || (own.doubtful.is_empty() && own.farthest.0 < committed);
-        if !is_behind {
+        // A repair could fill the open files of a doubtful replica.
+        let repairable = own.open.iter().filter(|_| !own.doubtful.is_empty());
+        let repairable: u64 =
+            repairable.map(|it| self.inventory.length(&SealedFile::name_of(*it))).sum();
+        let reach = Floor { epoch: state.identity.contents, position: own.farthest.0 + repairable };
+        if reach >= committed {
             return Ok(());
         }
         let files = files.into_iter().filter_map(|it| self.inventory.get(&SealedFile::name_of(it)));
