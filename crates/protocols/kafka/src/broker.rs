@@ -49,6 +49,8 @@ pub struct Broker {
     pub(crate) peers: Arc<Peers>,
     pub(crate) zones: Arc<Zones>,
     pub(crate) partitions: Arc<Registry>,
+    /// The producers that may hang in sending offsets (`session/stuck_offsets.rs`).
+    pub(crate) stuck_producers: parking_lot::Mutex<std::collections::HashSet<i64>>,
     pub(crate) groups: Arc<Groups>,
     pub(crate) group_configs: Arc<GroupConfigs>,
     pub(crate) transactions: Transactions,
@@ -137,6 +139,7 @@ impl Broker {
             peers,
             zones: fetcher.zones.clone(),
             partitions,
+            stuck_producers: parking_lot::Mutex::default(),
             groups,
             group_configs,
             transactions,

@@ -436,7 +436,7 @@ impl Requests<'_> {
             }
             (request, _) => {
                 if self.consumer.is_librdkafka() {
-                    self.cache = self.cache.after(&request);
+                    self.cache = self.cache.after(&request, &broker.stuck_producers);
                 }
                 let client = Client {
                     id: client_id.unwrap_or_default(),
