@@ -22,6 +22,7 @@
 //! | `records` | what metadata says of nodes and shards |
 //! | `presence` | the lease by which others see that a node is there |
 //! | `level` | which records and messages the nodes may use, and raising that |
+//! | `registration` | the number and the record of a starting node |
 //! | `identity` | which node has which replica |
 //! | `takeover` | finding a new leader |
 //! | `served` | a shard that this node serves, from opening to letting go |
@@ -65,6 +66,7 @@ mod presence;
 mod reached;
 mod records;
 mod recovered;
+mod registration;
 mod relocate;
 mod replicas;
 mod retire;
@@ -93,7 +95,7 @@ pub use planner::{DiskUse, PlannedMove, Reason};
 pub use records::Purpose;
 pub use relocate::{NodeLoad, Rebalancing};
 pub use slow_disk::DiskState;
-use thetis_catalog::{Catalog, Defaults, Drains, Environment, Level, Node, View};
+use thetis_catalog::{Catalog, Defaults, Drains, Environment, Node, View};
 use thetis_meta::{Condition, Key, MetaStore, Write};
 pub use thetis_replication::{
     Limits as ReplicationLimits, ReplicaService, Serving, Tcp, make_room_to_start, verify_replica,
@@ -105,6 +107,7 @@ use thetis_types::{ShardId, planted};
 
 use presence::Presence;
 use records::{NodeRecord, ReplicaRecord, State, Term};
+use registration::register;
 use served::Served;
 
 /// The longest time between two looks at the state of the cluster; a change wakes earlier.
@@ -248,21 +251,7 @@ impl Cluster {
         node.share_parts();
         node.share_announcements();
         retry(keep_waiting, || node.found_shards())?;
-        let spawn = |name: &str, work: fn(&Arc<Running>)| {
-            let node = Arc::clone(&node);
-            thread::Builder::new().name(name.into()).spawn(move || work(&node))
-        };
-        let threads = vec![
-            spawn("cluster", Running::keep_up)?,
-            spawn("cluster-fitness", Running::watch_fitness)?,
-            spawn("cluster-time", Running::keep_time)?,
-            spawn("cluster-disk", Running::watch_disk)?,
-            spawn("cluster-topics", Running::follow_topics)?,
-            spawn("cluster-places", Running::follow_places)?,
-            spawn("cluster-moves", Running::run_moves)?,
-            spawn("cluster-drain", |node| node.drain(Drains::Unthrottled))?,
-            spawn("cluster-throttled", |node| node.drain(Drains::Throttled))?,
-        ];
+        let threads = node.start_threads()?;
         node.start_scrubbing()?;
         let (threads, presence) = (Mutex::new(threads), Mutex::new(Some(presence)));
         Ok(Cluster { node, threads, presence })
@@ -362,49 +351,25 @@ fn retry<T>(
     }
 }
 
-/// Writes what others are to know of a node. Gives it a number at its first start.
-fn register(meta: &dyn MetaStore, mut record: NodeRecord, is_founder: bool) -> Result<u32, Error> {
-    let wanted = record.node.id;
-    loop {
-        let state = State::read(meta)?;
-        level::check_known(&state)?;
-        let is_new_cluster = is_founder && state.nodes.is_empty() && state.terms.is_empty();
-        if is_new_cluster && state.level < Level::NEWEST {
-            level::write(meta, &state)?;
-            continue;
-        }
-        record.bars_released = state.level >= Level::ONE_PORT;
-        let known = state.nodes.iter().find(|(_, known)| known.name == record.name);
-        let (id, condition) = match known {
-            Some((id, _)) if wanted == 0 || wanted == *id => (*id, Condition::Any),
-            Some((id, _)) => return Err(Error::OtherNumber { wanted, node: *id }),
-            None => {
-                let recovered = recovered::Recovered::read(meta)?;
-                if recovered.is_being_founded(&state) {
-                    return Err(Error::NoFounder);
-                }
-                let given = shards::given_numbers(&state, |shard| recovered.has(shard));
-                match given.last() {
-                    Some(last) if wanted == 0 => (last + 1, Condition::Absent),
-                    Some(last) if given.contains(&wanted) => {
-                        return Err(Error::NumberTaken { wanted, free: last + 1 });
-                    }
-                    Some(_) => (wanted, Condition::Absent),
-                    // That of a node that runs alone.
-                    None if is_founder && wanted <= 1 => (1, Condition::Absent),
-                    None => return Err(Error::NoFounder),
-                }
-            }
-        };
-        record.node.id = id;
-        let write = Write::put(records::node_key(id), records::seal_node(&record));
-        if meta.write(write.only_if(condition))?.done().is_some() {
-            return Ok(id);
-        }
-    }
-}
-
 impl Running {
+    fn start_threads(self: &Arc<Running>) -> std::io::Result<Vec<JoinHandle<()>>> {
+        let spawn = |name: &str, work: fn(&Arc<Running>)| {
+            let node = Arc::clone(self);
+            thread::Builder::new().name(name.into()).spawn(move || work(&node))
+        };
+        Ok(vec![
+            spawn("cluster", Running::keep_up)?,
+            spawn("cluster-fitness", Running::watch_fitness)?,
+            spawn("cluster-time", Running::keep_time)?,
+            spawn("cluster-disk", Running::watch_disk)?,
+            spawn("cluster-topics", Running::follow_topics)?,
+            spawn("cluster-places", Running::follow_places)?,
+            spawn("cluster-moves", Running::run_moves)?,
+            spawn("cluster-drain", |node| node.drain(Drains::Unthrottled))?,
+            spawn("cluster-throttled", |node| node.drain(Drains::Throttled))?,
+        ])
+    }
+
     /// Gives a shard without a term its first one, with this node as its leader and only replica.
     fn found_shard(&self, shard: ShardId, epoch: u64) -> Result<(), Error> {
         let meta = &*self.environment.meta;

@@ -350,6 +350,16 @@ impl Partition {
         }
     }
 
+    /// Whether to read the log instead of what was saved. The log has all its batches from `whole_from` on.
+    ///
+    /// A log that was never trimmed or compacted says as much as what was saved. A short one costs less to read: in a cluster
+    /// a look into metadata asks other nodes, and very many partitions may be loaded at once.
+    fn is_short(&self, whole_from: Offset) -> bool {
+        whole_from == Offset(0)
+            && self.stream.head().bytes <= SHORT_BYTES_MAX
+            && !self.stream.profile().needs_objects()
+    }
+
     /// The state as it was saved, and as the batches behind that say.
     fn load(&self, now_ms: i64) -> Result<State, Refused> {
         let fault = |fault: &dyn std::fmt::Display| Refused::Load(fault.to_string());
@@ -359,13 +369,8 @@ impl Partition {
         }
         let (stream, trim) = (self.stream.id(), self.stream.trim_offset());
         let known = trim..=self.stream.committed_end();
-        // A log that was never trimmed or compacted says as much as what was saved. A short one costs less to read: in a cluster
-        // a look into metadata asks other nodes, and very many partitions may be loaded at once.
         let sealed_until = self.stream.open_from();
-        let is_short = trim == Offset(0)
-            && sealed_until == Offset(0)
-            && self.stream.head().bytes <= SHORT_BYTES_MAX
-            && !self.stream.profile().needs_objects();
+        let is_short = self.is_short(trim.max(sealed_until));
         let mut stale = Vec::new();
         let SavedProducers { mut producers, covered: from, further_parts } = match is_short {
             true => self.no_producers(),

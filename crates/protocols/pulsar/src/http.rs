@@ -49,7 +49,6 @@ use crate::front::Front;
 use crate::login::{Identity, Offer};
 use crate::lookup;
 use crate::websocket::{self, Client};
-pub(crate) use forward::is_served_by;
 pub use forward::serve_nodes;
 use message::{
     AdminRequest, AdminResponse, AdminResult, Failure, error_response, number, query_of, topic_name,

@@ -62,6 +62,7 @@
 //! | `upkeep` | maintenance at intervals |
 //! | `report` | subscriptions, producers and transactions for the admin API |
 //! | `site` | policies, schemas and subscriptions on their way to a second site |
+//! | `node_calls` | requests to other nodes about their partitions |
 //! | `session` | one connection of the binary protocol |
 //! | `websocket` | the WebSocket gateway |
 //! | `http` | lookups and administration over HTTP |
@@ -94,6 +95,7 @@ mod login;
 mod lookup;
 mod moves;
 mod names;
+mod node_calls;
 mod non_persistent;
 mod notes;
 mod outbox;

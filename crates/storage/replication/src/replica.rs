@@ -311,43 +311,6 @@ impl Replica {
         }
     }
 
-    /// Refuses a switch that would destroy a sound file. A leader that speaks version 1 does not check its own files.
-    ///
-    /// A matching spare shows that the leader once had the same file, and has lost or damaged it.
-    pub(crate) fn check_switch(
-        &self,
-        connection: Connection,
-        files: &[Placed],
-    ) -> Result<(), Refusal> {
-        let mut state = self.state.lock();
-        state.session(connection)?;
-        // Later in a term, a spare without its file is a reclaim in progress.
-        let is_new_term = state.identity.contents < connection.epoch;
-        let disk = &*self.disk;
-        let placed: BTreeMap<&str, &Placed> = files.iter().map(|it| (&*it.name, it)).collect();
-        for own in self.inventory.files() {
-            let name = own.name();
-            let Some(spare) = placed.get(&*own.spare_name()) else { continue };
-            let is_lost = match placed.get(&*name) {
-                Some(file) if file.is_kept => false,
-                Some(file) => {
-                    own.check(disk, &staged(file.file), Depth::Footer)? != Integrity::Sound
-                }
-                None => is_new_term,
-            };
-            if is_lost
-                && (spare.is_kept
-                    || SealedFile::from_spare(disk, &staged(spare.file))? == Some(own))
-                && self.inventory.check(&own, Depth::Whole)? == Integrity::Sound
-            {
-                return Err(Refusal::failed(format!(
-                    "the leader's {name} is damaged or missing, and this replica's is sound; upgrade the leader's node"
-                )));
-            }
-        }
-        Ok(())
-    }
-
     /// Replaces the replica's contents with the staged files.
     ///
     /// CRASH: writing the new identity is the commit point. Until it is durable, staged files are ignored. Afterwards,

@@ -219,8 +219,7 @@ async fn place_one(
     let header = records::validate(&bytes)?;
     check_fits_request(&header, version, transactional_id)?;
     let now_ms = stream.stamp_ms();
-    let now =
-        batch::Now { stamp_ms: now_ms, clock_ms: broker.catalog.environment().clock.wall_ms() };
+    let now = batch::Now::at(now_ms, broker);
     let (header, entry, log_append_time_ms) =
         entry_of(topic, Batch { header, bytes }, now, &broker.settings).await?;
     let Entry { record_count, max_timestamp, .. } = entry;

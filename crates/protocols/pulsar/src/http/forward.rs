@@ -1,5 +1,5 @@
 //! Takes a request about a partition to the node that serves it. The node that the client has asked checks the rights;
-//! nodes trust each other. A connection carries one request and its answer, each a line of JSON.
+//! nodes trust each other.
 //!
 //! A redirect would not do: a topic's partitions are on several nodes, and their answers have to be put together.
 
@@ -8,10 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::{Method, StatusCode};
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use thetis_catalog::Partition;
-use thetis_net::peer::{Framing, Incoming, Service};
+use thetis_net::peer::{Incoming, Service};
 use thetis_net::{Connection, Serving};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -22,27 +20,13 @@ use crate::error::Refused;
 use crate::front::Front;
 use crate::moves;
 use crate::names::TopicName;
+use crate::node_calls::{Request, is_lost, read, write};
 use crate::settings::Settings;
 use crate::wire::ServerError;
-
-/// Bytes of a request or an answer.
-const LINE_BYTES_MAX: usize = 64 << 20;
-
-/// How long the other node may take to send its line.
-const LINE_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// How long a request waits for a partition that is new or changes hands, and how often it tries.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-
-#[derive(Serialize, Deserialize)]
-struct Request {
-    partition: String,
-    method: String,
-    path: Vec<String>,
-    query: Vec<(String, String)>,
-    body: String,
-}
 
 /// An answer, or status and reason; none if the node does not serve the partition and has done nothing.
 type Reply = Option<Result<AdminResponse, (u16, String)>>;
@@ -76,13 +60,6 @@ pub(super) async fn ask(
     }
     let reason = format!("no node with a Pulsar listener serves {name} now; ask again");
     Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, reason))
-}
-
-/// Whether another node confirms that it serves a partition.
-pub(crate) async fn is_served_by(front: &Front, node: u32, name: &TopicName) -> bool {
-    // In every release, only the leader goes as far as to refuse this request, which does nothing.
-    let reply = ask_at(front, node, name, &AdminRequest::plain(Method::HEAD, &[])).await;
-    reply.is_some_and(|reply| !reply.is_err_and(|it| it.status == StatusCode::BAD_GATEWAY))
 }
 
 async fn ask_here(
@@ -151,13 +128,6 @@ async fn ask_at(
     })
 }
 
-/// Returns when the cluster has lost a node. One that is paused or cut off leaves its connections open.
-async fn is_lost(front: &Front, node: u32) {
-    while front.catalog.view().nodes.contains_key(&node) {
-        tokio::time::sleep(RETRY_DELAY).await;
-    }
-}
-
 /// Serves the admin requests that other nodes of the cluster forward, until told to stop.
 #[inline] // Off the path of a record, so the node's crate compiles it, with less optimisation.
 pub fn serve_nodes(front: Arc<Front>, incoming: Incoming, stop: watch::Receiver<bool>) -> Serving {
@@ -179,15 +149,4 @@ async fn answer(front: Arc<Front>, mut connection: Connection) -> io::Result<()>
     };
     let reply: Reply = answered.map(|it| it.map_err(|it| (it.status.as_u16(), it.reason)));
     write(&mut connection, &reply).await
-}
-
-async fn write(connection: &mut Connection, value: &impl Serialize) -> io::Result<()> {
-    let line = serde_json::to_vec(value)?;
-    thetis_net::peer::count_message();
-    timeout(LINE_WAIT_MAX, Framing::Line.send(connection, &line)).await?
-}
-
-async fn read<T: DeserializeOwned>(connection: &mut Connection) -> io::Result<T> {
-    let line = timeout(LINE_WAIT_MAX, Framing::Line.receive(connection, LINE_BYTES_MAX)).await??;
-    Ok(serde_json::from_slice(&line)?)
 }

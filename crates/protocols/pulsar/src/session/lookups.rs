@@ -17,11 +17,13 @@ use super::requests::name_of;
 use super::{Session, UNANSWERED_MAX};
 use crate::error::Refused;
 use crate::front::Front;
+use crate::lookup;
 use crate::names::TopicName;
+use crate::node_calls::is_served_by;
 use crate::outbox::Outbox;
+use crate::runtime;
 use crate::settings::Urls;
 use crate::wire::{Command, LookupTopic, LookupTopicResponse, ServerError};
-use crate::{http, lookup, runtime};
 
 /// How long a lookup waits at most: about one failover. This node may be the one that is cut off.
 const WAIT_MAX: Duration = Duration::from_secs(4);
@@ -123,7 +125,7 @@ async fn until_served(front: &Front, name: &TopicName) {
     while let Ok(Some(Partition::Elsewhere(stream))) = front.topics.place_of(name) {
         let leader = front.catalog.view().server_of(stream).map(|node| node.id);
         if let Some(leader) = leader
-            && http::is_served_by(front, leader, name).await
+            && is_served_by(front, leader, name).await
         {
             return;
         }

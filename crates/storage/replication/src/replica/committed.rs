@@ -1,24 +1,61 @@
-//! The last check before a leader's files replace those of a replica: the new contents must have the bytes that the
+//! The last checks before a leader's files replace those of a replica: the new contents must have the bytes that the
 //! replica's own frames prove committed (invariant COLLECT-SAFE).
 //!
-//! The check fails only after a forced election, or after faults of several disks that no floor revealed. The leader has
+//! They lack those bytes only after a forced election, or after faults of several disks that no floor revealed. The leader has
 //! acknowledged other records at those offsets by then, so the replica must follow it. It first copies its file aside.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 
 use thetis_journal::disk::{File, Promise};
-use thetis_journal::{SealedFile, extent, is_damage};
+use thetis_journal::{Depth, Integrity, SealedFile, extent, is_damage};
 use thetis_types::planted;
 
 use super::patch::Patch;
-use super::{Replica, State, staged};
-use crate::wire::Placed;
+use super::{Connection, Replica, State, staged};
+use crate::wire::{Placed, Refusal};
 
 /// Bytes that are compared or copied at once. Frames have checksums, so the last committed bytes stand for all.
 const STEP_BYTES: u64 = 64 << 10;
 
 impl Replica {
+    /// Refuses a switch that would destroy a sound file. A leader that speaks version 1 does not check its own files.
+    ///
+    /// A matching spare shows that the leader once had the same file, and has lost or damaged it.
+    pub(crate) fn check_switch(
+        &self,
+        connection: Connection,
+        files: &[Placed],
+    ) -> Result<(), Refusal> {
+        let mut state = self.state.lock();
+        state.session(connection)?;
+        // Later in a term, a spare without its file is a reclaim in progress.
+        let is_new_term = state.identity.contents < connection.epoch;
+        let disk = &*self.disk;
+        let placed: BTreeMap<&str, &Placed> = files.iter().map(|it| (&*it.name, it)).collect();
+        for own in self.inventory.files() {
+            let name = own.name();
+            let Some(spare) = placed.get(&*own.spare_name()) else { continue };
+            let is_lost = match placed.get(&*name) {
+                Some(file) if file.is_kept => false,
+                Some(file) => {
+                    own.check(disk, &staged(file.file), Depth::Footer)? != Integrity::Sound
+                }
+                None => is_new_term,
+            };
+            if is_lost
+                && (spare.is_kept
+                    || SealedFile::from_spare(disk, &staged(spare.file))? == Some(own))
+                && self.inventory.check(&own, Depth::Whole)? == Integrity::Sound
+            {
+                return Err(Refusal::failed(format!(
+                    "the leader's {name} is damaged or missing, and this replica's is sound; upgrade the leader's node"
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// Copies the file with the last committed bytes aside, unless its replacement among `files` has them too.
     pub(super) fn keep_committed(
         &self,

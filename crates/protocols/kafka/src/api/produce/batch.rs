@@ -147,6 +147,12 @@ pub(super) struct Now {
     pub(super) clock_ms: i64,
 }
 
+impl Now {
+    pub(super) fn at(stamp_ms: i64, broker: &crate::Broker) -> Now {
+        Now { stamp_ms, clock_ms: broker.catalog.environment().clock.wall_ms() }
+    }
+}
+
 /// What the topic's configuration demands of a batch. Its timestamps are compared with `now`, if they are kept.
 fn check_topic_rules(
     topic: &Topic,
