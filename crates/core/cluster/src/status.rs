@@ -8,7 +8,7 @@ use thetis_catalog::Level;
 use thetis_journal::Journal;
 use thetis_meta::Write;
 use thetis_replication::{Floors, FollowerState};
-use thetis_types::{ShardId, thread};
+use thetis_types::{ShardId, planted, thread};
 
 use crate::records::{Floor, Follower, State, Status, seal_status, status_key};
 use crate::served::Served;
@@ -23,6 +23,12 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 impl State {
     /// How far the replicas of the shard went, as last reported.
     pub(crate) fn floors(&self, shard: ShardId) -> Floors {
+        // The floors would catch these faults too, unless the records are newer than the last report.
+        if planted("copy: an emptied disk counts as the old one")
+            || planted("cluster: new copies are named at once")
+        {
+            return Floors::default();
+        }
         let floors = |it: &Status| Floors { quorum: it.floor, replicas: it.reached.clone() };
         self.statuses.get(&shard).map(floors).unwrap_or_default()
     }
