@@ -106,7 +106,9 @@ impl Running {
         let (sender, responses) = mpsc::sync_channel(state.nodes.len());
         let sender = Arc::new(sender);
         let is_asked = |node: &u32| {
-            *node != self.me && state.alive.contains(node) && state.level >= Level::ONE_PORT
+            *node != self.me
+                && state.alive.contains(node)
+                && state.nodes[node].level >= Level::ONE_PORT
         };
         for (&node, record) in state.nodes.iter().filter(|(node, _)| is_asked(node)) {
             let service = Arc::clone(&self.replica_service);

@@ -59,8 +59,9 @@ pub(crate) struct Calendar {
     /// Whether the store is new, and has had only this machine's clock to go by. The first node of a
     /// cluster opens its store before the others join.
     is_provisional: bool,
-    /// The saved time, if the store was opened without a majority. The first majority tells the downtime.
-    unconfirmed: Option<Known>,
+    /// The saved time and the monotonic clock, if the store was opened without a majority.
+    /// The first majority tells the downtime.
+    unconfirmed: Option<(Known, i64)>,
     doubt: Option<Doubt>,
     /// When [`Known`] was written last, by the monotonic clock, and whether the clock was in doubt.
     written: Option<(i64, bool)>,
@@ -90,8 +91,8 @@ impl Calendar {
     fn resume(&mut self, known: Known, clock: &dyn Clock) {
         // Before the reading, which is this machine's own until there is an agreement.
         let is_trusted = !lacks_agreement(clock);
-        self.unconfirmed = (!is_trusted).then_some(known);
         let (passed, ahead) = read(clock);
+        self.unconfirmed = (!is_trusted).then_some((known, passed));
         let now = ahead.saturating_add(passed);
         let believed = known.believed_ms.saturating_sub(passed);
         let gap = ahead.saturating_sub(believed);
@@ -102,6 +103,13 @@ impl Calendar {
             return;
         }
         self.believed = Some(believed);
+        // A further jump has its own day of doubt. It confirms the one before, or a program that runs briefly once a week
+        // would never trust its clock.
+        if is_trusted && differed > DOUBTED_MAX_MS && gap.saturating_sub(differed) > DOUBTED_MAX_MS
+        {
+            self.believed = Some(known.clock_ms.saturating_sub(passed));
+            return;
+        }
         let since = known.differs_since_ms;
         // A small difference, such as one of rounding, does not vouch for a large jump that follows it.
         let continues = differed.saturating_abs() > DOUBTED_MAX_MS
@@ -119,7 +127,12 @@ impl Calendar {
         if agreement == Agreement::Majority && self.is_provisional {
             *self = Calendar { believed: Some(ahead), ..Calendar::default() };
         }
-        if let Some(known) = self.unconfirmed.take_if(|_| agreement == Agreement::Majority) {
+        if let Some((mut known, opened)) =
+            self.unconfirmed.take_if(|_| agreement == Agreement::Majority)
+        {
+            known.believed_ms = known.believed_ms.saturating_add(passed - opened);
+            known.clock_ms = known.clock_ms.saturating_add(passed - opened);
+            self.doubt = None;
             self.resume(known, clock);
         }
         let Some(believed) = self.believed else { return 0 };
@@ -474,7 +487,18 @@ mod tests {
         let mut calendar = Calendar::default();
         calendar.resume(node.known.unwrap(), &outvoted);
         assert_eq!(calendar.now_ms(&outvoted), now - HOUR);
-        assert_eq!(calendar.now_ms(&Clustered(&node.clock, Agreement::Majority)), now);
+        node.clock.advance(Duration::from_millis(3 * DAY.unsigned_abs()));
+        assert_eq!(calendar.now_ms(&Clustered(&node.clock, Agreement::Majority)), now + 3 * DAY);
+    }
+
+    #[test]
+    fn days_of_downtime_do_not_vouch_for_a_further_jump() {
+        let mut node = Node::new();
+        node.look();
+        node.restart(2 * DAY);
+        assert_eq!(node.look(), -2 * DAY);
+        node.restart(400 * DAY);
+        assert_eq!(node.run(23), -400 * DAY);
     }
 
     #[test]
