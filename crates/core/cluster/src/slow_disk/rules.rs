@@ -60,8 +60,8 @@ impl Rules {
         let limit = match others.get(1) {
             _ if planted("cluster: a disk is not compared with others") => SLOW_MIN,
             Some(other) => other.saturating_mul(SLOW_FACTOR).max(SLOW_MIN),
-            // Without a comparison, a disk that still hangs has not recovered.
-            None if self.state == DiskState::Hung => PROBE_HANGS,
+            // Without a comparison, a disk that still hangs has not recovered. One that is only slow may be needed.
+            None if self.state == DiskState::Hung => CALL_HANGS,
             None => Duration::MAX,
         };
         let is_sound = self.state == DiskState::Sound;
