@@ -45,6 +45,13 @@ const FIRST_READ_BYTES_MAX: u64 = 1 << 30;
 /// Bytes read at a time.
 const READ_BYTES: usize = 4 << 20;
 
+/// What a producer beyond [`IDLE_PRODUCERS_MAX`] adds towards the next snapshot. A replay takes every producer for recent, so it must not
+/// find too many.
+const EXCESS_PRODUCER_BYTES: u64 = SNAPSHOT_AFTER_BYTES / IDLE_PRODUCERS_MAX as u64;
+
+/// Held while a snapshot with further parts is written, because only the write of its first part is conditional.
+static WRITING_PARTS: std::sync::Mutex<()> = std::sync::Mutex::new(());
+
 /// Under which the snapshots are, by stream.
 pub(crate) fn snapshots_key() -> Key {
     Key::of("pulsar").word("sequences")
@@ -140,14 +147,18 @@ impl Sequences {
         sequences.charge.set(sequences.charge.bytes() - freed);
         let snapshot = sequences.snapshot(end);
         let sealed: Vec<_> = snapshot[1..].iter().map(|part| stored.seal(part)).collect();
-        if sealed != further {
+        let turn = (sealed != further).then(|| block_in_place(|| WRITING_PARTS.lock()));
+        let is_due = |now: &Option<Snapshot>| {
+            // Otherwise another thread has saved a later one.
+            *now == found || now.as_ref().is_none_or(|it| it.covered < end.0)
+        };
+        if turn.is_some() && is_due(&stored.get(&key)?) {
             block_in_place(|| {
                 write_all(meta, parts::replace_further(&key, sealed, further.len()))
             })?;
         }
         stored.change(&key, |now: &mut Option<Snapshot>| {
-            // Otherwise another thread has saved a later one.
-            if *now == found || now.as_ref().is_none_or(|it| it.covered < end.0) {
+            if is_due(now) {
                 *now = Some(snapshot[0].clone());
             }
             Ok(())
@@ -225,6 +236,13 @@ impl Sequences {
     pub(crate) fn repeats(&self, metadata: &Metadata) -> Option<Offset> {
         let last = self.highest.get(&*metadata.producer_name)?;
         (last_of(metadata) <= last.number && is_complete(metadata)).then_some(last.at)
+    }
+
+    /// What a message of `bytes` counts as towards the next snapshot. Call it before [`Sequences::note`].
+    pub(crate) fn weight(&self, metadata: &Metadata, bytes: u64) -> u64 {
+        let is_excess = self.highest.len() + 1 >= IDLE_PRODUCERS_MAX
+            && !self.highest.contains_key(&*metadata.producer_name);
+        bytes + if is_excess { EXCESS_PRODUCER_BYTES } else { 0 }
     }
 
     /// A message has its place.

@@ -373,8 +373,8 @@ async fn write(
     let bytes = entry.payload.len() as u64;
     let appending = place(&partition.stream, &Append::of(entry)).await?;
     if let Some(sequences) = &mut *partition.sequences.lock() {
+        partition.count_for_snapshot(sequences.weight(metadata, bytes));
         sequences.note(metadata, appending.range().start, partition.stream.stamp_ms());
-        partition.count_for_snapshot(bytes);
     }
     Ok(Placed::New(appending))
 }
