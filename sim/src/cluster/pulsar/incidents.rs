@@ -10,7 +10,7 @@ use thetis_types::thread;
 use super::consumer::Consumer;
 use super::producer::Producer;
 use super::transactions::Processor;
-use super::{COMPACTED, Clients, KEPT, SEEKING, TOPIC, TRIMMED, TopicSettings};
+use super::{COMPACTED, Clients, DAY_MS, KEPT, SEEKING, SINGLE, TOPIC, TRIMMED, TopicSettings};
 use crate::cluster::applications::retry;
 use crate::cluster::machine::End;
 use crate::cluster::metadata::Access;
@@ -18,7 +18,7 @@ use crate::cluster::scenarios::{A, B, SECOND, Scenario};
 use crate::cluster::site::Site;
 
 /// As sim/README.md lists them.
-pub const PULSAR_INCIDENTS: [Scenario; 5] = [
+pub const PULSAR_INCIDENTS: [Scenario; 6] = [
     Scenario {
         rule: "all messages of a producer are trimmed before a restart",
         fault: "deduplication: nothing is saved before a removal",
@@ -43,6 +43,11 @@ pub const PULSAR_INCIDENTS: [Scenario; 5] = [
         rule: "metadata fails after a commit, and the subscription is set back",
         fault: "pulsar transactions: a seek leaves old acknowledgements",
         steps: a_commit_is_not_cleaned_up,
+    },
+    Scenario {
+        rule: "a clock that is behind is corrected while delayed messages wait",
+        fault: "delayed delivery: the clock is read once",
+        steps: a_clock_is_corrected,
     },
 ];
 
@@ -100,6 +105,21 @@ fn a_seek_is_refused(site: &mut Site) {
     site.fill_disk();
     assert!(consumer.seek(&clients, 0).is_none(), "a full disk takes a seek");
     go_on(site, &clients, consumer);
+}
+
+fn a_clock_is_corrected(site: &mut Site) {
+    let clients = Clients::new(site, KEPT, 1, vec![SINGLE]);
+    let mut producer = Producer::new("first");
+    // About a quarter of them are delayed.
+    (0..50).for_each(|_| producer.add(&clients, None));
+    retry("send", || producer.flush(&clients));
+    clients.time.set_wall(-DAY_MS);
+    let mut consumer = Consumer::new(SINGLE, SubscriptionType::Shared);
+    await_messages(&clients, &mut consumer);
+    thread::sleep(5 * SECOND);
+    clients.time.set_wall(DAY_MS);
+    let backlog = clients.ledger().backlog(SINGLE);
+    retry("get the delayed messages", || consumer.receive(&clients).filter(|it| *it == backlog));
 }
 
 fn a_commit_is_not_cleaned_up(site: &mut Site) {

@@ -51,6 +51,9 @@ const BEHIND_OPEN_DELAY: Duration = Duration::from_millis(200);
 /// How long a shared subscription puts off an entry that an open transaction has acknowledged.
 const PENDING_DELAY_MS: i64 = 500;
 
+/// How often a subscription that waits for a delayed message reads the clock, which may be corrected meanwhile.
+const READ_CLOCK_EVERY: Duration = Duration::from_secs(5);
+
 /// Large messages whose chunks are being sent at the same time.
 const CHUNKED_MAX: usize = 10_000;
 
@@ -234,7 +237,7 @@ impl Subscription {
         inner.delivery.limit_unfinished(partition.admission.unacked_max());
         for _ in 0..SENT_AT_ONCE {
             let due = inner.delivery.pass_time(now_ms);
-            let due = due.map(|ms| Duration::from_millis(u64::try_from(ms - now_ms).unwrap_or(0)));
+            let due = due.map(|due_ms| wait_until(due_ms, now_ms));
             let Some(at) = inner.delivery.wanted() else { return Step::Wait(due) };
             if inner.delivery.is_unread(at) {
                 // Finished messages need not be read.
@@ -540,4 +543,13 @@ pub(super) async fn run(subscription: Weak<Subscription>, wake: Arc<Notify>, mut
             },
         }
     }
+}
+
+/// How long to sleep before looking again at a message that is due at `due_ms`.
+fn wait_until(due_ms: i64, now_ms: i64) -> Duration {
+    let left = Duration::from_millis(u64::try_from(due_ms - now_ms).unwrap_or(0));
+    if planted("delayed delivery: the clock is read once") {
+        return left;
+    }
+    left.min(READ_CLOCK_EVERY)
 }
