@@ -148,7 +148,7 @@ pub(super) struct Now {
 }
 
 impl Now {
-    pub(super) fn at(stamp_ms: i64, broker: &crate::Broker) -> Now {
+    pub(super) fn at(stamp_ms: i64, broker: &crate::broker::Broker) -> Now {
         Now { stamp_ms, clock_ms: broker.catalog.environment().clock.wall_ms() }
     }
 }
