@@ -118,8 +118,10 @@ fn a_clock_is_corrected(site: &mut Site) {
     await_messages(&clients, &mut consumer);
     thread::sleep(5 * SECOND);
     clients.time.set_wall(DAY_MS);
-    let backlog = clients.ledger().backlog(SINGLE);
-    retry("get the delayed messages", || consumer.receive(&clients).filter(|it| *it == backlog));
+    thread::sleep(6 * SECOND);
+    let received = consumer.receive(&clients).expect("nothing fails");
+    let missing = &clients.ledger().backlog(SINGLE) - &received;
+    assert!(missing.is_empty(), "the delayed messages {missing:?} do not come");
 }
 
 fn a_commit_is_not_cleaned_up(site: &mut Site) {
