@@ -151,7 +151,12 @@ fn lose_disk(site: &mut Site, node: u32) {
     if once_in(2)
         && let Some(other) = other
     {
-        site.machines.remove(&node);
+        let removed = site.machines.remove(&node).expect("it has just ended");
+        // `heal` no longer reaches it, and its threads would wait for ever.
+        if matches!(removed.uplink.access(), Access::Held(_)) {
+            removed.uplink.set(Access::Open);
+        }
+        drop(removed);
         site.heal();
         while other.forget(node).is_err() {
             thread::sleep(Duration::from_secs(1));
