@@ -77,7 +77,7 @@ impl Connection {
     /// The same for a node that may never respond: `limit` holds for connecting, and for every read and write.
     ///
     /// # Errors
-    /// When nobody accepts in time, or the address is not numeric.
+    /// When no server accepts in time, or the address is not numeric.
     pub fn open_within(address: &str, limit: Duration) -> std::io::Result<Connection> {
         let address = address.parse().map_err(std::io::Error::other)?;
         let stream = TcpStream::connect_timeout(&address, limit)?;

@@ -1,4 +1,4 @@
-//! Records, Pulsar subscriptions and Kafka groups that nobody uses. They expire only after the run, so all must stay. The
+//! Records, Pulsar subscriptions and Kafka groups that no client uses. They expire only after the run, so all must stay. The
 //! client programs could not tell: nothing expires while it has a consumer.
 
 use kafka_protocol::messages::offset_commit_request::{

@@ -136,7 +136,7 @@ impl Running {
                 let request = if with_largest { WITH_LARGEST } else { b"" };
                 let response = replica_service.call(&peer, CallKind::Load, request);
                 match response.and_then(|it| Ok(serde_json::from_slice::<Report>(&it)?)) {
-                    // Nobody may wait for it any more.
+                    // The caller may have stopped waiting.
                     Ok(report) => drop(sender.try_send((node, report))),
                     Err(error) => tracing::debug!(node, %error, "the load of a node is not known"),
                 }

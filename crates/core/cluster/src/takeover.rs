@@ -245,7 +245,7 @@ impl Running {
                     true => own.fence(shard, epoch).map_err(FenceError::Refused),
                     false => fence(&peer, &elsewhere, own.network(), shard, epoch),
                 };
-                // Nobody may wait for it any more.
+                // The caller may have stopped waiting.
                 let _ = sender.try_send((replica, response));
             };
             if let Err(error) = thread::Builder::new().name("cluster-fence".into()).spawn(ask) {

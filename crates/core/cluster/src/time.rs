@@ -117,7 +117,7 @@ impl Running {
             let clock = Arc::clone(&self.clock);
             let sender = Arc::clone(&sender);
             let ask = move || match read_clock(&clock, call) {
-                // Nobody may wait for it any more.
+                // The caller may have stopped waiting.
                 Ok(reading) => drop(sender.try_send((node, reading))),
                 Err(error) => tracing::debug!(node, %error, "the time on a node is not known"),
             };
