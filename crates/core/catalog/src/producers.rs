@@ -34,8 +34,8 @@ pub struct Admission {
 }
 
 impl Admission {
-    /// Makes room for one more than `count` producers, whose memory is `charge`. `forget` drops excess producers that have
-    /// been silent since the given time, and returns whether there were any.
+    /// Makes room for one more than `count` producers, whose memory is `charge`, and of which `count_max` fit. `forget` drops
+    /// excess producers that have been silent since the given time, and returns whether there were any.
     ///
     /// # Errors
     /// There is no room, and no producer is idle.
@@ -43,12 +43,13 @@ impl Admission {
         &mut self,
         stream: &Stream,
         count: usize,
+        count_max: usize,
         charge: &Charge,
         forget: impl FnOnce(i64) -> bool,
     ) -> Result<(), TooManyProducers> {
         let now_ms = stream.believed_ms();
         // A storm leaves as much memory to others as it takes.
-        let has_room = count < PRODUCERS_MAX && charge.check_more(charge.bytes()).is_ok();
+        let has_room = count < count_max && charge.check_more(charge.bytes()).is_ok();
         let silence_ms = if has_room { IDLE_AFTER_MS } else { IDLE_WITHOUT_ROOM_AFTER_MS };
         let has_forgotten = forget(now_ms.saturating_sub(silence_ms));
         if self.warned_ms.is_none_or(|at| now_ms.saturating_sub(at) >= WARN_EVERY_MS) {

@@ -32,8 +32,8 @@ const PRODUCER_BYTES: usize = 192;
 const PART_BYTES_MAX: usize = thetis_meta::VALUE_BYTES_MAX - 1_024;
 const TIME_BYTES_MAX: usize = 21;
 
-/// Parts of a snapshot. Only names of hundreds of bytes fill them; the producers that were silent longest are then left out.
-const PARTS_MAX: usize = 16;
+/// Bytes of all names of a partition's producers, as JSON. It bounds the snapshot.
+const NAMES_BYTES_MAX: usize = 12 << 20;
 
 /// Bytes of new entries after which another snapshot is saved.
 const SNAPSHOT_AFTER_BYTES: u64 = 64 << 20;
@@ -82,12 +82,19 @@ struct Last {
     seen_ms: i64,
 }
 
-/// What producers have sent.
+/// The last message of each producer.
 #[derive(Debug, Default)]
-pub(crate) struct Sequences {
+struct Producers {
     highest: HashMap<Arc<str>, Last>,
     /// The producers by the offset of their last message.
     by_age: BTreeSet<(Offset, Arc<str>)>,
+    names_bytes: usize,
+}
+
+/// What producers have sent.
+#[derive(Debug, Default)]
+pub(crate) struct Sequences {
+    producers: Producers,
     charge: Charge,
     admission: Admission,
 }
@@ -138,13 +145,8 @@ impl Sequences {
         };
         sequences.replay(stream, from, end)?;
         let idle_ms = stream.believed_ms().saturating_sub(IDLE_AFTER_MS);
-        let freed = forget_silent(
-            &mut sequences.highest,
-            &mut sequences.by_age,
-            idle_ms,
-            IDLE_PRODUCERS_MAX,
-        );
-        sequences.charge.set(sequences.charge.bytes() - freed);
+        sequences.producers.forget_silent(idle_ms, IDLE_PRODUCERS_MAX);
+        sequences.charge.set(sequences.producers.bytes());
         let snapshot = sequences.snapshot(end);
         let sealed: Vec<_> = snapshot[1..].iter().map(|part| stored.seal(part)).collect();
         let turn = (sealed != further).then(|| block_in_place(|| WRITING_PARTS.lock()));
@@ -206,8 +208,8 @@ impl Sequences {
         let mut parts = Vec::new();
         let mut part = empty.clone();
         let mut room = PART_BYTES_MAX;
-        for (_, name) in self.by_age.iter().rev() {
-            let last = self.highest[name];
+        for (_, name) in self.producers.by_age.iter().rev() {
+            let last = self.producers.highest[name];
             let producer = (name.to_string(), last.number, last.at.0);
             let json = serde_json::to_vec(&producer).expect("text and numbers are always JSON");
             let bytes = json.len() + 1 + TIME_BYTES_MAX;
@@ -215,9 +217,6 @@ impl Sequences {
                 continue;
             }
             if bytes > room || part.producers.len() == IDLE_PRODUCERS_MAX {
-                if parts.len() + 1 == PARTS_MAX {
-                    break;
-                }
                 parts.push(std::mem::replace(&mut part, empty.clone()));
                 room = PART_BYTES_MAX;
             }
@@ -234,14 +233,14 @@ impl Sequences {
 
     /// Where the message is that a producer sends again; none if it is new.
     pub(crate) fn repeats(&self, metadata: &Metadata) -> Option<Offset> {
-        let last = self.highest.get(&*metadata.producer_name)?;
+        let last = self.producers.highest.get(&*metadata.producer_name)?;
         (last_of(metadata) <= last.number && is_complete(metadata)).then_some(last.at)
     }
 
     /// What a message of `bytes` counts as towards the next snapshot. Call it before [`Sequences::note`].
     pub(crate) fn weight(&self, metadata: &Metadata, bytes: u64) -> u64 {
-        let is_excess = self.highest.len() + 1 >= IDLE_PRODUCERS_MAX
-            && !self.highest.contains_key(&*metadata.producer_name);
+        let is_excess = self.producers.highest.len() + 1 >= IDLE_PRODUCERS_MAX
+            && !self.producers.highest.contains_key(&*metadata.producer_name);
         bytes + if is_excess { EXCESS_PRODUCER_BYTES } else { 0 }
     }
 
@@ -253,69 +252,76 @@ impl Sequences {
     }
 
     fn insert(&mut self, name: &str, last: Last) {
+        self.producers.insert(name, last);
+        self.charge.set(self.producers.bytes());
+    }
+
+    /// Makes room for the producer of a message if it is new, or refuses it.
+    pub(crate) fn admit(&mut self, stream: &Stream, metadata: &Metadata) -> Result<(), Refused> {
+        if self.producers.highest.contains_key(&*metadata.producer_name) {
+            return Ok(());
+        }
+        let count = self.producers.highest.len();
+        let has_long_names = self.producers.names_bytes >= NAMES_BYTES_MAX;
+        if count >= IDLE_PRODUCERS_MAX || has_long_names {
+            let count_max = if has_long_names { count } else { PRODUCERS_MAX };
+            let kept = count.min(IDLE_PRODUCERS_MAX) - 1;
+            let forget = |since_ms| {
+                self.producers.forget_silent(since_ms, kept)
+                    && self.producers.names_bytes < NAMES_BYTES_MAX
+            };
+            let admitted = self.admission.admit(stream, count, count_max, &self.charge, forget);
+            self.charge.set(self.producers.bytes());
+            admitted.map_err(|it| Refused::new(ServerError::ServiceNotReady, it.to_string()))?;
+        }
+        Ok(self.charge.check_more(PRODUCER_BYTES + metadata.producer_name.len())?)
+    }
+
+    /// The highest number of a producer.
+    pub(crate) fn last(&self, producer: &str) -> Option<u64> {
+        self.producers.highest.get(producer).map(|last| last.number)
+    }
+}
+
+impl Producers {
+    fn insert(&mut self, name: &str, last: Last) {
         let known =
             self.highest.remove_entry(name).and_then(|(name, it)| self.by_age.take(&(it.at, name)));
         let name = known.map(|(_, name)| name).unwrap_or_else(|| {
             // Only a replay finds more producers than are admitted.
-            let freed =
-                forget_silent(&mut self.highest, &mut self.by_age, i64::MAX, 2 * PRODUCERS_MAX);
-            self.charge.set(self.charge.bytes() + bytes_of(name) - freed);
+            while self.highest.len() > 2 * PRODUCERS_MAX || self.names_bytes > 2 * NAMES_BYTES_MAX {
+                self.forget_silent(i64::MAX, self.highest.len() - 1);
+            }
+            self.names_bytes += json_bytes(name);
             name.into()
         });
         self.by_age.insert((last.at, Arc::clone(&name)));
         self.highest.insert(name, last);
     }
 
-    /// Makes room for the producer of a message if it is new, or refuses it.
-    pub(crate) fn admit(&mut self, stream: &Stream, metadata: &Metadata) -> Result<(), Refused> {
-        if self.highest.contains_key(&*metadata.producer_name) {
-            return Ok(());
+    /// Forgets producers that have been silent since `since_ms`, the oldest first, until `kept` are left. Returns whether
+    /// there were any.
+    fn forget_silent(&mut self, since_ms: i64, kept: usize) -> bool {
+        let before = self.highest.len();
+        while self.highest.len() > kept
+            && self.by_age.first().is_some_and(|(_, name)| self.highest[name].seen_ms <= since_ms)
+            && let Some((_, name)) = self.by_age.pop_first()
+        {
+            self.highest.remove(&name);
+            self.names_bytes -= json_bytes(&name);
         }
-        let count = self.highest.len();
-        if count >= IDLE_PRODUCERS_MAX {
-            let mut freed = 0;
-            let forget = |since_ms| {
-                freed = forget_silent(
-                    &mut self.highest,
-                    &mut self.by_age,
-                    since_ms,
-                    IDLE_PRODUCERS_MAX - 1,
-                );
-                freed > 0
-            };
-            let admitted = self.admission.admit(stream, count, &self.charge, forget);
-            admitted.map_err(|it| Refused::new(ServerError::ServiceNotReady, it.to_string()))?;
-            self.charge.set(self.charge.bytes() - freed);
-        }
-        Ok(self.charge.check_more(bytes_of(&metadata.producer_name))?)
+        self.highest.len() < before
     }
 
-    /// The highest number of a producer.
-    pub(crate) fn last(&self, producer: &str) -> Option<u64> {
-        self.highest.get(producer).map(|last| last.number)
+    /// Their memory.
+    fn bytes(&self) -> usize {
+        self.highest.len() * PRODUCER_BYTES + self.names_bytes
     }
 }
 
-/// Forgets producers that have been silent since `since_ms`, the oldest first, until `kept` are left. Returns their bytes.
-fn forget_silent(
-    highest: &mut HashMap<Arc<str>, Last>,
-    by_age: &mut BTreeSet<(Offset, Arc<str>)>,
-    since_ms: i64,
-    kept: usize,
-) -> usize {
-    let mut freed = 0;
-    while highest.len() > kept
-        && by_age.first().is_some_and(|(_, name)| highest[name].seen_ms <= since_ms)
-        && let Some((_, name)) = by_age.pop_first()
-    {
-        highest.remove(&name);
-        freed += bytes_of(&name);
-    }
-    freed
-}
-
-fn bytes_of(producer: &str) -> usize {
-    PRODUCER_BYTES + producer.len()
+/// The length of `name` with JSON's escapes, without the quotes.
+fn json_bytes(name: &str) -> usize {
+    serde_json::Value::from(name).to_string().len() - 2
 }
 
 /// The number of the last message of a batch, or of the only one.
@@ -344,6 +350,16 @@ mod tests {
         assert_eq!(SEQUENCES.seal(&serde_json::to_vec(&snapshot).unwrap()), golden);
         let (_, payload) = SEQUENCES.open(&golden).unwrap();
         assert_eq!(serde_json::from_slice::<Snapshot>(&payload).unwrap(), snapshot);
+    }
+
+    #[test]
+    fn a_snapshot_leaves_no_producer_out() {
+        let mut sequences = Sequences::default();
+        for at in 0..17 {
+            let name = format!("{at}{}", "x".repeat(600_000));
+            sequences.insert(&name, Last { number: 0, at: Offset(at), seen_ms: 0 });
+        }
+        assert_eq!(sequences.snapshot(Offset(17)).len(), 17);
     }
 
     #[test]

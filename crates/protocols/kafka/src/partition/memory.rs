@@ -1,6 +1,6 @@
 //! How many producers a partition keeps, and what they count as in the node's account of memory.
 
-use thetis_catalog::producers::IDLE_AFTER_MS;
+use thetis_catalog::producers::{IDLE_AFTER_MS, PRODUCERS_MAX};
 use thetis_stream::Stream;
 use thetis_types::account::Full;
 
@@ -42,7 +42,7 @@ impl State {
         let is_open = |id| self.isolation.has_open(id);
         let forget =
             |since_ms| self.producers.forget_silent(since_ms, IDLE_PRODUCERS_MAX - 1, is_open) > 0;
-        let admitted = self.admission.admit(stream, count, &self.charge, forget);
+        let admitted = self.admission.admit(stream, count, PRODUCERS_MAX, &self.charge, forget);
         // The producer retries, and its second batch must not get in first.
         Ok(admitted.inspect_err(|_| self.first_batches.see(batch))?)
     }

@@ -24,6 +24,7 @@ LONGEST_NAME = "n" * 32_767
 HEADER_BYTES = 15
 
 MESSAGE_TOO_LARGE, COORDINATOR_LOAD_IN_PROGRESS, POLICY_VIOLATION, INVALID_RECORD = 10, 14, 44, 87
+NOT_ENOUGH_REPLICAS = 19
 
 
 def side_by_side(node: Node, count: int, act: Callable[[Client], object]) -> list[object]:
@@ -196,3 +197,16 @@ def case_most_partitions(node: Node) -> None:
     client = Client(node.address("kafka"))
     until_refused(21, lambda number: client.try_create_topic(f"t{number}", PARTITIONS_MAX), POLICY_VIOLATION)
     side_by_side(node, 20, lambda it: len(it.call(wire.METADATA, 1, NULL + NULL)))
+
+
+def case_storm_of_producers(node: Node) -> None:
+    client = client_with_topic(node)
+    sound = wire.produce_body("t", [batch(record(b"sound"), 1, producer=0)])
+    first_response = client.call(wire.PRODUCE, 7, sound)
+
+    def storm(number: int) -> int:
+        return client.produce("t", *(batch(record(b""), 1, producer=1 + 500 * number + it) for it in range(500)))
+
+    until_refused(201, storm, NOT_ENOUGH_REPLICAS)
+    # The error and the offset.
+    expect(client.call(wire.PRODUCE, 7, sound)[-30:-20], first_response[-30:-20], "the response to a retry")

@@ -125,6 +125,19 @@ def case_producers_and_consumers(node: Node) -> None:
     client.refused(producer("t", 2, pairs(6, 1000, "v" * 60)))
 
 
+def case_storm_of_producers_with_long_names(node: Node) -> None:
+    admin(node, "POST", "namespaces/public/default/deduplication", True)
+    client = writer(node)
+    client.accepted(send(b"sound"), wire.SEND_RECEIPT)
+    names = (str(number).ljust(KIB, "\x01") for number in range(3000))
+    # The server may close the connection, so that a client retries.
+    with contextlib.suppress(ConnectionError, EOFError):
+        all(client.call(send(b"", encode((1, name))))[0] == wire.SEND_RECEIPT for name in names)
+    expect(0 < len(list(names)) < 1000, True, "whether 12 MiB of escaped names are the limit")
+    success = Client(node).accepted(producer("t", 1, encode((4, "worst"))), wire.PRODUCER_SUCCESS)
+    expect(success[3], 0, "the last sequence number of the first producer")
+
+
 def case_subscriptions(node: Node) -> None:
     client = writer(node)
     readers = [subscribe("t", str(number), number, more=NOT_DURABLE) for number in range(10_001)]
