@@ -49,8 +49,10 @@ impl Responses {
     pub(super) async fn unblocked(&self, stop: &mut watch::Receiver<bool>) -> bool {
         while self.behind.load(Ordering::Acquire) > 0 {
             tokio::select! {
-                () = thetis_net::told_to_stop(stop) => return false,
+                // A request whose turn came before the stop still gets its response.
+                biased;
                 () = self.unblocked.notified() => {}
+                () = thetis_net::told_to_stop(stop) => return false,
             }
         }
         true
