@@ -187,6 +187,7 @@ impl Machine {
             defaults: Defaults::default(),
             name: self.node.into(),
             is_founder: self.node == 1,
+            boot: None,
             node: Node { rack: (shared.rack_of)(self.node), ..Node::default() },
             address: port.listen(self.port, &replica_service),
             replica_service,

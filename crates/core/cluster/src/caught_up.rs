@@ -36,7 +36,7 @@ fn missing_replica(shard: ShardId, me: u32, state: &State) -> Option<String> {
 }
 
 impl Running {
-    fn lagging_replica(&self, shard: ShardId, state: &State) -> Option<String> {
+    pub(crate) fn lagging_replica(&self, shard: ShardId, state: &State) -> Option<String> {
         let reported = state.status(shard).and_then(|status| status.followers.get(&self.me));
         let has_replica = reported.is_some() || state.replica_nodes(shard).contains(&self.me);
         let served = self.served.lock().get(&shard).cloned();

@@ -112,6 +112,7 @@ impl Running {
                 .or_else(|| self.disk_watch.is_slow().then_some(Hindrance::SlowDisk))
                 .or(network.filter(|_| has_lasted));
             self.publish(hindrance.as_ref().map(Hindrance::text), &state);
+            self.settle_reboot(&state);
             thread::sleep(LOOK_EVERY);
         }
     }

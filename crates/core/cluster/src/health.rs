@@ -162,7 +162,17 @@ impl Cluster {
         health.look_at_nodes(&state, &self.hung_nodes());
         for &shard in state.terms.keys() {
             let leader = state.leader(shard);
-            if leader.is_none() {
+            let rebooted = state
+                .replica_nodes(shard)
+                .into_iter()
+                .find(|it| state.has_rebooted(*it) && state.alive.contains(it));
+            if let (None, Some(node)) = (leader, rebooted) {
+                health.unserved.push(format!(
+                    "no node serves {shard} (KNOWN-END): the machine of node {node} has rebooted, so the shard waits for all of the \
+                     nodes {:?}, for up to cluster.reboot_wait; start them",
+                    state.replica_nodes(shard)
+                ));
+            } else if leader.is_none() {
                 health.unserved.push(format!(
                     "no node serves {shard} (FENCE): enough of its replicas on the nodes {:?} must respond first; if they are \
                      permanently lost, `thetis cluster elect` shows what would be lost without them",

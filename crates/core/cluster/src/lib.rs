@@ -23,6 +23,7 @@
 //! | `presence` | the lease by which others see that a node is there |
 //! | `level` | which records and messages the nodes may use, and raising that |
 //! | `registration` | the number and the record of a starting node |
+//! | `reboot` | distrusting a disk for a while after its machine has rebooted |
 //! | `identity` | which node has which replica |
 //! | `takeover` | finding a new leader |
 //! | `served` | a shard that this node serves, from opening to letting go |
@@ -64,6 +65,7 @@ mod placement;
 mod planner;
 mod presence;
 mod reached;
+mod reboot;
 mod records;
 mod recovered;
 mod registration;
@@ -92,6 +94,7 @@ pub use overview::{NodeOverview, ShardOverview};
 pub use planner::replicas::ReplicaMove;
 pub use planner::votes::VOTERS_MAX;
 pub use planner::{DiskUse, PlannedMove, Reason};
+pub use reboot::Boot;
 pub use records::Purpose;
 pub use relocate::{NodeLoad, Rebalancing};
 pub use slow_disk::DiskState;
@@ -124,6 +127,8 @@ pub struct Options {
     /// Whether it has founded the cluster. Others wait until that node is known: the first shard has what it stored
     /// before.
     pub is_founder: bool,
+    /// The boot of its machine, if the system tells it.
+    pub boot: Option<Boot>,
     /// What others are to know of it. With the number 0, the cluster chooses one.
     pub node: Node,
     /// Where other nodes reach the replicas that this one keeps, `host:port`.
@@ -177,6 +182,8 @@ struct Running {
     disk_watch: slow_disk::DiskWatch,
     /// See [`Cluster::set_replace_after`].
     replace_after: Mutex<Duration>,
+    /// When [`Boot::wait`] has passed, by the monotonic clock.
+    reboot_wait_ends: Duration,
     balancing: Mutex<balancer::Shared>,
     is_over: AtomicBool,
 }
@@ -206,7 +213,8 @@ impl Cluster {
         let objects = options.objects.map(|it| objects::Bucket::open(it, &mut environment));
         let objects = objects.transpose()?;
         let meta = Arc::clone(&environment.meta);
-        let record = NodeRecord::new(node, name, address);
+        let (boot, reboot_wait) = options.boot.map(|it| (it.id, it.wait)).unzip();
+        let record = NodeRecord { boot, ..NodeRecord::new(node, name, address) };
         retry(keep_waiting, || identity::refuse_clone(&*meta, name, &replica_service))?;
         let me = retry(keep_waiting, || register(&*meta, record.clone(), options.is_founder))?;
         replica_service.network().identify(me);
@@ -235,6 +243,7 @@ impl Cluster {
             lost: Mutex::default(),
             served: Mutex::default(),
             seen: Mutex::new((Arc::new(state), clock.monotonic())),
+            reboot_wait_ends: clock.monotonic() + reboot_wait.unwrap_or_default(),
             clock,
             reclaimer: Arc::default(),
             busy: Mutex::default(),

@@ -96,6 +96,12 @@ pub(crate) struct NodeRecord {
     /// Why it should lead no shard, as a phrase for operators.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) hindrance: Option<String>,
+    /// The id of its machine's boot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) boot: Option<String>,
+    /// Whether its disk may have lost writes in a reboot: see [`crate::reboot`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_rebooted: bool,
     /// Whether the record has the schema that keeps nodes of 0.2.0 out of the cluster.
     #[serde(skip)]
     pub(crate) bars_released: bool,
@@ -110,6 +116,8 @@ impl NodeRecord {
             copies,
             level: Level::NEWEST,
             hindrance: None,
+            boot: None,
+            has_rebooted: false,
             bars_released: false,
         }
     }

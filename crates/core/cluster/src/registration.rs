@@ -23,6 +23,9 @@ pub(crate) fn register(
         }
         record.bars_released = state.level >= Level::ONE_PORT;
         let known = state.nodes.iter().find(|(_, known)| known.name == record.name);
+        if let Some((_, before)) = known {
+            record.note_reboot(before);
+        }
         let (id, condition) = match known {
             Some((id, _)) if wanted == 0 || wanted == *id => (*id, Condition::Any),
             Some((id, _)) => return Err(Error::OtherNumber { wanted, node: *id }),

@@ -29,8 +29,13 @@ impl State {
         {
             return Floors::default();
         }
-        let floors = |it: &Status| Floors { quorum: it.floor, replicas: it.reached.clone() };
-        self.statuses.get(&shard).map(floors).unwrap_or_default()
+        let status = self.statuses.get(&shard);
+        let named = self.replicas.get(&shard).into_iter().flatten();
+        Floors {
+            quorum: status.map(|it| it.floor).unwrap_or_default(),
+            replicas: status.map(|it| it.reached.clone()).unwrap_or_default(),
+            rebooted: named.filter(|it| self.has_rebooted(it.node)).map(|it| it.copy).collect(),
+        }
     }
 
     /// The report of the shard's present leader, if that is there and has made one.

@@ -119,7 +119,11 @@ impl Running {
         if self.skip_epochs(shard, &fenced, version)? {
             return Ok(());
         }
-        let floors = state.floors(shard);
+        let mut floors = state.floors(shard);
+        if state.nodes.values().any(|it| it.boot.is_some()) {
+            // SUBTLE: a node that has responded may have started after `state` was read.
+            floors.rebooted = State::read(&*self.environment.meta)?.floors(shard).rebooted;
+        }
         let candidates = fenced.candidates(replicas.len(), &floors);
         let Some(best) = choose(candidates, replicas.len(), &floors, state) else {
             tracing::warn!(

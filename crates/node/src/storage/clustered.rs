@@ -137,6 +137,7 @@ impl Clustered {
             defaults: defaults.map_err(failed)?,
             name: metadata.name(),
             is_founder,
+            boot: boot(settings),
             node,
             address: port.address.to_string(),
             replica_service: Arc::clone(&replica_service),
@@ -295,6 +296,11 @@ pub(crate) fn is_clustered(settings: &Settings) -> bool {
 /// Where the node stands, if that was said.
 pub(crate) fn rack(settings: &Settings) -> Option<String> {
     Some(settings.cluster_rack.clone()).filter(|rack| !rack.is_empty())
+}
+
+fn boot(settings: &Settings) -> Option<thetis_cluster::Boot> {
+    let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    Some(thetis_cluster::Boot { id: id.trim().to_owned(), wait: settings.cluster_reboot_wait })
 }
 
 fn replica_service(settings: &Settings, port: &NodePort) -> Arc<ReplicaService> {

@@ -1,7 +1,7 @@
 //! How far the replicas of a shard are known to have gone, and whether some of them prove that nothing acknowledged is
 //! missing. Pure. A takeover and a node that is about to lead both decide by this rule.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use thetis_types::planted;
@@ -24,6 +24,8 @@ pub struct Floors {
     pub quorum: Floor,
     /// How far each replica went, by the number of its [`ReplicaId`].
     pub replicas: BTreeMap<u64, Floor>,
+    /// The replicas whose machines have just rebooted. Their disks may have dropped writes that no floor covers yet.
+    pub rebooted: BTreeSet<u64>,
 }
 
 impl Floor {
@@ -55,7 +57,7 @@ impl Floors {
             // A later leader began with all that was acknowledged in earlier epochs.
             let is_superseded =
                 reach.position.is_none() && reach.epoch.max(floor.epoch) < best.epoch;
-            floor.is_reached_by(*reach)
+            (floor.is_reached_by(*reach) && !self.rebooted.contains(&id.0))
                 || is_superseded
                 || planted("cluster: a replica that went back still counts")
         };
@@ -73,7 +75,8 @@ mod tests {
         let replicas = [(1, quorum), (2, quorum), (3, Floor { epoch: 1, position: 40 })].into();
         let reach =
             |&(id, epoch, position)| (ReplicaId(id), Reach { epoch, position, sound: true });
-        Floors { quorum, replicas }.are_met_by(&Vec::from_iter(fenced.iter().map(reach)), 3)
+        Floors { quorum, replicas, ..Floors::default() }
+            .are_met_by(&Vec::from_iter(fenced.iter().map(reach)), 3)
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use thetis_types::ShardId;
 use thetis_types::testing::eventually;
 
-use crate::records::State;
+use crate::records::{State, status_key};
 use crate::tests::nodes::{Place, Started, append, contents, make_topic, says, stream, whole};
 use crate::{Error, Loss, keep_only, survival};
 
@@ -89,6 +89,46 @@ fn a_takeover_waits_for_the_replica_that_did_not_go_back_in_time() {
     assert_eq!((planned.loss, planned.given_up), (Loss::Behind, vec![1]));
     let first = place.start(11);
     assert_eq!(contents(&stream(&[&first, &second, &third], 0)), ["first", "second"]);
+}
+
+#[test]
+fn a_disk_that_dropped_writes_since_the_last_report_loses_nothing_in_a_power_failure() {
+    let mut place = Place::new();
+    let [first, second, third] = three(&place);
+    drop((third, second));
+    place.await_stopped(12);
+    let (disk, backup) = (place.directory(12).join("journal-0"), place.directory(99));
+    copy_tree(&disk, &backup);
+    let second = place.start(12);
+    appends(&[&first], "second");
+    drop((second, first));
+    [11, 12].into_iter().for_each(|name| place.await_stopped(name));
+    fs::remove_dir_all(&disk).unwrap();
+    copy_tree(&backup, &disk);
+    let _ = place.environment.meta.write(thetis_meta::Write::delete(status_key(SHARD))).unwrap();
+
+    place.boot.id = "second".into();
+    let [second, third] = [place.start(12), place.start(13)];
+    says(&third, "has rebooted, so the shard waits");
+    eventually("only force would give it a leader", || {
+        second.elect(Some(SHARD), false).unwrap().pop()
+    });
+    let first = place.start(11);
+    assert_eq!(contents(&stream(&[&first, &second, &third], 0)), ["first", "second"]);
+    // Nodes that have caught up are trusted again.
+    whole(&[&first, &second, &third]);
+    drop(first);
+    appends(&[&second, &third], "third");
+}
+
+#[test]
+fn rebooted_nodes_go_on_without_the_third_after_their_wait() {
+    let mut place = Place::new();
+    drop(three(&place));
+    [12, 13].into_iter().for_each(|name| place.await_stopped(name));
+    place.boot = crate::Boot { id: "second".into(), wait: Duration::from_secs(1) };
+    let nodes = [place.start(12), place.start(13)];
+    assert_eq!(contents(&stream(&nodes.each_ref(), 0)), ["first"]);
 }
 
 #[test]

@@ -21,7 +21,7 @@ use thetis_types::testing::eventually;
 use thetis_types::{Durability, Entry, EntryFormat, Offset, ShardId};
 
 use crate::records::{NodeRecord, State};
-use crate::{Cluster, Options};
+use crate::{Boot, Cluster, Options};
 
 /// The real time, and what a test has added to it.
 pub(crate) struct RealClock {
@@ -56,6 +56,8 @@ pub(crate) struct Place {
     dir: TempDir,
     pub(crate) environment: Environment,
     pub(crate) time: Arc<RealClock>,
+    /// For the nodes that start from now on.
+    pub(crate) boot: Boot,
 }
 
 impl Place {
@@ -66,7 +68,8 @@ impl Place {
         let entropy: Arc<dyn Entropy> = Arc::new(SeededEntropy::new(1));
         let meta = Arc::new(MemoryStore::new(Arc::clone(&clock)));
         let environment = Environment { meta, clock, entropy, durability: Durability::Disk };
-        Place { dir: tempfile::tempdir().unwrap(), environment, time }
+        let boot = Boot { id: "first".into(), wait: Duration::from_secs(3600) };
+        Place { dir: tempfile::tempdir().unwrap(), environment, time, boot }
     }
 
     pub(crate) fn directory(&self, name: u64) -> PathBuf {
@@ -112,6 +115,7 @@ impl Place {
             defaults: Defaults::default(),
             name,
             is_founder: true,
+            boot: Some(self.boot.clone()),
             node: Node {
                 id: 0,
                 kafka,

@@ -41,6 +41,13 @@ macro_rules! rows {
             within: (Duration::from_secs(1), Duration::from_secs(30 * 24 * 3_600)),
         }
 
+        /// After this node's machine has rebooted, how long a shard without a leader waits for all of its replicas, in case the
+        /// disk has lost flushed writes.
+        cluster_reboot_wait: Duration {
+            key: "cluster.reboot_wait", flag: "cluster-reboot-wait", default: "2m",
+            within: (Duration::ZERO, Duration::from_secs(365 * 24 * 3_600)),
+        }
+
         /// Whether lasting load and full disks move partitions and replicas between nodes. The same on all nodes.
         cluster_balance: bool { key: "cluster.balance", flag: "cluster-balance", default: "true" }
 
