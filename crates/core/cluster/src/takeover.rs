@@ -272,8 +272,11 @@ impl Running {
                 Err(RecvTimeoutError::Disconnected) => return fenced,
             }
             let has_heard_enough = awaited.is_empty() || waited >= LIVE_MAX;
-            let is_done = has_heard_enough
-                && !fenced.candidates(replicas.len(), &state.floors(shard)).is_empty();
+            let mut floors = state.floors(shard);
+            // The wait after a reboot may have ended meanwhile.
+            floors.rebooted.retain(|it| self.seen.lock().0.floors(shard).rebooted.contains(it));
+            let is_done =
+                has_heard_enough && !fenced.candidates(replicas.len(), &floors).is_empty();
             if is_done || waited >= timeout || self.is_over() || self.is_decided(shard, epoch) {
                 return fenced;
             }

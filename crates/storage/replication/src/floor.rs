@@ -57,8 +57,7 @@ impl Floors {
             // A later leader began with all that was acknowledged in earlier epochs.
             let is_superseded =
                 reach.position.is_none() && reach.epoch.max(floor.epoch) < best.epoch;
-            (floor.is_reached_by(*reach) && !self.rebooted.contains(&id.0))
-                || is_superseded
+            ((floor.is_reached_by(*reach) || is_superseded) && !self.rebooted.contains(&id.0))
                 || planted("cluster: a replica that went back still counts")
         };
         fenced.iter().filter(counts).count() >= fences_needed(named)
@@ -91,6 +90,16 @@ mod tests {
         assert!(!are_met_by(&[(1, 2, None), (3, 2, Some(52))]));
         assert!(!are_met_by(&[(1, 2, None), (2, 2, Some(60))]));
         assert!(are_met_by(&[(1, 2, None), (2, 2, Some(60)), (3, 2, Some(52))]));
+    }
+
+    #[test]
+    fn a_rebooted_replica_does_not_count_whatever_it_reports() {
+        let reach = |epoch, position| Reach { epoch, position, sound: true };
+        for rebooted in [reach(2, Some(60)), reach(1, None)] {
+            let fenced = [(ReplicaId(1), reach(2, Some(60))), (ReplicaId(2), rebooted)];
+            assert!(Floors::default().are_met_by(&fenced, 3));
+            assert!(!Floors { rebooted: [2].into(), ..Floors::default() }.are_met_by(&fenced, 3));
+        }
     }
 
     #[test]
