@@ -27,6 +27,7 @@ mod clients;
 mod clocks;
 mod damage;
 mod full_disks;
+mod health;
 mod identity;
 mod incidents;
 mod machine;

@@ -33,6 +33,7 @@ const PAGES = {
   "#/transactions/producers": ["payments/0"],
   "#/cluster": ["Node 3", "in sync", "No partition is moving"],
   "#/cluster/space?node=1": ["Kept by", "journal"],
+  "#/cluster/jobs": ["retention", "scrubbing"],
   "#/settings?node=3&search=admin.": ["flag --admin-authenticate"],
   "#/events?search=payments": ["audit"],
   "#/access": [guest],

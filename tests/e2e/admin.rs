@@ -17,6 +17,8 @@ fn health_and_metrics_follow_what_happens() {
     let mut server = Server::builder().listen(&[Admin]).start();
     assert_eq!(get(server.admin(), "/health"), (200, r#"{"status":"ok","faults":[]}"#.to_owned()));
     assert_eq!(get(server.admin(), "/nothing").0, 404);
+    let jobs = thetis_e2e::server::run("jobs").args(["--admin", server.admin()]).output().unwrap();
+    assert!(jobs.status.success() && String::from_utf8_lossy(&jobs.stdout).contains("retention"));
     let (status, before) = get(server.admin(), "/metrics");
     assert_eq!(status, 200);
     assert!(before.ends_with("# EOF\n"), "{before}");

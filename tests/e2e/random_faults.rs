@@ -10,6 +10,7 @@ mod compacted;
 mod conditions;
 mod damage;
 mod full;
+mod health;
 mod history;
 mod idle;
 mod kinds;
@@ -36,6 +37,7 @@ use crate::experiment::option;
 use brokers::Brokers;
 use clients::{Clients, KAFKA_PROGRAMS, PROGRAMS};
 use damage::{Form, Target};
+use health::Oracle;
 use idle::Idle;
 use kinds::{Condition, Fault, KINDS, Kind, parse_faults};
 use mover::Mover;
@@ -168,6 +170,8 @@ struct Run<'a> {
     damaged: Option<usize>,
     /// Only in a run with conditions.
     idle: Option<Idle>,
+    /// While the clients write.
+    oracle: Option<Oracle>,
     /// Whether the present fault comes during another one.
     is_second: bool,
     /// How many effects the conditions of each kind have had.
@@ -198,6 +202,7 @@ impl<'a> Run<'a> {
             began: Instant::now(),
             faults: Vec::new(),
             damaged: None,
+            oracle: None,
             is_second: false,
             effects: BTreeMap::new(),
         }
@@ -206,6 +211,8 @@ impl<'a> Run<'a> {
     fn play(&mut self, faults: &[Fault], end: End) {
         self.await_clients();
         self.began = Instant::now();
+        let is_planned = faults.iter().all(|it| matches!(it.kind, Kind::Term | Kind::Move));
+        self.oracle = Some(Oracle::new(is_planned));
         // Every kind is drawn once before any is drawn again, so that a short run has many kinds.
         let mut left = Vec::new();
         while self.goes_on(end) {
@@ -229,6 +236,7 @@ impl<'a> Run<'a> {
         self.mover.move_for(Duration::ZERO);
         self.await_whole();
         self.await_clients();
+        self.oracle.take().inspect(|it| say(&format!("  /health reported {:?}", it.codes)));
         self.clients.stop_writing();
         self.wait_until("all records are read again", |run| run.clients.unread());
         self.clients.check_text(&self.nodes);
@@ -434,6 +442,9 @@ impl<'a> Run<'a> {
             std::thread::sleep(left.min(POLL_EVERY));
             self.nodes.supervise();
             self.clients.check();
+            if let Some(oracle) = &mut self.oracle {
+                oracle.check(&self.nodes, &self.clients);
+            }
         }
     }
 

@@ -11,9 +11,9 @@ use thetis_node::config::{self, Config};
 use crate::exit::{self, Exit, Failure};
 use crate::flags::SettingFlags;
 use crate::{
-    acl, check, cluster, consume, cost, demo, events, explain, gc, group, health, inspect, link,
-    load, manual, output, produce, profile, quota, reader, recover, repl, schema, search, serve,
-    settings, table, top, topic, transaction, user, values, verify, version,
+    acl, check, cluster, consume, cost, demo, events, explain, gc, group, health, inspect, jobs,
+    link, load, manual, output, produce, profile, quota, reader, recover, repl, schema, search,
+    serve, settings, table, top, topic, transaction, user, values, verify, version,
 };
 
 /// One durable stream store under several protocols.
@@ -72,6 +72,8 @@ enum Command {
     Quota(quota::QuotaCommand),
     /// Check the health and the load balance of all nodes.
     Health(health::HealthArgs),
+    /// Show whether the background jobs of all nodes make progress.
+    Jobs(jobs::JobsArgs),
     /// Show the recent events of all nodes.
     Events(events::EventsArgs),
     /// Write records from stdin or a file to a topic.
@@ -174,6 +176,7 @@ impl Cli {
             Command::Schema(command) => schema::run(file, command),
             Command::Quota(command) => quota::run(file, command),
             Command::Health(args) => health::run(file, args),
+            Command::Jobs(args) => jobs::run(file, args),
             Command::Events(args) => events::run(file, args),
             Command::Config(ConfigCommand::Show(args)) => settings::show(file, args),
             Command::Produce(args) => produce::run(file, args),
@@ -238,7 +241,7 @@ mod tests {
         let only_reads = "reader list, reader describe, subscription list, subscription describe, \
                           producer list, table list, table show, transaction list, transaction describe, \
                           schema list, schema show, schema check, config check, profile list, topic consume, \
-                          acl list, quota list, health, top, events, config show, \
+                          acl list, quota list, health, jobs, top, events, config show, \
                           topic list, topic describe, group list, group describe, user list, consume, search, explain, cost, \
                           inspect, cluster status, config explain, version, completions, \
                           link plan, link list, link status, link verify";

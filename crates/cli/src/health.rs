@@ -53,6 +53,11 @@ pub(crate) fn run(config: Option<&Path>, args: &HealthArgs) -> Result<Exit, Fail
                 problem.node,
                 problem.message
             ))?;
+            if let (Some(code), Some(ms), Some(remedy)) =
+                (&problem.code, problem.since_ms, &problem.remedy)
+            {
+                output::line(&format!("  {code} since {}. {remedy}", output::time(ms)))?;
+            }
         }
         if health.nodes.len() > 1 {
             output::text(&format!("\n{}", nodes(&health, balance.as_ref().ok()).text()))?;

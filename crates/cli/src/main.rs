@@ -23,6 +23,7 @@ mod gc;
 mod group;
 mod health;
 mod inspect;
+mod jobs;
 mod link;
 mod load;
 mod login;

@@ -34,7 +34,7 @@ Changes nothing and takes no lock. While the node runs, the end of the newest fi
 torn. Exits with 3 when something is damaged or missing; a torn tail alone is what a crash \
 leaves, and no damage.
 If the node has an object store, its objects are read too; the node must be stopped for that.
-With --admin, the running node reads its journal files itself, those in BookKeeper too. In a \
+With --admin, the running node reads its journal files, ledgers and objects itself. In a \
 cluster every node does, one after the other; it also reads its metadata and its Raft log, and \
 repairs what is damaged from the others. Exits with 3 when damage remains, and with 1 when a \
 node could not be asked.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use thetis_catalog::Catalog;
 use thetis_types::account::{Account, Purpose};
+use thetis_types::jobs::Job;
 use thetis_types::measure::{Figure, Samples};
 
 use crate::supervisor::Tasks;
@@ -17,33 +18,27 @@ const COUNT_EVERY: Duration = Duration::from_secs(1);
 
 /// Counts the caches of all stores until the node stops, and empties them when the account is full.
 pub(crate) fn count_caches(catalog: Arc<Catalog>, account: Account, tasks: &mut Tasks) {
-    tasks.guard("the count of caches", async move {
-        let mut charge = account.count(Purpose::Caches, 0);
-        loop {
-            tokio::time::sleep(COUNT_EVERY).await;
-            let stores = catalog.stores();
-            let bytes = || stores.iter().map(|store| store.cache_bytes()).sum();
+    let mut charge = account.count(Purpose::Caches, 0);
+    tasks.job(Job::every("caches", COUNT_EVERY), move || {
+        let stores = catalog.stores();
+        let bytes = || stores.iter().map(|store| store.cache_bytes()).sum();
+        charge.set(bytes());
+        if account.free_bytes(Purpose::Caches) == 0 {
+            stores.iter().for_each(|it| it.drop_caches());
             charge.set(bytes());
-            if account.free_bytes(Purpose::Caches) == 0 {
-                tokio::task::block_in_place(|| stores.iter().for_each(|it| it.drop_caches()));
-                charge.set(bytes());
-            }
         }
     });
 }
 
 /// Logs refusals until the node stops. Some protocols have no way to tell the client why.
 pub(crate) fn warn_of_refusals(account: Account, tasks: &mut Tasks) {
-    tasks.guard("the watch over memory", async move {
-        let mut known = Purpose::ALL.map(|purpose| (purpose, 0));
-        loop {
-            tokio::time::sleep(WARN_EVERY).await;
-            for (purpose, before) in &mut known {
-                let now = account.refusals(*purpose);
-                let refusals = now - std::mem::replace(before, now);
-                if refusals > 0 {
-                    tracing::warn!(refusals, "{}", account.refusal(*purpose));
-                }
+    let mut known = Purpose::ALL.map(|purpose| (purpose, 0));
+    tasks.job(Job::every("refusals", WARN_EVERY), move || {
+        for (purpose, before) in &mut known {
+            let now = account.refusals(*purpose);
+            let refusals = now - std::mem::replace(before, now);
+            if refusals > 0 {
+                tracing::warn!(refusals, "{}", account.refusal(*purpose));
             }
         }
     });

@@ -3,7 +3,6 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use thetis_admin::Phase;
 use thetis_admin::api::readers::find_unread;
@@ -15,6 +14,7 @@ use thetis_net::{Clients, descriptors};
 use thetis_schema::registry::Registry;
 use thetis_schema_records::Resolver;
 use thetis_types::account::Account;
+use thetis_types::jobs::Jobs;
 use tokio::task::block_in_place;
 
 use crate::config::settings::Settings;
@@ -23,13 +23,12 @@ use crate::port::NodePort;
 use crate::reload::Reloads;
 use crate::service::{Context, Listening, Protocol, Service};
 use crate::services::admin::{Admin, Servers};
-use crate::services::compaction::Compaction;
 use crate::services::disk::DiskHealth;
 use crate::services::links::LinkService;
 use crate::services::maintenance::Maintenance;
 use crate::services::peers::ForNodes;
 use crate::services::sharing::Sharing;
-use crate::services::{kafka, pulsar, registry, sampling, tables, text};
+use crate::services::{compaction, expiry, kafka, pulsar, registry, sampling, tables, text};
 use crate::startup::Startup;
 use crate::storage::clustered::{Clustered, Endpoints, is_clustered};
 use crate::storage::stopping::Watchdog;
@@ -52,7 +51,6 @@ pub struct Node {
     storage: Storage,
     reloads: Reloads,
     advertised: Address,
-    maintenance_interval: Duration,
 }
 
 /// The bound listeners of the services.
@@ -87,7 +85,7 @@ impl Node {
         let is_clustered_by_settings = is_clustered(settings);
         let settings = &with_recovered_cluster(settings);
         let clients = clients(settings);
-        let mut probes = Tasks::default();
+        let mut probes = Tasks::new();
         // From the first moment: a node may wait for its cluster until its certificate is replaced.
         let reloads = Reloads::default();
         reloads.run(&mut probes);
@@ -130,12 +128,11 @@ impl Node {
             probes,
             phase,
             admin: admin.as_ref().map(Admin::listening),
-            tasks: Tasks::default(),
+            tasks: Tasks::new(),
             services: Vec::new(),
             storage,
             reloads,
             advertised,
-            maintenance_interval: settings.maintenance_interval,
         };
 
         let (settings, sockets) =
@@ -203,7 +200,8 @@ impl Node {
 
         self.run(Maintenance::open(&context));
         self.run(DiskHealth::open(&context));
-        self.run(Compaction::open(&context, pulsar.server.clone()));
+        compaction::run(&context, pulsar.server.clone(), &mut self.tasks);
+        expiry::run(&context, &servers, !pulsar.listeners().is_empty(), &mut self.tasks);
         self.run(tables.clone());
         self.run(links);
         self.run(kafka);
@@ -213,17 +211,23 @@ impl Node {
         registry_api.into_iter().for_each(|service| self.run(service));
         for_nodes.into_iter().for_each(|service| self.run(service));
         // Last: it reports the metrics of the others.
-        let backend = Admin::backend(&context, process, servers, self.services.clone());
-        sampling::run(&backend.traffic, &mut self.tasks);
-        self.phase.run(Arc::new(tables.add_to(backend)));
+        let backend =
+            Admin::backend(&context, process, servers, self.services.clone(), self.jobs());
+        let backend = Arc::new(tables.add_to(backend));
+        sampling::run(&backend, &mut self.tasks);
+        self.phase.run(backend);
         Ok(())
     }
 
     fn run(&mut self, mut service: impl Service) {
         service.run(&mut self.tasks);
-        let service = Arc::new(service);
-        self.tasks.maintain(service.clone(), self.maintenance_interval);
-        self.services.push(service);
+        self.services.push(Arc::new(service));
+    }
+
+    /// All jobs but those of links, which come and go.
+    fn jobs(&self) -> Vec<Jobs> {
+        let of_cluster = self.storage.clustered().map(|node| node.cluster().jobs());
+        [&self.probes.jobs, &self.tasks.jobs].into_iter().chain(of_cluster).cloned().collect()
     }
 
     /// All listeners for clients. The first of [`Protocol::Kafka`] is that of `kafka.listen`.

@@ -8,10 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use thetis::SystemClock;
 use thetis_net::tls::Tls;
+use thetis_types::clock::Clock as _;
+use thetis_types::jobs::Job;
+use thetis_types::{Fault, FaultCode};
 
 use crate::Error;
-use crate::supervisor::{Tasks, blocking};
+use crate::supervisor::Tasks;
 
 /// The target of the log lines that report a reload.
 pub const TARGET: &str = "reload";
@@ -19,6 +23,9 @@ pub const TARGET: &str = "reload";
 /// The time between two looks at the files. A change is taken once two looks agree, so that a certificate and its key,
 /// which are written one after the other, are taken together.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// A certificate with less time left is a warning.
+const EXPIRING_WITHIN_HOURS: u64 = 14 * 24;
 
 /// All that a node can read again. Clones share it.
 #[derive(Clone, Default)]
@@ -134,6 +141,24 @@ impl Reloads {
         self.certificates.lock().iter().filter_map(first).collect()
     }
 
+    /// The chains in use that have expired or soon will, by the system's clock, as for TLS itself.
+    pub(crate) fn certificate_faults(&self) -> Vec<Fault> {
+        let now = u64::try_from(SystemClock::default().wall_ms() / 1000).unwrap_or(0);
+        let fault = |(file, expiry): (String, u64)| {
+            let (code, state) = match expiry.checked_sub(now).map(|left| left.div_ceil(3_600)) {
+                None => (FaultCode::CertificateExpired, "has expired".to_owned()),
+                Some(EXPIRING_WITHIN_HOURS..) => return None,
+                Some(hours) => {
+                    (FaultCode::CertificateExpiring, format!("is valid for only {hours} h more"))
+                }
+            };
+            let what =
+                format!("the certificate {file}, or an authority in its chain, {state}; renew it");
+            Some(Fault::new(code, file, what))
+        };
+        self.expiries().into_iter().filter_map(fault).collect()
+    }
+
     /// Reads everything again, and logs the outcome for each part. Blocks.
     pub fn reload(&self) {
         for item in self.items() {
@@ -147,13 +172,7 @@ impl Reloads {
     /// Looks for changes until the node stops.
     pub(crate) fn run(&self, tasks: &mut Tasks) {
         let reloads = self.clone();
-        tasks.guard("the watch over certificates and keys", async move {
-            loop {
-                tokio::time::sleep(LOOK_EVERY).await;
-                let reloads = reloads.clone();
-                blocking(move || reloads.look()).await;
-            }
-        });
+        tasks.job(Job::every("reloads", LOOK_EVERY).unawaited(), move || reloads.look());
     }
 
     fn look(&self) {

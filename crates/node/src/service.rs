@@ -16,7 +16,7 @@ use crate::config::settings::Settings;
 use crate::reload::Reloads;
 use crate::startup::Startup;
 use crate::storage::Storage;
-use crate::supervisor::{Stop, Tasks};
+use crate::supervisor::Tasks;
 
 /// A part of a running node: the server of a protocol, or work in the background.
 pub(crate) trait Service: Send + Sync + 'static {
@@ -25,16 +25,8 @@ pub(crate) trait Service: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Spawns its tasks. Called once.
+    /// Starts its tasks and jobs. Called once.
     fn run(&mut self, tasks: &mut Tasks);
-
-    /// What errors call its maintenance; `None` if it needs none.
-    fn maintenance_name(&self) -> Option<&'static str> {
-        None
-    }
-
-    /// One round of maintenance, called at intervals on a thread that may block. A long round watches `stop`.
-    fn maintain(&self, _stop: &Stop) {}
 
     /// Adds its metrics. May block.
     fn metrics(&self, _into: &mut Samples) {}

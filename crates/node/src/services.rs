@@ -4,6 +4,7 @@
 pub(crate) mod admin;
 pub(crate) mod compaction;
 pub(crate) mod disk;
+pub(crate) mod expiry;
 pub(crate) mod kafka;
 pub(crate) mod links;
 pub(crate) mod maintenance;

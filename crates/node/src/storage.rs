@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use thetis::Thetis;
 use thetis_catalog::Catalog;
+use thetis_types::jobs::{self, Jobs, Waker};
 use thetis_types::measure::{Figure, LatencySnapshot, Samples};
 use thetis_types::{ErrorKind, Fault};
 use thetis_wal::Reclaimed;
@@ -99,12 +100,23 @@ impl Storage {
         }
     }
 
-    /// Calls `notify` whenever the journal has much to reclaim.
-    pub(crate) fn when_worth_reclaiming(&self, notify: impl Fn() + Send + Sync + 'static) {
+    /// Starts the jobs of the stores. A journal that has much to reclaim wakes them, so that a busy topic takes no more of
+    /// the disk than it keeps.
+    pub(crate) fn maintain(&self, jobs: &Jobs, settings: &Settings) -> std::io::Result<()> {
+        let interval = settings.maintenance_interval;
+        let wake = |wakers: Vec<Waker>| move || wakers.iter().for_each(Waker::wake);
         match self {
-            Storage::Alone(thetis) => thetis.journal().when_worth_reclaiming(notify),
-            Storage::Clustered(node) => node.cluster().when_worth_reclaiming(notify),
+            Storage::Alone(thetis) => {
+                thetis
+                    .journal()
+                    .when_worth_reclaiming(wake(thetis.start_jobs(jobs, interval, true)?));
+            }
+            Storage::Clustered(node) => {
+                let wakers = self.catalog().maintain(jobs, node.cluster().maintenance(interval))?;
+                node.cluster().when_worth_reclaiming(wake(wakers));
+            }
         }
+        Ok(())
     }
 
     /// Applies retention, and reclaims the space that nothing needs. Blocks.
@@ -112,9 +124,15 @@ impl Storage {
     /// # Errors
     /// A disk or a store failed; a later call goes on.
     pub fn reclaim(&self) -> Result<thetis_admin::Reclaimed, String> {
-        let trimmed = self.catalog().retain();
-        let Reclaimed { files, bytes, .. } = self.reclaim_stores()?;
-        Ok(thetis_admin::Reclaimed { trimmed, files, bytes })
+        let ((trimmed, reclaimed), failures) =
+            jobs::failures_of(|| (self.catalog().retain(), self.reclaim_stores()));
+        let Reclaimed { files, bytes, .. } = reclaimed?;
+        match failures.first() {
+            None => Ok(thetis_admin::Reclaimed { trimmed, files, bytes }),
+            Some(first) => {
+                Err(format!("{bytes} bytes were freed, but some work was skipped: {first}"))
+            }
+        }
     }
 
     fn reclaim_stores(&self) -> Result<Reclaimed, String> {
@@ -138,22 +156,6 @@ impl Storage {
         }
     }
 
-    /// [`Storage::reclaim`] for journals alone: rounds of the other engines cost requests.
-    pub(crate) fn reclaim_journal(&self) {
-        // What fails here fails again in a round of all, which says so: once in each interval is enough.
-        for error in self.journals().iter().filter_map(|journal| journal.reclaim().err()) {
-            tracing::debug!(%error, "the journal reclaimed no space");
-        }
-    }
-
-    /// Removes the nodes of the cluster that this one has taken the place of.
-    pub(crate) fn remove_replaced(&self) -> Result<(), String> {
-        match self {
-            Storage::Alone(_) => Ok(()),
-            Storage::Clustered(node) => node.remove_replaced().map_err(|error| error.to_string()),
-        }
-    }
-
     /// The node's part in its cluster; `None` if it runs alone.
     pub(crate) fn clustered(&self) -> Option<&Arc<Clustered>> {
         match self {
@@ -171,7 +173,7 @@ impl Storage {
     /// What keeps it from its work.
     pub(crate) fn faults(&self) -> Vec<Fault> {
         let mut faults = self.clustered().map(|node| node.faults()).unwrap_or_default();
-        faults.extend(self.catalog().stores().iter().flat_map(|store| store.faults()));
+        faults.extend(self.catalog().faults());
         faults
     }
 

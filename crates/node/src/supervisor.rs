@@ -1,32 +1,61 @@
-//! The one set of tasks of a node. A task that ends or panics before the node stops fails the node, with its name: a node
+//! The tasks and jobs of a node. A task that ends or panics before the node stops fails the node, with its name: a node
 //! that goes on without one of its parts looks healthy and is not.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use thetis::SystemClock;
 use thetis_net::told_to_stop;
+use thetis_types::Fault;
+use thetis_types::jobs::{Job, Jobs, Next, Waker};
 use tokio::sync::watch;
 use tokio::task::{Id, JoinError, JoinSet};
 
 use crate::Error;
-use crate::service::Service;
 
-/// How long a stop waits for a service's round of maintenance, which may itself wait for an unavailable store.
-const ROUND_END_WAIT_MAX: Duration = Duration::from_secs(10);
+/// How often the jobs are checked for a panic.
+const PANIC_CHECK_EVERY: Duration = Duration::from_secs(2);
+
+const BUG_HINT: &str = "this is a bug; the log has the details. Start the node again";
 
 /// Becomes true when the node stops.
 pub(crate) type Stop = watch::Receiver<bool>;
 
-/// Dropping the set aborts its tasks.
-#[derive(Default)]
+/// Dropping the set aborts its tasks, and stops its jobs.
 pub(crate) struct Tasks {
+    pub(crate) jobs: Jobs,
     running: JoinSet<Result<(), Error>>,
     names: HashMap<Id, &'static str>,
     stop: watch::Sender<bool>,
 }
 
+impl Drop for Tasks {
+    fn drop(&mut self) {
+        self.jobs.stop();
+    }
+}
+
 impl Tasks {
+    pub(crate) fn new() -> Tasks {
+        let runtime = tokio::runtime::Handle::current();
+        let jobs = Jobs::within(Arc::new(SystemClock::default()), move |body| {
+            let _runtime = runtime.enter();
+            body();
+        });
+        let (running, names, stop) = Default::default();
+        let mut tasks = Tasks { jobs: jobs.clone(), running, names, stop };
+        tasks.guard("the watch over jobs", async move {
+            loop {
+                tokio::time::sleep(PANIC_CHECK_EVERY).await;
+                if let Some(fault) = jobs.faults().into_iter().find(Fault::is_stopped) {
+                    return Err(Error::failed(fault.what).hint(BUG_HINT));
+                }
+            }
+        });
+        tasks
+    }
+
     /// The signal for tasks to end.
     pub(crate) fn stop(&self) -> Stop {
         self.stop.subscribe()
@@ -61,27 +90,22 @@ impl Tasks {
         self.names.insert(handle.id(), name);
     }
 
-    /// Runs the maintenance of a service every `interval`. Each service has its own task, so a long round delays no other.
-    pub(crate) fn maintain(&mut self, service: Arc<dyn Service>, interval: Duration) {
-        let Some(name) = service.maintenance_name() else { return };
-        let mut stop = self.stop();
-        self.spawn(name, async move {
-            while tokio::time::timeout(interval, told_to_stop(&mut stop)).await.is_err() {
-                let round = blocking({
-                    let service = service.clone();
-                    let stop = stop.clone();
-                    move || service.maintain(&stop)
-                });
-                let overdue = async {
-                    told_to_stop(&mut stop).await;
-                    tokio::time::sleep(ROUND_END_WAIT_MAX).await;
-                };
-                tokio::select! {
-                    () = round => {}
-                    () = overdue => tracing::warn!("stopping without waiting for {name}"),
-                }
-            }
-        });
+    /// Starts a background job.
+    pub(crate) fn job<N: Into<Next>>(
+        &mut self,
+        job: Job,
+        step: impl FnMut() -> N + Send + 'static,
+    ) -> Option<Waker> {
+        self.require(self.jobs.start(job, step))
+    }
+
+    /// Fails the node if jobs could not be started.
+    pub(crate) fn require<T>(&mut self, started: std::io::Result<T>) -> Option<T> {
+        let fail = |error| {
+            let error = Error::failed(format!("no thread for a background job: {error}"));
+            self.guard("the start of a job", async { Err(error) });
+        };
+        started.map_err(fail).ok()
     }
 
     /// Waits until a task ends. Cancel safe.
@@ -97,6 +121,8 @@ impl Tasks {
     /// Signals the stop, and waits until all tasks have ended.
     pub(crate) async fn end(mut self) {
         self.stop.send_replace(true);
+        let jobs = self.jobs.clone();
+        blocking(move || jobs.stop()).await;
         while let Some(ended) = self.running.join_next().await {
             if let Err(error) = ended.unwrap_or_else(|error| Err(self.panicked(&error))) {
                 tracing::error!(%error, "a task failed while the node stopped");
@@ -105,8 +131,7 @@ impl Tasks {
     }
 
     fn panicked(&self, error: &JoinError) -> Error {
-        Error::failed(format!("{} ended: {error}", self.names[&error.id()]))
-            .hint("this is a bug; the log has the details. Start the node again")
+        Error::failed(format!("{} ended: {error}", self.names[&error.id()])).hint(BUG_HINT)
     }
 }
 

@@ -60,6 +60,7 @@
 //! This crate has the library's interface and assembles the storage crates, which contain all rules of
 //! storage.
 
+mod background;
 mod clock;
 mod error;
 mod keyed;
@@ -71,6 +72,7 @@ mod source;
 mod stream;
 pub mod walrus;
 
+pub use background::Maintenance;
 pub use clock::{SystemClock, SystemEntropy};
 pub use error::Error;
 pub use keyed::keyed_dir;
@@ -85,8 +87,10 @@ pub use recover::{
 };
 pub use stream::{Appending, Follow, FollowAsync, Records, Retention, Stream};
 pub use thetis_stream::{Fate, Session};
+pub use thetis_types::jobs::JobReport;
 pub use thetis_types::{
-    AttemptId, Durability, Epoch, HeadVersion, Offset, OffsetRange, Outcome, Receipt,
+    AttemptId, Durability, Epoch, Fault, FaultCode, HeadVersion, Offset, OffsetRange, Outcome,
+    Receipt, Severity,
 };
 
 /// Compiles the program in the README.

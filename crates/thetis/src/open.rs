@@ -123,7 +123,7 @@ pub struct Opened {
 pub struct Thetis {
     catalog: Arc<Catalog>,
     wal: Arc<JournalWal>,
-    readers: Arc<Readers>,
+    pub(crate) readers: Arc<Readers>,
 }
 
 impl Thetis {
@@ -303,7 +303,7 @@ impl Thetis {
     }
 
     /// Applies [`Stream::trim_when_read`] and [`Stream::set_retention`], then frees the space of trimmed and
-    /// deleted records. Call it from time to time.
+    /// deleted records. Call it from time to time, or use [`Thetis::maintain`].
     ///
     /// # Errors
     /// The disk or the metadata store failed. No other record is affected; a later call continues.

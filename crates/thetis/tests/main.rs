@@ -1,6 +1,7 @@
 //! The library as programs use it, in one binary.
 
 mod allocated;
+mod background;
 #[cfg(feature = "convert")]
 mod converted;
 mod deleted_topic;

@@ -33,7 +33,7 @@ const COMMIT: Step = Step::End { commits: true };
 const ABORT: Step = Step::End { commits: false };
 
 /// One for each failure.
-pub const INCIDENTS: [Scenario; 27] = [
+pub const INCIDENTS: [Scenario; 28] = [
     Scenario {
         rule: "the marker of a replaced coordinator arrives late",
         fault: "markers: the coordinator epoch is ignored",
@@ -133,6 +133,11 @@ pub const INCIDENTS: [Scenario; 27] = [
         rule: "the flushes of a leader hang",
         fault: "cluster: no disk counts as hung",
         steps: slowness::a_flush_hangs,
+    },
+    Scenario {
+        rule: "the only disk hangs",
+        fault: "health: waiting clients are not reported",
+        steps: super::health::the_only_disk_hangs,
     },
     Scenario {
         rule: "the disk of a leader is slow",

@@ -240,6 +240,7 @@ impl Site {
             self.finish_moves(operators);
         }
         self.check_partitions();
+        self.await_health();
         for (node, machine) in &self.machines {
             let kept = super::damage::files_kept_aside(&machine.disk(super::scenarios::SHARD));
             assert!(kept.is_empty(), "a leader lacked committed bytes of node {node}: {kept:?}");

@@ -169,6 +169,7 @@ pub(super) fn play(site: &mut Site) {
     (0..one_of(&[1, 2, 3, 3, 3, 3, 4])).for_each(|_| site.add());
     site.make_topic();
     strike_at_random(site);
+    site.check_stalls_are_named();
 }
 
 /// Has clients write, and faults strike meanwhile.

@@ -172,6 +172,10 @@ impl Clients {
         self.find(History::unread)
     }
 
+    pub(super) fn stalled_producer(&self, since: Instant) -> Option<String> {
+        self.find(|it| it.stalled_role(it.roles().find(|role| *role == "producer")?, since))
+    }
+
     fn find(&self, ask: impl Fn(&History) -> Option<String>) -> Option<String> {
         self.programs
             .iter()

@@ -146,7 +146,7 @@ impl History {
         self.stalled_role("producer", since).filter(|_| self.compacted.is_empty())
     }
 
-    fn stalled_role(&self, role: &str, since: Instant) -> Option<String> {
+    pub(super) fn stalled_role(&self, role: &str, since: Instant) -> Option<String> {
         let progressed = |partition| self.position(role, partition)?.progressed;
         let partition = (0..self.partitions).find(|it| progressed(*it) < Some(since))?;
         Some(format!("{role} is stalled on partition {partition}"))

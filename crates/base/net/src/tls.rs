@@ -48,6 +48,8 @@ pub struct Tls {
 struct Served {
     config: Arc<ServerConfig>,
     chain: Vec<CertificateDer<'static>>,
+    /// The earliest expiry in the chain, in seconds since 1970.
+    expiry_seconds: Option<i64>,
 }
 
 /// What clients make of a listener's certificate.
@@ -142,7 +144,8 @@ impl Tls {
     }
 
     fn new(config: ServerConfig, chain: Vec<CertificateDer<'static>>) -> Tls {
-        let served = Served { config: Arc::new(config), chain };
+        let expiry_seconds = files::expiry_seconds(&chain, &[]);
+        let served = Served { config: Arc::new(config), chain, expiry_seconds };
         Tls { served: Arc::new(RwLock::new(served)), is_for_nodes: false }
     }
 
@@ -159,10 +162,10 @@ impl Tls {
         files::lapse(self.served.read().chain.first()?, now_ms)
     }
 
-    /// When the listener's own certificate expires, in seconds since 1970.
+    /// The earliest expiry in the listener's chain, in seconds since 1970.
     #[must_use]
     pub fn expiry_seconds(&self) -> Option<i64> {
-        files::expiry_seconds(self.served.read().chain.first()?)
+        self.served.read().expiry_seconds
     }
 
     /// The same for a listener whose clients have to show a certificate that one of `authorities` signed. Blocks.
@@ -190,7 +193,7 @@ impl Tls {
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider());
         let verifier = if insists { verifier } else { verifier.allow_unauthenticated() };
         let verifier = verifier.build().map_err(|it| useless(Error::General(it.to_string())))?;
-        let Served { config, chain } = self.served.read().clone();
+        let Served { config, chain, .. } = self.served.read().clone();
         let config = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .map_err(useless)?

@@ -76,53 +76,6 @@ impl ErrorKind {
     }
 }
 
-/// What keeps a part of a node from its work.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Fault {
-    /// A sentence for operators, with the remedy where there is one.
-    pub what: String,
-    kind: FaultKind,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum FaultKind {
-    Transient,
-    Lasting,
-    Stopped,
-}
-
-impl Fault {
-    /// It can end without a change to this node, and the rest of the node works until then.
-    #[must_use]
-    pub fn transient(what: String) -> Fault {
-        Fault { what, kind: FaultKind::Transient }
-    }
-
-    /// It lasts until an operator acts, as with expired credentials. The part keeps retrying, and reopening it would not help.
-    #[must_use]
-    pub fn lasting(what: String) -> Fault {
-        Fault { what, kind: FaultKind::Lasting }
-    }
-
-    /// The part accepts no work until it is reopened.
-    #[must_use]
-    pub fn stopped(what: String) -> Fault {
-        Fault { what, kind: FaultKind::Stopped }
-    }
-
-    /// Whether it is [`Fault::transient`].
-    #[must_use]
-    pub fn is_transient(&self) -> bool {
-        self.kind == FaultKind::Transient
-    }
-
-    /// Whether it is [`Fault::stopped`].
-    #[must_use]
-    pub fn is_stopped(&self) -> bool {
-        self.kind == FaultKind::Stopped
-    }
-}
-
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

@@ -1,5 +1,5 @@
 //! The basic types of Thetis: ids, offsets, entries, heads, errors, limits, and the traits for time and
-//! randomness. No I/O, no async, no serialisation framework.
+//! randomness; and the runner of background jobs. No I/O, no async, no serialisation framework.
 //!
 //! The offsets of a stream (each mark is an exclusive upper bound):
 //!
@@ -17,9 +17,11 @@ mod durability;
 mod entry;
 mod error;
 pub mod event_loop;
+mod fault;
 mod head;
 pub mod heap;
 mod ids;
+pub mod jobs;
 pub mod limits;
 pub mod measure;
 mod planted;
@@ -43,7 +45,8 @@ pub mod turn;
 
 pub use durability::Durability;
 pub use entry::{Entry, EntryFormat, StoredEntry};
-pub use error::{ErrorKind, Fault, Outcome};
+pub use error::{ErrorKind, Outcome};
+pub use fault::{Fault, FaultCode, Severity};
 pub use head::{Head, Receipt};
 pub use ids::{
     AttemptId, Epoch, HeadVersion, IdHashes, Offset, OffsetRange, SHARDS_MAX, ShardId, StreamId,

@@ -11,9 +11,21 @@ use crate::output::{self, Table};
 #[derive(Serialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
 enum Line<'a> {
-    Node { node: Option<u32>, files: usize, bytes: u64, repaired: u64, damaged: &'a [DamagedFile] },
-    Unverified { node: u32, why: &'a str },
-    Summary { sound: bool },
+    Node {
+        node: Option<u32>,
+        files: usize,
+        bytes: u64,
+        repaired: u64,
+        damaged: &'a [DamagedFile],
+        unchecked: &'a [String],
+    },
+    Unverified {
+        node: u32,
+        why: &'a str,
+    },
+    Summary {
+        sound: bool,
+    },
 }
 
 /// Verifies `first` and the nodes that it names.
@@ -36,6 +48,7 @@ pub(super) fn run(first: &Node, is_json: bool) -> Result<Exit, Failure> {
             bytes: it.bytes,
             repaired: it.repaired,
             damaged: &it.damaged,
+            unchecked: &it.unchecked,
         });
         let others = unverified.iter().map(|(node, why)| Line::Unverified { node: *node, why });
         let summary = Line::Summary { sound: !is_damaged && unverified.is_empty() };
@@ -83,6 +96,7 @@ fn text(nodes: &[Verified], unverified: &[(u32, String)]) -> String {
             node.repaired,
             node.damaged.len(),
         ));
+        text.extend(node.unchecked.iter().map(|what| format!("  not checked: {what}\n")));
     }
     for (node, why) in unverified {
         text.push_str(&format!("node {node} NOT VERIFIED: {why}\n"));

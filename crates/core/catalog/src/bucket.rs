@@ -58,6 +58,7 @@ struct State {
     changes: Changes,
     is_writing: bool,
     is_away: bool,
+    is_slow: bool,
     is_closing: bool,
 }
 
@@ -75,6 +76,12 @@ impl Bucket {
         Bucket(shared)
     }
 
+    /// Whether the last attempt to write has failed, or takes long.
+    pub(crate) fn is_behind(&self) -> bool {
+        let state = self.0.state.lock();
+        state.is_away || state.is_slow
+    }
+
     /// Tells the bucket of changes. Returns when it knows, or after a while.
     pub(crate) fn tell(&self, changes: Changes) {
         let mut state = self.0.state.lock();
@@ -82,6 +89,7 @@ impl Bucket {
         self.0.changed.notify_all();
         while !state.is_away && (state.is_writing || !state.changes.is_empty()) {
             if self.0.changed.wait_for(&mut state, TOLD_WAIT_MAX).timed_out() {
+                state.is_slow = state.is_writing;
                 return;
             }
         }
@@ -127,6 +135,7 @@ impl Shared {
             let newer = std::mem::take(&mut state.changes);
             state.changes = or_older(newer, left);
             state.is_away = failure.is_some();
+            state.is_slow = false;
             if let Some(error) = failure {
                 tracing::warn!(%error, "not all topics are saved in the bucket yet");
                 self.changed.notify_all();

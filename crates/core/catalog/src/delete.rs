@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use thetis_meta::{Condition, Key, KeyRange, PAGE_ITEMS_MAX, Version, Write, write_all};
 use thetis_types::sync::MutexGuard;
-use thetis_types::{planted, thread};
+use thetis_types::{jobs, planted, thread};
 
 use crate::closing::Unconfirmed;
 use crate::deletion::{DeletionRecord, Unfinished, deletions_key};
@@ -239,7 +239,10 @@ impl Catalog {
             let its: Vec<Unfinished> = its.cloned().collect();
             let Some(first) = its.first().map(|it| it.record.topic.name.clone()) else { continue };
             if let Err(error) = hooks.deleted(&Deletion::new(self, its)) {
-                tracing::warn!(topic = first, protocol, %error, "state of a deleted topic stays for now");
+                jobs::failed(
+                    format_args!("{protocol}'s state of the deleted topic {first:?}"),
+                    error,
+                );
                 continue;
             }
             for Unfinished { record, .. } in &mut unfinished {
@@ -275,7 +278,7 @@ impl Catalog {
             .unfinished(deletions_key(), hooks)
             .and_then(|all| self.resume(all.into_iter().filter(is_left).collect(), hooks));
         if let Err(error) = finished {
-            tracing::warn!(%error, "deletions are not finished; maintenance tries again");
+            jobs::failed("deleted topics", error);
         }
     }
 

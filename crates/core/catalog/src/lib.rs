@@ -7,6 +7,7 @@
 //! | `closing` | how the leaders of a deleted topic confirm that it takes no more records |
 //! | `config`, `configure` | the table of settings; changing them |
 //! | `copies` | topics that a link copies from another cluster: what only the link may change |
+//! | `maintenance` | the background jobs of the stores, and their faults |
 //! | `retention`, `retain` | how long records stay; trimming |
 //! | `losses` | records that were deleted before a reader had them |
 //! | `settling` | letting consumers finish their records before a move |
@@ -47,6 +48,7 @@ mod hooks;
 mod load;
 mod locate;
 mod losses;
+mod maintenance;
 mod moves;
 mod names;
 mod partition;
@@ -91,6 +93,7 @@ pub use hooks::{HookError, TopicHooks};
 use load::Loading;
 pub use locate::Location;
 pub use losses::{Cut, Loss, Unread};
+pub use maintenance::Maintenance;
 pub use moves::{
     DRAIN_BYTES_PER_SECOND, Drains, MoveRequest, Place, Places, StoredPlace, move_requests_key,
     places_key,
@@ -167,7 +170,7 @@ pub struct Catalog {
     partitions_total_max: OnceLock<usize>,
     assigner: OnceLock<Arc<dyn Assigner>>,
     /// Held by retention from its last look at the subscriptions until the trim.
-    trimming: Mutex<()>,
+    trimming: [Mutex<()>; thetis_stream::Medium::ALL.len()],
     losses: losses::Losses,
     audience: announce::Audience,
 }
@@ -222,7 +225,7 @@ impl Catalog {
             deleting: Mutex::default(),
             partitions_total_max: OnceLock::new(),
             assigner: OnceLock::new(),
-            trimming: Mutex::default(),
+            trimming: Default::default(),
             losses: losses::Losses::default(),
             audience: announce::Audience::default(),
         })

@@ -12,7 +12,7 @@ use thetis_meta::{
     Component, Condition, Item, Key, KeyRange, MetaError, PAGE_ITEMS_MAX, Versioned, Write,
     write_all,
 };
-use thetis_stream::Stream;
+use thetis_stream::{Medium, Stream};
 use thetis_types::Offset;
 use thetis_types::sync::Mutex;
 
@@ -105,7 +105,8 @@ pub(crate) struct Losses {
     counts: Mutex<BTreeMap<String, u64>>,
     /// When each reader was last logged, by topic, kind and name.
     logged_ms: Mutex<BTreeMap<(String, String, String), i64>>,
-    unknown_since: Mutex<Option<Duration>>,
+    /// For each medium's retention.
+    unknown_since: [Mutex<Option<Duration>>; Medium::ALL.len()],
     swept_at: Mutex<Option<Duration>>,
 }
 
@@ -151,11 +152,15 @@ impl Catalog {
     }
 
     /// What readers would lose by these cuts; none if the cuts have to wait.
-    pub(crate) fn find_unread<'a>(&self, cuts: &[Cut<'a>]) -> Option<Vec<(Cut<'a>, Loss)>> {
+    pub(crate) fn find_unread<'a>(
+        &self,
+        cuts: &[Cut<'a>],
+        medium: Medium,
+    ) -> Option<Vec<(Cut<'a>, Loss)>> {
         let Unread { losses, missing } =
             self.losses.search.get().map(|search| search(cuts)).unwrap_or_default();
         let now = self.environment().clock.monotonic();
-        let mut since = self.losses.unknown_since.lock();
+        let mut since = self.losses.unknown_since[medium as usize].lock();
         *since = missing.as_ref().map(|_| since.unwrap_or(now));
         if since.is_some_and(|since| now < since + UNKNOWN_WAIT_MAX) {
             return None;

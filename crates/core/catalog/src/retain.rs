@@ -7,8 +7,8 @@ mod outlook;
 use std::sync::Arc;
 
 use thetis_meta::{BATCH_WRITES_MAX, Key, KeyRange, MetaError};
-use thetis_stream::Stream;
-use thetis_types::Offset;
+use thetis_stream::{Medium, Stream};
+use thetis_types::{Offset, jobs};
 
 pub use self::limits::start_of_last;
 use self::limits::{Limits, beyond_hold, cut_of};
@@ -20,7 +20,7 @@ use crate::{
 
 impl Catalog {
     /// Deletes what deleted topics have left, and trims every stream that is past its topic's limits; returns
-    /// how many were. Failures are logged and left for the next call.
+    /// how many were. Failures are [reported](jobs::failed) and left for the next call.
     pub fn retain(&self) -> usize {
         self.retain_where(|_| true)
     }
@@ -36,7 +36,7 @@ impl Catalog {
     /// # Errors
     /// The retention policies cannot be read.
     pub fn retain_topic(&self, topic: &Arc<Topic>) -> Result<usize, HookError> {
-        self.trim_all(std::slice::from_ref(topic))
+        self.trim_all(std::slice::from_ref(topic), None)
     }
 
     /// Deletes the records of `stream` before an offset because a client asks for it: also from the compacted view, which
@@ -73,25 +73,41 @@ impl Catalog {
     /// Waits for the trims that are under way. Call it after a subscription was created or set back, and before its client is
     /// told: later trims see the subscription, and the running ones may not have.
     pub fn await_trims(&self) {
-        drop(self.trimming.lock());
+        self.trimming.iter().for_each(|of_medium| drop(of_medium.lock()));
     }
 
     fn retain_where(&self, applies: impl Fn(&Topic) -> bool) -> usize {
+        self.clean_up();
+        self.stores().iter().for_each(|store| _ = store.keep_calendar());
+        self.retain_in(None, applies)
+    }
+
+    /// Deletes what deleted topics have left, and old records of losses. Returns whether there were deleted streams.
+    pub(crate) fn clean_up(&self) -> bool {
         self.finish_deletions();
-        for store in self.stores() {
-            store.delete_abandoned();
-            store.keep_calendar();
-        }
+        let changed = self.stores().iter().filter(|store| store.delete_abandoned()).count();
+        self.forget_old_losses();
+        changed > 0
+    }
+
+    /// Trims the streams that depend on `medium`, or all. Returns how many.
+    pub(crate) fn retain_in(
+        &self,
+        medium: Option<Medium>,
+        applies: impl Fn(&Topic) -> bool,
+    ) -> usize {
         let mut topics = self.list();
         topics.retain(|topic| applies(topic));
-        let trimmed = self.trim_all(&topics).unwrap_or_else(|error| {
-            tracing::warn!(%error, "retention policies cannot be read, so nothing is trimmed");
+        let trimmed = self.trim_all(&topics, medium).unwrap_or_else(|error| {
+            jobs::failed("retention policies", error);
             0
         });
-        self.forget_old_losses();
-        for topic in &topics {
-            if let Err(error) = self.drop_trimmed(topic) {
-                tracing::debug!(topic = topic.name, %error, "trimmed segments stay for now");
+        // It needs only metadata, so one medium does it for all.
+        if medium.is_none_or(|it| it == Medium::Disk) {
+            for topic in &topics {
+                if let Err(error) = self.drop_trimmed(topic) {
+                    jobs::delayed(format_args!("topic {:?}", topic.name), error);
+                }
             }
         }
         trimmed
@@ -116,20 +132,28 @@ impl Catalog {
         Ok(Policies { known, are_unread, has_unread_subscriptions })
     }
 
-    fn trim_all(&self, topics: &[Arc<Topic>]) -> Result<usize, HookError> {
-        if !topics.iter().any(|topic| topic.here().any(has_records)) {
+    fn trim_all(&self, topics: &[Arc<Topic>], medium: Option<Medium>) -> Result<usize, HookError> {
+        let is_chosen =
+            |it: &Stream| medium.is_none_or(|medium| it.medium() == medium) && has_records(it);
+        if !topics.iter().any(|topic| topic.here().any(is_chosen)) {
             return Ok(0);
         }
         // SUBTLE: read after the topics. A protocol protects the backlog before it shortens the settings.
         let hooks = self.hooks();
         let policies = self.policies(&hooks)?;
-        let plans: Vec<Plan<'_>> = topics.iter().filter_map(|it| policies.plan(self, it)).collect();
+        let plans: Vec<Plan<'_>> =
+            topics.iter().filter_map(|it| policies.plan(self, it, &is_chosen)).collect();
         if plans.is_empty() {
             return Ok(0);
         }
         let cuts = Vec::from_iter(plans.iter().flat_map(|plan| &plan.trims).map(|it| it.cut));
+        // A command covers all media, and so may wait for the most remote one.
+        let medium = medium.unwrap_or(Medium::Bucket);
         // Before the trim: afterwards a reader soon goes on at the new start, and nothing shows what it has missed.
-        let Some(mut unread) = self.find_unread(&cuts) else { return Ok(0) };
+        let Some(mut unread) = self.find_unread(&cuts, medium) else {
+            jobs::delayed("readers", "the positions of some are unknown");
+            return Ok(0);
+        };
         // SUBTLE: settings and policies may have been old when the cuts were computed, by any time. A cut counts only if
         // they still hold afterwards, so no record goes that was within a retention when that was raised.
         let policies = self.policies(&hooks)?;
@@ -146,14 +170,18 @@ impl Catalog {
                 Ok(_) => continue,
                 Err(error @ CatalogError::Meta(_)) => return Err(error.into()),
                 Err(error) => {
-                    tracing::warn!(topic = topic.name, %error, "not trimmed by retention");
+                    jobs::failed(format_args!("topic {:?}", topic.name), error);
                     continue;
                 }
             }
             due.extend(trims);
         }
-        let count =
-            due.chunks(BATCH_WRITES_MAX).map(|due| self.trim_batch(due, &policies, &hooks)).sum();
+        let trim_batch = |due| {
+            jobs::work_on("saving trims");
+            let _trimming = self.trimming[medium as usize].lock();
+            self.trim_batch(due, &policies, &hooks)
+        };
+        let count = due.chunks(BATCH_WRITES_MAX).map(trim_batch).sum();
         unread.retain(|(cut, _)| cut.stream.trim_offset() >= cut.before);
         self.note_losses(&unread);
         Ok(count)
@@ -166,10 +194,9 @@ impl Catalog {
         policies: &Policies<'_>,
         hooks: &[Arc<dyn TopicHooks>],
     ) -> usize {
-        let _trimming = self.trimming.lock();
         let is_free = |Trim { cut, forced }: &&Trim<'_>| {
             cut.before <= *forced
-                || or_warn(cut.topic, cut.stream, policies.acknowledged_end(cut.stream))
+                || or_report(cut.topic, cut.stream, policies.acknowledged_end(cut.stream))
                     .is_some_and(|end| cut.before <= end)
         };
         let mut due: Vec<Cut<'_>> = due.iter().filter(is_free).map(|it| it.cut).collect();
@@ -177,13 +204,13 @@ impl Catalog {
         if hooks.iter().any(|hooks| hooks.removing_all(&streams).is_err()) {
             due.retain(|it| {
                 let saved = self.prepare_removal(it.topic, it.stream);
-                or_warn(it.topic, it.stream, saved.map_err(HookError::from)).is_some()
+                or_report(it.topic, it.stream, saved.map_err(HookError::from)).is_some()
             });
         }
         let cuts: Vec<(&Stream, Offset)> = due.iter().map(|it| (it.stream, it.before)).collect();
         let outcomes = due.iter().zip(Stream::trim_all(&cuts));
         outcomes
-            .filter_map(|(it, done)| or_warn(it.topic, it.stream, done.map_err(HookError::from)))
+            .filter_map(|(it, done)| or_report(it.topic, it.stream, done.map_err(HookError::from)))
             .count()
     }
 }
@@ -192,11 +219,11 @@ fn has_records(stream: &Stream) -> bool {
     stream.trim_offset() < stream.committed_end()
 }
 
-fn or_warn<T>(topic: &Topic, stream: &Stream, outcome: Result<T, HookError>) -> Option<T> {
+fn or_report<T>(topic: &Topic, stream: &Stream, outcome: Result<T, HookError>) -> Option<T> {
     let warn = |error: &HookError| {
         // The next leader of a partition that moves trims it.
         if !stream.is_leaving() && !stream.has_left() {
-            tracing::warn!(topic = topic.name, stream = %stream.id(), %error, "not trimmed by retention");
+            jobs::failed(format_args!("{} of topic {:?}", stream.id(), topic.name), error);
         }
     };
     outcome.inspect_err(warn).ok()
@@ -283,10 +310,18 @@ impl Policies<'_> {
     }
 
     /// None if nothing of the topic is to go.
-    fn plan<'t>(&self, catalog: &Catalog, topic: &'t Topic) -> Option<Plan<'t>> {
+    fn plan<'t>(
+        &self,
+        catalog: &Catalog,
+        topic: &'t Topic,
+        is_chosen: &dyn Fn(&Stream) -> bool,
+    ) -> Option<Plan<'t>> {
         let rule = self.rule(topic)?;
-        let trim = |stream| or_warn(topic, stream, self.trim(catalog, topic, stream, rule))?;
-        let trims = Vec::from_iter(topic.here().filter(|it| has_records(it)).filter_map(trim));
+        jobs::work_on(format_args!("topic {:?}", topic.name));
+        let trim = |stream| or_report(topic, stream, self.trim(catalog, topic, stream, rule))?;
+        let trims = Vec::from_iter(
+            topic.here().filter(|it| is_chosen(it) && jobs::advance()).filter_map(trim),
+        );
         (!trims.is_empty()).then_some(Plan { topic, rule, trims })
     }
 

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use thetis_catalog::{Change, DRAIN_BYTES_PER_SECOND, MoveRequest, move_requests_key};
 use thetis_meta::{MetaError, MetaStore, Watch};
-use thetis_types::{ShardId, StreamId, thread};
+use thetis_types::{ShardId, StreamId, jobs};
 
 use crate::assign::Assigning;
 use crate::load::{Meter, Report};
@@ -124,6 +124,8 @@ impl Host for () {}
 /// What the thread shares with operators and other nodes.
 #[derive(Default)]
 pub(crate) struct Shared {
+    /// Why the last attempt to erase each retired shard has failed.
+    pub(crate) unerased: BTreeMap<ShardId, String>,
     pub(crate) settings: Balancing,
     /// The last measurement.
     pub(crate) report: Report,
@@ -136,6 +138,9 @@ pub(crate) struct Shared {
 }
 
 struct Balancer {
+    next_round: Duration,
+    /// A failure of each of the last two rounds. Some work is tried only in rounds, and stays due between them.
+    round_failures: [Option<String>; 2],
     node: Arc<Running>,
     host: Arc<dyn Host>,
     settings: Balancing,
@@ -160,7 +165,9 @@ impl Cluster {
         node.catalog.set_assigner(Arc::new(Assigning::of(&node)));
         node.share_load();
         node.note_moves(settings.interval);
-        let balancer = Balancer {
+        let mut balancer = Balancer {
+            next_round: Duration::ZERO,
+            round_failures: [None, None],
             node,
             host,
             settings,
@@ -171,8 +178,8 @@ impl Cluster {
             requests: None,
             unassigned: BTreeMap::new(),
         };
-        let thread = thread::Builder::new().name("cluster-balance".into());
-        self.threads.lock().push(thread.spawn(move || balancer.run())?);
+        let job = crate::jobs::awaited("balancing", LOOK_EVERY.min(settings.interval));
+        self.jobs.start(job, move || balancer.step())?.wake();
         Ok(())
     }
 }
@@ -202,32 +209,35 @@ impl Running {
     }
 }
 
-/// Logs a step that has failed. The next look tries it again.
-fn log(what: &str, outcome: Result<(), Error>) {
+fn report(what: &str, outcome: Result<(), Error>) {
     match outcome {
         Ok(()) => {}
-        Err(error) if error.is_retryable() => tracing::debug!(%error, "{what} is postponed"),
-        Err(error) => tracing::warn!(%error, "{what} is postponed"),
+        Err(error) if error.is_retryable() => jobs::delayed(what, error),
+        Err(error) => jobs::failed(what, error),
     }
 }
 
 impl Balancer {
-    fn run(mut self) {
-        let clock = Arc::clone(&self.node.environment.clock);
-        let mut next_round = Duration::ZERO;
-        while !self.node.is_over() {
-            let (state, seen_at) = self.node.seen.lock().clone();
-            let now = clock.monotonic();
-            let is_round = now >= next_round;
-            if is_round {
-                next_round = now.saturating_add(self.settings.interval);
-                self.measure(now);
-            }
-            if state.check_level().is_ok() && now.saturating_sub(seen_at) <= STATE_AGE_MAX {
-                self.look_after_own(&state, is_round);
-                self.plan(&state, is_round);
-            }
-            thread::sleep(LOOK_EVERY.min(self.settings.interval));
+    fn step(&mut self) {
+        let (state, seen_at) = self.node.seen.lock().clone();
+        let now = self.node.environment.clock.monotonic();
+        let is_round = now >= self.next_round;
+        if is_round {
+            self.next_round = now.saturating_add(self.settings.interval);
+            self.measure(now);
+        }
+        if state.check_level().is_err() || now.saturating_sub(seen_at) > STATE_AGE_MAX {
+            return;
+        }
+        let ((), mut failures) = jobs::failures_of(|| {
+            self.look_after_own(&state, is_round);
+            self.plan(&state, is_round);
+        });
+        if is_round {
+            self.round_failures = [self.round_failures[1].take(), failures.pop()];
+        }
+        if let [Some(_), Some(failure)] = &self.round_failures {
+            jobs::delayed("its last round", failure);
         }
     }
 
@@ -248,10 +258,13 @@ impl Balancer {
                 served.draining.store(self.node.catalog.drains_in(served.shard), Ordering::Relaxed);
             }
         }
-        log("retiring a shard", self.retiring.retire_empty(&self.node, Purpose::Closed, state));
+        report("retiring a shard", self.retiring.retire_empty(&self.node, Purpose::Closed, state));
         if is_round {
-            log("retiring a shard", self.retiring.retire_empty(&self.node, Purpose::Full, state));
-            log("closing a shard", self.close_own(state));
+            report(
+                "retiring a shard",
+                self.retiring.retire_empty(&self.node, Purpose::Full, state),
+            );
+            report("closing a shard", self.close_own(state));
         }
         self.retiring.erase_replicas(&self.node, &*self.host, state);
     }
@@ -303,9 +316,9 @@ impl Balancer {
             self.rounds = Rounds::default();
             return;
         }
-        log("a change of shards", self.upkeep.shards(&self.node, state));
-        log("a change of nodes", upkeep::nodes(&self.node, &*self.host, state));
-        log("a move", self.plan_moves(state, is_round));
+        report("a change of shards", self.upkeep.shards(&self.node, state));
+        report("a change of nodes", upkeep::nodes(&self.node, &*self.host, state));
+        report("a move", self.plan_moves(state, is_round));
     }
 
     fn plan_moves(&mut self, state: &Arc<State>, is_round: bool) -> Result<(), Error> {

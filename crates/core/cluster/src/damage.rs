@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_replication::{DamageReport, DamagedFile, SCRUB_STEP, Scrubbed, Shards, WHOLE_REPLICA};
+use thetis_types::jobs::Job;
 use thetis_types::measure::Samples;
-use thetis_types::thread;
+use thetis_types::{Fault, FaultCode, thread};
 
 use crate::records::ReplicaRecord;
 use crate::served::members;
@@ -19,24 +20,6 @@ const REPAIR_WAIT_MAX: Duration = Duration::from_secs(15);
 const REPAIR_LOOK_EVERY: Duration = Duration::from_millis(100);
 
 impl Running {
-    /// Starts the thread that scrubs until the node leaves. Nobody waits for it, because a repair may wait for other
-    /// nodes; it does not keep the node alive between steps.
-    pub(crate) fn start_scrubbing(self: &Arc<Running>) -> Result<(), Error> {
-        let node = Arc::downgrade(self);
-        let scrub = move || {
-            loop {
-                thread::sleep(SCRUB_STEP);
-                let Some(node) = node.upgrade().filter(|node| !node.is_over()) else { return };
-                let (replica_service, shards) =
-                    (Arc::clone(&node.replica_service), node.replicated_shards());
-                drop(node);
-                replica_service.scrub_step(&shards);
-            }
-        };
-        thread::Builder::new().name("cluster-scrub".into()).spawn(scrub)?;
-        Ok(())
-    }
-
     /// The shards of which this node has a replica.
     fn replicated_shards(&self) -> Shards {
         let state = Arc::clone(&self.seen.lock().0);
@@ -51,6 +34,19 @@ impl Running {
 }
 
 impl Cluster {
+    /// A repair may wait for other nodes, so a step neither delays a stop nor keeps the node alive.
+    pub(crate) fn start_scrubbing(&self) -> std::io::Result<()> {
+        let node = Arc::downgrade(&self.node);
+        let step = move || {
+            let found =
+                node.upgrade().map(|it| (it.replica_service.clone(), it.replicated_shards()));
+            if let Some((replica_service, shards)) = found {
+                replica_service.scrub_step(&shards);
+            }
+        };
+        self.jobs.start(Job::every("scrubbing", SCRUB_STEP).unawaited(), step).map(drop)
+    }
+
     /// What this node knows of damage in its replicas.
     #[must_use]
     pub fn damage(&self) -> DamageReport {
@@ -72,8 +68,8 @@ impl Cluster {
         Ok(scrubbed)
     }
 
-    /// A sentence for each damaged file.
-    pub(crate) fn damage_faults(&self) -> Vec<String> {
+    /// A fault for each damaged file.
+    pub(crate) fn damage_faults(&self) -> Vec<Fault> {
         let damaged = self.damage().damaged;
         let describe = |DamagedFile { shard, file, why }: &DamagedFile| {
             if file == WHOLE_REPLICA {
@@ -89,7 +85,10 @@ impl Cluster {
         };
         let more = damaged.len().saturating_sub(FAULTS_MAX);
         let more = (more > 0).then(|| format!("{more} more files are damaged on this node"));
-        damaged.iter().take(FAULTS_MAX).map(describe).chain(more).collect()
+        let more = more.map(|what| Fault::new(FaultCode::ReplicaDamaged, "disk", what));
+        let fault =
+            |it: &DamagedFile| Fault::new(FaultCode::ReplicaDamaged, it.shard, describe(it));
+        damaged.iter().take(FAULTS_MAX).map(fault).chain(more).collect()
     }
 
     pub(crate) fn measure_damage(&self, into: &mut Samples) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use thetis_catalog::REPLICAS_MAX;
 use thetis_replication::quorum;
 use thetis_types::measure::Samples;
-use thetis_types::{Fault, ShardId};
+use thetis_types::{Fault, FaultCode, ShardId};
 
 use crate::Cluster;
 use crate::records::{Follower, State, Status};
@@ -15,15 +15,15 @@ use crate::records::{Follower, State, Status};
 /// How long metadata may give no response before that is a fault: longer than an election.
 const SILENCE_MAX: Duration = Duration::from_secs(4);
 
-/// A sentence for each thing that is wrong, by kind.
+/// What is wrong, by kind.
 #[derive(Default)]
 struct Health {
-    nodes_away: Vec<String>,
-    unserved: Vec<String>,
-    without_quorum: Vec<String>,
+    nodes_away: Vec<Fault>,
+    unserved: Vec<Fault>,
+    without_quorum: Vec<Fault>,
     /// Shards with fewer replicas in sync than they should have.
-    underreplicated: Vec<String>,
-    unfit: Vec<String>,
+    underreplicated: Vec<Fault>,
+    unfit: Vec<Fault>,
     /// Shards of this node in `without_quorum`.
     own_without_quorum: usize,
 }
@@ -31,15 +31,18 @@ struct Health {
 impl Health {
     fn look_at_nodes(&mut self, state: &State, hung: &[u32]) {
         for (node, record) in &state.nodes {
+            let fault = |code, what| Fault::new(code, format_args!("node {node}"), what);
             if state.alive.contains(node) {
                 let unfit =
                     |why| format!("node {node} leads no shard that another node can: {why}");
-                self.unfit.extend(record.hindrance.as_ref().map(unfit));
+                self.unfit.extend(
+                    record.hindrance.as_ref().map(|why| fault(FaultCode::NodeUnfit, unfit(why))),
+                );
                 continue;
             }
             if hung.contains(node) {
-                self.nodes_away
-                    .push(format!("node {node} is unavailable: its disk hangs; check the device"));
+                let what = format!("node {node} is unavailable: its disk hangs; check the device");
+                self.nodes_away.push(fault(FaultCode::NodeUnavailable, what));
                 continue;
             }
             let remedy = match state.shards_that_need(*node).is_empty() {
@@ -48,7 +51,8 @@ impl Health {
                 }
                 false => ": it has replicas that are needed".to_owned(),
             };
-            self.nodes_away.push(format!("node {node} is unavailable; start it{remedy}"));
+            let what = format!("node {node} is unavailable; start it{remedy}");
+            self.nodes_away.push(fault(FaultCode::NodeUnavailable, what));
         }
     }
 
@@ -80,16 +84,21 @@ impl Health {
             lacks.push(format!("the new leader of {shard} has not opened it yet"));
         }
         if !lacks.is_empty() {
-            self.underreplicated.push(lacks.join("; "));
+            self.underreplicated.push(Fault::new(
+                FaultCode::ShardUnderreplicated,
+                shard,
+                lacks.join("; "),
+            ));
         }
         let needed = quorum(named.len());
         let lacks_quorum = status.is_some() && named.len() < needed + away.len();
         if lacks_quorum {
-            self.without_quorum.push(format!(
+            let what = format!(
                 "{shard} acknowledges nothing (ACK-DURABLE): a record must be on {needed} of its {} replicas; bring back node {}",
                 named.len(),
                 away.join(" or "),
-            ));
+            );
+            self.without_quorum.push(Fault::new(FaultCode::ShardWithoutQuorum, shard, what));
         }
         lacks_quorum
     }
@@ -113,19 +122,22 @@ impl Cluster {
         let Health { nodes_away, unserved, without_quorum, underreplicated, unfit, .. } =
             self.health();
         let silent = self.metadata_silence().map(|silence| {
-            format!(
+            let what = format!(
                 "the cluster's metadata has not responded for {} s, so no topic and no leader can change (ONE-AUTHORITY); this node \
-                 must reach more than half of the nodes that vote, or the store of metadata.url if that is set. If most nodes are \
-                 permanently lost, see `thetis cluster force-new`",
+                 must reach more than half of the nodes that vote, or the store of metadata.url if that is set. Start the nodes \
+                 that are down, and check the network, DNS and the certificates",
                 silence.as_secs()
-            )
+            );
+            Fault::new(FaultCode::MetadataUnavailable, "metadata", what).aged(silence)
         });
-        let all = silent
+        let clock =
+            |(node, what)| Fault::new(FaultCode::ClockWrong, format_args!("node {node}"), what);
+        silent
             .into_iter()
             .chain([without_quorum, unserved, nodes_away, unfit, underreplicated].concat())
-            .chain(self.node.clock_faults().into_values())
-            .chain(self.damage_faults());
-        all.map(Fault::transient).collect()
+            .chain(self.node.clock_faults().into_iter().map(clock))
+            .chain(self.damage_faults())
+            .collect()
     }
 
     /// Adds the same as metrics.
@@ -166,14 +178,16 @@ impl Cluster {
                 .replica_nodes(shard)
                 .into_iter()
                 .find(|it| state.has_rebooted(*it) && state.alive.contains(it));
+            let mut unserved =
+                |what| health.unserved.push(Fault::new(FaultCode::ShardUnserved, shard, what));
             if let (None, Some(node)) = (leader, rebooted) {
-                health.unserved.push(format!(
+                unserved(format!(
                     "no node serves {shard} (KNOWN-END): the machine of node {node} has rebooted, so the shard waits for all of the \
                      nodes {:?}, for up to cluster.reboot_wait; start them",
                     state.replica_nodes(shard)
                 ));
             } else if leader.is_none() {
-                health.unserved.push(format!(
+                unserved(format!(
                     "no node serves {shard} (FENCE): enough of its replicas on the nodes {:?} must respond first; if they are \
                      permanently lost, `thetis cluster elect` shows what would be lost without them",
                     state.replica_nodes(shard)

@@ -27,7 +27,8 @@
 //! | `identity` | which node has which replica |
 //! | `takeover` | finding a new leader |
 //! | `served` | a shard that this node serves, from opening to letting go |
-//! | `moving` | the threads that move partitions between shards |
+//! | `moving` | calls to the leaders of shards from which partitions have moved |
+//! | `jobs` | the background jobs: following topics, moving partitions |
 //! | `objects` | the place of a shard in the object store |
 //! | `recovered` | bringing up the shards of a cluster that was recovered from its bucket |
 //! | `placement` | how many replicas a shard has, and where |
@@ -55,6 +56,7 @@ mod fitness;
 mod forced;
 mod health;
 mod identity;
+mod jobs;
 mod level;
 mod load;
 mod moving;
@@ -98,12 +100,13 @@ pub use reboot::Boot;
 pub use records::Purpose;
 pub use relocate::{NodeLoad, Rebalancing};
 pub use slow_disk::DiskState;
-use thetis_catalog::{Catalog, Defaults, Drains, Environment, Node, View};
+use thetis_catalog::{Catalog, Defaults, Environment, Node, View};
 use thetis_meta::{Condition, Key, MetaStore, Write};
 pub use thetis_replication::{
     Limits as ReplicationLimits, ReplicaService, Serving, Tcp, make_room_to_start, verify_replica,
 };
 use thetis_types::clock::Clock as _;
+use thetis_types::jobs::Jobs;
 use thetis_types::sync::Mutex;
 use thetis_types::thread::{self, JoinHandle};
 use thetis_types::{ShardId, planted};
@@ -147,6 +150,7 @@ pub struct Options {
 pub struct Cluster {
     node: Arc<Running>,
     threads: Mutex<Vec<JoinHandle<()>>>,
+    jobs: Jobs,
     presence: Mutex<Option<Presence>>,
 }
 
@@ -261,9 +265,11 @@ impl Cluster {
         node.share_announcements();
         retry(keep_waiting, || node.found_shards())?;
         let threads = node.start_threads()?;
-        node.start_scrubbing()?;
+        let jobs = Jobs::new(node.clock.clone());
         let (threads, presence) = (Mutex::new(threads), Mutex::new(Some(presence)));
-        Ok(Cluster { node, threads, presence })
+        let cluster = Cluster { node, threads, jobs, presence };
+        cluster.start_jobs()?;
+        Ok(cluster)
     }
 
     /// The number of this node.
@@ -321,9 +327,11 @@ impl Cluster {
 
     fn end(&self) {
         self.node.is_over.store(true, Ordering::Release);
+        self.jobs.signal_stop();
         for thread in std::mem::take(&mut *self.threads.lock()) {
             let _ = thread.join();
         }
+        self.jobs.stop();
     }
 }
 
@@ -371,11 +379,6 @@ impl Running {
             spawn("cluster-fitness", Running::watch_fitness)?,
             spawn("cluster-time", Running::keep_time)?,
             spawn("cluster-disk", Running::watch_disk)?,
-            spawn("cluster-topics", Running::follow_topics)?,
-            spawn("cluster-places", Running::follow_places)?,
-            spawn("cluster-moves", Running::run_moves)?,
-            spawn("cluster-drain", |node| node.drain(Drains::Unthrottled))?,
-            spawn("cluster-throttled", |node| node.drain(Drains::Throttled))?,
         ])
     }
 
@@ -491,19 +494,6 @@ impl Running {
             }
         }
         *self.missed.lock() = missed;
-    }
-
-    fn follow_topics(self: &Arc<Running>) {
-        while !self.is_over() {
-            if let Err(error) = self.catalog.refresh_heard() {
-                tracing::warn!(%error, "topic changes from other nodes are not loaded yet");
-            }
-            // Also without a change: this node may have taken over a shard whose leader had not confirmed.
-            if let Err(error) = self.catalog.confirm_deletions() {
-                tracing::debug!(%error, "deletions of topics are not confirmed yet");
-            }
-            self.catalog.wait_for_topics(LOOK_EVERY);
-        }
     }
 
     fn act(self: &Arc<Running>, state: &Arc<State>) {

@@ -17,7 +17,7 @@ use std::time::Duration;
 use thetis_catalog::shard_key;
 use thetis_meta::{Condition, Guard, MetaStore, ScopedStore, Version, Write, write_all};
 use thetis_replication::Usage;
-use thetis_types::{ShardId, planted, thread};
+use thetis_types::{ShardId, jobs, planted, thread};
 
 use crate::balancer::Host;
 use crate::records::{self, Purpose, Retirement, State, Term};
@@ -159,12 +159,16 @@ impl Running {
         named: &BTreeSet<ShardId>,
         state: &Arc<State>,
     ) {
+        self.balancing.lock().unerased.retain(|shard, _| state.retired.contains_key(shard));
         for (&shard, (term, version)) in &state.retired {
             let (host, term, version) = (Arc::clone(host), term.clone(), *version);
             if term.retired == Some(Retirement::Erasing) {
+                if let Some(error) = self.balancing.lock().unerased.get(&shard) {
+                    jobs::failed(format_args!("erasing {shard}"), error);
+                }
                 self.begin(shard, state, move |node, _| {
                     if let Err(error) = node.erase(&*host, shard, &term, version) {
-                        tracing::warn!(%shard, %error, "a retired shard is not erased yet");
+                        node.balancing.lock().unerased.insert(shard, error.to_string());
                         thread::sleep(ERASE_AGAIN_AFTER);
                     }
                     Ok(())

@@ -44,7 +44,7 @@ impl Engines {
         Engines { journal: Some(journal), bookkeeper: None, objects }
     }
 
-    fn get(&self, home: Home) -> Option<&Arc<dyn Wal>> {
+    pub(crate) fn get(&self, home: Home) -> Option<&Arc<dyn Wal>> {
         match home {
             Home::Journal => self.journal.as_ref(),
             Home::Object => self.objects.as_ref(),

@@ -59,7 +59,7 @@ pub use record::{Earlier, Lifecycle, Segment, StreamRecord};
 pub use signal::{Listener, Signal};
 pub use state::Session;
 pub use store::{
-    Limits, NewStream, NextPart, OpenError, OpenReport, Store, StreamSpec, earlier_parts,
+    Limits, Medium, NewStream, NextPart, OpenError, OpenReport, Store, StreamSpec, earlier_parts,
     erase_streams, has_streams, plan_elsewhere, reserve_parts,
 };
 pub use thetis_wal::reference::{Origin, Reference, Resolver};

@@ -40,6 +40,7 @@ mod parts;
 mod rewritten;
 mod space;
 mod views;
+mod waits;
 
 use calendar::Calendar;
 pub use create::{NewStream, StreamSpec, plan_elsewhere};
@@ -48,6 +49,7 @@ use load::Unloaded;
 use outcomes::Outcomes;
 pub use parts::{NextPart, earlier_parts, reserve_parts};
 pub(crate) use views::view_key;
+pub use waits::Medium;
 
 /// Maximum tries to update a record that another writer keeps changing.
 const UPDATE_TRIES_MAX: u32 = 16;
@@ -116,6 +118,7 @@ pub(crate) struct Shared {
     /// When the materializer copies each lagging stream to objects.
     pub(crate) agenda: Arc<Agenda>,
     pub(crate) outcomes: Outcomes,
+    pub(crate) waits: waits::Waits,
     /// How earlier parts of streams are reached.
     pub(crate) calls: SharedCalls,
     calendar: Mutex<Calendar>,
@@ -295,6 +298,7 @@ impl Store {
             limits,
             agenda: Arc::default(),
             outcomes: Outcomes::default(),
+            waits: waits::Waits::default(),
             calls: SharedCalls::default(),
             calendar: Mutex::default(),
             stamp_floor_ms: AtomicI64::new(0),

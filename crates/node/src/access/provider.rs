@@ -8,11 +8,12 @@ use std::time::Duration;
 use reqwest::{Client, Url, redirect};
 use thetis_access::{Issuer, KeySet};
 use thetis_types::clock::Clock;
+use thetis_types::jobs::{self, Job, Waker};
 
 use crate::Error;
 use crate::config::settings::Settings;
 use crate::reload::Reloads;
-use crate::supervisor::{Tasks, blocking};
+use crate::supervisor::Tasks;
 
 /// The time between two fetches that no token causes: so long a key is accepted after the provider has withdrawn it.
 const FETCH_EVERY: Duration = Duration::from_secs(5 * 60);
@@ -76,15 +77,9 @@ fn at_url(endpoint: Endpoint, reloads: &Reloads, tasks: &mut Tasks) -> Result<Ar
     let url = endpoint.url.to_string();
     let keys = Arc::new(KeySet::at_url(&url, move || endpoint.fetch()));
     let fetched = keys.clone();
-    tasks.guard("the fetching of the keys of tokens", async move {
-        loop {
-            let keys = fetched.clone();
-            if let Err(error) = blocking(move || keys.refresh()).await {
-                tracing::warn!(%error, "could not fetch access.token_keys_url");
-            }
-            tokio::time::sleep(FETCH_EVERY).await;
-        }
-    });
+    let fetch =
+        move || fetched.refresh().unwrap_or_else(|it| jobs::failed("access.token_keys_url", it));
+    tasks.job(Job::every("token-keys", FETCH_EVERY).unawaited(), fetch).inspect(Waker::wake);
     reloads.watch("access.token_keys_url", &[], move || Ok(keys.clone()), |keys, _| refresh(keys))
 }
 

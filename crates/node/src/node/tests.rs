@@ -1,16 +1,18 @@
 //! Nodes in this process, on ports that the kernel chooses.
 
 use std::path::Path;
+use std::time::Duration;
 
 use thetis_text::client::{self, Client};
 use thetis_text::command::From;
 use thetis_types::Offset;
+use thetis_types::jobs::Job;
 use thetis_types::testing::{WAIT_MAX, eventually};
 
 use super::*;
 use crate::ErrorKind;
-use crate::supervisor::Stop;
 
+mod jobs;
 mod kafka;
 
 const ANY_PORT: &str = "127.0.0.1:0";
@@ -124,16 +126,12 @@ impl Service for Faulty {
         match self {
             Faulty::Ends => tasks.spawn("a short task", async {}),
             Faulty::Panics => tasks.spawn("a faulty task", async { panic!("planted") }),
-            Faulty::PanicsInMaintenance => {}
+            Faulty::PanicsInMaintenance => {
+                tasks.job::<()>(Job::every("faulty maintenance", Duration::ZERO), || {
+                    panic!("planted")
+                });
+            }
         }
-    }
-
-    fn maintenance_name(&self) -> Option<&'static str> {
-        matches!(self, Faulty::PanicsInMaintenance).then_some("faulty maintenance")
-    }
-
-    fn maintain(&self, _stop: &Stop) {
-        panic!("planted");
     }
 }
 

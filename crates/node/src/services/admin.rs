@@ -12,6 +12,7 @@ use thetis_admin::{
 use thetis_kafka::{Broker, GroupLag};
 use thetis_net::Clients;
 use thetis_types::Fault;
+use thetis_types::jobs::{JobReport, Jobs};
 use thetis_types::measure::{Figure, Samples};
 use tokio::net::TcpListener;
 
@@ -103,6 +104,7 @@ impl Admin {
         process: Process,
         Servers { broker, links, pulsar, text }: Servers,
         services: Vec<Arc<dyn Service>>,
+        jobs: Vec<Jobs>,
     ) -> Backend {
         let settings = context.settings;
         let storage = context.storage.clone();
@@ -131,7 +133,8 @@ impl Admin {
             committed: context.committed.clone(),
             producer: Box::new(BrokerProducer(broker.clone())),
             tables: None,
-            links,
+            links: links.clone(),
+            known_faults: Default::default(),
             topic_in_namespace: {
                 let pulsar = pulsar.clone();
                 Box::new(move |name, partitions| pulsar.new_topic(name, partitions))
@@ -152,6 +155,8 @@ impl Admin {
             traffic: Arc::new(traffic),
             default_partitions: settings.topic_partitions,
             node: Box::new(WholeNode {
+                jobs,
+                links,
                 reloads,
                 pulsar,
                 process,
@@ -209,6 +214,8 @@ pub(super) fn exposes_passwords(settings: &Settings, bound: SocketAddr, has_tls:
 
 /// Collects from all parts of the node.
 struct WholeNode {
+    jobs: Vec<Jobs>,
+    links: Arc<thetis_link::Service>,
     reloads: Reloads,
     process: Process,
     services: Vec<Arc<dyn Service>>,
@@ -222,7 +229,12 @@ struct WholeNode {
 impl thetis_admin::Node for WholeNode {
     fn faults(&self) -> Vec<Fault> {
         // The other faults follow from a disk that hangs, and looking for them may wait for it.
-        self.disk.hang().map_or_else(|| self.storage.faults(), |hang| vec![hang])
+        let faults = self.disk.hang().map_or_else(|| self.storage.faults(), |hang| vec![hang]);
+        [self.reloads.certificate_faults(), faults].concat()
+    }
+
+    fn jobs(&self) -> Vec<JobReport> {
+        self.jobs.iter().chain(&self.links.jobs()).flat_map(Jobs::reports).collect()
     }
 
     fn metrics(&self) -> Samples {

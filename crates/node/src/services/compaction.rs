@@ -1,45 +1,37 @@
-//! The service that compacts topics and keeps Pulsar's compacted views, and its pace.
+//! The jobs that compact topics and extend Pulsar's compacted views, and their pace.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_compaction::Compactor;
 use thetis_pulsar::Front;
+use thetis_types::jobs::{self, Job};
 use tokio::time::Instant;
 
-use crate::service::{Context, Service};
-use crate::supervisor::{Stop, Tasks};
+use crate::service::Context;
+use crate::supervisor::Tasks;
 
-/// Longest pause between two steps: a longer step has mostly waited.
+/// Longest pause between two pieces of work: a longer piece has mostly waited.
 const PAUSE_MAX: Duration = Duration::from_millis(10);
 
-pub(crate) struct Compaction {
-    compactor: Arc<Compactor>,
-    pulsar: Arc<Front>,
+pub(crate) fn run(context: &Context<'_>, pulsar: Arc<Front>, tasks: &mut Tasks) {
+    let interval = context.settings.maintenance_interval;
+    let compactor = context.compactor.clone();
+    let catalog = context.storage.catalog().clone();
+    tasks.job(Job::every("compaction", interval), move || {
+        jobs::each(catalog.media().into_iter().map(|medium| {
+            let compactor = compactor.clone();
+            (medium.to_string(), move || _ = compactor.compact_in(medium, &mut pace()))
+        }));
+    });
+    tasks.job(Job::every("views", interval), move || pulsar.extend_views(&mut pace()));
 }
 
-impl Compaction {
-    pub(crate) fn open(context: &Context<'_>, pulsar: Arc<Front>) -> Compaction {
-        Compaction { compactor: context.compactor.clone(), pulsar }
-    }
-}
-
-impl Service for Compaction {
-    fn run(&mut self, _tasks: &mut Tasks) {}
-
-    fn maintenance_name(&self) -> Option<&'static str> {
-        Some("compaction")
-    }
-
-    fn maintain(&self, stop: &Stop) {
-        let mut step_began = Instant::now();
-        let mut goes_on = || {
-            // Half of the time, processor and device are left to producers.
-            std::thread::sleep(step_began.elapsed().min(PAUSE_MAX));
-            step_began = Instant::now();
-            !*stop.borrow()
-        };
-        self.compactor.compact_all(&mut goes_on);
-        self.pulsar.extend_views(&mut goes_on);
+/// Leaves processor and device to producers for half of the time.
+fn pace() -> impl FnMut() -> bool {
+    let mut began = Instant::now();
+    move || {
+        std::thread::sleep(began.elapsed().min(PAUSE_MAX));
+        began = Instant::now();
+        jobs::advance()
     }
 }

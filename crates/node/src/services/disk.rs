@@ -1,12 +1,12 @@
-//! Names a disk that hangs in `/health`, the log and the metrics, and connects the cluster's verdict on the disk to the
+//! Names a disk that hangs in `/health` and the metrics, and connects the cluster's verdict on the disk to the
 //! listeners and the metadata. Nothing here waits for the disk.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use thetis_cluster::DiskState;
-use thetis_types::Fault;
 use thetis_types::measure::Samples;
+use thetis_types::{Fault, FaultCode};
 
 use crate::service::{Context, Service};
 use crate::storage::Storage;
@@ -15,7 +15,6 @@ use crate::supervisor::Tasks;
 /// A write or flush that has not returned after this time is a fault, whatever other nodes' disks do.
 const STALL_MAX: Duration = Duration::from_secs(5);
 
-#[derive(Clone)]
 pub(crate) struct DiskHealth {
     storage: Storage,
     data: PathBuf,
@@ -52,26 +51,13 @@ impl DiskHealth {
             (_, stall) => format!("a write or flush has not returned for {} s", stall.as_secs()),
         };
         let data = self.data.display();
-        Some(Fault::transient(format!("the disk of {data} hangs: {effect}; check the device")))
+        let what = format!("the disk of {data} hangs: {effect}; check the device");
+        Some(Fault::new(FaultCode::DiskHanging, "disk", what).aged(self.stall()))
     }
 }
 
 impl Service for DiskHealth {
-    fn run(&mut self, tasks: &mut Tasks) {
-        let disk = self.clone();
-        tasks.guard("the watch over the disk", async move {
-            let mut has_hung = false;
-            loop {
-                tokio::time::sleep(STALL_MAX).await;
-                let hang = disk.hang();
-                match (std::mem::replace(&mut has_hung, hang.is_some()), hang) {
-                    (false, Some(fault)) => tracing::error!("{}", fault.what),
-                    (true, None) => tracing::info!("the disk responds again"),
-                    _ => {}
-                }
-            }
-        });
-    }
+    fn run(&mut self, _: &mut Tasks) {}
 
     fn metrics(&self, into: &mut Samples) {
         let help = "Age of the oldest write or flush of a journal that the disk has not finished";

@@ -18,7 +18,7 @@ use crate::service::{Context, Listening, Protocol, Service};
 use crate::socket::{ClientCertificates, bind, tls};
 use crate::storage::Storage;
 use crate::storage::clustered::{self, Endpoints};
-use crate::supervisor::{Stop, Tasks};
+use crate::supervisor::Tasks;
 
 /// How often, at least, expired offsets are looked for within their retention.
 const CHECKS_PER_RETENTION_MIN: u32 = 10;
@@ -152,14 +152,6 @@ impl Service for Kafka {
             let served = thetis_kafka::serve(self.broker.clone(), listener, socket, tasks.stop());
             tasks.spawn("the Kafka listener", served);
         }
-    }
-
-    fn maintenance_name(&self) -> Option<&'static str> {
-        Some("the expiry of producers")
-    }
-
-    fn maintain(&self, _stop: &Stop) {
-        self.broker.expire_producers();
     }
 
     fn metrics(&self, into: &mut Samples) {

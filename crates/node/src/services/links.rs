@@ -1,20 +1,18 @@
-//! The service that runs the links of the cluster on this node. They have threads of their own.
+//! The service that runs the links of the cluster on this node. They have jobs of their own.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_kafka::Broker;
 use thetis_link::{Here, Service as Links};
+use thetis_types::jobs::{self, Job, Waker};
 use thetis_types::measure::Samples;
 
-use crate::Error;
 use crate::service::{Context, Service};
-use crate::supervisor::{Tasks, blocking};
+use crate::supervisor::Tasks;
 
 /// Time between two looks for links that this node was not told of. A look does no I/O unless one has changed.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
-/// The same after a failure.
-const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Clone)]
 pub(crate) struct LinkService(pub(crate) Arc<Links>);
@@ -29,7 +27,11 @@ impl LinkService {
 
 impl Service for LinkService {
     fn run(&mut self, tasks: &mut Tasks) {
-        tasks.guard("links", follow(self.0.clone()));
+        let links = self.0.clone();
+        let follow = move || links.follow_records().unwrap_or_else(|it| jobs::delayed("links", it));
+        tasks
+            .job(Job::every("link-changes", LOOK_INTERVAL).unawaited(), follow)
+            .inspect(Waker::wake);
     }
 
     fn metrics(&self, into: &mut Samples) {
@@ -38,16 +40,5 @@ impl Service for LinkService {
 
     fn close(&self) {
         self.0.close();
-    }
-}
-
-async fn follow(links: Arc<Links>) -> Result<(), Error> {
-    loop {
-        let links = links.clone();
-        let interval = match blocking(move || links.follow_records()).await {
-            Ok(()) => LOOK_INTERVAL,
-            Err(_) => RETRY_INTERVAL,
-        };
-        tokio::time::sleep(interval).await;
     }
 }

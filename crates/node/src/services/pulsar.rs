@@ -21,7 +21,7 @@ use crate::reload::Reloads;
 use crate::service::{Context, Listening, Protocol, Service};
 use crate::socket::{ClientCertificates, bind_if, tls};
 use crate::storage::clustered::Endpoints;
-use crate::supervisor::{Stop, Tasks};
+use crate::supervisor::Tasks;
 
 /// How long a client may send nothing before it is pinged.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
@@ -196,15 +196,6 @@ impl Service for Pulsar {
                 }
             }
         }
-    }
-
-    fn maintenance_name(&self) -> Option<&'static str> {
-        (!self.listeners.is_empty()).then_some("Pulsar's maintenance")
-    }
-
-    fn maintain(&self, _stop: &Stop) {
-        self.server.keep_up();
-        self.server.load_cursors();
     }
 
     fn metrics(&self, into: &mut Samples) {

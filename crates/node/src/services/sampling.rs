@@ -1,37 +1,19 @@
-//! Samples the rates and sizes that the API and the metrics show. A node without an admin listener does so too, because
-//! other nodes ask it.
+//! The jobs that sample what the API and the metrics show. A node without an admin listener has them too, because other
+//! nodes ask it.
 
 use std::sync::Arc;
 
-use thetis_admin::Traffic;
+use thetis_admin::{Backend, Traffic};
+use thetis_types::jobs::Job;
 
-use crate::service::Service;
-use crate::supervisor::{Stop, Tasks};
+use crate::supervisor::Tasks;
 
-/// One kind of round. Each has its own task, so a slow object store delays no sample.
-struct Rounds {
-    name: &'static str,
-    traffic: Arc<Traffic>,
-    round: fn(&Traffic),
-}
-
-pub(crate) fn run(traffic: &Arc<Traffic>, tasks: &mut Tasks) {
-    let rounds = |name, round| Arc::new(Rounds { name, traffic: traffic.clone(), round });
-    tasks.maintain(rounds("the sampling of rates", Traffic::sample), Traffic::SAMPLE_INTERVAL);
-    tasks.maintain(
-        rounds("the measuring of sizes", Traffic::measure_sizes),
-        Traffic::SIZES_INTERVAL,
-    );
-}
-
-impl Service for Rounds {
-    fn run(&mut self, _: &mut Tasks) {}
-
-    fn maintenance_name(&self) -> Option<&'static str> {
-        Some(self.name)
-    }
-
-    fn maintain(&self, _: &Stop) {
-        (self.round)(&self.traffic);
-    }
+pub(crate) fn run(backend: &Arc<Backend>, tasks: &mut Tasks) {
+    let mut start = |name, interval, step: fn(&Backend)| {
+        let backend = backend.clone();
+        tasks.job(Job::every(name, interval), move || step(&backend));
+    };
+    start("rates", Traffic::SAMPLE_INTERVAL, |it| it.traffic.sample());
+    start("sizes", Traffic::SIZES_INTERVAL, |it| it.traffic.measure_sizes());
+    start("health", Backend::WATCH_INTERVAL, Backend::watch_faults);
 }

@@ -4,12 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_catalog::Catalog;
-use thetis_net::told_to_stop;
+use thetis_catalog::{Catalog, Topic};
 use thetis_schema_records::Resolver;
+use thetis_types::jobs::{self, Job};
 
 use crate::service::{Context, Service};
-use crate::supervisor::{Tasks, blocking};
+use crate::supervisor::Tasks;
 
 /// How often it looks whether any topic has changed.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -32,20 +32,23 @@ impl Sharing {
             None => self.catalog.list(),
         };
         let own = changed.iter().filter(|topic| topic.partition(0).is_some());
-        own.filter(|topic| self.resolver.share_existing(topic).is_err()).count() == 0
+        let fails = |topic: &&Arc<Topic>| {
+            let shared = self.resolver.share_existing(topic);
+            shared
+                .inspect_err(|it| jobs::delayed(format_args!("topic {:?}", topic.name), it))
+                .is_err()
+        };
+        own.filter(fails).count() == 0
     }
 }
 
 impl Service for Sharing {
     fn run(&mut self, tasks: &mut Tasks) {
-        let (sharing, mut stop) = (self.clone(), tasks.stop());
-        let mut seen = self.catalog.changes();
-        tasks.spawn("sharing schemas", async move {
-            while tokio::time::timeout(INTERVAL, told_to_stop(&mut stop)).await.is_err() {
-                let (changes, sharing) = (sharing.catalog.changes(), sharing.clone());
-                if changes != seen && blocking(move || sharing.share_changed(seen)).await {
-                    seen = changes;
-                }
+        let (sharing, mut seen) = (self.clone(), self.catalog.changes());
+        tasks.job(Job::every("shared-schemas", INTERVAL), move || {
+            let changes = sharing.catalog.changes();
+            if changes != seen && sharing.share_changed(seen) {
+                seen = changes;
             }
         });
     }

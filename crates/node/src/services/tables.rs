@@ -7,14 +7,13 @@ use std::time::Duration;
 
 use thetis_admin::{Backend, OpenWarehouse};
 use thetis_table::{Settings, Tables, Topics};
+use thetis_types::jobs::{self, Job, Next};
 use thetis_types::measure::Samples;
-use tokio::sync::Notify;
-use tokio::time::{Instant, timeout};
 
 pub(crate) use self::place::check;
 use crate::Error;
 use crate::service::{Context, Service};
-use crate::supervisor::{Tasks, blocking};
+use crate::supervisor::Tasks;
 
 /// Time between two looks at what is due.
 const TICK: Duration = Duration::from_millis(200);
@@ -22,7 +21,8 @@ const TICK: Duration = Duration::from_millis(200);
 const UNUSED_TICK: Duration = Duration::from_secs(1);
 /// How long a stop waits for steps. One that waits for a store is left behind, which is as safe as a crash.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(2);
-const STOP_POLL: Duration = Duration::from_millis(10);
+/// A step may rewrite many files.
+const STALL_MAX: Duration = Duration::from_secs(10 * 60);
 
 #[derive(Clone)]
 pub(crate) struct TableService {
@@ -61,43 +61,29 @@ impl TableService {
 
 impl Service for TableService {
     fn run(&mut self, tasks: &mut Tasks) {
-        tasks.guard("tables", run_steps(self.tables.clone()));
+        let tables = self.tables.clone();
+        let job =
+            Job { stall_max: STALL_MAX, stop_wait: STOP_WAIT_MAX, ..Job::every("tables", TICK) };
+        tasks.job(job, move || begin_due(&tables));
+        let (tables, mut stop) = (self.tables.clone(), tasks.stop());
+        tasks.spawn("the stop of tables", async move {
+            thetis_net::told_to_stop(&mut stop).await;
+            tables.stop();
+        });
     }
 
     fn metrics(&self, into: &mut Samples) {
         self.tables.metrics(into);
     }
-
-    fn close(&self) {
-        self.tables.stop();
-        let began = Instant::now();
-        while self.tables.is_busy() && began.elapsed() < STOP_WAIT_MAX {
-            std::thread::sleep(STOP_POLL);
-        }
-    }
 }
 
-async fn run_steps(tables: Arc<Tables>) -> Result<(), Error> {
-    let ended = Arc::new(Notify::new());
-    loop {
-        let tick = if tables.is_unused() { UNUSED_TICK } else { TICK };
-        let _ = timeout(tick, ended.notified()).await;
-        if tables.is_unused() {
-            continue;
-        }
-        let (tables, ended) = (tables.clone(), ended.clone());
-        let spawned = blocking(move || {
-            tables.due().into_iter().try_for_each(|job| {
-                let ended = ended.clone();
-                // Not a thread of the runtime, which would wait for it at its end.
-                let thread = std::thread::Builder::new().name("thetis-table".to_owned());
-                let run = move || {
-                    job();
-                    ended.notify_one();
-                };
-                thread.spawn(run).map(drop)
-            })
-        });
-        spawned.await.map_err(|error| Error::failed(format!("no thread for a table: {error}")))?;
+fn begin_due(tables: &Arc<Tables>) -> Next {
+    if tables.is_unused() {
+        return Next::After(UNUSED_TICK);
     }
+    for step in tables.due() {
+        // The table would wait for this step for ever, so the node has to end.
+        jobs::spawn(step).expect("the system has a thread for a table");
+    }
+    Next::Usual
 }

@@ -10,9 +10,9 @@ use thetis_cluster::VOTERS_MAX;
 use thetis_meta::{MetaError, MetaStore};
 use thetis_net::peer::Peers;
 use thetis_raft::{FileDamage, Member, MemberId, Scrubbed};
-use thetis_types::Fault;
 use thetis_types::clock::Clock;
 use thetis_types::measure::Samples;
+use thetis_types::{Fault, FaultCode};
 
 use super::external::{Membership, check_unbound};
 use super::forming;
@@ -101,7 +101,13 @@ impl Metadata {
         match self {
             Metadata::BuiltIn(member) => member.faults(),
             Metadata::External(membership) => {
-                let fault = |error| Fault::transient(format!("the metadata store {error}"));
+                let fault = |error| {
+                    Fault::new(
+                        FaultCode::MetadataUnavailable,
+                        "metadata",
+                        format!("the metadata store {error}"),
+                    )
+                };
                 membership.store.fault().map(fault).into_iter().collect()
             }
         }

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use thetis::SystemEntropy;
 use thetis_cluster::{Cluster, Objects, ReplicaService};
 use thetis_net::peer::{Endpoint, Peers, Service};
-use thetis_types::ShardId;
 use thetis_types::clock::Clock;
 use thetis_types::measure::Samples;
+use thetis_types::{ShardId, jobs};
 use thetis_wal::reference::Resolver;
 use thetis_wal::staging::Staging;
 
@@ -44,7 +44,7 @@ impl Racks {
         if first.is_some_and(|node| node.id == cluster.node())
             && let Some(Err(error)) = self.staging.as_ref().map(|staging| staging.collect())
         {
-            tracing::warn!(%error, "temporary objects were not collected; a later round tries again");
+            jobs::failed("temporary objects", error);
         }
     }
 }

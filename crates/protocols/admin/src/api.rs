@@ -8,6 +8,7 @@ pub mod disk;
 pub mod events;
 pub(crate) mod framework;
 pub mod health;
+pub mod jobs;
 pub mod links;
 pub mod nodes;
 pub mod quotas;
@@ -39,6 +40,7 @@ pub(crate) static ROUTES: LazyLock<Routes> = LazyLock::new(|| {
     let mut routes = Routes::default();
     session::routes(&mut routes);
     health::routes(&mut routes);
+    jobs::routes(&mut routes);
     topics::routes(&mut routes);
     records::routes(&mut routes);
     readers::routes(&mut routes);

@@ -45,6 +45,8 @@ pub struct Backend {
     pub listings: crate::api::Listings,
     /// The recent lines of the log.
     pub events: Events,
+    /// When this node's faults began.
+    pub known_faults: crate::KnownFaults,
     /// The connections, and the memory for clients.
     pub clients: Clients,
     /// The filter of transactions.
@@ -80,6 +82,9 @@ pub struct Backend {
 pub trait Node: Send + Sync {
     /// What keeps the node from its work; empty when it is well.
     fn faults(&self) -> Vec<Fault>;
+
+    /// How its background jobs are doing.
+    fn jobs(&self) -> Vec<thetis_types::jobs::JobReport>;
 
     /// The metrics of all its parts.
     fn metrics(&self) -> Samples;
@@ -138,23 +143,6 @@ impl Backend {
     /// The number of this node.
     pub(crate) fn node_id(&self) -> u32 {
         self.member.as_ref().map_or(LONE_NODE, |member| member.cluster().node())
-    }
-
-    /// What is wrong on this node, for the probes. They need no login, so they name no topic where the API needs one.
-    pub(crate) fn faults(&self) -> Vec<Fault> {
-        self.faults_with(!self.requires_login)
-    }
-
-    /// What is wrong on this node. A table or a link only degrades it: no restart would help.
-    pub(crate) fn faults_with(&self, names_topics: bool) -> Vec<Fault> {
-        let shown = |warnings: Vec<String>, of: &str| match names_topics || warnings.is_empty() {
-            true => warnings,
-            false => vec![format!("a {of} has a fault; `thetis health` says which")],
-        };
-        let of_tables = self.tables.as_ref().map(|it| it.warnings()).unwrap_or_default();
-        let warnings = [shown(of_tables, "table"), shown(self.links.warnings(), "link")].concat();
-        let warnings = warnings.into_iter().map(Fault::transient);
-        self.node.faults().into_iter().chain(warnings).collect()
     }
 
     /// The numbers of all nodes, also of those that are away.

@@ -15,6 +15,7 @@ pub mod api;
 mod authenticator;
 mod backend;
 mod console;
+mod faults;
 #[cfg(feature = "tables")]
 mod iceberg;
 mod operations;
@@ -37,6 +38,7 @@ use authenticator::{Admitted, Passwords, authorize};
 
 pub use backend::{Backend, ClusterMember, Node};
 pub use console::ConsoleProvider;
+pub use faults::KnownFaults;
 #[cfg(feature = "tables")]
 pub use iceberg::OpenWarehouse;
 pub use operations::cluster::{

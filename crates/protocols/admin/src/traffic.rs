@@ -6,6 +6,7 @@
 //! listeners count clients -> thetis_net::usage
 //! ```
 
+mod filling;
 pub(crate) mod rates;
 pub(crate) mod sizes;
 
@@ -30,6 +31,7 @@ pub struct Traffic {
     pub(crate) clients: Arc<Usage>,
     pub(crate) rates: Mutex<Rates>,
     pub(crate) sizes: Sizes,
+    pub(crate) filling: Mutex<filling::Filling>,
 }
 
 impl Traffic {
@@ -43,11 +45,22 @@ impl Traffic {
     pub fn new(catalog: Arc<Catalog>, clients: Arc<Usage>, data_dir: PathBuf) -> Traffic {
         let started = catalog.environment().clock.monotonic();
         let rates = Mutex::new(Rates::new(started));
-        Traffic { catalog, data_dir, started, clients, rates, sizes: Sizes::default() }
+        Traffic {
+            catalog,
+            data_dir,
+            started,
+            clients,
+            rates,
+            sizes: Sizes::default(),
+            filling: Mutex::default(),
+        }
     }
 
-    /// Samples the counters of all streams and connections. Does no I/O, and keeps nothing for a topic without traffic.
+    /// Samples the counters of all streams and connections, and the free space. Keeps nothing for a topic without traffic.
     pub fn sample(&self) {
+        if let Some(disk) = self.disk() {
+            self.filling.lock().add(self.now(), disk.free_bytes);
+        }
         self.clients.sample();
         let mut active = Vec::new();
         for topic in self.catalog.list() {

@@ -14,7 +14,7 @@ use thetis_kafka::wire::{
 };
 use thetis_net::Address;
 use thetis_records::kafka::{Batches, copied};
-use thetis_types::EntryFormat;
+use thetis_types::{EntryFormat, jobs};
 
 use crate::fault::Fault;
 use crate::follow::{Follower, Obstacle, Wanted};
@@ -169,6 +169,7 @@ impl Fetcher {
 
     pub(crate) fn run(mut self) {
         while !self.run.is_stopped() && !self.assignment.is_ended.load(Ordering::Acquire) {
+            jobs::work_on(format_args!("a fetch of the link {}", self.run.link.name));
             if self.assignment.has_changed.swap(false, Ordering::AcqRel) {
                 self.take_seats();
             }

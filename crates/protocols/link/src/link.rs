@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -12,6 +11,7 @@ use serde_json::Value;
 use thetis_catalog::Topic;
 use thetis_meta::{MetaError, Version};
 use thetis_types::StreamId;
+use thetis_types::jobs::{self, Job, Jobs};
 
 use crate::fault::Fault;
 use crate::here::{Here, PartitionName};
@@ -20,6 +20,11 @@ use crate::remote::Remote;
 
 /// Time between two looks of a waiting thread at whether it is to stop.
 pub(crate) const TICK: Duration = Duration::from_millis(100);
+
+/// A step may wait for several of the source's timeouts in a row.
+const STALL_MAX: Duration = Duration::from_secs(5 * 60);
+/// How long a stop waits for threads. One that waits for a source is left behind, and appends nothing.
+const STOP_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// What the link has found, for operators. Each part of its work has a name.
 #[derive(Default)]
@@ -134,7 +139,7 @@ pub(crate) struct Run {
     /// The monotonic time at which the router has to look again, at the latest.
     route_at: Mutex<Duration>,
     is_stopped: AtomicBool,
-    threads: Mutex<Vec<JoinHandle<()>>>,
+    pub(crate) jobs: Jobs,
 }
 
 impl Run {
@@ -144,51 +149,44 @@ impl Run {
         version: Version,
         copied_bytes: Arc<AtomicU64>,
     ) -> Run {
-        let (route_at, is_stopped, threads) = Default::default();
-        Run { link, remote, version, copied_bytes, route_at, is_stopped, threads }
+        let (route_at, is_stopped) = Default::default();
+        let runtime = link.here.runtime.clone();
+        let jobs = Jobs::within(link.here.catalog.environment().clock.clone(), move |body| {
+            // For the snapshots of partitions.
+            let _runtime = runtime.enter();
+            body();
+        });
+        Run { link, remote, version, copied_bytes, route_at, is_stopped, jobs }
     }
 
     pub(crate) fn here(&self) -> &Here {
         &self.link.here
     }
 
-    /// Runs `work` on a thread, which is not the runtime's: that would wait at its end for a source that hangs.
-    pub(crate) fn spawn(
-        self: &Arc<Run>,
-        work: impl FnOnce(&Arc<Run>) + Send + 'static,
-    ) -> std::io::Result<()> {
-        let run = self.clone();
-        let thread =
-            std::thread::Builder::new().name("thetis-link".to_owned()).spawn(move || {
-                // For the snapshots of partitions.
-                let _runtime = run.here().runtime.enter();
-                work(&run);
-            })?;
-        let mut threads = self.threads.lock();
-        threads.retain(|it| !it.is_finished());
-        threads.push(thread);
+    pub(crate) fn start(self: &Arc<Run>) -> std::io::Result<()> {
+        let job =
+            |name| Job { stall_max: STALL_MAX, stop_wait: STOP_WAIT_MAX, ..Job::every(name, TICK) };
+        self.jobs.start(job("link-records"), crate::router::step(self.clone()))?.wake();
+        self.jobs.start(job("link-state"), crate::sync::step(self.clone()))?.wake();
         Ok(())
     }
 
     /// Its threads end by themselves, and append nothing more.
     pub(crate) fn stop(&self) {
         self.is_stopped.store(true, Ordering::Release);
+        self.jobs.signal_stop();
     }
 
     pub(crate) fn is_stopped(&self) -> bool {
         self.is_stopped.load(Ordering::Acquire)
     }
 
-    pub(crate) fn has_ended(&self) -> bool {
-        self.threads.lock().iter().all(JoinHandle::is_finished)
-    }
-
-    /// Waits until a monotonic time. False if it was stopped.
-    pub(crate) fn sleep_until(&self, time: Duration) -> bool {
+    /// Waits until a monotonic time, or a stop.
+    pub(crate) fn sleep_until(&self, time: Duration) {
         while let (Some(left), false) = (time.checked_sub(self.here().now()), self.is_stopped()) {
+            jobs::advance();
             std::thread::sleep(left.min(TICK));
         }
-        !self.is_stopped()
     }
 
     /// Has the router look again at this monotonic time, or before.

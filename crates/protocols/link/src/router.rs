@@ -10,13 +10,13 @@ use thetis_catalog::Topic;
 use thetis_kafka::wire::{ErrorCode, LATEST_TIMESTAMP, MetadataPartition, MetadataTopic, Uuid};
 use thetis_net::Address;
 use thetis_report::links::LinkStop;
-use thetis_types::Offset;
+use thetis_types::{Offset, jobs};
 
 use crate::fault::Fault;
 use crate::fetcher::{Assignment, Fetcher, Member, Throttle};
 use crate::follow::Obstacle;
 use crate::here::Cluster as _;
-use crate::link::{Run, TICK};
+use crate::link::Run;
 use crate::partition::CopiedPartition;
 use crate::source::{self, Listing, Source};
 
@@ -40,14 +40,15 @@ struct Router {
     fetchers: BTreeMap<FetcherKey, Arc<Assignment>>,
 }
 
-pub(crate) fn run(run: &Arc<Run>) {
+pub(crate) fn step(run: Arc<Run>) -> impl FnMut() {
     let source = run.remote.source();
     let mut router =
         Router { run: run.clone(), source, throttle: Arc::default(), fetchers: BTreeMap::new() };
     let mut seen = None;
-    while !run.is_stopped() {
+    move || {
         let changes = Some(run.here().catalog.changes());
         if run.begins_routing(std::mem::replace(&mut seen, changes) != changes, INTERVAL) {
+            jobs::work_on(format_args!("the link {}", run.link.name));
             let began = run.here().now();
             let routed = router.route();
             if routed.is_err() {
@@ -55,7 +56,6 @@ pub(crate) fn run(run: &Arc<Run>) {
             }
             run.link.note("records", &routed);
         }
-        std::thread::sleep(TICK);
     }
 }
 
@@ -198,7 +198,7 @@ impl Router {
                 assignment.clone(),
                 self.throttle.clone(),
             );
-            self.run.spawn(move |_| fetcher.run())?;
+            jobs::spawn(move || fetcher.run())?;
             self.fetchers.insert(key, assignment);
         }
         Ok(())

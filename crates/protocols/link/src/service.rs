@@ -12,18 +12,19 @@ use thetis_report::Failure;
 use thetis_report::links::{
     AllNodes, LinkChange, LinkComparison, LinkPlan, LinkSettings, LinkStatus, LinkTopic, Links,
 };
+use thetis_types::FaultCode;
+use thetis_types::jobs::Jobs;
 use thetis_types::measure::Samples;
 
 use crate::calls::{self, Call, What, call};
 use crate::fault::Fault;
 use crate::here::Here;
-use crate::link::{Link, Run, TICK};
+use crate::link::{Link, Run};
 use crate::plan;
 use crate::records::{Definition, RESCUED, Secrets};
 use crate::registry;
 use crate::remote::{self, Remote};
 use crate::rescue;
-use crate::router;
 use crate::status;
 use crate::switch::{self, Switching};
 use crate::sync;
@@ -36,8 +37,6 @@ const NAME_BYTES_MAX: usize = 64;
 const COMPARED_MAX: usize = 2_000;
 /// How long a plan waits for another to end.
 const PLAN_WAIT_MAX: Duration = Duration::from_secs(20);
-/// How long a stop waits for threads. One that waits for a source is left behind, and appends nothing.
-const STOP_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// See the top of the file.
 pub struct Service {
@@ -96,9 +95,7 @@ impl Service {
             let run = Arc::new(Run::new(link, remote, version, self.copied_bytes.clone()));
             known.iter().for_each(|run| run.stop());
             if let Some(runs) = &mut *self.runs.lock() {
-                run.spawn(router::run)
-                    .and_then(|()| run.spawn(sync::run))
-                    .inspect_err(|_| run.stop())?;
+                run.start().inspect_err(|_| run.stop())?;
                 runs.insert(name, run);
             }
         }
@@ -109,10 +106,14 @@ impl Service {
     pub fn close(&self) {
         let runs = self.runs.lock().take().unwrap_or_default();
         runs.values().for_each(|run| run.stop());
-        let deadline = self.here.now() + STOP_WAIT_MAX;
-        while !runs.values().all(|run| run.has_ended()) && self.here.now() < deadline {
-            std::thread::sleep(TICK / 10);
-        }
+        let runs = Vec::from_iter(runs.into_values());
+        thetis_types::thread::each(&runs, runs.len().max(1), |run| run.jobs.stop());
+    }
+
+    /// The jobs of each link.
+    #[must_use]
+    pub fn jobs(&self) -> Vec<Jobs> {
+        self.runs().values().map(|run| run.jobs.clone()).collect()
     }
 
     /// Adds the metrics of all links together, if there are any.
@@ -297,8 +298,12 @@ impl Links for Service {
         calls::answer(&run, what).map_err(Failure::unavailable)
     }
 
-    fn warnings(&self) -> Vec<String> {
-        self.runs().values().flat_map(|run| status::warnings(run)).collect()
+    fn warnings(&self) -> Vec<thetis_types::Fault> {
+        let of_link = |(name, run): (String, Arc<Run>)| {
+            let fault = move |what| thetis_types::Fault::new(FaultCode::LinkDegraded, &name, what);
+            status::warnings(&run).into_iter().map(fault)
+        };
+        self.runs().into_iter().flat_map(of_link).collect()
     }
 
     fn status(&self, nodes: AllNodes<'_>, name: Option<&str>) -> Result<Vec<LinkStatus>, Failure> {

@@ -4,6 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use thetis_types::jobs::{self, Next};
+
 use crate::acls;
 use crate::fault::Fault;
 use crate::groups;
@@ -31,10 +33,10 @@ const PARTS: [(&str, Step); 4] = [
 const GROUPS: &str = "the offsets of groups";
 const SUBSCRIPTIONS: &str = "subscriptions";
 
-pub(crate) fn run(run: &Arc<Run>) {
+pub(crate) fn step(run: Arc<Run>) -> impl FnMut() -> Next {
     let mut source = run.remote.source();
     let mut due = [Duration::ZERO; PARTS.len() + 2];
-    loop {
+    move || {
         let (here, link) = (run.here(), &run.remote.definition);
         let (copies, coordinates) = (!link.is_paused && !link.is_finished, here.is_coordinator());
         let own: [(bool, (&str, Step)); 2] =
@@ -45,17 +47,16 @@ pub(crate) fn run(run: &Arc<Run>) {
             if *due > began || run.is_stopped() {
                 continue;
             }
+            jobs::work_on(format_args!("the link {}", run.link.name));
             let is_done = match is_ours {
-                true => copy(run, &mut source, part).is_ok(),
-                false => forget(run, part.0),
+                true => copy(&run, &mut source, part).is_ok(),
+                false => forget(&run, part.0),
             };
             // A failure has mostly waited.
             let took = if is_done { here.now().saturating_sub(began) } else { Duration::ZERO };
             *due = here.now() + (INTERVAL_FACTOR * took).clamp(INTERVAL_MIN, INTERVAL_MAX);
         }
-        if !run.sleep_until(due.iter().copied().min().unwrap_or_default()) {
-            return;
-        }
+        Next::After(due.iter().copied().min().unwrap_or_default().saturating_sub(here.now()))
     }
 }
 

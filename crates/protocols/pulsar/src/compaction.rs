@@ -8,7 +8,7 @@ use std::time::Duration;
 use thetis_catalog::{HookError, Topic};
 use thetis_compaction::{CompactionError, GoesOn, Protocol, Source};
 use thetis_stream::Stream;
-use thetis_types::Offset;
+use thetis_types::{Offset, jobs};
 use tokio::task::{block_in_place, spawn_blocking};
 
 use crate::error::Refused;
@@ -178,7 +178,7 @@ pub(crate) fn extend_all(front: &Front, goes_on: GoesOn<'_>) -> Result<(), Refus
                 None | Some(Ok(()) | Err(CompactionError::Elsewhere)) => {}
                 Some(Err(CompactionError::Stopped)) => return Ok(()),
                 Some(Err(error)) => {
-                    tracing::warn!(topic = topic.name, %error, "a compacted view is not extended for now");
+                    jobs::failed(format_args!("topic {:?}", topic.name), error);
                 }
             }
         }

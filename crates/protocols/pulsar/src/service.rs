@@ -8,6 +8,7 @@ use thetis_compaction::{Compactor, GoesOn};
 use thetis_isolation::Committed;
 use thetis_schema::topic::SchemaPolicies;
 use thetis_schema_records::Resolver;
+use thetis_types::jobs;
 use thetis_types::measure::Samples;
 
 use crate::compaction;
@@ -76,7 +77,7 @@ impl Front {
         })
     }
 
-    /// Does the maintenance that is due at intervals. Blocks: it is for tokio's blocking threads.
+    /// Does the maintenance that is due at intervals. Blocks.
     pub fn keep_up(&self) {
         upkeep::keep_up(self);
     }
@@ -85,7 +86,7 @@ impl Front {
     /// for long.
     pub fn extend_views(&self, goes_on: GoesOn<'_>) {
         if let Err(refused) = compaction::extend_all(self, goes_on) {
-            tracing::warn!(why = refused.message, "compacted views are not extended for now");
+            jobs::failed("policies", &refused.message);
         }
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use thetis_catalog::{Cut, Loss, Partition as Place, Topic};
 use thetis_report::{ReaderKind, Source as _};
 use thetis_types::clock::Agreement;
-use thetis_types::{Offset, OffsetRange};
+use thetis_types::{Offset, OffsetRange, jobs};
 use tokio::runtime::Handle;
 
 use crate::backlog;
@@ -21,26 +21,26 @@ use crate::resumption;
 use crate::topics::{is_visible, partition_count};
 use crate::transactions::Part;
 
-/// Does all of it. Blocks: it is for tokio's blocking threads.
+/// Does all of it. Blocks.
 pub(crate) fn keep_up(front: &Front) {
     front.partitions.let_go();
     front.cursors.forget_former_parts();
     non_persistent::trim_non_persistent(front);
     if let Err(refused) = apply_policies(front) {
-        tracing::warn!(why = refused.message, "backlogs are not limited for now");
+        jobs::failed("policies", &refused.message);
     }
     if let Err(refused) = front.transactions.sweep(|part| place_of_part(front, part)) {
-        tracing::warn!(why = refused.message, "aborted transactions are kept for now");
+        jobs::failed("aborted transactions", &refused.message);
     }
     let environment = front.catalog.environment();
     if !matches!(environment.clock.agreement(), Agreement::Missing { .. })
         && let Err(refused) = resumption::sweep(&*environment.meta, environment.clock.wall_ms())
     {
-        tracing::debug!(why = refused.message, "old positions of readers stay for now");
+        jobs::delayed("old positions of readers", &refused.message);
     }
     for cursors in front.cursors.loaded().into_values() {
         if let Err(error) = cursors.shorten() {
-            tracing::warn!(%error, "the log of cursors was not shortened");
+            jobs::failed("the log of cursors", error);
         }
     }
 }
@@ -68,10 +68,11 @@ fn apply_policies(front: &Front) -> Result<(), Refused> {
             of_topics.remove(&name.to_string()),
             of_namespaces.get(&name.namespace).cloned(),
         );
+        jobs::work_on(format_args!("topic {:?}", topic.name));
         let applied = apply(front, topic, &name, &policies);
         let expired = expiry::expire_topic(front, topic, &name, &policies, &configuration);
         if let Err(refused) = applied.and(expired) {
-            tracing::warn!(topic = topic.name, why = refused.message, "policies were not applied");
+            jobs::failed(format_args!("topic {:?}", topic.name), &refused.message);
         }
     }
     Ok(())
@@ -87,6 +88,7 @@ fn apply(
     if !backlog::is_limited(policies) && !expires {
         return Ok(());
     }
+    let mut outcome = Ok(());
     for (index, place) in (0..).zip(&topic.partitions) {
         let stream = place.here().filter(|it| expires || it.trim_offset() < it.committed_end());
         let Some(stream) = stream else { continue };
@@ -100,11 +102,11 @@ fn apply(
         let partition = front.partitions.open(&name, false)?;
         // Otherwise a topic hides the partition, and has policies of its own.
         if partition.topic == topic.name {
-            expiry::expire_subscriptions(front, &partition, policies)?;
-            enforce_backlog(front, &partition, policies)?;
+            let expired = expiry::expire_subscriptions(front, &partition, policies);
+            outcome = outcome.and(expired).and(enforce_backlog(front, &partition, policies));
         }
     }
-    Ok(())
+    outcome
 }
 
 /// Expires messages, and disconnects producers while a quota is exceeded. Blocks, outside any task.

@@ -6,9 +6,9 @@ use std::sync::{Arc, Weak};
 use thetis_catalog::{Catalog, HookError, Level, Topic};
 use thetis_isolation::Committed;
 use thetis_meta::{MetaStore, write_all};
-use thetis_stream::{Store, Stream};
+use thetis_stream::{Medium, Store, Stream};
 use thetis_types::sync::Mutex;
-use thetis_types::{Offset, StreamId};
+use thetis_types::{Offset, StreamId, jobs};
 
 use crate::error::CompactionError;
 use crate::progress::Progress;
@@ -31,20 +31,17 @@ pub struct Compactor {
     catalog: Arc<Catalog>,
     committed: Arc<Committed>,
     protocols: Mutex<Vec<Weak<dyn Protocol>>>,
-    /// Held during [`Compactor::compact_all`].
-    rounds: Mutex<Rounds>,
+    /// Each is locked during its round.
+    partitions: Mutex<HashMap<StreamId, (Stream, Slot)>>,
+    /// [`Catalog::changes`] when the stores were last searched for views and for what deleted topics have left.
+    searched_at: Mutex<Option<u64>>,
     /// By the stream of their partition.
     views: Mutex<HashMap<StreamId, Arc<View>>>,
     /// Held while a view is opened or created, and while a round replaces a partition that has none.
     opening: Mutex<()>,
 }
 
-#[derive(Default)]
-struct Rounds {
-    partitions: HashMap<StreamId, Compacted>,
-    /// [`Catalog::changes`] when the stores were last searched for views and for what deleted topics have left.
-    searched_at: Option<u64>,
-}
+type Slot = Arc<Mutex<Option<Compacted>>>;
 
 /// A partition of a compacted topic.
 struct Compacted {
@@ -54,14 +51,23 @@ struct Compacted {
     /// Since this time, no aborted record is left before this offset.
     aborts_gone: Option<(i64, Offset)>,
     aborts_forgotten_until: Offset,
+    damage: Option<Damage>,
+}
+
+/// Records that cannot be read. Their segment stays as it is, so that they can be restored, and rounds begin behind it.
+struct Damage {
+    at: Offset,
+    next_segment: Offset,
+    /// Of those rounds. It is not saved, because it says nothing of the earlier records.
+    progress: Progress,
 }
 
 impl Compactor {
     /// For the topics of `catalog`, with the transactions that `committed` knows.
     #[must_use]
     pub fn new(catalog: Arc<Catalog>, committed: Arc<Committed>) -> Compactor {
-        let (protocols, rounds, views, opening) = Default::default();
-        Compactor { catalog, committed, protocols, rounds, views, opening }
+        let (protocols, partitions, searched_at, views, opening) = Default::default();
+        Compactor { catalog, committed, protocols, partitions, searched_at, views, opening }
     }
 
     /// Asks `protocol` from now on, for as long as it exists.
@@ -71,48 +77,66 @@ impl Compactor {
 
     /// Compacts all partitions and views of this node that are due, and returns how many. May take long.
     pub fn compact_all(&self, goes_on: GoesOn<'_>) -> usize {
-        let mut rounds = self.rounds.lock();
+        self.compact_where(&|_| true, goes_on)
+    }
+
+    /// The same for those that depend on `medium`. Calls for other media may run meanwhile.
+    pub fn compact_in(&self, medium: Medium, goes_on: GoesOn<'_>) -> usize {
+        self.compact_where(&|stream| stream.medium() == medium, goes_on)
+    }
+
+    fn compact_where(&self, is_chosen: &dyn Fn(&Stream) -> bool, goes_on: GoesOn<'_>) -> usize {
         let topics = self.catalog.list();
-        self.follow_catalog(&mut rounds);
+        self.follow_catalog();
         let mut protocols = Protocols(vec![self.committed.clone()]);
         protocols.0.extend(self.protocols.lock().iter().filter_map(Weak::upgrade));
         let mut compacted = 0;
         for topic in topics.iter().filter(|it| it.is_internal() || it.config().cleanup.compacts) {
-            for stream in topic.here() {
+            for stream in topic.here().filter(|it| is_chosen(it)) {
                 if !goes_on() {
                     return compacted;
                 }
-                let done = self
-                    .load(&mut rounds, stream)
-                    .and_then(|partition| self.compact(topic, partition, &protocols, goes_on));
-                compacted += usize::from(or_warn(stream, done));
+                let subject = format!("{} of topic {:?}", stream.id(), topic.name);
+                jobs::work_on(&subject);
+                let new = || (stream.clone(), Slot::default());
+                let slot = self.partitions.lock().entry(stream.id()).or_insert_with(new).1.clone();
+                // Its medium has changed during a round.
+                let Some(mut slot) = slot.try_lock() else { continue };
+                let done = self.load(&mut slot, stream).and_then(|partition| {
+                    let done = self.compact(topic, partition, &protocols, goes_on);
+                    done.or_else(|error| partition.note_damage(&error).and(Err(error)))
+                });
+                compacted += usize::from(or_report(&subject, stream, done));
             }
         }
         let views: Vec<Arc<View>> = self.views.lock().values().cloned().collect();
-        for view in views {
+        for view in views.iter().filter(|it| is_chosen(&it.partition)) {
             if !goes_on() {
                 break;
             }
-            compacted += usize::from(or_warn(&view.partition, view.maintain(goes_on)));
+            let subject = format!("the compacted view of {}", view.partition.id());
+            jobs::work_on(&subject);
+            compacted += usize::from(or_report(&subject, &view.partition, view.maintain(goes_on)));
         }
         compacted
     }
 
     /// Drops what is kept for streams that have left or were deleted, and opens the views of those that have come.
-    fn follow_catalog(&self, rounds: &mut Rounds) {
-        rounds.partitions.retain(|_, it| self.catalog.serves(&it.stream));
+    fn follow_catalog(&self) {
+        let Some(mut searched_at) = self.searched_at.try_lock() else { return };
+        self.partitions.lock().retain(|_, (stream, _)| self.catalog.serves(stream));
         self.views.lock().retain(|_, it| self.catalog.serves(&it.partition));
         let changes = Some(self.catalog.changes());
-        if rounds.searched_at == changes {
+        if *searched_at == changes {
             return;
         }
-        rounds.searched_at = changes;
+        *searched_at = changes;
         for store in self.catalog.stores() {
             let is_complete = self.search(&store).unwrap_or_else(|error| {
-                tracing::warn!(%error, "compacted views are not found for now");
+                jobs::failed(store.limits().shard, error);
                 false
             });
-            rounds.searched_at.take_if(|_| !is_complete);
+            searched_at.take_if(|_| !is_complete);
         }
     }
 
@@ -154,14 +178,14 @@ impl Compactor {
 
     fn load<'a>(
         &self,
-        rounds: &'a mut Rounds,
+        slot: &'a mut Option<Compacted>,
         stream: &Stream,
     ) -> Result<&'a mut Compacted, CompactionError> {
         let is_at_level_0 = self.catalog.view().level < Level::ONE_PORT;
         let target = if is_at_level_0 { Target::TopicAtLevel0 } else { Target::Topic };
         // What the rounds of level 0 have found is not saved, so the first one after it compacts what they left out.
         let is_current = |it: &Compacted| it.stream.is_same(stream) && it.target == target;
-        if !rounds.partitions.get(&stream.id()).is_some_and(is_current) {
+        if !slot.as_ref().is_some_and(is_current) {
             let progress = match stream.open_from() {
                 Offset(0) => Progress::default(),
                 _ => Progress::load(&**self.store_of(stream)?.meta(), self.cluster_meta(), stream)?,
@@ -172,10 +196,11 @@ impl Compactor {
                 progress,
                 aborts_gone: None,
                 aborts_forgotten_until: Offset(0),
+                damage: None,
             };
-            rounds.partitions.insert(stream.id(), loaded);
+            *slot = Some(loaded);
         }
-        Ok(rounds.partitions.get_mut(&stream.id()).expect("it was just inserted"))
+        Ok(slot.as_mut().expect("it was just inserted"))
     }
 
     /// One round for a partition, if it is due; true if the partition has a new form.
@@ -187,13 +212,24 @@ impl Compactor {
         goes_on: GoesOn<'_>,
     ) -> Result<bool, CompactionError> {
         partition.forget_aborts(protocol)?;
-        let Compacted { stream, target, progress, .. } = partition;
+        let Compacted { stream, target, progress, damage, .. } = partition;
+        damage.take_if(|it| stream.scan(it.at, 1).is_ok());
+        let (from, progress) = match damage {
+            Some(damage) => (damage.next_segment, &mut damage.progress),
+            None => (Offset(0), progress),
+        };
         if topic.is_internal() && has_little_new(stream, progress) {
             return Ok(false);
         }
         let hold = Hold::of(&self.catalog, topic, stream, progress.dropped_until);
-        let round =
-            Round { stream, protocol, target: *target, policy: Policy::of(topic.config()), hold };
+        let round = Round {
+            stream,
+            protocol,
+            target: *target,
+            policy: Policy::of(topic.config()),
+            hold,
+            from,
+        };
         let Some(written) = round.write(progress, goes_on)? else { return Ok(false) };
         self.catalog.prepare_removal(topic, stream).map_err(HookError::from)?;
         let view = self.view(stream, false)?;
@@ -216,7 +252,7 @@ impl Compactor {
         if !is_announced || !written.finish(progress)? {
             return Ok(false);
         }
-        if *target == Target::Topic {
+        if *target == Target::Topic && from == Offset(0) {
             progress.save(&**self.store_of(stream)?.meta(), stream)?;
         }
         Ok(true)
@@ -350,11 +386,31 @@ impl Compactor {
     /// None may go.
     pub fn release(&self, partition: &Stream, cut: Offset) -> Result<Offset, CompactionError> {
         let view = self.created_view(partition)?;
-        Ok(view.copy(&*self.committed, cut, COPY_BYTES, &mut || true)?.min(cut))
+        let copied = view.copy(&*self.committed, cut, COPY_BYTES, &mut || true).or_else(|error| {
+            // What the view has may go, although later records cannot be copied.
+            Some(view.stream.committed_end())
+                .filter(|end| *end > partition.trim_offset())
+                .ok_or(error)
+        });
+        Ok(copied?.min(cut))
     }
 }
 
 impl Compacted {
+    fn note_damage(&mut self, error: &CompactionError) -> Result<(), CompactionError> {
+        if let CompactionError::Read(error) = error
+            && error.behind().is_some()
+            && self.damage.as_ref().is_none_or(|it| it.next_segment <= error.offset())
+        {
+            let at = error.offset().max(self.stream.trim_offset());
+            let next_segment = self.stream.segment_after(at)?;
+            let progress =
+                Progress { until: next_segment, unique_until: next_segment, ..Progress::default() };
+            self.damage = Some(Damage { at, next_segment, progress });
+        }
+        Ok(())
+    }
+
     /// Lets the protocols forget the aborts whose records have been gone for long enough.
     fn forget_aborts(&mut self, protocol: &Protocols) -> Result<(), CompactionError> {
         let now_ms = self.stream.believed_ms();
@@ -378,11 +434,11 @@ fn has_little_new(stream: &Stream, progress: &Progress) -> bool {
     new.is_ok_and(|bytes| bytes < INTERNAL_NEW_BYTES_MIN)
 }
 
-fn or_warn(stream: &Stream, done: Result<bool, CompactionError>) -> bool {
+fn or_report(subject: &str, stream: &Stream, done: Result<bool, CompactionError>) -> bool {
     done.unwrap_or_else(|error| {
         let is_moving = stream.is_leaving() || stream.has_left();
         if !is_moving && !matches!(error, CompactionError::Stopped | CompactionError::Elsewhere) {
-            tracing::warn!(stream = %stream.id(), %error, "a partition is not compacted for now");
+            jobs::failed(subject, error);
         }
         false
     })

@@ -43,8 +43,14 @@ pub fn compact(
     config: &TopicConfig,
     progress: &mut Progress,
 ) -> Result<bool, CompactionError> {
-    let round =
-        Round { stream, protocol, target: Target::Topic, policy: Policy::of(config), hold: None };
+    let round = Round {
+        stream,
+        protocol,
+        target: Target::Topic,
+        policy: Policy::of(config),
+        hold: None,
+        from: Offset(0),
+    };
     let written = round.write(progress, &mut || true)?;
     written.map_or(Ok(false), |written| written.finish(progress))
 }
@@ -55,6 +61,8 @@ pub(crate) struct Round<'a> {
     pub(crate) target: Target,
     pub(crate) policy: Policy,
     pub(crate) hold: Option<Hold>,
+    /// Where the round begins: at 0, or at the first segment behind records that cannot be read.
+    pub(crate) from: Offset,
 }
 
 /// A new form that readers do not see yet.
@@ -96,11 +104,13 @@ impl Round<'_> {
         let now_ms = stream.believed_ms();
         let Some(until) = self.due_until(progress, now_ms)? else { return Ok(None) };
         // Only sealed records are safe on disk, and so may replace others.
-        let until = if stream.is_fragmented()? { until.min(stream.open_from()) } else { until };
+        let until =
+            if stream.is_fragmented(self.from)? { until.min(stream.open_from()) } else { until };
         let (latest, until) = self.find_latest(progress.unique_until.min(until), until, goes_on)?;
-        let is_sealed = until <= stream.open_from();
-        let rewriting = if is_sealed { stream.rewrite_sealed() } else { stream.rewrite() };
-        let Some(mut rewriting) = rewriting? else { return Ok(None) };
+        if until > stream.open_from() {
+            stream.open_segment()?;
+        }
+        let Some(mut rewriting) = stream.rewrite_sealed(self.from)? else { return Ok(None) };
         // A start replays the batches behind a snapshot, and would miss the sequence numbers of those that go now.
         let last_batches = match planted("compaction: producers are not saved first") {
             true => Vec::new(),
@@ -109,6 +119,7 @@ impl Round<'_> {
         let horizon_ms = stream.stamp_ms().saturating_add(self.policy.tombstones_kept_ms);
         let mut cleaner =
             Cleaner::new(self.target, latest, last_batches, until, now_ms, horizon_ms, self.hold);
+        cleaner.is_behind_damage = self.from > Offset(0);
         let walk = Walk { stream, protocol, decided_until: until };
         let mut message_ends = MessageEnds::default();
         // That of the entry before, for the empty batch that may stand for it.
@@ -133,6 +144,8 @@ impl Round<'_> {
             rewriting.append(last_epoch, last, &content::end_marker()?)?;
         }
         fill(&mut rewriting, left.end, last_epoch)?;
+        // Here, because the round is finished under a lock that other media need too.
+        rewriting.flush()?;
         Ok(Some(Written { rewriting, progress: cleaner.progress() }))
     }
 
@@ -197,7 +210,7 @@ impl Round<'_> {
             return Ok(false);
         }
         let dirty = stream.bytes_between(dirty_from, until)?;
-        let all = stream.bytes_between(Offset(0), until)?;
+        let all = stream.bytes_between(self.from, until)?;
         #[expect(clippy::cast_precision_loss, reason = "a share need not be exact")]
         if dirty as f64 >= self.policy.dirty_ratio_min * all as f64 {
             return Ok(true);

@@ -86,6 +86,8 @@ pub(crate) struct Cleaner {
     horizon_ms: i64,
     /// An entry with unknown keys has stayed. Without the tombstones behind it, its values would come back.
     has_hidden_keys: bool,
+    /// Earlier entries are not shown. They may need any tombstone and any marker.
+    pub(crate) is_behind_damage: bool,
     hold: Option<Hold>,
     progress: Progress,
 }
@@ -108,6 +110,7 @@ impl Cleaner {
             now_ms,
             horizon_ms,
             has_hidden_keys: false,
+            is_behind_damage: false,
             hold,
             progress: Progress { until, unique_until: until, ..Progress::default() },
         }
@@ -159,7 +162,7 @@ impl Cleaner {
         let mut stays = |item: &Item| match &item.key {
             None => self.keeps_keyless(item.offset),
             Some(key) if self.latest.has_later(key, item.offset) => false,
-            Some(key) if item.is_tombstone && !self.has_hidden_keys => {
+            Some(key) if item.is_tombstone && !self.has_hidden_keys && !self.is_behind_damage => {
                 let stays_until_ms = self
                     .stays_until(item.offset, set_ms)
                     .or_else(|| self.hold_or_drop(item.offset, key, set_ms?));
@@ -181,6 +184,9 @@ impl Cleaner {
         aborts: bool,
     ) -> Result<Option<Entry>, CompactionError> {
         let entry = marker.entry;
+        if self.is_behind_damage {
+            return Ok(Some(content::whole(entry)));
+        }
         if !aborts || planted("compaction: the markers of aborts go") {
             return Ok(self.is_last(entry.base_offset).then(|| content::whole(entry)));
         }

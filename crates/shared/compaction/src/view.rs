@@ -37,7 +37,7 @@ const DIRTY_RATIO_MIN: f64 = 0.5;
 
 pub(crate) struct View {
     pub(crate) partition: Stream,
-    stream: Stream,
+    pub(crate) stream: Stream,
     meta: Arc<dyn MetaStore>,
     /// Held while records are copied.
     copying: Mutex<()>,
@@ -171,6 +171,7 @@ impl View {
                 tombstones_kept_ms: 0,
             },
             hold: None,
+            from: Offset(0),
         };
         let Some(written) = round.write(progress, goes_on)? else { return Ok(false) };
         let is_done = written.finish(progress)?;

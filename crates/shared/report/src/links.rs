@@ -308,8 +308,8 @@ pub trait Links: Send + Sync {
     /// Replies to another node.
     fn answer(&self, call: Value) -> Result<Value, Failure>;
 
-    /// A sentence for each lasting fault on this node.
-    fn warnings(&self) -> Vec<String>;
+    /// Each lasting fault on this node.
+    fn warnings(&self) -> Vec<thetis_types::Fault>;
 
     /// All links, or one with its topics.
     fn status(&self, nodes: AllNodes<'_>, name: Option<&str>) -> Result<Vec<LinkStatus>, Failure>;

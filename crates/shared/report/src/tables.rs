@@ -93,8 +93,8 @@ pub trait Tables: Send + Sync {
     /// The tables of all topics, or of one, with the partitions that this node leads. Does no I/O.
     fn status(&self, topic: Option<&str>) -> Vec<TableStatus>;
 
-    /// A sentence for each lasting fault and each recent loss of records on this node. Does no I/O.
-    fn warnings(&self) -> Vec<String>;
+    /// Each lasting fault and each recent loss of records on this node. Does no I/O.
+    fn warnings(&self) -> Vec<thetis_types::Fault>;
 
     /// Has the tables of these topics commit now, and waits for that a limited time. Returns how many offsets each of them
     /// lacks then, in the partitions that this node leads.

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use thetis_journal::{Checked, Options};
 use thetis_meta::MetaStore;
 use thetis_types::measure::{Figure, Samples};
-use thetis_types::{Durability, Fault, StreamId};
+use thetis_types::{Durability, Fault, FaultCode, StreamId};
 use thetis_wal::journal::{JournalWal, Medium};
 use thetis_wal::{AppendError, Candidate, FlushError, Log, LogId, Reclaimed, RecoveredLog, Wal};
 
@@ -154,16 +154,18 @@ impl Wal for LedgerWal {
 
     fn fault(&self) -> Option<Fault> {
         if let Some(why) = self.owned.failure.get() {
-            return Some(Fault::stopped(format!(
-                "the journal in BookKeeper stopped: {why}; restart"
-            )));
+            return Some(Fault::new(
+                FaultCode::StorageStopped,
+                "bookkeeper",
+                format!("the journal in BookKeeper stopped: {why}; restart"),
+            ));
         }
         let fault = self.journal.fault();
         if let Some(why) = self.owned.client.full()
             && fault.as_ref().is_none_or(Fault::is_transient)
         {
             let what = format!("BookKeeper is full, and producers are refused: {why}");
-            return Some(Fault::transient(what));
+            return Some(Fault::new(FaultCode::BookKeeperDegraded, "bookkeeper", what));
         }
         fault.or_else(|| {
             let awaited = self.owned.awaited.lock().clone();
@@ -171,7 +173,11 @@ impl Wal for LedgerWal {
                 awaited.map(|why| format!("the journal in BookKeeper waits (ACK-DURABLE): {why}"));
             let what = awaited.or_else(|| self.checked.lock().clone());
             let what = what.unwrap_or_else(|| self.owned.client.troubles().join("; "));
-            (!what.is_empty()).then_some(Fault::transient(what))
+            (!what.is_empty()).then_some(Fault::new(
+                FaultCode::BookKeeperDegraded,
+                "bookkeeper",
+                what,
+            ))
         })
     }
 

@@ -1,7 +1,7 @@
 //! The in-memory state of the journal's files: their headers, their cached chunks, and a bounded number of open
 //! descriptors.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::io::{self, Write as _};
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -15,8 +15,10 @@ use crate::buffers::Buffers;
 use crate::chunk::{CHUNK, Chunk};
 use crate::disk::{Disk, File, Mapping};
 use crate::format::file::{self, FileHeader};
-use crate::format::footer::{Fence, ROW, RunRecord, SealedRows};
+use crate::format::footer::{Fence, ROW, Row, RunRecord, SealedRows};
+use crate::format::frame::{FrameHeader, Kind};
 use crate::format::mem;
+use crate::scan::scan;
 use crate::sections::Demand;
 
 /// Maximum number of sealed files that are open at once. Descriptors are scarce: a limit of 1024 per process is usual.
@@ -218,6 +220,8 @@ pub(crate) struct Handles {
 struct RowCache {
     rows: HashMap<(u64, u64), Arc<SealedRows>>,
     order: VecDeque<(u64, u64)>,
+    /// Runs whose frames are damaged too. Each attempt would read their file again.
+    unrebuilt: HashSet<(u64, u64)>,
     bytes: usize,
 }
 
@@ -280,7 +284,7 @@ impl Handles {
     /// Drops the cached rows of a removed file. Otherwise they would stay until newer rows evict them.
     pub(crate) fn forget_rows(&self, sequence: u64) {
         let mut cache = self.rows.lock();
-        let RowCache { rows, order, bytes } = &mut *cache;
+        let RowCache { rows, order, bytes, .. } = &mut *cache;
         order.retain(|key| key.0 != sequence);
         rows.retain(|key, rows| {
             let stays = key.0 != sequence;
@@ -308,6 +312,50 @@ impl Handles {
         let bytes = crate::disk::read_vec(&*self.io(disk, file)?, run.rows_at, bytes)?;
         let rows = SealedRows::check(bytes, run)
             .map_err(|flaw| io::Error::new(io::ErrorKind::InvalidData, flaw))?;
+        Ok(self.keep_rows(key, rows))
+    }
+
+    /// The rows of a run from its frames, if their headers are intact. Reads the whole file. The run's checksum proves the
+    /// result, and the file stays as it is.
+    pub(crate) fn rebuild_rows(
+        &self,
+        disk: &dyn Disk,
+        file: &Arc<JournalFile>,
+        run: &RunRecord,
+    ) -> Option<Arc<SealedRows>> {
+        let key = (file.header.sequence, run.rows_at);
+        if self.rows.lock().unrebuilt.contains(&key) {
+            return None;
+        }
+        let scan = scan(&*self.io(disk, file).ok()?, file.header.id, Some(file.data_end())).ok()?;
+        let mut frames = scan.frames;
+        frames.extend(scan.flaws.iter().filter_map(|flaw| Some((flaw.at, flaw.header?))));
+        frames.retain(|(_, it)| {
+            it.stream == run.stream
+                && it.record_count > 0
+                && (it.kind == Kind::Relocated) == run.relocated
+                && (run.first..run.end).contains(&it.base_offset)
+        });
+        frames.sort_by_key(|(at, _)| *at);
+        let mut bytes = Vec::new();
+        for (at, FrameHeader { base_offset, payload_bytes, record_count, max_timestamp, .. }) in
+            frames
+        {
+            Row { base: base_offset, at, payload_bytes, record_count, max_timestamp }
+                .encode(&mut bytes);
+        }
+        let Ok(rows) = SealedRows::check(bytes, run) else {
+            self.rows.lock().unrebuilt.insert(key);
+            return None;
+        };
+        tracing::warn!(
+            file = file.name(),
+            "damaged index rows were rebuilt from their frames; check the disk"
+        );
+        Some(self.keep_rows(key, rows))
+    }
+
+    fn keep_rows(&self, key: (u64, u64), rows: SealedRows) -> Arc<SealedRows> {
         let rows = Arc::new(rows);
         let mut cache = self.rows.lock();
         if cache.rows.insert(key, Arc::clone(&rows)).is_none() {
@@ -320,7 +368,7 @@ impl Handles {
                 cache.bytes -= rows.bytes();
             }
         }
-        Ok(rows)
+        rows
     }
 }
 

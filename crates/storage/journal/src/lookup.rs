@@ -54,6 +54,14 @@ impl Log {
         Ok(rows.map(summary).collect())
     }
 
+    /// The end and the largest timestamp of the run that covers `at`. Reads nothing.
+    #[must_use]
+    pub fn span(&self, at: Offset) -> Option<(Offset, i64)> {
+        let index = self.stream.index.lock();
+        let run = index.runs.get(index.seek(at)).filter(|run| run.record.first <= at)?;
+        Some((run.record.end, run.record.max_timestamp))
+    }
+
     /// Base offset of the first entry in `[from, until)`, in offset order, whose largest timestamp
     /// is at least `timestamp`.
     ///

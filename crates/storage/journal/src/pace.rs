@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use thetis_types::thread;
+use thetis_types::{jobs, thread};
 
 use crate::disk::Disk;
 
@@ -24,6 +24,7 @@ impl Pace {
 
     /// Sleeps until the rate allows `bytes` more.
     pub fn wait(&mut self, disk: &dyn Disk, bytes: u64) {
+        jobs::advance();
         let now = disk.elapsed();
         let nanos = bytes.saturating_mul(1_000_000_000) / self.bytes_per_second;
         self.due =

@@ -273,13 +273,19 @@ impl Log {
             },
             Err(error) => self.io_error(&file, error),
         };
-        let Some(mut sources) = self.replicas(&file) else { return Err(error) };
+        let rebuild = || {
+            turn::end_if(|| true);
+            shared.handles.rebuild_rows(&*shared.disk, &file, &record)
+        };
+        let Some(mut sources) = self.replicas(&file) else {
+            return rebuild().map(SeenRows::Sealed).ok_or(error);
+        };
         let check = |bytes: &[u8]| SealedRows::check(bytes.to_vec(), &record).ok();
         let bytes = u64::from(record.rows) * ROW as u64;
         let found = sources.find(record.rows_at, bytes, |bytes| check(bytes).is_some());
-        let rows = found.and_then(|bytes| check(&bytes));
+        let rows = found.and_then(|bytes| check(&bytes)).map(Arc::new).or_else(rebuild);
         let rows = rows.ok_or_else(|| self.unless_unasked(&file, &sources, error))?;
-        Ok(SeenRows::Sealed(Arc::new(rows)))
+        Ok(SeenRows::Sealed(rows))
     }
 
     /// The replicas of a file, for use after a local read failed; `None` if there are no other replicas.

@@ -19,7 +19,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use thetis_types::{Durability, Offset, StreamId};
+use thetis_types::{Durability, Offset, StreamId, jobs};
 
 use crate::error::{AppendError, ReclaimError};
 use crate::fetch::Part;
@@ -127,7 +127,7 @@ impl Journal {
         for Contents { file, runs, live_bytes } in found {
             let sequence = file.header.sequence;
             if live_bytes > 0 {
-                if space.is_none() || !worth_it.contains(&sequence) {
+                if !jobs::advance() || space.is_none() || !worth_it.contains(&sequence) {
                     continue;
                 }
                 let room = self.make_room_to_copy(&file, &runs, live_bytes);

@@ -280,4 +280,9 @@ pub trait MetaStore: Send + Sync {
     /// # Errors
     /// As [`MetaStore::batch`].
     fn sweep(&self) -> Result<u64, MetaError>;
+
+    /// For a store that backs its changes up: why some are not backed up yet.
+    fn backup_failure(&self) -> Option<String> {
+        None
+    }
 }

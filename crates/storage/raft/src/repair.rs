@@ -10,14 +10,14 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use thetis_meta::{EMBEDDED_FILE, MetaError, Refusal};
 use thetis_net::told_to_stop;
-use thetis_types::Fault;
 use thetis_types::measure::Samples;
+use thetis_types::{Fault, FaultCode};
 use tokio::sync::watch;
 use tokio::task::{JoinSet, block_in_place};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::addresses::search::{report, search};
-use crate::files::{Before, FORCE_ADVICE, Files, set_aside};
+use crate::files::{Before, Files, set_aside};
 use crate::message::REMOVED;
 use crate::reach::probing;
 use crate::router::Router;
@@ -82,7 +82,7 @@ impl Findings {
     pub(crate) fn faults(&self, run: &Run) -> Vec<Fault> {
         let tally = self.state.lock();
         let what = if let Some(failure) = &*self.failure.borrow() {
-            return vec![Fault::stopped(failure.clone())];
+            return vec![Fault::new(FaultCode::StorageStopped, "metadata", failure.clone())];
         } else if let Some(outage) = &tally.outage {
             format!(
                 "this node cannot keep the cluster's metadata: {outage}; it resumes by itself when its disk has room and works"
@@ -91,7 +91,7 @@ impl Findings {
             let found: String = tally.damage.iter().map(|what| format!(" ({what})")).collect();
             format!(
                 "the cluster's metadata was damaged on this node{found}; it has no vote until a leader has sent it again; start the \
-                 other nodes, or if most are lost or damaged too, run {FORCE_ADVICE} on the one with the newest metadata"
+                 other nodes"
             )
         } else if !run.leads() && run.reach.is_uncalled() {
             "this node follows no leader of the cluster's metadata; more than half of the nodes that vote must run, and this node \
@@ -100,7 +100,10 @@ impl Findings {
         } else {
             return Vec::new();
         };
-        vec![Fault::transient(what)]
+        let is_damaged = tally.outage.is_some() || run.voting.gap().is_some();
+        let code =
+            if is_damaged { FaultCode::MetadataDamaged } else { FaultCode::MetadataUnavailable };
+        vec![Fault::new(code, "metadata", what)]
     }
 
     pub(crate) fn measure(&self, into: &mut Samples) {

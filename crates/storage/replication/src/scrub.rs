@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use thetis_journal::{Depth, Integrity, SealedFile};
 use thetis_types::sync::Mutex;
-use thetis_types::{ShardId, planted};
+use thetis_types::{ShardId, jobs, planted};
 
 use crate::ids::Member;
 use crate::remote::Remotes;
@@ -95,6 +95,8 @@ struct ShardProgress {
     lengths: BTreeMap<u64, u64>,
     /// The last file whose length was checked.
     checked: u64,
+    /// The last check of names failed, so each step repeats it.
+    has_failed: bool,
     /// For each file whose repair failed, the step at which it is retried.
     retry_steps: BTreeMap<u64, u64>,
 }
@@ -139,8 +141,9 @@ impl ReplicaService {
         let step = progress.step;
         for (shard, target) in &targets {
             let progress = progress.shards.entry(*shard).or_default();
-            if step.is_multiple_of(CHECK_EVERY_STEPS) {
+            if step.is_multiple_of(CHECK_EVERY_STEPS) || progress.has_failed {
                 let checked = target.check_names(progress);
+                progress.has_failed = checked.is_err();
                 if checked.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::NotFound) {
                     self.make_directory(*shard);
                 }
@@ -234,9 +237,8 @@ impl Progress {
 impl Target {
     fn log<T>(&self, outcome: io::Result<T>) -> Option<T> {
         let shard = self.remotes.shard;
-        outcome
-            .inspect_err(|error| tracing::warn!(%shard, %error, "could not scrub a replica"))
-            .ok()
+        jobs::advance();
+        outcome.inspect_err(|error| jobs::failed(shard, error)).ok()
     }
 
     /// Checks every byte of a sealed file, or of the open files. Returns the number of bytes.

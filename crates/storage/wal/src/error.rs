@@ -144,6 +144,15 @@ impl ReadError {
         }
     }
 
+    /// The first offset that was not read.
+    #[must_use]
+    pub fn offset(&self) -> Offset {
+        let (ReadError::Damaged { offset, .. }
+        | ReadError::Missing { offset, .. }
+        | ReadError::Io { offset, .. }) = self;
+        *offset
+    }
+
     /// The offset at which a reader that accepts the loss can continue. `None` if nothing is lost
     /// and the same read may succeed later.
     #[must_use]

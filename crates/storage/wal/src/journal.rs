@@ -7,7 +7,7 @@ use std::sync::Arc;
 use thetis_journal::{Checked, Disk, FileUse, Journal, OpenError, Options, Recovery, Refusal};
 use thetis_types::measure::{Figure, Samples};
 use thetis_types::sync::Mutex;
-use thetis_types::{Durability, Epoch, Fault, Offset, StoredEntry, StreamId};
+use thetis_types::{Durability, Epoch, Fault, FaultCode, Offset, StoredEntry, StreamId};
 
 use crate::reference::{self, Reference};
 use crate::{
@@ -129,14 +129,20 @@ impl Wal for JournalWal {
 
     fn fault(&self) -> Option<Fault> {
         Some(match self.journal.refusal()? {
-            Refusal::Poisoned { reason } => {
-                Fault::stopped(format!("the journal stopped: {reason}; restart"))
-            }
+            Refusal::Poisoned { reason } => Fault::new(
+                FaultCode::StorageStopped,
+                "journal",
+                format!("the journal stopped: {reason}; restart"),
+            ),
             Refusal::Full { reason } => {
                 let why = "the disk has no room for more records";
-                Fault::transient(format!(
-                    "{why} ({reason}): producers are refused until space is freed; delete or shrink a topic, or enlarge the disk"
-                ))
+                Fault::new(
+                    FaultCode::DiskFull,
+                    "disk",
+                    format!(
+                        "{why} ({reason}): producers are refused until space is freed; delete or shrink a topic, or enlarge the disk"
+                    ),
+                )
             }
         })
     }
@@ -228,6 +234,10 @@ impl Log for JournalLog {
         entries_max: usize,
     ) -> Result<Vec<EntryHeader>, ReadError> {
         self.log.headers(from, until, entries_max).map_err(|error| self.read_error(from, error))
+    }
+
+    fn span(&self, at: Offset) -> Option<(Offset, i64)> {
+        self.log.span(at)
     }
 
     fn summaries(

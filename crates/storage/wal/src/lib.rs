@@ -101,12 +101,17 @@ pub trait Wal: Send + Sync {
     /// The metadata store did not respond.
     fn candidates(&self, candidates_max: usize) -> Result<Vec<Candidate>, AppendError>;
 
-    /// Reads and checks every file of an engine that keeps a journal; `None` for other engines. Takes long.
+    /// Reads and checks every file or object; `None` for an engine that has neither. Takes long.
     ///
     /// # Errors
     /// The medium could not be read. This does not imply damage.
     fn check_files(&self) -> std::io::Result<Option<thetis_journal::Checked>> {
         Ok(None)
+    }
+
+    /// The offsets at which the engine's own work has met damage since the last call.
+    fn take_suspects(&self) -> Vec<(StreamId, Offset)> {
+        Vec::new()
     }
 
     /// The cost of a log. Empty for an engine whose requests are free.
@@ -304,6 +309,13 @@ pub trait Log: Send + Sync {
                 EntrySummary { base_offset, record_count, max_timestamp, payload_bytes }
             };
         Ok(self.headers(from, until, entries_max)?.into_iter().map(summary).collect())
+    }
+
+    /// The end and the largest timestamp of the entries that are stored together with the one at `at`. MUST NOT read them,
+    /// so that damaged and missing entries can expire. `None` if that is not known.
+    fn span(&self, at: Offset) -> Option<(Offset, i64)> {
+        let _ = at;
+        None
     }
 
     /// Base offset of the first entry, in offset order, whose largest timestamp is at least

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use thetis_types::measure::Samples;
 use thetis_types::sync::{Condvar, Mutex};
-use thetis_types::{Durability, Epoch, Fault, Head, Offset, StoredEntry, StreamId};
+use thetis_types::{Durability, Epoch, Fault, FaultCode, Head, Offset, StoredEntry, StreamId};
 
 use crate::{
     Append, AppendError, Candidate, EntryHeader, FlushError, Form, FormState, Log, LogId, Position,
@@ -196,7 +196,9 @@ impl Wal for MemoryWal {
     }
 
     fn fault(&self) -> Option<Fault> {
-        let fault = || Fault::stopped("the flush was made to fail".to_owned());
+        let fault = || {
+            Fault::new(FaultCode::StorageStopped, "memory", "the flush was made to fail".to_owned())
+        };
         self.inner.lock().poisoned.then(fault)
     }
 

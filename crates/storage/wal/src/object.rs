@@ -71,7 +71,7 @@ use thetis_types::clock::{Clock, Entropy, FixedHasher};
 use thetis_types::measure::{Figure, Latency, Samples};
 use thetis_types::sync::{Condvar, Mutex, RwLock};
 use thetis_types::thread::{self, JoinHandle};
-use thetis_types::{ErrorKind, Fault, Head, Offset, StreamId};
+use thetis_types::{ErrorKind, Fault, FaultCode, Head, Offset, StreamId};
 
 use crate::{
     AppendError, Bill, Candidate, FlushError, Log, LogId, Position, ReadError, Reclaimed,
@@ -194,6 +194,8 @@ pub(crate) struct Shared {
     /// Objects that are not known to be in use and are not deleted yet, each with the time of its
     /// next check in milliseconds since 1970.
     unfinished: Mutex<BTreeMap<ObjectId, i64>>,
+    /// Where merging and checks have met damage, by stream.
+    suspects: Mutex<BTreeMap<StreamId, Offset>>,
     figures: Figures,
 }
 
@@ -310,6 +312,7 @@ impl ObjectWal {
             starts: Mutex::default(),
             wanted: Mutex::new(wanted),
             unfinished: Mutex::default(),
+            suspects: Mutex::default(),
             figures: Figures::default(),
         });
         for number in 0..workers {
@@ -398,7 +401,7 @@ impl Shared {
         let queue = self.queue.lock();
         if let Some(FlushError { detail }) = &queue.stopped {
             let what = format!("the object log stopped: {detail}; restart");
-            return Some(Fault::stopped(what));
+            return Some(Fault::new(FaultCode::StorageStopped, "bucket", what));
         }
         queue.away.clone()
     }
@@ -425,6 +428,14 @@ impl Wal for ObjectWal {
 
     fn candidates(&self, candidates_max: usize) -> Result<Vec<Candidate>, AppendError> {
         self.shared.candidates(candidates_max)
+    }
+
+    fn check_files(&self) -> std::io::Result<Option<thetis_journal::Checked>> {
+        self.shared.check().map(Some).map_err(std::io::Error::other)
+    }
+
+    fn take_suspects(&self) -> Vec<(StreamId, Offset)> {
+        std::mem::take(&mut *self.shared.suspects.lock()).into_iter().collect()
     }
 
     fn bill(&self, log: LogId) -> Result<Bill, ReadError> {

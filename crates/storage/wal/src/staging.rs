@@ -77,12 +77,8 @@ impl Staging {
     /// The store failed.
     pub fn collect(&self) -> io::Result<()> {
         let now = self.clock.monotonic();
-        {
-            let mut collected_at = self.collected_at.lock();
-            if collected_at.is_some_and(|at| now.saturating_sub(at) < ABANDONED_AFTER) {
-                return Ok(());
-            }
-            *collected_at = Some(now);
+        if self.collected_at.lock().is_some_and(|at| now.saturating_sub(at) < ABANDONED_AFTER) {
+            return Ok(());
         }
         let prefix = ObjectKey::new(PREFIX).expect("one short segment");
         for page in pages(&*self.store, &prefix) {
@@ -94,6 +90,7 @@ impl Staging {
                 }
             }
         }
+        *self.collected_at.lock() = Some(now);
         Ok(())
     }
 }

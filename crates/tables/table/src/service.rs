@@ -12,6 +12,7 @@ use thetis_catalog::Topic;
 use thetis_iceberg::{Table, Warehouse};
 use thetis_report::{Dropped, Dropping, Failure, TableStatus};
 use thetis_types::measure::Samples;
+use thetis_types::{Fault, FaultCode, jobs};
 
 use crate::slot::{LOSS_SHOWN, Slot, WARNINGS_MAX, worst_warnings};
 use crate::topic::{TopicSource, origin_of};
@@ -50,7 +51,7 @@ struct State {
     slow_appends: usize,
     is_in_upkeep: bool,
     /// The latest warnings about the tables of deleted topics, and when each was made.
-    unfinished: VecDeque<(Duration, String)>,
+    unfinished: VecDeque<(Duration, Fault)>,
 }
 
 impl State {
@@ -102,13 +103,6 @@ impl Tables {
     pub fn is_unused(&self) -> bool {
         let state = self.state.lock();
         state.slots.is_empty() && state.followed == Some(self.topics.catalog.changes())
-    }
-
-    /// Whether a job has not ended.
-    #[must_use]
-    pub fn is_busy(&self) -> bool {
-        let state = self.state.lock();
-        state.appends > 0 || state.is_in_upkeep
     }
 
     /// Has running jobs end after their current request.
@@ -169,7 +163,8 @@ impl Tables {
                     format!("the table of the deleted topic {name:?} lacks its last {lag} records");
                 tracing::error!("{what}");
                 unfinished.truncate(WARNINGS_MAX - 1);
-                unfinished.push_front((self.now(), what));
+                unfinished
+                    .push_front((self.now(), Fault::new(FaultCode::TableDegraded, &name, what)));
             }
             let topic = topic.filter(|it| it.has_table());
             let is_over =
@@ -188,6 +183,7 @@ impl Tables {
         let begun = self.now();
         let mut appender = slot.append.begin(begun);
         Box::new(move || {
+            jobs::work_on(format_args!("the table of topic {:?}", topic.name));
             let step = self.step(&mut appender, |context, appender| {
                 if spans.is_empty() {
                     *appender = None;
@@ -217,6 +213,7 @@ impl Tables {
         let begun = self.now();
         let mut keeper = slot.upkeep.begin(begun);
         Box::new(move || {
+            jobs::work_on(format_args!("the table of topic {:?}", topic.name));
             let step = self.step(&mut keeper, |context, keeper| {
                 let keeper = keeper.get_or_insert_with(|| Keeper::new(context, &topic.name));
                 let now_ms = self.topics.catalog.environment().clock.wall_ms();
@@ -287,7 +284,7 @@ impl thetis_report::Tables for Tables {
         asked.map(|it| it.status(&self.place, self.node, now, wall_ms)).collect()
     }
 
-    fn warnings(&self) -> Vec<String> {
+    fn warnings(&self) -> Vec<Fault> {
         let now = self.now();
         let state = self.state.lock();
         let recent = state.unfinished.iter().filter(|it| now < it.0 + LOSS_SHOWN);

@@ -10,7 +10,7 @@ use thetis_catalog::{Catalog, Topic};
 use thetis_iceberg::Table;
 use thetis_report::{TableContents, TableFault, TablePartition, TableStatus};
 use thetis_stream::Stream;
-use thetis_types::Offset;
+use thetis_types::{Fault, FaultCode, Offset};
 
 use crate::topic::{Span, led, origin_of};
 use crate::{Appender, Error, Keeper, Place, Position, Step};
@@ -355,7 +355,7 @@ impl Slot {
     }
 
     /// Each with whether it tells of a fault or a loss, and not only of a delay.
-    fn warnings(&self, now: Duration) -> impl Iterator<Item = (bool, String)> {
+    fn warnings(&self, now: Duration) -> impl Iterator<Item = (bool, Fault)> {
         let trimmed: u64 = self.lanes.values().map(Lane::trimmed).sum();
         let recent = self.loss.as_ref().filter(|it| now < it.0 + LOSS_SHOWN).map(|it| it.1.clone());
         let loss = crate::append::loss(trimmed, 0).or(recent);
@@ -368,7 +368,8 @@ impl Slot {
         let grave = self.faults().map(|it| it.1).chain(loss).map(|it| (true, it));
         let all = grave.chain(slowed.into_iter().chain(queued).map(|it| (false, it)));
         all.map(|(is_grave, what)| {
-            (is_grave, format!("the table of topic {:?}: {what}", self.topic.name))
+            let what = format!("the table of topic {:?}: {what}", self.topic.name);
+            (is_grave, Fault::new(FaultCode::TableDegraded, &self.topic.name, what))
         })
     }
 }
@@ -377,11 +378,12 @@ impl Slot {
 pub(crate) fn worst_warnings<'a>(
     slots: impl Iterator<Item = &'a Slot>,
     now: Duration,
-) -> Vec<String> {
+) -> Vec<Fault> {
     let mut all = Vec::from_iter(slots.flat_map(|it| it.warnings(now)));
     all.sort_by_key(|(is_grave, _)| !is_grave);
     let more = all.len().saturating_sub(WARNINGS_MAX);
     let more =
         (more > 0).then(|| format!("tables have {more} more warnings; see `thetis table list`"));
+    let more = more.map(|what| Fault::new(FaultCode::TableDegraded, "tables", what));
     all.into_iter().take(WARNINGS_MAX).map(|(_, what)| what).chain(more).collect()
 }

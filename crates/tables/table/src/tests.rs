@@ -425,6 +425,6 @@ fn tables_that_wait_are_warned_of_and_a_loss_comes_first() {
     slots[24].loss = Some((Duration::ZERO, "it has lost records".to_owned()));
     let warnings = worst_warnings(slots.iter(), Duration::from_secs(31));
     for (at, words) in [(0, "lost"), (1, "long to decode"), (2, "waited 31 s"), (20, "7 more")] {
-        assert!(warnings[at].contains(words), "{warnings:?}");
+        assert!(warnings[at].what.contains(words), "{warnings:?}");
     }
 }

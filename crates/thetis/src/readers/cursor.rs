@@ -17,7 +17,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use thetis_cursor::bookmark::Bookmark;
 use thetis_stream::{Read, Stream};
-use thetis_types::Offset;
+use thetis_types::{Offset, jobs};
 
 use super::Saves;
 use crate::error::Error;
@@ -219,14 +219,16 @@ impl Cursor {
         self.save_at(&mut state, next)
     }
 
-    /// Saves what was handed out longer ago than the interval. Fails silently: the next call, or
-    /// the next read, tries again and tells.
+    /// Saves what was handed out longer ago than the interval. After a failure, the next call or the next
+    /// read tries again.
     pub(crate) fn save_if_due(&self, now: Duration) {
         let mut state = self.state.lock();
         let (Some(since), Some(interval)) = (state.unsaved_since, state.interval) else { return };
         if !state.is_dropped && now.saturating_sub(since) >= interval {
             let next = self.bookmark.position();
-            let _ = self.save_at(&mut state, next);
+            if let Err(error) = self.save_at(&mut state, next) {
+                jobs::delayed("a reader", error);
+            }
         }
     }
 

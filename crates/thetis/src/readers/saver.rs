@@ -1,30 +1,38 @@
-//! The thread that saves relaxed readers by time. Started with the first reader that asks for an
+//! The job that saves relaxed readers by time. Started with the first reader that asks for an
 //! interval, ended with the last handle of the directory. Owns when to look; what is due is the
 //! cursor's to say.
 
 use std::sync::Arc;
-use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
-use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use thetis_types::jobs::{Job, Jobs, Next, Waker};
 
 use super::set::Registry;
+use crate::SystemClock;
 use crate::error::Error;
 
 /// The shortest time between two looks.
 const TICK_MIN: Duration = Duration::from_millis(1);
 
-/// The registry with its thread. Dropping it ends the thread, and waits for that: the directory is
+/// The registry with its job. Dropping it ends the job, and waits for that: the directory is
 /// free when the last handle is gone.
 pub(crate) struct Readers {
     registry: Arc<Registry>,
-    saver: Mutex<Option<(Sender<Duration>, JoinHandle<()>)>>,
+    pub(crate) jobs: Jobs,
+    /// The time between two looks.
+    tick: Arc<Mutex<Duration>>,
+    saver: Mutex<Option<Waker>>,
 }
 
 impl Readers {
     pub(crate) fn new(registry: Registry) -> Readers {
-        Readers { registry: Arc::new(registry), saver: Mutex::new(None) }
+        Readers {
+            registry: Arc::new(registry),
+            jobs: Jobs::new(Arc::new(SystemClock::default())),
+            tick: Arc::new(Mutex::new(Duration::MAX)),
+            saver: Mutex::new(None),
+        }
     }
 
     pub(crate) fn registry(&self) -> &Registry {
@@ -35,24 +43,18 @@ impl Readers {
     pub(crate) fn look_within(&self, interval: Duration) -> Result<(), Error> {
         let mut saver = self.saver.lock();
         if saver.is_none() {
-            let (send, receive) = channel::<Duration>();
-            let registry = self.registry.clone();
-            let look = move || {
-                let mut tick = Duration::MAX;
-                loop {
-                    match receive.recv_timeout(tick) {
-                        Ok(asked) => tick = tick.min(asked),
-                        Err(RecvTimeoutError::Timeout) => registry.save_due(),
-                        Err(RecvTimeoutError::Disconnected) => return,
-                    }
-                }
-            };
-            let thread = Builder::new().name("thetis-readers".into()).spawn(look);
-            *saver = Some((send, thread.map_err(|source| Error::Thread { source })?));
+            let (registry, tick) = (self.registry.clone(), self.tick.clone());
+            let job = Job { stop_wait: Duration::MAX, ..Job::every("reader-saves", TICK_MIN) };
+            let started = self.jobs.start(job, move || {
+                registry.save_due();
+                Next::After(*tick.lock())
+            });
+            *saver = Some(started.map_err(|source| Error::Thread { source })?);
         }
-        if let Some((send, _)) = &*saver {
-            // The thread ends after its sender only.
-            let _ = send.send((interval / 2).max(TICK_MIN));
+        let (mut tick, asked) = (self.tick.lock(), (interval / 2).max(TICK_MIN));
+        if asked < *tick {
+            *tick = asked;
+            saver.iter().for_each(Waker::wake);
         }
         Ok(())
     }
@@ -60,10 +62,6 @@ impl Readers {
 
 impl Drop for Readers {
     fn drop(&mut self) {
-        if let Some((send, thread)) = self.saver.get_mut().take() {
-            drop(send);
-            // A panic of the thread was told when it happened.
-            let _ = thread.join();
-        }
+        self.jobs.stop();
     }
 }

@@ -41,6 +41,15 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'thetis_faults{job="thetis-bad", code="job_overdue"}', values: "1x60"}
+      - {series: 'thetis_faults{job="thetis-fine", code="unsafe_setting"}', values: "1x60"}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="ThetisWorkOverdue", job="thetis-bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
       - {series: 'process_start_time_seconds{job="thetis-bad"}', values: "0+60x60"}
       - {series: 'process_start_time_seconds{job="thetis-fine"}', values: "0+0x50 3000x9"}
     promql_expr_test:

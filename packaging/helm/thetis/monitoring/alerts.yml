@@ -35,6 +35,14 @@ groups:
           summary: "No majority of the nodes agrees with the clock of {{ $labels.instance }}."
           runbook: docs/operations/alerts.md#thetisclockwrong
 
+      - alert: ThetisWorkOverdue
+        expr: thetis_faults{job=~"thetis.*", code=~"job_overdue|appends_waiting|reads_waiting|records_unreadable"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} reports {{ $labels.code }}."
+          runbook: docs/operations/alerts.md#thetisworkoverdue
+
       - alert: ThetisNodeRestarting
         expr: changes(process_start_time_seconds{job=~"thetis.*"}[30m]) > 3
         for: 1m

@@ -114,9 +114,17 @@ pub(super) fn lapse(certificate: &CertificateDer<'_>, now_ms: i64) -> Option<Str
         .then(|| format!("is not valid before {not_before}; compare the clocks"))
 }
 
-/// When a certificate expires, in seconds since 1970.
-pub(super) fn expiry_seconds(certificate: &CertificateDer<'_>) -> Option<i64> {
-    Some(seconds(&parse(certificate)?.not_after))
+/// The earliest expiry in a chain and its root among `authorities`, in seconds since 1970.
+pub(super) fn expiry_seconds(
+    chain: &[CertificateDer<'_>],
+    authorities: &[CertificateDer<'_>],
+) -> Option<i64> {
+    let last = parse(chain.last()?)?;
+    let expiry = |it: Certificate<'_>| seconds(&it.not_after);
+    // A renewed root may stand beside its predecessor.
+    let root =
+        authorities.iter().filter_map(parse).filter(|it| has_signed(it, &last)).map(expiry).max();
+    chain.iter().filter_map(parse).map(expiry).chain(root).min()
 }
 
 /// Seconds since 1970; 0 for an earlier time.

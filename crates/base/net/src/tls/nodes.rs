@@ -144,10 +144,13 @@ impl NodeTls {
             return Err(TlsError::Public { path: authorities.to_owned() });
         }
         let mut roots = RootCertStore::empty();
-        for authority in trusted {
+        for authority in trusted.iter().cloned() {
             roots.add(authority).map_err(useless)?;
         }
-        let tls = NodeTls::new(roots, files::identity(certificate, key)?).map_err(useless)?;
+        let identity = files::identity(certificate, key)?;
+        let expiry_seconds = files::expiry_seconds(&identity.cert, &trusted);
+        let tls = NodeTls::new(roots, identity).map_err(useless)?;
+        tls.server.served.write().expiry_seconds = expiry_seconds;
         tls.talk_to_itself().map_err(|error| TlsError::NotOfCluster {
             path: certificate.to_owned(),
             flaw: Flaw(error),

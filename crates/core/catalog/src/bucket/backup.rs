@@ -388,6 +388,15 @@ fn as_changes(records: Records) -> Changes {
 }
 
 impl MetaStore for Backup {
+    fn backup_failure(&self) -> Option<String> {
+        let state = self.shared.state.lock();
+        let failure = state.failure.as_ref().filter(|_| state.failures > 0);
+        let is_late = state.is_slow && state.written < state.requests;
+        failure
+            .map(|it| it.detail.clone())
+            .or(is_late.then(|| "the bucket does not respond".to_owned()))
+    }
+
     fn batch(&self, writes: Vec<Write>) -> Result<Vec<WriteOutcome>, MetaError> {
         let mut pending = Pending::default();
         let mut waits = false;

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use thetis_stream::{Earlier, ShardCalls, Store, Stream, answer_earlier, earlier_parts};
-use thetis_types::{ErrorKind, ShardId, StreamId, planted, thread, within_reach};
+use thetis_types::{ErrorKind, ShardId, StreamId, jobs, planted, thread, within_reach};
 
 use super::places::Known;
 use super::record::place_key;
@@ -94,7 +94,7 @@ impl Catalog {
         if !planted("move: the place of a deleted topic is not read again")
             && let Err(error) = self.reread_orphaned_places()
         {
-            tracing::debug!(%error, "the places of deleted topics stay for now");
+            jobs::delayed("the places of deleted topics", error);
         }
         let view = self.view();
         let last = StreamId(self.moves.collected.load(Ordering::Relaxed));
@@ -105,9 +105,9 @@ impl Catalog {
         open.rotate_left(looked_at);
         open.truncate(COLLECTED_MAX);
         self.moves.collected.store(open.last().map_or(0, |it| it.part().0), Ordering::Relaxed);
-        for part in closed.iter().chain(&open) {
+        for part in closed.iter().chain(&open).take_while(|_| jobs::advance()) {
             if let Err(error) = self.collect(part) {
-                tracing::debug!(stream = %part.id(), %error, "an earlier part stays for now");
+                jobs::delayed(part.id(), &error);
                 if matches!(error, CatalogError::Meta(_)) {
                     return;
                 }
@@ -195,11 +195,14 @@ impl Catalog {
                 match self.drain(&store, id, queue, goes_on) {
                     Ok(drained) => has_drained |= drained,
                     Err(error) if error.kind() == ErrorKind::Corrupt => {
-                        tracing::warn!(stream = %id, %error, "a partition cannot be drained; delete its records up to the damage");
+                        jobs::failed(
+                            id,
+                            format_args!(
+                                "a partition cannot be drained; restore its records, or delete them up to the damage: {error}"
+                            ),
+                        );
                     }
-                    Err(error) => {
-                        tracing::debug!(stream = %id, %error, "a partition is not drained yet")
-                    }
+                    Err(error) => jobs::delayed(id, error),
                 }
             }
         }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Component, Condition, Item, Key, KeyRange, Write, write_all};
-use thetis_types::{ErrorKind, ShardId, StreamId, planted, thread};
+use thetis_types::{ErrorKind, ShardId, StreamId, jobs, planted, thread};
 
 use crate::{Catalog, CatalogError, TopicId};
 
@@ -144,11 +144,18 @@ impl Catalog {
                 self.refresh_places()?;
             }
             for some in found.chunks(MOVES_AT_ONCE).take_while(|_| goes_on()) {
-                let writes = thread::scope(|scope| {
+                let outcomes: Vec<_> = thread::scope(|scope| {
                     let run = |it| scope.spawn(move || self.run_move(shard, it));
                     let running: Vec<_> = some.iter().map(run).collect();
-                    running.into_iter().flat_map(|it| it.join().unwrap_or_default()).collect()
+                    running.into_iter().map(|it| it.join().unwrap_or(Ok(Vec::new()))).collect()
                 });
+                let mut writes = Vec::new();
+                for (found, outcome) in some.iter().zip(outcomes) {
+                    match outcome {
+                        Ok(due) => writes.extend(due),
+                        Err(error) => jobs::delayed(found.stream, error),
+                    }
+                }
                 write_all(&*self.environment().meta, writes)?;
             }
         }
@@ -178,7 +185,10 @@ impl Catalog {
             let streams: BTreeSet<_> =
                 topics.iter().flat_map(|it| &it.partitions).map(|it| it.id()).collect();
             let writes = found.iter().flat_map(|it| match streams.contains(&it.stream) {
-                true => self.run_move(shard, it),
+                true => self
+                    .run_move(shard, it)
+                    .inspect_err(|error| jobs::delayed(it.stream, error))
+                    .unwrap_or_default(),
                 false => vec![it.removal()],
             });
             write_all(&*self.environment().meta, writes.collect())?;
@@ -195,8 +205,8 @@ impl Catalog {
         }))
     }
 
-    /// Returns the writes that are due to the request.
-    fn run_move(&self, shard: ShardId, found: &Found) -> Vec<Write> {
+    /// Returns the writes that are due to the request, or why the partition has not moved yet.
+    fn run_move(&self, shard: ShardId, found: &Found) -> Result<Vec<Write>, CatalogError> {
         let Found { stream, request, .. } = found;
         let place = self.shards.places.get(*stream);
         if place.shard() != shard {
@@ -204,20 +214,19 @@ impl Catalog {
             let put = Write::put(key, found.item.stored.value.clone()).only_if(Condition::Absent);
             let is_done = (place.shard(), &place.replicas) == (request.to, &request.replicas)
                 && (place.drains || !request.drains);
-            return (!is_done).then_some(put).into_iter().chain([found.removal()]).collect();
+            return Ok((!is_done).then_some(put).into_iter().chain([found.removal()]).collect());
         }
         let Err(error) = self.move_requested(*stream, request) else {
-            return vec![found.removal()];
+            return Ok(vec![found.removal()]);
         };
         let age_ms = self.environment().clock.wall_ms().abs_diff(found.requested_ms);
         let is_unknown =
             !self.view().shards.contains_key(&request.to) && age_ms > UNKNOWN_TARGET_MS;
         if is_unknown || matches!(error.kind(), ErrorKind::Invalid | ErrorKind::NotFound) {
             tracing::warn!(%stream, to = %request.to, %error, "a request to move is dropped");
-            return vec![found.removal()];
+            return Ok(vec![found.removal()]);
         }
-        tracing::debug!(%stream, to = %request.to, %error, "a partition has not moved yet");
-        Vec::new()
+        Err(error)
     }
 
     fn move_requested(&self, id: StreamId, request: &MoveRequest) -> Result<(), CatalogError> {

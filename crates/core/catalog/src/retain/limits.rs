@@ -5,7 +5,7 @@
 //! system clock that jumps ahead makes no record old. An entry with a future timestamp counts from its arrival.
 
 use thetis_stream::{ReadError, Stream, StreamError};
-use thetis_types::Offset;
+use thetis_types::{Offset, jobs};
 
 use crate::{CatalogError, HookError, Retention};
 
@@ -17,6 +17,9 @@ const PAGE_ENTRIES: usize = 1_024;
 
 /// Entries judged in one stream by one call; the next call goes on.
 const STREAM_ENTRIES_MAX: usize = 256 * PAGE_ENTRIES;
+
+/// Files and objects judged in one stream by one call.
+const SPANS_MAX: usize = 4_096;
 
 /// Entries without a timestamp that are passed in a row. The next call gets behind a longer run by a search.
 const UNDATED_ENTRIES_MAX: usize = PAGE_ENTRIES - 1;
@@ -66,7 +69,7 @@ impl Limits {
     }
 
     fn first_young(&self, stream: &Stream, since_ms: i64) -> Result<Option<Offset>, ReadError> {
-        stream.first_at_time_in(self.aged_until, Offset(u64::MAX), since_ms)
+        stream.first_maybe_since(self.aged_until, Offset(u64::MAX), since_ms)
     }
 
     /// About where the records end that they let go. It searches, and so is for reports, not for trims.
@@ -120,46 +123,123 @@ pub(super) fn cut_of(
     end: Offset,
 ) -> Result<Option<Offset>, CatalogError> {
     let start = stream.trim_offset();
-    if start >= end {
-        return Ok(None);
-    }
-    let is_dated =
-        stream.oldest().map_err(StreamError::from)?.is_none_or(|it| it.max_timestamp >= 0);
-    let mut cut = match is_dated {
-        true if !limits.reach(stream, start).map_err(StreamError::from)? => return Ok(None),
-        true => start,
-        false => behind_undated(stream, start, limits).map_err(StreamError::from)?.min(end),
-    };
-    let mut bytes = match limits.keep_bytes {
-        Some(_) => stream.bytes_between(cut, Offset(u64::MAX)).map_err(StreamError::from)?,
-        None => 0,
-    };
-    let mut at = cut;
-    let mut judged = 0;
-    // Entries without a timestamp between `cut` and `at`. Compaction leaves one wherever it removes records.
-    let mut undated = 0;
-    'judging: while at < end && judged < STREAM_ENTRIES_MAX {
-        let entries_max = if judged == 0 { FIRST_PAGE_ENTRIES } else { PAGE_ENTRIES };
-        let page = stream.summaries(at, entries_max).map_err(StreamError::from)?;
-        if page.is_empty() {
-            break;
+    let mut judging = Judging { stream, limits, end, at: start, cut: start };
+    if start < end
+        && let Err(error) = judging.by_entries()
+    {
+        let passed = judging.by_spans(error);
+        if judging.cut == start {
+            passed.map_err(StreamError::from)?;
         }
-        for entry in page {
-            at = entry.end();
-            bytes = bytes.saturating_sub(u64::from(entry.payload_bytes));
-            judged += 1;
-            if at <= end && (at <= limits.aged_until || limits.lets_go(entry.max_timestamp, bytes))
-            {
-                cut = at;
-                undated = 0;
-            } else if at < end && entry.max_timestamp < 0 && undated < UNDATED_ENTRIES_MAX {
-                undated += 1;
-            } else {
-                break 'judging;
+    }
+    Ok((judging.cut > start).then_some(judging.cut))
+}
+
+/// The search for the cut of one stream.
+struct Judging<'a> {
+    stream: &'a Stream,
+    limits: Limits,
+    end: Offset,
+    /// What lies before this offset was judged.
+    at: Offset,
+    /// What lies before this offset goes.
+    cut: Offset,
+}
+
+impl Judging<'_> {
+    fn by_entries(&mut self) -> Result<(), ReadError> {
+        let Judging { stream, limits, end, at: start, .. } = *self;
+        if stream.oldest()?.is_some_and(|it| it.max_timestamp < 0) {
+            self.cut = behind_undated(stream, start, limits)?.min(end);
+            self.at = self.cut;
+        } else if !limits.reach(stream, start)? {
+            return Ok(());
+        }
+        self.by_further_entries()
+    }
+
+    fn by_further_entries(&mut self) -> Result<(), ReadError> {
+        let mut bytes = self.bytes_left()?;
+        let mut judged = 0;
+        // Entries without a timestamp between `cut` and `at`. Compaction leaves one wherever it removes records.
+        let mut undated = 0;
+        while self.at < self.end && judged < STREAM_ENTRIES_MAX && jobs::advance() {
+            let entries_max = if judged == 0 { FIRST_PAGE_ENTRIES } else { PAGE_ENTRIES };
+            let page = match self.stream.summaries(self.at, entries_max) {
+                Err(error) if error.offset() > self.at => self.stream.summaries(self.at, 1)?,
+                page => page?,
+            };
+            if page.is_empty() {
+                break;
+            }
+            for entry in page {
+                self.at = entry.end();
+                bytes = bytes.saturating_sub(u64::from(entry.payload_bytes));
+                judged += 1;
+                if self.cuts_here(entry.max_timestamp, bytes) {
+                    undated = 0;
+                } else if self.at < self.end
+                    && entry.max_timestamp < 0
+                    && undated < UNDATED_ENTRIES_MAX
+                {
+                    undated += 1;
+                } else {
+                    return Ok(());
+                }
             }
         }
+        Ok(())
     }
-    Ok((cut > start).then_some(cut))
+
+    /// Goes on where a read has failed, by whole files and objects, whose times and sizes are known without a read. Lost
+    /// records of which even that is unknown count as having no timestamp.
+    fn by_spans(&mut self, mut error: ReadError) -> Result<(), ReadError> {
+        for _ in 0..SPANS_MAX {
+            let Some(behind) = error.behind() else {
+                self.by_unavailable_spans()?;
+                return Err(error);
+            };
+            if error.offset() <= self.at {
+                let (end, max_timestamp) = self.stream.span(self.at).unwrap_or((behind, -1));
+                self.at = end;
+                if !self.cuts_here(max_timestamp, self.bytes_left()?) && max_timestamp >= 0 {
+                    return Ok(());
+                }
+            }
+            let Err(next) = self.by_further_entries() else { return Ok(()) };
+            error = next;
+        }
+        Err(error)
+    }
+
+    /// Intact records without a timestamp may end a span, so it is old only if the next one is too.
+    fn by_unavailable_spans(&mut self) -> Result<(), ReadError> {
+        while let Some((end, own_ms)) = self.stream.span(self.at) {
+            self.at = end;
+            let next_ms = self.stream.span(end).map(|(_, ms)| ms).filter(|ms| *ms >= 0);
+            if !self.cuts_here(next_ms.map_or(-1, |ms| ms.max(own_ms)), self.bytes_left()?) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves the cut to `at` if the records that end there go.
+    fn cuts_here(&mut self, max_timestamp: i64, bytes_left: u64) -> bool {
+        let Judging { limits, at, end, .. } = *self;
+        let goes =
+            at <= end && (at <= limits.aged_until || limits.lets_go(max_timestamp, bytes_left));
+        if goes {
+            self.cut = at;
+        }
+        goes
+    }
+
+    fn bytes_left(&self) -> Result<u64, ReadError> {
+        self.limits
+            .keep_bytes
+            .map_or(Ok(0), |_| self.stream.bytes_between(self.at, Offset(u64::MAX)))
+    }
 }
 
 /// Where judging begins: behind entries without a timestamp if the first one behind them that has one is old.

@@ -29,8 +29,32 @@ impl Stream {
     /// As [`Stream::read`].
     pub fn first_within_age(&self, age_ms: u64) -> Result<Option<Offset>, ReadError> {
         let since_ms = self.believed_ms().saturating_sub_unsigned(age_ms);
-        let found = self.first_at_time_in(self.aged_until(age_ms), Offset(u64::MAX), since_ms);
+        let found = self.first_maybe_since(self.aged_until(age_ms), Offset(u64::MAX), since_ms);
         self.unless_moved(Offset(0), found)
+    }
+
+    /// [`Stream::first_at_time_in`] for expiry. Lost entries count as that young, unless their
+    /// times are unknown and an older entry follows them.
+    ///
+    /// # Errors
+    /// A medium is unavailable.
+    pub fn first_maybe_since(
+        &self,
+        mut from: Offset,
+        until: Offset,
+        since_ms: i64,
+    ) -> Result<Option<Offset>, ReadError> {
+        let mut lost = None;
+        loop {
+            let found = self.first_at_time_in(from, until, since_ms);
+            let at = found.as_ref().map_or_else(|it| Some(it.offset().max(from)), |it| *it);
+            lost = lost.filter(|_| at.unwrap_or(until.min(self.committed_end())) <= from).or(at);
+            let Err(error) = found else { return Ok(lost) };
+            from = error.behind().ok_or(error)?.max(from.plus(1));
+            if at.and_then(|at| self.span(at)).is_some() {
+                return Ok(lost);
+            }
+        }
     }
 
     /// An offset below which all records arrived more than `age_ms` ago, whatever their timestamps
@@ -73,7 +97,7 @@ impl Stream {
             return Ok(());
         }
         let from = marks.last().map_or(checked, |mark| self.end_of(mark).max(checked));
-        let future = self.first_at_time_in(from, until, at_ms.saturating_add(FUTURE_MS_MIN))?;
+        let future = self.first_maybe_since(from, until, at_ms.saturating_add(FUTURE_MS_MIN))?;
         if future.is_some() {
             shared.add_arrival(self.part(), marks, Arrival { until, epoch: self.epoch(), at_ms });
         }

@@ -89,6 +89,10 @@ impl Stream {
                 tried
             }
         };
+        if let Ok(None) = tried {
+            let (shared, medium) = (&self.lane.shared, self.profile().home().into());
+            shared.waits.note_held_back(medium, backoff.medium.waited(), &*shared.clock);
+        }
         tried.inspect_err(|error| self.lane.shared.outcomes.refuse(error.kind()))
     }
 

@@ -19,6 +19,10 @@ pub(crate) struct Form {
 }
 
 impl Form {
+    pub(super) fn medium(&self) -> crate::Medium {
+        self.part.map_or(self.held.home.into(), |_| crate::Medium::OtherShard)
+    }
+
     /// The range `[start, end)` in the engine `home`. The range is empty if `start` is past `end`.
     pub(crate) fn new(home: Home, start: Offset, end: Offset, log: Arc<dyn Log>) -> Form {
         Form { held: Held { home, range: OffsetRange::new(start.min(end), end) }, log, part: None }
@@ -127,7 +131,6 @@ impl Forms {
         before: Offset,
         is_chosen: impl Fn(&Form) -> bool,
     ) -> Vec<Form> {
-        self.unfinished.retain(|it| it.head.end > before);
         let grows =
             |form: &Form| self.unfinished.iter().any(|it| Arc::ptr_eq(&it.copy.log, &form.log));
         let is_taken =
@@ -142,6 +145,7 @@ impl Forms {
     /// Removes the sealed forms that lie wholly below `before`. Returns them and the remaining
     /// forms.
     pub(super) fn bury(&mut self, before: Offset) -> (Vec<Form>, Vec<Form>) {
+        self.unfinished.retain(|it| it.head.end > before);
         (self.take_below(before, |_| true), self.all().collect())
     }
 

@@ -10,6 +10,8 @@ use thetis_wal::{EntryHeader, EntrySummary, Log};
 use super::{Form, Stream};
 use crate::error::{ReadError, StreamError};
 use crate::plan::plan;
+use crate::state::StreamState;
+use crate::store::Medium;
 
 /// Headers read at a time while looking up the outcome of an attempt.
 const RECOVER_PAGE_ENTRIES: usize = 1_024;
@@ -72,7 +74,13 @@ impl View {
         while at < until {
             let held = self.forms().map(|form| form.held);
             let Some(piece) = plan(at, until, held, &failed) else {
-                return Err(failure.unwrap_or_else(|| ReadError::missing(self.stream, at)));
+                let starts = self.forms().map(|form| form.held.range.start).filter(|it| *it > at);
+                let next = starts.min().unwrap_or(until);
+                return Err(failure.unwrap_or(ReadError::Missing {
+                    stream: self.stream,
+                    offset: at,
+                    next,
+                }));
             };
             let form = self.forms().nth(piece.form).expect("the plan names one of them");
             match ask(&*form.log, at, piece.until) {
@@ -198,7 +206,9 @@ impl Stream {
     /// # Errors
     /// As [`Stream::read`].
     pub fn scan(&self, from: Offset, bytes_max: usize) -> Result<Read, ReadError> {
-        let read = self.unless_moved(from, self.read_uncounted(from, bytes_max))?;
+        let read =
+            self.read_uncounted(from, bytes_max).inspect_err(|it| self.note_failure(from, it));
+        let read = self.unless_moved(from, read)?;
         if let Read::Entries(entries) = &read {
             let bytes: usize = entries.iter().map(|entry| entry.payload.len()).sum();
             self.lane.bytes_read.fetch_add(bytes as u64, Ordering::Relaxed);
@@ -258,7 +268,10 @@ impl Stream {
                 return Ok(Read::End(end));
             }
             let read = |log: &dyn Log, at, until| view.some(log.read(at, until, bytes_max)?, at);
-            let entries = view.ask(from, end.max(Offset(from.0.saturating_add(1))), read)?;
+            let form = view.forms().find(|form| form.held.range.contains(from));
+            let read = || view.ask(from, end.max(Offset(from.0.saturating_add(1))), read);
+            let entries =
+                self.lane.shared.waits.during_read(form.unwrap_or(&view.open).medium(), read)?;
             Ok(Read::Entries(entries.unwrap_or_default()))
         })
     }
@@ -390,7 +403,53 @@ impl Stream {
             });
             Ok(found?.unwrap_or_default())
         });
-        self.unless_moved(from, found)
+        self.unless_moved(from, found.inspect_err(|error| self.note_failure(from, error)))
+    }
+
+    fn note_failure(&self, from: Offset, error: &ReadError) {
+        let shared = &self.lane.shared;
+        if !self.has_left() && self.is_end_known() {
+            shared.waits.note_failure(self.part(), from, error, shared.clock.monotonic());
+        }
+    }
+
+    /// The end and the largest timestamp of the entries that are stored together with the one at `at`, if that is known
+    /// without reading them.
+    #[must_use]
+    pub fn span(&self, at: Offset) -> Option<(Offset, i64)> {
+        self.view().forms().filter(|form| form.held.range.contains(at)).find_map(|form| {
+            let (end, max_timestamp) = form.log.span(at)?;
+            Some((end.min(form.held.range.end), max_timestamp))
+        })
+    }
+
+    /// The most remote medium that has records of the stream, or gets them.
+    #[must_use]
+    pub fn medium(&self) -> Medium {
+        let engines = &self.lane.shared.engines;
+        if self.profile().needs_objects() && engines.objects.is_some() {
+            return Medium::Bucket;
+        }
+        let view = self.view();
+        let used =
+            view.forms().filter(|it| it.held.range.end > view.trim && engines.has(it.held.home));
+        used.map(Form::medium).max().unwrap_or(Medium::Disk)
+    }
+
+    /// If an append is waiting: the part, the offset that has to advance, and the medium. Never blocks, so a lane that is
+    /// locked counts as waiting.
+    pub(crate) fn waiting_append(&self) -> Option<(StreamId, Offset, Medium)> {
+        let (end, profile) = (self.committed_end(), self.profile());
+        let is_idle = |state: &StreamState| state.is_broken() || state.in_flight().next().is_none();
+        let Some(open) = self.lane.open.try_lock().filter(|open| is_idle(&open.state)) else {
+            return Some((self.part(), end, profile.home().into()));
+        };
+        let published = open.forms.as_ref()?.copy.as_ref()?.published.offset;
+        (profile.awaits_copy() && published < end).then_some((
+            self.part(),
+            published,
+            Medium::Bucket,
+        ))
     }
 
     /// The first entry that may be read. It is remembered until a trim or a rewrite, so asking again reads nothing.
@@ -415,11 +474,25 @@ impl Stream {
         self.bytes_between(Offset(0), Offset(u64::MAX))
     }
 
-    /// Bytes of payload of the entries that touch `[from, until)` and may be read.
+    /// Bytes of payload of the entries that touch `[from, until)` and may be read. Lost entries of unknown size count as empty.
     ///
     /// # Errors
-    /// As [`Stream::read`].
-    pub fn bytes_between(&self, from: Offset, until: Offset) -> Result<u64, ReadError> {
+    /// A medium is unavailable.
+    pub fn bytes_between(&self, mut from: Offset, until: Offset) -> Result<u64, ReadError> {
+        let mut bytes = 0;
+        loop {
+            let error = match self.exact_bytes(from, until) {
+                Ok(rest) => return Ok(bytes + rest),
+                Err(error) => error,
+            };
+            let lost = error.offset().max(from);
+            let next = error.behind().ok_or(error)?.max(lost.plus(1));
+            bytes += self.exact_bytes(from, lost).unwrap_or(0);
+            from = self.span(lost).map_or(next, |(end, _)| end.max(next));
+        }
+    }
+
+    fn exact_bytes(&self, from: Offset, until: Offset) -> Result<u64, ReadError> {
         self.look(|view| {
             let mut bytes = 0;
             view.ask::<()>(from.max(view.trim), until.min(view.end), |log, from, until| {

@@ -39,6 +39,8 @@ pub struct Rewriting {
     segment: Segment,
     /// The logs that it replaces.
     replaced: Vec<LogId>,
+    /// The segments that begin below this offset stay as they are.
+    kept_below: Offset,
     /// Where the next entry begins.
     next: Offset,
     until: Offset,
@@ -62,38 +64,65 @@ impl Stream {
     /// # Errors
     /// Metadata or the WAL failed, or objects are too far behind: try again later.
     pub fn rewrite(&self) -> Result<Option<Rewriting>, StreamError> {
-        let act = self.lane.acts.lock();
-        self.change(self.profile(), true)?;
-        drop(act);
-        self.rewrite_sealed()
+        self.open_segment()?;
+        self.rewrite_sealed(Offset(0))
     }
 
-    /// Whether failed rewrites have left many segments. The number of segments is limited, so the
+    /// Opens a new segment for later appends, unless the open one is empty.
+    ///
+    /// # Errors
+    /// As [`Stream::rewrite`].
+    pub fn open_segment(&self) -> Result<(), StreamError> {
+        let _act = self.lane.acts.lock();
+        self.change(self.profile(), true)
+    }
+
+    /// Where the first segment after the committed offset `at` begins. Opens one if there is none.
+    ///
+    /// # Errors
+    /// As [`Stream::rewrite`].
+    pub fn segment_after(&self, at: Offset) -> Result<Offset, StreamError> {
+        if self.open_from() <= at {
+            self.open_segment()?;
+        }
+        let (record, _) = self.lane.shared.record(self.lane.id)?;
+        let start = record.segments.iter().map(|it| it.start).find(|start| *start > at);
+        Ok(start.unwrap_or_else(|| self.open_from()))
+    }
+
+    /// Whether failed rewrites have left many segments from `from` on. The number of segments is limited, so the
     /// next try should use [`Stream::rewrite_sealed`].
     ///
     /// # Errors
     /// Metadata failed.
-    pub fn is_fragmented(&self) -> Result<bool, StreamError> {
+    pub fn is_fragmented(&self, from: Offset) -> Result<bool, StreamError> {
         let (record, _) = self.lane.shared.record(self.lane.id)?;
-        Ok(record.segments.len() >= FRAGMENTED_SEGMENTS_MIN && record.trim < self.open_from())
+        let count = record.segments.iter().filter(|it| it.start >= from).count();
+        Ok(count >= FRAGMENTED_SEGMENTS_MIN && record.trim < self.open_from())
     }
 
-    /// Starts a rewrite of the records before [`Stream::open_from`], without adding a segment.
+    /// Starts a rewrite of the records before [`Stream::open_from`], without adding a segment. `kept_below`
+    /// is 0, or the start of a segment: the records before it stay as they are.
     ///
     /// # Errors
     /// Metadata failed: try again later.
-    pub fn rewrite_sealed(&self) -> Result<Option<Rewriting>, StreamError> {
+    pub fn rewrite_sealed(&self, kept_below: Offset) -> Result<Option<Rewriting>, StreamError> {
         let lane = &self.lane;
         let _act = lane.acts.lock();
         let (record, _) = lane.shared.record(lane.id)?;
         let chain = record.chain(lane.id);
         let (open, sealed) = chain.split_last().expect("a chain has an open segment");
         let from = record.earlier_range().map_or(record.trim.max(chain[0].start), |it| it.start);
-        if from >= open.start {
+        let from = from.max(kept_below);
+        let is_boundary = kept_below == Offset(0) || chain.iter().any(|it| it.start == kept_below);
+        if from >= open.start || !is_boundary {
             return Ok(None);
         }
-        let replaced = sealed.iter().map(|segment| segment.log).collect();
-        self.begin_rewriting(&record, OffsetRange::new(from, open.start), replaced).map(Some)
+        let replaced = sealed.iter().filter(|it| it.start >= kept_below).map(|it| it.log).collect();
+        let mut rewriting =
+            self.begin_rewriting(&record, OffsetRange::new(from, open.start), replaced)?;
+        rewriting.kept_below = kept_below;
+        Ok(Some(rewriting))
     }
 
     /// Starts a rewrite of `range`, which is stored in earlier parts and in the `replaced` logs.
@@ -113,6 +142,7 @@ impl Stream {
             log: lane.shared.engines.log(home, log, lane.id),
             segment: Segment { log, home, ..record.chain(lane.id)[0] },
             replaced,
+            kept_below: Offset(0),
             next: range.start,
             until: range.end,
             version: HeadVersion(1),
@@ -149,7 +179,10 @@ impl Rewriting {
     }
 
     /// Waits until what was added is safe.
-    pub(super) fn flush(&self) -> Result<(), StreamError> {
+    ///
+    /// # Errors
+    /// The WAL failed.
+    pub fn flush(&self) -> Result<(), StreamError> {
         let safe = self.at.map_or(Ok(()), |at| self.log.wait(at, Durability::Disk));
         safe.map_err(|source| StreamError::Flush { stream: self.stream.id(), source })
     }
@@ -210,7 +243,10 @@ impl Rewriting {
         }
         let mut open = lane.open.lock();
         let forms = open.forms.as_mut().expect("a stream with sealed segments has forms");
-        let old = forms.take_below(self.until, |form| form.part.is_none());
+        let is_kept =
+            |form: &Form| self.kept_below > Offset(0) && form.held.range.end <= self.kept_below;
+        forms.unfinished.retain(|it| it.head.end > self.until || it.head.end <= self.kept_below);
+        let old = forms.take_below(self.until, |form| form.part.is_none() && !is_kept(form));
         let mut sealed = forms.sealed.to_vec();
         let Segment { home, start, .. } = self.segment;
         sealed.insert(0, Form::new(home, start.max(record.trim), self.until, self.log.clone()));
@@ -228,13 +264,14 @@ impl Rewriting {
     fn take_place(&self, record: &mut StreamRecord) -> bool {
         let (old, later): (Vec<_>, Vec<_>) =
             record.segments.iter().copied().partition(|segment| segment.start < self.until);
+        let (kept, old) = old.split_at(old.partition_point(|it| it.start < self.kept_below));
         let is_known = old.iter().all(|segment| self.replaced.contains(&segment.log));
         let is_needed = !old.is_empty() || record.earlier_range().is_some();
         if !is_known || !is_needed || record.trim >= self.until {
             return false;
         }
         record.cut_earlier(self.segment.start);
-        record.segments = std::iter::once(self.segment).chain(later).collect();
+        record.segments = [kept, &[self.segment], &later].concat();
         record.in_objects |= self.segment.home == Home::Object;
         true
     }

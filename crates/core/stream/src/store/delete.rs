@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use thetis_meta::{BATCH_WRITES_MAX, Condition, MetaError, Write};
-use thetis_types::StreamId;
+use thetis_types::{StreamId, jobs};
 
 use super::{Store, stream_key};
 use crate::error::StreamError;
@@ -56,31 +56,30 @@ impl Store {
     }
 
     /// Records the deletion of abandoned streams and discards their logs. The next call retries any
-    /// failures. [`Store::reclaim`] calls this first.
-    pub fn delete_abandoned(&self) {
+    /// failures. [`Store::reclaim`] calls this first. Returns whether there were any.
+    pub fn delete_abandoned(&self) -> bool {
         // Remove these one round late: a concurrent lookup may have read the record before the
         // deletion was written.
         self.unfindable.lock().retain(|_, is_written| !*is_written);
         let mut left = std::mem::take(&mut *self.abandoned.lock());
+        let has_any = !left.is_empty();
         let mut kept = Vec::new();
         while !left.is_empty() {
             let rest = left.split_off(left.len().min(BATCH_WRITES_MAX));
             match self.delete_batch(&left) {
                 Ok(contended) => kept.extend(contended),
                 Err(error) => {
-                    tracing::warn!(
-                        streams = left.len() + rest.len(),
-                        %error,
-                        "deleted streams keep their space for now; the next round tries again"
-                    );
+                    jobs::failed(self.limits().shard, error);
                     kept.extend(left);
                     kept.extend(rest);
                     break;
                 }
             }
             left = rest;
+            jobs::advance();
         }
         self.abandoned.lock().extend(kept);
+        has_any
     }
 
     fn note_written(&self, stream: &Stream) {

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use thetis_meta::{KeyRange, PAGE_ITEMS_MAX};
-use thetis_types::StreamId;
+use thetis_types::{Home, StreamId};
 use thetis_wal::{AppendError, Candidate, LogId, Reclaimed};
 
 use super::{OpenError, Store, id_in, streams_key};
@@ -38,6 +38,17 @@ impl Store {
             }
         }
         failed.map_or(Ok(total), Err)
+    }
+
+    /// [`Store::reclaim`] for one engine, which waits for no other.
+    ///
+    /// # Errors
+    /// As [`Store::reclaim`].
+    pub fn reclaim_in(&self, home: Home) -> Result<Reclaimed, AppendError> {
+        if home == Home::Object {
+            self.note_starts();
+        }
+        self.shared.engines.get(home).map_or(Ok(Reclaimed::default()), |engine| engine.reclaim())
     }
 
     /// Bytes of memory in the engines' read caches.

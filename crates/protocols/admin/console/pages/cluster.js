@@ -235,10 +235,32 @@ function space() {
   );
 }
 
+/** @param {Got<"/jobs">} found */
+function jobsTable({ jobs, unanswered }) {
+  return [
+    incomplete({ unanswered }),
+    table("Background jobs", jobs, [
+      { title: "Job", cell: (it) => it.name },
+      { title: "Node", cell: (it) => plain(it.node) },
+      { title: "State", cell: (it) => (it.fault ? badge("overdue", "bad") : badge("ok", "good")) },
+      { title: "Last success", cell: (it) => time(it.last_success_ms) },
+      { title: "Last failure", cell: (it) => time(it.last_error_ms) },
+      { title: "Cause", kind: "wide", cell: (it) => prose(it.fault ?? it.last_error ?? NONE) },
+    ]),
+  ];
+}
+
+function jobs() {
+  return card(
+    "Background jobs",
+    live((signal) => get("/jobs", {}, signal), jobsTable),
+  );
+}
+
 /** @param {string} [tab] */
 export function clusterPage(tab) {
   return [
     heading("Cluster", "Partitions belong to shards, and each shard has one leader and its replicas."),
-    tabs(["cluster"], tab, { Nodes: nodes, Space: space }),
+    tabs(["cluster"], tab, { Nodes: nodes, Space: space, Jobs: jobs }),
   ];
 }

@@ -2,6 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use thetis_types::{Fault, FaultCode};
 
 use super::{Call, Error, NoParams, Request, Routes, Unanswered};
 use crate::Backend;
@@ -48,7 +49,7 @@ pub enum Severity {
     Failing,
     /// Something is unavailable, and the rest works.
     Degraded,
-    /// It works, but is unsafe.
+    /// It works, but is unsafe or will fail soon.
     Warning,
 }
 
@@ -61,6 +62,33 @@ pub struct Problem {
     pub severity: Severity,
     /// What it is, with the remedy where there is one.
     pub message: String,
+    /// Its kind, which programs may rely on. Null from a node before 0.5.0, as are the following fields.
+    pub code: Option<String>,
+    /// What it concerns, such as a job, a shard or a file.
+    pub subject: Option<String>,
+    /// When it began, in milliseconds since 1970; null for a node that does not respond.
+    pub since_ms: Option<i64>,
+    /// What to do first.
+    pub remedy: Option<String>,
+}
+
+impl Problem {
+    pub(crate) fn of(node: u32, fault: Fault, since_ms: Option<i64>) -> Problem {
+        let severity = match fault.code.severity() {
+            thetis_types::Severity::Stopped | thetis_types::Severity::Lasting => Severity::Failing,
+            thetis_types::Severity::Transient => Severity::Degraded,
+            thetis_types::Severity::Warning => Severity::Warning,
+        };
+        Problem {
+            node,
+            severity,
+            message: fault.what,
+            code: Some(fault.code.name().to_owned()),
+            subject: Some(fault.subject),
+            since_ms,
+            remedy: Some(fault.code.remedy().to_owned()),
+        }
+    }
 }
 
 /// The health of one node.
@@ -74,16 +102,10 @@ pub struct NodeHealth {
 
 fn problems(backend: &Backend, (): ()) -> Result<Vec<Problem>, Error> {
     let node = backend.node_id();
-    let faults = backend.faults_with(true).into_iter().map(|fault| {
-        let severity = if fault.is_transient() { Severity::Degraded } else { Severity::Failing };
-        Problem { node, severity, message: fault.what }
-    });
-    let warnings = backend.member.iter().flat_map(|member| member.warnings());
-    let warnings = warnings.map(|message| Problem { node, severity: Severity::Warning, message });
-    Ok(faults.chain(warnings).collect())
+    Ok(backend.faults().into_iter().map(|(fault, ms)| Problem::of(node, fault, Some(ms))).collect())
 }
 
-fn status(problems: &[Problem]) -> Status {
+pub(crate) fn status(problems: &[Problem]) -> Status {
     match problems.iter().map(|it| it.severity).min() {
         Some(Severity::Failing) => Status::Failing,
         Some(Severity::Degraded) => Status::Degraded,
@@ -97,7 +119,8 @@ fn health(request: &Request, _: NoParams) -> Result<Health, Error> {
     let mut problems = Vec::new();
     for Unanswered { node, why } in replies.unanswered {
         nodes.push(NodeHealth { node, status: Status::Unreachable });
-        problems.push(Problem { node, severity: Severity::Degraded, message: why });
+        let fault = Fault::new(FaultCode::NodeUnavailable, format_args!("node {node}"), why);
+        problems.push(Problem::of(node, fault, None));
     }
     for (node, mut own) in replies.answered {
         nodes.push(NodeHealth { node, status: status(&own) });

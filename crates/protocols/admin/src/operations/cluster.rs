@@ -294,7 +294,7 @@ pub(super) fn refusal(error: &thetis_cluster::Error) -> Error {
             Error::Refused(error.to_string())
         }
         thetis_cluster::Error::Meta(_) => Error::unavailable(format!(
-            "{error}. This needs a quorum of the metadata; if most nodes are gone for good, see `thetis cluster force-new`"
+            "{error}. This needs a quorum of the metadata; start the nodes that are down, and check the network between them"
         )),
         _ => Error::unavailable(error),
     }

@@ -11,9 +11,10 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use serde::Serialize;
-use thetis_types::Fault;
 
 use crate::Backend;
+use crate::api::health::{Problem, Severity, Status, status};
+use crate::faults::redact;
 use crate::phase::Unready;
 use crate::routes::{Routes, blocking, error_response};
 
@@ -41,13 +42,16 @@ fn not_ready(status: &'static str, waits_for: Option<String>) -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, body).into_response()
 }
 
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 struct Health {
     status: &'static str,
     faults: Vec<String>,
     /// They do not change the status: no restart and no other node would help.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
+    /// The faults and warnings again, for programs.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    problems: Vec<Problem>,
     #[serde(skip_serializing_if = "Option::is_none")]
     waits_for: Option<String>,
 }
@@ -61,8 +65,7 @@ impl Unready {
         };
         match (path, waits_for) {
             ("/health", waits_for) => {
-                Json(Health { status, faults: Vec::new(), warnings: Vec::new(), waits_for })
-                    .into_response()
+                Json(Health { status, waits_for, ..Health::default() }).into_response()
             }
             ("/ready", _) => not_ready(status, None),
             ("/caught-up", waits_for) => not_ready(status, waits_for),
@@ -90,36 +93,47 @@ async fn caught_up(backend: Arc<Backend>, has_caught_up: Arc<AtomicBool>) -> Res
 
 async fn health(State(backend): State<Arc<Backend>>) -> Response {
     blocking(move || {
-        let faults = backend.faults();
-        let (status, word) = verdict(&faults);
-        let faults = faults.into_iter().map(|fault| fault.what).collect();
-        let warnings = backend.member.as_ref().map(|it| it.warnings()).unwrap_or_default();
-        (status, Json(Health { status: word, faults, warnings, waits_for: None })).into_response()
+        let mut faults = backend.faults();
+        // The probes need no login, so they name no topic where the API needs one.
+        if backend.requires_login {
+            faults.iter_mut().for_each(|(fault, _)| redact(fault));
+            faults.dedup_by_key(|(fault, _)| (fault.code, fault.what.clone()));
+        }
+        let problem = |(fault, since_ms)| Problem::of(backend.node_id(), fault, Some(since_ms));
+        let problems = Vec::from_iter(faults.into_iter().map(problem));
+        let (code, status) = verdict(&problems);
+        let [faults, warnings] = [false, true].map(|are_warnings| {
+            let chosen =
+                problems.iter().filter(|it| (it.severity == Severity::Warning) == are_warnings);
+            chosen.map(|it| it.message.clone()).collect()
+        });
+        (code, Json(Health { status, faults, warnings, problems, waits_for: None })).into_response()
     })
     .await
 }
 
 /// A supervisor restarts a node that fails, so a fault that a restart would not mend only degrades it.
-fn verdict(faults: &[Fault]) -> (StatusCode, &'static str) {
-    match faults.iter().all(Fault::is_transient) {
-        true if faults.is_empty() => (StatusCode::OK, "ok"),
-        true => (StatusCode::OK, "degraded"),
-        false => (StatusCode::SERVICE_UNAVAILABLE, "failing"),
+fn verdict(problems: &[Problem]) -> (StatusCode, &'static str) {
+    match status(problems) {
+        Status::Ok => (StatusCode::OK, "ok"),
+        Status::Degraded | Status::Unreachable => (StatusCode::OK, "degraded"),
+        Status::Failing => (StatusCode::SERVICE_UNAVAILABLE, "failing"),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use thetis_types::{Fault, FaultCode};
+
     use super::*;
 
     #[test]
-    fn only_a_fault_that_is_not_transient_is_a_failure() {
-        let transient = || Fault::transient(String::new());
-        assert_eq!(verdict(&[]), (StatusCode::OK, "ok"));
-        assert_eq!(verdict(&[transient()]), (StatusCode::OK, "degraded"));
-        let failing = (StatusCode::SERVICE_UNAVAILABLE, "failing");
-        for other in [Fault::lasting, Fault::stopped] {
-            assert_eq!(verdict(&[transient(), other(String::new())]), failing);
-        }
+    fn only_these_faults_make_a_supervisor_restart_the_node() {
+        let of = |code| verdict(&[Problem::of(1, Fault::new(code, "", String::new()), None)]);
+        assert_eq!(of(FaultCode::DiskFilling), (StatusCode::OK, "ok"));
+        assert_eq!(of(FaultCode::JobOverdue), (StatusCode::OK, "degraded"));
+        let failing = FaultCode::ALL.iter().filter(|it| of(**it).0 != StatusCode::OK);
+        let failing = Vec::from_iter(failing.map(|it| it.name()));
+        assert_eq!(failing, ["job_panicked", "storage_stopped", "bucket_refusing"]);
     }
 }

@@ -26,12 +26,9 @@ async fn metrics(State(backend): State<Arc<Backend>>, headers: HeaderMap) -> Res
     let types = headers.get(header::ACCEPT).and_then(|types| types.to_str().ok());
     let format = Format::accepted(types);
     blocking(move || {
-        match exposition::text(
-            format,
-            backend.node.metrics(),
-            Usage::of(&backend),
-            backend.node.lags(),
-        ) {
+        let mut samples = backend.node.metrics();
+        backend.measure_health(&mut samples);
+        match exposition::text(format, samples, Usage::of(&backend), backend.node.lags()) {
             Ok(text) => ([(header::CONTENT_TYPE, format.content_type())], text).into_response(),
             Err(error) => error_response(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
         }

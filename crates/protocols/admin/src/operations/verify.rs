@@ -1,4 +1,4 @@
-//! `/verify`: this node reads all its journal files now. In a cluster it also reads its files of the metadata, and repairs
+//! `/verify`: this node reads all its journal files and objects now. In a cluster it also reads its files of the metadata, and repairs
 //! both from the other nodes.
 
 use serde::{Deserialize, Serialize};
@@ -15,7 +15,7 @@ pub(super) fn routes(routes: Routes) -> Routes {
 pub struct Verified {
     /// The node; none where it runs alone.
     pub node: Option<u32>,
-    /// Files read, those in BookKeeper included.
+    /// Files and objects read.
     pub files: usize,
     /// Their bytes.
     pub bytes: u64,
@@ -23,8 +23,15 @@ pub struct Verified {
     pub repaired: u64,
     /// Files that are still damaged.
     pub damaged: Vec<DamagedFile>,
+    /// What the node has not read.
+    #[serde(default = "unchecked_by_earlier_releases")]
+    pub unchecked: Vec<String>,
     /// The other nodes of the cluster. Each has to be asked itself.
     pub others: Vec<OtherNode>,
+}
+
+fn unchecked_by_earlier_releases() -> Vec<String> {
+    vec!["objects, if there are any; upgrade the node".to_owned()]
 }
 
 /// A damaged file.
@@ -32,7 +39,7 @@ pub struct Verified {
 pub struct DamagedFile {
     /// The shard whose replica it belongs to; none for other files.
     pub shard: Option<u32>,
-    /// `journal`, `bookkeeper` or `metadata`.
+    /// `journal`, `bookkeeper`, `objects` or `metadata`.
     pub engine: String,
     /// Its name.
     pub file: String,
@@ -56,10 +63,15 @@ fn verify(backend: &Backend, _: NoParameters) -> Result<Verified, Error> {
         Some(member) => verify_member(&**member)?,
         None => Verified::default(),
     };
+    verified.unchecked = unchecked(backend);
     for store in backend.catalog.stores() {
         let engines = store.engines();
         let journal = engines.journal.as_ref().filter(|_| backend.member.is_none());
-        for (engine, wal) in [("journal", journal), ("bookkeeper", engines.bookkeeper.as_ref())] {
+        for (engine, wal) in [
+            ("journal", journal),
+            ("bookkeeper", engines.bookkeeper.as_ref()),
+            ("objects", engines.objects.as_ref()),
+        ] {
             let checked = wal.map_or(Ok(None), |wal| wal.check_files());
             let Some(checked) = checked.map_err(Error::unavailable)? else { continue };
             verified.files += checked.files;
@@ -70,6 +82,25 @@ fn verify(backend: &Backend, _: NoParameters) -> Result<Verified, Error> {
         }
     }
     Ok(verified)
+}
+
+fn unchecked(backend: &Backend) -> Vec<String> {
+    let mut unchecked = Vec::new();
+    match backend.member.as_ref().map(|member| member.external_store()) {
+        None => unchecked
+            .push("the metadata file; stop the node, and run `thetis verify --data`".to_owned()),
+        Some(Some(_)) => unchecked.push("the external metadata store".to_owned()),
+        Some(None) => {}
+    }
+    let view = backend.catalog.view();
+    let unserved =
+        view.shards.keys().filter(|it| backend.member.is_some() && view.owner(**it).is_none());
+    unchecked
+        .extend(unserved.map(|it| format!("any objects and ledgers of {it}, which has no leader")));
+    if backend.catalog.list().iter().any(|topic| topic.has_table()) {
+        unchecked.push("the files of tables".to_owned());
+    }
+    unchecked
 }
 
 fn verify_member(member: &dyn ClusterMember) -> Result<Verified, Error> {
@@ -106,6 +137,7 @@ fn verify_replicas(cluster: &thetis_cluster::Cluster) -> Result<Verified, Error>
         bytes: scrubbed.bytes,
         repaired: report.repaired - repaired_before,
         damaged: damaged.collect(),
+        unchecked: Vec::new(),
         others: others.collect(),
     })
 }

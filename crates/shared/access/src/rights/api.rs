@@ -86,6 +86,7 @@ pub(super) const ROWS: &[Row] = &[
     row("GET /api/v1/clients", &[cluster(Describe)]),
     row("GET /api/v1/history", &[cluster(Describe)]),
     row("GET /api/v1/health", &[cluster(Describe)]),
+    row("GET /api/v1/jobs", &[cluster(Describe)]),
     row("GET /api/v1/events", &[cluster(Describe)]).note("those of the audit trail need Alter"),
     row("GET /api/v1/settings", &[cluster(DescribeConfigs)]),
     row("GET /api/v1/space", &[cluster(Describe)]),

@@ -237,3 +237,27 @@ fn only_tombstones_wait_for_a_table_and_make_no_round_due_meanwhile() {
     node.compactor.forget_table("t").unwrap();
     assert_eq!(dropped(), 0);
 }
+
+#[test]
+fn records_behind_lost_ones_are_compacted_and_keep_their_tombstones() {
+    let mut node = Node::new(&EAGER);
+    node.kafka(&["a=1"]);
+    node.kafka(&["b=1"]);
+    node.wal.lose_first_entries();
+    assert_eq!(node.compact(), 0);
+    node.kafka(&["a=", "b="]);
+    for round in 0..12 {
+        node.kafka(&["c=1", "c=2"]);
+        node.clock.advance(2 * DAY);
+        assert_eq!(node.compact(), 1, "{round}");
+        if round == 3 {
+            node = node.restart();
+            node.compact();
+        }
+    }
+    assert!(node.stream().scan(Offset(0), 1).is_err(), "the loss is not hidden");
+    node.stream().trim(Offset(1)).unwrap();
+    assert_eq!(node.left(), "1b 2a- 3b- 27c");
+    assert_eq!(node.compact(), 1);
+    assert_eq!(node.left(), "2a- 3b- 27c");
+}

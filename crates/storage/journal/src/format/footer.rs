@@ -34,7 +34,7 @@ impl Row {
         self.base.plus(u64::from(self.record_count))
     }
 
-    fn encode(&self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.base.0.to_le_bytes());
         out.extend_from_slice(&self.at.to_le_bytes());
         out.extend_from_slice(&self.payload_bytes.to_le_bytes());

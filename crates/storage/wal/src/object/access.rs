@@ -136,6 +136,11 @@ impl ObjectLog {
             tried.push(piece.object);
             next = index.another(at, &tried).map(|(_, piece)| piece);
         }
+        if let ReadError::Missing { next, .. } = &mut failure {
+            // Up to there, a read would try the same objects.
+            let edges = index.pieces().flat_map(|piece| [piece.range.start, piece.range.end]);
+            *next = edges.filter(|edge| *edge > at).min().unwrap_or(*next);
+        }
         Err(failure)
     }
 
@@ -288,6 +293,12 @@ impl Log for ObjectLog {
             out.extend(found);
         }
         Ok(out)
+    }
+
+    fn span(&self, at: Offset) -> Option<(Offset, i64)> {
+        let index = self.state.index(&*self.shared.meta).ok()?;
+        let piece = index.at(at).or_else(|| Some(index.another(at, &[])?.1))?;
+        Some((piece.range.end, piece.max_time.0))
     }
 
     fn first_at_time(

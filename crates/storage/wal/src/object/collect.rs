@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering;
 use thetis_meta::{Condition, KeyRange, PAGE_ITEMS_MAX, Version, Write};
 use thetis_object::ObjectStore;
 use thetis_object::metered::Purpose;
-use thetis_types::Offset;
+use thetis_types::{Offset, jobs};
 
 use super::Shared;
 use super::commit::{taken_over, untouched};
@@ -183,7 +183,7 @@ impl Shared {
         let mut due: Vec<ObjectId> = Vec::new();
         due.extend(self.unfinished.lock().iter().filter(|(_, at)| **at <= now).map(|(id, _)| *id));
         let mut failures = Vec::new();
-        for object in due {
+        for object in due.into_iter().take_while(|_| jobs::advance()) {
             let act = self.metered.for_act(Purpose::Collect);
             let step = self.finish(object, now, &*act.store, reclaimed);
             let last = collector.last.remove(&object).unwrap_or_default();
@@ -557,6 +557,7 @@ impl Shared {
         &self,
         object: ObjectId,
     ) -> Result<Option<(ObjectRecord, Version)>, AppendError> {
+        jobs::advance();
         let stored = self.meta.get(&record::object_key(object)).map_err(|error| refused(&error))?;
         let Some(stored) = stored else { return Ok(None) };
         let record = ObjectRecord::decode(&stored.value).map_err(|error| refused(&error))?;

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use thetis_object::ObjectStore;
 use thetis_types::measure::Samples;
-use thetis_types::{Offset, StoredEntry};
+use thetis_types::{Offset, StoredEntry, jobs};
 
 use self::ahead::{Ahead, Read};
 pub use self::disk::DiskCache;
@@ -165,6 +165,7 @@ impl Fetcher {
         piece: &Piece,
         visit: &mut dyn FnMut(&StoredEntry),
     ) -> Result<(), FetchError> {
+        jobs::advance();
         self.store.pass(piece, visit)
     }
 

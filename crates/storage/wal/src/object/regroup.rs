@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use thetis_meta::{Condition, Write};
 use thetis_object::metered::{Act, Purpose};
+use thetis_types::jobs;
 
 use super::Shared;
 use super::fetch::{FetchError, Fetcher};
@@ -69,7 +70,7 @@ impl Shared {
             let Some((generation, sources)) = index.to_merge(self.options.merged()) else {
                 return Ok(has_merged);
             };
-            if round.bytes >= self.options.round_bytes_max {
+            if round.bytes >= self.options.round_bytes_max || !jobs::advance() {
                 self.wants_collecting(log);
                 return Ok(has_merged);
             }
@@ -114,13 +115,15 @@ impl Shared {
         let piece = match merged {
             Ok(piece) => piece,
             Err(error) => {
-                tracing::warn!(log = %log.id, %error, "pieces were not merged");
+                jobs::failed(format_args!("merging {}", log.stream), &error);
                 if let MergeError::Source(
                     FetchError::Damaged { object, .. } | FetchError::Missing { object },
                 ) = error
                 {
                     // Exclude the unreadable piece from future merges.
                     self.quarantine(log, object);
+                    let damaged = sources.iter().filter(|piece| piece.object == object);
+                    self.suspects.lock().extend(damaged.map(|it| (log.stream, it.range.start)));
                 }
                 self.wants_collecting(log);
                 self.settle(object, version, ObjectRecord { logs: Vec::new(), ..record });

@@ -1,12 +1,14 @@
 //! Verifies the object log: reads every slice that metadata references, and checks that it is
 //! intact and that the slices match each log's head. Read-only.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use thetis_journal::Checked;
 use thetis_journal::verify::{Finding, FindingKind};
 use thetis_meta::MetaStore;
 use thetis_object::ObjectStore;
+use thetis_object::metered::Purpose;
 use thetis_types::thread::each;
 use thetis_types::{Offset, OffsetRange};
 
@@ -15,7 +17,7 @@ use super::index::Index;
 use super::log::LogState;
 use super::piece::Piece;
 use super::record::{ObjectRecord, ObjectState};
-use super::{Fetcher, OpenError, found, record};
+use super::{Fetcher, OpenError, Shared, found, record};
 use crate::LogId;
 
 /// Slices of a log that are read at once.
@@ -73,20 +75,54 @@ pub fn verify(
         let index = log
             .load(meta)
             .map_err(|error| OpenError::Record { log: log.id, detail: error.to_string() })?;
-        let mut seen = BTreeSet::new();
-        let mut pieces = Vec::new();
-        for piece in index.pieces() {
-            // A piece that was just moved to an index record may still be in the head too.
-            if seen.insert((piece.object, piece.at)) && !is_gone(meta, log.id, &index, piece)? {
-                pieces.push(piece);
-            }
-        }
+        let pieces = named_pieces(meta, log.id, &index)?;
         verify_pieces(&fetcher, &index, &pieces, &mut report)?;
         verify_head(&index, &mut report);
         report.logs += 1;
         progress(&report, logs.len());
     }
     Ok(report)
+}
+
+impl Shared {
+    /// Reads the live slices of a running engine from the store, past all caches.
+    pub(super) fn check(&self) -> Result<Checked, VerifyError> {
+        let fetcher = Fetcher::new(self.metered.for_purpose(Purpose::Read), 0);
+        let logs = Vec::from_iter(self.logs.read().values().cloned());
+        let (mut report, mut objects) = (Report::default(), BTreeSet::new());
+        for log in logs {
+            // Holding the index keeps its objects from being deleted.
+            let index =
+                log.index(&*self.meta).map_err(|it| VerifyError::Unavailable(it.to_string()))?;
+            let start = log.dead_before();
+            let mut pieces = named_pieces(&*self.meta, log.id, &index)?;
+            pieces.retain(|piece| piece.range.end > start);
+            objects.extend(pieces.iter().map(|piece| piece.object));
+            let known = report.findings.len();
+            verify_pieces(&fetcher, &index, &pieces, &mut report)?;
+            let damaged = report.findings[known..].iter().filter_map(|it| it.range);
+            self.suspects.lock().extend(damaged.map(|it| (log.stream, it.start.max(start))));
+        }
+        let damaged = BTreeMap::from_iter(report.findings.into_iter().map(|it| (it.file, it.why)));
+        Ok(Checked { files: objects.len(), bytes: report.bytes, damaged: Vec::from_iter(damaged) })
+    }
+}
+
+/// The pieces of an index that must exist, each once.
+fn named_pieces<'a>(
+    meta: &dyn MetaStore,
+    log: LogId,
+    index: &'a Index,
+) -> Result<Vec<&'a Arc<Piece>>, OpenError> {
+    let mut seen = BTreeSet::new();
+    let mut pieces = Vec::new();
+    for piece in index.pieces() {
+        // A piece that was just moved to an index record may still be in the head too.
+        if seen.insert((piece.object, piece.at)) && !is_gone(meta, log, index, piece)? {
+            pieces.push(piece);
+        }
+    }
+    Ok(pieces)
 }
 
 fn living(meta: &dyn MetaStore) -> Result<Vec<Arc<LogState>>, OpenError> {

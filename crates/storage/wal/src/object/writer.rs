@@ -21,7 +21,7 @@ use thetis_meta::{Change, Condition, MetaError, Refusal, Version, Write};
 use thetis_object::metered::Purpose;
 use thetis_object::{ObjectError, ObjectKey, ObjectStore};
 use thetis_types::sync::MutexGuard;
-use thetis_types::{Durability, Fault};
+use thetis_types::{Durability, Fault, FaultCode};
 
 use super::commit::Made;
 use super::format::{self, Slice};
@@ -397,7 +397,9 @@ impl Shared {
             false => tracing::error!(%error, "appends wait in memory until this is repaired"),
         }
         let what = format!("appends to objects wait in memory: {error}");
-        queue.away = Some(if is_transient { Fault::transient(what) } else { Fault::lasting(what) });
+        let code =
+            if is_transient { FaultCode::BucketUnavailable } else { FaultCode::BucketRefusing };
+        queue.away = Some(Fault::new(code, "bucket", what));
         if queue.is_closing && *tries >= CLOSING_TRIES_MAX && queue.stopped.is_none() {
             let detail = format!("closed while a store was unavailable: {error}");
             self.stop(queue, FlushError { detail });

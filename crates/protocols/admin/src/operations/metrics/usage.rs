@@ -60,7 +60,7 @@ impl Usage {
             usage.gauge("disk_total_bytes", help, &[], disk.total_bytes);
         }
         for (file, expiry) in backend.node.certificates() {
-            let help = "When a listener's certificate in use expires, in seconds since 1970";
+            let help = "The earliest expiry in a certificate chain in use, in seconds since 1970";
             usage.gauge(
                 "tls_certificate_expiry_timestamp_seconds",
                 help,

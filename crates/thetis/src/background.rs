@@ -1,0 +1,78 @@
+//! Retention and reclaiming in the background, by the same jobs as in a server.
+
+use std::time::Duration;
+
+use thetis_types::Fault;
+use thetis_types::jobs::{self, Job, JobReport, Jobs, Waker};
+
+use crate::{Error, Thetis};
+
+/// A shorter interval counts as this.
+const INTERVAL_MIN: Duration = Duration::from_millis(100);
+
+/// The jobs of [`Thetis::maintain`]. Dropping this stops them.
+#[must_use = "the jobs stop when this is dropped"]
+pub struct Maintenance {
+    thetis: Thetis,
+    jobs: Jobs,
+}
+
+impl Thetis {
+    /// Does the work of [`Thetis::reclaim`] in the background, every `interval` (at least 100 ms). Drop the result before
+    /// you close the directory.
+    ///
+    /// # Errors
+    /// No thread can be started.
+    pub fn maintain(&self, interval: Duration) -> Result<Maintenance, Error> {
+        let jobs = Jobs::new(self.catalog().environment().clock.clone());
+        let maintenance = Maintenance { thetis: self.clone(), jobs };
+        let started = self.start_jobs(&maintenance.jobs, interval.max(INTERVAL_MIN), false);
+        started.map(|_| maintenance).map_err(|source| Error::Thread { source })
+    }
+
+    /// For the server, which also applies the default retention. Returns the jobs that free local space.
+    #[doc(hidden)]
+    pub fn start_jobs(
+        &self,
+        jobs: &Jobs,
+        interval: Duration,
+        applies_defaults: bool,
+    ) -> std::io::Result<Vec<Waker>> {
+        let readers = self.readers.clone();
+        jobs.start(Job::every("reader-trims", interval), move || {
+            if let Err(error) = readers.registry().trim_all() {
+                jobs::failed("streams that are trimmed when read", error);
+            }
+        })?;
+        let engines = self.catalog().store().engines().clone();
+        let how = thetis_catalog::Maintenance {
+            interval,
+            applies_defaults,
+            has_bucket: engines.objects.is_some(),
+            has_bookkeeper: engines.bookkeeper.is_some(),
+        };
+        self.catalog().maintain(jobs, how)
+    }
+}
+
+impl Maintenance {
+    /// How each job is doing.
+    #[must_use]
+    pub fn jobs(&self) -> Vec<JobReport> {
+        [self.jobs.reports(), self.thetis.readers.jobs.reports()].concat()
+    }
+
+    /// What is wrong; empty if all is well. Call it every few seconds: the wait of an append or a read counts from the first
+    /// call that finds it.
+    #[must_use]
+    pub fn faults(&self) -> Vec<Fault> {
+        [self.thetis.catalog().faults(), self.jobs.faults(), self.thetis.readers.jobs.faults()]
+            .concat()
+    }
+}
+
+impl Drop for Maintenance {
+    fn drop(&mut self) {
+        self.jobs.stop();
+    }
+}

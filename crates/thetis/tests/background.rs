@@ -1,0 +1,158 @@
+//! The background jobs beside damaged files, missing objects and a bucket that hangs.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
+
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::RwLock;
+use thetis::{FaultCode, Objects, Offset, Options, Retention, SystemClock, Thetis};
+use thetis_catalog::{Format, TopicSpec};
+use thetis_object::memory::MemoryObjects;
+use thetis_object::{ObjectError, ObjectInfo, ObjectKey, ObjectStore, Page};
+use thetis_types::testing::eventually;
+
+const BY_SIZE: Retention = Retention { age: None, bytes: Some(1) };
+const BY_AGE: Retention = Retention { age: Some(Duration::from_millis(1)), bytes: None };
+
+struct Bucket {
+    objects: MemoryObjects,
+    /// Reads of records hang while a test holds it.
+    gate: RwLock<()>,
+    was_read: AtomicBool,
+}
+
+impl ObjectStore for Bucket {
+    fn create(&self, key: &ObjectKey, parts: &[Bytes]) -> Result<(), ObjectError> {
+        self.objects.create(key, parts)
+    }
+
+    fn read(&self, key: &ObjectKey, range: Range<u64>) -> Result<Bytes, ObjectError> {
+        if key.as_str().starts_with("log/") {
+            self.was_read.store(true, Ordering::Relaxed);
+            drop(self.gate.read());
+        }
+        self.objects.read(key, range)
+    }
+
+    fn head(&self, key: &ObjectKey) -> Result<Option<ObjectInfo>, ObjectError> {
+        self.objects.head(key)
+    }
+
+    fn list(
+        &self,
+        prefix: &ObjectKey,
+        after: Option<&ObjectKey>,
+        max: usize,
+    ) -> Result<Page, ObjectError> {
+        self.objects.list(prefix, after, max)
+    }
+
+    fn delete(&self, key: &ObjectKey) -> Result<(), ObjectError> {
+        self.objects.delete(key)
+    }
+}
+
+/// The streams `bucket` and `disk` have three records each, and none is cached. `damage` strikes while it is closed.
+fn reopened(dir: &Path, damage: impl FnOnce(&Bucket)) -> (Thetis, Arc<Bucket>) {
+    let objects = MemoryObjects::new(Arc::new(SystemClock::default()));
+    let bucket = Arc::new(Bucket { objects, gate: RwLock::new(()), was_read: false.into() });
+    let (options, materializing) = Default::default();
+    let objects = Some(Objects { store: bucket.clone(), options, materializing });
+    let mut options = Options { objects, ..Options::default() };
+    options.journal.file_bytes = 1 << 20;
+    let thetis = Thetis::open_with(dir, options.clone()).unwrap().0;
+    for (name, profile) in [("bucket", "OBJECT_WAL_SYNC_OBJECT"), ("disk", "WAL_ONLY")] {
+        let configs = [("thetis.profile".into(), profile.into())].into();
+        let spec = TopicSpec { name: name.into(), partitions: 1, format: Format::Plain, configs };
+        thetis.catalog().create(spec).unwrap();
+        for value in ["first", "second", "third"] {
+            thetis.stream(name).unwrap().append(value).unwrap();
+        }
+    }
+    thetis.close().unwrap();
+    damage(&bucket);
+    (Thetis::open_with(dir, options).unwrap().0, bucket)
+}
+
+fn expires(thetis: &Thetis, name: &str, retention: Retention) {
+    let stream = thetis.stream(name).unwrap();
+    stream.append("fourth").unwrap();
+    stream.set_retention(retention).unwrap();
+    eventually("retention passes the old records", || (stream.start() >= Offset(3)).then_some(()));
+}
+
+#[test]
+fn local_retention_goes_on_while_the_bucket_hangs() {
+    let dir = tempfile::tempdir().unwrap();
+    let (thetis, bucket) = reopened(dir.path(), |_| {});
+    let _maintenance = thetis.maintain(Duration::ZERO).unwrap();
+    let _closed = bucket.gate.write();
+    thetis.stream("bucket").unwrap().set_retention(BY_AGE).unwrap();
+    eventually("a job waits for the bucket", || {
+        bucket.was_read.load(Ordering::Relaxed).then_some(())
+    });
+    expires(&thetis, "disk", BY_SIZE);
+}
+
+#[test]
+fn a_missing_object_is_a_fault_until_its_records_expire() {
+    for (missing, retention) in [(0, BY_AGE), (1, BY_SIZE)] {
+        let dir = tempfile::tempdir().unwrap();
+        let (thetis, _) = reopened(dir.path(), |bucket| {
+            let mut all = bucket.list(&ObjectKey::new("log").unwrap(), None, 100).unwrap().objects;
+            all.retain(|it| it.key.as_str().ends_with(".tho"));
+            bucket.delete(&all[missing].key).unwrap();
+        });
+        let store = thetis.catalog().store();
+        let checked = store.engines().objects.as_ref().unwrap().check_files().unwrap().unwrap();
+        assert_eq!((checked.files, checked.damaged.len()), (3, 1));
+        store.reread();
+        let stream = thetis.stream("bucket").unwrap();
+        stream
+            .set_retention(Retention { age: Some(Duration::from_secs(3_600)), bytes: Some(999) })
+            .unwrap();
+        thetis.reclaim().unwrap();
+        assert_eq!(stream.start(), Offset(0), "the object may still be restored");
+
+        let maintenance = thetis.maintain(Duration::ZERO).unwrap();
+        let fault = maintenance.faults().remove(0);
+        assert_eq!(fault.code, FaultCode::RecordsUnreadable);
+        assert_eq!(fault.subject, r#"partition 0 of topic "bucket""#);
+        expires(&thetis, "bucket", retention);
+        store.reread();
+        assert_eq!(maintenance.faults(), []);
+    }
+}
+
+#[test]
+fn a_damaged_index_is_rebuilt_from_intact_frames_and_expires_without_them() {
+    for has_frames in [true, false] {
+        let dir = tempfile::tempdir().unwrap();
+        let (thetis, _) = reopened(dir.path(), |_| {
+            for file in std::fs::read_dir(dir.path().join("journal")).unwrap().map(Result::unwrap) {
+                let mut bytes = std::fs::read(file.path()).unwrap();
+                let find = |text: &[u8]| bytes.windows(text.len()).position(|it| it == text);
+                let (Some(footer), Some(value)) = (find(b"ThFooter"), find(b"second")) else {
+                    continue;
+                };
+                // The timestamp of the first row.
+                bytes[footer + 56] ^= 1;
+                if !has_frames {
+                    bytes[value - 40..value].fill(7);
+                }
+                std::fs::write(file.path(), bytes).unwrap();
+            }
+        });
+        let read = thetis.stream("disk").unwrap().read(Offset(0));
+        assert_eq!(
+            read.map_or(0, |it| it.map_while(Result::ok).count()),
+            if has_frames { 3 } else { 0 }
+        );
+        let _maintenance = thetis.maintain(Duration::ZERO).unwrap();
+        expires(&thetis, "disk", BY_SIZE);
+    }
+}

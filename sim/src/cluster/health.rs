@@ -1,0 +1,67 @@
+//! The oracle of health, in both directions: a shard that takes no records is named by some node, and a cluster without
+//! faults reports none.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use thetis_cluster::Cluster;
+use thetis_types::sync::mpsc;
+use thetis_types::{Fault, FaultCode, schedule, thread};
+
+use super::clients::served;
+use super::scenarios::{A, SECOND};
+use super::site::{HEALING_MAX, Site};
+
+/// Clients wait at most this long before some node says why.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+
+impl Site {
+    fn faults(&self) -> Vec<Fault> {
+        let of = |it: &Arc<Cluster>| [it.faults(), it.catalog().faults(), it.jobs().faults()];
+        self.running().flat_map(of).flatten().collect()
+    }
+
+    /// Lets the present faults last until each shard with a served partition has taken a record, or is named.
+    pub(super) fn check_stalls_are_named(&self) {
+        let streams = || self.running().flat_map(|node| served(node.catalog()));
+        let mut silent = BTreeSet::from_iter(streams().map(|it| it.part().shard()));
+        let until = schedule::elapsed() + SILENCE_MAX;
+        let (written, acknowledged) = mpsc::sync_channel(256);
+        let written = Arc::new(written);
+        while !silent.is_empty() {
+            assert!(
+                schedule::elapsed() < until,
+                "{silent:?} take no records, and no fault says so"
+            );
+            for stream in streams().filter(|it| silent.contains(&it.part().shard())) {
+                let (clients, written) = (self.shared.clients.clone(), written.clone());
+                thread::spawn(move || {
+                    clients.write(&stream, 20) && written.try_send(stream.part().shard()).is_ok()
+                });
+            }
+            thread::sleep(SECOND);
+            while let Ok(shard) = acknowledged.recv_timeout(Duration::ZERO) {
+                silent.remove(&shard);
+            }
+            for Fault { code, subject, .. } in self.faults() {
+                match code {
+                    // These concern all shards of a node.
+                    FaultCode::MetadataUnavailable | FaultCode::DiskFull => silent.clear(),
+                    _ => silent.retain(|shard| shard.to_string() != subject),
+                }
+            }
+        }
+    }
+
+    pub(super) fn await_health(&self) {
+        let is_well = self.wait(HEALING_MAX, |_| self.faults().is_empty());
+        assert!(is_well, "all faults have ended, but nodes report {:?}", self.faults());
+    }
+}
+
+pub(super) fn the_only_disk_hangs(site: &mut Site) {
+    site.found(1);
+    site.delay_flushes(A, Duration::MAX, SILENCE_MAX + 5 * SECOND);
+    site.check_stalls_are_named();
+}
