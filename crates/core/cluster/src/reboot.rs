@@ -37,7 +37,10 @@ impl Running {
         if !state.has_rebooted(self.me) {
             return;
         }
-        let lags = state.terms.keys().any(|shard| self.lagging_replica(*shard, state).is_some());
+        let lags = state.terms.keys().any(|&shard| {
+            !self.replica_service.has_followed(shard)
+                && self.lagging_replica(shard, state).is_some()
+        });
         if lags && self.environment.clock.monotonic() < self.reboot_wait_ends {
             return;
         }

@@ -60,6 +60,8 @@ struct State {
     /// The number of leader connections so far. Only the newest connection may change anything.
     connections: u64,
     session: Option<Session>,
+    /// Whether any session has caught the replica up since it was opened.
+    has_followed: bool,
     staging: Staging,
     leader: Option<OnFence>,
     /// The connection whose session was ended because of damage.
@@ -142,6 +144,7 @@ impl Replica {
             identity,
             lock: Some(lock),
             connections: 0,
+            has_followed: false,
             session: None,
             staging: Staging::default(),
             leader: None,
@@ -374,6 +377,7 @@ impl Replica {
         // The leader may have removed a file after staging it.
         remove_staged(&*self.disk)?;
         state.session(connection)?.applied = Some(number);
+        state.has_followed = true;
         Ok(())
     }
 

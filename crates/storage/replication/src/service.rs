@@ -155,6 +155,13 @@ impl ReplicaService {
         self.disks.lock().values().cloned().collect()
     }
 
+    /// Whether the replica of `shard` has caught up with any leader since this node started.
+    #[must_use]
+    pub fn has_followed(&self, shard: ShardId) -> bool {
+        let replica = self.open.lock().get(&shard).cloned();
+        replica.is_some_and(|replica| replica.has_followed())
+    }
+
     /// Whether the replica of `shard` has caught up with its leader since this node started.
     #[must_use]
     pub fn follows(&self, shard: ShardId) -> bool {

@@ -116,7 +116,9 @@ fn a_disk_that_dropped_writes_since_the_last_report_loses_nothing_in_a_power_fai
     let first = place.start(11);
     assert_eq!(contents(&stream(&[&first, &second, &third], 0)), ["first", "second"]);
     // Nodes that have caught up are trusted again.
-    whole(&[&first, &second, &third]);
+    for node in [&second, &third] {
+        eventually("it catches up", || node.catch_up_waits_for().map_or(Ok(()), Err));
+    }
     drop(first);
     appends(&[&second, &third], "third");
 }

@@ -40,6 +40,10 @@ pub(super) struct Held {
 }
 
 impl Replica {
+    pub(crate) fn has_followed(&self) -> bool {
+        self.state.lock().has_followed
+    }
+
     /// Whether a leader has caught the replica up since the replica was opened, and no other leader has fenced it since.
     pub(crate) fn follows(&self) -> bool {
         self.state.lock().session.as_ref().is_some_and(|session| session.applied.is_some())
