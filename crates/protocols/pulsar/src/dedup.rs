@@ -267,14 +267,18 @@ impl Sequences {
             let count_max = if has_long_names { count } else { PRODUCERS_MAX };
             let kept = count.min(IDLE_PRODUCERS_MAX) - 1;
             let forget = |since_ms| {
-                self.producers.forget_silent(since_ms, kept)
-                    && self.producers.names_bytes < NAMES_BYTES_MAX
+                let producers = &mut self.producers;
+                let mut has_forgotten = producers.forget_silent(since_ms, kept);
+                while has_forgotten && producers.names_bytes >= NAMES_BYTES_MAX {
+                    has_forgotten = producers.forget_silent(since_ms, producers.highest.len() - 1);
+                }
+                has_forgotten
             };
             let admitted = self.admission.admit(stream, count, count_max, &self.charge, forget);
             self.charge.set(self.producers.bytes());
             admitted.map_err(|it| Refused::new(ServerError::ServiceNotReady, it.to_string()))?;
         }
-        Ok(self.charge.check_more(PRODUCER_BYTES + metadata.producer_name.len())?)
+        Ok(self.charge.check_more(PRODUCER_BYTES + json_bytes(&metadata.producer_name))?)
     }
 
     /// The highest number of a producer.
