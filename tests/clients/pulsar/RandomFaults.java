@@ -160,7 +160,12 @@ public final class RandomFaults {
     static List<Message<String>> poll(Consumer<String> consumer) throws Exception {
         Thread.sleep(POLL_EVERY_MS);
         List<Message<String>> messages = new ArrayList<>();
-        for (var next = consumer.receive(); next != null; next = consumer.receive(1, MILLISECONDS)) messages.add(next);
+        Message<String> next;
+        while ((next = consumer.receive(TIMEOUT_S, SECONDS)) == null) {
+            System.err.println(Instant.now() + " " + consumer.getSubscription() + " gets nothing from " + consumer.getTopic()
+                    + "; connected: " + consumer.isConnected());
+        }
+        for (; next != null; next = consumer.receive(1, MILLISECONDS)) messages.add(next);
         return messages;
     }
 
@@ -234,7 +239,10 @@ public final class RandomFaults {
         for (int count = 1; count < ABORT_EVERY; count++) {
             for (Message<String> message : messages) {
                 // The client has reconnected, and messages come again.
-                if (number(message) != next++) return;
+                if (number(message) != next++) {
+                    System.err.println(Instant.now() + " transactions expected " + (next - 1) + ", got " + number(message));
+                    return;
+                }
             }
             transact(producer, consumer, messages, false);
             say("transactions", "committed", next);

@@ -90,7 +90,13 @@ fn a_deleted_topic_commits_its_last_records_on_all_nodes_or_says_how_many_it_lac
         eventually("it has a table", || api.get(&format!("/tables/{topic}"))["state"] == "running");
         let records = Vec::from_iter((0..6).map(|it| json!({ "value": "v", "partition": it })));
         if topic == "broken" {
-            std::fs::remove_dir_all(lake.path().join("thetis/broken")).unwrap();
+            // The other nodes may still be trying to create the table.
+            for node in nodes.iter() {
+                let state = || node.api().get("/tables/broken")["state"].clone();
+                eventually("each node knows the table", || state() == "running");
+            }
+            let table = lake.path().join("thetis/broken");
+            eventually("it is removed", || std::fs::remove_dir_all(&table).is_ok());
         }
         api.ok("POST", &format!("/topics/{topic}/records"), Some(&json!({ "records": records })));
     }

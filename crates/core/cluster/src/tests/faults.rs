@@ -33,8 +33,11 @@ fn a_shard_goes_on_after_errors_of_the_disk() {
     let node = start(&disk);
     make_topic(&node, 1);
     appends(&node, "first");
-    disk.fail(Some(Fault { call: Call::Write, after: 0, sticky: false }));
-    append(&stream(&[&node], 0), "lost").unwrap_err();
+    let served = stream(&[&node], 0);
+    disk.fail(Some(Fault { call: Call::Write, after: 0, sticky: true }));
+    append(&served, "lost").unwrap_err();
+    disk.fail(None);
+    drop(served);
     appends(&node, "second");
     drop(node);
 
