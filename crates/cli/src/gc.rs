@@ -107,14 +107,18 @@ pub(crate) fn run(config: Option<&Path>, args: &GcArgs) -> Result<Exit, Failure>
     } else {
         let given = target.reclaim()?;
         match args.json {
-            true => output::json([given])?,
+            true => output::json([&given])?,
             false => {
-                let Reclaimed { trimmed, files, bytes } = given;
+                let Reclaimed { trimmed, files, bytes, .. } = given;
                 let bytes = output::bytes(bytes);
                 output::text(&format!(
                     "{files} files and objects deleted, {bytes}; retention trimmed {trimmed} partitions\n"
                 ))?;
             }
+        }
+        if let Some(why) = given.skipped {
+            target.close()?;
+            return Err(Failure::new(Exit::Failed, format!("some work was skipped: {why}")));
         }
     }
     target.close()?;

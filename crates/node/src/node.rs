@@ -162,12 +162,9 @@ impl Node {
         let peers = port.as_ref().map(|port| port.peers.clone()).unwrap_or_default();
         let compactor = Arc::new(Compactor::new(storage.catalog().clone(), committed.clone()));
         let registry = schema_registry(storage, &clients);
-        let resolver = Resolver::new(
-            storage.catalog().clone(),
-            registry.clone(),
-            settings.access_enforce_acls,
-            clients.account.clone(),
-        );
+        let (catalog, account) = (storage.catalog().clone(), clients.account.clone());
+        let resolver =
+            Resolver::new(catalog, registry.clone(), settings.access_enforce_acls, account);
         let context = Context {
             settings,
             storage,

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use thetis::SystemClock;
 use thetis_net::tls::Tls;
 use thetis_types::clock::Clock as _;
-use thetis_types::jobs::Job;
+use thetis_types::jobs::{self, Job};
 use thetis_types::{Fault, FaultCode};
 
 use crate::Error;
@@ -138,7 +138,13 @@ impl Reloads {
             let seconds = in_use.iter().filter_map(Tls::expiry_seconds).min()?;
             Some((file.clone(), u64::try_from(seconds).unwrap_or(0)))
         };
-        self.certificates.lock().iter().filter_map(first).collect()
+        let certificates = self.certificates.lock();
+        let now = SystemClock::default().wall_ms() / 1000;
+        let authorities =
+            certificates.values().flatten().filter_map(|it| it.authorities_expiry(now));
+        let authorities = authorities.map(|(file, at)| (file, u64::try_from(at).unwrap_or(0)));
+        let all = BTreeMap::from_iter(authorities.chain(certificates.iter().filter_map(first)));
+        all.into_iter().collect()
     }
 
     /// The chains in use that have expired or soon will, by the system's clock, as for TLS itself.
@@ -184,6 +190,7 @@ impl Reloads {
             // Refused files are tried at each look: a certificate may become valid.
             if is_settled && item.seen != item.taken {
                 item.take();
+                item.refusal.iter().for_each(|why| jobs::delayed(&item.name, why));
             }
         }
     }

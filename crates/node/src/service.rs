@@ -10,6 +10,7 @@ use thetis_net::Clients;
 use thetis_net::peer::Peers;
 use thetis_schema::registry::Registry;
 use thetis_schema_records::Resolver;
+use thetis_types::jobs::Jobs;
 use thetis_types::measure::Samples;
 
 use crate::config::settings::Settings;
@@ -27,6 +28,11 @@ pub(crate) trait Service: Send + Sync + 'static {
 
     /// Starts its tasks and jobs. Called once.
     fn run(&mut self, tasks: &mut Tasks);
+
+    /// The jobs that it starts and stops by itself.
+    fn jobs(&self) -> Vec<Jobs> {
+        Vec::new()
+    }
 
     /// Adds its metrics. May block.
     fn metrics(&self, _into: &mut Samples) {}

@@ -127,12 +127,7 @@ impl Storage {
         let ((trimmed, reclaimed), failures) =
             jobs::failures_of(|| (self.catalog().retain(), self.reclaim_stores()));
         let Reclaimed { files, bytes, .. } = reclaimed?;
-        match failures.first() {
-            None => Ok(thetis_admin::Reclaimed { trimmed, files, bytes }),
-            Some(first) => {
-                Err(format!("{bytes} bytes were freed, but some work was skipped: {first}"))
-            }
-        }
+        Ok(thetis_admin::Reclaimed { trimmed, files, bytes, skipped: failures.into_iter().next() })
     }
 
     fn reclaim_stores(&self) -> Result<Reclaimed, String> {

@@ -156,3 +156,38 @@ fn a_damaged_index_is_rebuilt_from_intact_frames_and_expires_without_them() {
         expires(&thetis, "disk", BY_SIZE);
     }
 }
+
+#[test]
+fn damage_that_a_check_has_found_is_reported_without_a_reader() {
+    let dir = tempfile::tempdir().unwrap();
+    let (thetis, bucket) = reopened(dir.path(), |_| {
+        for file in std::fs::read_dir(dir.path().join("journal")).unwrap().map(Result::unwrap) {
+            let mut bytes = std::fs::read(file.path()).unwrap();
+            if let Some(value) = bytes.windows(6).position(|it| it == b"second") {
+                bytes[value] ^= 1;
+                std::fs::write(file.path(), bytes).unwrap();
+            }
+        }
+    });
+    // The cache hides this loss from readers.
+    assert_eq!(thetis.stream("bucket").unwrap().read(Offset(0)).unwrap().count(), 3);
+    let all = bucket.list(&ObjectKey::new("log").unwrap(), None, 100).unwrap().objects;
+    bucket.delete(&all.iter().find(|it| it.key.as_str().ends_with(".tho")).unwrap().key).unwrap();
+
+    let store = thetis.catalog().store();
+    for engine in [&store.engines().journal, &store.engines().objects] {
+        engine.as_ref().unwrap().check_files().unwrap();
+    }
+    store.reread();
+    let faults = thetis.catalog().faults();
+    assert_eq!(
+        faults.iter().filter(|it| it.code == FaultCode::FileDamaged).count(),
+        2,
+        "{faults:?}"
+    );
+    assert!(faults.iter().any(|it| it.subject == r#"partition 0 of topic "disk""#), "{faults:?}");
+
+    let maintenance = thetis.maintain(Duration::ZERO).unwrap();
+    ["disk", "bucket"].into_iter().for_each(|name| expires(&thetis, name, BY_SIZE));
+    eventually("the faults end", || maintenance.faults().is_empty().then_some(()));
+}

@@ -50,6 +50,8 @@ struct Served {
     chain: Vec<CertificateDer<'static>>,
     /// The earliest expiry in the chain, in seconds since 1970.
     expiry_seconds: Option<i64>,
+    /// The file of the clients' authorities, and their expiries in ascending order.
+    authorities: Option<(String, Vec<i64>)>,
 }
 
 /// What clients make of a listener's certificate.
@@ -145,7 +147,7 @@ impl Tls {
 
     fn new(config: ServerConfig, chain: Vec<CertificateDer<'static>>) -> Tls {
         let expiry_seconds = files::expiry_seconds(&chain, &[]);
-        let served = Served { config: Arc::new(config), chain, expiry_seconds };
+        let served = Served { config: Arc::new(config), chain, expiry_seconds, authorities: None };
         Tls { served: Arc::new(RwLock::new(served)), is_for_nodes: false }
     }
 
@@ -168,7 +170,15 @@ impl Tls {
         self.served.read().expiry_seconds
     }
 
-    /// The same for a listener whose clients have to show a certificate that one of `authorities` signed. Blocks.
+    /// The file of the clients' authorities, and the next expiry in it after `now_seconds`, or else the last one. An authority that
+    /// has expired beside a valid one may be unused.
+    #[must_use]
+    pub fn authorities_expiry(&self, now_seconds: i64) -> Option<(String, i64)> {
+        let (file, expiries) = self.served.read().authorities.clone()?;
+        Some((file, *expiries.iter().find(|at| **at > now_seconds).or(expiries.last())?))
+    }
+
+    /// Turns this into a listener whose clients have to show a certificate that one of `authorities` signed. Blocks.
     ///
     /// # Errors
     /// The file cannot be read or does not serve; the message names it.
@@ -187,7 +197,9 @@ impl Tls {
     fn verifying_clients(self, authorities: &Path, insists: bool) -> Result<Tls, TlsError> {
         let useless = |error| TlsError::Useless { path: authorities.to_owned(), error };
         let mut roots = RootCertStore::empty();
-        for authority in files::authorities(authorities)? {
+        let found = files::authorities(authorities)?;
+        let expiries = files::expiries(&found);
+        for authority in found {
             roots.add(authority).map_err(useless)?;
         }
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider());
@@ -199,7 +211,9 @@ impl Tls {
             .map_err(useless)?
             .with_client_cert_verifier(verifier)
             .with_cert_resolver(Arc::clone(&config.cert_resolver));
-        Ok(Tls::new(config, chain))
+        let tls = Tls::new(config, chain);
+        tls.served.write().authorities = Some((authorities.display().to_string(), expiries));
+        Ok(tls)
     }
 
     /// What clients that connect to `host` will make of the certificate, at a time in milliseconds

@@ -75,6 +75,8 @@ codes! {
         "Check the disk, node or store that the message names."
     RecordsUnreadable "records_unreadable" Transient
         "Run `thetis verify --admin`, and restore the file or object that it names."
+    FileDamaged "file_damaged" Warning
+        "Restore the file or object, and run `thetis verify --admin` again."
     StorageStopped "storage_stopped" Stopped
         "Repair the cause that the message names, and restart the node."
     DiskHanging "disk_hanging" Transient
@@ -115,6 +117,10 @@ codes! {
         "Run `thetis table list`, and follow the message."
     LinkDegraded "link_degraded" Transient
         "Run `thetis link status`, and follow the message."
+    DnsFailing "dns_failing" Warning
+        "Check DNS. Until it responds, the node uses the last addresses that it gave."
+    ForeignNode "foreign_node" Warning
+        "Stop the node that the message names, or correct its seeds."
     UnsafeSetting "unsafe_setting" Warning
         "Change the settings that the message names."
 }

@@ -40,6 +40,8 @@ pub(super) fn run(first: &Node, is_json: bool) -> Result<Exit, Failure> {
         }
     }
     nodes.sort_by_key(|it| it.node);
+    let incomplete = nodes.iter().filter(|it| it.is_incomplete).filter_map(|it| it.node);
+    unverified.extend(incomplete.map(|node| (node, "a shard has no leader".to_owned())));
     let is_damaged = nodes.iter().any(|it| !it.damaged.is_empty());
     if is_json {
         let lines = nodes.iter().map(|it| Line::Node {

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use thetis_types::jobs;
+
 use crate::config::CLEANUP_POLICY;
 use crate::record::topic_key;
 use crate::retention::mark_as_chosen;
@@ -166,5 +168,22 @@ impl Catalog {
         }
         set_profile(topic, profile)?;
         Ok(replaced)
+    }
+
+    /// The streams of `topic` take its profile. They have another where a crash came between the two, and where the server has
+    /// another default now. One that cannot follow is served as it is.
+    pub(crate) fn keep_profile(&self, topic: &Topic) {
+        if let Err(error) = set_profile(topic, topic.configs().profile()) {
+            jobs::failed(format_args!("the profile of topic {:?}", topic.name), error);
+            self.profiles_due.lock().insert(topic.name.clone());
+        }
+    }
+
+    pub(crate) fn retry_profiles(&self) {
+        let due = std::mem::take(&mut *self.profiles_due.lock());
+        for name in due {
+            let _act = self.acts.lock();
+            self.get(&name).inspect(|topic| self.keep_profile(topic));
+        }
     }
 }

@@ -166,6 +166,8 @@ pub struct Catalog {
     moves: moves::Moves,
     /// Topics whose deletion a thread of this process is working on.
     deleting: Mutex<HashSet<TopicId>>,
+    /// Topics whose streams could not take their profile.
+    profiles_due: Mutex<std::collections::BTreeSet<String>>,
     /// Partitions of all topics beyond which no more are made, if that is limited.
     partitions_total_max: OnceLock<usize>,
     assigner: OnceLock<Arc<dyn Assigner>>,
@@ -223,6 +225,7 @@ impl Catalog {
             table_offsets: Mutex::default(),
             table_flusher: OnceLock::new(),
             deleting: Mutex::default(),
+            profiles_due: Mutex::default(),
             partitions_total_max: OnceLock::new(),
             assigner: OnceLock::new(),
             trimming: Default::default(),
@@ -235,7 +238,7 @@ impl Catalog {
     fn join(&self, store: &Store) -> Result<(), CatalogError> {
         let topics = self.list();
         abandon_unbound(store, &topics)?;
-        topics.iter().for_each(|topic| keep_profile(topic));
+        topics.iter().for_each(|topic| self.keep_profile(topic));
         Ok(())
     }
 
@@ -406,7 +409,7 @@ impl Catalog {
         match &found {
             // The streams here become as another node wants them.
             Some(found) if self.is_clustered() => self.replaced(found)?,
-            Some(found) => keep_profile(found),
+            Some(found) => self.keep_profile(found),
             None if self.is_clustered() => self.gone(name),
             None => self.topics.write().remove(name),
         }
@@ -537,14 +540,6 @@ fn set_profile(topic: &Topic, profile: Profile) -> Result<(), StreamError> {
 /// The outcome of a change of settings. A stream that has left meanwhile takes those of its topic where it arrives.
 fn unless_left(stream: &Stream, changed: Result<(), StreamError>) -> Result<(), StreamError> {
     changed.or_else(|error| if stream.has_left() { Ok(()) } else { Err(error) })
-}
-
-/// The streams of `topic` take its profile. They have another where a crash came between the two, and where the server has
-/// another default now. One that cannot follow is served as it is.
-fn keep_profile(topic: &Topic) {
-    if let Err(error) = set_profile(topic, topic.configs().profile()) {
-        tracing::warn!(topic = topic.name, %error, "its streams keep their profile for now");
-    }
 }
 
 /// Abandons streams whose label names a topic that does not have them: what a crash left between

@@ -57,6 +57,7 @@ impl Catalog {
             start(Job::every("uploads", CHECK_EVERY), Catalog::check_uploads)?;
             start(Job::every("backups", CHECK_EVERY), Catalog::check_backups)?;
         }
+        start(job("profiles"), Catalog::retry_profiles)?;
         start(Job::every("rereads", REREAD_EVERY), |it| {
             it.stores().iter().for_each(|it| it.reread())
         })?;
@@ -115,6 +116,7 @@ impl Catalog {
 
     fn check_uploads(&self) {
         for store in self.stores() {
+            store.unresumed_uploads().inspect(|why| jobs::failed(store.limits().shard, why));
             let delay = store.upload_delay();
             if delay >= UPLOAD_TIME_MAX {
                 jobs::behind(store.limits().shard, "records are not in the bucket yet", delay);

@@ -226,6 +226,7 @@ impl Balancer {
             self.next_round = now.saturating_add(self.settings.interval);
             self.measure(now);
         }
+        self.node.all_served().iter().for_each(|it| it.check_placing(now));
         if state.check_level().is_err() || now.saturating_sub(seen_at) > STATE_AGE_MAX {
             return;
         }

@@ -41,8 +41,8 @@ pub(crate) struct Retiring {
     unnamed: BTreeMap<ShardId, Duration>,
     /// Since when each replica on this node counts for nothing, and its usage then.
     unused: BTreeMap<ShardId, (Duration, Usage)>,
-    /// Directories that could not be deleted, such as mount points. They are left until they are used again.
-    failed: BTreeSet<ShardId>,
+    /// Emptied directories that could not be deleted, such as mount points. They are left until they are used again.
+    kept: BTreeSet<ShardId>,
 }
 
 impl State {
@@ -101,12 +101,13 @@ impl Retiring {
     pub(crate) fn erase_replicas(&mut self, node: &Running, host: &dyn Host, state: &State) {
         let now = node.environment.clock.monotonic();
         let known = std::mem::take(&mut self.unused);
-        let here = host.directories().into_iter().filter(|shard| !self.failed.contains(shard));
+        let here = host.directories().into_iter().filter(|shard| !self.kept.contains(shard));
         for shard in BTreeSet::from_iter(here.chain(node.replica_service.used_shards())) {
             let retired = state.retired.get(&shard).map(|(term, _)| term.epoch);
             if retired.is_none() && !state.does_without(shard, node.me) {
                 continue;
             }
+            let mut is_emptied = false;
             let erased = node.replica_service.usage(shard).and_then(|usage| {
                 let same = known.get(&shard).filter(|(_, before)| *before == usage);
                 let since = same.map_or(now, |(since, _)| *since);
@@ -115,14 +116,18 @@ impl Retiring {
                     .map_or(now.saturating_sub(since) >= UNUSED_MIN, |epoch| usage.epoch <= epoch);
                 self.unused.insert(shard, (since, usage));
                 Ok(is_due
-                    && node.replica_service.erase(shard, usage, || host.remove_directory(shard))?)
+                    && node.replica_service.erase(shard, usage, || {
+                        is_emptied = true;
+                        host.remove_directory(shard)
+                    })?)
             });
             match erased {
                 Ok(true) => tracing::info!(%shard, "deleted a replica that is not needed"),
                 Ok(false) => {}
+                Err(error) if !is_emptied => jobs::failed(format_args!("deleting {shard}"), error),
                 Err(error) => {
-                    tracing::warn!(%shard, %error, "could not delete a replica that is not needed");
-                    self.failed.insert(shard);
+                    tracing::warn!(%shard, %error, "could not delete the directory of a replica that is not needed");
+                    self.kept.insert(shard);
                 }
             }
         }

@@ -67,6 +67,8 @@ pub(crate) struct Served {
     pub(crate) reached: Mutex<Reached>,
     /// Its partitions that copy records from earlier parts, as last counted.
     pub(crate) draining: AtomicUsize,
+    /// Since when no step that maintains its replicas has succeeded, and the last error.
+    pub(crate) placing: Mutex<Option<(Duration, String)>>,
     /// None until the journal is open.
     store: Mutex<Option<Arc<Store>>>,
     /// The same.
@@ -223,6 +225,7 @@ impl Running {
             guard: guard.clone(),
             disk: Arc::clone(&disk),
             draining: AtomicUsize::new(0),
+            placing: Mutex::default(),
             store: Mutex::default(),
             journal: Mutex::default(),
             better: Mutex::default(),

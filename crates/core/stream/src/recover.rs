@@ -222,7 +222,9 @@ fn unfinished(
     // Read the list lazily: few streams have a sealed segment that is not fully copied.
     let listed = LazyCell::new(|| {
         UNCOPIED.read(&*shared.meta, id).unwrap_or_else(|error| {
-            tracing::warn!(stream = %id, %error, "sealed segments are not copied until the next start");
+            *shared.waits.unresumed.lock() = Some(format!(
+                "older records of {id} are not uploaded until the node restarts: {error}"
+            ));
             Vec::new()
         })
     });

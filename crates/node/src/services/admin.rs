@@ -133,7 +133,7 @@ impl Admin {
             committed: context.committed.clone(),
             producer: Box::new(BrokerProducer(broker.clone())),
             tables: None,
-            links: links.clone(),
+            links,
             known_faults: Default::default(),
             topic_in_namespace: {
                 let pulsar = pulsar.clone();
@@ -156,7 +156,6 @@ impl Admin {
             default_partitions: settings.topic_partitions,
             node: Box::new(WholeNode {
                 jobs,
-                links,
                 reloads,
                 pulsar,
                 process,
@@ -215,7 +214,6 @@ pub(super) fn exposes_passwords(settings: &Settings, bound: SocketAddr, has_tls:
 /// Collects from all parts of the node.
 struct WholeNode {
     jobs: Vec<Jobs>,
-    links: Arc<thetis_link::Service>,
     reloads: Reloads,
     process: Process,
     services: Vec<Arc<dyn Service>>,
@@ -234,7 +232,8 @@ impl thetis_admin::Node for WholeNode {
     }
 
     fn jobs(&self) -> Vec<JobReport> {
-        self.jobs.iter().chain(&self.links.jobs()).flat_map(Jobs::reports).collect()
+        let own = Vec::from_iter(self.services.iter().flat_map(|it| it.jobs()));
+        self.jobs.iter().chain(&own).flat_map(Jobs::reports).collect()
     }
 
     fn metrics(&self) -> Samples {

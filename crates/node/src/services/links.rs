@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use thetis_kafka::Broker;
 use thetis_link::{Here, Service as Links};
-use thetis_types::jobs::{self, Job, Waker};
+use thetis_types::jobs::{self, Job, Jobs, Waker};
 use thetis_types::measure::Samples;
 
 use crate::service::{Context, Service};
@@ -32,6 +32,10 @@ impl Service for LinkService {
         tasks
             .job(Job::every("link-changes", LOOK_INTERVAL).unawaited(), follow)
             .inspect(Waker::wake);
+    }
+
+    fn jobs(&self) -> Vec<Jobs> {
+        self.0.jobs()
     }
 
     fn metrics(&self, into: &mut Samples) {

@@ -16,9 +16,9 @@ use thetis_journal::{Disk, OsDisk};
 use thetis_meta::MetaError;
 use thetis_net::Suspension;
 use thetis_net::peer::{Names, Peers, Service};
-use thetis_types::ShardId;
 use thetis_types::clock::{Clock, Entropy};
 use thetis_types::measure::Samples;
+use thetis_types::{Fault, FaultCode, ShardId};
 
 use super::forming::{cause, failed};
 use super::host::{NodeHost, balancing};
@@ -242,7 +242,7 @@ impl ClusterMember for Clustered {
         self.metadata.place()
     }
 
-    fn warnings(&self) -> Vec<String> {
+    fn warnings(&self) -> Vec<Fault> {
         let call = *self.peers.foreign_calls().borrow();
         let call = call.filter(|call| call.at.elapsed() < FOREIGN_CALL_SHOWN).map(|call| {
             format!(
@@ -251,7 +251,11 @@ impl ClusterMember for Clustered {
                 call.from
             )
         });
-        self.warning.iter().cloned().chain(call).chain(Names::default().troubles()).collect()
+        let fault = |code, subject| move |what| Fault::new(code, subject, what);
+        let setting = self.warning.iter().cloned().map(fault(FaultCode::UnsafeSetting, "cluster"));
+        let names =
+            Names::default().troubles().into_iter().map(fault(FaultCode::DnsFailing, "dns"));
+        setting.chain(call.map(fault(FaultCode::ForeignNode, "cluster"))).chain(names).collect()
     }
 
     fn verify_metadata(&self) -> Result<Verified, MetaError> {

@@ -114,7 +114,7 @@ pub trait ClusterMember: Send + Sync {
     fn external_store(&self) -> Option<String>;
 
     /// What is unsafe about how the nodes are set up, though they work.
-    fn warnings(&self) -> Vec<String>;
+    fn warnings(&self) -> Vec<Fault>;
 
     /// Reads this node's files of the cluster's metadata now, and waits a while for the repair of those that are damaged. Names
     /// no node.

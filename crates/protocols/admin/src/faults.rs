@@ -42,8 +42,7 @@ impl Backend {
         faults.extend(self.links.warnings());
         faults.extend(self.node.jobs().into_iter().filter_map(|it| it.fault));
         faults.extend(self.traffic.filling.lock().fault());
-        let settings = self.member.iter().flat_map(|it| it.warnings());
-        faults.extend(settings.map(|it| Fault::new(FaultCode::UnsafeSetting, "cluster", it)));
+        faults.extend(self.member.iter().flat_map(|it| it.warnings()));
         self.known_faults.follow(faults, self.traffic.now(), self.now_ms())
     }
 

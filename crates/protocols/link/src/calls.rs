@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, to_value};
-use thetis_report::links::{AllNodes, LinkComparison, LinkPartition};
+use thetis_report::links::{AllNodes, LinkComparison, LinkPartition, NoReply};
 
 use crate::fault::Fault;
 use crate::fingerprint::Fingerprint;
@@ -71,24 +71,26 @@ pub(crate) struct Halted {
 pub(crate) struct Replies<T> {
     pub(crate) all: Vec<T>,
     pub(crate) missing: Vec<String>,
-}
-
-/// Whether one of [`Replies::missing`] says that the node itself is down, and not something that it needs.
-pub(crate) fn is_node_down(why: &str) -> bool {
-    let node = why.strip_prefix("node ").and_then(|it| it.strip_suffix(" is unavailable"));
-    node.is_some_and(|it| it.parse::<u32>().is_ok())
+    /// Those of them that are about a node that is up.
+    pub(crate) failures: Vec<String>,
 }
 
 /// Calls all nodes. Blocks.
 pub(crate) fn call<T: DeserializeOwned>(nodes: AllNodes<'_>, link: &str, what: What) -> Replies<T> {
     let call =
         to_value(Call { link: link.to_owned(), what }).expect("text and numbers are always JSON");
-    let mut replies = Replies { all: Vec::new(), missing: Vec::new() };
+    let mut replies = Replies { all: Vec::new(), missing: Vec::new(), failures: Vec::new() };
     for (node, reply) in nodes(&call) {
-        match reply.and_then(|it| serde_json::from_value(it).map_err(|it| it.to_string())) {
+        let decode = |it| {
+            serde_json::from_value(it)
+                .map_err(|error| NoReply { why: format!("node {node}: {error}"), is_down: false })
+        };
+        match reply.and_then(decode) {
             Ok(reply) => replies.all.push(reply),
-            Err(why) if why.starts_with("node ") => replies.missing.push(why),
-            Err(why) => replies.missing.push(format!("node {node}: {why}")),
+            Err(NoReply { why, is_down }) => {
+                replies.failures.extend((!is_down).then(|| why.clone()));
+                replies.missing.push(why);
+            }
         }
     }
     replies

@@ -22,10 +22,10 @@
 //! | `acls` | copying ACLs |
 //! | `site` | carrying Pulsar's schemas and subscriptions |
 //! | `fetcher` | the thread that fetches from one broker |
-//! | `router` | the thread that gives each partition to its fetcher |
+//! | `router` | the job that gives each partition to its fetcher |
 //! | `verify` | comparing a copy with its source |
 //! | `rescue` | the records that a source has beyond a switch |
-//! | `sync` | the thread that copies all but the records |
+//! | `sync` | the job that copies all but the records |
 //! | `calls` | what nodes ask each other |
 //! | `status` | what operators are told |
 //! | `plan` | the dry run |

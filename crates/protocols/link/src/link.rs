@@ -11,7 +11,7 @@ use serde_json::Value;
 use thetis_catalog::Topic;
 use thetis_meta::{MetaError, Version};
 use thetis_types::StreamId;
-use thetis_types::jobs::{self, Job, Jobs};
+use thetis_types::jobs::{self, Jobs};
 
 use crate::fault::Fault;
 use crate::here::{Here, PartitionName};
@@ -20,11 +20,6 @@ use crate::remote::Remote;
 
 /// Time between two looks of a waiting thread at whether it is to stop.
 pub(crate) const TICK: Duration = Duration::from_millis(100);
-
-/// A step may wait for several of the source's timeouts in a row.
-const STALL_MAX: Duration = Duration::from_secs(5 * 60);
-/// How long a stop waits for threads. One that waits for a source is left behind, and appends nothing.
-const STOP_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// What the link has found, for operators. Each part of its work has a name.
 #[derive(Default)]
@@ -161,14 +156,6 @@ impl Run {
 
     pub(crate) fn here(&self) -> &Here {
         &self.link.here
-    }
-
-    pub(crate) fn start(self: &Arc<Run>) -> std::io::Result<()> {
-        let job =
-            |name| Job { stall_max: STALL_MAX, stop_wait: STOP_WAIT_MAX, ..Job::every(name, TICK) };
-        self.jobs.start(job("link-records"), crate::router::step(self.clone()))?.wake();
-        self.jobs.start(job("link-state"), crate::sync::step(self.clone()))?.wake();
-        Ok(())
     }
 
     /// Its threads end by themselves, and append nothing more.

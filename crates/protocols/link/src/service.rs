@@ -13,18 +13,19 @@ use thetis_report::links::{
     AllNodes, LinkChange, LinkComparison, LinkPlan, LinkSettings, LinkStatus, LinkTopic, Links,
 };
 use thetis_types::FaultCode;
-use thetis_types::jobs::Jobs;
+use thetis_types::jobs::{Job, Jobs};
 use thetis_types::measure::Samples;
 
 use crate::calls::{self, Call, What, call};
 use crate::fault::Fault;
 use crate::here::Here;
-use crate::link::{Link, Run};
+use crate::link::{Link, Run, TICK};
 use crate::plan;
 use crate::records::{Definition, RESCUED, Secrets};
 use crate::registry;
 use crate::remote::{self, Remote};
 use crate::rescue;
+use crate::router;
 use crate::status;
 use crate::switch::{self, Switching};
 use crate::sync;
@@ -37,6 +38,10 @@ const NAME_BYTES_MAX: usize = 64;
 const COMPARED_MAX: usize = 2_000;
 /// How long a plan waits for another to end.
 const PLAN_WAIT_MAX: Duration = Duration::from_secs(20);
+/// A step may wait for several of the source's timeouts in a row.
+const STALL_MAX: Duration = Duration::from_secs(5 * 60);
+/// How long a stop waits for threads. One that waits for a source is left behind, and appends nothing.
+const STOP_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// See the top of the file.
 pub struct Service {
@@ -95,7 +100,7 @@ impl Service {
             let run = Arc::new(Run::new(link, remote, version, self.copied_bytes.clone()));
             known.iter().for_each(|run| run.stop());
             if let Some(runs) = &mut *self.runs.lock() {
-                run.start().inspect_err(|_| run.stop())?;
+                start_jobs(&run).inspect_err(|_| run.stop())?;
                 runs.insert(name, run);
             }
         }
@@ -284,6 +289,14 @@ fn left_behind(run: &Run, nodes: AllNodes<'_>) -> Option<String> {
     Some(format!(
         "{topic} lacks records of the source; wait until `thetis link rescue` has copied them"
     ))
+}
+
+fn start_jobs(run: &Arc<Run>) -> std::io::Result<()> {
+    let job =
+        |name| Job { stall_max: STALL_MAX, stop_wait: STOP_WAIT_MAX, ..Job::every(name, TICK) };
+    run.jobs.start(job("link-records"), router::step(run.clone()))?.wake();
+    run.jobs.start(job("link-state"), sync::step(run.clone()))?.wake();
+    Ok(())
 }
 
 fn no_link(name: &str) -> Failure {

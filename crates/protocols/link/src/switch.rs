@@ -11,7 +11,7 @@ use thetis_kafka::wire::LATEST_TIMESTAMP;
 use thetis_report::Failure;
 use thetis_report::links::{AbortedAtFailover, AllNodes, LinkPartition};
 
-use crate::calls::{Halted, What, call, is_node_down};
+use crate::calls::{Halted, What, call};
 use crate::choice;
 use crate::fault::Fault;
 use crate::groups;
@@ -228,13 +228,13 @@ impl Switching<'_> {
         let names = names_of(topics);
         let active = self.repeat(|| groups::copy(&self.run.link, source, Some(&names)))?;
         self.repeat(|| {
-            let missing = call::<IgnoredAny>(
+            let failures = call::<IgnoredAny>(
                 self.nodes,
                 self.link(),
                 What::Subscriptions { is_switching: true },
             )
-            .missing;
-            missing.into_iter().find(|it| !is_node_down(it)).map_or(Ok(()), |why| Err(why.into()))
+            .failures;
+            failures.into_iter().next().map_or(Ok(()), |why| Err(why.into()))
         })?;
         let ends = source_ends(source, topics)?;
         for Halted { topic, state, open, .. } in halted {

@@ -300,7 +300,15 @@ pub enum LinkChange {
 }
 
 /// Runs [`Links::answer`] on all nodes, this one too. Returns the reply of each, or why there is none. Blocks.
-pub type AllNodes<'a> = &'a dyn Fn(&Value) -> Vec<(u32, Result<Value, String>)>;
+pub type AllNodes<'a> = &'a dyn Fn(&Value) -> Vec<(u32, Result<Value, NoReply>)>;
+
+/// Why a node has given no reply.
+pub struct NoReply {
+    /// A sentence that names the node.
+    pub why: String,
+    /// The node itself is down, and not something that it needs.
+    pub is_down: bool,
+}
 
 /// The links of a node, as the admin API sees them. Every method but `warnings` blocks, and fails as its [`Failure`] says.
 #[expect(clippy::missing_errors_doc, reason = "the trait says it once")]

@@ -106,6 +106,14 @@ impl Wal for LedgerWal {
         self.journal.candidates(candidates_max)
     }
 
+    fn take_suspects(&self) -> Vec<(LogId, thetis_types::Offset)> {
+        self.journal.take_suspects()
+    }
+
+    fn damaged_files(&self) -> Vec<(String, String)> {
+        self.journal.damaged_files()
+    }
+
     fn check_files(&self) -> io::Result<Option<Checked>> {
         let bad = bad_replicas(&self.owned)?;
         let mut checked = match self.journal.check_files() {

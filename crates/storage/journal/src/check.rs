@@ -5,10 +5,14 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use thetis_types::{Offset, StreamId};
+
 use crate::doubt::check_open;
 use crate::files::JournalFile;
 use crate::integrity::{Depth, Integrity, SealedFile, is_damage};
-use crate::journal::Journal;
+use crate::journal::{Journal, Log};
+
+const READ_BYTES: usize = 1 << 20;
 
 /// What [`Journal::check`] has read and found.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -44,7 +48,24 @@ impl Journal {
                 checked.damaged.extend(why.map(|why| (file.name(), why)));
             }
         }
+        *shared.garbage.damaged.lock() = checked.damaged.iter().cloned().collect();
         Ok(checked)
+    }
+
+    /// For each run in `file`, the first live offset that cannot be read. Reads them.
+    #[must_use]
+    pub fn unreadable_in(&self, file: &str) -> Vec<(StreamId, Offset)> {
+        let wanted = SealedFile::sequence_of(file);
+        let runs = self.runs_in(|it| Some(it) == wanted).into_values().flatten();
+        let failures = runs.filter_map(|(stream, run)| {
+            let mut at = run.record.first.max(stream.index.lock().trim);
+            let log = Log { journal: self.clone(), stream };
+            while let Ok(entries) = log.read(at, run.record.end, READ_BYTES) {
+                at = entries.last()?.range().end;
+            }
+            Some((log.stream.id, at))
+        });
+        failures.collect()
     }
 
     fn first_damage(&self, file: &JournalFile) -> io::Result<Option<String>> {

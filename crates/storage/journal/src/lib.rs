@@ -30,10 +30,10 @@
 //! | `sources` | the undamaged bytes among the replicas of a file |
 //! | `buffers` | memory that large reads share |
 //! | `sections` | which parts of a file are read whole, for many streams |
+//! | `scan` | reading the frames of a file, past any flaws |
 //! | `files` | a file: its chunks in memory, its descriptor, its rows |
 //! | `index` | where the entries of each stream are, and which are live |
 //! | `spare` | a second copy of a sealed file's index |
-//! | `scan` | reading the frames of a file, past any flaws |
 //! | `examine` | what is found in a directory |
 //! | `classify` | which files are intact, torn or damaged |
 //! | `doubt` | which tails no crash explains |
@@ -63,7 +63,6 @@
 //! | `unused` | freeing the unwritten space of a journal that is not open |
 //! | `integrity` | checking one sealed file |
 //! | `repair` | repairing a file from its replicas |
-//! | `check` | checking all files of an open journal |
 //! | `append` | appends to a stream |
 //! | `fetch` | the bytes of frames, from memory or file |
 //! | `read` | reads of a stream |
@@ -71,6 +70,7 @@
 //! | `locate` | where entries lie, and reading them from a replica |
 //! | `reclaim_room` | room for a reclaim on a full disk |
 //! | `reclaim` | reclaiming space |
+//! | `check` | checking all files of an open journal |
 //! | `regroup_build` | writing files in which each stream is contiguous |
 //! | `regroup` | replacing old files with regrouped ones |
 //! | `file_usage` | the live data that prevents each file's removal |

@@ -263,14 +263,21 @@ impl Log {
         let rows = shared.handles.rows(&*shared.disk, &file, &record);
         let error = match rows {
             Ok(rows) => return Ok(SeenRows::Sealed(rows)),
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => ReadError::Damaged {
-                stream: self.stream.id,
-                offset: record.first,
-                end: record.end,
-                file: file.name(),
-                at: record.rows_at,
-                why: error.to_string(),
-            },
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof
+                ) =>
+            {
+                ReadError::Damaged {
+                    stream: self.stream.id,
+                    offset: record.first,
+                    end: record.end,
+                    file: file.name(),
+                    at: record.rows_at,
+                    why: error.to_string(),
+                }
+            }
             Err(error) => self.io_error(&file, error),
         };
         let rebuild = || {

@@ -28,6 +28,7 @@ use crate::format::file;
 use crate::format::footer::Row;
 use crate::format::frame::{FrameHeader, Kind};
 use crate::index::{Run, Stream};
+use crate::integrity::SealedFile;
 use crate::journal::{Journal, Log, Position};
 use crate::read::view;
 use crate::reclaim_policy::{FileRuns, Filling, Runs, Unfinished, Victim};
@@ -72,6 +73,12 @@ impl Journal {
     pub fn reclaim(&self) -> Result<ReclaimReport, ReclaimError> {
         self.shared.handles.buffers.shrink();
         self.shared.handles.demand.lock().forget_old(self.shared.disk.elapsed());
+        self.shared
+            .garbage
+            .seal_failure
+            .lock()
+            .iter()
+            .for_each(|why| jobs::delayed("sealing", why));
         let mut report = ReclaimReport::default();
         for _ in 0..PASSES_MAX {
             let space = self.shared.measure();
@@ -135,6 +142,10 @@ impl Journal {
                     Ok(true) => drop(evacuated.insert(sequence, runs.clone())),
                     Ok(false) => {
                         report.kept_damaged += 1;
+                        self.note_damage(
+                            file.name(),
+                            "it stays, because an entry cannot be copied".into(),
+                        );
                         continue;
                     }
                     Err(error) if is_full(&error) => {
@@ -186,6 +197,7 @@ impl Journal {
             }
         }
         let live_bytes = |file: &JournalFile| live.get(&file.header.sequence).copied().unwrap_or(0);
+        self.forget_damage_unless(|sequence| live.get(&sequence).is_some_and(|bytes| *bytes > 0));
         let sealed = files.iter().filter(|file| file.sealed.load(Ordering::Acquire));
         let sealed = sealed.map(|file| Filling::of(file, live_bytes(file)));
         let worth_it = self.shared.worth_evacuating(sealed, copied_bytes_max);
@@ -200,6 +212,22 @@ impl Journal {
             Contents { live_bytes: live_bytes(&file), file, runs }
         });
         (contents.collect(), worth_it)
+    }
+
+    /// Adds a file to [`Journal::damaged_files`].
+    pub fn note_damage(&self, file: String, why: String) {
+        self.shared.garbage.damaged.lock().entry(file).or_insert(why);
+    }
+
+    /// The files in use that are known to be damaged, and what is wrong. Reads nothing.
+    #[must_use]
+    pub fn damaged_files(&self) -> Vec<(String, String)> {
+        self.shared.garbage.damaged.lock().clone().into_iter().collect()
+    }
+
+    fn forget_damage_unless(&self, is_used: impl Fn(u64) -> bool) {
+        let mut damaged = self.shared.garbage.damaged.lock();
+        damaged.retain(|name, _| SealedFile::sequence_of(name).is_some_and(&is_used));
     }
 
     /// The runs in the files whose sequence numbers are wanted.

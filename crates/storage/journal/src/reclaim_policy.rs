@@ -71,6 +71,10 @@ pub(crate) struct Garbage {
     listener: Mutex<Option<Listener>>,
     /// Held by the one reclaim that runs.
     pub(crate) unfinished: Mutex<Unfinished>,
+    /// Why the oldest full file cannot be sealed. Only sealed files are reclaimed.
+    pub(crate) seal_failure: Mutex<Option<String>>,
+    /// What is wrong with damaged files that have live entries, by name.
+    pub(crate) damaged: Mutex<BTreeMap<String, String>>,
 }
 
 impl Garbage {
@@ -80,6 +84,8 @@ impl Garbage {
             sealed_bytes: AtomicU64::new(0),
             listener: Mutex::default(),
             unfinished: Mutex::default(),
+            seal_failure: Mutex::default(),
+            damaged: Mutex::default(),
         }
     }
 

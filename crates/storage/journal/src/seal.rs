@@ -67,6 +67,8 @@ impl Shared {
             };
             drop(writer);
             let outcome = self.seal_file(&file);
+            let failure = outcome.as_ref().err().filter(|error| !is_full(error));
+            *self.garbage.seal_failure.lock() = failure.map(|it| format!("{}: {it}", file.name()));
             writer = self.writer.lock();
             if !writer.unsealed.front().is_some_and(|front| Arc::ptr_eq(front, &file)) {
                 // The file had no live data and was reclaimed in the meantime.

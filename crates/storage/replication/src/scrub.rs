@@ -84,6 +84,8 @@ struct Progress {
     /// What is left of this pass: sealed files, and `None` for the open files of a shard.
     pass: VecDeque<(ShardId, Option<SealedFile>)>,
     next_pass_step: u64,
+    /// The last file that could not be checked, and why. It is retried until it can.
+    failed: Option<(ShardId, Option<SealedFile>, String)>,
     /// Bytes that were read in excess of the rate so far.
     excess_bytes: u64,
     shards: BTreeMap<ShardId, ShardProgress>,
@@ -219,18 +221,32 @@ impl Progress {
                 self.pass.rotate_left(usize::try_from(first).unwrap_or(0));
             }
         }
-        let mut read = 0;
+        let retry = self.failed.take_if(|_| self.step.is_multiple_of(RETRY_STEPS));
+        let mut read = retry.map_or(0, |(shard, file, _)| self.read(targets, shard, file));
         while self.excess_bytes < allowed_bytes
             && let Some((shard, file)) = self.pass.pop_front()
         {
             self.next_pass_step = self.step + PAUSE_STEPS;
-            let Some(target) = targets.get(&shard) else { continue };
-            let bytes = target.log(target.read(file.as_ref())).unwrap_or(0);
+            let bytes = self.read(targets, shard, file);
             read += bytes;
             self.excess_bytes += bytes.max(FILE_BYTES_MIN);
         }
         self.excess_bytes = self.excess_bytes.saturating_sub(allowed_bytes);
+        self.failed.iter().for_each(|(shard, _, why)| jobs::failed(shard, why));
         read
+    }
+
+    fn read(
+        &mut self,
+        targets: &BTreeMap<ShardId, Target>,
+        shard: ShardId,
+        file: Option<SealedFile>,
+    ) -> u64 {
+        jobs::advance();
+        let outcome = targets.get(&shard).map_or(Ok(0), |target| target.read(file.as_ref()));
+        outcome
+            .inspect_err(|error| self.failed = Some((shard, file, error.to_string())))
+            .unwrap_or(0)
     }
 }
 

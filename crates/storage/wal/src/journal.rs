@@ -30,6 +30,7 @@ pub struct JournalWal {
     /// The logs found at open. Kept only until the store takes the list, because it costs memory
     /// for every log.
     recovered: Mutex<Vec<RecoveredLog>>,
+    suspects: Mutex<Vec<(LogId, Offset)>>,
 }
 
 impl JournalWal {
@@ -49,7 +50,10 @@ impl JournalWal {
         });
         let recovered = Mutex::new(recovered.collect());
         let medium = &Medium { name: "journal", level_min: Durability::Memory };
-        Ok((JournalWal { medium, journal, recovered }, recovery))
+        recovery.damage.iter().for_each(|it| journal.note_damage(it.file.clone(), it.why.clone()));
+        let lost = recovery.damage.iter().filter_map(|it| it.lost);
+        let suspects = Mutex::new(lost.map(|(log, range)| (LogId(log.0), range.start)).collect());
+        Ok((JournalWal { medium, journal, recovered, suspects }, recovery))
     }
 
     /// Sets the medium, for a disk that is not local.
@@ -93,7 +97,20 @@ impl Wal for JournalWal {
     }
 
     fn check_files(&self) -> io::Result<Option<Checked>> {
-        self.journal.check().map(Some)
+        let checked = self.journal.check()?;
+        let unreadable =
+            checked.damaged.iter().flat_map(|(file, _)| self.journal.unreadable_in(file));
+        let suspects = unreadable.map(|(log, at)| (LogId(log.0), at)).collect();
+        *self.suspects.lock() = suspects;
+        Ok(Some(checked))
+    }
+
+    fn take_suspects(&self) -> Vec<(LogId, Offset)> {
+        std::mem::take(&mut *self.suspects.lock())
+    }
+
+    fn damaged_files(&self) -> Vec<(String, String)> {
+        self.journal.damaged_files()
     }
 
     fn cache_bytes(&self) -> usize {

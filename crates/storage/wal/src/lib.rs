@@ -110,7 +110,12 @@ pub trait Wal: Send + Sync {
     }
 
     /// The offsets at which the engine's own work has met damage since the last call.
-    fn take_suspects(&self) -> Vec<(StreamId, Offset)> {
+    fn take_suspects(&self) -> Vec<(LogId, Offset)> {
+        Vec::new()
+    }
+
+    /// The files or objects in use that are known to be damaged, and what is wrong. Does no I/O.
+    fn damaged_files(&self) -> Vec<(String, String)> {
         Vec::new()
     }
 

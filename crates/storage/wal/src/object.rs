@@ -194,8 +194,10 @@ pub(crate) struct Shared {
     /// Objects that are not known to be in use and are not deleted yet, each with the time of its
     /// next check in milliseconds since 1970.
     unfinished: Mutex<BTreeMap<ObjectId, i64>>,
-    /// Where merging and checks have met damage, by stream.
-    suspects: Mutex<BTreeMap<StreamId, Offset>>,
+    /// Where merging and checks have met damage.
+    suspects: Mutex<BTreeMap<LogId, Offset>>,
+    /// What the last check has found.
+    findings: Mutex<Vec<(LogId, thetis_journal::verify::Finding)>>,
     figures: Figures,
 }
 
@@ -313,6 +315,7 @@ impl ObjectWal {
             wanted: Mutex::new(wanted),
             unfinished: Mutex::default(),
             suspects: Mutex::default(),
+            findings: Mutex::default(),
             figures: Figures::default(),
         });
         for number in 0..workers {
@@ -434,7 +437,11 @@ impl Wal for ObjectWal {
         self.shared.check().map(Some).map_err(std::io::Error::other)
     }
 
-    fn take_suspects(&self) -> Vec<(StreamId, Offset)> {
+    fn damaged_files(&self) -> Vec<(String, String)> {
+        self.shared.damaged_objects()
+    }
+
+    fn take_suspects(&self) -> Vec<(LogId, Offset)> {
         std::mem::take(&mut *self.shared.suspects.lock()).into_iter().collect()
     }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use thetis_object::{ObjectKey, ObjectStore, pages};
 use thetis_types::clock::{Clock, Entropy};
+use thetis_types::jobs;
 use thetis_types::sync::Mutex;
 
 /// The first segment of their keys.
@@ -83,6 +84,9 @@ impl Staging {
         let prefix = ObjectKey::new(PREFIX).expect("one short segment");
         for page in pages(&*self.store, &prefix) {
             for object in page.map_err(io::Error::other)? {
+                if !jobs::advance() {
+                    return Ok(());
+                }
                 let age_ms =
                     u64::try_from(self.clock.expiry_ms().saturating_sub(object.created_ms));
                 if age_ms.is_ok_and(|ms| Duration::from_millis(ms) >= ABANDONED_AFTER) {

@@ -63,7 +63,7 @@ pub(super) fn entry_at(stream: &Stream, position: u64) -> io::Result<Option<Offs
 
 /// The position of the batch that begins at `first`.
 fn begins(stream: &Stream, first: Offset, head: Head) -> io::Result<u64> {
-    let stored = stream.inner().bytes_between(first, head.end);
+    let stored = stream.inner().exact_bytes(first, head.end);
     let stored = stored.map_err(|error| to_io(error.into()))?;
     let behind = measure(stored, head.end.since(first));
     Ok(measure(head.bytes, head.end.0).saturating_sub(behind))

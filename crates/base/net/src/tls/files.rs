@@ -127,6 +127,15 @@ pub(super) fn expiry_seconds(
     chain.iter().filter_map(parse).map(expiry).chain(root).min()
 }
 
+/// The expiries of those `authorities` that no other one renews, in ascending order.
+pub(super) fn expiries(authorities: &[CertificateDer<'_>]) -> Vec<i64> {
+    let all = Vec::from_iter(authorities.iter().filter_map(parse));
+    let renewed = all.iter().filter_map(|one| {
+        all.iter().filter(|it| it.subject == one.subject).map(|it| seconds(&it.not_after)).max()
+    });
+    std::collections::BTreeSet::from_iter(renewed).into_iter().collect()
+}
+
 /// Seconds since 1970; 0 for an earlier time.
 fn seconds(time: &str) -> i64 {
     let since =

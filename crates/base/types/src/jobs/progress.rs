@@ -55,7 +55,7 @@ struct Part {
     was_skipped: bool,
     /// A woken step has.
     has_missed_wake: bool,
-    /// After a failure, it does not run before this time.
+    /// After a failure, only a woken step runs it before this time.
     rests_until: Duration,
 }
 
@@ -75,7 +75,7 @@ impl Progress {
         part.is_wanted = true;
         part.was_skipped = part.running.is_some();
         part.has_missed_wake |= part.was_skipped && self.is_woken;
-        if now < part.rests_until && !part.failing.is_empty() {
+        if now < part.rests_until && !part.failing.is_empty() && !self.is_woken {
             return false;
         }
         part.running.get_or_insert_with(|| (name.to_owned(), now));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use thetis_meta::{Condition, MetaStore, Version, Write, WriteOutcome};
 use thetis_replication::{FollowerState, ReplicaId, quorum, renew};
-use thetis_types::{planted, thread};
+use thetis_types::{jobs, planted, thread};
 
 use super::Plan;
 use crate::records::{ReplicaRecord, State, replicas_key, seal_replicas};
@@ -17,6 +17,8 @@ const ASKED_AFTER: Duration = Duration::from_secs(3);
 
 /// Pause between two steps towards the replicas that a shard should have.
 const STEP_EVERY: Duration = Duration::from_millis(250);
+/// A step that fails or hangs for less than this is not reported.
+const STEP_TIME_MAX: Duration = Duration::from_secs(5);
 
 impl Served {
     /// Follows nodes that were started again and listen elsewhere.
@@ -35,9 +37,23 @@ impl Served {
                 return;
             }
             let state = Arc::clone(&node.seen.lock().0);
-            if let Err(error) = self.next_step(node, &state, &mut plan) {
-                tracing::warn!(shard = %self.shard, %error, "the replicas of a shard stay as they are for now");
-            }
+            let now = node.environment.clock.monotonic();
+            let since = self
+                .placing
+                .lock()
+                .get_or_insert_with(|| (now, "a node does not respond".into()))
+                .0;
+            let failure = self.next_step(node, &state, &mut plan).err();
+            *self.placing.lock() = failure.map(|error| (since, error.to_string()));
+        }
+    }
+
+    /// Tells the calling job if [`Served::keep_replicas`] makes no progress.
+    pub(crate) fn check_placing(&self, now: Duration) {
+        if let Some((_, why)) =
+            self.placing.lock().as_ref().filter(|it| now >= it.0 + STEP_TIME_MAX)
+        {
+            jobs::failed(format_args!("changing the replicas of {}", self.shard), why);
         }
     }
 

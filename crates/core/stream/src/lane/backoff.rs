@@ -93,6 +93,10 @@ impl Stream {
             let (shared, medium) = (&self.lane.shared, self.profile().home().into());
             shared.waits.note_held_back(medium, backoff.medium.waited(), &*shared.clock);
         }
+        if let Err(AppendError::Refused { why: Refusal::Paused | Refusal::Broken, .. }) = tried {
+            let shared = &self.lane.shared;
+            shared.waits.note_paused(self.part(), self.committed_end(), shared.clock.monotonic());
+        }
         tried.inspect_err(|error| self.lane.shared.outcomes.refuse(error.kind()))
     }
 

@@ -492,7 +492,11 @@ impl Stream {
         }
     }
 
-    fn exact_bytes(&self, from: Offset, until: Offset) -> Result<u64, ReadError> {
+    /// [`Stream::bytes_between`] that fails at lost entries.
+    ///
+    /// # Errors
+    /// As [`Stream::read`].
+    pub fn exact_bytes(&self, from: Offset, until: Offset) -> Result<u64, ReadError> {
         self.look(|view| {
             let mut bytes = 0;
             view.ask::<()>(from.max(view.trim), until.min(view.end), |log, from, until| {

@@ -95,6 +95,7 @@ impl Store {
             // Hold the lock until the logs are discarded, so that an earlier operation cannot add a
             // log to the stream.
             let Some(act) = stream.begin_act(ACT_WAIT_MAX) else {
+                jobs::delayed(stream.id(), "another operation on it has not ended");
                 contended.push(stream.clone());
                 continue;
             };
@@ -108,7 +109,10 @@ impl Store {
                 // The stream's record was never created.
                 Err(StreamError::NotFound { .. }) => self.note_written(stream),
                 Err(StreamError::Meta { source, .. }) => return Err(source),
-                Err(error) => tracing::error!(%error, "a deleted stream keeps its space"),
+                Err(error) => {
+                    jobs::failed(stream.id(), error);
+                    contended.push(stream.clone());
+                }
             }
         }
         if writes.is_empty() {

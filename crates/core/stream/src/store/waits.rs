@@ -9,6 +9,7 @@ use std::time::Duration;
 use thetis_types::clock::Clock;
 use thetis_types::sync::quiet::Mutex;
 use thetis_types::{Fault, FaultCode, Home, Offset, StreamId, jobs, planted};
+use thetis_wal::LogId;
 
 use super::Store;
 use crate::error::ReadError;
@@ -67,6 +68,9 @@ pub(crate) struct Waits {
     appends: Mutex<Appends>,
     /// The last append that an engine has held back for long: when it was tried, its medium, and its wait.
     held_back: Mutex<Option<(Duration, Medium, Duration)>>,
+    /// The parts that refuse appends for now: their end, and the first and the last refusal there.
+    paused: Mutex<BTreeMap<StreamId, (Offset, Duration, Duration)>>,
+    pub(crate) unresumed: Mutex<Option<String>>,
     /// By part.
     unreadable: Mutex<BTreeMap<StreamId, Unreadable>>,
 }
@@ -111,6 +115,14 @@ impl Waits {
         if waited >= WAIT_MAX {
             *self.held_back.lock() = Some((clock.monotonic(), medium, waited));
         }
+    }
+
+    /// Notes that a part that ends at `end` has refused an append, and should soon accept it.
+    pub(crate) fn note_paused(&self, part: StreamId, end: Offset, now: Duration) {
+        let mut paused = self.paused.lock();
+        let same = paused.get(&part).filter(|it| it.0 == end && now < it.2 + WAIT_MAX);
+        let first_at = same.map_or(now, |it| it.1);
+        paused.insert(part, (end, first_at, now));
     }
 
     /// Remembers the first offset at which a read of a part has failed, until [`Store::reread`] succeeds there.
@@ -183,7 +195,30 @@ impl Store {
             let what = format!("{name} cannot be read at offset {}: {error}", at.0);
             faults.push(Fault::new(code, name, what).aged(now.saturating_sub(first_at)));
         }
+        let damaged = self.shared.engines.all().flat_map(|(_, engine)| engine.damaged_files());
+        faults.extend(damaged.take(UNREADABLE_MAX).map(|(file, why)| {
+            Fault::new(
+                FaultCode::FileDamaged,
+                &file,
+                format!("{file} of {shard} is damaged: {why}"),
+            )
+        }));
+        faults.extend(self.longest_pause(now).filter(|age| *age >= WAIT_MAX).map(|age| {
+            let what = format!("a partition of {shard} has refused appends for {} s: it waits for the metadata, or for its recovery", age.as_secs());
+            Fault::new(FaultCode::AppendsWaiting, shard, what).aged(age)
+        }));
         faults
+    }
+
+    fn longest_pause(&self, now: Duration) -> Option<Duration> {
+        let paused = &self.shared.waits.paused;
+        paused.lock().retain(|_, (.., last_at)| now < *last_at + WAIT_MAX);
+        let paused = paused.lock().clone();
+        let is_at = |part, end| {
+            self.get(part).is_some_and(|it| !it.has_left() && it.committed_end() == end)
+        };
+        let lasting = paused.into_iter().filter(|(part, (end, ..))| is_at(*part, *end));
+        lasting.map(|(_, (_, first_at, last_at))| last_at.saturating_sub(first_at)).max()
     }
 
     fn longest_appends(&self, now: Duration) -> BTreeMap<Medium, Duration> {
@@ -213,13 +248,33 @@ impl Store {
     pub fn reread(&self) {
         let unreadable = &self.shared.waits.unreadable;
         let known = Vec::from_iter(unreadable.lock().iter().map(|(part, it)| (*part, it.at)));
-        let suspects = self.shared.engines.all().flat_map(|(_, engine)| engine.take_suspects());
-        for (part, at) in known.into_iter().chain(suspects).take_while(|_| jobs::advance()) {
+        for (part, at) in
+            known.into_iter().chain(self.take_suspects()).take_while(|_| jobs::advance())
+        {
             let stream = self.get(part).filter(|it| !it.has_left());
             if stream.is_none_or(|it| it.scan(at, 1).is_ok()) {
                 unreadable.lock().retain(|other, it| (*other, it.at) != (part, at));
             }
         }
+    }
+
+    fn take_suspects(&self) -> Vec<(StreamId, Offset)> {
+        let suspects = Vec::from_iter(
+            self.shared.engines.all().flat_map(|(_, engine)| engine.take_suspects()),
+        );
+        if suspects.is_empty() {
+            return Vec::new();
+        }
+        let owners = self.owners(&suspects.iter().map(|it| it.0).collect()).unwrap_or_default();
+        // A part's first log has the part's number.
+        let part = |log: LogId| owners.get(&log).copied().unwrap_or(StreamId(log.0));
+        suspects.into_iter().map(|(log, at)| (part(log), at)).collect()
+    }
+
+    /// Why some uploads could not be resumed when the store was opened.
+    #[must_use]
+    pub fn unresumed_uploads(&self) -> Option<String> {
+        self.shared.waits.unresumed.lock().clone()
     }
 
     /// How long the oldest upload to the bucket has been due.

@@ -107,7 +107,8 @@ export function reclaim(node) {
     command: () => command("gc", [], { admin: node !== undefined && `ADDRESS_OF_NODE_${node}` }),
     run: async () => {
       const reclaimed = await send("post", "/space/reclaim", { node });
-      return `Reclaimed ${bytes(reclaimed.bytes)} in ${plural(reclaimed.files, "file")}.`;
+      const skipped = reclaimed.skipped ? ` Some work was skipped: ${reclaimed.skipped}` : "";
+      return `Reclaimed ${bytes(reclaimed.bytes)} in ${plural(reclaimed.files, "file")}.${skipped}`;
     },
   });
 }

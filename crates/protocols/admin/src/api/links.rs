@@ -6,11 +6,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use thetis_access::{CLUSTER, Resource};
+use thetis_net::peer::Service;
 pub use thetis_report::links::{
     AbortedAtFailover, LinkComparison, LinkLag, LinkMechanism, LinkPlan, LinkSettings, LinkState,
     LinkStatus, LinkTopic, LinkTopicState,
 };
-use thetis_report::links::{AllNodes, LinkChange, Links};
+use thetis_report::links::{AllNodes, LinkChange, Links, NoReply};
 
 use super::{Call, Error, Listed, NoParams, Page, Paging, Request, Routes};
 use crate::Backend;
@@ -124,7 +125,17 @@ fn with_nodes<T>(
     let all_nodes = |call: &Value| {
         let replies = CALL.on_all(&request.backend, call);
         let answered = replies.answered.into_iter().map(|(node, reply)| (node, Ok(reply)));
-        answered.chain(replies.unanswered.into_iter().map(|it| (it.node, Err(it.why)))).collect()
+        let unanswered = replies.unanswered.into_iter().map(|it| {
+            let is_down = it.node != request.backend.node_id()
+                && request.backend.peers.endpoint(it.node, Service::Kafka).is_none();
+            let why = if it.why.starts_with("node ") {
+                it.why
+            } else {
+                format!("node {}: {}", it.node, it.why)
+            };
+            (it.node, Err(NoReply { why, is_down }))
+        });
+        answered.chain(unanswered).collect()
     };
     Ok(act(&*request.backend.links, &all_nodes)?)
 }

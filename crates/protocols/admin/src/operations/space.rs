@@ -119,7 +119,7 @@ pub enum Hold {
 }
 
 /// What one round reclaimed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Reclaimed {
     /// Partitions that retention trimmed.
     pub trimmed: usize,
@@ -127,6 +127,9 @@ pub struct Reclaimed {
     pub files: u64,
     /// Their bytes.
     pub bytes: u64,
+    /// The first work that had to be skipped, and why. Absent if all was done.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped: Option<String>,
 }
 
 /// What could be reclaimed, and what keeps it. May wait for a round of maintenance.

@@ -2,6 +2,7 @@
 //! both from the other nodes.
 
 use serde::{Deserialize, Serialize};
+use thetis_stream::Medium;
 
 use crate::routes::{Error, NoParameters, Routes};
 use crate::{Backend, ClusterMember, PUBLISHED_AS, PUBLISHED_WITH_TLS_AS, host_and_port};
@@ -26,6 +27,9 @@ pub struct Verified {
     /// What the node has not read.
     #[serde(default = "unchecked_by_earlier_releases")]
     pub unchecked: Vec<String>,
+    /// Whether that includes records.
+    #[serde(default)]
+    pub is_incomplete: bool,
     /// The other nodes of the cluster. Each has to be asked itself.
     pub others: Vec<OtherNode>,
 }
@@ -63,7 +67,18 @@ fn verify(backend: &Backend, _: NoParameters) -> Result<Verified, Error> {
         Some(member) => verify_member(&**member)?,
         None => Verified::default(),
     };
-    verified.unchecked = unchecked(backend);
+    let view = backend.catalog.view();
+    let has_remote = backend.catalog.media().iter().any(|it| *it >= Medium::BookKeeper)
+        || backend.catalog.stores().is_empty();
+    for shard in view
+        .shards
+        .keys()
+        .filter(|it| has_remote && backend.member.is_some() && view.owner(**it).is_none())
+    {
+        verified.unchecked.push(format!("any objects and ledgers of {shard}, which has no leader"));
+        verified.is_incomplete = true;
+    }
+    verified.unchecked.extend(unchecked(backend));
     for store in backend.catalog.stores() {
         let engines = store.engines();
         let journal = engines.journal.as_ref().filter(|_| backend.member.is_none());
@@ -92,11 +107,6 @@ fn unchecked(backend: &Backend) -> Vec<String> {
         Some(Some(_)) => unchecked.push("the external metadata store".to_owned()),
         Some(None) => {}
     }
-    let view = backend.catalog.view();
-    let unserved =
-        view.shards.keys().filter(|it| backend.member.is_some() && view.owner(**it).is_none());
-    unchecked
-        .extend(unserved.map(|it| format!("any objects and ledgers of {it}, which has no leader")));
     if backend.catalog.list().iter().any(|topic| topic.has_table()) {
         unchecked.push("the files of tables".to_owned());
     }
@@ -137,7 +147,7 @@ fn verify_replicas(cluster: &thetis_cluster::Cluster) -> Result<Verified, Error>
         bytes: scrubbed.bytes,
         repaired: report.repaired - repaired_before,
         damaged: damaged.collect(),
-        unchecked: Vec::new(),
         others: others.collect(),
+        ..Verified::default()
     })
 }

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use thetis_cursor::Cursor;
 use thetis_records::pulsar::{Parsed, parse, payload};
 use thetis_stream::Read;
-use thetis_types::{Offset, OffsetRange};
+use thetis_types::{Offset, OffsetRange, jobs};
 use tokio::task::block_in_place;
 
 use super::message::{AdminRequest, AdminResponse, AdminResult, Failure, number};
@@ -134,8 +134,10 @@ fn show(front: &Front, partition: &Partition, asked: &AdminRequest<'_>) -> Admin
 /// Applies the topic's retention without waiting for maintenance.
 fn trim(front: &Front, partition: &Partition) -> Result<(), Refused> {
     let topic = front.catalog.get(&partition.topic).ok_or_else(Refused::elsewhere)?;
-    let trimmed = block_in_place(|| front.catalog.retain_topic(&topic));
-    trimmed.map(drop).map_err(|why| Refused::new(ServerError::ServiceNotReady, why.to_string()))
+    let (trimmed, skipped) =
+        block_in_place(|| jobs::failures_of(|| front.catalog.retain_topic(&topic)));
+    let failure = trimmed.err().map(|it| it.to_string()).or(skipped.into_iter().next());
+    failure.map_or(Ok(()), |why| Err(Refused::new(ServerError::ServiceNotReady, why)))
 }
 
 /// The properties of a subscription in a request, which may have none.

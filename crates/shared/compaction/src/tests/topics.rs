@@ -249,11 +249,11 @@ fn records_behind_lost_ones_are_compacted_and_keep_their_tombstones() {
     for round in 0..12 {
         node.kafka(&["c=1", "c=2"]);
         node.clock.advance(2 * DAY);
-        assert_eq!(node.compact(), 1, "{round}");
-        if round == 3 {
+        if round == 4 {
             node = node.restart();
-            node.compact();
+            assert_eq!(node.compact(), 0, "this round finds the damage again");
         }
+        assert_eq!(node.compact(), 1, "{round}");
     }
     assert!(node.stream().scan(Offset(0), 1).is_err(), "the loss is not hidden");
     node.stream().trim(Offset(1)).unwrap();

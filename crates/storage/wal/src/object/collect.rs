@@ -134,9 +134,14 @@ impl Shared {
         collector.merged = left;
         let mut wanted = std::mem::take(&mut *self.wanted.lock());
         wanted.extend(due.into_iter().map(|(_, log)| log));
-        let merged = self.tidy_up(&wanted, &mut collector).inspect_err(|_| {
-            self.wanted.lock().extend(wanted);
-        })?;
+        let logs = Vec::from_iter(wanted.iter().filter_map(|log| self.known(*log)));
+        let retry = |_: &AppendError| self.wanted.lock().extend(&wanted);
+        for logs in logs.chunks(LOGS_AT_ONCE) {
+            self.retire(logs, &mut collector).inspect_err(retry)?;
+        }
+        // What is due is deleted although merging fails.
+        let mut merged = Vec::new();
+        let merging = self.merge_all(&logs, &mut collector, &mut merged).inspect_err(retry);
         let until = now.saturating_add(self.sources_kept_ms());
         collector.merged.extend(merged.into_iter().map(|log| (until, log)));
         self.tell_starts(&mut collector.told_starts)?;
@@ -150,7 +155,7 @@ impl Shared {
         let finished = self.finish_due(now, &mut collector, &mut reclaimed);
         let listed = self.list_some(&mut collector.listing, &mut reclaimed);
         self.figures.deleted.fetch_add(reclaimed.files, Ordering::Relaxed);
-        finished.and(listed).map(|()| reclaimed)
+        merging.and(finished).and(listed).map(|()| reclaimed)
     }
 
     /// Checks objects that contain a slice of a log that was discarded or fenced before the
@@ -200,18 +205,14 @@ impl Shared {
         failures.into_iter().next().map_or(Ok(()), Err)
     }
 
-    /// Releases the dead data of `logs` and merges their pieces. Returns the logs that were merged.
-    fn tidy_up(
+    /// Merges the pieces of `logs`, and adds the logs that have changed to `merged`.
+    fn merge_all(
         &self,
-        logs: &BTreeSet<LogId>,
+        logs: &[Arc<LogState>],
         collector: &mut Collector,
-    ) -> Result<Vec<LogId>, AppendError> {
-        let logs: Vec<_> = logs.iter().filter_map(|log| self.known(*log)).collect();
-        for logs in logs.chunks(LOGS_AT_ONCE) {
-            self.retire(logs, collector)?;
-        }
+        merged: &mut Vec<LogId>,
+    ) -> Result<(), AppendError> {
         let mut round = Round::default();
-        let mut merged = Vec::new();
         let merging: Result<(), AppendError> = logs.iter().try_for_each(|log| {
             if self.merge_some(log, &mut round)? {
                 merged.push(log.id);
@@ -219,9 +220,9 @@ impl Shared {
             Ok(())
         });
         let merging =
-            merging.and_then(|()| self.empty_some(&mut collector.hollow, &mut round, &mut merged));
+            merging.and_then(|()| self.empty_some(&mut collector.hollow, &mut round, merged));
         self.account(&round);
-        merging.map(|()| merged)
+        merging
     }
 
     fn sources_kept_ms(&self) -> i64 {

@@ -123,7 +123,7 @@ impl Shared {
                     // Exclude the unreadable piece from future merges.
                     self.quarantine(log, object);
                     let damaged = sources.iter().filter(|piece| piece.object == object);
-                    self.suspects.lock().extend(damaged.map(|it| (log.stream, it.range.start)));
+                    self.suspects.lock().extend(damaged.map(|it| (log.id, it.range.start)));
                 }
                 self.wants_collecting(log);
                 self.settle(object, version, ObjectRecord { logs: Vec::new(), ..record });

@@ -90,6 +90,7 @@ impl Shared {
         let fetcher = Fetcher::new(self.metered.for_purpose(Purpose::Read), 0);
         let logs = Vec::from_iter(self.logs.read().values().cloned());
         let (mut report, mut objects) = (Report::default(), BTreeSet::new());
+        let mut findings = Vec::new();
         for log in logs {
             // Holding the index keeps its objects from being deleted.
             let index =
@@ -101,10 +102,23 @@ impl Shared {
             let known = report.findings.len();
             verify_pieces(&fetcher, &index, &pieces, &mut report)?;
             let damaged = report.findings[known..].iter().filter_map(|it| it.range);
-            self.suspects.lock().extend(damaged.map(|it| (log.stream, it.start.max(start))));
+            self.suspects.lock().extend(damaged.map(|it| (log.id, it.start.max(start))));
+            findings.extend(report.findings[known..].last().map(|it| (log.id, it.clone())));
         }
+        *self.findings.lock() = findings;
         let damaged = BTreeMap::from_iter(report.findings.into_iter().map(|it| (it.file, it.why)));
         Ok(Checked { files: objects.len(), bytes: report.bytes, damaged: Vec::from_iter(damaged) })
+    }
+
+    /// Of each log, the last damaged object that the last check has found, unless its records have expired. Caches and local copies
+    /// may still serve them.
+    pub(super) fn damaged_objects(&self) -> Vec<(String, String)> {
+        let mut findings = self.findings.lock();
+        findings.retain(|(log, it)| {
+            self.known(*log).zip(it.range).is_some_and(|(log, range)| log.dead_before() < range.end)
+        });
+        let objects = findings.iter().map(|(_, it)| (it.file.clone(), it.why.clone()));
+        BTreeMap::from_iter(objects).into_iter().collect()
     }
 }
 
