@@ -169,7 +169,7 @@ pub(crate) fn recover(
             Copying::new(open.log, target, held_from, log_end, from)
         });
         forms.unfinished = unfinished(shared, id, record, found);
-        let own = sealed_forms(shared, id, &chain, record.trim, &forms.unfinished, found);
+        let own = sealed_forms(shared, id, &chain, record, &forms.unfinished, found);
         forms.sealed = earlier_forms(shared, stream, record).into_iter().chain(own).collect();
         forms.follow_unfinished();
         Box::new(forms)
@@ -258,11 +258,11 @@ fn sealed_forms(
     shared: &Shared,
     id: StreamId,
     chain: &[Segment],
-    trim: Offset,
+    record: &StreamRecord,
     unfinished: &[Unfinished],
     found: &mut FoundLogs,
 ) -> Vec<Form> {
-    let mut forms = Vec::new();
+    let (mut forms, trim) = (Vec::new(), record.trim);
     for (segment, next) in chain.iter().zip(chain.iter().skip(1)) {
         let (start, end) = (segment.start.max(trim), next.start);
         if end <= trim {
@@ -292,7 +292,9 @@ fn sealed_forms(
             Some(copy) => form(Home::Object, copy.start, copy.head.end, trim),
             // The missing object store may hold the segment. Add a placeholder, so that reads
             // report the cause.
-            None if !shared.engines.has(Home::Object) => form(Home::Object, start, end, trim),
+            None if record.in_objects && !shared.engines.has(Home::Object) => {
+                form(Home::Object, start, end, trim)
+            }
             None => {}
         }
     }

@@ -51,7 +51,7 @@ fn the_failures_of_a_part_go_with_the_part() {
 }
 
 #[test]
-fn a_slow_part_is_repeated_only_after_a_wake_and_rests_after_a_failure() {
+fn a_slow_part_is_repeated_after_a_wake_and_otherwise_rests_after_a_failure() {
     for is_woken in [false, true] {
         let mut progress = Progress::default();
         progress.is_woken = is_woken;
@@ -59,7 +59,8 @@ fn a_slow_part_is_repeated_only_after_a_wake_and_rests_after_a_failure() {
         progress.fail("shard", "a".to_owned(), "broken".to_owned(), Duration::ZERO, SECOND);
         progress.end("shard", SECOND);
         assert_eq!(progress.rest("shard", 5 * SECOND), is_woken);
-        assert!(!progress.begin("shard", 4 * SECOND) && progress.begin("shard", 5 * SECOND));
+        assert_eq!(progress.begin("shard", 4 * SECOND), is_woken);
+        assert_eq!(progress.begin("shard", 5 * SECOND), !is_woken);
     }
 }
 

@@ -253,7 +253,7 @@ fn records_behind_lost_ones_are_compacted_and_keep_their_tombstones() {
             node = node.restart();
             assert_eq!(node.compact(), 0, "this round finds the damage again");
         }
-        assert_eq!(node.compact(), 1, "{round}");
+        assert_eq!(thetis_types::jobs::failures_of(|| node.compact()), (1, vec![]), "{round}");
     }
     assert!(node.stream().scan(Offset(0), 1).is_err(), "the loss is not hidden");
     node.stream().trim(Offset(1)).unwrap();
