@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use thetis_journal::Refusal;
@@ -113,6 +114,8 @@ impl Running {
                 .or(network.filter(|_| has_lasted));
             self.publish(hindrance.as_ref().map(Hindrance::text), &state);
             self.settle_reboot(&state);
+            let is_missed = state.nodes.contains_key(&self.me) && !state.alive.contains(&self.me);
+            self.disk_watch.presence.is_missed.store(is_missed, Ordering::Relaxed);
             thread::sleep(LOOK_EVERY);
         }
     }

@@ -35,6 +35,8 @@ pub(crate) struct Control {
     is_over: Mutex<bool>,
     ended: Condvar,
     is_withdrawn: AtomicBool,
+    /// The cluster's state, as last read, lacks this node's key.
+    pub(crate) is_missed: AtomicBool,
     lease: Mutex<Option<LeaseId>>,
 }
 
@@ -152,7 +154,7 @@ impl Renewer {
             let suits =
                 needed <= self.ttl && self.ttl <= if needed > TTL { needed * 3 } else { TTL };
             match self.meta.renew_lease(lease)? {
-                Renewal::Renewed if suits => return Ok(()),
+                Renewal::Renewed if suits && !self.has_lost_key()? => return Ok(()),
                 Renewal::Renewed => {}
                 Renewal::Lapsed => {
                     tracing::warn!("the cluster considered this node lost; the node is rejoining");
@@ -174,6 +176,12 @@ impl Renewer {
             );
         }
         Ok(())
+    }
+
+    /// SUBTLE: a write whose outcome was unknown may arrive late, and bind the key to a lease that nobody renews.
+    fn has_lost_key(&self) -> Result<bool, MetaError> {
+        Ok(self.control.is_missed.load(Ordering::Relaxed)
+            && self.meta.get(&alive_key(self.node))?.is_none())
     }
 
     /// Keeps the present lease, if there is one, during writes that may take longer than it lasts.

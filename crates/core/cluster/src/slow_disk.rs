@@ -45,7 +45,7 @@ type Listener = Box<dyn Fn(DiskState, Duration) + Send + Sync>;
 
 /// What a node knows of its own disk and of the others.
 pub(crate) struct DiskWatch {
-    presence: Arc<Control>,
+    pub(crate) presence: Arc<Control>,
     listener: OnceLock<Listener>,
     known: Mutex<Known>,
 }

@@ -13,7 +13,7 @@ use thetis_types::ShardId;
 use thetis_types::sync::Mutex;
 use thetis_types::testing::eventually;
 
-use crate::records::{State, replicas_key};
+use crate::records::{State, alive_key, replicas_key};
 use crate::tests::nodes::{Place, Started, append, contents, make_topic, replicas_are, stream};
 
 fn appends(node: &Started, what: &str) {
@@ -53,6 +53,19 @@ fn a_shard_goes_on_after_errors_of_the_disk() {
         found.iter().filter(|it| *it != "lost").collect::<Vec<_>>(),
         ["first", "second", "third"]
     );
+}
+
+#[test]
+fn a_node_appears_again_after_a_late_write_has_bound_its_key_to_another_lease() {
+    let place = Place::new();
+    let (node, meta) = (place.start(11), &place.environment.meta);
+    let (key, lease) = (alive_key(node.node()), meta.grant_lease(Duration::from_secs(60)).unwrap());
+    meta.write(Write::put(key.clone(), lease.0.to_string()).with_lease(lease))
+        .unwrap()
+        .done()
+        .unwrap();
+    meta.revoke_lease(lease).unwrap();
+    eventually("the node is back", || meta.get(&key).unwrap());
 }
 
 /// Metadata that responds "unknown" to the first write that makes a shard and to the first that changes its replicas. It
