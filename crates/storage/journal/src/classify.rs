@@ -79,7 +79,10 @@ pub(crate) fn classify(
             }
         }
         verdicts.push(verdict);
-        behind = Some(candidate);
+        // CRASH(@H): the writer skips a prepared file that is too small, so the next frames may be in a later one.
+        if !matches!(&candidate.content, Content::Scanned(scan) if scan.frames.is_empty()) {
+            behind = Some(candidate);
+        }
     }
     verdicts.reverse();
     Ok(verdicts)

@@ -279,7 +279,9 @@ fn seal(
 ) -> Result<(), OpenError> {
     let file = &candidate.file;
     file.set_data_end(end);
-    if touched.len() <= SEALED_AT_ONCE_MAX {
+    // A footer says that the files before it had theirs, so it waits for one that was put off.
+    let must_wait = unsealed.iter().any(|it| it.touched.lock().len() > SEALED_AT_ONCE_MAX);
+    if touched.len() <= SEALED_AT_ONCE_MAX && !must_wait {
         match seal::seal(streams, &*candidate.io, file, touched) {
             Ok(()) => return Ok(()),
             Err(error) if is_full(&error) => {}

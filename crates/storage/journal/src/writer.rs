@@ -281,7 +281,12 @@ impl Writer {
 
     /// Makes a prepared file the active one. The previous file then waits for its last flush and its footer.
     pub(crate) fn install(&mut self, file: Arc<JournalFile>) {
-        let before = self.active.as_ref().map(|it| (it.file.header.sequence, it.end));
+        let mut before = self.active.as_ref().map(|it| (it.file.header.sequence, it.end));
+        if let (None, Some(recovered)) = (before, self.unsealed.back()) {
+            // CRASH(@F): the open has left this file without a footer, and a crash may yet tear that.
+            before = Some((recovered.header.sequence, recovered.data_end()));
+            self.proven = recovered.header.base + recovered.data_end();
+        }
         self.note_window();
         self.retire_active();
         let mapping = file.mapping();

@@ -11,6 +11,7 @@ mod faults;
 mod full_disk;
 mod golden;
 mod histories;
+mod next_file;
 mod orderings;
 mod real_disk;
 mod regroup;
