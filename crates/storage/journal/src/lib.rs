@@ -103,6 +103,7 @@ mod integrity;
 mod journal;
 mod locate;
 mod lookup;
+mod lost_file;
 mod mapping;
 mod options;
 mod pace;

@@ -123,7 +123,8 @@ impl Log {
         match self.read_once(from, until, bytes_max) {
             // The file was evacuated after we found the entry and before we opened it. The index now has the copy.
             Err(ReadError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
-                self.read_once(from, until, bytes_max)
+                let read = self.read_once(from, until, bytes_max);
+                read.map_err(|error| self.in_lost_file(from, &error).unwrap_or(error))
             }
             other => other,
         }
@@ -351,7 +352,12 @@ impl Log {
             };
             let file = Arc::clone(&view.file);
             let (mut rows, mut shared_end) = (Vec::new(), None);
-            for row in self.rows(view)?.within(next, until) {
+            let seen = match self.rows(view) {
+                // A reader that skips to the end of the damage must not miss the entries before it.
+                Err(_) if !planned.is_empty() => break,
+                seen => seen?,
+            };
+            for row in seen.within(next, until) {
                 if entries == 0 && budget.may_end_early {
                     shared_end = self.journal.shared.end_of_shared_read(&file, &row);
                 }

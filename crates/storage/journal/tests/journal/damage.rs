@@ -82,6 +82,20 @@ fn every_flipped_bit_of_a_closed_journal_is_found_and_none_is_served() {
 }
 
 #[test]
+fn a_file_deleted_while_in_use_is_damage_that_a_reader_can_pass() {
+    let disk = closed();
+    let (journal, _) = open(&disk);
+    disk.remove(&inspect::files(&disk).unwrap()[1].name).unwrap();
+    disk.sync_dir().unwrap();
+    let log = journal.log(StreamId(1));
+    let before = log.read(Offset(0), Offset(100), usize::MAX).unwrap().len() as u64;
+    let error = log.read(Offset(before), Offset(100), 1).unwrap_err();
+    let ReadError::Damaged { offset, end, .. } = error else { panic!("{error}") };
+    assert_eq!(offset.0, before);
+    check(&log, end.0, 100);
+}
+
+#[test]
 fn a_damaged_entry_is_refused_and_those_around_it_are_served() {
     let disk = closed();
     let file = inspect::files(&disk).unwrap()[0].clone();

@@ -1,0 +1,34 @@
+//! Tells a file that someone has deleted from one that cannot be opened for now.
+
+use std::io::ErrorKind;
+
+use thetis_types::Offset;
+
+use crate::error::ReadError;
+use crate::format::file::spare_name;
+use crate::journal::Log;
+
+impl Log {
+    /// The damage that `error` stands for, if a read at `from` has met a file that is gone and has no replica.
+    pub(crate) fn in_lost_file(&self, from: Offset, error: &ReadError) -> Option<ReadError> {
+        let ReadError::Io { stream, file, source } = error else { return None };
+        let (sequence, run) = {
+            let index = self.stream.index.lock();
+            let run = index.runs[index.seek(from)..].iter().find(|it| it.file.name() == *file)?;
+            (run.file.header.sequence, run.record)
+        };
+        let disk = &self.journal.shared.disk;
+        // The spare shows that the directory is there, and that the file was not reclaimed.
+        let is_lost = source.kind() == ErrorKind::NotFound
+            && disk.report_damage(file).is_empty()
+            && disk.open(&spare_name(sequence)).is_ok();
+        is_lost.then(|| ReadError::Damaged {
+            stream: *stream,
+            offset: run.first.max(from),
+            end: run.end,
+            file: file.clone(),
+            at: 0,
+            why: "the file is missing".to_owned(),
+        })
+    }
+}
