@@ -29,8 +29,9 @@ appear only after their first event.
 const COLUMNS: &str = "| name | type | labels | meaning |\n|---|---|---|---|\n";
 
 /// The page's headings, with the beginnings of the names under each.
-const SECTIONS: [(&str, &[&str]); 10] = [
+const SECTIONS: [(&str, &[&str]); 11] = [
     ("Node", &["build", "disk", "kept", "process", "tls"]),
+    ("Faults and jobs", &["faults", "job"]),
     ("Topics", &["append", "streams", "topic"]),
     ("Clients", &["client", "connections", "kafka"]),
     ("Readers and transactions", &["consumer", "reader", "subscription", "transaction"]),

@@ -88,8 +88,12 @@ fn targets(level: LogLevel) -> Targets {
         LogLevel::Debug => LevelFilter::DEBUG,
         LogLevel::Trace => LevelFilter::TRACE,
     };
-    // What this library says at each election is for its makers.
-    let library = if level == LevelFilter::TRACE { level } else { LevelFilter::ERROR };
+    // This library reports each election, and calls a clean stop an error. The node reports any other stop itself.
+    let library = match level {
+        LevelFilter::TRACE => level,
+        LevelFilter::DEBUG => LevelFilter::ERROR,
+        _ => LevelFilter::OFF,
+    };
     let always = ALWAYS.map(|target| (target, level.max(LevelFilter::INFO)));
     Targets::new().with_default(level).with_target("openraft", library).with_targets(always)
 }

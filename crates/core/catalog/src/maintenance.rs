@@ -136,8 +136,14 @@ impl Catalog {
     /// The faults of all stores, and those that their clients notice. Call it every few seconds. Does no I/O.
     #[must_use]
     pub fn faults(&self) -> Vec<Fault> {
-        let of =
-            |store: &Arc<Store>| [store.faults(), store.client_faults(&|it| self.describe(it))];
+        let repaired = self.is_clustered().then_some(Home::Journal);
+        let of = |store: &Arc<Store>| {
+            [
+                store.faults(),
+                store.client_faults(&|it| self.describe(it)),
+                store.damage_faults(repaired),
+            ]
+        };
         self.stores().iter().flat_map(of).flatten().collect()
     }
 

@@ -81,6 +81,14 @@ pub enum Error {
     /// A replica of this node cannot be used.
     #[error("{0}")]
     Replica(#[from] thetis_replication::Refusal),
+    /// A node has not created the replica that it should have.
+    #[error("node {node} has not created its replica: {why}")]
+    NoReplica {
+        /// The node.
+        node: u32,
+        /// The cause.
+        why: String,
+    },
     /// The level cannot rise yet.
     #[error(
         "the level is unchanged: nodes {nodes:?} last ran an older release; start them with this one, or remove those that \
@@ -152,7 +160,7 @@ impl Error {
         let kind = match self {
             Error::Meta(error) => error.kind(),
             Error::Catalog(error) => error.kind(),
-            Error::NoFounder => return true,
+            Error::NoFounder | Error::NoReplica { .. } => return true,
             _ => return false,
         };
         kind == ErrorKind::Unavailable

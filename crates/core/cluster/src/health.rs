@@ -193,7 +193,10 @@ impl Cluster {
                     state.replica_nodes(shard)
                 ));
             }
-            let status = self.newest_status(shard, &state);
+            // Its followers count as unavailable until it has reached them.
+            let served = self.node.served.lock().get(&shard).cloned();
+            let is_new = served.is_some_and(|it| it.is_connecting());
+            let status = self.newest_status(shard, &state).filter(|_| !is_new);
             if health.look_at_replicas(shard, status.as_ref(), &state)
                 && leader == Some(self.node.me)
             {

@@ -20,6 +20,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// The shortest time between two reports in which the same followers are in sync. Every node reads each report.
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 
+/// How long a new leader may take to reach a follower before that is a fault.
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
+
 impl State {
     /// How far the replicas of the shard went, as last reported.
     pub(crate) fn floors(&self, shard: ShardId) -> Floors {
@@ -99,6 +102,13 @@ impl Served {
             reached: reached.known.clone(),
             draining: self.draining.load(Ordering::Relaxed),
         }
+    }
+
+    /// Whether the term has only just begun, and a follower is not reached yet.
+    pub(crate) fn is_connecting(&self) -> bool {
+        let is_new =
+            |state| matches!(state, FollowerState::Away { since, .. } if since < CONNECT_TIME_MAX);
+        !self.is_open() && self.disk.status().into_iter().any(|it| is_new(it.state))
     }
 
     /// Reports changes for as long as the shard is served. An idle shard writes nothing.

@@ -62,6 +62,7 @@ impl Shared {
                 return;
             }
             let Some(file) = writer.unsealed.front().cloned() else {
+                *self.garbage.seal_failure.lock() = None;
                 self.seal.wait(&mut writer);
                 continue;
             };

@@ -84,8 +84,8 @@ struct Progress {
     /// What is left of this pass: sealed files, and `None` for the open files of a shard.
     pass: VecDeque<(ShardId, Option<SealedFile>)>,
     next_pass_step: u64,
-    /// The last file that could not be checked, and why. It is retried until it can.
-    failed: Option<(ShardId, Option<SealedFile>, String)>,
+    /// The files that could not be checked, and why. They are retried in turn until they can.
+    failed: VecDeque<(ShardId, Option<SealedFile>, String)>,
     /// Bytes that were read in excess of the rate so far.
     excess_bytes: u64,
     shards: BTreeMap<ShardId, ShardProgress>,
@@ -221,7 +221,8 @@ impl Progress {
                 self.pass.rotate_left(usize::try_from(first).unwrap_or(0));
             }
         }
-        let retry = self.failed.take_if(|_| self.step.is_multiple_of(RETRY_STEPS));
+        let retry =
+            self.step.is_multiple_of(RETRY_STEPS).then(|| self.failed.pop_front()).flatten();
         let mut read = retry.map_or(0, |(shard, file, _)| self.read(targets, shard, file));
         while self.excess_bytes < allowed_bytes
             && let Some((shard, file)) = self.pass.pop_front()
@@ -232,7 +233,7 @@ impl Progress {
             self.excess_bytes += bytes.max(FILE_BYTES_MIN);
         }
         self.excess_bytes = self.excess_bytes.saturating_sub(allowed_bytes);
-        self.failed.iter().for_each(|(shard, _, why)| jobs::failed(shard, why));
+        self.failed.iter().take(1).for_each(|(shard, _, why)| jobs::failed(shard, why));
         read
     }
 
@@ -244,8 +245,9 @@ impl Progress {
     ) -> u64 {
         jobs::advance();
         let outcome = targets.get(&shard).map_or(Ok(0), |target| target.read(file.as_ref()));
+        self.failed.retain(|it| (it.0, &it.1) != (shard, &file));
         outcome
-            .inspect_err(|error| self.failed = Some((shard, file, error.to_string())))
+            .inspect_err(|error| self.failed.push_back((shard, file, error.to_string())))
             .unwrap_or(0)
     }
 }

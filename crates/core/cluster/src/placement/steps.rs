@@ -60,14 +60,14 @@ impl Served {
     fn next_step(&self, node: &Running, state: &State, plan: &mut Plan) -> Result<(), Error> {
         let Some(next) = plan.next.clone() else {
             let wanted = plan.nodes(self.shard, node, state);
-            let wanted = self.named(node, &wanted, plan, state);
+            let (wanted, outcome) = self.named(node, &wanted, plan, state);
             let is_known = |it: &ReplicaRecord| *it != ReplicaRecord::unknown(it.node);
             if wanted != plan.settled || (plan.is_misnamed && wanted.iter().all(is_known)) {
                 tracing::info!(shard = %self.shard, nodes = ?wanted.iter().map(|it| it.node).collect::<Vec<_>>(), "a shard gets other replicas");
                 self.disk.replace(&members(&wanted, state))?;
                 plan.next = Some(wanted);
             }
-            return Ok(());
+            return outcome;
         };
         let is_lost = |replica: &ReplicaRecord| {
             !state.alive.contains(&replica.node) || self.is_long_away(replica)
@@ -140,14 +140,15 @@ impl Served {
     }
 
     /// The replicas on `nodes`. Asks a node for the id of its replica if the node is new, or is alive while its replica
-    /// is unreachable.
+    /// is unreachable. Also returns why a live node that should get a replica has none.
     fn named(
         &self,
         here: &Running,
         nodes: &[u32],
         plan: &Plan,
         state: &State,
-    ) -> Vec<ReplicaRecord> {
+    ) -> (Vec<ReplicaRecord>, Result<(), Error>) {
+        let mut outcome = Ok(());
         let is_odd = |it: &ReplicaRecord| {
             state.alive.contains(&it.node)
                 && (self.is_long_away(it) || *it == ReplicaRecord::unknown(it.node))
@@ -163,6 +164,9 @@ impl Served {
                 Ok((replica, _)) => found.push(replica),
                 Err(error) => {
                     tracing::debug!(shard = %self.shard, node, %error, "a replica cannot be created there yet");
+                    if settled(node).is_none() && state.alive.contains(&node) {
+                        outcome = Err(Error::NoReplica { node, why: error.to_string() });
+                    }
                 }
             }
         }
@@ -178,7 +182,7 @@ impl Served {
             });
         }
         let of = |node: u32| replicas.iter().find(|it| it.node == node).copied().or(settled(node));
-        nodes.iter().copied().filter_map(of).collect()
+        (nodes.iter().copied().filter_map(of).collect(), outcome)
     }
 
     /// Gives a new id to a replica that has the id of another node's.

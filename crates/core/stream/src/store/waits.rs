@@ -195,19 +195,22 @@ impl Store {
             let what = format!("{name} cannot be read at offset {}: {error}", at.0);
             faults.push(Fault::new(code, name, what).aged(now.saturating_sub(first_at)));
         }
-        let damaged = self.shared.engines.all().flat_map(|(_, engine)| engine.damaged_files());
-        faults.extend(damaged.take(UNREADABLE_MAX).map(|(file, why)| {
-            Fault::new(
-                FaultCode::FileDamaged,
-                &file,
-                format!("{file} of {shard} is damaged: {why}"),
-            )
-        }));
         faults.extend(self.longest_pause(now).filter(|age| *age >= WAIT_MAX).map(|age| {
             let what = format!("a partition of {shard} has refused appends for {} s: it waits for the metadata, or for its recovery", age.as_secs());
             Fault::new(FaultCode::AppendsWaiting, shard, what).aged(age)
         }));
         faults
+    }
+
+    /// The damaged files and objects that are in use, except in the engine whose replicas repair them. Does no I/O.
+    #[must_use]
+    pub fn damage_faults(&self, repaired: Option<Home>) -> Vec<Fault> {
+        let engines = self.shared.engines.all().filter(|(home, _)| Some(*home) != repaired);
+        let fault = |(file, why)| {
+            let what = format!("{file} of {} is damaged: {why}", self.shared.limits.shard);
+            Fault::new(FaultCode::FileDamaged, file, what)
+        };
+        engines.flat_map(|(_, it)| it.damaged_files()).take(UNREADABLE_MAX).map(fault).collect()
     }
 
     fn longest_pause(&self, now: Duration) -> Option<Duration> {

@@ -391,15 +391,19 @@ impl Shared {
         *tries = tries.saturating_add(1);
         let mut queue = self.queue.lock();
         let was_logged = queue.away.as_ref().is_some_and(|it| it.is_transient() == is_transient);
+        // Single requests fail now and then, as at each change of the metadata's leader.
+        let is_fault = *tries > 1 || delay >= options.retry_after_max || !is_transient;
         match is_transient {
-            _ if was_logged => {}
+            _ if was_logged || !is_fault => {}
             true => tracing::warn!(%error, "a store is unavailable; appends wait in memory"),
             false => tracing::error!(%error, "appends wait in memory until this is repaired"),
         }
         let what = format!("appends to objects wait in memory: {error}");
         let code =
             if is_transient { FaultCode::BucketUnavailable } else { FaultCode::BucketRefusing };
-        queue.away = Some(Fault::new(code, "bucket", what));
+        if is_fault {
+            queue.away = Some(Fault::new(code, "bucket", what));
+        }
         if queue.is_closing && *tries >= CLOSING_TRIES_MAX && queue.stopped.is_none() {
             let detail = format!("closed while a store was unavailable: {error}");
             self.stop(queue, FlushError { detail });
