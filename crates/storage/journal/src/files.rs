@@ -49,7 +49,7 @@ pub(crate) struct JournalFile {
     /// Whether the file was reclaimed. Sealing holds this lock throughout, so that no spare is written after the file's
     /// removal.
     pub(crate) is_reclaimed: Mutex<bool>,
-    /// The disk has no room for this file's footer, and all earlier files are sealed.
+    /// It may be reclaimed without its footer, for which the disk may have no room.
     pub(crate) lacks_room: AtomicBool,
     /// Bytes on disk, footer included; zero until sealed.
     pub(crate) size: AtomicU64,

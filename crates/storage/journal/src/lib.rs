@@ -64,6 +64,7 @@
 //! | `integrity` | checking one sealed file |
 //! | `repair` | repairing a file from its replicas |
 //! | `append` | appends to a stream |
+//! | `lost_file` | whether a file that cannot be opened was deleted |
 //! | `fetch` | the bytes of frames, from memory or file |
 //! | `read` | reads of a stream |
 //! | `lookup` | times and sizes, from the index alone |

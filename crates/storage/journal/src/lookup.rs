@@ -36,7 +36,7 @@ impl Log {
     /// The entries covering `[from, until)`, at most `max` of them.
     ///
     /// # Errors
-    /// [`ReadError`] when the first is missing, or the index of a file cannot be read.
+    /// [`ReadError`] when the first is missing, or its index cannot be read.
     pub fn summaries(
         &self,
         from: Offset,

@@ -197,8 +197,8 @@ impl Log {
     /// The headers of the entries covering `[from, until)`, at most `max` of them.
     ///
     /// # Errors
-    /// [`ReadError`] if any header cannot be read. Unlike [`Log::read`] this returns no partial result, because a
-    /// search for an attempt must not end early.
+    /// [`ReadError`] if any header cannot be read. The result ends before a gap or an unreadable index, which the next
+    /// call reports.
     pub fn headers(
         &self,
         from: Offset,
@@ -355,7 +355,7 @@ impl Log {
             let seen = match self.rows(view) {
                 // A reader that skips to the end of the damage must not miss the entries before it.
                 Err(_) if !planned.is_empty() => break,
-                seen => seen?,
+                seen => seen.map_err(|error| self.in_lost_file(next, &error).unwrap_or(error))?,
             };
             for row in seen.within(next, until) {
                 if entries == 0 && budget.may_end_early {

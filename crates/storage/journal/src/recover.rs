@@ -291,7 +291,15 @@ fn seal(
     // Without a footer, truncating is enough: the next scan ends there.
     let cut = || candidate.io.truncate(end).and_then(|()| candidate.io.sync());
     cut().map_err(OpenError::io("cutting a torn tail"))?;
+    // A replica would take a file that ends with its last frame for one that has lost its tail.
+    let padded = candidate.io.truncate(end.next_multiple_of(BLOCK) + BLOCK);
+    match padded.and_then(|()| candidate.io.sync()) {
+        Err(error) if is_full(&error) => {}
+        padded => padded.map_err(OpenError::io("padding a recovered file"))?,
+    }
     *file.touched.lock() = touched.to_vec();
+    // On a full disk it must be removable meanwhile, to make room for that footer.
+    file.lacks_room.store(must_wait, Ordering::Release);
     unsealed.push(Arc::clone(file));
     Ok(())
 }

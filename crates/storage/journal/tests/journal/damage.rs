@@ -92,6 +92,7 @@ fn a_file_deleted_while_in_use_is_damage_that_a_reader_can_pass() {
     let error = log.read(Offset(before), Offset(100), 1).unwrap_err();
     let ReadError::Damaged { offset, end, .. } = error else { panic!("{error}") };
     assert_eq!(offset.0, before);
+    assert!(matches!(log.summaries(offset, end, 1), Err(ReadError::Damaged { .. })));
     check(&log, end.0, 100);
 }
 

@@ -66,11 +66,12 @@ fn a_torn_footer_that_an_open_had_put_off_is_no_damage() {
     }
     append_durably(&journal, 10);
     let disk = disk.kill();
-    // The open truncates the file once. Sealing then fails.
-    disk.fail(Some(Fault { call: Call::Truncate, after: 1, sticky: true }));
+    // The open sets the file's length twice. Sealing then fails.
+    disk.fail(Some(Fault { call: Call::Truncate, after: 2, sticky: true }));
     let journal = open(&disk, 4 << 20);
     append_durably(&journal, 10);
     let disk = disk.kill();
+    assert!(thetis_journal::extent(&disk).unwrap().doubtful.is_empty());
     tear_first_footer(&disk);
     assert_eq!(verify(&disk, |_| {}).unwrap().findings, []);
 }
