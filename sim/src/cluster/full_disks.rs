@@ -105,6 +105,8 @@ impl Site {
     fn empty(&self, node: u32, stream: &Stream) {
         self.shared.clients.trim(stream, stream.committed_end());
         for journal in self.node(node).expect("it runs").journals() {
+            // Only sealed files are reclaimed. A real node would reclaim again when the others are.
+            self.wait(10 * SECOND, |_| journal.stats().unsealed_files == 0);
             journal.reclaim().expect("a full disk has no room to reclaim");
         }
         thread::sleep(2 * SECOND);
