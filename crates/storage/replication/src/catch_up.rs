@@ -109,7 +109,7 @@ pub(crate) fn bring_up(
         }
         stager.end_fetches()?;
         may_fetch = false;
-        lacking = stager.touched()?;
+        lacking = stager.touched(|_| true)?;
     }
     lacking.iter().try_for_each(|(file, range)| stager.verify(*file, range))?;
     // From now on changes are queued for the replica, so stop throttling.
@@ -190,12 +190,12 @@ impl Stager<'_> {
         wire::send(&mut &*self.stream, &Request::Ping, &Data::new(data))
     }
 
-    /// The ranges that changed since the last call.
-    fn touched(&mut self) -> io::Result<Ranges> {
+    /// The ranges of the wanted files that changed since the last call.
+    fn touched(&mut self, is_wanted: impl Fn(u64) -> bool) -> io::Result<Ranges> {
         let mut order = self.replicator.order.lock();
         let touched = live(&mut order, self.replica)?.touched.as_mut().map(std::mem::take);
         drop(order);
-        Ok(self.whole(touched.unwrap_or_default()))
+        Ok(self.whole(touched.into_iter().flatten().filter(|(file, _)| is_wanted(*file)).collect()))
     }
 
     /// Widens `touched`: if a file that the replica was going to keep has changed after all, it is staged whole.
@@ -416,7 +416,8 @@ impl Stager<'_> {
             self.replicator.progressed.wait(&mut order);
         }
         drop(order);
-        merge(&mut lacking, self.touched()?);
+        // Only queued changes have touched the other files, so the replica still keeps those that it has.
+        merge(&mut lacking, self.touched(|file| open.contains_key(&file))?);
         for (file, range) in lacking {
             if let Some(io) = open.get(&file) {
                 self.stage(file, &**io, range)?;

@@ -328,6 +328,7 @@ impl Replica {
         state.session(connection)?;
         let patches = std::mem::take(&mut state.staging).patches;
         files.iter().try_for_each(|file| check_name(&file.name))?;
+        state.session(connection)?.check_staged(&files)?;
         self.keep_committed(&state, &files, &patches)?;
         let session = state.session(connection)?;
         let names: HashSet<&String> = files.iter().map(|file| &file.name).collect();
@@ -346,10 +347,8 @@ impl Replica {
                 moves.push((from, file.name.clone()));
                 continue;
             }
-            let Some(io) = session.io(&*self.disk, file.file)? else {
-                return Err(Refusal::failed(format!("{} was never staged", file.name)));
-            };
-            io.sync()?;
+            let io = session.io(&*self.disk, file.file)?;
+            io.ok_or_else(|| Refusal::failed("no such file"))?.sync()?;
             moves.push((staged(file.file), file.name.clone()));
         }
         self.disk.sync_dir()?;

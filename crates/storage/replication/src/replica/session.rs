@@ -10,7 +10,7 @@ use thetis_journal::{Disk, is_being_regrouped};
 use super::{Replica, check_name};
 use crate::inventory::Inventory;
 use crate::state_file::found;
-use crate::wire::{Change, Refusal};
+use crate::wire::{Change, Placed, Refusal};
 
 /// Files of a replica that are held open. Only the newest are written.
 const OPEN_FILES_MAX: usize = 16;
@@ -137,6 +137,15 @@ impl Session {
             io.sync()?;
         }
         Ok(())
+    }
+
+    /// Refuses new contents of which a file has not arrived. A leader before 0.5.0 may name one, and then tries again.
+    pub(super) fn check_staged(&self, files: &[Placed]) -> Result<(), Refusal> {
+        let has = |file| self.files.contains_key(file) || self.staged.contains_key(file);
+        match files.iter().find(|it| !it.is_kept && !has(&it.file)) {
+            Some(file) => Err(Refusal::failed(format!("{} was never staged", file.name))),
+            None => Ok(()),
+        }
     }
 
     /// The open file; `None` if it was removed, in which case changes to it have no visible effect.

@@ -148,6 +148,20 @@ fn a_replica_that_followed_can_be_staged_anew() {
 }
 
 #[test]
+fn a_file_that_was_never_staged_is_no_sign_of_lost_records() {
+    let disk = SimDisk::new(1);
+    let options = Options { file_bytes: 64 << 10, ..Options::default() };
+    let (journal, _) = Journal::open(Arc::new(disk.clone()), options).unwrap();
+    append_next(&journal.log(StreamId(1)), |_| vec![7; 100].into()).unwrap();
+    journal.close().unwrap();
+    let replica = open(&disk);
+    let (connection, _) = replica.attach(replica.id(), 2, 1).unwrap();
+    let file = Placed { file: 1, name: thetis_journal::SealedFile::name_of(1), is_kept: false };
+    replica.switch(connection, 1, vec![file]).unwrap_err();
+    assert_eq!(disk.list().unwrap().iter().find(|it| it.starts_with("copy.cut")), None);
+}
+
+#[test]
 fn a_leader_names_only_files_of_the_shard() {
     for name in ["", ".", "../a", "/a", "a/b", "copy", "lock", "copy.prepare", "1.staged.prepare"] {
         let replica = open(&SimDisk::new(1));
