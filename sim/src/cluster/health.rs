@@ -1,7 +1,7 @@
-//! The oracle of health, in both directions: a shard that takes no records is named by some node, and a cluster without
+//! The oracle of health, in both directions: the shard of a stalled partition is named by some node, and a cluster without
 //! faults reports none.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,10 +22,10 @@ impl Site {
         self.running().flat_map(of).flatten().collect()
     }
 
-    /// Lets the present faults last until each shard with a served partition has taken a record, or is named.
+    /// Lets the present faults last until each served partition has taken a record, or its shard is named.
     pub(super) fn check_stalls_are_named(&self) {
         let streams = || self.running().flat_map(|node| served(node.catalog()));
-        let mut silent = BTreeSet::from_iter(streams().map(|it| it.part().shard()));
+        let mut silent = BTreeMap::from_iter(streams().map(|it| (it.id(), it.part().shard())));
         let until = schedule::elapsed() + SILENCE_MAX;
         let (written, acknowledged) = mpsc::sync_channel(256);
         let written = Arc::new(written);
@@ -34,21 +34,26 @@ impl Site {
                 schedule::elapsed() < until,
                 "{silent:?} take no records, and no fault says so"
             );
-            for stream in streams().filter(|it| silent.contains(&it.part().shard())) {
+            for stream in streams().filter(|it| silent.contains_key(&it.id())) {
                 let (clients, written) = (self.shared.clients.clone(), written.clone());
                 thread::spawn(move || {
-                    clients.write(&stream, 20) && written.try_send(stream.part().shard()).is_ok()
+                    clients.write(&stream, 20) && written.try_send(stream.id()).is_ok()
                 });
             }
             thread::sleep(SECOND);
-            while let Ok(shard) = acknowledged.recv_timeout(Duration::ZERO) {
-                silent.remove(&shard);
+            while let Ok(stream) = acknowledged.recv_timeout(Duration::ZERO) {
+                silent.remove(&stream);
+            }
+            // A partition may have moved.
+            for (stream, shard) in &mut silent {
+                let places = self.running().map(|node| node.catalog().view().place(*stream));
+                *shard = places.max_by_key(|it| it.moves).map_or(*shard, |it| it.part.shard());
             }
             for Fault { code, subject, .. } in self.faults() {
                 match code {
                     // These concern all shards of a node.
                     FaultCode::MetadataUnavailable | FaultCode::DiskFull => silent.clear(),
-                    _ => silent.retain(|shard| shard.to_string() != subject),
+                    _ => silent.retain(|_, shard| shard.to_string() != subject),
                 }
             }
         }

@@ -48,7 +48,8 @@ impl Site {
             requests.iter().all(|(_, it)| !shards.contains_key(&it.to)).then_some(())
         });
         let mut left = None;
-        let is_tidy = self.wait(HEALING_MAX, |view| {
+        // A closed shard keeps a stream that no topic names for a minute, before it deletes that and retires.
+        let is_tidy = self.wait(Duration::from_secs(60) + HEALING_MAX / 4, |view| {
             self.running().for_each(|node| node.catalog().collect_parts());
             left = self.leftovers(catalog, view);
             left.as_ref().is_some_and(Vec::is_empty)
