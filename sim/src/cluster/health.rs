@@ -9,9 +9,10 @@ use thetis_cluster::Cluster;
 use thetis_types::sync::mpsc;
 use thetis_types::{Fault, FaultCode, schedule, thread};
 
-use super::clients::served;
+use super::clients::{TOPIC, served};
+use super::metadata::Access;
 use super::scenarios::{A, SECOND};
-use super::site::{HEALING_MAX, Site};
+use super::site::{HEALING_MAX, Site, records};
 
 /// Clients wait at most this long before some node says why.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
@@ -69,4 +70,16 @@ pub(super) fn the_only_disk_hangs(site: &mut Site) {
     site.found(1);
     site.delay_flushes(A, Duration::MAX, SILENCE_MAX + 5 * SECOND);
     site.check_stalls_are_named();
+}
+
+/// The node's other calls to the metadata succeed, but it opens no partition that is created or moved there.
+pub(super) fn a_change_of_a_topic_hangs(site: &mut Site) {
+    site.found(1);
+    site.access(A, Access::Held(records("topic")));
+    let catalog = site.node(A).expect("it runs").catalog().clone();
+    let settings = BTreeMap::from([("retention.ms".to_owned(), "-1".to_owned())]);
+    thread::spawn(move || catalog.set_configs(TOPIC, settings).is_ok());
+    thread::sleep(SILENCE_MAX);
+    let faults = site.faults();
+    assert!(faults.iter().any(|it| it.subject == "topics"), "the node reports only {faults:?}");
 }

@@ -33,7 +33,7 @@ const COMMIT: Step = Step::End { commits: true };
 const ABORT: Step = Step::End { commits: false };
 
 /// One for each failure.
-pub const INCIDENTS: [Scenario; 28] = [
+pub const INCIDENTS: [Scenario; 29] = [
     Scenario {
         rule: "the marker of a replaced coordinator arrives late",
         fault: "markers: the coordinator epoch is ignored",
@@ -138,6 +138,11 @@ pub const INCIDENTS: [Scenario; 28] = [
         rule: "the only disk hangs",
         fault: "health: waiting clients are not reported",
         steps: super::health::the_only_disk_hangs,
+    },
+    Scenario {
+        rule: "a change of a topic hangs",
+        fault: "health: a hanging change of a topic is not reported",
+        steps: super::health::a_change_of_a_topic_hangs,
     },
     Scenario {
         rule: "the disk of a leader is slow",

@@ -144,7 +144,7 @@ impl Catalog {
                 store.damage_faults(repaired),
             ]
         };
-        self.stores().iter().flat_map(of).flatten().collect()
+        self.stores().iter().flat_map(of).flatten().chain(self.following_fault()).collect()
     }
 
     fn describe(&self, stream: StreamId) -> String {

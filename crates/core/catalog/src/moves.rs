@@ -20,10 +20,11 @@ mod requests;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use thetis_meta::{Feed, Item, Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, ScopedStore};
 use thetis_stream::{ShardCalls, Stream};
-use thetis_types::sync::Mutex;
+use thetis_types::sync::{Mutex, quiet};
 use thetis_types::{ShardId, StreamId};
 
 use crate::{Catalog, shard_key};
@@ -36,6 +37,8 @@ pub use requests::{MoveRequest, move_requests_key};
 pub(crate) struct Moves {
     /// What other nodes change about places.
     feed: Feed,
+    /// When the step that follows the feed began, while it lasts.
+    following_since: quiet::Mutex<Option<Duration>>,
     /// Held while a place is taken over in memory.
     learning: Mutex<()>,
     /// Moves of which nobody here knows yet whether they happened.
@@ -52,6 +55,7 @@ impl Moves {
     pub(crate) fn new(meta: Arc<dyn MetaStore>) -> Moves {
         Moves {
             feed: Feed::new(meta, places_key()),
+            following_since: quiet::Mutex::default(),
             learning: Mutex::default(),
             unsettled: Mutex::default(),
             left: Mutex::default(),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use thetis_meta::{Condition, Key, KeyRange, Version, Versioned, Write};
 use thetis_stream::{Store, Stream};
-use thetis_types::{ShardId, StreamId, planted};
+use thetis_types::{Fault, FaultCode, ShardId, StreamId, planted};
 
 use super::places::Known;
 use super::record::{self, StoredPlace, place_key, places_key};
@@ -20,17 +20,37 @@ const FEW_TOPICS: usize = 32;
 /// Places of deleted topics that one round reads again.
 const ORPHANS_MAX: usize = 64;
 
+/// A longer step of [`Catalog::follow_places`] is a fault, because clients give up after 30 s.
+const FOLLOWING_MAX: Duration = Duration::from_secs(20);
+
 impl Catalog {
     /// Takes over the changes of places that this node has heard of, and goes on with moves whose outcome is open. Blocks.
     ///
     /// # Errors
     /// Metadata failed or cannot be understood; call again.
     pub fn follow_places(&self) -> Result<(), CatalogError> {
+        *self.moves.following_since.lock() = Some(self.environment().clock.monotonic());
         self.settle_commits();
         let _act = self.acts.lock();
         let learn = |key: &Key, stored| self.learn_key(key, stored);
         let read = self.moves.feed.read(|| self.shards.places.keys(), learn);
-        self.apply_places().and(read)
+        let applied = self.apply_places();
+        *self.moves.following_since.lock() = None;
+        applied.and(read)
+    }
+
+    /// The fault of a node that cannot follow changes. Any change of a topic that hangs on this node has that effect.
+    /// No store notices it, because the partitions that wait are not open yet.
+    pub(crate) fn following_fault(&self) -> Option<Fault> {
+        let since = (*self.moves.following_since.lock())?;
+        let age = self.environment().clock.monotonic().saturating_sub(since);
+        (age >= FOLLOWING_MAX && !planted("health: a hanging change of a topic is not reported")).then(|| {
+            let what = format!(
+                "a change of topics has waited {} s for the metadata; new and moved partitions are not served here until it ends",
+                age.as_secs()
+            );
+            Fault::new(FaultCode::MetadataUnavailable, "topics", what).aged(age)
+        })
     }
 
     /// Blocks until [`Catalog::follow_places`] may have something new to do, or `at_most` has passed.

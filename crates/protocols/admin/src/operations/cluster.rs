@@ -145,7 +145,7 @@ pub fn loss_text(loss: Loss) -> &'static str {
             "the replica was in sync; records acknowledged in the last moments may be lost"
         }
         Loss::Behind => {
-            "the replica was behind or is damaged; the acknowledged records that it lacks are lost"
+            "the replica was behind or is damaged; the acknowledged records that it lacks are lost, and these may include old ones"
         }
         Loss::Everything => {
             "no replica is left; all records that are not in an object store or in BookKeeper are lost"
