@@ -77,6 +77,7 @@ fn object_options() -> thetis_wal::object::Options {
         merged_bytes_max: one_of(&[16 << 10, 1 << 20]),
         round_bytes_max: one_of(&[4 << 10, 1 << 20]),
         sources_kept: time_below(Duration::from_secs(2)),
+        erase_within: one_of(&[Duration::from_secs(2), Duration::from_secs(24 * 60 * 60)]),
         abandoned_after: one_of(&[Duration::from_secs(60), Duration::from_secs(24 * 60 * 60)]),
         listed_every: one_of(&[Duration::from_secs(1), Duration::from_secs(24 * 60 * 60)]),
     }

@@ -395,6 +395,16 @@ fn check_group_times(settings: &Settings, chosen: &[Chosen], problems: &mut Vec<
 /// Checks what no single setting can know.
 fn check_relations(settings: &Settings, chosen: &[Chosen], problems: &mut Vec<Problem>) {
     check_group_times(settings, chosen, problems);
+    let (erase_within, interval) = (settings.objects_erase_within, settings.maintenance_interval);
+    let origin = origin_of(chosen, "objects.erase_within");
+    // Erasing takes several rounds of maintenance.
+    if *origin != Origin::Default && erase_within / 8 < interval {
+        problems.push(Problem::Order {
+            origin: origin.clone(),
+            low: format!("eight times maintenance.interval {interval:?}"),
+            high: format!("objects.erase_within {erase_within:?}"),
+        });
+    }
     match &settings.kafka_advertised {
         Advertised::Listen if settings.kafka_listen.is_unspecified() => {
             problems.push(Problem::AdvertisedMissing {

@@ -131,6 +131,9 @@ impl Storage {
     }
 
     fn reclaim_stores(&self) -> Result<Reclaimed, String> {
+        for store in self.catalog().stores() {
+            store.engines().objects.iter().for_each(|engine| engine.hasten_erasure());
+        }
         if let Storage::Alone(thetis) = self {
             return thetis.reclaim().map_err(|error| error.to_string());
         }

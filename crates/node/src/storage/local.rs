@@ -172,6 +172,7 @@ pub(crate) fn object_options(settings: &Settings) -> thetis_wal::object::Options
         creates_in_flight_max: settings.objects_uploads_max as usize,
         cache_bytes_max: settings.objects_cache.0,
         disk_cache,
+        erase_within: settings.objects_erase_within,
         ..thetis_wal::object::Options::default()
     }
 }

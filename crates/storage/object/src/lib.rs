@@ -194,6 +194,15 @@ pub trait ObjectStore: Send + Sync {
     /// earlier.
     fn read(&self, key: &ObjectKey, range: Range<u64>) -> Result<Bytes, ObjectError>;
 
+    /// The bytes `range` of an object, or fewer if the object ends within it.
+    ///
+    /// # Errors
+    /// As [`ObjectStore::read`], but [`ObjectError::Range`] only if the object ends before `range`.
+    fn read_up_to(&self, key: &ObjectKey, range: Range<u64>) -> Result<Bytes, ObjectError> {
+        let size = self.head(key)?.map(|info| info.size).filter(|size| *size > range.start);
+        self.read(key, range.start..size.map_or(range.end, |size| size.min(range.end)))
+    }
+
     /// What is known of an object; `None` when there is none.
     ///
     /// # Errors

@@ -86,6 +86,10 @@ pub trait Wal: Send + Sync {
     /// The device failed. No live data was touched, and a later call continues the work.
     fn reclaim(&self) -> Result<Reclaimed, AppendError>;
 
+    /// Has the next [`Wal::reclaim`] begin to remove all released records, even where that means
+    /// copying many live ones.
+    fn hasten_erasure(&self) {}
+
     /// Reports all trimmed streams, each with a head that ends at its trim offset. An engine whose
     /// data can outlive the metadata stores these heads at the next [`Wal::reclaim`] or
     /// [`Wal::close`].

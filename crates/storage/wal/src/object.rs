@@ -7,6 +7,7 @@
 //! | part | owns |
 //! |---|---|
 //! | `gather` | pending appends, and when an object is due |
+//! | `pace` | when an object need not linger |
 //! | `writer` | uploading and committing in order; retries while a store is unavailable |
 //! | `uploads` | how large objects are, and how many are uploaded at once |
 //! | `commit` | the metadata write that adds an object's slices to their logs |
@@ -15,12 +16,14 @@
 //! | `index` | which piece serves an offset |
 //! | `by_reference` | reading on a node that does not lead the shard |
 //! | `collect` | what may be deleted |
-//! | `hollow` | which objects are emptied so that they can be deleted |
+//! | `unfinished` | deleting objects, and what earlier runs have left |
+//! | `erasure` | which objects are emptied so that they can be deleted |
 //! | `orphans` | unreferenced objects that a listing finds |
 //! | `tombstones` | deleted logs that must never be recreated |
 //! | `holds` | reporting what prevents reclaiming |
 //! | `spending` | which log caused what requests |
-//! | `regroup` | which pieces are merged, and publishing the result |
+//! | `backlog` | which objects are merged |
+//! | `regroup`, `merge` | merging them in steps, and publishing the result |
 //! | `marker` | whether this is the store that has the objects |
 //! | `trims` | the trim offsets stored in the bucket |
 //! | `erase` | deleting all logs of a retired shard |
@@ -29,24 +32,25 @@
 //! Lock order: collector, checkpointing, publishing, a log, the queue.
 
 mod access;
+mod backlog;
 mod by_reference;
 mod checkpoint;
 mod collect;
 mod commit;
 pub mod erase;
+mod erasure;
 mod fetch;
 mod format;
 mod gather;
 mod holds;
-mod hollow;
 mod index;
 pub mod inspect;
 mod log;
 pub mod marker;
 mod merge;
-mod merge_cache;
 mod options;
 mod orphans;
+mod pace;
 mod piece;
 pub mod rebuild;
 mod record;
@@ -55,12 +59,13 @@ mod resend;
 mod spending;
 mod tombstones;
 mod trims;
+mod unfinished;
 mod uploads;
 pub mod verify;
 mod writer;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -187,6 +192,9 @@ pub(crate) struct Shared {
     /// final state.
     unclaimed: Mutex<BTreeSet<ObjectId>>,
     collector: Mutex<Collector>,
+    backlog: Mutex<backlog::Backlog>,
+    /// Set by [`Wal::hasten_erasure`].
+    is_erasure_ordered: AtomicBool,
     /// The trim offsets of streams, as the stream core last reported them.
     starts: Mutex<Option<Arc<trims::Trims>>>,
     /// Logs that the collector is to look at.
@@ -311,6 +319,8 @@ impl ObjectWal {
             settled: Mutex::default(),
             unclaimed: Mutex::default(),
             collector: Mutex::default(),
+            backlog: Mutex::default(),
+            is_erasure_ordered: AtomicBool::new(false),
             starts: Mutex::default(),
             wanted: Mutex::new(wanted),
             unfinished: Mutex::default(),
@@ -346,7 +356,7 @@ type Logs = HashMap<LogId, Arc<LogState>, FixedHasher>;
 /// The state read from metadata.
 struct Found {
     logs: Logs,
-    /// Logs whose collection was interrupted.
+    /// Logs whose collection or erasure may have been interrupted.
     wanted: BTreeSet<LogId>,
     commit_records: Vec<Key>,
 }
@@ -364,7 +374,7 @@ fn found(meta: &dyn MetaStore) -> Result<Found, OpenError> {
             let head = number.and_then(|_| IndexHead::decode(&item.stored.value, log));
             let mut head =
                 head.map_err(|error| OpenError::Record { log, detail: error.to_string() })?;
-            if head.discarded_ms != 0 || !head.left.is_empty() {
+            if head.discarded_ms != 0 || !head.left.is_empty() || head.start > Offset(0) {
                 wanted.insert(log);
             }
             if head != Index::absent(head.stream).head {
@@ -423,6 +433,10 @@ impl Wal for ObjectWal {
 
     fn reclaim(&self) -> Result<Reclaimed, AppendError> {
         self.shared.collect()
+    }
+
+    fn hasten_erasure(&self) {
+        self.shared.is_erasure_ordered.store(true, Ordering::Relaxed);
     }
 
     fn note_starts(&self, starts: &[(StreamId, Head)]) {
@@ -533,8 +547,7 @@ impl Wal for ObjectWal {
             shared.tell_last_starts();
             // Write the pending object records now, so that the next open need not check the last
             // object.
-            let settled = std::mem::take(&mut *shared.settled.lock());
-            if shared.write(settled).is_some() && shared.fault().is_none() {
+            if shared.write_settled().is_ok() && shared.fault().is_none() {
                 // If this fails, the next open reads the commit records.
                 let _ = shared.checkpoint();
             }

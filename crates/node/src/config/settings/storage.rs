@@ -56,7 +56,7 @@ macro_rules! rows {
         objects_url: OptionalUrl { key: "objects.url", flag: "objects", default: "" }
 
         /// How long the first record of an object waits for others. Shorter acknowledges records of the
-        /// OBJECT_WAL profiles sooner and makes more requests. With 250ms or less, a lone producer does not wait.
+        /// OBJECT_WAL profiles sooner and makes more requests. With 250ms or less, rare and blocked producers do not wait.
         objects_linger: Duration {
             key: "objects.linger", flag: "objects-linger", default: "250ms",
             within: (Duration::ZERO, Duration::from_secs(60)),
@@ -85,6 +85,13 @@ macro_rules! rows {
         objects_lag_max: ByteSize {
             key: "objects.lag_max", flag: "objects-lag-max", default: "4GiB",
             within: (ByteSize::mib(1), ByteSize::mib(1 << 24)),
+        }
+
+        /// Time within which deleted and expired records leave the bucket, even if other records share their
+        /// objects. Shorter copies those other records more often. At least eight times maintenance.interval.
+        objects_erase_within: Duration {
+            key: "objects.erase_within", flag: "objects-erase-within", default: "7d",
+            within: (Duration::from_secs(10), Duration::from_secs(3650 * 24 * 60 * 60)),
         }
 
         /// Memory for parts of objects that were read, for later reads.

@@ -1,8 +1,10 @@
 //! The `Log` implementation of the object log: appending, waiting, and reading from memory or
 //! objects. If a piece cannot be read, the read falls back to the next best piece.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use thetis_types::{Durability, Epoch, Head, Offset, StoredEntry, limits};
 
@@ -16,6 +18,9 @@ use crate::reference::Reference;
 use crate::{
     Append, AppendError, EntryHeader, FlushError, Form, FormState, Log, Position, ReadError, Then,
 };
+
+/// After this time, a read returns what it has instead of making another request.
+const READ_TIME_MAX: Duration = Duration::from_millis(100);
 
 /// A log in use.
 pub(crate) struct ObjectLog {
@@ -238,6 +243,8 @@ impl Log for ObjectLog {
         let mut out: Vec<StoredEntry> = Vec::new();
         let mut left = bytes_max;
         let mut at = from;
+        let late_at = self.shared.clock.monotonic() + READ_TIME_MAX;
+        let is_shared = Cell::new(false);
         while at < until {
             let must = out.is_empty();
             let found = self.part(
@@ -245,8 +252,16 @@ impl Log for ObjectLog {
                 until,
                 |entries| take_up_to(entries, left, must),
                 |fetcher, index, piece, stop| {
+                    // Logs that share objects must advance together, or each would evict what the others need.
+                    let may_wait =
+                        must || !is_shared.get() && self.shared.clock.monotonic() < late_at;
+                    if !may_wait && !fetcher.is_cached(piece) {
+                        return Ok(Vec::new());
+                    }
                     let later = |at| index.at(at).filter(|_| at < stop).map(Arc::as_ref);
-                    fetcher.entries_and_ahead(piece, at..stop, left, &later)
+                    let found = fetcher.entries_and_ahead(piece, at..stop, left, &later);
+                    is_shared.set(fetcher.is_shared(piece));
+                    found
                 },
             );
             let found = match found {

@@ -9,15 +9,16 @@
 //! A log's index in memory always includes its unsaved pieces, so every write of a head saves them.
 //! A crash at any step may leave a piece in two places, but never loses it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use thetis_meta::{Condition, Key, KeyRange, MetaStore, PAGE_ITEMS_MAX, Write};
+use thetis_types::jobs;
 
 use super::commit::{taken_over, untouched};
 use super::log::LogState;
-use super::piece::Piece;
+use super::piece::{ObjectId, Piece};
 use super::record::{self, IndexHead};
 use super::resend::ResolvedWrite;
 use super::{OpenError, Shared};
@@ -132,16 +133,7 @@ impl Shared {
         let mut logs: Vec<Arc<LogState>> = self.logs.read().values().cloned().collect();
         logs.retain(|log| log.needs_saving(pieces_max));
         logs.sort_by_key(|log| log.id);
-        for logs in logs.chunks(LOGS_AT_ONCE) {
-            // Load the indexes first, so that commits do not wait for these reads.
-            for log in logs {
-                log.index(&*self.meta).map_err(|error| refused(&error))?;
-            }
-            let mut pending = logs.to_vec();
-            while !pending.is_empty() {
-                pending = self.save(&pending, pieces_max)?;
-            }
-        }
+        self.save(&logs, &BTreeSet::new())?;
         let count = keys.len();
         self.write(keys.into_iter().map(Write::delete).collect()).ok_or(AppendError::Closed)?;
         self.commit_records.lock().drain(..count);
@@ -150,21 +142,59 @@ impl Shared {
     }
 
     /// Writes the index heads of `logs`. Pieces that do not fit in a head are written to index
-    /// records first. Returns the logs that must be retried.
-    fn save(
+    /// records first. So are those in the objects that are to be `merged`, because only the pieces
+    /// of index records can be replaced.
+    pub(crate) fn save(
         &self,
         logs: &[Arc<LogState>],
-        pieces_max: usize,
+        merged: &BTreeSet<ObjectId>,
+    ) -> Result<(), AppendError> {
+        for logs in logs.chunks(LOGS_AT_ONCE) {
+            jobs::advance();
+            // Load the indexes first, so that commits do not wait for these reads.
+            for log in logs {
+                log.index(&*self.meta).map_err(|error| refused(&error))?;
+            }
+            let mut pending = logs.to_vec();
+            while !pending.is_empty() {
+                pending = self.try_to_save(&pending, merged)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the logs that must be retried.
+    fn try_to_save(
+        &self,
+        logs: &[Arc<LogState>],
+        merged: &BTreeSet<ObjectId>,
     ) -> Result<Vec<Arc<LogState>>, AppendError> {
+        let pieces_max = self.options.head_pieces_max.max(1);
+        let to_file =
+            |pieces: &[Arc<Piece>]| match pieces.iter().rposition(|it| merged.contains(&it.object))
+            {
+                Some(last) => Some(pieces_max.min(last + 1)),
+                None => (pieces.len() > pieces_max).then_some(pieces_max),
+            };
         let _publishing = self.publishing.lock();
         let now = self.clock.wall_ms();
         let mut writes = Vec::new();
         let mut steps = Vec::new();
-        for log in logs.iter().filter(|log| log.needs_saving(pieces_max)) {
+        for log in logs {
             let before = log.index(&*self.meta).map_err(|error| refused(&error))?;
             let mut after = (*before).clone();
-            while after.head.pieces.len() > pieces_max {
-                let (next, filed) = after.with_filed(pieces_max, self.entropy.next_u64(), now);
+            if !merged.is_empty() {
+                // INVARIANT(COLLECT-SAFE): a merge leaves out only what the stored head calls trimmed.
+                after.head.start = after.head.start.max(log.lock().trim);
+            }
+            let is_changed =
+                after.head.start != before.head.start || to_file(&after.head.pieces).is_some();
+            let is_ours = log.lock().committed == before.head.head;
+            if !(log.needs_saving(pieces_max) || is_changed && is_ours) {
+                continue;
+            }
+            while let Some(count) = to_file(&after.head.pieces) {
+                let (next, filed) = after.with_filed(count, self.entropy.next_u64(), now);
                 let key = record::record_key(log.id, filed.number);
                 let put = Write::put(key, filed.record.encode()).only_if(Condition::Absent);
                 writes.push(self.with_token(put));

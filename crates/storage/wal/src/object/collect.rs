@@ -9,26 +9,26 @@
 //! ```
 //!
 //! Each arrow is one conditional write that can be repeated, so the next call finds whatever a
-//! crash has left. No step depends on listing the object store; `orphans` handles listings.
+//! crash has left. No step depends on listing the object store; `orphans` handles listings, and
+//! `unfinished` the last steps of an object.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use thetis_meta::{Condition, KeyRange, PAGE_ITEMS_MAX, Version, Write};
-use thetis_object::ObjectStore;
-use thetis_object::metered::Purpose;
+use thetis_meta::{Version, Write};
 use thetis_types::{Offset, jobs};
 
 use super::Shared;
 use super::commit::{taken_over, untouched};
-use super::hollow::Hollow;
+use super::erasure::Erasure;
 use super::index::{Filed, Index};
-use super::log::{self, LogState};
+use super::log::LogState;
 use super::orphans::Listing;
 use super::piece::{ObjectId, Piece};
-use super::record::{self, IndexHead, ObjectRecord, ObjectState, Share};
-use super::regroup::Round;
+use super::record::{self, IndexHead, ObjectState, Share};
+use super::regroup::Passes;
 use super::resend::ResolvedWrite;
 use super::trims::WrittenTrims;
 use crate::error::refused;
@@ -38,9 +38,6 @@ use crate::{AppendError, LogId, Reclaimed};
 /// writer that has not noticed the discard. Afterwards, a bit in a `gone` record fences such
 /// writers.
 const TOMBSTONE_KEPT_MS: i64 = 7 * 24 * 60 * 60 * 1000;
-
-/// A round gives up after this many failed deletions, because the store is probably unavailable.
-const FAILURES_MAX: usize = 8;
 
 /// Logs whose heads are written in one batch.
 const LOGS_AT_ONCE: usize = 256;
@@ -61,11 +58,16 @@ pub(crate) struct Collector {
     /// Whether the object records were scanned for the unfinished work of earlier runs.
     has_looked: bool,
     /// The logs that released each object last. They are charged for its deletion.
-    last: BTreeMap<ObjectId, Vec<(LogId, u64)>>,
-    /// Objects that are mostly dead.
-    pub(crate) hollow: Hollow,
+    pub(crate) last: BTreeMap<ObjectId, Vec<(LogId, u64)>>,
+    pub(crate) erasure: Erasure,
+    pub(crate) passes: Passes,
+    /// Which of the passes takes the next step.
+    pub(crate) turn: u32,
     listing: Listing,
 }
+
+/// The logs that the records of objects in use list.
+type NamedLogs = BTreeMap<ObjectId, BTreeSet<LogId>>;
 
 /// A log's pending release of pieces and index records.
 struct Leaving {
@@ -117,17 +119,14 @@ impl Shared {
             return Err(AppendError::Io { detail: away.what });
         }
         let mut collector = self.collector.lock();
-        let stopped = || AppendError::Closed;
-        let settled = std::mem::take(&mut *self.settled.lock());
-        self.write(settled).ok_or_else(stopped)?;
+        self.write_settled()?;
         // SUBTLE: checkpoint first. `still_naming` reads the stored indexes, so it would treat an
         // object as abandoned if only a commit record of an earlier run references it.
         self.checkpoint()?;
         if !collector.has_looked {
-            self.look_for_unfinished(&mut collector.hollow)?;
+            self.look_for_unfinished(&mut collector.erasure)?;
             collector.has_looked = true;
         }
-        self.look_at_unclaimed(&mut collector.hollow)?;
         let now = self.clock.wall_ms();
         let (due, left): (Vec<_>, Vec<_>) =
             std::mem::take(&mut collector.merged).into_iter().partition(|(at, _)| *at <= now);
@@ -138,36 +137,44 @@ impl Shared {
         let retry = |_: &AppendError| self.wanted.lock().extend(&wanted);
         for logs in logs.chunks(LOGS_AT_ONCE) {
             self.retire(logs, &mut collector).inspect_err(retry)?;
+            logs.iter()
+                .try_for_each(|log| self.note_trimmed(&mut collector.erasure, log))
+                .inspect_err(retry)?;
         }
-        // What is due is deleted although merging fails.
-        let mut merged = Vec::new();
-        let merging = self.merge_all(&logs, &mut collector, &mut merged).inspect_err(retry);
-        let until = now.saturating_add(self.sources_kept_ms());
-        collector.merged.extend(merged.into_iter().map(|log| (until, log)));
         self.tell_starts(&mut collector.told_starts)?;
         if !collector.retired.is_empty() {
             self.tell_trims(&mut collector.told)?;
         }
         self.release(&mut collector)?;
+        self.look_at_unclaimed(&mut collector.erasure)?;
+        collector.erasure.knows_earlier = true;
         self.drop_tombstones(&mut collector)?;
-        self.forget_idle(&collector);
         let mut reclaimed = Reclaimed::default();
         let finished = self.finish_due(now, &mut collector, &mut reclaimed);
         let listed = self.list_some(&mut collector.listing, &mut reclaimed);
         self.figures.deleted.fetch_add(reclaimed.files, Ordering::Relaxed);
+        // Last, so that no deletion waits for it.
+        self.schedule_erasure(&mut collector.erasure);
+        let merging = self.merge_due(&mut collector);
+        self.forget_idle(&collector);
         merging.and(finished).and(listed).map(|()| reclaimed)
     }
 
-    /// Checks objects that contain a slice of a log that was discarded or fenced before the
-    /// object's commit. No log will ever release such a slice.
-    fn look_at_unclaimed(&self, hollow: &mut Hollow) -> Result<(), AppendError> {
+    /// Writes the pending updates of object records.
+    pub(crate) fn write_settled(&self) -> Result<(), AppendError> {
+        let settled = std::mem::take(&mut *self.settled.lock());
+        self.write(settled).map(drop).ok_or(AppendError::Closed)
+    }
+
+    /// Checks objects with a slice that its log has released, or has never referred to.
+    fn look_at_unclaimed(&self, erasure: &mut Erasure) -> Result<(), AppendError> {
         let unclaimed = self.unclaimed.lock().clone();
         for object in unclaimed {
             match self.object_record(object)? {
                 // The outcome of its commit is not written yet.
                 Some((record, _)) if record.state == ObjectState::Prepared => continue,
                 Some((record, _)) if record.state == ObjectState::Named => {
-                    hollow.see(object, &record)
+                    self.note_released(erasure, object, &record)?;
                 }
                 Some(_) => drop(self.unfinished.lock().insert(object, 0)),
                 None => {}
@@ -177,105 +184,28 @@ impl Shared {
         Ok(())
     }
 
-    /// Performs the next step for each object that is due. A failure to delete one object does not
-    /// stop the others.
-    fn finish_due(
-        &self,
-        now: i64,
-        collector: &mut Collector,
-        reclaimed: &mut Reclaimed,
-    ) -> Result<(), AppendError> {
-        let mut due: Vec<ObjectId> = Vec::new();
-        due.extend(self.unfinished.lock().iter().filter(|(_, at)| **at <= now).map(|(id, _)| *id));
-        let mut failures = Vec::new();
-        for object in due.into_iter().take_while(|_| jobs::advance()) {
-            let act = self.metered.for_act(Purpose::Collect);
-            let step = self.finish(object, now, &*act.store, reclaimed);
-            let last = collector.last.remove(&object).unwrap_or_default();
-            self.ledger.share(Purpose::Collect, &act.asked(), &last);
-            match step {
-                Ok(Some(later)) => drop(self.unfinished.lock().insert(object, later)),
-                Ok(None) => drop(self.unfinished.lock().remove(&object)),
-                Err(error) => failures.push(error),
-            }
-            if failures.len() >= FAILURES_MAX {
-                break;
-            }
-        }
-        failures.into_iter().next().map_or(Ok(()), Err)
-    }
-
-    /// Merges the pieces of `logs`, and adds the logs that have changed to `merged`.
-    fn merge_all(
-        &self,
-        logs: &[Arc<LogState>],
-        collector: &mut Collector,
-        merged: &mut Vec<LogId>,
-    ) -> Result<(), AppendError> {
-        let mut round = Round::default();
-        let merging: Result<(), AppendError> = logs.iter().try_for_each(|log| {
-            if self.merge_some(log, &mut round)? {
-                merged.push(log.id);
-            }
-            Ok(())
-        });
-        let merging =
-            merging.and_then(|()| self.empty_some(&mut collector.hollow, &mut round, merged));
-        self.account(&round);
-        merging
-    }
-
-    fn sources_kept_ms(&self) -> i64 {
-        i64::try_from(self.options.sources_kept.as_millis()).unwrap_or(i64::MAX)
-    }
-
-    /// Finds three things: objects that an earlier run left unfinished, hollow objects, and logs
-    /// that may contain merged pieces.
-    fn look_for_unfinished(&self, hollow: &mut Hollow) -> Result<(), AppendError> {
-        let mut range = Some(KeyRange::under(record::objects()));
-        while let Some(part) = range {
-            let page = self.meta.range(&part, PAGE_ITEMS_MAX).map_err(|error| refused(&error))?;
-            for item in page.items {
-                let record = ObjectRecord::decode(&item.stored.value).map_err(|e| refused(&e))?;
-                let (run, sequence) = record::numbers_in(&item.key).map_err(|e| refused(&e))?;
-                let object = ObjectId { run, sequence };
-                if record.state != ObjectState::Named && run != self.run {
-                    self.unfinished.lock().insert(object, 0);
-                }
-                hollow.see(object, &record);
-            }
-            range = page.next;
-        }
-        let mut range = Some(KeyRange::under(record::records()));
-        let mut last = None;
-        while let Some(part) = range {
-            let page = self.meta.range(&part, PAGE_ITEMS_MAX).map_err(|error| refused(&error))?;
-            for item in page.items {
-                let (log, _) = record::numbers_in(&item.key).map_err(|e| refused(&e))?;
-                if last.replace(log) == Some(log) {
-                    self.wanted.lock().insert(LogId(log));
-                }
-            }
-            range = page.next;
-        }
-        Ok(())
-    }
-
     /// The index records of a log that are no longer needed: their merged replacements are old
     /// enough and are known to exist.
-    fn unneeded(&self, log: LogId, index: &Index) -> Result<Vec<Arc<Filed>>, AppendError> {
-        let since_ms = self.clock.expiry_ms().saturating_sub(self.sources_kept_ms());
+    fn unneeded(
+        &self,
+        log: LogId,
+        index: &Index,
+        named: &mut NamedLogs,
+    ) -> Result<Vec<Arc<Filed>>, AppendError> {
+        let since_ms = self.clock.expiry_ms().saturating_sub(self.options.sources_kept_ms());
         let mut unneeded = Vec::new();
         for (filed, better) in index.superseded(since_ms) {
             // SUBTLE: an owner that was stalled for a long time may have referenced an object that
             // was already deleted as abandoned. The object's own record shows that.
             let mut is_there = true;
             for object in better {
-                let record = self.object_record(object)?;
-                is_there &= record.is_some_and(|(record, _)| {
-                    record.state == ObjectState::Named
-                        && record.logs.iter().any(|share| share.log == log)
-                });
+                if let Entry::Vacant(unknown) = named.entry(object) {
+                    let record = self.object_record(object)?.map(|(record, _)| record);
+                    let record = record.filter(|record| record.state == ObjectState::Named);
+                    unknown
+                        .insert(record.iter().flat_map(|it| &it.logs).map(|it| it.log).collect());
+                }
+                is_there &= named[&object].contains(&log);
             }
             if is_there {
                 unneeded.push(filed);
@@ -287,13 +217,18 @@ impl Shared {
     /// Removes from the indexes of `logs` the data that is trimmed, discarded or replaced by a
     /// merge.
     fn retire(&self, logs: &[Arc<LogState>], collector: &mut Collector) -> Result<(), AppendError> {
-        let mut unneeded = Vec::new();
+        let (mut unneeded, mut named) = (Vec::new(), NamedLogs::new());
         for log in logs {
+            jobs::advance();
             let index = log.index(&*self.meta).map_err(|error| refused(&error))?;
-            let its = self.unneeded(log.id, &index)?;
+            let its = self.unneeded(log.id, &index, &mut named)?;
+            if its.iter().flat_map(|it| &it.record.pieces).any(|it| index.is_shunned(it.object)) {
+                // A merged slice is damaged, so its sources must be found and merged again.
+                collector.has_looked = false;
+            }
             if index.superseded(i64::MAX).len() > its.len() {
                 // Some replacements are too recent or not yet known to exist, so check again later.
-                let later = self.clock.wall_ms().saturating_add(self.sources_kept_ms());
+                let later = self.clock.wall_ms().saturating_add(self.options.sources_kept_ms());
                 collector.merged.push((later, log.id));
             }
             unneeded.push(its);
@@ -438,7 +373,8 @@ impl Shared {
             // metadata.
             let index = index.unfiled(&retired.records);
             // A crash can leave a piece in two places.
-            for object in retired.objects().into_iter().filter(|object| !index.names(*object)) {
+            let named: BTreeSet<ObjectId> = index.pieces().map(|piece| piece.object).collect();
+            for object in &retired.objects() - &named {
                 leaving.entry(object).or_default().insert(retired.log.id);
             }
         }
@@ -453,131 +389,23 @@ impl Shared {
             struck.push((object, record, logs));
         }
         let fates = self.write(writes).ok_or(AppendError::Closed)?;
-        let mut kept = BTreeSet::new();
+        let (mut kept, mut gone) = (BTreeSet::new(), BTreeSet::new());
         for ((object, record, logs), fate) in struck.into_iter().zip(fates) {
-            collector.hollow.leave(object, &logs);
             match fate {
                 ResolvedWrite::Lost { .. } => drop(kept.insert(object)),
                 ResolvedWrite::Done(_) if record.logs.is_empty() => {
                     self.unfinished.lock().insert(object, 0);
+                    collector.erasure.forget(object);
+                    gone.insert(object);
                     // A deleted log needs no cost accounting.
                     let alive = logs.into_iter().filter(|log| self.known(*log).is_some());
                     collector.last.insert(object, alive.map(|log| (log, 1)).collect());
                 }
-                ResolvedWrite::Done(_) => collector.hollow.see(object, &record),
+                ResolvedWrite::Done(_) => drop(self.unclaimed.lock().insert(object)),
             }
         }
+        self.backlog.lock().remove(&gone);
         Ok(kept)
-    }
-
-    /// Performs the next step for an object that is not known to be in use and is not deleted yet.
-    /// Returns when to check the object again, if at all.
-    fn finish(
-        &self,
-        object: ObjectId,
-        now: i64,
-        objects: &dyn ObjectStore,
-        reclaimed: &mut Reclaimed,
-    ) -> Result<Option<i64>, AppendError> {
-        let Some((mut record, mut version)) = self.object_record(object)? else { return Ok(None) };
-        let wait = i64::try_from(self.options.abandoned_after.as_millis()).unwrap_or(i64::MAX);
-        let over = record.since_ms.saturating_add(wait);
-        if record.state == ObjectState::Prepared {
-            if self.clock.expiry_ms() < over {
-                return Ok(Some(over));
-            }
-            record = ObjectRecord { state: ObjectState::Abandoned, since_ms: now, ..record };
-            match self.replace(object, version, &record)? {
-                Some(next) => version = next,
-                None => return Ok(Some(now)),
-            }
-        }
-        if record.state == ObjectState::Abandoned {
-            record.logs = self.still_naming(object, &record.logs)?;
-            if !record.logs.is_empty() {
-                record.state = ObjectState::Named;
-                self.replace(object, version, &record)?;
-            }
-        }
-        if record.state == ObjectState::Named {
-            return Ok(None);
-        }
-        objects.delete(&object.key()).map_err(|error| refused(&error))?;
-        let is_last = record.state == ObjectState::Going
-            || self.clock.expiry_ms() >= record.since_ms.saturating_add(wait);
-        if !is_last {
-            reclaimed.files += 1;
-            reclaimed.bytes += record.bytes;
-            return Ok(Some(record.since_ms.saturating_add(wait)));
-        }
-        let gone = Write::delete(record::object_key(object)).only_if(Condition::Version(version));
-        self.write(vec![gone]).ok_or(AppendError::Closed)?;
-        if record.state == ObjectState::Going {
-            reclaimed.files += 1;
-            reclaimed.bytes += record.bytes;
-        }
-        Ok(None)
-    }
-
-    /// Returns the `logs` that reference an object whose writer is gone, and ensures that the other
-    /// logs never will. Where a late commit could still succeed, rewrites the log's index head
-    /// unchanged, so that the new version makes that commit fail.
-    fn still_naming(&self, object: ObjectId, logs: &[Share]) -> Result<Vec<Share>, AppendError> {
-        let mut naming = Vec::new();
-        for share in logs {
-            let Share { log: id, from, .. } = share;
-            // If this engine is retrying a write whose response was lost, that write must still
-            // find its token in the head.
-            let _publishing = self.publishing.lock();
-            loop {
-                let stream = thetis_types::StreamId(0);
-                let index = log::load(&*self.meta, *id, stream).map_err(|error| refused(&error))?;
-                if index.names(object) {
-                    naming.push(*share);
-                    break;
-                }
-                let is_new = index.version.is_none();
-                let gone = self.gone_among(is_new.then_some(*id).into_iter());
-                let is_gone = gone.ok_or(AppendError::Closed)?.contains(id);
-                if index.head.head.end > *from || index.head.discarded_ms != 0 || is_gone {
-                    break;
-                }
-                // If the log has no head, its stream is unknown, so the new head has stream 0.
-                let same = self.head_write(*id, &index, &index.head);
-                match self.write(vec![same]).and_then(|mut fates| fates.pop()) {
-                    None => return Err(AppendError::Closed),
-                    Some(ResolvedWrite::Done(_)) => break,
-                    Some(ResolvedWrite::Lost { .. }) => {}
-                }
-            }
-        }
-        Ok(naming)
-    }
-
-    pub(crate) fn object_record(
-        &self,
-        object: ObjectId,
-    ) -> Result<Option<(ObjectRecord, Version)>, AppendError> {
-        jobs::advance();
-        let stored = self.meta.get(&record::object_key(object)).map_err(|error| refused(&error))?;
-        let Some(stored) = stored else { return Ok(None) };
-        let record = ObjectRecord::decode(&stored.value).map_err(|error| refused(&error))?;
-        Ok(Some((record, stored.version)))
-    }
-
-    /// Replaces an object's metadata record. Returns `None` if another writer changed it first.
-    fn replace(
-        &self,
-        object: ObjectId,
-        version: Version,
-        record: &ObjectRecord,
-    ) -> Result<Option<Version>, AppendError> {
-        let put = self.object_write(object, version, record);
-        match self.write(vec![put]).and_then(|mut fates| fates.pop()) {
-            None => Err(AppendError::Closed),
-            Some(ResolvedWrite::Done(version)) => Ok(Some(version)),
-            Some(ResolvedWrite::Lost { .. }) => Ok(None),
-        }
     }
 
     /// Drops from memory each index that was not used since the last round.

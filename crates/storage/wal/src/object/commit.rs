@@ -17,6 +17,7 @@ use thetis_meta::{Condition, Version, Versioned, Write};
 use thetis_types::Head;
 
 use super::Shared;
+use super::backlog::Source;
 use super::index::Index;
 use super::log::LogState;
 use super::piece::{ObjectId, Piece};
@@ -67,10 +68,9 @@ impl Shared {
         match in_doubt {
             true => drop(self.unfinished.lock().insert(made.object, 0)),
             false => {
-                if named.len() < made.record.logs.len() {
-                    self.unclaimed.lock().insert(made.object);
-                }
-                self.settle(made.object, made.version, ObjectRecord { logs: named, ..made.record });
+                let record = ObjectRecord { logs: named, ..made.record };
+                self.backlog.lock().add(0, Source::new(made.object, &record), &self.options);
+                self.settle(made.object, made.version, record);
             }
         }
         self.figures.commits.record(self.clock.monotonic().saturating_sub(began));

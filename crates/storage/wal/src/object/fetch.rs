@@ -6,23 +6,27 @@
 //!             one request, once      one request, also for the following blocks
 //! ```
 //!
-//! A small slice is fetched whole, with its index. Frames are verified as they are returned.
+//! A small slice is fetched whole, with its index, or with its neighbours (`chunks`).
+//! Frames are verified as they are returned.
 
 mod ahead;
 mod cache;
+mod chunks;
 mod disk;
+mod download;
 mod source;
 mod store;
 
 use std::ops::Range;
 use std::sync::Arc;
 
-use thetis_object::ObjectStore;
+use thetis_object::{ObjectError, ObjectStore};
 use thetis_types::measure::Samples;
-use thetis_types::{Offset, StoredEntry, jobs};
+use thetis_types::{Offset, StoredEntry};
 
 use self::ahead::{Ahead, Read};
 pub use self::disk::DiskCache;
+pub(crate) use self::download::Download;
 use self::store::{Store, Walk};
 use super::format::Flaw;
 use super::format::frame::Frame;
@@ -52,6 +56,14 @@ pub(crate) enum FetchError {
 }
 
 impl FetchError {
+    fn of_store(error: &ObjectError, (object, at): (ObjectId, u64)) -> FetchError {
+        match error {
+            ObjectError::Missing { .. } => FetchError::Missing { object },
+            ObjectError::Range { .. } => FetchError::Damaged { object, at, why: error.to_string() },
+            _ => FetchError::Unavailable { object, at, why: error.to_string() },
+        }
+    }
+
     fn of(flaw: Flaw, (object, at): (ObjectId, u64)) -> FetchError {
         match flaw {
             Flaw::Unsupported { .. } => {
@@ -107,6 +119,7 @@ impl Fetcher {
     }
 
     /// Like [`crate::Log::read`], limited to `piece`.
+    #[cfg(test)]
     pub(crate) fn entries(
         &self,
         piece: &Piece,
@@ -117,7 +130,7 @@ impl Fetcher {
         self.entries_and_ahead(piece, from..until, bytes_max, &|_| None)
     }
 
-    /// Reads entries from `piece`, like `entries`, and prefetches from the `later` pieces.
+    /// Like [`crate::Log::read`], limited to `piece`. Prefetches from the `later` pieces.
     pub(crate) fn entries_and_ahead<'a>(
         &self,
         piece: &'a Piece,
@@ -130,6 +143,12 @@ impl Fetcher {
             return Ok(entries);
         };
         let trail = self.ahead.follow(piece.log, from);
+        let was_shared = self.is_shared(piece);
+        let previous = piece.range.start.0.checked_sub(1).and_then(|at| later(Offset(at)));
+        if !was_shared && previous.is_some_and(|it| self.is_shared(it)) {
+            // The logs that have shared the last object will want this one too.
+            self.store.fetch_chunk(piece)?;
+        }
         let index = self.store.index(piece)?;
         let enough = index.block_after_payload(from, bytes_max as u64);
         let walk = Walk { index: &index, from, until, enough, goes_on: trail.is_some() };
@@ -146,6 +165,13 @@ impl Fetcher {
         let Some(last) = entries.last() else {
             return walked.map(|()| entries);
         };
+        if let Some(count) = self.store.chunks_ahead(piece) {
+            // Only a reader that had to wait prefetches. If all did, each log would run ahead of the last.
+            if !was_shared {
+                self.ahead.fetch_chunks(piece, count, later);
+            }
+            return Ok(entries);
+        }
         // If the walk failed after these entries, the next read will hit the error.
         let next = last.range().end;
         let read = Read {
@@ -158,15 +184,14 @@ impl Fetcher {
         Ok(entries)
     }
 
-    /// Visits and verifies all entries of `piece` in order, using large requests. Bypasses the
-    /// cache, so that copying a log does not evict the blocks of readers.
-    pub(crate) fn pass(
-        &self,
-        piece: &Piece,
-        visit: &mut dyn FnMut(&StoredEntry),
-    ) -> Result<(), FetchError> {
-        jobs::advance();
-        self.store.pass(piece, visit)
+    /// Whether `piece` is served from a cached chunk, which the readers of several logs share.
+    pub(crate) fn is_shared(&self, piece: &Piece) -> bool {
+        self.store.chunks_ahead(piece).is_some()
+    }
+
+    /// Whether a read of `piece` is likely to need no request.
+    pub(crate) fn is_cached(&self, piece: &Piece) -> bool {
+        self.is_shared(piece) || self.store.cache.peek(&(piece.object, piece.at)).is_some()
     }
 
     /// Like [`crate::Log::headers`], limited to `piece`.

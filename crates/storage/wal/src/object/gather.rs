@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use thetis_types::{StoredEntry, StreamId};
 
+use super::pace::{Arrivals, Pace};
 use crate::{LogId, Position};
 
 /// The approximate overhead of an entry: in an object, and in memory.
@@ -16,13 +17,8 @@ const HELD_BYTES: u64 = 160;
 /// limit of a value.
 pub(crate) const SLICES_MAX: usize = thetis_meta::VALUE_BYTES_MAX / 32;
 
-/// The linger for a writer that appears to be alone. It is not zero, because the rest of the
-/// writer's request may still arrive.
-const LONE_LINGER: Duration = Duration::from_millis(1);
-/// A linger longer than this is meant to save requests, so it is never shortened.
-const ADAPTED_LINGER_MAX: Duration = Duration::from_millis(250);
-/// Above this rate, a single log that pipelines its appends gets the full linger.
-const LONE_BYTES_PER_MILLISECOND_MAX: u128 = 1 << 10;
+/// An object that need not linger still waits this long after an append, for the rest of its request.
+const QUIET: Duration = Duration::from_millis(1);
 
 /// The conditions under which an object is due.
 #[derive(Clone, Copy, Debug)]
@@ -59,27 +55,7 @@ pub(crate) struct Gather {
     pub(crate) last: Position,
     /// The object was closed before its linger ended.
     pub(crate) is_full: bool,
-    bytes: u64,
-    appends: usize,
-    since: Duration,
-    /// Its first append arrived while an earlier object was still being uploaded.
-    began_during_upload: bool,
-}
-
-impl Gather {
-    fn only_log(&self) -> Option<LogId> {
-        self.slices.keys().next().copied().filter(|_| self.slices.len() == 1)
-    }
-}
-
-/// Statistics of the last object, for estimating the load.
-#[derive(Debug)]
-struct Last {
-    only_log: Option<LogId>,
-    bytes: u64,
-    appends: usize,
-    since: Duration,
-    made: Duration,
+    arrivals: Arrivals,
 }
 
 /// All appends that wait for an object.
@@ -90,7 +66,7 @@ pub(crate) struct Waiting {
     /// The full objects, which are due at once. Oldest first.
     full: VecDeque<Gather>,
     end: Position,
-    last: Option<Last>,
+    pace: Pace,
 }
 
 /// What to do next.
@@ -135,16 +111,18 @@ impl Waiting {
         let is_new = !self.open.slices.contains_key(&log);
         // Start a new object if the append does not fit, would leave a gap in its slice, or would
         // add too many slices. An oversized append gets an object to itself.
-        let is_over = self.open.bytes + bytes > due.bytes;
+        let is_over = self.open.arrivals.bytes + bytes > due.bytes;
         if is_over || (!is_new && !goes_on) || (is_new && self.open.slices.len() >= SLICES_MAX) {
             self.close();
         }
         let held = held_bytes(&slice.entries);
         let open = &mut self.open;
         if open.slices.is_empty() {
-            open.since = now;
-            open.began_during_upload = due.is_uploading;
+            open.arrivals.first_at = now;
+            open.arrivals.began_during_upload = due.is_uploading;
         }
+        open.arrivals.last_at = now;
+        open.arrivals.entries += slice.entries.len();
         match open.slices.get_mut(&log) {
             Some(gathered) => gathered.entries.extend(slice.entries),
             None => drop(open.slices.insert(log, slice)),
@@ -152,9 +130,8 @@ impl Waiting {
         self.end = Position(self.end.0 + 1);
         open.last = self.end;
         open.held_bytes += held;
-        open.bytes += bytes;
-        open.appends += 1;
-        if open.bytes >= due.bytes {
+        open.arrivals.bytes += bytes;
+        if open.arrivals.bytes >= due.bytes {
             self.close();
         }
         self.end
@@ -170,45 +147,35 @@ impl Waiting {
     /// The next object that is due at `now`. With `at_once`, any waiting append is due.
     pub(crate) fn next(&mut self, due: Due, now: Duration, at_once: bool) -> Next {
         // The target size shrinks when the load drops, so the open object may be full now.
-        if self.open.bytes >= due.bytes {
+        if self.open.arrivals.bytes >= due.bytes {
             self.close();
         }
         if let Some(full) = self.full.pop_front() {
-            return self.make(full, now);
+            return self.make(full, due, now);
         }
         if self.open.slices.is_empty() {
             return Next::Idle;
         }
-        let linger = if self.is_lone(due, now) { due.linger.min(LONE_LINGER) } else { due.linger };
-        let left = linger.saturating_sub(now.saturating_sub(self.open.since));
+        let left = self.closes_at(due).saturating_sub(now);
         if at_once || left.is_zero() {
             let open = std::mem::take(&mut self.open);
-            return self.make(open, now);
+            return self.make(open, due, now);
         }
         Next::In(left)
     }
 
-    /// Whether lingering is unlikely to add appends to the open object. That is so if nothing
-    /// arrived for a whole linger before the object's first append, if a single log writes slowly,
-    /// or if appends arrive strictly one at a time. In the last case the appends may go to
-    /// different logs, as with a producer that uses keys.
-    fn is_lone(&self, due: Due, now: Duration) -> bool {
-        if due.is_uploading || due.linger > ADAPTED_LINGER_MAX {
-            return false;
+    /// When the open object is due, unless it fills up before.
+    pub(crate) fn closes_at(&self, due: Due) -> Duration {
+        let open = &self.open.arrivals;
+        let lingered_at = open.first_at.saturating_add(due.linger);
+        match !due.is_uploading && self.pace.may_close(open, due.linger) {
+            true => lingered_at.min(open.last_at + QUIET),
+            false => lingered_at,
         }
-        let (open, Some(last)) = (&self.open, &self.last) else { return true };
-        let was_quiet = open.since.saturating_sub(last.made) >= due.linger;
-        let is_alone = last.only_log.is_some() && last.only_log == open.only_log();
-        let takes_turns =
-            last.appends == 1 && open.appends == 1 && (is_alone || !open.began_during_upload);
-        let bytes_max = LONE_BYTES_PER_MILLISECOND_MAX * now.saturating_sub(last.since).as_millis();
-        let is_slow = u128::from(last.bytes + open.bytes) <= bytes_max;
-        was_quiet || takes_turns || (is_alone && is_slow)
     }
 
-    fn make(&mut self, gather: Gather, now: Duration) -> Next {
-        let Gather { bytes, appends, since, .. } = gather;
-        self.last = Some(Last { only_log: gather.only_log(), bytes, appends, since, made: now });
+    fn make(&mut self, gather: Gather, due: Due, now: Duration) -> Next {
+        self.pace.closed(&gather.arrivals, gather.is_full, due.linger, now);
         Next::Make(gather)
     }
 }

@@ -7,22 +7,20 @@ use std::sync::Arc;
 use thetis_meta::Version;
 use thetis_types::{Epoch, Head, Offset, StreamId};
 
+use super::backlog::{generation_after, level_of};
 use super::piece::{ObjectId, Piece};
 use super::record::{IndexHead, IndexRecord};
 
-/// The usual number of pieces that are merged into one.
-const MERGED_AT_ONCE: usize = 16;
-/// The maximum number of pieces that are merged into one. It applies to pieces so small that
-/// merging the usual number is not worth a request.
-const MERGED_AT_ONCE_MAX: usize = 256;
-
-/// Size limits for a merged object.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Merged {
-    /// The smallest size that is worth a request.
-    pub(crate) bytes_min: u64,
-    /// The largest size.
-    pub(crate) bytes_max: u64,
+/// Consecutive pieces of a log that become one slice.
+pub(crate) struct Run {
+    /// Entries that end at or before this offset are left out.
+    pub(crate) from: Offset,
+    pub(crate) end: Offset,
+    pub(crate) pieces: Vec<Arc<Piece>>,
+    pub(crate) bytes: u64,
+    /// The highest generation and the highest level of the pieces.
+    pub(crate) generation: u32,
+    pub(crate) level: u32,
 }
 
 /// An index record with the number in its key.
@@ -38,14 +36,6 @@ struct Best {
     from: Offset,
     piece: Arc<Piece>,
     filed: Arc<Filed>,
-}
-
-impl Best {
-    /// Whether `next` starts where this piece ends, and is of the same generation.
-    fn is_alike(&self, next: &Best) -> bool {
-        self.filed.record.generation == next.filed.record.generation
-            && self.piece.range.end == next.piece.range.start
-    }
 }
 
 /// An immutable snapshot of a log's metadata, and of the damage found in its objects. A reader
@@ -104,7 +94,7 @@ impl Index {
     }
 
     fn with_records(&self, records: Vec<Arc<Filed>>) -> Index {
-        let cover = Arc::new(cover(&records, &self.shunned));
+        let cover = Arc::new(cover(&records, &self.shunned, self.head.start));
         Index { records: Arc::new(records), cover, ..self.clone() }
     }
 
@@ -170,7 +160,7 @@ impl Index {
         let mut next = self.clone();
         let mut filed = None;
         if next.head.pieces.len() >= pieces_max.max(1) {
-            let (after, new) = next.with_head_filed(number, now_ms);
+            let (after, new) = next.with_filed(next.head.pieces.len(), number, now_ms);
             next = after;
             filed = Some(new);
         }
@@ -178,13 +168,8 @@ impl Index {
         (next, filed)
     }
 
-    /// The index after the pieces of its head have moved to a new index record, and that index
-    /// record.
-    pub(crate) fn with_head_filed(&self, number: u64, now_ms: i64) -> (Index, Arc<Filed>) {
-        self.with_filed(self.head.pieces.len(), number, now_ms)
-    }
-
-    /// Like `with_head_filed`, for only the oldest `count` pieces.
+    /// The index after the oldest `count` pieces of its head have moved to a new index record, and
+    /// that index record.
     pub(crate) fn with_filed(&self, count: usize, number: u64, now_ms: i64) -> (Index, Arc<Filed>) {
         let mut next = self.clone();
         let pieces = next.head.pieces.drain(..count).collect();
@@ -229,72 +214,66 @@ impl Index {
         (pieces.cloned().collect(), records.cloned().collect())
     }
 
-    /// Adjacent pieces to merge, and their generation. Normally these are sixteen pieces of one
-    /// generation. There are more if the pieces are small, and fewer if they fill an object. So a
-    /// log's piece count grows with its bytes, not with its appends.
-    pub(crate) fn to_merge(&self, size: Merged) -> Option<(u32, Vec<Arc<Piece>>)> {
-        let mut group: Vec<&Best> = Vec::new();
-        let mut bytes = 0;
-        let is_due = |count: usize, bytes: u64| {
-            count >= MERGED_AT_ONCE && bytes >= size.bytes_min || count >= MERGED_AT_ONCE_MAX
-        };
-        for best in self.cover.iter() {
-            let adds = best.piece.frames_bytes;
-            // Do not copy a large piece just to merge a small one into it.
-            let is_small = adds <= size.bytes_max / 4;
-            let goes_on = is_small && group.last().is_none_or(|last| last.is_alike(best));
-            if goes_on && bytes + adds > size.bytes_max {
-                break;
+    /// The live pieces of index records that lie in `objects`, from `from` on, in runs of at most
+    /// `bytes_max`.
+    pub(crate) fn runs(
+        &self,
+        objects: &BTreeSet<ObjectId>,
+        from: Offset,
+        bytes_max: u64,
+    ) -> Vec<Run> {
+        let start = from.max(self.head.start);
+        let mut runs: Vec<Run> = Vec::new();
+        for Best { from, piece, filed } in self.cover.iter() {
+            if piece.range.end <= start || !objects.contains(&piece.object) {
+                continue;
             }
-            if !goes_on {
-                group.clear();
-                bytes = 0;
+            let from = start.max(*from);
+            if runs
+                .last()
+                .is_none_or(|run| run.end != from || run.bytes + piece.bytes() > bytes_max)
+            {
+                runs.push(Run {
+                    from,
+                    end: from,
+                    pieces: Vec::new(),
+                    bytes: 0,
+                    generation: 0,
+                    level: 0,
+                });
             }
-            if is_small {
-                group.push(best);
-                bytes += adds;
-            }
-            if is_due(group.len(), bytes) {
-                break;
-            }
+            let run = runs.last_mut().expect("one was begun");
+            run.end = piece.range.end;
+            run.pieces.push(Arc::clone(piece));
+            run.bytes += piece.bytes();
+            run.generation = run.generation.max(filed.record.generation);
+            run.level = run.level.max(level_of(filed.record.generation));
         }
-        if !is_due(group.len(), bytes) && bytes <= size.bytes_max / 4 * 3 {
-            return None;
-        }
-        let generation = group.first()?.filed.record.generation;
-        Some((generation, group.iter().map(|best| Arc::clone(&best.piece)).collect()))
+        runs
     }
 
-    /// The next adjacent pieces to rewrite, and their generation. If an index record references a
-    /// `hollow` object, all of its pieces that are in use are rewritten, so that the index record
-    /// can be dropped.
-    pub(crate) fn to_move(
+    /// New index records for the live pieces that share an index record with a piece in `objects`.
+    /// An index record is released only as a whole, so these pieces would keep the objects.
+    pub(crate) fn neighbours(
         &self,
-        hollow: &BTreeSet<ObjectId>,
-        size: Merged,
-    ) -> Option<(u32, Vec<Arc<Piece>>)> {
-        let names = |filed: &&Arc<Filed>| {
-            filed.record.pieces.iter().any(|piece| hollow.contains(&piece.object))
+        objects: &BTreeSet<ObjectId>,
+        since_ms: i64,
+    ) -> Vec<IndexRecord> {
+        let is_leaving = |piece: &Arc<Piece>| objects.contains(&piece.object);
+        let mixed = self.records.iter().filter(|it| it.record.pieces.iter().any(is_leaving));
+        let mixed: BTreeSet<u64> = mixed.map(|filed| filed.number).collect();
+        let mut staying =
+            Vec::from_iter(self.cover.iter().filter(|it| mixed.contains(&it.filed.number)));
+        staying.retain(|it| !is_leaving(&it.piece) && it.piece.range.end > self.head.start);
+        let follows = |one: &&Best, next: &&Best| {
+            one.filed.number == next.filed.number && one.piece.range.end == next.piece.range.start
         };
-        let records: BTreeSet<u64> =
-            self.records.iter().filter(names).map(|filed| filed.number).collect();
-        let mut group: Vec<&Best> = Vec::new();
-        let mut bytes = 0;
-        for best in self.cover.iter() {
-            let adds = best.piece.frames_bytes;
-            let goes_on = match group.last() {
-                None => true,
-                Some(last) => last.is_alike(best) && bytes + adds <= size.bytes_max,
-            };
-            if goes_on && records.contains(&best.filed.number) {
-                group.push(best);
-                bytes += adds;
-            } else if !group.is_empty() {
-                break;
-            }
-        }
-        let generation = group.first()?.filed.record.generation;
-        Some((generation, group.iter().map(|best| Arc::clone(&best.piece)).collect()))
+        let record = |part: &[&Best]| {
+            let old = part[0].filed.record.generation;
+            let pieces = part.iter().map(|best| Arc::clone(&best.piece)).collect();
+            IndexRecord { generation: generation_after(old, level_of(old)), since_ms, pieces }
+        };
+        staying.chunk_by(follows).map(record).collect()
     }
 
     /// Index records whose pieces were all replaced by better ones no later than `since_ms`. Each
@@ -304,8 +283,8 @@ impl Index {
         let unused = self.records.iter().filter(|filed| !in_use.contains(&filed.number));
         let better = unused.filter_map(|filed| {
             let range = filed.record.range();
-            let first = self.cover.partition_point(|best| best.piece.range.end <= range.start);
-            let mut at = range.start;
+            let mut at = range.start.max(self.head.start);
+            let first = self.cover.partition_point(|best| best.piece.range.end <= at);
             let mut objects = Vec::new();
             for best in self.cover[first..].iter().take_while(|best| best.from < range.end) {
                 if best.from > at || best.filed.record.since_ms > since_ms {
@@ -356,9 +335,9 @@ impl Index {
     }
 }
 
-/// For each offset in `records`, the piece of the newest generation that covers it. `records` must
-/// be sorted by first offset.
-fn cover(records: &[Arc<Filed>], shunned: &[ObjectId]) -> Vec<Best> {
+/// For each offset in `records` from `start` on, the piece of the newest generation that covers it.
+/// `records` must be sorted by first offset.
+fn cover(records: &[Arc<Filed>], shunned: &[ObjectId], start: Offset) -> Vec<Best> {
     let pieces = records
         .iter()
         .flat_map(|filed| filed.record.pieces.iter().map(move |piece| (filed, piece)));
@@ -368,7 +347,7 @@ fn cover(records: &[Arc<Filed>], shunned: &[ObjectId]) -> Vec<Best> {
     let mut cover = Vec::new();
     let mut begun = BinaryHeap::new();
     let mut next = 0;
-    let mut at = Offset(0);
+    let mut at = start;
     loop {
         while let Some((filed, piece)) = pieces.get(next).filter(|(_, p)| p.range.start <= at) {
             begun.push((filed.record.generation, piece.range.end, next));
@@ -381,7 +360,8 @@ fn cover(records: &[Arc<Filed>], shunned: &[ObjectId]) -> Vec<Best> {
             (Some((_, end, place)), _) => {
                 let (filed, piece) = pieces[*place];
                 let (piece, filed) = (Arc::clone(piece), Arc::clone(filed));
-                cover.push(Best { from: at, piece, filed });
+                let from = if cover.is_empty() { piece.range.start } else { at };
+                cover.push(Best { from, piece, filed });
                 at = *end;
             }
             (None, Some((_, piece))) => at = piece.range.start,

@@ -1,16 +1,15 @@
-//! Merging rewrites many small slices as one, which needs fewer read requests and a single piece in
-//! the index. This module does the copy. The caller chooses the pieces and publishes the result.
+//! Builds and stores a merged object, which has one slice for each run of pieces. The caller chooses
+//! the runs and publishes the result.
 
 use bytes::Bytes;
 use thetis_object::{ObjectError, ObjectStore};
 use thetis_types::StreamId;
 
-use super::fetch::{FetchError, Fetcher};
-use super::format::directory::{Directory, Listed};
-use super::format::index::Index;
+use super::fetch::{Download, FetchError};
+use super::format::directory::Directory;
 use super::format::{Flaw, ObjectWriter};
+use super::index::Run;
 use super::piece::{ObjectId, Piece};
-use crate::LogId;
 
 /// Maximum tries to create an object when the response is lost and the object does not exist.
 const CREATE_TRIES_MAX: usize = 3;
@@ -18,9 +17,6 @@ const CREATE_TRIES_MAX: usize = 3;
 /// Why a merge failed. The new object may exist, but nothing references it.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MergeError {
-    /// One of the sources cannot be read. No object was created.
-    #[error("could not merge: {0}")]
-    Source(FetchError),
     /// The store failed to create the new object, or to read it back.
     #[error("could not store what was merged: {0}")]
     Store(#[from] ObjectError),
@@ -29,35 +25,52 @@ pub(crate) enum MergeError {
     Stored(Flaw),
 }
 
-/// Writes the entries of `sources` as the single slice of the object `into`, and checks the stored
-/// result. The sources must be adjacent pieces of `log`, in order. Every entry is verified as it is
-/// read. Holds the whole new object in memory.
-///
-/// # Panics
-/// If `sources` is empty, or its pieces are not adjacent.
-pub(crate) fn merge(
-    fetcher: &Fetcher,
-    objects: &dyn ObjectStore,
+/// Encodes the object `into` from downloaded runs of different logs, and verifies every entry.
+/// Returns its bytes in parts, and a piece for each run.
+pub(crate) fn build<'a>(
+    download: &Download,
     into: ObjectId,
-    log: LogId,
-    stream: StreamId,
-    sources: &[Piece],
-) -> Result<Piece, MergeError> {
-    let first = sources.first().expect("there is something to merge");
+    runs: impl Iterator<Item = (StreamId, &'a Run)>,
+) -> Result<(Vec<Bytes>, Vec<Piece>), FetchError> {
     let mut writer = ObjectWriter::new(into);
-    writer.begin(log, stream, first.range.start, first.head.bytes - first.payload_bytes);
-    for source in sources {
-        fetcher.pass(source, &mut |entry| writer.push(entry)).map_err(MergeError::Source)?;
+    for (stream, run) in runs {
+        let mut at = run.from;
+        for piece in &run.pieces {
+            let mut bytes_before = piece.head.bytes - piece.payload_bytes;
+            download.visit(piece, &mut |entry| {
+                // Earlier entries are trimmed, or an overlapping piece had them.
+                if entry.range().end > at {
+                    if at == run.from {
+                        writer.begin(piece.log, stream, entry.base_offset, bytes_before);
+                    }
+                    writer.push(entry);
+                    at = entry.range().end;
+                }
+                bytes_before += entry.payload.len() as u64;
+            })?;
+        }
+        assert_eq!(at, run.end, "a merged slice ends where its sources end");
+        writer.end();
     }
-    writer.end();
-    let (parts, mut pieces) = writer.finish();
-    let piece = pieces.pop().expect("one slice was written");
-    create(objects, into, &parts)?;
+    Ok(writer.finish())
+}
+
+/// Stores what [`build`] has returned, and compares the stored directory with it.
+pub(crate) fn store(
+    objects: &dyn ObjectStore,
+    parts: &[Bytes],
+    pieces: &[Piece],
+) -> Result<(), MergeError> {
+    let last = pieces.last().expect("something was merged");
+    create(objects, last.object, parts)?;
     let bytes = parts.iter().map(|part| part.len() as u64).sum();
-    drop(parts);
-    let written = Listed { log, stream, piece };
-    look(objects, &written, bytes)?;
-    Ok(written.piece)
+    let end = objects.read(&last.object.key(), last.end()..bytes)?;
+    let directory = Directory::decode(&end, bytes).map_err(MergeError::Stored)?;
+    if !directory.slices.iter().map(|slice| &slice.piece).eq(pieces) {
+        let why = "the directory is another's";
+        return Err(MergeError::Stored(Flaw::Corrupt { at: bytes, why }));
+    }
+    Ok(())
 }
 
 /// Creates an object. After a lost response, checks whether the key exists. If the key exists, the
@@ -78,19 +91,6 @@ fn create(objects: &dyn ObjectStore, object: ObjectId, parts: &[Bytes]) -> Resul
         }
         tries += 1;
     }
-}
-
-/// Reads the end of the object, from the index on, and compares it with what was written.
-fn look(objects: &dyn ObjectStore, written: &Listed, bytes: u64) -> Result<(), MergeError> {
-    let piece = &written.piece;
-    let end = objects.read(&piece.object.key(), piece.at + piece.frames_bytes..bytes)?;
-    let directory = Directory::decode(&end, bytes).map_err(MergeError::Stored)?;
-    if directory.object != piece.object || directory.slices != std::slice::from_ref(written) {
-        let why = "the directory is another's";
-        return Err(MergeError::Stored(Flaw::Corrupt { at: bytes, why }));
-    }
-    let index = Index::decode(&end[..piece.index_bytes as usize], piece);
-    index.map(drop).map_err(MergeError::Stored)
 }
 
 #[cfg(test)]

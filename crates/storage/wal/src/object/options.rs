@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use super::DiskCache;
-use super::index::Merged;
 
 /// The settings of an [`ObjectWal`](super::ObjectWal).
 #[derive(Clone, Debug)]
 pub struct Options {
     /// How long the first entry of an object waits for more appends. Each object costs a request.
-    /// If the linger is 250 ms or less, a writer that appears to be alone does not wait for it.
+    /// If the linger is 250 ms or less, rare and blocked writers do not wait for it.
     pub linger: Duration,
     /// The object size that ends the wait early. A single append may be larger.
     pub object_bytes: u64,
@@ -33,16 +32,20 @@ pub struct Options {
     pub retry_after: Duration,
     /// The maximum backoff.
     pub retry_after_max: Duration,
-    /// The smallest total size at which sixteen slices are merged. Smaller slices wait until their
+    /// The smallest total size at which sixteen objects are merged. Smaller objects wait until their
     /// total reaches this size.
     pub merged_bytes_min: u64,
     /// The maximum size of a merged object.
     pub merged_bytes_max: u64,
-    /// The approximate bytes that one [`Wal::reclaim`](crate::Wal::reclaim) reads for merging. This
-    /// bounds its duration.
+    /// The approximate bytes that one [`Wal::reclaim`](crate::Wal::reclaim) merges beyond what it
+    /// needs to keep up with appends.
     pub round_bytes_max: u64,
     /// How long the sources of a merge are kept, as a fallback if the result is damaged or missing.
+    /// Their pieces stay in the index for as long. At most a sixteenth of `erase_within` applies.
     pub sources_kept: Duration,
+    /// The time within which trimmed and discarded records leave the store, even if that means
+    /// copying the other records of their objects.
+    pub erase_within: Duration,
     /// After this time, an uncommitted object counts as abandoned. A writer that resumes later
     /// loses the appends in that object, but never a committed append.
     pub abandoned_after: Duration,
@@ -67,7 +70,8 @@ impl Default for Options {
             merged_bytes_min: 1 << 20,
             merged_bytes_max: 64 << 20,
             round_bytes_max: 256 << 20,
-            sources_kept: Duration::from_secs(10 * 60),
+            sources_kept: Duration::from_secs(20),
+            erase_within: Duration::from_secs(7 * 24 * 60 * 60),
             abandoned_after: Duration::from_secs(24 * 60 * 60),
             listed_every: Duration::from_secs(24 * 60 * 60),
         }
@@ -75,7 +79,12 @@ impl Default for Options {
 }
 
 impl Options {
-    pub(super) fn merged(&self) -> Merged {
-        Merged { bytes_min: self.merged_bytes_min, bytes_max: self.merged_bytes_max }
+    /// The sources of an erasure must go well before its deadline.
+    pub(super) fn sources_kept_ms(&self) -> i64 {
+        millis(self.sources_kept.min(self.erase_within / 16))
     }
+}
+
+pub(super) fn millis(time: Duration) -> i64 {
+    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }

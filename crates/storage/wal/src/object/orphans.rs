@@ -18,6 +18,7 @@ use thetis_object::metered::Purpose;
 use thetis_object::{ObjectError, ObjectInfo, ObjectKey, PAGE_KEYS_MAX};
 
 use super::Shared;
+use super::options::millis;
 use super::piece::ObjectId;
 use super::record::{self, RunRecord};
 use super::uploads;
@@ -154,8 +155,4 @@ impl Shared {
         let decoded = stored.map(|stored| RunRecord::decode(&stored.value)).transpose();
         decoded.map_err(|error| refused(&error))
     }
-}
-
-fn millis(time: Duration) -> i64 {
-    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }

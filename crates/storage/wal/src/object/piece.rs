@@ -4,6 +4,7 @@
 use thetis_object::ObjectKey;
 use thetis_types::{Epoch, Head, Offset, OffsetRange};
 
+use super::format::directory;
 use super::record::Share;
 use crate::LogId;
 
@@ -73,8 +74,15 @@ impl Piece {
         self.frames_bytes + u64::from(self.index_bytes)
     }
 
+    /// The first byte of the object after the slice.
+    pub(crate) fn end(&self) -> u64 {
+        self.at + self.bytes()
+    }
+
     /// The slice's entry in the object's metadata record.
     pub(crate) fn share(&self) -> Share {
-        Share { log: self.log, from: self.range.start, bytes: self.bytes() }
+        // With these, the record shows exactly whether a slice was released.
+        let more_epochs = (self.epochs.len().saturating_sub(1) * directory::EPOCH) as u64;
+        Share { log: self.log, from: self.range.start, bytes: self.bytes() + more_epochs }
     }
 }

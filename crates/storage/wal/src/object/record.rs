@@ -12,6 +12,7 @@ use thetis_meta::record::{RecordError as EnvelopeError, RecordKind};
 use thetis_types::limits::OFFSET_MAX;
 use thetis_types::{Epoch, Head, HeadVersion, Offset, OffsetRange, StreamId};
 
+use super::format::{MAGIC, directory};
 use super::piece::{ObjectId, Piece};
 use crate::LogId;
 
@@ -56,7 +57,7 @@ pub(crate) struct IndexHead {
 /// Pieces that no longer fit in the index head, or a single piece produced by a merge.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct IndexRecord {
-    /// Zero for appended pieces. For a merged piece, one more than the generation of its sources.
+    /// Zero for appended pieces. Pieces that replace others have a higher generation.
     pub(crate) generation: u32,
     /// When it was written, milliseconds since 1970.
     pub(crate) since_ms: i64,
@@ -87,7 +88,7 @@ pub(crate) struct ObjectRecord {
     pub(crate) state: ObjectState,
     /// A create request got no response, and may take effect after the object was deleted.
     pub(crate) may_come_late: bool,
-    /// When it entered this state, in milliseconds since 1970.
+    /// When it entered this state, or first held dead records, in milliseconds since 1970.
     pub(crate) since_ms: i64,
     /// Its bytes.
     pub(crate) bytes: u64,
@@ -306,10 +307,12 @@ impl ObjectState {
 }
 
 impl ObjectRecord {
-    /// Bytes that a log may still reference.
+    /// The size of the object without the slices that logs have released.
     pub(crate) fn live_bytes(&self) -> u64 {
+        let listed = self.logs.len() * (directory::FIXED + directory::EPOCH);
+        let around = (MAGIC.len() + listed + directory::TRAILER) as u64;
         let shares = self.logs.iter().map(|share| share.bytes);
-        shares.fold(0, u64::saturating_add).min(self.bytes)
+        shares.fold(around, u64::saturating_add).min(self.bytes)
     }
 
     /// This record at `now_ms`, after all logs except `logs` have released the object.

@@ -1,173 +1,304 @@
-//! Regrouping merges adjacent pieces of a log into one object. The result takes effect when an
-//! index record of the next generation references it (invariant PUBLISH). `index` chooses the
-//! pieces, `merge` copies them, and the collector deletes the sources.
+//! Carries out the passes that `backlog` and `erasure` choose. Each step downloads the slices of the
+//! next logs, stores them in shared objects, and publishes an index record for each new slice
+//! (invariant PUBLISH). The collector later deletes the sources.
+//!
+//! Slices are sorted by log in every object, so a step needs one range of each source.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use thetis_meta::{Condition, Write};
-use thetis_object::metered::{Act, Purpose};
-use thetis_types::jobs;
+use thetis_object::ObjectStore;
+use thetis_object::metered::Purpose;
+use thetis_types::{Offset, jobs};
 
 use super::Shared;
-use super::fetch::{FetchError, Fetcher};
-use super::index::{Filed, Index};
+use super::backlog::{LEVELS, Pass, Source, generation_after, is_large};
+use super::collect::Collector;
+use super::fetch::{Download, FetchError};
+use super::gather::SLICES_MAX;
+use super::index::{Filed, Index, Run};
 use super::log::{LoadError, LogState};
-use super::merge::{self, MergeError};
-use super::merge_cache::WholeObjects;
+use super::merge;
 use super::piece::{ObjectId, Piece};
-use super::record::{self, IndexRecord, ObjectRecord, ObjectState, Share};
+use super::record::{self, IndexRecord, ObjectRecord, ObjectState};
 use super::resend::ResolvedWrite;
+use crate::error::refused;
 use crate::{AppendError, LogId};
 
-/// The state of one round of merging.
+/// No step begins after this time, so that deleting gets its turn.
+const ROUND_TIME_MAX: Duration = Duration::from_secs(120);
+/// Index records that are written in one batch. Commits wait meanwhile.
+const RECORDS_AT_ONCE: usize = 256;
+
+/// The passes in progress: one for each level, and one erasure.
+pub(crate) type Passes = [Option<Pass>; LEVELS as usize + 1];
+
+/// A merged object that is planned.
+struct Planned {
+    level: u32,
+    /// It will not be merged again. Such slices are kept apart, so that they are not copied with others.
+    is_final: bool,
+    runs: Vec<(Arc<LogState>, Run)>,
+}
+
+/// What one step holds in memory.
 #[derive(Default)]
-pub(crate) struct Round {
-    /// Bytes read so far.
-    pub(crate) bytes: u64,
-    /// Created at the first merge, because most rounds have none.
-    means: Option<Means>,
-    /// Bytes merged of each log.
-    merged: Vec<(LogId, u64)>,
+struct Step {
+    objects: Vec<Planned>,
+    bytes: u64,
+    /// The logs that are done after it.
+    finished: Vec<LogId>,
 }
 
-/// The reader and the store that a round uses.
-struct Means {
-    /// The reader of the sources. It fetches an object only once, even if many logs share it.
-    fetcher: Fetcher,
-    act: Act,
-}
+impl Step {
+    fn add(&mut self, log: &Arc<LogState>, run: Run, level: u32, is_final: bool) {
+        self.bytes += run.bytes;
+        let has_room = |it: &&mut Planned| {
+            (it.level, it.is_final) == (level, is_final)
+                && it.runs.len() < SLICES_MAX
+                && it.runs.last().is_none_or(|(last, _)| last.id != log.id)
+        };
+        let run = (Arc::clone(log), run);
+        match self.objects.iter_mut().find(has_room) {
+            Some(planned) => planned.runs.push(run),
+            None => self.objects.push(Planned { level, is_final, runs: vec![run] }),
+        }
+    }
 
-impl Means {
-    fn new(act: Act) -> Means {
-        let whole = WholeObjects::new(Arc::clone(&act.store));
-        Means { fetcher: Fetcher::new(Arc::new(whole), 0), act }
+    fn runs(&self) -> impl Iterator<Item = &(Arc<LogState>, Run)> {
+        self.objects.iter().flat_map(|planned| &planned.runs)
     }
 }
 
 impl Shared {
-    /// Charges a round's requests to the logs that it merged.
-    pub(crate) fn account(&self, round: &Round) {
-        if let Some(means) = &round.means {
-            self.ledger.share(Purpose::Merge, &means.act.asked(), &round.merged);
-        }
-    }
-
-    /// Merges a log's pieces until the round's byte limit is reached; the next round continues.
-    /// Returns whether anything was merged.
-    pub(crate) fn merge_some(
-        &self,
-        log: &Arc<LogState>,
-        round: &mut Round,
-    ) -> Result<bool, AppendError> {
-        let mut has_merged = false;
-        loop {
-            let index = log.index(&*self.meta);
-            let index = index.map_err(|error| AppendError::Io { detail: error.to_string() })?;
-            if log.is_fenced() || log.lock().discarded {
-                return Ok(has_merged);
+    /// Lets the passes take steps in turn, until none is due or the round's limits are reached.
+    pub(crate) fn merge_due(&self, collector: &mut Collector) -> Result<(), AppendError> {
+        let new_bytes = std::mem::take(&mut self.backlog.lock().new_bytes);
+        let mut bytes_left =
+            self.options.round_bytes_max.saturating_add(new_bytes * u64::from(LEVELS));
+        let until = self.clock.monotonic() + ROUND_TIME_MAX;
+        let (mut idle_turns, mut outcome) = (0, Ok(()));
+        let mut failed = Vec::new();
+        while idle_turns <= LEVELS
+            && bytes_left > 0
+            && self.clock.monotonic() < until
+            && jobs::advance()
+        {
+            let turn = collector.turn;
+            collector.turn = (turn + 1) % (LEVELS + 1);
+            idle_turns += 1;
+            if failed.contains(&turn) {
+                continue;
             }
-            let Some((generation, sources)) = index.to_merge(self.options.merged()) else {
-                return Ok(has_merged);
-            };
-            if round.bytes >= self.options.round_bytes_max || !jobs::advance() {
-                self.wants_collecting(log);
-                return Ok(has_merged);
-            }
-            // Holding the index keeps the sources from being deleted during the merge.
-            if !self.merge(log, generation + 1, &sources, round)? {
-                return Ok(has_merged);
-            }
-            has_merged = true;
-            drop(index);
-        }
-    }
-
-    /// Merges `sources` into one piece and publishes it; false when that was not possible.
-    pub(crate) fn merge(
-        &self,
-        log: &Arc<LogState>,
-        generation: u32,
-        sources: &[Arc<Piece>],
-        round: &mut Round,
-    ) -> Result<bool, AppendError> {
-        let from = sources.first().expect("there is something to merge").range.start;
-        let bytes: u64 = sources.iter().map(|piece| piece.frames_bytes).sum();
-        round.bytes += bytes;
-        round.merged.push((log.id, bytes));
-        let object = self.next_object();
-        let record = ObjectRecord {
-            state: ObjectState::Prepared,
-            // `merge` does not report lost responses, so assume that there was one.
-            may_come_late: true,
-            since_ms: self.clock.wall_ms(),
-            bytes,
-            logs: vec![Share { log: log.id, from, bytes }],
-        };
-        let Some(version) = self.prepare(object, &record).ok_or(AppendError::Closed)? else {
-            return Ok(false);
-        };
-        let copies: Vec<Piece> = sources.iter().map(|piece| Piece::clone(piece)).collect();
-        let means =
-            round.means.get_or_insert_with(|| Means::new(self.metered.for_act(Purpose::Merge)));
-        let (fetcher, objects) = (&means.fetcher, &*means.act.store);
-        let merged = merge::merge(fetcher, objects, object, log.id, log.stream, &copies);
-        let piece = match merged {
-            Ok(piece) => piece,
-            Err(error) => {
-                jobs::failed(format_args!("merging {}", log.stream), &error);
-                if let MergeError::Source(
-                    FetchError::Damaged { object, .. } | FetchError::Missing { object },
-                ) = error
-                {
-                    // Exclude the unreadable piece from future merges.
-                    self.quarantine(log, object);
-                    let damaged = sources.iter().filter(|piece| piece.object == object);
-                    self.suspects.lock().extend(damaged.map(|it| (log.id, it.range.start)));
+            let pass = match collector.passes[turn as usize].take() {
+                None if turn == LEVELS => {
+                    self.take_erasure(&mut collector.erasure, &collector.passes)?
                 }
-                self.wants_collecting(log);
-                self.settle(object, version, ObjectRecord { logs: Vec::new(), ..record });
-                return Ok(false);
+                None => self.backlog.lock().take_due(turn, &self.options),
+                begun => begun,
+            };
+            let Some(mut pass) = pass else { continue };
+            idle_turns = 0;
+            match self.merge_step(&mut pass, collector) {
+                Ok(bytes) => bytes_left = bytes_left.saturating_sub(bytes),
+                Err(error) => {
+                    failed.push(turn);
+                    outcome = Err(error);
+                }
             }
-        };
-        let is_published = self.publish(log, generation, piece)?;
-        let logs = if is_published { record.logs.clone() } else { Vec::new() };
-        self.settle(object, version, ObjectRecord { logs, ..record });
-        self.figures.merges.fetch_add(u64::from(is_published), Ordering::Relaxed);
-        let count = if is_published { sources.len() as u64 } else { 0 };
-        self.figures.merged_pieces.fetch_add(count, Ordering::Relaxed);
-        Ok(is_published)
+            collector.passes[turn as usize] = Some(pass).filter(|pass| !pass.logs.is_empty());
+        }
+        outcome
     }
 
-    /// Writes the index record that publishes a merged piece, unless the log was fenced or
-    /// discarded.
+    /// Returns the bytes that the step has read. After an error, it can be repeated.
+    fn merge_step(&self, pass: &mut Pass, collector: &mut Collector) -> Result<u64, AppendError> {
+        if !pass.is_prepared {
+            self.prepare_pass(pass, collector)?;
+            pass.is_prepared = true;
+        }
+        let step = self.plan(pass)?;
+        let act = self.metered.for_act(Purpose::Merge);
+        let copied = self.copy(&step, &*act.store, pass, collector);
+        let shares = Vec::from_iter(step.runs().map(|(log, run)| (log.id, run.bytes)));
+        self.ledger.share(Purpose::Merge, &act.asked(), &shares);
+        copied.map(|()| step.bytes)
+    }
+
+    fn open_log(&self, log: LogId) -> Option<Arc<LogState>> {
+        self.known(log).filter(|log| !log.is_fenced() && !log.lock().discarded)
+    }
+
+    fn prepare_pass(&self, pass: &Pass, collector: &mut Collector) -> Result<(), AppendError> {
+        let logs = Vec::from_iter(pass.logs.keys().filter_map(|log| self.open_log(*log)));
+        self.save(&logs, &pass.objects)?;
+        // After other passes, the next one takes the neighbours.
+        if pass.is_erasure {
+            let mut records = Vec::new();
+            for log in logs {
+                let index = log.index(&*self.meta).map_err(|error| refused(&error))?;
+                let neighbours = index.neighbours(&pass.objects, self.clock.wall_ms());
+                records.extend(neighbours.into_iter().map(|record| (log.id, record)));
+                self.wants_collecting(&log);
+            }
+            self.publish(&records, collector)?;
+        }
+        Ok(())
+    }
+
+    /// Takes the runs of the next logs, up to the size of one merged object.
+    fn plan(&self, pass: &Pass) -> Result<Step, AppendError> {
+        let bytes_max = self.options.merged_bytes_max;
+        let mut step = Step::default();
+        for (id, from) in &pass.logs {
+            if let Some(log) = self.open_log(*id) {
+                let index = log.index(&*self.meta).map_err(|error| refused(&error))?;
+                let mut runs = index.runs(&pass.objects, *from, bytes_max).into_iter().peekable();
+                while let Some(run) = runs.next() {
+                    if step.bytes > 0 && step.bytes + run.bytes > bytes_max {
+                        return Ok(step);
+                    }
+                    let level = pass.level_after(run.level);
+                    // Only the last run can get neighbours to merge with.
+                    let is_final =
+                        runs.peek().is_some() || is_large(level, run.bytes, &self.options);
+                    step.add(&log, run, level, is_final);
+                }
+            }
+            step.finished.push(*id);
+        }
+        Ok(step)
+    }
+
+    fn copy(
+        &self,
+        step: &Step,
+        objects: &dyn ObjectStore,
+        pass: &mut Pass,
+        collector: &mut Collector,
+    ) -> Result<(), AppendError> {
+        // Only the collector deletes objects, so the sources stay.
+        let pieces = step.runs().flat_map(|(_, run)| &run.pieces).map(Arc::as_ref);
+        let download = Download::new(objects, pieces).map_err(|error| refused(&error))?;
+        for planned in &step.objects {
+            jobs::advance();
+            let object = self.next_object();
+            let runs = planned.runs.iter().map(|(log, run)| (log.stream, run));
+            let Ok((parts, pieces)) = merge::build(&download, object, runs) else {
+                self.unprepared.lock().remove(&object.sequence);
+                // The next step plans around the damage.
+                return self.quarantine_damaged(step, &download);
+            };
+            let mut record = ObjectRecord {
+                state: ObjectState::Prepared,
+                // `merge` does not report lost responses, so assume that there was one.
+                may_come_late: true,
+                since_ms: self.clock.wall_ms(),
+                bytes: parts.iter().map(|part| part.len() as u64).sum(),
+                logs: pieces.iter().map(Piece::share).collect(),
+            };
+            let Some(version) = self.prepare(object, &record).ok_or(AppendError::Closed)? else {
+                return Ok(());
+            };
+            if let Err(error) = merge::store(objects, &parts, &pieces) {
+                self.settle(object, version, ObjectRecord { logs: Vec::new(), ..record });
+                return Err(refused(&error));
+            }
+            // If this fails, the collector finds out which logs refer to the object.
+            let in_doubt = |_: &AppendError| _ = self.unfinished.lock().insert(object, 0);
+            let published =
+                self.publish_slices(planned, pieces, collector).inspect_err(in_doubt)?;
+            record.logs.retain(|share| published.binary_search(&share.log).is_ok());
+            if !planned.is_final {
+                self.backlog.lock().add(planned.level, Source::new(object, &record), &self.options);
+            }
+            self.settle(object, version, record);
+            self.write_settled()?;
+        }
+        for (log, run) in step.runs() {
+            pass.logs.entry(log.id).and_modify(|done: &mut Offset| *done = run.end.max(*done));
+        }
+        for log in &step.finished {
+            pass.logs.remove(log);
+        }
+        Ok(())
+    }
+
+    fn quarantine_damaged(&self, step: &Step, download: &Download) -> Result<(), AppendError> {
+        for (log, run) in step.runs() {
+            for piece in &run.pieces {
+                match download.visit(piece, &mut |_| {}) {
+                    Ok(()) => {}
+                    Err(error @ FetchError::Unavailable { .. }) => return Err(refused(&error)),
+                    Err(error) => {
+                        jobs::failed("merging", error);
+                        self.quarantine(log, piece.object);
+                        self.suspects.lock().insert(log.id, piece.range.start.max(run.from));
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Publishes the slices of a merged object, and returns the logs that now refer to it, in order.
+    fn publish_slices(
+        &self,
+        planned: &Planned,
+        pieces: Vec<Piece>,
+        collector: &mut Collector,
+    ) -> Result<Vec<LogId>, AppendError> {
+        let since_ms = self.clock.wall_ms();
+        let mut records = Vec::new();
+        for ((log, run), piece) in planned.runs.iter().zip(pieces) {
+            if piece.range.start < run.from {
+                collector.erasure.cuts.insert(log.id, (piece.object, run.from));
+            }
+            let generation = generation_after(run.generation, planned.level);
+            records.push((
+                log.id,
+                IndexRecord { generation, since_ms, pieces: vec![Arc::new(piece)] },
+            ));
+            self.figures.merged_pieces.fetch_add(run.pieces.len() as u64, Ordering::Relaxed);
+        }
+        self.figures.merges.fetch_add(1, Ordering::Relaxed);
+        self.publish(&records, collector)
+    }
+
+    /// Writes index records, except for fenced and discarded logs. Returns the logs that got theirs.
     fn publish(
         &self,
-        log: &Arc<LogState>,
-        generation: u32,
-        piece: Piece,
-    ) -> Result<bool, AppendError> {
-        let _publishing = self.publishing.lock();
-        let index = log.index(&*self.meta);
-        let index = index.map_err(|error| AppendError::Io { detail: error.to_string() })?;
-        if log.is_fenced() || log.lock().discarded {
-            return Ok(false);
+        records: &[(LogId, IndexRecord)],
+        collector: &mut Collector,
+    ) -> Result<Vec<LogId>, AppendError> {
+        let kept_until = self.clock.wall_ms().saturating_add(self.options.sources_kept_ms());
+        let mut published = Vec::new();
+        for records in records.chunks(RECORDS_AT_ONCE) {
+            let _publishing = self.publishing.lock();
+            let (mut writes, mut filed) = (Vec::new(), Vec::new());
+            for (log, record) in records {
+                let Some(log) = self.open_log(*log) else { continue };
+                // Loaded now, or it would have the new record twice.
+                log.index(&*self.meta).map_err(|error| refused(&error))?;
+                let number = self.entropy.next_u64();
+                let put = Write::put(record::record_key(log.id, number), record.encode());
+                writes.push(self.with_token(put.only_if(Condition::Absent)));
+                filed.push((log, Arc::new(Filed { number, record: record.clone() })));
+            }
+            let fates = self.write(writes).ok_or(AppendError::Closed)?;
+            for ((log, filed), fate) in filed.into_iter().zip(fates) {
+                if matches!(fate, ResolvedWrite::Done(_)) {
+                    let index = log.index(&*self.meta).map_err(|error| refused(&error))?;
+                    log.lock().install(index.filed(filed));
+                    self.figures.filed.fetch_add(1, Ordering::Relaxed);
+                    collector.merged.push((kept_until, log.id));
+                    published.push(log.id);
+                }
+            }
         }
-        let record = IndexRecord {
-            generation,
-            since_ms: self.clock.wall_ms(),
-            pieces: vec![Arc::new(piece)],
-        };
-        let new = Arc::new(Filed { number: self.entropy.next_u64(), record });
-        let put = Write::put(record::record_key(log.id, new.number), new.record.encode());
-        let put = self.with_token(put.only_if(Condition::Absent));
-        let fate = self.write(vec![put]).ok_or(AppendError::Closed)?.pop();
-        let is_done = matches!(fate, Some(ResolvedWrite::Done(_)));
-        if is_done {
-            self.figures.filed.fetch_add(1, Ordering::Relaxed);
-            log.lock().install(index.filed(new));
-        }
-        Ok(is_done)
+        Ok(published)
     }
 
     /// Reloads a log's index from metadata.

@@ -16,12 +16,14 @@ use crate::{Append, FormState, ReadError};
 
 mod commits;
 mod crashes;
+mod erasure;
 mod killed;
 mod merging;
 mod orphans;
 mod owners;
 mod rebuilding;
 mod reclaiming;
+mod sharing;
 mod uploads;
 
 /// Stores that outlive every engine over them.
@@ -143,6 +145,25 @@ fn at_once() -> Options {
         retry_after_max: Duration::from_millis(1),
         ..Options::default()
     }
+}
+
+/// The clock of a test decides when such an object is closed.
+const LINGER: Duration = Duration::from_millis(1);
+
+/// Writes `objects` objects, each with `entries` entries of every log. The engine must linger for [`LINGER`].
+fn share_objects(world: &World, owners: &mut [Owner], objects: usize, entries: usize) {
+    for _ in 0..objects {
+        let mut last = Position::default();
+        for owner in &mut *owners {
+            (0..entries).for_each(|_| last = owner.put(2).unwrap());
+        }
+        world.clock.advance(LINGER);
+        owners[0].log.wait(last, Durability::Disk).unwrap();
+    }
+}
+
+fn owners(wal: &ObjectWal, logs: u64) -> Vec<Owner> {
+    (1..=logs).map(|log| Owner::new(wal, log, 0)).collect()
 }
 
 /// Appends to one log as the lane of its stream does.

@@ -9,19 +9,18 @@ use thetis_journal::verify::{Finding, FindingKind};
 use thetis_meta::MetaStore;
 use thetis_object::ObjectStore;
 use thetis_object::metered::Purpose;
-use thetis_types::thread::each;
 use thetis_types::{Offset, OffsetRange};
 
-use super::fetch::FetchError;
+use super::fetch::{Download, FetchError};
 use super::index::Index;
 use super::log::LogState;
 use super::piece::Piece;
 use super::record::{ObjectRecord, ObjectState};
-use super::{Fetcher, OpenError, Shared, found, record};
+use super::{OpenError, Shared, found, record};
 use crate::LogId;
 
-/// Slices of a log that are read at once.
-const READS_AT_ONCE: usize = 8;
+/// Bytes of slices that are downloaded together.
+const BATCH_BYTES: u64 = 64 << 20;
 
 /// What a verification saw.
 #[derive(Clone, Debug, Default)]
@@ -34,7 +33,7 @@ pub struct Report {
     pub entries: u64,
     /// Bytes of the slices.
     pub bytes: u64,
-    /// The problems found, log by log. `file` is an object's name. A missing object is reported as
+    /// The problems found. `file` is an object's name. A missing object is reported as
     /// a gap.
     pub findings: Vec<Finding>,
 }
@@ -68,44 +67,46 @@ pub fn verify(
     meta: &dyn MetaStore,
     mut progress: impl FnMut(&Report, usize),
 ) -> Result<Report, VerifyError> {
-    let fetcher = Fetcher::new(objects, 0);
-    let mut report = Report::default();
+    let mut batch = Batch::new(objects);
     let logs = living(meta)?;
     for log in &logs {
         let index = log
             .load(meta)
             .map_err(|error| OpenError::Record { log: log.id, detail: error.to_string() })?;
-        let pieces = named_pieces(meta, log.id, &index)?;
-        verify_pieces(&fetcher, &index, &pieces, &mut report)?;
-        verify_head(&index, &mut report);
-        report.logs += 1;
-        progress(&report, logs.len());
+        let index = Arc::new(index);
+        batch.add(&index, named_pieces(meta, log.id, &index)?)?;
+        verify_head(&index, &mut batch.report);
+        batch.report.logs += 1;
+        if batch.report.logs == logs.len() {
+            batch.verify()?;
+        }
+        progress(&batch.report, logs.len());
     }
-    Ok(report)
+    Ok(batch.report)
 }
 
 impl Shared {
     /// Reads the live slices of a running engine from the store, past all caches.
     pub(super) fn check(&self) -> Result<Checked, VerifyError> {
-        let fetcher = Fetcher::new(self.metered.for_purpose(Purpose::Read), 0);
-        let logs = Vec::from_iter(self.logs.read().values().cloned());
-        let (mut report, mut objects) = (Report::default(), BTreeSet::new());
-        let mut findings = Vec::new();
-        for log in logs {
-            // Holding the index keeps its objects from being deleted.
+        let mut batch = Batch::new(self.metered.for_purpose(Purpose::Read));
+        let logs = BTreeMap::from_iter(self.logs.read().clone());
+        let mut objects = BTreeSet::new();
+        for log in logs.values() {
             let index =
                 log.index(&*self.meta).map_err(|it| VerifyError::Unavailable(it.to_string()))?;
             let start = log.dead_before();
             let mut pieces = named_pieces(&*self.meta, log.id, &index)?;
             pieces.retain(|piece| piece.range.end > start);
             objects.extend(pieces.iter().map(|piece| piece.object));
-            let known = report.findings.len();
-            verify_pieces(&fetcher, &index, &pieces, &mut report)?;
-            let damaged = report.findings[known..].iter().filter_map(|it| it.range);
-            self.suspects.lock().extend(damaged.map(|it| (log.id, it.start.max(start))));
-            findings.extend(report.findings[known..].last().map(|it| (log.id, it.clone())));
+            batch.add(&index, pieces)?;
         }
-        *self.findings.lock() = findings;
+        batch.verify()?;
+        let Batch { report, last_findings, .. } = batch;
+        for (log, finding) in &last_findings {
+            let at = finding.range.map(|range| range.start.max(logs[log].dead_before()));
+            self.suspects.lock().extend(at.map(|at| (*log, at)));
+        }
+        *self.findings.lock() = Vec::from_iter(last_findings);
         let damaged = BTreeMap::from_iter(report.findings.into_iter().map(|it| (it.file, it.why)));
         Ok(Checked { files: objects.len(), bytes: report.bytes, damaged: Vec::from_iter(damaged) })
     }
@@ -176,38 +177,63 @@ fn is_gone(
     Ok(matches!(object.state, ObjectState::Going | ObjectState::Abandoned))
 }
 
-/// Reads slices concurrently, because most of the time is spent waiting for the store.
-fn verify_pieces(
-    fetcher: &Fetcher,
-    index: &Index,
-    pieces: &[&Arc<Piece>],
-    report: &mut Report,
-) -> Result<(), VerifyError> {
-    let parts = each(pieces, READS_AT_ONCE, |piece| {
-        let mut report = Report::default();
-        verify_piece(fetcher, index, piece, &mut report).map(|()| report)
-    });
-    for part in parts {
-        let part = part?;
-        report.slices += part.slices;
-        report.entries += part.entries;
-        report.bytes += part.bytes;
-        report.findings.extend(part.findings);
-    }
-    Ok(())
+/// Collects the slices of consecutive logs, which lie side by side in their objects.
+struct Batch {
+    objects: Arc<dyn ObjectStore>,
+    /// Holding the index keeps its objects from being deleted.
+    pieces: Vec<(Arc<Index>, Arc<Piece>)>,
+    bytes: u64,
+    report: Report,
+    last_findings: BTreeMap<LogId, Finding>,
 }
 
-/// Reads a slice and verifies every checksum. Also checks that the entries have no gaps and end at
+impl Batch {
+    fn new(objects: Arc<dyn ObjectStore>) -> Batch {
+        Batch {
+            objects,
+            pieces: Vec::new(),
+            bytes: 0,
+            report: Report::default(),
+            last_findings: BTreeMap::new(),
+        }
+    }
+
+    fn add(&mut self, index: &Arc<Index>, pieces: Vec<&Arc<Piece>>) -> Result<(), VerifyError> {
+        for piece in pieces {
+            self.pieces.push((Arc::clone(index), Arc::clone(piece)));
+            self.bytes += piece.bytes();
+            if self.bytes >= BATCH_BYTES {
+                self.verify()?;
+            }
+        }
+        Ok(())
+    }
+
+    fn verify(&mut self) -> Result<(), VerifyError> {
+        let download = Download::new(&*self.objects, self.pieces.iter().map(|(_, piece)| &**piece));
+        let download = download.map_err(|error| VerifyError::Unavailable(error.to_string()))?;
+        self.bytes = 0;
+        for (index, piece) in self.pieces.drain(..) {
+            let known = self.report.findings.len();
+            verify_piece(&download, &index, &piece, &mut self.report)?;
+            self.last_findings
+                .extend(self.report.findings.get(known).map(|it| (piece.log, it.clone())));
+        }
+        Ok(())
+    }
+}
+
+/// Verifies every checksum of a slice. Also checks that the entries have no gaps and end at
 /// the slice's head.
 fn verify_piece(
-    fetcher: &Fetcher,
+    download: &Download,
     index: &Index,
     piece: &Piece,
     report: &mut Report,
 ) -> Result<(), VerifyError> {
     let (mut at, mut last, mut is_dense) = (piece.range.start, None, true);
     let mut entries = 0;
-    let read = fetcher.pass(piece, &mut |entry| {
+    let read = download.visit(piece, &mut |entry| {
         is_dense &= entry.base_offset == at;
         (at, last) = (entry.range().end, Some(entry.version));
         entries += 1;

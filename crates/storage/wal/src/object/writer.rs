@@ -56,7 +56,9 @@ impl Shared {
         let due = self.due(&queue);
         let at = queue.waiting.add(log, slice, goes_on, due, now);
         self.held_bytes.fetch_add(bytes, Ordering::Relaxed);
-        if was_idle || queue.waiting.full() > 0 {
+        let is_sooner =
+            queue.watched_until.is_some_and(|until| queue.waiting.closes_at(due) < until);
+        if was_idle || is_sooner || queue.waiting.full() > 0 {
             self.work.notify_one();
         }
         Ok(at)
@@ -228,7 +230,7 @@ impl Shared {
         let logs = record.logs.clone();
         let named = ObjectRecord { state: ObjectState::Named, ..record };
         let record = named.left_to(logs, self.clock.wall_ms());
-        if record.state != ObjectState::Named {
+        if record.state != ObjectState::Named || record.live_bytes() < record.bytes {
             self.unclaimed.lock().insert(object);
         }
         self.settled.lock().push(self.object_write(object, version, &record));

@@ -39,7 +39,8 @@ const READS_MIN: u32 = 3;
 pub(super) struct Job {
     pub(super) piece: Piece,
     /// A byte range within the piece's frames. A block belongs to the job that has its last byte.
-    pub(super) bytes: Range<u64>,
+    /// `None` for the chunk in which the piece begins.
+    pub(super) bytes: Option<Range<u64>>,
 }
 
 /// A read that has just ended.
@@ -185,7 +186,7 @@ impl Ahead {
                 // Include a short remainder, which is not worth its own request.
                 let bytes = if left <= step + step / 4 { left } else { step };
                 if bytes > room
-                    || !self.send(Job { piece: piece.clone(), bytes: asked..asked + bytes })
+                    || !self.send(Job { piece: piece.clone(), bytes: Some(asked..asked + bytes) })
                 {
                     return;
                 }
@@ -194,6 +195,14 @@ impl Ahead {
                 trail.asked = (piece.range.end, asked);
             }
             from = 0;
+        }
+    }
+
+    /// Requests the chunks of up to `count` pieces after `piece`.
+    pub(super) fn fetch_chunks<'a>(&self, piece: &'a Piece, count: u64, later: Later<'a>) {
+        let pieces = std::iter::successors(later(piece.range.end), |it| later(it.range.end));
+        for (_, piece) in (0..count).zip(pieces).take(PIECES_MAX) {
+            self.send(Job { piece: piece.clone(), bytes: None });
         }
     }
 

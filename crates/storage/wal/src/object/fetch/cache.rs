@@ -11,6 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use thetis_types::sync::{Condvar, Mutex};
 
+use crate::LogId;
 use crate::object::format::index::Index;
 use crate::object::piece::ObjectId;
 
@@ -23,6 +24,10 @@ pub(super) enum Block {
     Frames(Bytes),
     /// A decoded index, and its encoded size.
     Index(Arc<Index>, u32),
+    /// A part of an object with the slices of several logs, and the log for which it was fetched.
+    Chunk(Bytes, LogId),
+    /// The first log that was read in a chunk.
+    Reader(LogId),
 }
 
 impl Block {
@@ -30,7 +35,8 @@ impl Block {
         /// The bookkeeping overhead of a block.
         const AROUND: u64 = 160;
         let bytes = match self {
-            Block::Frames(bytes) => bytes.len() as u64,
+            Block::Frames(bytes) | Block::Chunk(bytes, _) => bytes.len() as u64,
+            Block::Reader(_) => 0,
             Block::Index(_, bytes) => u64::from(*bytes),
         };
         AROUND + bytes
@@ -122,6 +128,17 @@ impl Cache {
         let keys = &keys[..count];
         state.fetching.extend(keys);
         Found::Missing(Claim { cache: self, keys })
+    }
+
+    /// The block, if it is cached. Neither waits nor counts as a use.
+    pub(super) fn peek(&self, key: &Key) -> Option<Block> {
+        self.state.lock().blocks.get(key).map(|held| held.block.clone())
+    }
+
+    /// Whether the block is cached or is being fetched.
+    pub(super) fn has_or_awaits(&self, key: &Key) -> bool {
+        let state = self.state.lock();
+        state.blocks.contains_key(key) || state.fetching.contains(key)
     }
 
     /// Keeps a block.

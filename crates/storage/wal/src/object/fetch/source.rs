@@ -48,19 +48,33 @@ impl Source {
         object: ObjectId,
         range: Range<u64>,
     ) -> Result<Bytes, FetchError> {
+        self.request(log, (object, range.start), || self.objects.read(&object.key(), range))
+    }
+
+    /// Like `read`, but the object may end within `range`.
+    pub(super) fn read_up_to(
+        &self,
+        log: LogId,
+        object: ObjectId,
+        range: Range<u64>,
+    ) -> Result<Bytes, FetchError> {
+        self.request(log, (object, range.start), || self.objects.read_up_to(&object.key(), range))
+    }
+
+    fn request(
+        &self,
+        log: LogId,
+        place: (ObjectId, u64),
+        read: impl FnOnce() -> Result<Bytes, ObjectError>,
+    ) -> Result<Bytes, FetchError> {
         turn::end_if(|| true);
         let _turn = self.turn();
         self.requests.fetch_add(1, Ordering::Relaxed);
-        let at = range.start;
-        let read = self.objects.read(&object.key(), range);
+        let read = read();
         let bytes = read.as_ref().map_or(0, |bytes| bytes.len() as u64);
         let asked = RequestCount { request: Request::Read, requests: 1, bytes };
         self.ledger.share(Purpose::Read, &[asked], &[(log, 1)]);
-        let bytes = read.map_err(|error| match error {
-            ObjectError::Missing { .. } => FetchError::Missing { object },
-            ObjectError::Range { .. } => FetchError::Damaged { object, at, why: error.to_string() },
-            _ => FetchError::Unavailable { object, at, why: error.to_string() },
-        })?;
+        let bytes = read.map_err(|error| FetchError::of_store(&error, place))?;
         self.bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
         Ok(bytes)
     }

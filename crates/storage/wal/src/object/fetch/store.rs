@@ -6,11 +6,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use thetis_object::ObjectStore;
+use thetis_types::Offset;
 use thetis_types::measure::Samples;
-use thetis_types::{Offset, StoredEntry};
 
 use super::ahead::Job;
 use super::cache::{Block, Cache, Claim, Found, Key};
+use super::chunks::Chunks;
 use super::disk::{Disk, DiskCache};
 use super::source::Source;
 use super::{FetchError, REQUEST_BYTES_MAX};
@@ -25,8 +26,9 @@ use crate::object::spending::Ledger;
 const SMALL_BYTES: u64 = 256 << 10;
 
 pub(super) struct Store {
-    source: Source,
-    disk: Option<Disk>,
+    pub(super) source: Source,
+    pub(super) chunks: Chunks,
+    pub(super) disk: Option<Disk>,
     pub(super) cache: Cache,
     hits: AtomicU64,
     misses: AtomicU64,
@@ -58,13 +60,14 @@ impl Store {
             source: Source::new(objects, ledger),
             disk: disk.map(Disk::open),
             cache: Cache::new(cache_bytes_max),
+            chunks: Chunks::new(cache_bytes_max),
             hits: AtomicU64::new(0),
             misses: AtomicU64::new(0),
         }
     }
 
     pub(super) fn measure(&self, into: &mut Samples) {
-        let Store { source, disk, cache, hits, misses } = self;
+        let Store { source, disk, cache, hits, misses, .. } = self;
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let help = "Blocks of objects that readers found in memory";
         into.counter("object_cache_hits", help, count(hits));
@@ -93,7 +96,7 @@ impl Store {
                     Ok(false) => return Ok(()),
                     Err(flaw) => {
                         let place = index.place(number);
-                        self.forget(place);
+                        self.forget(place, block.len() as u64);
                         // The bytes may have been corrupted in the cache or in transit, so fetch
                         // them once more.
                         if again.replace(number) == Some(number) {
@@ -140,19 +143,23 @@ impl Store {
         let place = index_place(piece);
         let claim = match found {
             Found::Held(Block::Index(index, _)) => return Ok(index),
-            Found::Held(Block::Frames(_)) => return Err(confused(place)),
+            Found::Held(_) => return Err(confused(place)),
             Found::Missing(claim) => claim,
         };
         let read = |range| self.read(piece.log, piece.object, range);
         let fetched = match fetch_index(piece, whole_max, read) {
             Err(FetchError::Damaged { .. }) => {
-                self.forget(place);
+                self.forget(place, piece.index_bytes.into());
                 fetch_index(piece, whole_max, read)
             }
             fetched => fetched,
         };
         let (index, frames) = fetched?;
         let index = Arc::new(index);
+        if self.chunks_ahead(piece).is_some() {
+            // A second copy would only evict chunks.
+            return Ok(index);
+        }
         // Cache the frames first, so that a reader that finds the index does not fetch them again.
         if let Some(frames) = frames {
             self.keep(&index, 0..index.blocks(), &frames, false);
@@ -160,34 +167,6 @@ impl Store {
         self.cache.keep(place, Block::Index(Arc::clone(&index), piece.index_bytes), true);
         drop(claim);
         Ok(index)
-    }
-
-    /// Visits all entries of a piece in order, bypassing the caches.
-    pub(super) fn pass(
-        &self,
-        piece: &Piece,
-        visit: &mut dyn FnMut(&StoredEntry),
-    ) -> Result<(), FetchError> {
-        let read = |range| self.source.read(piece.log, piece.object, range);
-        let (index, frames) = fetch_index(piece, REQUEST_BYTES_MAX, read)?;
-        let mut first = 0;
-        while first < index.blocks() {
-            let until = index.within(first, REQUEST_BYTES_MAX).max(first + 1);
-            let (_, at) = index.place(first);
-            let bytes = match &frames {
-                Some(frames) => frames.clone(),
-                None => read(at..at + index.bytes(first..until))?,
-            };
-            for number in first..until {
-                let block = bytes.slice(within(&index, first, number));
-                for frame in index.frames(number, &block, Offset(0)) {
-                    let entry = frame.and_then(|frame| frame.entry(&block));
-                    visit(&entry.map_err(|flaw| FetchError::of(flaw, index.place(number)))?);
-                }
-            }
-            first = until;
-        }
-        Ok(())
     }
 
     /// Returns the first of `blocks`, and any others that were fetched with it.
@@ -200,7 +179,7 @@ impl Store {
         let keys = keys(index, blocks.clone());
         match self.find(&keys, is_use) {
             Found::Held(Block::Frames(block)) => Ok(vec![block]),
-            Found::Held(Block::Index(..)) => Err(confused(keys[0])),
+            Found::Held(_) => Err(confused(keys[0])),
             Found::Missing(claim) => self.fetch(index, blocks.start, &claim, is_use),
         }
     }
@@ -223,7 +202,9 @@ impl Store {
 
     /// Prefetches a range. Errors are left to the actual read.
     pub(super) fn fetch_ahead(&self, job: &Job) {
-        let Job { piece, bytes } = job;
+        let Job { piece, bytes: Some(bytes) } = job else {
+            return drop(self.fetch_chunk(&job.piece));
+        };
         let whole_max = if *bytes == (0..piece.frames_bytes) { u64::MAX } else { SMALL_BYTES };
         let places = [index_place(piece)];
         let Ok(index) = self.index_as_found(piece, self.cache.find(&places, false), whole_max)
@@ -266,29 +247,39 @@ impl Store {
     /// separately.
     fn keep(&self, index: &Index, blocks: Range<usize>, bytes: &Bytes, is_use: bool) -> Vec<Bytes> {
         let (first, is_one) = (blocks.start, blocks.len() == 1);
+        let is_in_chunk = |block| self.cache.peek(&self.chunks.key(index.place(block))).is_some();
+        let is_new = !is_in_chunk(first) || !is_in_chunk(blocks.end);
         let keep = |number| {
             let block = &bytes[within(index, first, number)];
             let block = if is_one { bytes.clone() } else { Bytes::copy_from_slice(block) };
-            self.cache.keep(index.place(number), Block::Frames(block.clone()), is_use);
+            if is_new {
+                self.cache.keep(index.place(number), Block::Frames(block.clone()), is_use);
+            }
             block
         };
         blocks.map(keep).collect()
     }
 
-    /// Reads from the disk cache. On a miss, reads from the store and fills the disk cache.
+    /// Reads from the disk cache or a chunk. Otherwise reads from the store and fills the disk cache.
     fn read(&self, log: LogId, object: ObjectId, range: Range<u64>) -> Result<Bytes, FetchError> {
-        let Some(disk) = &self.disk else { return self.source.read(log, object, range) };
-        if let Some(bytes) = disk.read(object, range.clone()) {
+        if let Some(bytes) = self.disk.as_ref().and_then(|disk| disk.read(object, range.clone())) {
+            return Ok(bytes);
+        }
+        if let Some(bytes) = self.read_shared(log, object, &range)? {
             return Ok(bytes);
         }
         let bytes = self.source.read(log, object, range.clone())?;
-        disk.keep((object, range.start), &bytes);
+        if let Some(disk) = &self.disk {
+            disk.keep((object, range.start), &bytes);
+        }
         Ok(bytes)
     }
 
     /// Evicts damaged bytes from both caches, so that they are fetched from the store again.
-    fn forget(&self, place: Key) {
-        self.cache.forget(&place);
+    fn forget(&self, place @ (object, at): Key, bytes: u64) {
+        for key in [place, self.chunks.key(place), self.chunks.key((object, at + bytes))] {
+            self.cache.forget(&key);
+        }
         if let Some(disk) = &self.disk {
             disk.forget(place);
         }
@@ -301,7 +292,7 @@ fn index_place(piece: &Piece) -> Key {
 
 /// The index of a slice, with the frames if the index and the frames together have at most
 /// `whole_max` bytes.
-fn fetch_index(
+pub(super) fn fetch_index(
     piece: &Piece,
     whole_max: u64,
     read: impl Fn(Range<u64>) -> Result<Bytes, FetchError>,
@@ -318,7 +309,7 @@ fn fetch_index(
 }
 
 /// Where block `number` lies in bytes that begin with the block `first`.
-fn within(index: &Index, first: usize, number: usize) -> Range<usize> {
+pub(super) fn within(index: &Index, first: usize, number: usize) -> Range<usize> {
     mem(index.bytes(first..number))..mem(index.bytes(first..number + 1))
 }
 

@@ -14,8 +14,8 @@ const VERSION: u16 = 1;
 /// Bytes of the trailer, which ends the object.
 pub(crate) const TRAILER: usize = 48;
 /// Bytes of a slice in the directory, without its epochs.
-const FIXED: usize = 100;
-const EPOCH: usize = 12;
+pub(crate) const FIXED: usize = 100;
+pub(crate) const EPOCH: usize = 12;
 
 /// A slice as listed in the object's directory.
 #[derive(Clone, PartialEq, Eq, Debug)]

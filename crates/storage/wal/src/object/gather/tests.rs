@@ -108,36 +108,49 @@ fn play(
 }
 
 #[test]
-fn a_lone_writer_waits_for_two_uploads_at_most() {
-    let (rarely, in_turn, steadily) = ((1_000, 700, 1), (1 << 20, 1, 1), (1_000, 2, usize::MAX));
-    assert_eq!(play(250, 1, rarely).1, 21);
-    assert_eq!(play(250, 1, in_turn).1, 21);
-    assert!(play(250, 1, steadily).1 <= 41);
-    assert_eq!(play(300, 1, rarely).1, 320);
+fn a_rare_writer_never_lingers_unless_the_linger_is_long() {
+    assert_eq!(play(250, 1, (1_000, 300, 1)).1, 21);
+    assert_eq!(play(300, 1, (1_000, 700, 1)).1, 320);
 }
 
 #[test]
-fn a_lone_writer_of_many_logs_does_not_linger() {
-    let idle = Due { is_uploading: false, ..DUE };
-    let mut waiting = Waiting::default();
-    for log in 0..5 {
-        waiting.add(LogId(log), slice(100), true, idle, ms(30 * log));
-        assert!(matches!(waiting.next(idle, ms(30 * log + 1), false), Next::Make(_)), "{log}");
-    }
-    // This append has not waited for the last one, so it is another writer's.
-    waiting.add(LogId(9), slice(100), true, DUE, ms(130));
-    assert!(matches!(waiting.next(idle, ms(150), false), Next::In(_)));
-}
-
-#[test]
-fn under_load_there_is_an_object_for_each_linger() {
-    for (writers, load) in [
-        (1, (10_000, 2, usize::MAX)),
-        (1, (128 << 10, 1, 5)),
-        (2, (1_000, 1, 1)),
-        (16, (1_000, 20, 5)),
-    ] {
+fn blocked_writers_linger_only_until_that_is_seen() {
+    for (writers, load) in
+        [(1, (100, 1, 1)), (1, (1 << 20, 1, 1)), (1, (16 << 10, 1, 5)), (8, (1_000, 1, 1))]
+    {
         let (objects, _) = play(250, writers, load);
-        assert!(objects <= 41, "{objects} objects of {writers} writers with {load:?}");
+        assert!(objects >= 300, "{objects} objects of {writers} writers with {load:?}");
     }
+}
+
+#[test]
+fn writers_that_do_not_wait_get_an_object_for_each_linger() {
+    for writers in [1, 2, 16] {
+        for pace_ms in [2, 10, 21, 25, 40, 100, 150] {
+            let (objects, _) = play(250, writers, (100, pace_ms, usize::MAX));
+            // Eight requests were saved up before.
+            assert!(objects <= 50, "{objects} objects of {writers} writers, every {pace_ms} ms");
+        }
+    }
+}
+
+/// As a Java producer does: it has five requests in flight, and each takes all that has accumulated.
+#[test]
+fn a_writer_that_keeps_up_in_larger_requests_counts_as_not_blocked() {
+    let mut waiting = Waiting::default();
+    let mut uploads: VecDeque<(Position, u64)> = VecDeque::new();
+    let (mut objects, mut unsent, mut done) = (0, 0, 0);
+    for now in 0..60_000 {
+        done = uploads.pop_front_if(|(_, end)| *end <= now).map_or(done, |(last, _)| last.0);
+        let due = Due { bytes: 4 << 20, is_uploading: !uploads.is_empty(), ..DUE };
+        unsent += 100;
+        if now % 5 == 0 && waiting.end().0 - done < 5 {
+            waiting.add(LogId(1), slice(std::mem::take(&mut unsent)), true, due, ms(now));
+        }
+        if let Next::Make(gather) = waiting.next(due, ms(now), false) {
+            objects += 1;
+            uploads.push_back((gather.last, now + 30));
+        }
+    }
+    assert!(objects <= 270, "{objects} objects in a minute");
 }

@@ -1,12 +1,9 @@
-//! Which piece answers, what is merged, and how many records that leaves.
+//! Which piece serves an offset, and which pieces are merged.
 
 use thetis_types::{HeadVersion, OffsetRange};
 
 use super::*;
 use crate::LogId;
-
-const MIB: u64 = 1 << 20;
-const SIZE: Merged = Merged { bytes_min: MIB, bytes_max: 64 * MIB };
 
 fn piece(sequence: u64, start: u64, end: u64, bytes: u64) -> Arc<Piece> {
     let head = Head { version: HeadVersion(end), epoch: Epoch(1), end: Offset(end), bytes: 0 };
@@ -65,60 +62,14 @@ fn sources_go_when_what_took_their_place_is_old_enough_and_whole() {
 }
 
 #[test]
-fn what_is_large_is_not_copied_and_a_whole_object_does_not_wait_for_sixteen() {
-    let with = |sizes: &[u64]| {
-        let pieces = sizes.iter().zip(0..).map(|(size, at)| piece(at, at, at + 1, size * MIB));
-        Index::absent(StreamId(1)).filed(filed(1, 0, pieces.collect()))
-    };
-    let merged = |sizes: &[u64]| {
-        let found = with(sizes).to_merge(SIZE);
-        found.map(|(_, pieces)| pieces.iter().map(|piece| piece.range.start.0).collect::<Vec<_>>())
-    };
-    assert_eq!(merged(&[1; 15]), None);
-    assert_eq!(merged(&[1; 16]), Some((0..16).collect()));
-    assert_eq!(merged(&[40, 1, 1, 60, 1]), None);
-    assert_eq!(merged(&[40, 15, 15, 15, 15, 15]), Some((1..5).collect()));
-}
-
-/// Appends one record after the other, each a piece of its own, and merges as the engine does.
-fn appended(count: u64, bytes: u64, pieces_max: usize) -> (Index, u64) {
-    let mut index = Index::absent(StreamId(1));
-    let mut copied = 0;
-    let mut number = 0;
-    for at in 0..count {
-        number += 1;
-        let (next, spilled) = index.appended(piece(at, at, at + 1, bytes), pieces_max, number, 0);
-        index = next;
-        while spilled.is_some()
-            && let Some((generation, sources)) = index.to_merge(SIZE)
-        {
-            let size = sources.iter().map(|piece| piece.frames_bytes).sum::<u64>();
-            let (first, last) =
-                (&sources[0].range.start.0, &sources[sources.len() - 1].range.end.0);
-            number += 1;
-            copied += size;
-            let merged = piece(count + number, *first, *last, size);
-            index = index.filed(filed(number, generation + 1, vec![merged]));
-            let gone: Vec<_> =
-                index.superseded(i64::MAX).into_iter().map(|(filed, _)| filed).collect();
-            index = index.unfiled(&gone);
-        }
-    }
-    (index, copied / (bytes * count))
-}
-
-#[test]
-#[ignore = "ci: slow"]
-fn records_grow_with_bytes_and_not_with_appends() {
-    let (index, copied) = appended(1_000_000, 100, 16);
-    // 100 MB in the end; the newest records hold sixteen pieces each.
-    println!("{} records, each byte copied {copied} times", index.records.len());
-    assert!(index.records.len() <= 100, "{} records", index.records.len());
-    assert!(copied <= 4, "each byte was copied {copied} times");
-    assert_eq!(index.head.head.end, Offset(1_000_000));
-    let mut at = Offset(0);
-    while let Some(piece) = index.at(at) {
-        at = piece.range.end;
-    }
-    assert_eq!(at, index.head.head.end);
+fn runs_begin_at_the_trim_offset_and_end_at_gaps_and_at_the_limit() {
+    let pieces = (0..7).map(|at| piece(at, at * 10, at * 10 + 10, 1)).collect();
+    let mut index = Index::absent(StreamId(1)).filed(filed(1, 0, pieces));
+    index.head.start = Offset(15);
+    let objects = [0, 1, 2, 3, 5].map(|sequence| ObjectId { run: 1, sequence }).into();
+    let runs = index.runs(&objects, Offset(0), 2).into_iter().map(|run| (run.from.0, run.end.0));
+    assert_eq!(Vec::from_iter(runs), [(15, 30), (30, 40), (50, 60)]);
+    let neighbours =
+        index.neighbours(&objects, 0).into_iter().map(|it| (it.generation, it.range().start.0));
+    assert_eq!(Vec::from_iter(neighbours), [(4, 40), (4, 60)]);
 }

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use thetis_object::{Cause, ObjectError, ObjectInfo, ObjectKey, ObjectStore, Page};
 use thetis_types::{Epoch, Offset, StoredEntry, StreamId};
 
-use super::{CREATE_TRIES_MAX, Fetcher, MergeError, merge};
-use crate::LogId;
+use super::{CREATE_TRIES_MAX, Download, MergeError, Run, build};
 use crate::object::fetch::tests::Counting;
+use crate::object::fetch::{FetchError, Fetcher};
 use crate::object::format::encode;
 use crate::object::format::tests::{record, slice};
 use crate::object::piece::{ObjectId, Piece};
@@ -40,13 +40,24 @@ fn sources(store: &dyn ObjectStore, objects: u64, records: u64) -> (Vec<Piece>, 
     (pieces.collect(), all)
 }
 
+fn built(
+    store: &Counting,
+    sources: &[Piece],
+    from: u64,
+) -> Result<(Vec<Bytes>, Vec<Piece>), FetchError> {
+    let (from, end) = (Offset(from), sources.last().unwrap().range.end);
+    let pieces = sources.iter().cloned().map(Arc::new).collect();
+    let run = Run { from, end, pieces, bytes: 0, generation: 0, level: 0 };
+    build(&Download::new(store, sources.iter())?, INTO, [(StreamId(1), &run)].into_iter())
+}
+
 fn merged(
     store: &Counting,
     objects: &dyn ObjectStore,
     sources: &[Piece],
 ) -> Result<Piece, MergeError> {
-    let fetcher = Fetcher::new(Arc::new(store.clone()), 1 << 20);
-    merge(&fetcher, objects, INTO, LogId(1), StreamId(1), sources)
+    let (parts, mut pieces) = built(store, sources, 0).unwrap();
+    super::store(objects, &parts, &pieces).map(|()| pieces.remove(0))
 }
 
 #[test]
@@ -63,20 +74,23 @@ fn neighbours_become_one_slice() {
     let fetcher = Fetcher::new(Arc::new(store), 1 << 20);
     let read = fetcher.entries(&piece, Offset(0), piece.range.end, usize::MAX).unwrap();
     assert!(read == entries);
-    // It can be merged itself, in several requests.
-    let mut again = Vec::new();
-    fetcher.pass(&piece, &mut |entry| again.push(entry.clone())).unwrap();
-    assert!(again == entries);
 }
 
 #[test]
-fn a_damaged_source_leaves_no_object() {
+fn trimmed_entries_are_left_out_and_the_head_stays() {
+    let store = Counting::new();
+    let (sources, _) = sources(&store, 2, 10);
+    let (_, pieces) = built(&store, &sources, 7).unwrap();
+    assert_eq!((pieces[0].range.start, pieces[0].head), (Offset(7), sources[1].head));
+}
+
+#[test]
+fn a_damaged_source_is_not_copied() {
     let store = Counting::new();
     let (sources, _) = sources(&store, 3, 10);
     let at = usize::try_from(sources[1].at + sources[1].frames_bytes - 1).unwrap();
     store.objects.damage(&sources[1].object.key(), |bytes| bytes[at] ^= 1);
-    assert!(matches!(merged(&store, &store, &sources), Err(MergeError::Source(_))));
-    assert_eq!(store.head(&INTO.key()), Ok(None));
+    assert!(matches!(built(&store, &sources, 0), Err(FetchError::Damaged { .. })));
 }
 
 /// A store that loses the answers to the first few creations; some had an effect.

@@ -24,7 +24,8 @@ pub(super) struct Present {
 /// The surviving slices of a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Chain {
-    /// Contiguous slices, except at the gaps.
+    /// Each slice has the offset at which the last one ends, except at the gaps. Merges can be
+    /// interrupted and repeated with other bounds, so slices may overlap.
     pub(super) pieces: Vec<Piece>,
     /// Committed offsets that no object has any more.
     pub(super) gaps: Vec<OffsetRange>,
@@ -68,28 +69,32 @@ pub(super) fn chain(mut slices: Vec<Piece>, dead_below: Offset, present: &Presen
     // If no bytes precede the slice, the log began here.
     let is_first = first.head.bytes == first.payload_bytes;
     let starts = first.range.start;
-    let mut at = if is_first { starts } else { starts.min(dead_below) };
+    let mut at = if is_first { starts.max(dead_below) } else { dead_below };
     let mut epoch = Epoch(0);
     let mut chain = Chain::default();
+    let mut rest = slices.iter().peekable();
+    let mut begun: Vec<&Piece> = Vec::new();
     loop {
-        let first = slices.partition_point(|piece| piece.range.start < at);
-        let goes_on = |piece: &&Piece| piece.epochs[0].0 >= epoch;
-        let rest = || slices[first..].iter().filter(goes_on);
-        let Some(next) = rest().next() else { return chain };
-        let start = next.range.start;
-        if start > at {
-            if chain.pieces.last().is_some_and(|before| present.was_on_its_way(before, next)) {
-                return chain;
-            }
-            chain.gaps.push(OffsetRange::new(at, start));
+        begun.extend(std::iter::from_fn(|| rest.next_if(|piece| piece.range.start <= at)));
+        begun.retain(|piece| piece.range.end > at && epoch_at(piece, at) >= epoch);
+        if let Some(best) = begun.iter().max_by_key(|piece| (piece.head.epoch, piece.range.end)) {
+            (at, epoch) = (best.range.end, best.head.epoch);
+            chain.pieces.push(Piece::clone(best));
+            continue;
         }
-        let best = rest()
-            .take_while(|piece| piece.range.start == start)
-            .max_by_key(|piece| (piece.head.epoch, piece.range.end))
-            .expect("one begins there");
-        (at, epoch) = (best.range.end, best.head.epoch);
-        chain.pieces.push(best.clone());
+        let Some(next) = rest.clone().find(|piece| piece.epochs[0].0 >= epoch) else {
+            return chain;
+        };
+        if chain.pieces.last().is_some_and(|before| present.was_on_its_way(before, next)) {
+            return chain;
+        }
+        chain.gaps.push(OffsetRange::new(at, next.range.start));
+        at = next.range.start;
     }
+}
+
+fn epoch_at(piece: &Piece, at: Offset) -> Epoch {
+    piece.epochs.iter().rfind(|(_, first)| *first <= at).map_or(Epoch(0), |(epoch, _)| *epoch)
 }
 
 #[cfg(test)]
@@ -137,6 +142,15 @@ mod tests {
         // Trimmed within a slice: the slice stays, those before go.
         assert_eq!(chained(&sources, 6), (vec![2, 3], vec![]));
         assert_eq!(chained(&sources, 12), (vec![], vec![]));
+    }
+
+    #[test]
+    fn merged_slices_may_overlap() {
+        // Object 1 is kept by other logs. Its slice was merged without the trimmed entries.
+        assert_eq!(chained(&[piece(1, 0, 10, 1), piece(9, 5, 20, 1)], 5), (vec![9], vec![]));
+        // The merge into object 7 was interrupted.
+        let slices = [piece(7, 0, 20, 1), piece(8, 0, 15, 1), piece(9, 15, 40, 1)];
+        assert_eq!(chained(&slices, 0), (vec![7, 9], vec![]));
     }
 
     #[test]

@@ -20,7 +20,7 @@ fn seeds() -> u64 {
 fn eager() -> Options {
     let sources_kept = Duration::ZERO;
     let sizes = Options { object_bytes: 60, object_bytes_max: 120, ..at_once() };
-    Options { merged_bytes_max: 1_000, sources_kept, ..sizes }
+    Options { merged_bytes_max: 1_000, sources_kept, erase_within: Duration::ZERO, ..sizes }
 }
 
 impl World {

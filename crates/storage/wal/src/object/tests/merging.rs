@@ -32,11 +32,11 @@ fn merged_objects(wal: &ObjectWal, owner: &Owner) -> Vec<ObjectId> {
 fn sources_stay_for_a_while_and_then_go() {
     let world = World::new(1);
     let (wal, owner) = merged(&world, 40);
-    assert_eq!(merged_objects(&wal, &owner).len(), 2);
-    assert_eq!(world.stored().len(), 42);
+    assert_eq!(merged_objects(&wal, &owner).len(), 1);
+    assert_eq!(world.stored().len(), 41);
     owner.check(0);
     world.clock.advance(at_once().sources_kept);
-    assert_eq!(wal.reclaim().unwrap().files, 30, "two of 32 share an index record with others");
+    assert_eq!(wal.reclaim().unwrap().files, 40);
     owner.check(0);
     drop(wal);
     let wal = world.open();
@@ -54,7 +54,7 @@ fn sources_go_in_time_though_somebody_else_has_merged_them() {
     let wal = world.open();
     assert_eq!(wal.reclaim().unwrap().files, 0);
     world.clock.advance(at_once().sources_kept);
-    assert_eq!(wal.reclaim().unwrap().files, 30);
+    assert_eq!(wal.reclaim().unwrap().files, 40);
     Owner::new(&wal, 1, 1).check(0);
 }
 
@@ -67,7 +67,8 @@ fn what_was_merged_and_rots_is_read_from_its_sources_and_merged_again() {
     owner.check(0);
     assert_eq!(wal.shared.figures.quarantined.load(Ordering::Relaxed), 1);
     assert_eq!(merged_objects(&wal, &owner), []);
-    wal.shared.wants_collecting(&wal.shared.known(LogId(1)).unwrap());
+    world.clock.advance(at_once().sources_kept);
+    wal.reclaim().unwrap();
     wal.reclaim().unwrap();
     assert_eq!(merged_objects(&wal, &owner).len(), 1);
     owner.check(0);

@@ -54,8 +54,6 @@ fn shared_object(world: &World, wal: &ObjectWal) -> (Owner, Owner) {
     (one, two)
 }
 
-const LINGER: Duration = Duration::from_millis(1);
-
 #[test]
 fn a_little_that_lives_does_not_keep_much_that_is_dead() {
     let world = World::new(1);
