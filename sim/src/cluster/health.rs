@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_cluster::Cluster;
+use thetis_meta::Key;
 use thetis_types::sync::mpsc;
 use thetis_types::{Fault, FaultCode, schedule, thread};
 
 use super::clients::{TOPIC, served};
 use super::metadata::Access;
 use super::scenarios::{A, SECOND};
-use super::site::{HEALING_MAX, Site, records};
+use super::site::{HEALING_MAX, Site};
 
 /// Clients wait at most this long before some node says why.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
@@ -75,7 +76,7 @@ pub(super) fn the_only_disk_hangs(site: &mut Site) {
 /// The node's other calls to the metadata succeed, but it opens no partition that is created or moved there.
 pub(super) fn a_change_of_a_topic_hangs(site: &mut Site) {
     site.found(1);
-    site.access(A, Access::Held(records("topic")));
+    site.access(A, Access::Held(Key::of("topic")));
     let catalog = site.node(A).expect("it runs").catalog().clone();
     let settings = BTreeMap::from([("retention.ms".to_owned(), "-1".to_owned())]);
     thread::spawn(move || catalog.set_configs(TOPIC, settings).is_ok());
