@@ -66,18 +66,12 @@ impl PieceReader {
         let mut left = bytes_max;
         let pieces = take_pieces(&mut pieces, log).map_err(io::Error::other)?;
         let later = |at| pieces.iter().find(|piece| piece.range.start == at).map(Arc::as_ref);
-        let mut is_shared = false;
         for piece in &pieces {
-            // As in a read on the leader, logs that share objects advance together.
-            if is_shared && !entries.is_empty() && !self.0.is_cached(piece) {
-                break;
-            }
             let end = piece.range.end;
             let found = self
                 .0
                 .entries_and_ahead(piece, from..end, left, &later)
                 .map_err(io::Error::other)?;
-            is_shared = self.0.is_shared(piece);
             let is_whole = found.last().is_some_and(|last| last.range().end == end);
             let bytes: usize = found.iter().map(|entry| entry.payload.len()).sum();
             if bytes > left && !entries.is_empty() {

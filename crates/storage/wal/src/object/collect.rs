@@ -24,7 +24,7 @@ use super::Shared;
 use super::commit::{taken_over, untouched};
 use super::erasure::Erasure;
 use super::index::{Filed, Index};
-use super::log::LogState;
+use super::log::{LoadError, LogState};
 use super::orphans::Listing;
 use super::piece::{ObjectId, Piece};
 use super::record::{self, IndexHead, ObjectState, Share};
@@ -133,8 +133,10 @@ impl Shared {
         collector.merged = left;
         let mut wanted = std::mem::take(&mut *self.wanted.lock());
         wanted.extend(due.into_iter().map(|(_, log)| log));
-        let logs = Vec::from_iter(wanted.iter().filter_map(|log| self.known(*log)));
         let retry = |_: &AppendError| self.wanted.lock().extend(&wanted);
+        let logs = self
+            .with_indexes(wanted.iter().filter_map(|log| self.known(*log)))
+            .inspect_err(retry)?;
         for logs in logs.chunks(LOGS_AT_ONCE) {
             self.retire(logs, &mut collector).inspect_err(retry)?;
             logs.iter()
@@ -158,6 +160,27 @@ impl Shared {
         let merging = self.merge_due(&mut collector);
         self.forget_idle(&collector);
         merging.and(finished).and(listed).map(|()| reclaimed)
+    }
+
+    /// Loads the indexes of `logs`. A log with a damaged index is reported and left out, so that it
+    /// holds up no other.
+    pub(crate) fn with_indexes(
+        &self,
+        logs: impl Iterator<Item = Arc<LogState>>,
+    ) -> Result<Vec<Arc<LogState>>, AppendError> {
+        let mut sound = Vec::new();
+        for log in logs {
+            jobs::advance();
+            match log.index(&*self.meta) {
+                Ok(_) => sound.push(log),
+                Err(error @ LoadError::Meta { .. }) => return Err(refused(&error)),
+                Err(error @ LoadError::Record { .. }) => {
+                    jobs::failed(log.stream, error);
+                    self.wants_collecting(&log);
+                }
+            }
+        }
+        Ok(sound)
     }
 
     /// Writes the pending updates of object records.
@@ -297,7 +320,8 @@ impl Shared {
         let is_trimmed = !records.is_empty() && !is_discarded;
         // This run's releases are already tracked with their readers. The rest are from an earlier
         // run.
-        let known = collector.retired.iter().filter(|retired| retired.log.id == log.id);
+        let retired = if index.head.left.is_empty() { &[][..] } else { &collector.retired };
+        let known = retired.iter().filter(|retired| retired.log.id == log.id);
         let known: BTreeSet<ObjectId> = known.flat_map(Retired::objects).collect();
         let left =
             index.head.left.iter().filter(|object| !known.contains(object)).copied().collect();

@@ -152,6 +152,10 @@ impl Shared {
         let mut pass = Pass { is_erasure: true, ..Pass::default() };
         for object in Vec::from_iter(due.map(|(object, _)| *object).take(OBJECTS_MAX)) {
             match self.object_record(object)?.filter(|(record, _)| !record.logs.is_empty()) {
+                Some((record, _)) if record.logs.iter().all(|it| self.known(it.log).is_none()) => {
+                    tracing::warn!(key = %object.key(), "an object is not erased, because it has records of a topic that was not recovered");
+                    erasure.forget(object);
+                }
                 Some((record, _)) => pass.add(Source::new(object, &record)),
                 None => erasure.forget(object),
             }

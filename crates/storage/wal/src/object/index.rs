@@ -253,7 +253,8 @@ impl Index {
     }
 
     /// New index records for the live pieces that share an index record with a piece in `objects`.
-    /// An index record is released only as a whole, so these pieces would keep the objects.
+    /// An index record is released only as a whole, so these pieces would keep the objects. A damaged
+    /// piece cannot be copied, and gets an index record of its own.
     pub(crate) fn neighbours(
         &self,
         objects: &BTreeSet<ObjectId>,
@@ -261,6 +262,15 @@ impl Index {
     ) -> Vec<IndexRecord> {
         let is_leaving = |piece: &Arc<Piece>| objects.contains(&piece.object);
         let mixed = self.records.iter().filter(|it| it.record.pieces.iter().any(is_leaving));
+        let successor = |filed: &Filed, pieces| {
+            let old = filed.record.generation;
+            IndexRecord { generation: generation_after(old, level_of(old)), since_ms, pieces }
+        };
+        let mut records = Vec::new();
+        for filed in mixed.clone().filter(|filed| filed.record.pieces.len() > 1) {
+            let damaged = filed.record.pieces.iter().filter(|it| self.is_shunned(it.object));
+            records.extend(damaged.map(|piece| successor(filed, vec![Arc::clone(piece)])));
+        }
         let mixed: BTreeSet<u64> = mixed.map(|filed| filed.number).collect();
         let mut staying =
             Vec::from_iter(self.cover.iter().filter(|it| mixed.contains(&it.filed.number)));
@@ -268,12 +278,11 @@ impl Index {
         let follows = |one: &&Best, next: &&Best| {
             one.filed.number == next.filed.number && one.piece.range.end == next.piece.range.start
         };
-        let record = |part: &[&Best]| {
-            let old = part[0].filed.record.generation;
+        for part in staying.chunk_by(follows) {
             let pieces = part.iter().map(|best| Arc::clone(&best.piece)).collect();
-            IndexRecord { generation: generation_after(old, level_of(old)), since_ms, pieces }
-        };
-        staying.chunk_by(follows).map(record).collect()
+            records.push(successor(&part[0].filed, pieces));
+        }
+        records
     }
 
     /// Index records whose pieces were all replaced by better ones no later than `since_ms`. Each
@@ -282,20 +291,36 @@ impl Index {
         let in_use: BTreeSet<u64> = self.cover.iter().map(|best| best.filed.number).collect();
         let unused = self.records.iter().filter(|filed| !in_use.contains(&filed.number));
         let better = unused.filter_map(|filed| {
-            let range = filed.record.range();
-            let mut at = range.start.max(self.head.start);
-            let first = self.cover.partition_point(|best| best.piece.range.end <= at);
             let mut objects = Vec::new();
-            for best in self.cover[first..].iter().take_while(|best| best.from < range.end) {
-                if best.from > at || best.filed.record.since_ms > since_ms {
-                    return None;
+            for piece in &filed.record.pieces {
+                let has_own_record = self.is_shunned(piece.object)
+                    && filed.record.pieces.len() > 1
+                    && self
+                        .records
+                        .iter()
+                        .any(|it| it.record.pieces == std::slice::from_ref(piece));
+                if !has_own_record {
+                    objects.extend(self.replacements(piece, since_ms)?);
                 }
-                objects.push(best.piece.object);
-                at = best.piece.range.end;
             }
-            (at >= range.end).then(|| (Arc::clone(filed), objects))
+            objects.dedup();
+            Some((Arc::clone(filed), objects))
         });
         better.collect()
+    }
+
+    /// The objects that serve the live offsets of `piece`, if they have all of them since `since_ms`.
+    fn replacements(&self, piece: &Piece, since_ms: i64) -> Option<Vec<ObjectId>> {
+        let mut at = piece.range.start.max(self.head.start);
+        let first = self.cover.partition_point(|best| best.piece.range.end <= at);
+        let (mut rest, mut objects) = (self.cover[first..].iter(), Vec::new());
+        while at < piece.range.end {
+            let best =
+                rest.next().filter(|it| it.from <= at && it.filed.record.since_ms <= since_ms)?;
+            objects.push(best.piece.object);
+            at = best.piece.range.end;
+        }
+        Some(objects)
     }
 
     /// All pieces that the log references, of every generation.

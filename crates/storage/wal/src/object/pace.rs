@@ -32,7 +32,8 @@ pub(crate) struct Pace {
     owed_at: Duration,
     /// What the senders had sent when they were last seen to be blocked.
     blocked: Option<Arrivals>,
-    has_lingered: bool,
+    /// The last object, if it has lingered.
+    lingered: Option<Arrivals>,
 }
 
 impl Pace {
@@ -41,7 +42,7 @@ impl Pace {
         let is_complete = |it: Arrivals| it.entries == 1 || open.bytes >= it.bytes / 4 * 3;
         let requests = if self.blocked(open).is_some_and(is_complete) {
             SAVED_MAX + BORROWED_MAX
-        } else if self.has_lingered {
+        } else if self.lingered.is_some() {
             // Save up first, so that two objects linger in a row.
             SAVED_MAX - 1
         } else {
@@ -64,19 +65,27 @@ impl Pace {
             1 => object.entries == 1 && !object.began_during_upload,
             _ => (it.bytes / 4 * 3..=it.bytes * 2).contains(&object.bytes),
         });
-        let is_free = is_repeated && !has_lingered && !self.has_lingered;
+        let is_free = is_repeated && !has_lingered && self.lingered.is_none();
         // A little less than a linger, so that steady lingering pays off what was borrowed.
         let cost = if is_free { Duration::ZERO } else { linger - linger / 64 };
         let owed_max =
             linger.saturating_mul(SAVED_MAX + if is_full { 1 } else { BORROWED_MAX + 2 });
         self.owed = self.owed(object.first_at).saturating_add(cost).min(owed_max);
         self.owed_at = object.first_at;
-        // Only the second in a row has all that the senders have collected during a whole linger.
-        if has_lingered && self.has_lingered {
-            let has_stopped = object.last_at.saturating_sub(object.first_at) <= linger / 4;
-            self.blocked = has_stopped.then_some(*object);
+        if object.began_during_upload {
+            // A lone entry in a whole linger was chance, then.
+            self.blocked = self.blocked.filter(|it| it.entries > 1);
         }
-        self.has_lingered = has_lingered;
+        // Only the second in a row has all that the senders have collected during a whole linger.
+        if has_lingered && let Some(last) = self.lingered {
+            let has_stopped = |it: &Arrivals| {
+                !it.began_during_upload && it.last_at.saturating_sub(it.first_at) <= linger / 4
+            };
+            let is_alike = (last.entries == 1) == (object.entries == 1);
+            self.blocked =
+                (has_stopped(&last) && has_stopped(object) && is_alike).then_some(*object);
+        }
+        self.lingered = has_lingered.then_some(*object);
     }
 
     fn owed(&self, now: Duration) -> Duration {

@@ -14,6 +14,7 @@ use thetis_types::clock::{Clock, Entropy};
 use thetis_types::thread::each;
 use thetis_types::{Head, Offset, OffsetRange, StreamId};
 
+use super::backlog::LEVELS;
 use super::format::Flaw;
 use super::format::directory::{Directory, Listed};
 use super::piece::{ObjectId, Piece};
@@ -26,12 +27,14 @@ use chain::{Chain, Present, chain};
 /// The number of object directories that are read concurrently.
 const READS_AT_ONCE: usize = 16;
 
-/// Bytes first read from the end of an object. Enough for the directory of a merged object, or of
-/// about a hundred slices.
-const END_BYTES: u64 = 16 << 10;
+/// Bytes first read from the end of an object. Enough for the directory of about 500 slices.
+const END_BYTES: u64 = 64 << 10;
 
 /// Pieces in an index record.
-const RECORD_PIECES_MAX: usize = 1024;
+const RECORD_PIECES_MAX: usize = 16;
+
+/// A larger object is taken to be the result of a merge, and is not merged all over again.
+const APPENDED_BYTES_MAX: u64 = 20 << 20;
 
 /// Why a bucket could not be surveyed.
 #[derive(Debug, thiserror::Error)]
@@ -236,7 +239,8 @@ impl Survey {
     /// Writes the metadata records of the `wanted` logs into `meta`, which must have no object logs
     /// yet. An object whose slices are all unused and all belong to these logs is deleted a day
     /// later, like an object of an interrupted writer. An unused object with a slice of any other
-    /// log is kept forever, unless that log is fully trimmed.
+    /// log is kept forever, unless that log is fully trimmed. So is a used object with a slice of
+    /// another stream, because it may have the only copy of that stream.
     ///
     /// # Errors
     /// The write failed and may be partial. Start again with another metadata store.
@@ -250,15 +254,22 @@ impl Survey {
         let now = clock.wall_ms();
         let mut writes = Vec::new();
         let mut named: BTreeMap<ObjectId, Vec<Share>> = BTreeMap::new();
+        let merged = self.found.iter().filter(|found| found.bytes > APPENDED_BYTES_MAX);
+        let merged = merged.map(|found| found.object).collect();
+        let mut streams = BTreeSet::new();
         for (log, surveyed) in self.logs.iter().filter(|(log, _)| wanted.contains(log)) {
+            streams.insert(surveyed.stream);
             for piece in &surveyed.chain.pieces {
                 named.entry(piece.object).or_default().push(piece.share());
             }
-            surveyed.write(*log, now, entropy, &mut writes);
+            surveyed.write(*log, &merged, now, entropy, &mut writes);
         }
         let may_go = |share: &Share| wanted.contains(&share.log) || self.is_dead(share.log);
         for Found { object, bytes, slices } in &self.found {
-            let logs = named.remove(object);
+            let is_foreign =
+                |it: &&Share| !may_go(it) && !streams.contains(&self.logs[&it.log].stream);
+            let mut logs = named.remove(object);
+            logs.iter_mut().for_each(|logs| logs.extend(slices.iter().filter(is_foreign)));
             let state = match &logs {
                 Some(_) => ObjectState::Named,
                 None if slices.iter().all(may_go) => ObjectState::Prepared,
@@ -299,12 +310,24 @@ impl Surveyed {
         Surveyed { stream, start, is_trimmed: trim.is_some(), head, chain }
     }
 
-    fn write(&self, log: LogId, now: i64, entropy: &dyn Entropy, writes: &mut Vec<Write>) {
+    fn write(
+        &self,
+        log: LogId,
+        merged: &BTreeSet<ObjectId>,
+        now: i64,
+        entropy: &dyn Entropy,
+        writes: &mut Vec<Write>,
+    ) {
+        let level = |it: &Piece| if merged.contains(&it.object) { LEVELS - 1 } else { 0 };
         // An index record must cover a contiguous range, so split at the gaps.
-        let whole = self.chain.pieces.chunk_by(|one, next| one.range.end == next.range.start);
+        let whole = self
+            .chain
+            .pieces
+            .chunk_by(|one, next| one.range.end == next.range.start && level(one) == level(next));
         for pieces in whole.flat_map(|part| part.chunks(RECORD_PIECES_MAX)) {
+            let generation = level(&pieces[0]);
             let pieces = pieces.iter().cloned().map(Arc::new).collect();
-            let record = IndexRecord { generation: 0, since_ms: now, pieces };
+            let record = IndexRecord { generation, since_ms: now, pieces };
             writes.push(Write::put(record::record_key(log, entropy.next_u64()), record.encode()));
         }
         let head = IndexHead {

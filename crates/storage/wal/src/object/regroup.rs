@@ -131,8 +131,9 @@ impl Shared {
         self.known(log).filter(|log| !log.is_fenced() && !log.lock().discarded)
     }
 
-    fn prepare_pass(&self, pass: &Pass, collector: &mut Collector) -> Result<(), AppendError> {
-        let logs = Vec::from_iter(pass.logs.keys().filter_map(|log| self.open_log(*log)));
+    fn prepare_pass(&self, pass: &mut Pass, collector: &mut Collector) -> Result<(), AppendError> {
+        let logs = self.with_indexes(pass.logs.keys().filter_map(|log| self.open_log(*log)))?;
+        pass.logs = logs.iter().map(|log| (log.id, Offset(0))).collect();
         self.save(&logs, &pass.objects)?;
         // After other passes, the next one takes the neighbours.
         if pass.is_erasure {
@@ -189,7 +190,7 @@ impl Shared {
             let Ok((parts, pieces)) = merge::build(&download, object, runs) else {
                 self.unprepared.lock().remove(&object.sequence);
                 // The next step plans around the damage.
-                return self.quarantine_damaged(step, &download);
+                return self.quarantine_damaged(step, &download, objects);
             };
             let mut record = ObjectRecord {
                 state: ObjectState::Prepared,
@@ -226,17 +227,27 @@ impl Shared {
         Ok(())
     }
 
-    fn quarantine_damaged(&self, step: &Step, download: &Download) -> Result<(), AppendError> {
-        for (log, run) in step.runs() {
-            for piece in &run.pieces {
-                match download.visit(piece, &mut |_| {}) {
-                    Ok(()) => {}
-                    Err(error @ FetchError::Unavailable { .. }) => return Err(refused(&error)),
-                    Err(error) => {
-                        jobs::failed("merging", error);
-                        self.quarantine(log, piece.object);
-                        self.suspects.lock().insert(log.id, piece.range.start.max(run.from));
-                    }
+    fn quarantine_damaged(
+        &self,
+        step: &Step,
+        first: &Download,
+        objects: &dyn ObjectStore,
+    ) -> Result<(), AppendError> {
+        let pieces = step.runs().flat_map(|(log, run)| run.pieces.iter().map(move |it| (log, it)));
+        let suspect =
+            Vec::from_iter(pieces.filter(|(_, it)| first.visit(it, &mut |_| {}).is_err()));
+        // The bytes may have been corrupted in transit.
+        let again = Download::new(objects, suspect.iter().map(|(_, piece)| piece.as_ref()));
+        let again = again.map_err(|error| refused(&error))?;
+        for (log, piece) in suspect {
+            match again.visit(piece, &mut |_| {}) {
+                Ok(()) => {}
+                Err(error @ FetchError::Unavailable { .. }) => return Err(refused(&error)),
+                Err(error) => {
+                    jobs::failed("merging", error);
+                    self.quarantine(log, piece.object);
+                    let at = piece.range.start.max(log.lock().trim);
+                    self.suspects.lock().insert(log.id, at);
                 }
             }
         }

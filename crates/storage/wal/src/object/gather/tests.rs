@@ -134,6 +134,26 @@ fn writers_that_do_not_wait_get_an_object_for_each_linger() {
     }
 }
 
+#[test]
+fn random_arrivals_do_not_pass_for_a_blocked_writer() {
+    use thetis_types::clock::{Entropy as _, SeededEntropy};
+
+    for per_second in [5, 8, 12, 20] {
+        let (mut waiting, entropy) = (Waiting::default(), SeededEntropy::new(per_second));
+        let (mut objects, mut uploaded_at) = (0, 0);
+        for now in 0..100_000 {
+            let due = Due { is_uploading: now < uploaded_at, ..DUE };
+            if entropy.next_u64() % 1000 < per_second {
+                waiting.add(LogId(1), slice(100), true, due, ms(now));
+            }
+            if let Next::Make(_) = waiting.next(due, ms(now), false) {
+                (objects, uploaded_at) = (objects + 1, now + 30);
+            }
+        }
+        assert!(objects <= 480, "{objects} objects for {per_second} appends a second");
+    }
+}
+
 /// As a Java producer does: it has five requests in flight, and each takes all that has accumulated.
 #[test]
 fn a_writer_that_keeps_up_in_larger_requests_counts_as_not_blocked() {

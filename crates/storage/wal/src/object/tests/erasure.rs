@@ -76,7 +76,7 @@ fn an_order_erases_at_once_and_copies_nothing_twice() {
 #[test]
 fn a_missed_deadline_is_reported() {
     let world = World::new(1);
-    let (wal, owners) = filled(&world, 1);
+    let (wal, owners) = filled(&world, 10);
     // The first log cannot leave the object.
     world.objects.damage(&world.stored()[0].key, |bytes| bytes[10] ^= 1);
     owners[4].log.discard();
@@ -84,4 +84,36 @@ fn a_missed_deadline_is_reported() {
     let (_, failures) = thetis_types::jobs::failures_of(|| wal.reclaim());
     assert!(failures.iter().any(|it| it.contains("objects.erase_within")), "{failures:?}");
     owners[1].check(100);
+    assert_eq!(copies(&world, 104), 4, "the damage has kept another object");
+}
+
+#[test]
+fn a_damaged_index_holds_up_no_other_log() {
+    let world = World::new(1);
+    drop(filled(&world, 10));
+    let _ = world.meta.write(Write::put(record::record_key(LogId(1), 1), "rubbish")).unwrap();
+    let wal = open(&world);
+    let mut other = [Owner::new(&wal, 9, 0)];
+    share_objects(&world, &mut other, 1, 1);
+    other[0].log.discard();
+    assert_eq!(wal.reclaim().unwrap().files, 1);
+}
+
+#[test]
+fn a_stream_that_a_recovery_has_left_out_is_not_erased() {
+    let world = World::new(1);
+    drop(filled(&world, 20));
+    let meta = Arc::new(MemoryStore::new(world.clock.clone()));
+    let survey = rebuild::survey(&*world.objects, |_, _| {}).unwrap();
+    survey.write(&[LogId(1)].into(), &*meta, &*world.clock, &*world.entropy).unwrap();
+    let wal = ObjectWal::open(
+        world.objects.clone(),
+        meta,
+        world.clock.clone(),
+        world.entropy.clone(),
+        at_once(),
+    )
+    .unwrap();
+    world.collect_all(&wal.shared).unwrap();
+    assert_eq!(copies(&world, 100), 5);
 }

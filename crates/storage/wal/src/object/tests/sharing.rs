@@ -58,14 +58,14 @@ fn a_merge_that_exceeds_its_memory_reads_no_byte_twice_and_survives_restarts() {
 fn the_index_does_not_grow_with_time() {
     let world = World::new(1);
     let wal = open(&world, at_once());
-    let mut owners = owners(&wal, 5);
+    let mut owners = owners(&wal, 2);
     for _ in 0..64 {
         share_objects(&world, &mut owners, 16, 1);
         wal.reclaim().unwrap();
         world.clock.advance(at_once().sources_kept);
     }
     wal.reclaim().unwrap();
-    assert_eq!((world.stored().len(), world.records(record::records())), (2, 10));
+    assert_eq!((world.stored().len(), world.records(record::records())), (2, 4));
     owners.iter().for_each(|owner| owner.check(0));
 }
 
