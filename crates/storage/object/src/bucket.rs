@@ -21,6 +21,8 @@ pub(crate) mod azure;
 mod client;
 #[cfg(feature = "gcs")]
 pub(crate) mod gcs;
+mod hedge;
+mod renewal;
 #[cfg(feature = "s3")]
 pub(crate) mod s3;
 pub(crate) mod service;
@@ -40,7 +42,7 @@ use self::service::Bucket;
 use self::wire::Failure;
 use crate::{
     Cause, OBJECT_BYTES_MAX, ObjectError, ObjectInfo, ObjectKey, ObjectStore, Page, Place, Request,
-    Settings, page_keys, size_of,
+    Settings, billing, page_keys, size_of,
 };
 
 /// Threads that speak with the store.
@@ -125,17 +127,20 @@ impl BucketObjects {
         F: Future<Output = Result<T, Failure>> + Send + 'static,
     {
         let runtime = self.threads.0.as_ref().expect("only dropping takes it");
+        // Boxed, because it has room for several requests.
+        let call = Box::pin(call);
         let (sender, receiver) = mpsc::sync_channel(1);
         runtime.spawn(async move {
             // The receiver waits until the answer is there.
-            let _sent = sender.send(call.await);
+            let _sent = sender.send(wire::counted(call).await);
         });
-        let died = |_| {
-            Err(Failure::Lost {
-                detail: "the request failed unexpectedly inside the client".to_owned(),
-            })
-        };
-        receiver.recv().unwrap_or_else(died)
+        let (result, sent) = receiver.recv().map_err(|_| Failure::Lost {
+            detail: "the request failed unexpectedly inside the client".to_owned(),
+        })?;
+        for (request, requests) in Request::ALL.into_iter().zip(sent) {
+            billing::add(request, requests.get(), 0);
+        }
+        result
     }
 
     fn put(&self, path: &Path, parts: &[Bytes]) -> Result<(), Failure> {
@@ -166,7 +171,12 @@ impl BucketObjects {
         while written < 2 {
             match self.put(&test, &[]) {
                 Ok(()) => written += 1,
-                Err(failure) if failure.asks_to_repeat() && !has_doubted => has_doubted = true,
+                Err(failure)
+                    if (failure.asks_to_repeat() || failure == Failure::Overtaken)
+                        && !has_doubted =>
+                {
+                    has_doubted = true
+                }
                 Err(failure) if self.is_taken(&test, &failure) => {
                     // Another thread may have found out as well.
                     let _known = self.keeps_objects.set(());
@@ -273,14 +283,15 @@ impl ObjectStore for BucketObjects {
 
     fn create(&self, key: &ObjectKey, parts: &[Bytes]) -> Result<(), ObjectError> {
         let path = self.path(key.as_str());
-        let created = match self.goes_in_parts(key, size_of(key, parts)?)? {
+        let bytes = size_of(key, parts)?;
+        let created = match self.goes_in_parts(key, bytes)? {
             true => match self.put_in_parts(&path, parts) {
                 Err(failure) if failure.is_unknown_to_server() => self.put(&path, parts),
                 created => created,
             },
             false => self.put(&path, parts),
         };
-        match created {
+        match created.inspect(|()| billing::add(Request::Create, 0, bytes)) {
             Err(failure) if self.is_taken(&path, &failure) => {
                 Err(ObjectError::Exists { key: key.clone() })
             }
@@ -296,7 +307,7 @@ impl ObjectStore for BucketObjects {
         let found = self.wait(async move {
             client.repeat(asked.end - asked.start, || client.read(&path, asked.clone())).await
         });
-        match found {
+        match found.inspect(|(bytes, _)| billing::add(Request::Read, 0, bytes.len() as u64)) {
             Ok((bytes, _)) if bytes.len() as u64 == range.end - range.start => Ok(bytes),
             Ok((_, size)) => Err(beyond(key, &range, size)),
             Err(failure) if failure.is_beyond() => self.read_nothing(key, &range),

@@ -15,6 +15,7 @@
 //! it is answered, so call from a blocking thread in async code. Calls cannot be cancelled: if the caller
 //! stops waiting, the outcome is unknown.
 
+pub mod billing;
 #[cfg(feature = "bucket")]
 mod bucket;
 pub mod conformance;
@@ -126,6 +127,21 @@ pub fn pages<'a>(
     })
 }
 
+/// [`ObjectStore::create`] for a name that no other writer uses: after an unknown outcome, an object there is ours.
+///
+/// # Errors
+/// As [`ObjectStore::create`].
+pub fn create_unique(
+    store: &dyn ObjectStore,
+    key: &ObjectKey,
+    parts: &[Bytes],
+) -> Result<(), ObjectError> {
+    match store.create(key, parts) {
+        Err(ObjectError::Unknown { .. }) if matches!(store.head(key), Ok(Some(_))) => Ok(()),
+        created => created,
+    }
+}
+
 /// How many keys a page holds when `keys_max` are asked for.
 pub(crate) fn page_keys(keys_max: usize) -> usize {
     keys_max.clamp(1, PAGE_KEYS_MAX)
@@ -180,7 +196,8 @@ pub trait ObjectStore: Send + Sync {
     }
 
     /// Creates the object `key` from `parts`, one after the other, unless it exists. It is there,
-    /// durable and whole, when this returns.
+    /// durable and whole, when this returns. If that took several requests ([`billing::counted`]), one of them may still
+    /// arrive, and create the same object again after its deletion.
     ///
     /// # Errors
     /// [`ObjectError::Exists`]: nothing was written. [`ObjectError::Unknown`]: perhaps it was, now

@@ -1,6 +1,6 @@
 //! A store that is measured: requests, failures, bytes and times, by what they were made for. Owns
-//! the counting; what a request costs is the affair of whoever knows the prices. A call is one
-//! request here, also where an engine needs several, as for a large object or a second try.
+//! the counting; what a request costs is the affair of whoever knows the prices. A call of a bucket
+//! counts with all requests that it took; any other call is one request.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -10,7 +10,8 @@ use bytes::Bytes;
 use thetis_types::clock::Clock;
 use thetis_types::measure::{Figure, Latency, Samples};
 
-use crate::{ObjectError, ObjectInfo, ObjectKey, ObjectStore, Page, Request};
+use crate::billing::{self, Payer};
+use crate::{ObjectError, ObjectInfo, ObjectKey, ObjectStore, Page, Place, Request};
 
 /// What a request is made for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,14 +26,28 @@ pub enum Purpose {
     Read,
     /// To delete what nothing names.
     Collect,
+    /// To pass records to a leader in another zone.
+    Staging,
+    /// To write and maintain a table.
+    Table,
+    /// Anything else, such as backups of metadata.
+    Other,
 }
 
 impl Purpose {
     /// The first of all, in their order.
     pub const FIRST: Purpose = Purpose::Wal;
 
-    const ALL: [Purpose; 5] =
-        [Purpose::Wal, Purpose::Materialise, Purpose::Merge, Purpose::Read, Purpose::Collect];
+    const ALL: [Purpose; 8] = [
+        Purpose::Wal,
+        Purpose::Materialise,
+        Purpose::Merge,
+        Purpose::Read,
+        Purpose::Collect,
+        Purpose::Staging,
+        Purpose::Table,
+        Purpose::Other,
+    ];
 
     /// The word for it.
     #[must_use]
@@ -43,6 +58,9 @@ impl Purpose {
             Purpose::Merge => "merge",
             Purpose::Read => "read",
             Purpose::Collect => "collect",
+            Purpose::Staging => "staging",
+            Purpose::Table => "table",
+            Purpose::Other => "other",
         }
     }
 }
@@ -87,6 +105,12 @@ pub struct RequestCount {
 }
 
 impl Act {
+    /// Whether more than one request to create was sent. If the act has one object, a request for it may still arrive.
+    #[must_use]
+    pub fn has_repeated_create(&self) -> bool {
+        self.counts[Request::Create as usize].requests.load(Ordering::Relaxed) > 1
+    }
+
     /// What was asked so far; kinds that never were are left out.
     #[must_use]
     pub fn asked(&self) -> Vec<RequestCount> {
@@ -186,7 +210,8 @@ impl View {
         bytes: impl FnOnce(&T) -> u64,
     ) -> Result<T, ObjectError> {
         let started = self.clock.monotonic();
-        let answer = call();
+        let payer = Payer::new(self.purpose, []);
+        let (answer, mut sent) = billing::counted(|| payer.pays(call));
         self.times[request as usize].record(self.clock.monotonic().saturating_sub(started));
         let (failures, bytes) = match &answer {
             Ok(answer) => (0, bytes(answer)),
@@ -194,11 +219,16 @@ impl View {
             // The store works: it said what there is.
             Err(_) => (0, 0),
         };
-        for counts in [Some(&self.counts[self.purpose as usize]), self.act.as_deref()] {
-            let Some(counts) = counts.map(|counts| &counts[request as usize]) else { continue };
-            counts.requests.fetch_add(1, Ordering::Relaxed);
-            counts.failures.fetch_add(failures, Ordering::Relaxed);
-            counts.bytes.fetch_add(bytes, Ordering::Relaxed);
+        if sent.is_empty() && !matches!(self.inner.place(), Some(Place::Bucket(_))) {
+            payer.pays(|| billing::add(request, 1, bytes));
+            sent.push(RequestCount { request, requests: 1, bytes });
+        }
+        for counts in self.act.as_deref().into_iter().chain([&self.counts[self.purpose as usize]]) {
+            counts[request as usize].failures.fetch_add(failures, Ordering::Relaxed);
+            for RequestCount { request, requests, bytes } in &sent {
+                counts[*request as usize].requests.fetch_add(*requests, Ordering::Relaxed);
+                counts[*request as usize].bytes.fetch_add(*bytes, Ordering::Relaxed);
+            }
         }
         answer
     }

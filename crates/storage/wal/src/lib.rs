@@ -26,7 +26,7 @@ use thetis_types::{Durability, Epoch, Fault, Head, Offset, OffsetRange, StoredEn
 pub use error::{AppendError, FlushError, ReadError};
 pub use space::{Bill, Candidate, Hold, Spending};
 pub use thetis_journal::{Append, Backoff, EntryHeader, EntrySummary, Position, Priority};
-pub use thetis_object::{Request, metered::Purpose};
+pub use thetis_object::{Request, billing, metered::Purpose};
 
 /// A callback that runs when a position is safe, or when it can no longer become safe.
 pub type Then = Box<dyn FnOnce(Result<(), FlushError>) + Send>;

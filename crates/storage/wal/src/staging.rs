@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use thetis_object::{ObjectKey, ObjectStore, pages};
+use thetis_object::{ObjectKey, ObjectStore, create_unique, pages};
 use thetis_types::clock::{Clock, Entropy};
 use thetis_types::jobs;
 use thetis_types::sync::Mutex;
@@ -52,7 +52,7 @@ impl Staging {
     /// The store failed. The object may exist; [`Staging::collect`] removes it.
     pub fn create(&self, parts: &[Bytes]) -> io::Result<String> {
         let name = format!("{:016x}{:016x}", self.entropy.next_u64(), self.entropy.next_u64());
-        self.store.create(&key(&name)?, parts).map_err(io::Error::other)?;
+        create_unique(&*self.store, &key(&name)?, parts).map_err(io::Error::other)?;
         Ok(name)
     }
 

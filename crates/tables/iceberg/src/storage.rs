@@ -159,8 +159,9 @@ impl Folder {
             .map_err(|error| Error::Invalid(error.to_string()))
     }
 
+    /// The name must have a random part.
     pub(crate) fn create(&self, path: &str, parts: &[Bytes]) -> Result<(), Error> {
-        Ok(self.store.create(&self.key(path)?, parts)?)
+        Ok(thetis_object::create_unique(&*self.store, &self.key(path)?, parts)?)
     }
 
     pub(crate) fn overwrite(&self, path: &str, bytes: Bytes) -> Result<(), Error> {

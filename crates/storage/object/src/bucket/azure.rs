@@ -4,6 +4,8 @@
 //! `object_store` asks the instance's metadata service whenever it finds no other credentials. So it is always told which
 //! kind to use.
 
+use std::sync::Arc;
+
 use async_trait::async_trait;
 use object_store::ClientOptions;
 use object_store::azure::{AzureAuthorizer, AzureConfigKey, MicrosoftAzure, MicrosoftAzureBuilder};
@@ -11,6 +13,7 @@ use object_store::client::{HttpClient, HttpConnector as _, HttpRequest, HttpRequ
 use object_store::list::PaginatedListStore;
 use object_store::path::Path;
 
+use super::renewal::{Renewal, Renewing};
 use super::service::{
     Address, Bucket, NO_CREDENTIALS, Origin, Service, Variables, checked_endpoint, http_options,
     no_retries, variable,
@@ -44,9 +47,15 @@ pub(crate) fn bucket(address: &Address, variables: &Variables) -> Result<Bucket,
         .with_client_options(options.clone())
         .with_http_connector(address.connector())
         .with_retry(no_retries());
-    let (builder, credentials) = with_credentials(builder, address, variables)?;
+    let (mut builder, credentials) = with_credentials(builder, address, variables)?;
     let unusable =
         |error| format!("the credentials from {} are unusable: {error}", credentials.name);
+    let mut renewal: Option<Arc<dyn Renewal>> = None;
+    if credentials.renews && address.vended.is_none() {
+        let renewing = Renewing::new(builder.clone().build().map_err(unusable)?.credentials());
+        builder = builder.with_credentials(renewing.clone());
+        renewal = Some(renewing);
+    }
     let host = blob_host(&account, &endpoint, variables);
     let url = match address.names_blob_host {
         true => format!("wasbs://{container}@{host}"),
@@ -64,6 +73,7 @@ pub(crate) fn bucket(address: &Address, variables: &Variables) -> Result<Bucket,
         url,
         endpoint: Some(endpoint),
         credentials,
+        renewal,
         condition: "If-None-Match: *",
     })
 }

@@ -1,5 +1,5 @@
 //! Requests to a bucket through `object_store`: how long each may take, which are tried again, and large
-//! objects in parts. Owns the times and tries; what a failure means is in `wire`.
+//! objects in parts. Owns the times and tries; what a failure means is in `wire`, and second requests are in `hedge`.
 //!
 //! `object_store` would try again by itself, and tell a creation whose answer was lost as refused by
 //! its own first try. So it is told not to, and only what cannot do harm is repeated here: a request
@@ -12,12 +12,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{StreamExt as _, TryStreamExt as _};
+use futures_util::{StreamExt as _, TryFutureExt as _, TryStreamExt as _};
 use object_store::list::{PaginatedListOptions, PaginatedListResult};
 use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path;
 use object_store::{GetOptions, GetRange, ObjectStoreExt as _, PutMode, PutPayload};
 
+use super::hedge::{Hedging, Twice};
 use super::service::{Bucket, Service};
 use super::wire::Failure;
 use crate::{Cause, Settings};
@@ -45,6 +46,7 @@ const PARTS_AT_ONCE_MAX: usize = 4;
 pub(super) struct Client {
     pub(super) bucket: Arc<Bucket>,
     answer_wait: Duration,
+    hedging: Arc<Hedging>,
 }
 
 impl Client {
@@ -52,6 +54,7 @@ impl Client {
         Client {
             bucket: Arc::new(bucket),
             answer_wait: settings.answer_wait.unwrap_or(ANSWER_WAIT),
+            hedging: Arc::default(),
         }
     }
 
@@ -64,31 +67,34 @@ impl Client {
         let payload = PutPayload::from_iter(parts);
         let objects = self.service().objects();
         let put = || objects.put_opts(path, payload.clone(), PutMode::Create.into());
-        self.create(payload.content_length() as u64, put).await.map(drop)
+        self.create(Twice::Conflicts, payload.content_length() as u64, put).await.map(drop)
     }
 
     /// Writes an object whether or not it exists. After the status 429 the caller decides: its bytes may be out of date
     /// by the time that the store takes them.
     pub(super) async fn overwrite(&self, path: &Path, bytes: Bytes) -> Result<(), Failure> {
         let put = || self.service().objects().put(path, bytes.clone().into());
-        self.insist(bytes.len() as u64, |failure| !failure.is_throttled(), put).await.map(drop)
+        self.insist(Twice::Replaces, bytes.len() as u64, |failure| !failure.is_throttled(), put)
+            .await
+            .map(drop)
     }
 
     /// Creates an object by an upload in parts. `wire` makes its completion conditional.
     pub(super) async fn put_in_parts(&self, path: &Path, parts: &[Bytes]) -> Result<(), Failure> {
         let store = self.service().parts().expect("only a store that takes parts gets them");
-        let upload = self.repeat(0, || store.create_multipart(path)).await?;
+        let upload =
+            self.insist(Twice::Replaces, 0, |_| true, || store.create_multipart(path)).await?;
         let done = match self.send_parts(store, path, &upload, cut(parts, PART_BYTES)).await {
             Ok(sent) => {
                 let bytes = parts.iter().map(|part| part.len() as u64).sum();
                 let complete = || store.complete_multipart(path, &upload, sent.clone());
-                self.create(bytes, complete).await.map(drop)
+                self.create(Twice::Replaces, bytes, complete).await.map(drop)
             }
             Err(failure) => Err(failure),
         };
         if done.is_err() {
             // The parts are of no use any more. Where this fails too, the lifecycle rule is left.
-            let _aborted = self.once(0, store.abort_multipart(path, &upload)).await;
+            let _aborted = self.once(Twice::Same, 0, || store.abort_multipart(path, &upload)).await;
         }
         done
     }
@@ -102,7 +108,8 @@ impl Client {
     ) -> Result<Vec<PartId>, Failure> {
         let sends = parts.into_iter().enumerate().map(|(index, part)| async move {
             let send = || store.put_part(path, upload, index, part.clone());
-            self.repeat(part.content_length() as u64, send).await
+            // A part that arrives twice may get two tags, of which only the later one completes the upload.
+            self.insist(Twice::Replaces, part.content_length() as u64, |_| true, send).await
         });
         futures_util::stream::iter(sends).buffered(PARTS_AT_ONCE_MAX).try_collect().await
     }
@@ -142,11 +149,16 @@ impl Client {
     where
         F: Future<Output = object_store::Result<T>>,
     {
-        self.insist(bytes, |_| true, call).await
+        self.insist(Twice::Same, bytes, |_| true, call).await
     }
 
     /// The same for a creation. Once a try may have been carried out, a later one can be refused because of it.
-    async fn create<T, F>(&self, bytes: u64, call: impl Fn() -> F) -> Result<T, Failure>
+    async fn create<T, F>(
+        &self,
+        twice: Twice,
+        bytes: u64,
+        call: impl Fn() -> F,
+    ) -> Result<T, Failure>
     where
         F: Future<Output = object_store::Result<T>>,
     {
@@ -157,13 +169,14 @@ impl Client {
             }
             failure.is_refusal() || failure.asks_to_repeat()
         };
-        let created = self.insist(bytes, may_repeat, call).await;
+        let created = self.insist(twice, bytes, may_repeat, call).await;
         created.map_err(|failure| doubt.unwrap_or(failure))
     }
 
     /// The same for a request that is repeated only after failures of which `is_harmless` says so.
     async fn insist<T, F>(
         &self,
+        twice: Twice,
         bytes: u64,
         mut is_harmless: impl FnMut(&Failure) -> bool,
         call: impl Fn() -> F,
@@ -173,7 +186,7 @@ impl Client {
     {
         let mut pause = RETRY_PAUSE;
         for _ in 1..TRIES_MAX {
-            match self.once(bytes, call()).await {
+            match self.once(twice, bytes, &call).await {
                 Err(failure) if failure.is_passing() && is_harmless(&failure) => {
                     tracing::debug!(%failure, "a request to the object store is tried again");
                     let factor = if failure.is_throttled() { THROTTLED_FACTOR } else { 1 };
@@ -183,24 +196,32 @@ impl Client {
             }
             pause *= 2;
         }
-        self.once(bytes, call()).await
+        self.once(twice, bytes, &call).await
     }
 
     /// One try, in the time that `bytes` may take.
-    async fn once<T>(
-        &self,
-        bytes: u64,
-        call: impl Future<Output = object_store::Result<T>>,
-    ) -> Result<T, Failure> {
+    async fn once<T, F>(&self, twice: Twice, bytes: u64, call: impl Fn() -> F) -> Result<T, Failure>
+    where
+        F: Future<Output = object_store::Result<T>>,
+    {
         let wait = self.answer_wait + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN);
+        let source = &self.bucket.credentials;
+        let unsent = |failure: Failure| Failure::Unsent {
+            cause: Cause::Denied,
+            detail: format!("no credentials from {}: {failure}", source.name),
+        };
+        let request = || call().map_err(|error| Failure::of(&error).with_expiry(source));
         let answer = async {
             // Asked for first, lest a refusal of whoever gives them be taken for one of the store.
-            let source = &self.bucket.credentials;
-            self.service().authorize().await.map_err(|error| Failure::Unsent {
-                cause: Cause::Denied,
-                detail: format!("no credentials from {}: {}", source.name, Failure::of(&error)),
-            })?;
-            call.await.map_err(|error| Failure::of(&error).with_expiry(source))
+            self.service().authorize().await.map_err(|error| unsent(Failure::of(&error)))?;
+            let overdue = self.bucket.renewal.as_ref().filter(|it| it.is_overdue());
+            match (self.hedging.send(twice, bytes, &request).await, overdue) {
+                (Err(failure), Some(renewal)) if failure.may_be_expiry() => {
+                    renewal.outcome().await.map_err(unsent)?;
+                    request().await
+                }
+                (result, _) => result,
+            }
         };
         let late = |_| Err(Failure::Late { seconds: wait.as_secs() });
         tokio::time::timeout(wait, answer).await.unwrap_or_else(late)

@@ -15,6 +15,7 @@ use object_store::{ClientOptions, CredentialProvider, HeaderValue};
 use serde_json::Value;
 use tokio::time::Instant;
 
+use super::renewal::{Renewal, Renewing};
 use super::service::{
     Address, Bucket, NO_CREDENTIALS, Origin, Service, Variables, checked_endpoint, http_options,
     is_token, no_retries, variable,
@@ -44,15 +45,22 @@ pub(crate) fn bucket(address: &Address, variables: &Variables) -> Result<Bucket,
     if let Some(endpoint) = &endpoint {
         builder = builder.with_base_url(endpoint);
     }
-    let (builder, credentials) = with_credentials(builder, address, variables)?;
+    let (mut builder, credentials) = with_credentials(builder, address, variables)?;
     let unusable =
         |error| format!("the credentials from {} are unusable: {error}", credentials.name);
+    let mut renewal: Option<Arc<dyn Renewal>> = None;
+    if address.vended.is_none() {
+        let renewing = Renewing::new(builder.clone().build().map_err(unusable)?.credentials());
+        builder = builder.with_credentials(renewing.clone());
+        renewal = Some(renewing);
+    }
     Ok(Bucket {
         service: Box::new(builder.build().map_err(unusable)?),
         address: format!("gs://{}", address.bucket),
         url: format!("gs://{}", address.bucket),
         endpoint,
         credentials,
+        renewal,
         condition: "x-goog-if-generation-match: 0",
     })
 }

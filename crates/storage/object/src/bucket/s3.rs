@@ -4,6 +4,8 @@
 mod credentials;
 pub(crate) mod signer;
 
+use std::sync::Arc;
+
 use async_trait::async_trait;
 use object_store::ClientOptions;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, S3ConditionalPut};
@@ -11,18 +13,20 @@ use object_store::list::PaginatedListStore;
 use object_store::multipart::MultipartStore;
 
 use self::credentials::Source;
+use super::renewal::{Renewal, Renewing};
 use super::service::{Address, Bucket, Origin, Service, Variables, http_options, no_retries};
 use crate::Settings;
 
 /// The bucket at `address`.
 pub(crate) fn bucket(address: &Address, variables: &Variables) -> Result<Bucket, String> {
-    let Setup { s3, credentials, endpoint } = client(address, variables)?;
+    let Setup { s3, credentials, renewal, endpoint } = client(address, variables)?;
     Ok(Bucket {
         service: Box::new(s3),
         address: format!("s3://{}", address.bucket),
         url: format!("s3://{}", address.bucket),
         endpoint,
         credentials,
+        renewal,
         condition: "If-None-Match: *",
     })
 }
@@ -52,6 +56,7 @@ struct Setup {
     s3: AmazonS3,
     /// Where the credentials come from.
     credentials: Origin,
+    renewal: Option<Arc<dyn Renewal>>,
     /// Where requests go, unless to S3 itself.
     endpoint: Option<String>,
 }
@@ -69,8 +74,16 @@ fn client(address: &Address, variables: &Variables) -> Result<Setup, String> {
         .with_bucket_name(&address.bucket)
         .with_http_connector(address.connector());
     let endpoint = endpoint(&builder);
-    let s3 = source.set(builder, variables).build().map_err(|error| error.to_string())?;
-    Ok(Setup { s3, credentials, endpoint })
+    let build = |builder: AmazonS3Builder| builder.build().map_err(|error| error.to_string());
+    let mut builder = source.set(builder, variables);
+    let mut renewal: Option<Arc<dyn Renewal>> = None;
+    if matches!(source, Source::WebIdentity | Source::Container | Source::Instance { .. }) {
+        // Only a client gives access to its provider.
+        let renewing = Renewing::new(build(builder.clone())?.credentials());
+        builder = builder.with_credentials(renewing.clone());
+        renewal = Some(renewing);
+    }
+    Ok(Setup { s3: build(builder)?, credentials, renewal, endpoint })
 }
 
 /// All but the bucket and the credentials.

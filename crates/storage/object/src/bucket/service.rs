@@ -2,6 +2,7 @@
 //! [`Bucket`] from an [`Address`]; none sends anything while it does.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -10,6 +11,7 @@ use object_store::multipart::MultipartStore;
 use object_store::path::Path;
 use object_store::{ClientOptions, ObjectStoreExt as _, RetryConfig};
 
+use super::renewal::Renewal;
 use super::wire::Connector;
 use crate::{Settings, Vended};
 
@@ -55,6 +57,8 @@ pub(crate) struct Bucket {
     /// Where requests go, if the address does not tell.
     pub(super) endpoint: Option<String>,
     pub(super) credentials: Origin,
+    /// If a service gives the credentials.
+    pub(super) renewal: Option<Arc<dyn Renewal>>,
     /// The header that makes a creation conditional, for messages.
     pub(super) condition: &'static str,
 }

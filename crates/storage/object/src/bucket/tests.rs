@@ -16,6 +16,7 @@ mod azure;
 #[cfg(feature = "gcs")]
 mod gcs;
 mod repeats;
+mod slow;
 #[cfg(all(feature = "gcs", feature = "azure"))]
 mod vended;
 
@@ -31,12 +32,18 @@ fn server(answer: impl Fn(&str, &str) -> ScriptedResponse + Send + 'static) -> S
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoint = format!("http://{}", listener.local_addr().unwrap());
     std::thread::spawn(move || {
+        let mut hanging = Vec::new();
         for stream in listener.incoming() {
             let mut stream = stream.unwrap();
             let (request, headers) = read_request(&stream);
             if let Some((status, body)) = answer(&request, &headers) {
+                if status == slow::HANG {
+                    hanging.push(stream);
+                    continue;
+                }
                 let head = format!("HTTP/1.1 {status}\r\netag: \"e\"\r\nconnection: close\r\n");
-                write!(stream, "{head}content-length: {}\r\n\r\n{body}", body.len()).unwrap();
+                // The client may have given the request up.
+                let _sent = write!(stream, "{head}content-length: {}\r\n\r\n{body}", body.len());
             }
         }
     });

@@ -1,8 +1,9 @@
 //! What the wire said about a request to a bucket. Owns the difference between a request that was never
 //! sent, one that was refused and one whose answer is missing: `object_store` tells them apart in
 //! texts only. Every failure passes through here on its way up and can be found in the error that
-//! arrives.
+//! arrives. Every request passes through here too, and is counted.
 
+use std::cell::Cell;
 use std::error::Error;
 
 use async_trait::async_trait;
@@ -51,6 +52,9 @@ pub(super) enum Failure {
     /// No answer came in the time it was given.
     #[error("no response after {seconds} s")]
     Late { seconds: u64 },
+    /// One of two requests for the same creation met a conflict, and the other may have caused it.
+    #[error("a slow request was sent twice, and only a conflict came back")]
+    Overtaken,
 }
 
 impl Failure {
@@ -91,7 +95,7 @@ impl Failure {
             Failure::Answered { .. } if self.asks_to_repeat() => false,
             // These are said before anything is done; of other faults of a server nobody knows.
             Failure::Answered { status, .. } => *status == 501 || *status < 500,
-            Failure::Lost { .. } | Failure::Late { .. } => false,
+            Failure::Lost { .. } | Failure::Late { .. } | Failure::Overtaken => false,
         }
     }
 
@@ -121,7 +125,7 @@ impl Failure {
             Failure::Answered { status, .. } => matches!(status, 409 | 429 | 500 | 502..),
             Failure::Lost { .. } => true,
             // It had its time.
-            Failure::Late { .. } | Failure::Expired { .. } => false,
+            Failure::Late { .. } | Failure::Overtaken | Failure::Expired { .. } => false,
         }
     }
 
@@ -133,6 +137,20 @@ impl Failure {
     /// Whether it is a conflict by which some stores mean that, and others something else.
     pub(super) fn may_be_taken(&self) -> bool {
         matches!(self, Failure::Answered { status: 409, .. }) && !self.has_code(409, &RACES)
+    }
+
+    /// Whether another request for the same name may have caused it.
+    pub(super) fn is_conflict(&self) -> bool {
+        matches!(self, Failure::Answered { status: 409 | 412, .. })
+    }
+
+    /// Whether newer credentials might succeed. The response to HEAD has no body that could say so.
+    pub(super) fn may_be_expiry(&self) -> bool {
+        let fits = matches!(
+            self,
+            Failure::Expired { .. } | Failure::Answered { status: 400 | 401 | 403, .. }
+        );
+        fits && self.is_refusal()
     }
 
     /// Whether the server does not know what it was asked, such as to create only what is not there.
@@ -164,7 +182,7 @@ impl Failure {
             Failure::Answered { status: 409, .. } => Cause::Busy,
             Failure::Answered { .. } if self.asks_to_repeat() => Cause::Unreachable,
             Failure::Answered { .. } => Cause::Internal,
-            Failure::Lost { .. } | Failure::Late { .. } => Cause::Unreachable,
+            Failure::Lost { .. } | Failure::Late { .. } | Failure::Overtaken => Cause::Unreachable,
         }
     }
 
@@ -176,6 +194,36 @@ impl Failure {
             return ObjectError::refused(request, key, self.cause(), self.to_string());
         }
         ObjectError::unknown(request, key, self.cause(), self.to_string())
+    }
+}
+
+/// Numbers of requests, by kind.
+type Sent = [Cell<u64>; Request::ALL.len()];
+
+tokio::task_local! {
+    /// Those of one call. Requests for credentials have tasks of their own, and so do not count.
+    static SENT: Sent;
+}
+
+/// The result of `call`, and how many requests of each kind it has sent.
+pub(super) async fn counted<T>(call: impl Future<Output = T>) -> (T, Sent) {
+    SENT.scope(Sent::default(), async { (call.await, SENT.with(Sent::clone)) }).await
+}
+
+fn count(kind: Request, change: i64) {
+    let _in_a_call =
+        SENT.try_with(|sent| sent[kind as usize].update(|it| it.saturating_add_signed(change)));
+}
+
+/// As what a request is charged.
+fn kind_of(request: &HttpRequest) -> Request {
+    let mut parameters = request.uri().query().unwrap_or_default().split('&');
+    match request.method().as_str() {
+        "GET" if parameters.any(|it| matches!(it, "list-type=2" | "comp=list")) => Request::List,
+        "GET" => Request::Read,
+        "HEAD" => Request::Head,
+        "DELETE" => Request::Delete,
+        _ => Request::Create,
     }
 }
 
@@ -208,6 +256,9 @@ impl HttpService for Wire {
         if request.method() == "POST" && query.starts_with("uploadId=") {
             request.headers_mut().insert("if-none-match", HeaderValue::from_static("*"));
         }
+        // Before it is sent: a request that is given up is charged too.
+        let kind = kind_of(&request);
+        count(kind, 1);
         let failure = match self.client.execute(request).await {
             Ok(response) if is_empty_range(&response) => {
                 Failure::Answered { status: 416, detail: "the range has no bytes".to_owned() }
@@ -218,6 +269,7 @@ impl HttpService for Wire {
                 detail: explanation(response, self.is_discreet).await,
             },
             Err(error) if is_unsent(&error) => {
+                count(kind, -1);
                 Failure::Unsent { cause: Cause::Unreachable, detail: innermost(&error) }
             }
             Err(error) => Failure::Lost { detail: innermost(&error) },

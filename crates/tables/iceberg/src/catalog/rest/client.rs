@@ -2,6 +2,7 @@
 //! was refused.
 
 use std::error::Error as _;
+use std::path::Path;
 use std::sync::{Arc, OnceLock, mpsc};
 use std::time::Duration;
 
@@ -25,6 +26,8 @@ use crate::storage::METADATA_BYTES_MAX;
 const MESSAGE_BYTES_MAX: usize = 500;
 /// How long an OAuth token is used at most.
 const TOKEN_AGE_MAX: Duration = Duration::from_secs(3600);
+/// The time between a failed renewal and the next, while the last token or credentials are accepted.
+pub(super) const RENEWAL_BACKOFF: Duration = Duration::from_secs(10);
 
 /// `text` as a part of a URL or a form.
 pub(super) fn escape(text: &str) -> String {
@@ -196,7 +199,25 @@ impl Client {
         if let Some((token, _)) = self.token.lock().as_ref().filter(|(_, until)| now < *until) {
             return Ok(Some(token.clone()));
         }
-        let login = secret::login(file, drop).map_err(unreadable)?;
+        let granted = self.log_in(file);
+        let mut token = self.token.lock();
+        match (granted, &mut *token) {
+            (Ok(Grant { access_token, expires_in }), token) => {
+                let life = expires_in.as_u64().map_or(Duration::MAX, Duration::from_secs);
+                *token = Some((access_token, now + TOKEN_AGE_MAX.min(life / 2)));
+            }
+            // It is forgotten when the catalog refuses it.
+            (Err(error), Some((_, until))) => {
+                tracing::warn!(%error, "the token for the catalog was not renewed; the last one is used");
+                *until = self.clock.monotonic() + RENEWAL_BACKOFF;
+            }
+            (Err(error), None) => return Err(error),
+        }
+        Ok(token.as_ref().map(|(token, _)| token.clone()))
+    }
+
+    fn log_in(&self, file: &Path) -> Result<Grant, Error> {
+        let login = secret::login(file, drop).map_err(|error| Error::Invalid(error.to_string()))?;
         let form = format!(
             "grant_type=client_credentials&client_id={}&client_secret={}&scope={}",
             escape(&login.user),
@@ -205,10 +226,7 @@ impl Client {
         );
         let url = self.options.oauth_url.clone().unwrap_or_else(|| self.url("oauth/tokens"));
         let request = self.http.post(url).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
-        let Grant { access_token, expires_in } = self.send(request.body(form))?.json()?;
-        let life = expires_in.as_u64().map_or(Duration::MAX, Duration::from_secs);
-        *self.token.lock() = Some((access_token.clone(), now + TOKEN_AGE_MAX.min(life / 2)));
-        Ok(Some(access_token))
+        self.send(request.body(form))?.json()
     }
 
     fn send(&self, request: RequestBuilder) -> Result<Reply, Failure> {

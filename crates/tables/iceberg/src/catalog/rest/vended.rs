@@ -1,5 +1,6 @@
 //! The files of one table, reached with credentials that the catalog hands out. They are asked for at the first request,
-//! after half their life, and when the store refuses them. They stay in memory, and no message repeats them.
+//! after half their life, and when the store refuses them. If the catalog fails, the last ones serve until the store refuses
+//! them. They stay in memory, and no message repeats them.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use thetis_object::{
 };
 use uuid::Uuid;
 
-use super::client::Client;
+use super::client::{Client, RENEWAL_BACKOFF};
 use crate::storage::{parts, split};
 
 /// How long credentials are used at least, so that a wrong clock does not flood the catalog.
@@ -57,26 +58,32 @@ impl VendedObjects {
         let mut lease = self.lease.lock();
         let clock = &self.client.clock;
         let now = clock.monotonic();
-        if let Some((store, until)) = &*lease
-            && now < *until
-            && refused.is_none_or(|refused| !Arc::ptr_eq(refused, store))
-        {
+        let usable =
+            lease.as_mut().filter(|(store, _)| refused.is_none_or(|it| !Arc::ptr_eq(it, store)));
+        if let Some((store, _)) = usable.as_ref().filter(|(_, until)| now < *until) {
             return Ok(store.clone());
         }
-        let (vended, expires_ms) = self.ask()?;
+        let (table, catalog) = match (self.client.delegated(&self.place.path), usable) {
+            (Err(error), Some((store, until))) => {
+                tracing::warn!(%error, "the credentials of a table were not renewed; the last ones are used");
+                *until = clock.monotonic() + RENEWAL_BACKOFF;
+                return Ok(store.clone());
+            }
+            (loaded, _) => loaded.map_err(|error| error.to_string())?,
+        };
+        let (vended, expires_ms) = self.checked(&table, catalog)?;
         let store = self.buckets.open(&self.place.address, &self.place.settings, Some(&vended));
         let store = store.map_err(|error| error.to_string())?;
         *lease = Some((store.clone(), now + used_for(expires_ms, clock.wall_ms())));
         Ok(store)
     }
 
-    fn ask(&self) -> Result<(Vended, Option<i64>), String> {
-        let Place { path, uuid, location, .. } = &self.place;
-        let (table, catalog) = self.client.delegated(path).map_err(|error| error.to_string())?;
+    fn checked(&self, table: &Value, catalog: &Value) -> Result<(Vended, Option<i64>), String> {
+        let Place { uuid, location, .. } = &self.place;
         if table["metadata"]["table-uuid"].as_str().and_then(|it| it.parse().ok()) != Some(*uuid) {
             return Err("the table was replaced in the catalog".to_owned());
         }
-        let (vended, expires_ms) = credentials(&table, catalog, location).ok_or_else(|| {
+        let (vended, expires_ms) = credentials(table, catalog, location).ok_or_else(|| {
             format!(
                 "the catalog hands out no credentials for {location}; turn that on in the catalog, \
                  or give the node its own and leave table.catalog_vended_credentials off"
@@ -220,9 +227,73 @@ fn of_account(config: &Value, key: &str, host: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::{Read as _, Write as _};
+    use std::net::{Shutdown, TcpListener};
+
     use serde_json::json;
+    use thetis_types::clock::ManualClock;
 
     use super::*;
+    use crate::RestOptions;
+
+    /// The URL of a catalog that responds with these statuses in turn, and with one body that fits every request.
+    fn catalog(statuses: Vec<u16>) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let body = json!({
+            "access_token": "token",
+            "metadata": { "table-uuid": Uuid::nil() },
+            "config": { "s3.access-key-id": "key", "s3.secret-access-key": "secret" },
+        });
+        std::thread::spawn(move || {
+            for status in statuses {
+                let mut stream = listener.accept().unwrap().0;
+                stream.read_exact(&mut [0]).unwrap();
+                write!(stream, "HTTP/1.0 {status} So\r\n\r\n{body}").unwrap();
+                stream.shutdown(Shutdown::Write).unwrap();
+                stream.read_to_end(&mut Vec::new()).unwrap();
+            }
+        });
+        url
+    }
+
+    #[test]
+    fn a_token_and_credentials_outlast_a_failed_renewal() {
+        // The login, the config and the table; twice the login and the table; the table.
+        let url = catalog(vec![200, 200, 200, 500, 200, 500, 500, 500]);
+        let login = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&login, "client:secret").unwrap();
+        let place = Place {
+            path: "t".to_owned(),
+            uuid: Uuid::nil(),
+            location: "s3://bucket/t".to_owned(),
+            address: format!("s3://bucket?endpoint={url}"),
+            settings: Settings::default(),
+        };
+        let options = RestOptions {
+            url,
+            warehouse: None,
+            namespace: String::new(),
+            token_file: None,
+            credentials_file: Some(login.path().to_owned()),
+            oauth_url: None,
+            oauth_scope: String::new(),
+            ca_file: None,
+            timeout: USED_MAX,
+            signing: None,
+            prefers_vended: true,
+            bucket: None,
+        };
+        let clock = Arc::new(ManualClock::default());
+        let client = Arc::new(Client::new(options, clock.clone()).unwrap());
+        let objects = VendedObjects::new(client, Arc::new(TableBuckets::new().unwrap()), place);
+        let [first, second, third] = [(); 3].map(|()| {
+            clock.advance(3 * USED_MAX);
+            objects.store(None).unwrap()
+        });
+        assert!(!Arc::ptr_eq(&first, &second) && Arc::ptr_eq(&second, &third));
+        assert!(objects.store(Some(&third)).is_err());
+    }
 
     #[test]
     fn the_longest_prefix_of_the_location_goes_over_the_config() {
