@@ -17,6 +17,7 @@ use kafka_protocol::messages::{
 use thetis_e2e::builder::Listener::{Pulsar, Text};
 use thetis_e2e::cluster::Cluster;
 use thetis_e2e::driver::Driver;
+use thetis_e2e::s3::S3Server;
 use thetis_e2e::server::{Server, Stop};
 use thetis_e2e::wait::eventually;
 use thetis_e2e::wire::batch::{self, Codec, Producer, Record, now_ms};
@@ -62,6 +63,32 @@ fn no_record_crosses_racks() {
     eventually("the temporary objects are deleted", || {
         let left = fs::read_dir(objects.path().join("staging"));
         left.map_or(true, |mut left| left.next().is_none())
+    });
+}
+
+#[test]
+#[ignore = "ci: s3"]
+fn the_cost_has_every_request_that_the_store_got() {
+    let objects = S3Server::start();
+    let node =
+        Server::builder().objects(&objects).flags(["--topic-profile=OBJECT_WAL_SYNC_OBJECT"]);
+    let nodes = node.cluster_with(3, |index, node| node.flags(["--rack", RACKS[index]]));
+    nodes.await_balance();
+    Driver::python("zone_producer.py", &[&nodes.bootstrap(), TOPIC]).finish();
+    let requests = |command: &str| {
+        let cost: serde_json::Value =
+            serde_json::from_str(&nodes[0].await_command(command)).ok()?;
+        cost["requests"].as_array().cloned()
+    };
+    eventually("the topic pays for its zones and its table", || {
+        let its = requests("cost orders --json").unwrap_or_default();
+        ["staging", "table"].iter().all(|purpose| its.iter().any(|it| it["purpose"] == *purpose))
+    });
+    eventually("the total is the store's count", || {
+        let told: f64 =
+            requests("cost --json").iter().flatten().filter_map(|it| it["count"].as_f64()).sum();
+        let got = objects.way().requests().values().sum::<u64>() as f64;
+        if (told - got).abs() <= 0.02 * got { Ok(()) } else { Err((told, got)) }
     });
 }
 

@@ -94,7 +94,7 @@ enum Command {
     Gc(gc::GcArgs),
     /// Show the nodes of a cluster and what they serve.
     Cluster(cluster::ClusterArgs),
-    /// Show what a topic costs in the object store.
+    /// Show what the cluster or a topic costs in the object store.
     Cost(cost::CostArgs),
     /// Show the files and frames of a data directory's journal, or the slices of an object.
     Inspect(inspect::InspectArgs),

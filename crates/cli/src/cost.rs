@@ -1,4 +1,4 @@
-//! `thetis cost`: what a topic costs in the object store, asked of a running node, which counts. Owns the
+//! `thetis cost`: what a cluster or a topic costs in the object store, asked of a running node, which counts. Owns the
 //! printing.
 
 use std::path::Path;
@@ -19,10 +19,10 @@ Counts the requests since the node was started, by purpose, at the prices of its
 (price.*). Topics that share an object share the cost of its requests, in proportion to their \
 bytes.")]
 pub(crate) struct CostArgs {
-    /// The topic.
+    /// Only the share of this topic [default: every request, also those for no topic].
     #[arg(value_name = "TOPIC")]
     #[arg(value_parser = crate::values::topic)]
-    topic: String,
+    topic: Option<String>,
     #[command(flatten)]
     admin: AdminArgs,
     /// Print the result as one line of JSON.
@@ -32,11 +32,14 @@ pub(crate) struct CostArgs {
 
 /// Asks and shows.
 pub(crate) fn run(config: Option<&Path>, args: &CostArgs) -> Result<Exit, Failure> {
-    let path = format!("/cost?topic={}", escaped(&args.topic));
+    let (path, api_path) = match args.topic.as_deref().map(escaped) {
+        Some(topic) => (format!("/cost?topic={topic}"), format!("/topics/{topic}/cost")),
+        None => ("/cost".to_owned(), "/cost".to_owned()),
+    };
     let node = args.admin.node(config)?;
     // This route also works with an older node, and without the API's login.
     let here: Cost = node.get(&path)?;
-    let of_all = node.api_get(&format!("/topics/{}/cost", escaped(&args.topic)), &[]);
+    let of_all = node.api_get(&api_path, &[]);
     let cost = of_all.unwrap_or_else(|failure| {
         output::note(&format!("thetis: only this node's share: {}", failure.into_message()));
         here

@@ -64,4 +64,4 @@ pub use store::{
 };
 pub use thetis_wal::reference::{Origin, Reference, Resolver};
 pub use thetis_wal::staging::Staging;
-pub use thetis_wal::{EntrySummary, Priority};
+pub use thetis_wal::{EntrySummary, Priority, Purpose, billing::Payer};

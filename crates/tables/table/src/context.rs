@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use thetis_iceberg::{Table, Warehouse};
+use thetis_stream::Payer;
 use thetis_types::thread;
 
 use crate::Error;
@@ -85,9 +86,10 @@ impl Context {
         request: impl Fn(&T) -> Result<R, Error> + Sync,
     ) -> Result<Vec<R>, Error> {
         let has_failed = AtomicBool::new(false);
+        let payer = Payer::current();
         let unless_failed = |file: &T| {
             (!has_failed.load(Ordering::Relaxed)).then(|| {
-                let result = self.check_running().and_then(|()| request(file));
+                let result = self.check_running().and_then(|()| payer.pays(|| request(file)));
                 result.inspect_err(|_| has_failed.store(true, Ordering::Relaxed))
             })
         };

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use thetis_catalog::Topic;
 use thetis_iceberg::{Table, Warehouse};
 use thetis_report::{Dropped, Dropping, Failure, TableStatus};
+use thetis_stream::{Payer, Purpose};
 use thetis_types::measure::Samples;
 use thetis_types::{Fault, FaultCode, jobs};
 
@@ -184,7 +185,7 @@ impl Tables {
         let mut appender = slot.append.begin(begun);
         Box::new(move || {
             jobs::work_on(format_args!("the table of topic {:?}", topic.name));
-            let step = self.step(&mut appender, |context, appender| {
+            let step = self.step(&topic, &mut appender, |context, appender| {
                 if spans.is_empty() {
                     *appender = None;
                     return Ok(Step::Done);
@@ -214,7 +215,7 @@ impl Tables {
         let mut keeper = slot.upkeep.begin(begun);
         Box::new(move || {
             jobs::work_on(format_args!("the table of topic {:?}", topic.name));
-            let step = self.step(&mut keeper, |context, keeper| {
+            let step = self.step(&topic, &mut keeper, |context, keeper| {
                 let keeper = keeper.get_or_insert_with(|| Keeper::new(context, &topic.name));
                 let now_ms = self.topics.catalog.environment().clock.wall_ms();
                 let interval_ms = topic.config().table_interval_ms;
@@ -233,6 +234,7 @@ impl Tables {
     /// A panic is a fault of one table: the Parquet library panics on some damaged files.
     fn step<W>(
         &self,
+        topic: &Topic,
         worker: &mut Option<W>,
         step: impl FnOnce(Arc<Context>, &mut Option<W>) -> Result<Step, Error>,
     ) -> Result<Step, Error> {
@@ -240,7 +242,9 @@ impl Tables {
             self.place.check_shared(&self.topics.catalog, self.node)?;
             step(self.context()?.clone(), worker)
         };
-        catch_unwind(AssertUnwindSafe(checked)).unwrap_or_else(|_| {
+        // Costs are shown by topic, so any partition can stand for it.
+        let payer = Payer::new(Purpose::Table, topic.place(0).map(|it| (it.id(), 1)));
+        catch_unwind(AssertUnwindSafe(|| payer.pays(checked))).unwrap_or_else(|_| {
             *worker = None;
             Err(Error::unavailable(
                 "a step has panicked; this is a bug, and the log has the details",

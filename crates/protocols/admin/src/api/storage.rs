@@ -6,7 +6,8 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::{Call, Error, Outcome, Request, Routes};
+use super::framework::calls::Replies;
+use super::{Call, Error, NoParams, Outcome, Request, Routes};
 use crate::operations::{cost, explain};
 use crate::{Cost, Reclaimed, RecordLocation, RecordName, Space};
 
@@ -26,6 +27,8 @@ const RECLAIM: Call<(), Reclaimed> = Call::new("reclaim", |backend, ()| {
 .waiting(WAIT_MAX);
 const COST: Call<String, Cost> =
     Call::new("cost", |backend, topic| Ok(cost::here(backend, &topic)?));
+const TOTAL_COST: Call<(), Cost> =
+    Call::new("total-cost", |backend, ()| Ok(cost::total_here(backend)?)).waiting(WAIT_MAX);
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(
@@ -38,6 +41,11 @@ pub(super) fn routes(routes: &mut Routes) {
         "Show what a topic costs in the object store",
         cost,
     );
+    routes.add(
+        "GET /api/v1/cost",
+        "Show all requests to the object store, and their cost",
+        total_cost,
+    );
     routes.add("GET /api/v1/space", "List a node's files and objects, and what keeps each", space);
     routes.add(
         "POST /api/v1/space/reclaim",
@@ -48,6 +56,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.serve(&SPACE);
     routes.serve(&RECLAIM);
     routes.serve(&COST);
+    routes.serve(&TOTAL_COST);
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -81,8 +90,15 @@ fn reclaim(request: &Request, OnNode { node }: OnNode) -> Result<Reclaimed, Erro
 fn cost(request: &Request, TopicName { topic }: TopicName) -> Result<Cost, Error> {
     let backend = &request.backend;
     backend.topic(&topic)?;
-    let replies = COST.on_all(backend, &topic);
-    let view = backend.catalog.view();
+    sum(request, COST.on_all(backend, &topic))
+}
+
+fn total_cost(request: &Request, _: NoParams) -> Result<Cost, Error> {
+    sum(request, TOTAL_COST.on_all(&request.backend, &()))
+}
+
+fn sum(request: &Request, replies: Replies<Cost>) -> Result<Cost, Error> {
+    let view = request.backend.catalog.view();
     // The shards of a node that is away have other leaders.
     let may_lead =
         |node| view.shards.keys().any(|it| view.owner(*it).is_none_or(|it| it.id == node));
@@ -90,5 +106,5 @@ fn cost(request: &Request, TopicName { topic }: TopicName) -> Result<Cost, Error
         return Err(Error::unavailable(&missing.why));
     }
     let sum = replies.answered.into_iter().map(|(_, cost)| cost).reduce(Cost::plus);
-    sum.ok_or_else(|| Error::unavailable("no node serves the topic now; ask again"))
+    sum.ok_or_else(|| Error::unavailable("no node has responded; ask again"))
 }

@@ -1,17 +1,22 @@
-//! `/cost`: what a topic costs in the object store, at the operator's prices.
+//! `/cost`: what a topic or a whole node costs in the object store, at the operator's prices.
 
 use std::collections::BTreeSet;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use thetis_wal::{Bill, Request, Spending};
+use thetis_catalog::Topic;
+use thetis_types::StreamId;
+use thetis_wal::{Bill, Request, Spending, billing};
 
 use crate::Backend;
 use crate::parameters::Parameters;
 use crate::routes::{Error, Routes};
 
 pub(super) fn routes(routes: Routes) -> Routes {
-    routes.get("/cost", |backend, TopicName { topic }| here(backend, &topic))
+    routes.get("/cost", |backend, TopicName { topic }| match topic {
+        Some(topic) => here(backend, &topic),
+        None => total_here(backend),
+    })
 }
 
 /// What an object store charges, in any currency.
@@ -34,17 +39,17 @@ pub struct Prices {
 /// Which topic is asked about.
 #[derive(Deserialize)]
 struct TopicName {
-    topic: String,
+    topic: Option<String>,
 }
 
 impl Parameters for TopicName {
-    const USAGE: &'static str = "name a topic: /cost?topic=NAME";
+    const USAGE: &'static str = "use /cost, or name a topic: /cost?topic=NAME";
 }
 
 /// What a topic costs in the object store, at the prices that the node is configured with.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Cost {
-    /// The topic.
+    /// The topic; empty for the cost of everything.
     pub topic: String,
     /// Since when requests are counted, milliseconds since 1970; none where there is no object store.
     pub since_ms: Option<i64>,
@@ -59,7 +64,7 @@ pub struct Cost {
 /// Requests of one kind and purpose.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Requests {
-    /// What for: `wal`, `materialise`, `merge`, `read` or `collect`.
+    /// What for: `wal`, `materialise`, `merge`, `read`, `collect`, `staging`, `table` or `other`.
     pub purpose: String,
     /// The kind: `create`, `read`, `head`, `list` or `delete`.
     pub request: String,
@@ -93,9 +98,38 @@ impl Cost {
     }
 }
 
-/// The cost of the partitions that this node leads, and of the records that moved partitions have left in its shards.
+/// This node's part of the cost of a topic.
 pub(crate) fn here(backend: &Backend, topic: &str) -> Result<Cost, Error> {
     let topic = backend.topic(topic)?;
+    let mut total = bill_of_logs(backend, &topic)?;
+    for partition in topic.partitions.iter() {
+        total.add(bill_of_process(backend, Some(partition.id())));
+    }
+    Ok(priced(backend, topic.name.clone(), total))
+}
+
+/// All requests of this node, and the bytes of all topics in its shards.
+pub(crate) fn total_here(backend: &Backend) -> Result<Cost, Error> {
+    let mut total = bill_of_process(backend, None);
+    for topic in backend.catalog.list() {
+        total.add(Bill { spending: Vec::new(), ..bill_of_logs(backend, &topic)? });
+    }
+    Ok(priced(backend, String::new(), total))
+}
+
+/// See [`billing::spent`].
+fn bill_of_process(backend: &Backend, stream: Option<StreamId>) -> Bill {
+    let spending =
+        |(purpose, request, millionths, bytes)| Spending { purpose, request, millionths, bytes };
+    let spending = Vec::from_iter(billing::spent(stream).into_iter().map(spending));
+    let clock = &backend.catalog.environment().clock;
+    let uptime_ms = i64::try_from(backend.traffic.uptime().as_millis()).unwrap_or(0);
+    let since_ms = (!spending.is_empty()).then(|| clock.wall_ms() - uptime_ms);
+    Bill { spending, stored_bytes: 0, since_ms }
+}
+
+/// The bill of the partitions that this node leads, and of the records that moved partitions have left in its shards.
+fn bill_of_logs(backend: &Backend, topic: &Topic) -> Result<Bill, Error> {
     let mut total = Bill::default();
     for stream in topic.here() {
         total.add(stream.bill().map_err(Error::unavailable)?);
@@ -110,14 +144,18 @@ pub(crate) fn here(backend: &Backend, topic: &str) -> Result<Cost, Error> {
             }
         }
     }
+    Ok(total)
+}
+
+fn priced(backend: &Backend, topic: String, mut total: Bill) -> Cost {
     total.spending.sort_by_key(|spending| (spending.purpose, spending.request));
-    Ok(Cost {
-        topic: topic.name.clone(),
+    Cost {
+        topic,
         since_ms: total.since_ms,
         requests: total.spending.iter().map(|it| requests(it, &backend.prices)).collect(),
         stored_bytes: total.stored_bytes,
         money_a_month: in_units(total.stored_bytes, GIB) * backend.prices.stored,
-    })
+    }
 }
 
 fn requests(spending: &Spending, prices: &Prices) -> Requests {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::BufMut as _;
 use thetis_net::memory::SMALL_BYTES;
 use thetis_records::pulsar::chunks::Chunk;
-use thetis_stream::{Origin, Reference};
+use thetis_stream::{Origin, Payer, Purpose, Reference};
 use thetis_types::{EntryFormat, Offset, ShardId, StoredEntry, StreamId, turn};
 use tokio::runtime::Handle;
 
@@ -182,8 +182,8 @@ impl Relayed {
         });
         let spans = &referred.spans[..fitting.count().max(1)];
         let shard = ShardId(referred.shard.cast_unsigned());
-        let (mut entries, origin) =
-            resolver.read(shard, &referred.reference, from, bytes_of(spans))?;
+        let (mut entries, origin) = Payer::new(Purpose::Read, [(self.stream, 1)])
+            .pays(|| resolver.read(shard, &referred.reference, from, bytes_of(spans)))?;
         check(&mut entries, spans, &referred.aborted)?;
         // Only the leader can find the other chunks.
         if self.joins_chunks && entries.iter().any(is_last_chunk) {

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use thetis_stream::Staging;
+use thetis_stream::{Payer, Purpose, Staging};
+use thetis_types::StreamId;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::task::spawn_blocking;
@@ -26,6 +27,9 @@ const HELD_BYTES_MAX: usize = 64 << 20;
 /// Objects that are being created at once.
 const CREATES_MAX: usize = 8;
 
+/// The bytes of each topic in a request, under its first partition. The topics share the cost of an object by them.
+pub(crate) type Shares = Vec<(StreamId, u64)>;
+
 /// The temporary objects of this node.
 pub(crate) struct Stager {
     staging: Arc<Staging>,
@@ -41,6 +45,7 @@ pub(crate) struct Stager {
 struct Waiting {
     leader: u32,
     batches: Bytes,
+    shares: Shares,
     stored: oneshot::Sender<Staged>,
     _room: OwnedSemaphorePermit,
 }
@@ -54,14 +59,16 @@ pub(crate) struct Staged {
 struct TemporaryObject {
     staging: Arc<Staging>,
     name: String,
+    payer: Payer,
     runtime: Handle,
 }
 
 impl Drop for TemporaryObject {
     fn drop(&mut self) {
         let (staging, name) = (Arc::clone(&self.staging), std::mem::take(&mut self.name));
+        let payer = self.payer.clone();
         self.runtime.spawn_blocking(move || {
-            if let Err(error) = staging.delete(&name) {
+            if let Err(error) = payer.pays(|| staging.delete(&name)) {
                 tracing::debug!(%error, "a temporary object stays until it is collected");
             }
         });
@@ -87,17 +94,28 @@ impl Stager {
 
     /// Has the batches of a request stored for `leader`. Waits for room, not for the object. The result is closed without a
     /// value if the store fails.
-    pub(crate) async fn stage(&self, leader: u32, batches: &[Bytes]) -> oneshot::Receiver<Staged> {
+    pub(crate) async fn stage(
+        &self,
+        leader: u32,
+        batches: &[Bytes],
+        shares: Shares,
+    ) -> oneshot::Receiver<Staged> {
         let _room = take_room(&self.write_room, batches.iter().map(Bytes::len).sum()).await;
         let (stored, staged) = oneshot::channel();
         // A copy: a slice would keep its whole request.
-        let _ =
-            self.waiting.send(Waiting { leader, batches: batches.concat().into(), stored, _room });
+        let _ = self.waiting.send(Waiting {
+            leader,
+            batches: batches.concat().into(),
+            shares,
+            stored,
+            _room,
+        });
         staged
     }
 
     /// Begins to read the section that has `place`, unless it is read already. Waits for room, not for the store.
-    pub(crate) async fn read(&self, place: &StagedPlace) -> Arc<Section> {
+    /// The topics of its first request pay.
+    pub(crate) async fn read(&self, place: &StagedPlace, shares: Shares) -> Arc<Section> {
         if let Some(section) = self.sections.lock().get(&place.object).and_then(Weak::upgrade) {
             return section;
         }
@@ -113,7 +131,8 @@ impl Stager {
         sections.insert(place.object.clone(), Arc::downgrade(&section));
         let (staging, object) = (Arc::clone(&self.staging), place.object.clone());
         let at = place.section_at.cast_unsigned();
-        spawn_blocking(move || match staging.read(&object, at..at.saturating_add(length as u64)) {
+        let read_section = move || staging.read(&object, at..at.saturating_add(length as u64));
+        spawn_blocking(move || match Payer::new(Purpose::Staging, shares).pays(read_section) {
             Ok(bytes) => drop(read.send(Some(bytes))),
             Err(error) => tracing::warn!(%error, "batches of another zone could not be read"),
         });
@@ -165,19 +184,20 @@ async fn gather(
 
 /// Creates one object with a section for each leader. Blocks.
 fn store(staging: Arc<Staging>, all: Vec<Waiting>) {
+    let payer = Payer::new(Purpose::Staging, all.iter().flat_map(|it| &it.shares).copied());
     let mut sections: BTreeMap<u32, Vec<Waiting>> = BTreeMap::new();
     for waiting in all {
         sections.entry(waiting.leader).or_default().push(waiting);
     }
     let parts: Vec<Bytes> = sections.values().flatten().map(|it| it.batches.clone()).collect();
-    let name = match staging.create(&parts) {
+    let name = match payer.pays(|| staging.create(&parts)) {
         Ok(name) => name,
         Err(error) => {
             tracing::warn!(%error, "batches for other zones could not be stored");
             return;
         }
     };
-    let object = Arc::new(TemporaryObject { staging, name, runtime: Handle::current() });
+    let object = Arc::new(TemporaryObject { staging, name, payer, runtime: Handle::current() });
     let mut section_at = 0;
     for section in sections.into_values() {
         let section_bytes = to_wire(section.iter().map(|it| it.batches.len()).sum());

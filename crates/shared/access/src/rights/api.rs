@@ -22,6 +22,7 @@ pub(super) const ROWS: &[Row] = &[
     row("POST /api/v1/topics/{topic}/partitions", &[topic(Alter)]).changes(),
     row("POST /api/v1/topics/{topic}/trim", &[topic(Delete)]).changes(),
     row("GET /api/v1/topics/{topic}/history", &[topic(Describe)]),
+    row("GET /api/v1/cost", &[cluster(Describe)]),
     row("GET /api/v1/topics/{topic}/cost", &[cluster(Describe)]),
     row("POST /api/v1/topics/{topic}/records", &[topic(Write)]),
     row("POST /api/v1/topics/{topic}/encode", &[topic(Write)]),

@@ -27,7 +27,7 @@ use crate::wire::{
     ErrorCode, LeaderIdAndEpoch, ProduceRequest, ProduceResponse, ProduceTopic,
     ProduceTopicResponse, Response, Uuid,
 };
-use crate::zones::staging::Staged;
+use crate::zones::staging::{Shares, Staged};
 use crate::zones::{Counted, Leader, Routes};
 
 /// How long a node that has handed its shards over may still respond. A producer without idempotence would store a batch
@@ -127,6 +127,15 @@ fn topic_of(broker: &Broker, name: &str, id: Uuid, version: i16) -> Option<Arc<T
     }
 }
 
+pub(super) fn shares(broker: &Broker, message: &StagedProduce, version: i16) -> Shares {
+    let mut lengths = message.lengths.iter().map(|length| relay::from_wire(*length) as u64);
+    let share = |asked: &ProduceTopic| {
+        let bytes = lengths.by_ref().take(asked.partition_data.len()).sum();
+        Some((topic_of(broker, &asked.name, asked.topic_id, version)?.place(0)?.id(), bytes))
+    };
+    message.request.topic_data.iter().filter_map(share).collect()
+}
+
 /// Takes the partitions out of a request that this node relays.
 fn split(
     broker: &Broker,
@@ -217,7 +226,6 @@ impl Pipes {
         version: i16,
     ) -> oneshot::Receiver<Result<ProduceResponse, Unanswered>> {
         let stager = broker.zones.stager.as_ref().expect("without one no topic is zoned");
-        let staged = stager.stage(leader, &part.batches).await;
         broker.zones.count(Counted::Staged, part.batches.iter().map(Bytes::len).sum());
         let message = StagedProduce {
             request: ProduceRequest {
@@ -229,6 +237,7 @@ impl Pipes {
             lengths: part.batches.iter().map(|batch| to_wire(batch.len())).collect(),
             ..StagedProduce::default()
         };
+        let staged = stager.stage(leader, &part.batches, shares(broker, &message, version)).await;
         let (respond, response) = oneshot::channel();
         let mut pipes = self.by_leader.lock();
         pipes.retain(|_, pipe| !pipe.is_closed());
