@@ -116,7 +116,8 @@ async fn produces(
         while let Some(frame) = next {
             let version = frame.version;
             let message: StagedProduce = frame.decode(Kind::Produce)?;
-            let section = stager.read(&message.place).await;
+            let shares = super::produce::shares(broker, &message, version);
+            let section = stager.read(&message.place, shares).await;
             let _ = arrived.send((version, message, section)).await;
             next = requests.next().await;
         }
