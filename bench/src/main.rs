@@ -37,7 +37,7 @@ enum Bench {
     /// Fixed rates with the Java clients, beside Apache Kafka and Apache Pulsar: CPU, memory and latency.
     Steady(steady::SteadyArgs),
     /// Appending to objects and catching up from them, on an S3 server of several latencies.
-    Object(object::ObjectArgs),
+    ObjectLog(object::ObjectArgs),
     /// Draws what `bench embedded --json` or `bench steady --json` printed.
     Plot(plot::PlotArgs),
     /// Opening again after a kill, and what idle streams cost.
@@ -65,7 +65,7 @@ fn main() -> Result<()> {
         Bench::Embedded(args) => embedded::run(&args),
         Bench::Kafka(args) => kafka::run(&args),
         Bench::Steady(args) => steady::run(&args),
-        Bench::Object(args) => object::run(&args),
+        Bench::ObjectLog(args) => object::run(&args),
         Bench::Plot(args) => plot::run(&args),
         Bench::Recovery(args) => recovery::run(&args),
         Bench::Minimal { address, dir } => steady::minimal::run(&address, &dir),

@@ -1,4 +1,4 @@
-//! `bench object`: the log made of objects, on a real S3 server whose answers are held back. Owns what is
+//! `bench object-log`: the log made of objects, on a real S3 server whose answers are held back. Owns what is
 //! compared; how long an append takes is measured in `object/latency.rs`, what a volume costs in
 //! `object/volume.rs`.
 //!
@@ -31,7 +31,7 @@ const RECORD_BYTES: usize = 1024;
 /// The floor, as printed.
 const BARE: &str = "bare loop";
 
-/// Arguments of `bench object`.
+/// Arguments of `bench object-log`.
 #[derive(Args, Debug)]
 pub(crate) struct ObjectArgs {
     /// Print one JSON object a line.

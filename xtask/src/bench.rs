@@ -37,10 +37,17 @@ pub(crate) fn run(repository: &Path, arguments: &[&str]) -> Result<bool> {
     if let ["tables", arguments @ ..] = arguments {
         return run_tables(repository, arguments);
     }
+    if let ["object", arguments @ ..] = arguments {
+        tools::python_clients(repository)?;
+        tools::kafka(repository)?;
+        tools::pulsar(repository, "client")?;
+        let error = python(repository, "bench/objects.py", arguments)?.exec();
+        return Err(error).context("could not start bench/objects.py");
+    }
     let mut build = cargo_build(repository);
     build.args(BENCH);
     match arguments.first() {
-        Some(&"object") => tools::fast_s3_server(repository)?,
+        Some(&"object-log") => tools::fast_s3_server(repository)?,
         Some(&"kafka") => {
             tools::kafka(repository)?;
             build.args(SERVER);

@@ -14,7 +14,7 @@ use crate::{command, compile, site, tools};
 /// before, so that none is compiled twice.
 const AN_EXAMPLE: [&str; 2] = ["--example", "seed"];
 /// Directories of Java clients, and the jars that each is compiled with.
-const JAVA_CLIENTS: [(&str, &str); 8] = [
+const JAVA_CLIENTS: [(&str, &str); 9] = [
     ("docs/clients/examples/java", ".tools/kafka/*"),
     ("tests/clients/java", ".tools/kafka/*"),
     ("tests/clients/avro", ".tools/avro/*"),
@@ -22,6 +22,7 @@ const JAVA_CLIENTS: [(&str, &str); 8] = [
     ("tests/clients/tables", ".tools/iceberg/*"),
     ("tests/clients/spark", ".tools/spark/*"),
     ("bench/tables", ".tools/iceberg/*"),
+    ("bench/object", ".tools/kafka/*:.tools/pulsar-client/*"),
     ("bench/steady", ".tools/kafka/*:.tools/pulsar-client/*"),
 ];
 /// All of javac's warnings but those about the jars themselves.
