@@ -33,7 +33,7 @@ and subscriptions if their profile keeps them in objects. Lists what can be reco
 before it writes the directory. Changes no object. Then reads all recovered data, as `thetis verify` does.
 From the bucket of a cluster it creates the directory of the first node, which the others join.
 Make sure that no lost node runs any more: both would write to the same objects. The bucket of a \
-cluster is watched for 12 s, and refused if a node writes to it.
+cluster is watched for 12 s, and refused if a node writes to it. A temporary object asks idle nodes to do so; without the right to write it, the wait is 30 minutes.
 Exits with 3 when something that was acknowledged is missing or damaged; the rest is served.
 PERHAPS LOST lists offsets that only the journal of the lost machine may have held.")]
 pub(crate) struct RecoverArgs {

@@ -10,10 +10,12 @@
 //! | `kept` | which records are backed up |
 //! | `series` | the names and bytes of the objects, and reading them |
 //! | `backup` | writing them |
+//! | `heartbeat` | when a node shows that it runs |
 //! | `gate` | that records reach the bucket after their metadata |
 
 pub mod backup;
 mod gate;
+pub mod heartbeat;
 pub mod kept;
 pub mod series;
 

@@ -4,10 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
-use thetis_catalog::bucket::backup::HEARTBEAT_EVERY;
-use thetis_catalog::bucket::series::{self, Saved, Scope};
+use thetis_catalog::bucket::heartbeat::cluster_runs;
+use thetis_catalog::bucket::series::{Saved, Scope};
 use thetis_catalog::bucket::{self, kept};
 use thetis_catalog::{Defaults, StoredPlace, TopicRecord, shard_key};
 use thetis_journal::verify::Finding;
@@ -17,7 +16,7 @@ use thetis_object::shard::ShardObjects;
 use thetis_stream::StreamSpec;
 use thetis_stream::rebuild::{LostStream, own_stream, rebuild};
 use thetis_types::clock::Clock;
-use thetis_types::{Offset, OffsetRange, ShardId, StreamId, thread};
+use thetis_types::{Offset, OffsetRange, ShardId, StreamId};
 use thetis_wal::object::marker;
 use thetis_wal::object::rebuild::{Survey, SurveyedLog, survey};
 
@@ -25,11 +24,6 @@ use super::moved::{self, Parts};
 use super::{PerhapsLost, RecoverError, Recovered, RecoveredPartition, RecoveredTopic};
 use crate::clock::SystemEntropy;
 use crate::error::Error;
-
-/// How long a cluster's bucket is watched for a heartbeat, and the time between two looks. Two heartbeats are at most
-/// two of their intervals apart.
-const WATCH_FOR: Duration = HEARTBEAT_EVERY.saturating_mul(3);
-const WATCH_EVERY: Duration = Duration::from_millis(500);
 
 /// A recovery that has read the bucket and written nothing yet. [`recover`](crate::recover()) does all its steps.
 pub struct RecoveryPlan<'a> {
@@ -205,8 +199,9 @@ impl<'a> RecoveryPlan<'a> {
         &self.found
     }
 
-    /// Watches the bucket of a cluster for 12 s, in which a running node would write to it. A node that runs alone has no
-    /// heartbeat, so this returns at once for its bucket.
+    /// Asks the nodes of a cluster for a heartbeat, through a temporary object, and watches the bucket for 12 s. Without the
+    /// right to write, it waits 30 minutes for the heartbeat of an idle cluster. A node that runs alone has no heartbeat, so
+    /// this returns at once for its bucket.
     ///
     /// # Errors
     /// [`Error::ClusterRuns`], or the store did not respond.
@@ -214,11 +209,8 @@ impl<'a> RecoveryPlan<'a> {
         if self.found.shards.is_empty() {
             return Ok(());
         }
-        for _ in 0..WATCH_FOR.as_millis() / WATCH_EVERY.as_millis() {
-            thread::sleep(WATCH_EVERY);
-            if series::list(self.objects)?.last() != self.saved.newest.as_ref() {
-                return Err(Error::ClusterRuns.into());
-            }
+        if cluster_runs(self.objects, self.saved.newest)? {
+            return Err(Error::ClusterRuns.into());
         }
         Ok(())
     }

@@ -15,13 +15,14 @@ use thetis_types::sync::{Condvar, Mutex};
 use thetis_types::thread::{self, each};
 
 use super::gate::Gate;
+use super::heartbeat::{self, Duty, Schedule};
 use super::kept::{Kept, Records};
 use super::series::{self, Contents, Name, Scope};
 use super::{CALLS_AT_ONCE, TOLD_WAIT_MAX};
 use crate::Catalog;
 use crate::record::topic_key;
 
-/// How often a node of a cluster looks at the series, and adds to it if no other node has.
+/// How often a node of a cluster that changes objects looks at the series, and adds to it if no other node has.
 pub const HEARTBEAT_EVERY: Duration = Duration::from_secs(4);
 
 /// Objects from one full object to the next, at most.
@@ -68,6 +69,7 @@ pub(super) struct Shared {
 #[derive(Default)]
 struct State {
     pending: Pending,
+    schedule: Schedule,
     /// Counts requests, and those of them that the bucket has.
     requests: u64,
     written: u64,
@@ -85,11 +87,13 @@ struct State {
 struct Pending {
     keys: BTreeSet<Key>,
     is_full: bool,
+    duty: Duty,
 }
 
 impl Pending {
     fn add(&mut self, other: Pending) {
         self.keys.extend(other.keys);
+        self.duty = self.duty.max(other.duty);
         self.is_full |= other.is_full || self.keys.len() > CHANGES_MAX;
         if self.is_full {
             self.keys.clear();
@@ -97,7 +101,11 @@ impl Pending {
     }
 
     fn is_empty(&self) -> bool {
-        !self.is_full && self.keys.is_empty()
+        !self.has_changes() && self.duty == Duty::None
+    }
+
+    fn has_changes(&self) -> bool {
+        self.is_full || !self.keys.is_empty()
     }
 }
 
@@ -215,6 +223,10 @@ impl Shared {
 
     /// Fails once a recovery has taken the bucket over.
     pub(super) fn check_not_replaced(&self) -> Result<(), Failure> {
+        if self.state.lock().schedule.before_change() {
+            self.request(Pending { duty: Duty::List, ..Pending::default() });
+            self.flush(GATE_WAIT_MAX)?;
+        }
         if self.state.lock().is_replaced { Err(Failure::replaced()) } else { Ok(()) }
     }
 
@@ -238,7 +250,7 @@ impl Shared {
             let records: HashMap<Key, Version> = records.chain(places).collect();
             let new = records.iter().filter(|(key, version)| requested.1.get(key) != Some(version));
             let keys = new.map(|(key, _)| key.clone()).collect();
-            self.request(Pending { keys, is_full: false });
+            self.request(Pending { keys, ..Pending::default() });
             requested.0 = changes;
             match names {
                 Some(_) => requested.1.extend(records),
@@ -255,8 +267,8 @@ impl Shared {
 
     fn work(&self) {
         let mut seen = None;
-        while let Some((pending, requests)) = self.next() {
-            let outcome = self.write(&pending, &mut seen);
+        while let Some((mut pending, requests)) = self.next() {
+            let outcome = self.attempt(&mut pending, &mut seen);
             let mut state = self.state.lock();
             match outcome {
                 Ok(()) => {
@@ -280,22 +292,40 @@ impl Shared {
         }
     }
 
-    /// Waits for something to write, and returns it with the number of requests that it covers. Nothing at all is a
-    /// heartbeat. `None` when the store is closed.
+    /// Waits for something to write, and returns it with the number of requests that it covers.
+    /// `None` when the store is closed.
     fn next(&self) -> Option<(Pending, u64)> {
         let mut state = self.state.lock();
         while self.scope == Scope::Node && state.pending.is_empty() && !state.is_closing {
             self.requested.wait(&mut state);
         }
-        if !state.is_closing && (state.pending.is_empty() || state.failures >= ATTEMPTS_MAX) {
-            let pause = if state.pending.is_empty() { HEARTBEAT_EVERY } else { BACKOFF };
+        if !state.is_closing && state.failures >= ATTEMPTS_MAX {
+            let is_awaited = state.written < state.requests;
+            let pause = if is_awaited { BACKOFF } else { HEARTBEAT_EVERY };
             let _ = self.requested.wait_for(&mut state, pause);
+        }
+        while state.pending.is_empty() && !state.is_closing {
+            if self.requested.wait_for(&mut state, HEARTBEAT_EVERY).timed_out() {
+                let duty = state.schedule.tick();
+                state.pending.add(Pending { duty, ..Pending::default() });
+            }
         }
         (!state.is_closing).then(|| (std::mem::take(&mut state.pending), state.requests))
     }
 
     fn meta(&self) -> Result<Arc<dyn MetaStore>, Failure> {
         self.meta.upgrade().ok_or_else(|| Failure::new(Cause::Internal, "metadata was closed"))
+    }
+
+    fn attempt(&self, pending: &mut Pending, seen: &mut Option<Name>) -> Result<(), Failure> {
+        if pending.duty <= Duty::List && !pending.has_changes() {
+            if heartbeat::is_probed(&*self.objects)? {
+                pending.duty = Duty::AnswerProbe;
+            } else if pending.duty == Duty::ReadProbe {
+                return Ok(());
+            }
+        }
+        self.write(pending, seen)
     }
 
     /// Adds an object to the series. `seen` is the newest one that this node has listed or written.
@@ -310,8 +340,14 @@ impl Shared {
             if is_replaced {
                 return Err(Failure::replaced());
             }
-            if std::mem::replace(seen, newest) != newest && pending.is_empty() {
-                return Ok(());
+            self.state.lock().schedule.listed();
+            let has_grown = std::mem::replace(seen, newest) != newest;
+            match pending.duty {
+                // First, so that each recovery that relies on this probe sees the object. One that stays is answered again.
+                Duty::AnswerProbe => drop(self.objects.delete(&heartbeat::probe_key())),
+                Duty::Heartbeat if !has_grown => {}
+                _ if pending.has_changes() => {}
+                _ => return Ok(()),
             }
             let own = newest.filter(|it| it.generation == generation);
             let name = Name { generation, number: own.map_or(0, |it| it.number.saturating_add(1)) };

@@ -168,3 +168,31 @@ fn a_damaged_full_object_is_reported_and_the_one_before_is_used() {
     assert_eq!(Vec::from_iter(saved.flawed.into_iter().map(|it| it.0)), [missing, damaged]);
     assert_eq!(saved.records.len() as u64, FULL_EVERY + 1);
 }
+
+#[test]
+fn an_idle_node_writes_only_when_it_is_probed() {
+    let bucket = bucket();
+    let node = node(&meta(), &bucket);
+    let objects_after_tick = || {
+        node.shared.request(Pending { duty: Duty::ReadProbe, ..Pending::default() });
+        assert!(node.shared.await_written().is_ok());
+        series::list(&*bucket).unwrap().len()
+    };
+    assert_eq!(objects_after_tick(), 0);
+    bucket.create(&heartbeat::probe_key(), &[]).unwrap();
+    assert_eq!([objects_after_tick(), objects_after_tick()], [1, 1]);
+}
+
+#[test]
+fn an_idle_node_notices_its_replacement_before_it_changes_an_object() {
+    let bucket = bucket();
+    let old = node(&meta(), &bucket);
+    let (records, key) = (old.gate(bucket.clone(), Weak::new()), ObjectKey::new("log/1").unwrap());
+    records.create(&key, &[]).unwrap();
+    while old.shared.state.lock().schedule.tick() == Duty::Heartbeat {}
+
+    let recovered = meta();
+    Saved::read(&*bucket).unwrap().restore(&*recovered).unwrap();
+    change(&node(&recovered, &bucket), Write::put(user("bob"), "hash"));
+    assert!(records.delete(&key).unwrap_err().to_string().contains("has taken it over"));
+}
