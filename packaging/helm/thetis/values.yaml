@@ -23,6 +23,8 @@ replicas: 3
 
 # The volume of each node. Kubernetes refuses to change these in an upgrade.
 storage:
+  # false: no volume claims; a new pod starts empty. Needs settings.metadata.url and a settings.topic.profile in shared storage.
+  persistent: true
   size: 100Gi
   # Empty: the default class.
   className: ""

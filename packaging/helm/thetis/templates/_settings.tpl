@@ -16,7 +16,7 @@ cluster.listen: '{{ $any }}:9300'
 cluster.advertised: $(POD_NAME).{{ $domain }}:9300
 cluster.rack: $(POD_ZONE)
 cluster.secret_file: /etc/thetis/cluster/secret
-{{- if not (dig "metadata" "url" "" .Values.settings) }}
+{{- if not (or (get .Values.settings "metadata.url") (dig "metadata" "url" "" .Values.settings)) }}
 cluster.join: {{ $name }}-0.{{ $domain }}:9300,{{ $name }}-1.{{ $domain }}:9300,{{ $name }}-2.{{ $domain }}:9300
 {{- end }}
 

@@ -24,3 +24,14 @@
     {{- end }}
   {{- end }}
 {{- end }}
+
+{{- /* Without volumes, nothing that was acknowledged may depend on the pods. */}}
+{{- if not (dig "persistent" true .Values.storage) }}
+  {{- if hasKey (include "thetis.ownSettings" . | fromYaml) "cluster.join" }}
+    {{- fail "storage.persistent=false would lose the metadata with the pods; set settings.metadata.url" }}
+  {{- end }}
+  {{- $profile := or (get .Values.settings "topic.profile") (dig "topic" "profile" "WAL_ONLY" .Values.settings) }}
+  {{- if not (regexMatch "^(OBJECT_WAL_|BOOKKEEPER_|WAL_SYNC_OBJECT$)" (upper $profile)) }}
+    {{- fail (printf "storage.persistent=false would lose records of the profile %s with the pods; set settings.topic.profile, for example to OBJECT_WAL_SYNC_OBJECT" $profile) }}
+  {{- end }}
+{{- end }}

@@ -2,6 +2,7 @@
 {{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.tls.secret) }}
 {{- /* /health also fails for faults that all nodes share, and a liveness probe ignores the disruption budget. */}}
 {{- $alive := ternary "/ready" "/health" (empty (.Values.liveness).restartFailing) }}
+{{- $persistent := dig "persistent" true .Values.storage }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -122,6 +123,10 @@ spec:
             {{- toYaml . | nindent 12 }}
             {{- end }}
       volumes:
+        {{- if not $persistent }}
+        - name: data
+          emptyDir: {sizeLimit: {{ .Values.storage.size }}}
+        {{- end }}
         - name: settings
           downwardAPI:
             items:
@@ -134,6 +139,7 @@ spec:
         {{- with .Values.volumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
+  {{- if $persistent }}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim
@@ -147,3 +153,4 @@ spec:
         resources:
           requests:
             storage: {{ .Values.storage.size }}
+  {{- end }}

@@ -167,6 +167,17 @@ def check_liveness() -> None:
             assert restarts or startup["failureThreshold"] * startup["periodSeconds"] > 365 * 86400
 
 
+def check_without_volumes() -> None:
+    install = "helm install bare chart --set storage.persistent=false"
+    refused(install, "set settings.metadata.url")
+    refused(f"{install},settings.metadata.url=etcd://etcd:2379/t", "set settings.topic.profile")
+    settings = {"metadata.url": "etcd://etcd:2379/t", "topic": {"profile": "WAL_SYNC_OBJECT"}}
+    with installed("bare", {"storage": {"persistent": False}, "settings": settings}) as found:
+        nodes = found["sets"]["bare-thetis"]
+        assert not nodes["spec"].get("volumeClaimTemplates") and not variable(nodes, "THETIS_CLUSTER_JOIN")
+        assert {"name": "data", "emptyDir": {"sizeLimit": "100Gi"}} in pod_spec(nodes)["volumes"]
+
+
 def check_resources() -> None:
     check_defaults()
     check_subchart()
@@ -175,3 +186,4 @@ def check_resources() -> None:
     check_ingress()
     check_network_policy()
     check_liveness()
+    check_without_volumes()
