@@ -13,6 +13,7 @@
 //! | `outages` | faults that last, beside which a shard must be served |
 //! | `damage` | sealed files that are damaged on one node, which then leads |
 //! | `identity` | calls that reach the wrong node, and the records that older releases wrote after such calls |
+//! | `empty_nodes` | nodes that return with empty disks, beside a bucket |
 //! | `clocks` | machines and clients with wrong clocks, beside retention |
 //! | `broker` | coordinators, partitions and cursors on a node, and calls to them |
 //! | `applications` | transactional producers, groups and a subscription, and what they were promised |
@@ -26,6 +27,7 @@ mod broker;
 mod clients;
 mod clocks;
 mod damage;
+mod empty_nodes;
 mod full_disks;
 mod health;
 mod identity;
@@ -44,6 +46,7 @@ mod storm;
 
 pub use clocks::WRONG_CLOCKS;
 pub use damage::{play_damage, play_damaged_tail, play_random_damage, play_unnoticed_loss};
+pub use empty_nodes::{EMPTY_NODES, play_empty_nodes};
 pub use full_disks::FULL_DISKS;
 pub use identity::{IDENTITY_RULES, play_misnamed};
 pub use incidents::INCIDENTS;

@@ -2,8 +2,8 @@
 //! faults that leave a quorum, shards are served.
 
 use thetis_sim::cluster::{
-    FULL_DISKS, IDENTITY_RULES, INCIDENTS, MOVE_RULES, OUTAGES, SCENARIOS, Scenario, WRONG_CLOCKS,
-    play_damage, play_misnamed,
+    EMPTY_NODES, FULL_DISKS, IDENTITY_RULES, INCIDENTS, MOVE_RULES, OUTAGES, SCENARIOS, Scenario,
+    WRONG_CLOCKS, play_damage, play_empty_nodes, play_misnamed,
 };
 use thetis_sim::{Setting, play_many, seeds};
 use thetis_types::thread::each;
@@ -83,6 +83,24 @@ fn a_planted_fault_is_found_for_each_wrong_clock() {
 #[test]
 fn a_planted_fault_is_found_for_each_safeguard_of_full_disks() {
     assert_found(&FULL_DISKS, INCIDENT_SEEDS_MAX);
+}
+
+#[test]
+fn a_planted_fault_is_found_for_each_safeguard_of_empty_nodes() {
+    assert_found(&EMPTY_NODES, INCIDENT_SEEDS_MAX);
+}
+
+#[test]
+fn empty_nodes_serve_what_the_bucket_has() {
+    let failures = play_many(play_empty_nodes, 2, seeds(0, 5), |_, _| {}).failures;
+    assert!(failures.is_empty(), "{failures:#?}");
+}
+
+#[test]
+#[ignore = "ci: nightly"]
+fn empty_nodes_lose_nothing_in_more_histories() {
+    let failures = play_many(play_empty_nodes, 2, seeds(5, 60), |_, _| {}).failures;
+    assert!(failures.is_empty(), "{failures:#?}");
 }
 
 #[test]

@@ -53,11 +53,12 @@ fn no_acknowledged_record_is_lost_with_an_owner() {
 /// Every topic, group offsets and subscriptions are acknowledged from the bucket.
 const PROFILE: &str = "OBJECT_WAL_SYNC_OBJECT";
 
-/// The commands of the steps 2 to 5 under "Restore", without the program's name.
+/// The commands under "Check before you restore", without the program's name.
 fn documented_steps() -> [String; 4] {
     let page = std::fs::read_to_string(repository().join("docs/operations/backup.md"))
         .expect("the page is as this test knows it");
-    let (_, restore) = page.split_once("### Restore").expect("the page is as this test knows it");
+    let (_, restore) =
+        page.split_once("### Check before").expect("the page is as this test knows it");
     let commands = restore.lines().filter_map(|line| line.trim().strip_prefix("thetis "));
     Vec::from_iter(commands.map(str::to_owned))
         .try_into()
@@ -78,7 +79,7 @@ fn assert_done(output: &Output) {
     assert!(output.status.success(), "{output:?}");
 }
 
-/// Starts three nodes with the steps 4 and 5, the first on what `prepare` leaves in its directory. Then runs the clients'
+/// Starts three nodes with the documented commands, the first on what `prepare` leaves in its directory. Then runs the clients'
 /// part of a round.
 fn run_round(round: u32, url: &str, prepare: impl Fn(&Path)) -> Cluster {
     let [.., found, join] = documented_steps();

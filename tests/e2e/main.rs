@@ -29,6 +29,7 @@ mod deployment;
 mod device_errors;
 mod directory;
 mod drills;
+mod empty_nodes;
 mod examples;
 mod experiment;
 mod fetch;

@@ -206,6 +206,14 @@ pub enum Problem {
         /// Where cluster.join stands.
         origin: Origin,
     },
+    /// A restore that cannot happen.
+    #[error("{origin}: cluster.restore: {why}")]
+    Restore {
+        /// Where it stands.
+        origin: Origin,
+        /// The reason and the remedy.
+        why: String,
+    },
     /// Two times in the wrong order.
     #[error("{origin}: {low} is too long for {high}; lower the first, or raise the second")]
     Order {
@@ -412,6 +420,10 @@ fn check_relations(settings: &Settings, chosen: &[Chosen], problems: &mut Vec<Pr
     }
     if settings.metadata_url.is_some() && !settings.cluster_join.0.is_empty() {
         problems.push(Problem::JoinWithStore { origin: origin_of(chosen, "cluster.join").clone() });
+    }
+    if let Some(why) = crate::storage::restore::refusal(settings) {
+        problems
+            .push(Problem::Restore { origin: origin_of(chosen, "cluster.restore").clone(), why });
     }
     let client_ca = ("kafka.tls_client_ca_file", &settings.kafka_tls_client_ca_file);
     let certificate = ("kafka.tls_certificate_file", &settings.kafka_tls_certificate_file);

@@ -8,6 +8,7 @@ pub(crate) mod local;
 mod metadata;
 mod origin;
 mod racks;
+pub(crate) mod restore;
 pub(crate) mod stopping;
 
 use std::path::Path;

@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use thetis_catalog::{Defaults, Environment, Node};
-use thetis_cluster::{Balancing, Cluster, Host, Options, ReplicaService};
+use thetis_cluster::{Balancing, Cluster, Host, Objects, Options, ReplicaService};
 use thetis_journal::Disk;
 use thetis_journal::sim::SimDisk;
 use thetis_meta::faults::{FaultRates, FaultyStore};
 use thetis_meta::{MetaError, Refusal};
+use thetis_object::ObjectStore;
+use thetis_object::memory::MemoryObjects;
 use thetis_replication::SILENCE_MAX;
 use thetis_types::clock::SeededEntropy;
 use thetis_types::sync::mpsc;
@@ -48,6 +50,23 @@ pub(super) struct Shared {
     /// Whether the journals regroup their files.
     pub(super) regroups: bool,
     pub(super) rack_of: fn(u32) -> Option<String>,
+    /// In histories with records in objects. Their metadata counts as external.
+    pub(super) bucket: Option<Arc<Bucket>>,
+}
+
+/// The objects of each shard.
+type Bucket = Mutex<BTreeMap<ShardId, Arc<dyn ObjectStore>>>;
+
+impl Shared {
+    fn objects(&self) -> Option<Objects> {
+        let (bucket, time) = (self.bucket.clone()?, self.time.clone());
+        let place = move |shard| {
+            let new = Arc::new(MemoryObjects::new(time.clone()));
+            Ok(bucket.lock().entry(shard).or_insert(new).clone())
+        };
+        let (options, materializing) = Default::default();
+        Some(Objects { place: Box::new(place), options, materializing })
+    }
 }
 
 /// The disks of a machine as they were at one time.
@@ -187,6 +206,7 @@ impl Machine {
             defaults: Defaults::default(),
             name: self.node.into(),
             is_founder: self.node == 1,
+            has_external_metadata: shared.bucket.is_some(),
             boot: None,
             node: Node { rack: (shared.rack_of)(self.node), ..Node::default() },
             address: port.listen(self.port, &replica_service),
@@ -198,7 +218,7 @@ impl Machine {
                 tail_cache_bytes: one_of(&[0, 8 << 20]),
                 ..Default::default()
             },
-            objects: None,
+            objects: shared.objects(),
             bookkeeper: None,
         });
         let cluster = Arc::new(joined.expect("nothing keeps it from starting"));

@@ -53,6 +53,7 @@ impl Site {
             operators: None,
             balancing: None,
             regroups: false,
+            bucket: None,
             rack_of: |_| None,
         };
         Site { shared, meta, machines: BTreeMap::new(), added: 0, partitions: 0 }

@@ -12,8 +12,10 @@
 //! | `backup` | writing them |
 //! | `heartbeat` | when a node shows that it runs |
 //! | `gate` | that records reach the bucket after their metadata |
+//! | `fence` | that a cluster stops once another is restored from its bucket |
 
 pub mod backup;
+pub mod fence;
 mod gate;
 pub mod heartbeat;
 pub mod kept;

@@ -68,6 +68,7 @@ mod tables;
 mod topic;
 mod topics;
 mod view;
+mod withheld;
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::{Arc, OnceLock, Weak};

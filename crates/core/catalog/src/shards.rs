@@ -145,6 +145,7 @@ impl Shards {
                 false => self.places.part_of(id),
             };
         let here = match self.store(part.shard()) {
+            Some(store) if store.is_withheld(part) => None,
             Some(store) if part == id => return Ok(store.find(id)?.map(Partition::Here)),
             // A part that has moved here is nowhere until it has begun.
             store => store.and_then(|store| store.get(part)),

@@ -18,7 +18,8 @@ impl Cluster {
         }
         let node = &self.node;
         let state = Arc::clone(&node.seen.lock().0);
-        state.terms.keys().find_map(|&shard| {
+        // Those may wait for an operator, and clients must reach the other topics meanwhile.
+        state.terms.keys().filter(|it| !state.is_without_journal(**it)).find_map(|&shard| {
             missing_replica(shard, node.me, &state).or_else(|| node.lagging_replica(shard, &state))
         })
     }

@@ -73,7 +73,11 @@ impl Cluster {
         let state = self.node.await_openings()?;
         let shards = state.terms.keys().copied().filter(|it| only.is_none_or(|only| only == *it));
         let mut elections = Vec::new();
-        let is_stuck = |shard| state.leader(shard).is_none() || may_never_open(shard, &state);
+        let is_stuck = |shard| {
+            state.leader(shard).is_none()
+                || state.is_without_journal(shard)
+                || may_never_open(shard, &state)
+        };
         for shard in shards.filter(|shard| is_stuck(*shard)) {
             elections.extend(self.node.elect(shard, &state, is_forced)?);
         }
@@ -85,6 +89,7 @@ impl Cluster {
 /// shard again and again, and never opens it.
 fn may_never_open(shard: ShardId, state: &State) -> bool {
     state.leader(shard).is_some()
+        && !state.is_without_journal(shard)
         && state.status(shard).is_none()
         && !state.has_silent_leader(shard)
         && state.replica_nodes(shard).iter().any(|it| !state.alive.contains(it))
@@ -113,7 +118,13 @@ impl Running {
         is_forced: bool,
     ) -> Result<Option<Election>, Error> {
         let meta = &*self.environment.meta;
-        let Some((epoch, version)) = self.end_term(shard, state)? else { return Ok(None) };
+        // A leader without the journal changes no replica, so it goes on serving until the election is complete.
+        let lasting = state.terms.get(&shard).filter(|(term, _)| term.without_journal);
+        let term = match lasting {
+            Some((term, version)) => Some((term.epoch, *version)),
+            None => self.end_term(shard, state)?,
+        };
+        let Some((epoch, version)) = term else { return Ok(None) };
         let Some((named, _)) = read_replicas(meta, shard)? else { return Ok(None) };
         let mut fenced = self.fence_all(shard, epoch, &named, state, ASK_MAX);
         // A replica that may have lost its end proves nothing, and is the last choice.
@@ -158,6 +169,7 @@ impl Running {
                     return Ok(None);
                 }
             }
+            let epoch = epoch + u64::from(lasting.is_some());
             self.write_term(shard, &Term::new(epoch, Some(best.node)), version)?;
             tracing::warn!(%shard, node = best.node, ?loss, "an operator has forced an election");
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_catalog::REPLICAS_MAX;
+use thetis_catalog::bucket::fence::FENCED;
 use thetis_replication::quorum;
 use thetis_types::measure::Samples;
 use thetis_types::{Fault, FaultCode, ShardId};
@@ -173,7 +174,19 @@ impl Cluster {
         let mut health = Health::default();
         health.look_at_nodes(&state, &self.hung_nodes());
         for &shard in state.terms.keys() {
+            if self.node.is_fenced() {
+                health.unserved.push(Fault::new(
+                    FaultCode::ShardUnserved,
+                    shard,
+                    FENCED.to_owned(),
+                ));
+                continue;
+            }
             let leader = state.leader(shard);
+            if let Some(leader) = leader.filter(|_| state.is_without_journal(shard)) {
+                health.unserved.push(self.node.journal_fault(shard, leader, &state));
+                continue;
+            }
             let rebooted = state
                 .replica_nodes(shard)
                 .into_iter()

@@ -87,6 +87,10 @@ impl Responses {
         self.0.push((named, if is_believed { ReplicaId(named.copy) } else { found }, reach));
     }
 
+    pub(crate) fn has(&self, node: u32) -> bool {
+        self.0.iter().any(|(named, ..)| named.node == node)
+    }
+
     pub(crate) fn count(&self) -> usize {
         self.0.len()
     }

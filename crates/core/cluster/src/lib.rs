@@ -27,6 +27,7 @@
 //! | `identity` | which node has which replica |
 //! | `takeover` | finding a new leader |
 //! | `served` | a shard that this node serves, from opening to letting go |
+//! | `replaced`, `without_journal` | nodes that return empty, and a shard whose replicas were on them |
 //! | `moving` | calls to the leaders of shards from which partitions have moved |
 //! | `jobs` | the background jobs: following topics, moving partitions |
 //! | `objects` | the place of a shard in the object store |
@@ -72,6 +73,7 @@ mod records;
 mod recovered;
 mod registration;
 mod relocate;
+mod replaced;
 mod replicas;
 mod retire;
 mod served;
@@ -82,6 +84,7 @@ mod takeover;
 #[cfg(test)]
 mod tests;
 mod time;
+mod without_journal;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -130,6 +133,8 @@ pub struct Options {
     /// Whether it has founded the cluster. Others wait until that node is known: the first shard has what it stored
     /// before.
     pub is_founder: bool,
+    /// Whether the metadata outlives the disks of all nodes.
+    pub has_external_metadata: bool,
     /// The boot of its machine, if the system tells it.
     pub boot: Option<Boot>,
     /// What others are to know of it. With the number 0, the cluster chooses one.
@@ -165,6 +170,9 @@ struct Running {
     journal: thetis_journal::Options,
     objects: Option<objects::Bucket>,
     bookkeeper: Option<thetis_wal::OpenWal>,
+    /// Whether the metadata is outside the nodes, and records can be.
+    is_disposable: bool,
+    absences: replaced::Absences,
     /// The last term of each shard that this node has begun, perhaps in an earlier process. Whatever ended it, the node
     /// does not begin it again: it takes the shard over, as from a lost node.
     past: Mutex<BTreeMap<ShardId, u64>>,
@@ -212,10 +220,11 @@ impl Cluster {
     ) -> Result<Cluster, Error> {
         let Options { mut environment, defaults, name, node, address, replica_service, .. } =
             options;
-        let clock = Arc::new(time::ClusterClock::new(environment.clock));
-        environment.clock = clock.clone();
         let objects = options.objects.map(|it| objects::Bucket::open(it, &mut environment));
         let objects = objects.transpose()?;
+        let has_shared_storage = objects.is_some() || options.bookkeeper.is_some();
+        let clock = Arc::new(time::ClusterClock::new(environment.clock));
+        environment.clock = clock.clone();
         let meta = Arc::clone(&environment.meta);
         let (boot, reboot_wait) = options.boot.map(|it| (it.id, it.wait)).unzip();
         let record = NodeRecord { boot, ..NodeRecord::new(node, name, address) };
@@ -242,6 +251,8 @@ impl Cluster {
             journal: options.journal,
             objects,
             bookkeeper: options.bookkeeper,
+            is_disposable: options.has_external_metadata && has_shared_storage,
+            absences: replaced::Absences::default(),
             past: Mutex::new(past),
             given: Mutex::default(),
             lost: Mutex::default(),
@@ -498,17 +509,17 @@ impl Running {
 
     fn act(self: &Arc<Running>, state: &Arc<State>) {
         self.catalog.set_view(state.view());
-        // A later leader has retired them while this node was cut off.
-        for served in
-            self.all_served().into_iter().filter(|it| state.retired.contains_key(&it.shard))
-        {
+        self.absences.follow(state, self.environment.clock.monotonic());
+        // A later leader may have retired a shard while this node was cut off.
+        let is_ended = |it: &Arc<Served>| self.is_fenced() || state.retired.contains_key(&it.shard);
+        for served in self.all_served().into_iter().filter(is_ended) {
             served.disk.stop();
             self.begin(served.shard, state, move |node, _| {
                 node.let_go(served.shard, &served);
                 Ok(())
             });
         }
-        for (&shard, (term, version)) in &state.terms {
+        for (&shard, (term, version)) in state.terms.iter().filter(|_| !self.is_fenced()) {
             let is_mine = term.owner == Some(self.me);
             let served = self.served.lock().get(&shard).cloned();
             if let Some(served) = served {

@@ -7,6 +7,7 @@ use std::io;
 use std::sync::Arc;
 
 use thetis_catalog::bucket::backup::Backup;
+use thetis_catalog::bucket::fence::Fence;
 use thetis_catalog::bucket::series::Scope;
 use thetis_catalog::{Catalog, Environment, Level};
 use thetis_meta::MetaStore;
@@ -30,15 +31,26 @@ pub struct Objects {
 pub(crate) struct Bucket {
     pub(crate) objects: Objects,
     backup: Arc<Backup>,
+    fence: Arc<Fence>,
+}
+
+impl crate::Running {
+    /// Whether a restored cluster has taken the bucket. The node then serves no shard, so local topics stop too.
+    pub(crate) fn is_fenced(&self) -> bool {
+        self.objects.as_ref().is_some_and(|bucket| bucket.fence.is_raised())
+    }
 }
 
 impl Bucket {
     /// Backs up what is changed through `environment.meta` from now on, beside the objects of the first shard.
     pub(crate) fn open(objects: Objects, environment: &mut Environment) -> io::Result<Bucket> {
-        let first = marker::follow((objects.place)(ShardId(0))?, &environment.meta);
+        let first = (objects.place)(ShardId(0))?;
+        let fence =
+            Fence::new(Arc::clone(&first), &environment.meta, Arc::clone(&environment.clock));
+        let first = fence.guard(marker::follow(first, &environment.meta));
         let backup = Backup::start(Arc::clone(&environment.meta), first, Scope::Cluster)?;
         environment.meta = backup.clone();
-        Ok(Bucket { objects, backup })
+        Ok(Bucket { objects, backup, fence })
     }
 
     /// The object log of a shard that this node leads, as `meta` knows it.
@@ -51,7 +63,8 @@ impl Bucket {
         let Environment { clock, entropy, .. } = catalog.environment().clone();
         let store = (self.objects.place)(shard)?;
         let store = marker::recognise(store, Arc::clone(meta), Arc::clone(&entropy));
-        let store = self.backup.gate(store.map_err(io::Error::other)?, Arc::downgrade(catalog));
+        let store = self.fence.guard(store.map_err(io::Error::other)?);
+        let store = self.backup.gate(store, Arc::downgrade(catalog));
         let mut options = self.objects.options.clone();
         if let Some(cache) = &mut options.disk_cache {
             cache.directory.push(shard.to_string());
@@ -72,7 +85,7 @@ impl Bucket {
         catalog: &Arc<Catalog>,
         check_retired: &dyn Fn() -> io::Result<()>,
     ) -> io::Result<()> {
-        let mut store = (self.objects.place)(shard)?;
+        let mut store = self.fence.guard((self.objects.place)(shard)?);
         // A shard that never had objects may have no marker either.
         if erase::has_logs(&*store)? {
             store = self.backup.gate(marker::follow(store, meta), Arc::downgrade(catalog));

@@ -10,13 +10,13 @@ use crate::records::{self, State};
 use crate::{Cluster, Error, Running, level};
 
 impl State {
-    /// The shards without a leader that too few nodes are there to take over, and of which `node` has a replica.
+    /// The shards without a leader or a journal that too few nodes are there to take over, and of which `node` has a replica.
     pub(crate) fn shards_that_need(&self, node: u32) -> Vec<ShardId> {
         let needs = |shard: &ShardId| {
             let replicas = self.replicas.get(shard).map(Vec::as_slice).unwrap_or_default();
             let there = replicas.iter().filter(|it| self.alive.contains(&it.node)).count();
             replicas.iter().any(|it| it.node == node)
-                && self.leader(*shard).is_none()
+                && (self.leader(*shard).is_none() || self.is_without_journal(*shard))
                 && there < fences_needed(replicas.len())
         };
         self.terms.keys().copied().filter(needs).collect()

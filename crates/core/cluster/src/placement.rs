@@ -12,6 +12,7 @@ use thetis_types::ShardId;
 
 use crate::identity::distinct;
 use crate::records::{ReplicaRecord, State};
+use crate::served::has_quorum;
 use crate::{Cluster, Running};
 
 /// How long a node may be away before its replicas are made elsewhere, unless [`Cluster::set_replace_after`] says otherwise.
@@ -61,10 +62,13 @@ impl Plan {
                 self.missed.entry(replica.node).or_insert(now);
             }
         }
+        // This leader has every record, but acknowledges none until it has other followers.
+        let is_stuck = !has_quorum(shard, state);
         let is_kept = |node: &u32| {
             let since = self.missed.get(node);
             state.nodes.contains_key(node)
                 && since.is_none_or(|since| now.saturating_sub(*since) < replace_after)
+                && !(is_stuck && here.is_replaced(*node, shard, state))
         };
         let kept: Vec<u32> = self.settled.iter().map(|it| it.node).filter(is_kept).collect();
         choose(here.me, &kept, &state.record(shard).replicas, state)

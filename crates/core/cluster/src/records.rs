@@ -141,6 +141,9 @@ pub(crate) struct Term {
     /// Set if the shard has ended. It has no leader then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) retired: Option<Retirement>,
+    /// Whether the leader leaves the journal closed: see [`crate::without_journal`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) without_journal: bool,
 }
 
 /// How far a retired shard is gone.
@@ -155,7 +158,7 @@ pub(crate) enum Retirement {
 
 impl Term {
     pub(crate) fn new(epoch: u64, owner: Option<u32>) -> Term {
-        Term { epoch, owner, equal: Vec::new(), retired: None }
+        Term { epoch, owner, equal: Vec::new(), retired: None, without_journal: false }
     }
 }
 
@@ -459,7 +462,8 @@ impl State {
                 awaited,
                 home: self.home(*shard),
                 is_closed: self.purpose(*shard) == Purpose::Closed,
-                is_reserved: matches!(self.purpose(*shard), Purpose::Assigned | Purpose::Full),
+                is_reserved: term.without_journal
+                    || matches!(self.purpose(*shard), Purpose::Assigned | Purpose::Full),
             };
             (*shard, shard_now)
         };

@@ -19,8 +19,13 @@ struct OfShard {
     disk: Arc<ReplicatedDisk>,
     /// Whether the shard is also served without a quorum of its replicas, from BookKeeper.
     may_lack_quorum: bool,
-    meta: Arc<dyn MetaStore>,
-    term: Guard,
+    term: TermOnly,
+}
+
+/// Stands for the replicas of a shard that uses none.
+pub(crate) struct TermOnly {
+    pub(crate) meta: Arc<dyn MetaStore>,
+    pub(crate) term: Guard,
 }
 
 impl Served {
@@ -32,8 +37,7 @@ impl Served {
         Arc::new(OfShard {
             disk: Arc::clone(&self.disk),
             may_lack_quorum: has_bookkeeper,
-            meta: Arc::clone(meta),
-            term: self.guard.clone(),
+            term: TermOnly { meta: Arc::clone(meta), term: self.guard.clone() },
         })
     }
 }
@@ -53,8 +57,26 @@ impl ShardReplicas for OfShard {
         if self.disk.reaches_quorum() || !self.may_lack_quorum {
             return self.disk.confirm(CONFIRM_MAX);
         }
+        self.term.confirm() && !self.disk.is_stopped()
+    }
+
+    fn guard(&self) -> Option<Guard> {
+        self.term.guard()
+    }
+}
+
+impl ShardReplicas for TermOnly {
+    fn in_sync(&self) -> usize {
+        0
+    }
+
+    fn wait_for(&self, _: usize) -> usize {
+        0
+    }
+
+    fn confirm(&self) -> bool {
         let term = self.meta.get(&self.term.key).ok().flatten();
-        term.is_some_and(|term| term.version == self.term.version) && !self.disk.is_stopped()
+        term.is_some_and(|term| term.version == self.term.version)
     }
 
     fn guard(&self) -> Option<Guard> {

@@ -47,7 +47,7 @@ enum Local {
 }
 
 /// Whether enough nodes with a replica of `shard` are there to write to it.
-fn has_quorum(shard: ShardId, state: &State) -> bool {
+pub(crate) fn has_quorum(shard: ShardId, state: &State) -> bool {
     state.replicas.get(&shard).is_none_or(|replicas| {
         replicas.iter().filter(|it| state.alive.contains(&it.node)).count()
             >= quorum(replicas.len())
@@ -196,6 +196,9 @@ impl Running {
         version: Version,
         state: &State,
     ) -> Result<(), Error> {
+        if term.without_journal {
+            return self.serve_without_journal(shard, term.epoch, version);
+        }
         let Some(named) = read_replicas(&*self.environment.meta, shard)? else { return Ok(()) };
         let own = ReplicaRecord { node: self.me, copy: self.replica_service.id(shard)?.0 };
         let plan = Plan::of(named, own);
@@ -262,9 +265,13 @@ impl Running {
         Ok(Arc::new(journal))
     }
 
-    fn open(&self, shard: ShardId, served: &Served, guard: Guard) -> Result<(), Error> {
-        let journal = (served.local != Local::Skipped).then(|| self.open_journal(shard, served));
-        let journal = journal.transpose()?;
+    /// Opens the engines of a shard beside `journal`. Loads no stream.
+    pub(crate) fn open_store(
+        &self,
+        shard: ShardId,
+        journal: Option<Arc<dyn Wal>>,
+        guard: Guard,
+    ) -> Result<Store, Error> {
         let environment = self.environment.clone();
         let meta = ScopedStore::new(environment.meta, shard_key(shard), Some(guard));
         let meta: Arc<dyn MetaStore> = Arc::new(meta);
@@ -277,10 +284,16 @@ impl Running {
             limits.materializing = bucket.objects.materializing.clone();
             engines.objects = Some(bucket.open_shard(shard, &meta, &self.catalog)?);
         }
-        let store = Store::open_unloaded(engines, Arc::clone(&meta), clock, entropy, limits);
-        let store = store.map_err(std::io::Error::other)?;
+        let store = Store::open_unloaded(engines, meta, clock, entropy, limits);
+        Ok(store.map_err(std::io::Error::other)?)
+    }
+
+    fn open(&self, shard: ShardId, served: &Served, guard: Guard) -> Result<(), Error> {
+        let journal = (served.local != Local::Skipped).then(|| self.open_journal(shard, served));
+        let store = self.open_store(shard, journal.transpose()?, guard)?;
         if served.local != Local::Skipped {
-            crate::forced::accept_older_journal(&store, &*meta).map_err(std::io::Error::other)?;
+            crate::forced::accept_older_journal(&store, &**store.meta())
+                .map_err(std::io::Error::other)?;
         }
         let report = store.load().map_err(std::io::Error::other)?;
         let store = Arc::new(store);

@@ -13,7 +13,9 @@ use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
 use thetis_meta::{Condition, Version, Write};
-use thetis_replication::{FenceError, Floors, Reach, Refusal, ReplicaId, fence, fences_needed};
+use thetis_replication::{
+    FenceError, Floors, Reach, Refusal, ReplicaId, fence, fences_needed, quorum,
+};
 use thetis_types::sync::mpsc;
 use thetis_types::{ShardId, planted, thread};
 
@@ -126,6 +128,13 @@ impl Running {
         }
         let candidates = fenced.candidates(replicas.len(), &floors);
         let Some(best) = choose(candidates, replicas.len(), &floors, state) else {
+            let silent = replicas.iter().filter(|it| !fenced.responses.has(it.node));
+            let replaced = silent.filter(|it| self.is_replaced(it.node, shard, state)).count();
+            if self.is_disposable && fenced.emptied + replaced >= quorum(replicas.len()) {
+                let leader = state.successor(shard, &replicas).unwrap_or(self.me);
+                let term = Term { without_journal: true, ..Term::new(epoch, Some(leader)) };
+                return self.write_term(shard, &term, version).map(drop);
+            }
             tracing::warn!(
                 %shard, replicas = replicas.len(), responded = fenced.replicas.len(),
                 "the replicas that respond may lack acknowledged records; the shard waits for more of them"

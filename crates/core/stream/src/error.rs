@@ -96,6 +96,9 @@ pub enum Refusal {
         /// The profile.
         profile: Profile,
     },
+    /// The stream may have records in a journal that is out of reach.
+    #[error("the stream waits for disks that were lost; `thetis health` says how to continue")]
+    Withheld,
     /// The copy in objects is too far behind.
     #[error(
         "objects are behind by {lag}; the bound is {max}; wait until they catch up, then retry"
@@ -130,6 +133,7 @@ impl Refusal {
             Refusal::Deleted => ErrorKind::NotFound,
             Refusal::Broken
             | Refusal::Moved
+            | Refusal::Withheld
             | Refusal::NoObjects { .. }
             | Refusal::NoBookKeeper { .. } => ErrorKind::Unavailable,
             Refusal::RecordCount { .. }

@@ -191,6 +191,16 @@ fn head(
     if !shared.engines.has(open.home) {
         return record.checkpoint;
     }
+    farthest_head(record, open, own, copy)
+}
+
+/// The head that the logs of the `open` segment give.
+pub(crate) fn farthest_head(
+    record: &StreamRecord,
+    open: &Segment,
+    own: Option<RecoveredLog>,
+    copy: Option<RecoveredLog>,
+) -> Head {
     let start = record.trim.max(open.start);
     let heads = [own, copy].into_iter().flatten().map(|found| found.head);
     let farthest = heads.max_by_key(|head| (head.end, head.version));

@@ -2,10 +2,10 @@
 //! and the state that lanes share. `create` and `delete` create and delete streams; `crate::lane`
 //! operates on a single stream.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use thetis_meta::{
     BATCH_WRITES_MAX, Condition, Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Resolved,
@@ -41,6 +41,7 @@ mod rewritten;
 mod space;
 mod views;
 mod waits;
+mod without_journal;
 
 use calendar::Calendar;
 pub use create::{NewStream, StreamSpec, plan_elsewhere};
@@ -103,6 +104,8 @@ pub struct Store {
     /// The ids of abandoned streams, so that [`Store::find`] does not load them again. The flag
     /// says whether the deletion has been written.
     unfindable: Mutex<HashMap<StreamId, bool>>,
+    /// See [`Store::withheld`]. They are not in `streams`.
+    withheld: Mutex<BTreeMap<StreamId, (Stream, String)>>,
     materializers: Vec<JoinHandle<()>>,
 }
 
@@ -125,6 +128,8 @@ pub(crate) struct Shared {
     /// The calendar's time when it was last read. A clock that is behind it was set back.
     stamp_floor_ms: AtomicI64,
     arrivals: Mutex<arrivals::Arrivals>,
+    /// Set if the journal is out of reach: the parts that needed it when the store opened.
+    waiting: OnceLock<BTreeSet<StreamId>>,
     incarnation: u32,
     /// Ids that are reserved and not yet assigned.
     free_ids: Mutex<Range<u64>>,
@@ -303,6 +308,7 @@ impl Store {
             calendar: Mutex::default(),
             stamp_floor_ms: AtomicI64::new(0),
             arrivals: Mutex::default(),
+            waiting: OnceLock::new(),
             incarnation: 0,
             free_ids: Mutex::default(),
             above_logs: first.0,
@@ -323,6 +329,7 @@ impl Store {
             unloaded,
             abandoned: Mutex::default(),
             unfindable: Mutex::default(),
+            withheld: Mutex::default(),
             materializers,
         })
     }

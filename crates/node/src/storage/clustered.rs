@@ -16,7 +16,7 @@ use thetis_journal::{Disk, OsDisk};
 use thetis_meta::MetaError;
 use thetis_net::Suspension;
 use thetis_net::peer::{Names, Peers, Service};
-use thetis_types::clock::{Clock, Entropy};
+use thetis_types::clock::Clock;
 use thetis_types::measure::Samples;
 use thetis_types::{Fault, FaultCode, ShardId};
 
@@ -100,10 +100,9 @@ impl Clustered {
         let Endpoints { kafka, listeners, kafka_nodes, text } = endpoints;
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
         let objects = objects(settings, &clock)?;
-        let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy);
         let is_new = !settings.data_dir.join(thetis_meta::EMBEDDED_FILE).exists();
         let check_founding = || match &objects {
-            Some(objects) if is_new && is_used(objects) => Err(objects_of_another()),
+            Some(objects) if is_new => prepare_founding(settings, objects, startup),
             _ => Ok(()),
         };
         make_room(&settings.data_dir);
@@ -131,12 +130,13 @@ impl Clustered {
             environment: Environment {
                 meta: metadata.store(),
                 clock,
-                entropy,
+                entropy: Arc::new(SystemEntropy),
                 durability: settings.durability,
             },
             defaults: defaults.map_err(failed)?,
             name: metadata.name(),
             is_founder,
+            has_external_metadata: settings.metadata_url.is_some(),
             boot: boot(settings),
             node,
             address: port.address.to_string(),
@@ -212,10 +212,10 @@ impl Clustered {
         }
         let remove = || {
             for name in self.metadata.replaced()? {
-                // The node first, because `forget` refuses if it runs, or if a quorum or the last replica needs it. And
+                // The node first, because `succeed` refuses if it runs, or if a quorum or the last replica needs it. And
                 // without the membership, another try would not find the node.
                 if let Some(node) = self.cluster.named(name)? {
-                    self.cluster.forget(node)?;
+                    self.cluster.succeed(node)?;
                     tracing::info!(node, "removed a node that this node has replaced");
                 }
                 self.metadata.remove(name)?;
@@ -369,9 +369,22 @@ fn check_objects(
     if view.shards.is_empty() { Err(objects_of_another()) } else { Ok(()) }
 }
 
+/// Before a cluster is created in an empty directory: restores the bucket's cluster if that is asked for, or else refuses
+/// a used bucket.
+fn prepare_founding(
+    settings: &Settings,
+    objects: &Objects,
+    startup: &Startup,
+) -> Result<(), Error> {
+    if !settings.cluster_restore.is_empty() {
+        return super::restore::restore(settings, objects, startup);
+    }
+    if is_used(objects) { Err(objects_of_another()) } else { Ok(()) }
+}
+
 fn objects_of_another() -> Error {
     Error::failed("objects.url: it has the objects of another node or cluster")
-        .hint("name another prefix, or mount the data directory that belongs to it; if all disks are lost, run `thetis recover`")
+        .hint("name another prefix, or mount the data directory that belongs to it; if all disks are lost, set cluster.restore or run `thetis recover`")
 }
 
 /// Whether some node keeps objects in the first shard's part, as far as the store says.

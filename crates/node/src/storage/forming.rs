@@ -33,7 +33,7 @@ const MEMBERS_CHECK_EVERY: Duration = Duration::from_millis(200);
 /// How long a starting member waits for a response from another process with its id.
 const ORIGINAL_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Blocks until the node is a member. `check_founding` may still refuse a new cluster.
+/// Blocks until the node is a member. `check_founding` may still refuse a new cluster, or restore its data.
 pub(super) fn member(
     settings: &Settings,
     port: &NodePort,
@@ -76,7 +76,7 @@ pub(super) fn member(
         match decided.map_err(|error| not_formed(settings, standing, &error))? {
             Forming::Found => {
                 check_founding()?;
-                match standing {
+                match self::standing(settings, origin)? {
                     Standing::HasData => Origin::FoundedWithData.write(data)?,
                     _ => Origin::FoundedEmpty.write(data)?,
                 }

@@ -207,7 +207,8 @@ impl Catalog {
                 let _ =
                     self.environment().meta.write(Write::delete(place_key(known.topic, *stream)));
             }
-            let store = store.filter(|store| store.get(known.place.part).is_none());
+            let part = known.place.part;
+            let store = store.filter(|store| store.get(part).is_none() && !store.is_withheld(part));
             arrivals.extend(store.map(|store| (*stream, known, store)));
         }
         let Some((_, first, _)) = arrivals.first() else { return Ok(()) };

@@ -115,6 +115,7 @@ impl Place {
             defaults: Defaults::default(),
             name,
             is_founder: true,
+            has_external_metadata: false,
             boot: Some(self.boot.clone()),
             node: Node {
                 id: 0,

@@ -24,7 +24,7 @@ impl Stream {
     /// An append triggers such a retry too.
     pub fn set_profile(&self, profile: Profile) -> Result<(), StreamError> {
         let _act = self.lane.acts.lock();
-        self.change(profile, false)
+        self.change(self.lane.shared.usable(profile), false)
     }
 
     /// [`Stream::set_profile`] for a caller that already holds `acts`, the lock that serialises

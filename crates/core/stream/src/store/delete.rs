@@ -36,7 +36,9 @@ impl Store {
         let loaded: Vec<StreamId> =
             ids.iter().copied().filter(|id| self.get(*id).is_some()).collect();
         self.unfindable.lock().extend(loaded.into_iter().map(|id| (id, false)));
-        let streams = self.forget(ids);
+        let mut streams = self.forget(ids);
+        let withheld = ids.iter().filter(|id| self.shared.waits_for_journal(**id));
+        streams.extend(withheld.filter_map(|id| Some(self.withheld.lock().remove(id)?.0)));
         streams.iter().for_each(Stream::end);
         self.abandoned.lock().extend(streams);
     }

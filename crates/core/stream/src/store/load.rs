@@ -50,7 +50,8 @@ impl Store {
     pub fn load_those(&self, ids: impl Iterator<Item = StreamId>) -> Result<(), StreamError> {
         let mut missing: BTreeSet<StreamId> = {
             let streams = self.streams.read();
-            ids.filter(|id| !streams.contains_key(id)).collect()
+            ids.filter(|id| !streams.contains_key(id) && !self.shared.waits_for_journal(*id))
+                .collect()
         };
         while let Some(first) = missing.first().copied() {
             let range = KeyRange::under(streams_key()).starting_at(stream_key(first));
@@ -83,6 +84,9 @@ impl Store {
     ) -> Result<Option<Stream>, StreamError> {
         if record.lifecycle == Lifecycle::Deleting {
             return Ok(None);
+        }
+        if self.shared.waits_for_journal(id) {
+            return Err(StreamError::Refused { stream: id, why: crate::error::Refusal::Withheld });
         }
         if self.lacks_bookkeeper(record) {
             return Err(StreamError::Refused {
@@ -124,12 +128,16 @@ impl Store {
             range = page.next;
         }
         let unloaded = self.unloaded.lock().take();
+        report.streams = self.len();
+        // The lists of logs also speak of the journal.
+        if self.shared.waiting.get().is_some() {
+            return Ok(report);
+        }
         let unclaimed = unloaded.map_or_else(Vec::new, |unloaded| unloaded.logs.unclaimed());
         report.unknown = self.discard_rewritten(unclaimed)?;
         let is_gone =
             |item: &Item| UNCOPIED.stream_of(&item.key).is_some_and(|id| self.get(id).is_none());
         delete_under(&*self.shared.meta, UNCOPIED.all(), is_gone)?;
-        report.streams = self.len();
         Ok(report)
     }
 
@@ -156,7 +164,12 @@ impl Store {
                         detail,
                     });
                 }
-                self.load_one(id, &record, unloaded);
+                if self.shared.waits_for_journal(id) {
+                    let stream = recover(&self.shared, id, &record, &mut unloaded.logs);
+                    self.withheld.lock().insert(id, (stream, record.label));
+                } else {
+                    self.load_one(id, &record, unloaded);
+                }
             } else if is_forgotten(&self.shared, id, &record, &mut unloaded.logs) {
                 let its = Condition::Version(item.stored.version);
                 gone.push(Write::delete(item.key).only_if(its));

@@ -7,7 +7,7 @@ use thetis_meta::{Key, KeyRange, MetaError, PAGE_ITEMS_MAX, Write, write_all};
 use thetis_types::{Profile, StreamId};
 
 use super::{Store, StreamSpec};
-use crate::error::StreamError;
+use crate::error::{Refusal, StreamError};
 use crate::lane::Stream;
 
 /// The envelope of the metadata record that holds an internal stream's id.
@@ -58,7 +58,10 @@ impl Store {
     /// # Errors
     /// Metadata failed or cannot be understood.
     pub fn has_own(&self, name: &'static str) -> Result<bool, StreamError> {
-        Ok(self.find_own(&all().word(name))?.is_some())
+        match self.find_own(&all().word(name)) {
+            Err(StreamError::Refused { why: Refusal::Withheld, .. }) => Ok(true),
+            found => Ok(found?.is_some()),
+        }
     }
 
     pub(super) fn find_own(&self, key: &Key) -> Result<Option<Stream>, StreamError> {
@@ -68,6 +71,7 @@ impl Store {
     }
 
     pub(super) fn create_own(&self, key: Key, spec: StreamSpec) -> Result<Stream, StreamError> {
+        let spec = StreamSpec { profile: self.shared.usable(spec.profile), ..spec };
         let new = self.plan(&[spec]).map_err(failed)?;
         let name = Write::put(key, seal(new[0].id()));
         write_all(&*self.shared.meta, vec![new[0].write(), name]).map_err(failed)?;

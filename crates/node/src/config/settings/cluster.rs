@@ -19,6 +19,10 @@ macro_rules! rows {
         /// cluster. If it is among them and none of them has a cluster, they create one.
         cluster_join: Seeds { key: "cluster.join", flag: "join", default: "" }
 
+        /// A name for one restore, such as the date. Nodes with empty directories then restore the cluster of objects.url instead
+        /// of creating a new one, and fence the old cluster. Members ignore it, and each name restores only once.
+        cluster_restore: String { key: "cluster.restore", flag: "cluster-restore", default: "" }
+
         /// The number that a new node asks its cluster for; 0 for the next one. The node that creates the cluster is node 1, and no
         /// number is given twice, not even after a lost disk.
         cluster_node_id: u32 {

@@ -1,0 +1,84 @@
+//! Which nodes have been replaced by empty ones, in a cluster whose metadata and records are kept outside its nodes.
+//! No record depends on the answer: it only decides when shards stop waiting, and `without_journal` decides what is safe.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use thetis_types::ShardId;
+use thetis_types::sync::Mutex;
+
+use crate::records::{NodeRecord, Purpose, ReplicaRecord, State};
+use crate::{Cluster, Error, Running};
+
+/// How long a stopped node may take to restart before a node at another address counts as its replacement.
+const RESTART_MAX: Duration = Duration::from_secs(15);
+
+/// Since when each node has no lease, by the monotonic clock.
+#[derive(Default)]
+pub(crate) struct Absences(Mutex<BTreeMap<u32, Duration>>);
+
+impl Absences {
+    pub(crate) fn follow(&self, state: &State, now: Duration) {
+        let mut since = self.0.lock();
+        let away = state.nodes.keys().filter(|node| !state.alive.contains(node));
+        *since = away.map(|node| (*node, since.get(node).copied().unwrap_or(now))).collect();
+    }
+}
+
+impl State {
+    /// A leader for a shard whose replicas `named` are lost: the node that will be its home, or else each in turn.
+    ///
+    /// SUBTLE: it has none of them. A node before 0.5.0 would lead with its replica, however far behind that is.
+    pub(crate) fn successor(&self, shard: ShardId, named: &[ReplicaRecord]) -> Option<u32> {
+        let is_spare = |node: &u32| self.may_lead(*node) && named.iter().all(|it| it.node != *node);
+        let spare = Vec::from_iter(self.alive.iter().copied().filter(is_spare));
+        let address = |node: u32| &self.nodes[&node].node.kafka;
+        let home = self.home(shard).map(address);
+        let in_turn = spare.get((shard.0 as usize).checked_rem(spare.len())?);
+        spare.iter().find(|it| Some(address(**it)) == home).or(in_turn).copied()
+    }
+}
+
+impl Running {
+    /// Whether the process of `node` has ended, and another node can take its replica of `shard`. May call the node.
+    ///
+    /// Silence is not enough. Nodes that are merely cut off would go on confirming their leader (invariant CONFIRM).
+    pub(crate) fn is_replaced(&self, node: u32, shard: ShardId, state: &State) -> bool {
+        if !self.is_disposable || state.alive.contains(&node) {
+            return false;
+        }
+        let Some(old) = state.nodes.get(&node) else { return true };
+        let live = || state.alive.iter().filter_map(|it| state.nodes.get(it));
+        let has_its_port = |it: &NodeRecord| it.copies == old.copies;
+        let has_successor = live()
+            .any(|it| it.node.id > node && (has_its_port(it) || it.node.kafka == old.node.kafka));
+        let now = self.environment.clock.monotonic();
+        let is_overdue =
+            self.absences.0.lock().get(&node).is_some_and(|it| now >= *it + RESTART_MAX);
+        let named = state.replica_nodes(shard);
+        let has_spare = live().any(|it| !named.contains(&it.node.id));
+        (has_successor || (is_overdue && has_spare))
+            && (live().any(has_its_port) || self.replica_service.network().is_refused(&old.peer()))
+    }
+}
+
+impl Cluster {
+    /// Forgets a node whose place this one has taken. With shared storage, this node becomes the home of its shard and
+    /// closes its own new one, because closing the old shard would copy all of its records.
+    ///
+    /// # Errors
+    /// As [`Cluster::forget`].
+    pub fn succeed(&self, old: u32) -> Result<(), Error> {
+        let node = &self.node;
+        if node.is_disposable && self.removable(old, false)?.is_some() {
+            let state = State::read(&*node.environment.meta)?;
+            let brought = crate::shards::first_shard(node.me);
+            let inherited = state.shards_of(old, Purpose::Open).next();
+            if let Some(shard) = inherited.filter(|_| state.check_level().is_ok()) {
+                node.change_shard(shard, |record| record.home = node.me)?;
+                node.close_shard(brought)?;
+            }
+        }
+        self.forget(old)
+    }
+}

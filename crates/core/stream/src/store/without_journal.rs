@@ -1,0 +1,115 @@
+//! A store whose journal is out of reach, and may have records (rows @M and @N of docs/formats/stream-record.md).
+//! Decides which streams are whole without it, and keeps the others from being served.
+
+use std::collections::BTreeSet;
+
+use thetis_meta::{KeyRange, PAGE_ITEMS_MAX, Write, write_all};
+use thetis_types::{Head, Home, Offset, Profile, StreamId, planted};
+use thetis_wal::RecoveredLog;
+
+use super::{OpenError, Shared, Store, id_in, stream_key, streams_key};
+use crate::record::{Lifecycle, SEGMENTS_MAX, Segment, StreamRecord};
+use crate::recover::{FoundLogs, farthest_head};
+
+/// Whether the journal may be the only place of an acknowledged record (invariant KNOWN-END).
+fn needs_journal(id: StreamId, record: &StreamRecord, found: &FoundLogs) -> bool {
+    // Records before the checkpoint may have been acknowledged under a profile that did not wait for their upload.
+    let is_bounded = record.profile.awaits_copy()
+        || record.lifecycle == Lifecycle::Sealed
+        || (record.in_objects && planted("empty nodes: what was uploaded counts as all"));
+    let last_end = if is_bounded { record.checkpoint.end } else { Offset(u64::MAX) };
+    let chain = record.chain(id);
+    let ends = chain.iter().skip(1).map(|next| next.start).chain([last_end]);
+    chain.iter().zip(ends).any(|(segment, end)| {
+        let start = segment.start.max(record.trim);
+        let covers = |copy: RecoveredLog| copy.start <= start && copy.head.end >= end;
+        segment.home == Home::Journal
+            && start < end
+            && !found.peek(segment.log, Home::Object).is_some_and(covers)
+    })
+}
+
+impl Shared {
+    /// The profile that a stream gets here for `wanted`. Objects keep the promises of a journal that is copied to them.
+    pub(crate) fn usable(&self, wanted: Profile) -> Profile {
+        let is_copied = wanted.home() == Home::Journal && wanted.needs_objects();
+        if is_copied && self.waiting.get().is_some() {
+            Profile::ObjectWalSyncObject
+        } else {
+            wanted
+        }
+    }
+
+    pub(super) fn waits_for_journal(&self, part: StreamId) -> bool {
+        self.waiting.get().is_some_and(|waiting| waiting.contains(&part))
+    }
+}
+
+impl Store {
+    /// Prepares a store that was opened without its journal; call it before any stream is loaded. Returns false, and
+    /// changes nothing, if no stream needs that journal, so that an empty one can replace it.
+    ///
+    /// Otherwise the streams that need it are [withheld](Store::withheld), and the others go on without a journal.
+    ///
+    /// # Errors
+    /// Metadata failed or cannot be understood. The store must not be used; open it again.
+    pub fn withhold_local_streams(&self) -> Result<bool, OpenError> {
+        let unloaded = self.unloaded.lock();
+        let found = &unloaded.as_ref().expect("no stream is loaded yet").logs;
+        let (local, whole): (Vec<_>, Vec<_>) =
+            self.live_records()?.into_iter().partition(|(id, it)| needs_journal(*id, it, found));
+        if local.is_empty() {
+            return Ok(false);
+        }
+        let mut waiting = BTreeSet::from_iter(local.into_iter().map(|(id, _)| id));
+        let mut writes = Vec::new();
+        let is_copied = |it: &StreamRecord| it.profile.home() == Home::Journal && it.in_objects;
+        for (id, mut record) in whole.into_iter().filter(|(_, record)| is_copied(record)) {
+            if record.segments.len() >= SEGMENTS_MAX {
+                waiting.insert(id);
+                continue;
+            }
+            // A new segment: if the journal returns, its log may go on with records that were never acknowledged.
+            let open = record.chain(id).pop().expect("a chain has an open segment");
+            let copy = found.peek(open.log, Home::Object);
+            record.checkpoint = farthest_head(&record, &open, None, copy);
+            let Head { end: start, bytes, .. } = record.checkpoint;
+            let log = self.shared.new_log()?;
+            record.roll_over(id, Segment { log, home: Home::Object, start, bytes });
+            record.profile = Profile::ObjectWalSyncObject;
+            writes.push(Write::put(stream_key(id), record.encode()));
+        }
+        write_all(&*self.shared.meta, writes)?;
+        self.shared.waiting.get_or_init(|| waiting);
+        Ok(true)
+    }
+
+    fn live_records(&self) -> Result<Vec<(StreamId, StreamRecord)>, OpenError> {
+        let mut records = Vec::new();
+        let mut range = Some(KeyRange::under(streams_key()));
+        while let Some(part) = range {
+            let page = self.shared.meta.range(&part, PAGE_ITEMS_MAX)?;
+            for item in page.items {
+                let id = id_in(&item.key)?;
+                let record = StreamRecord::decode(&item.stored.value).map_err(|error| {
+                    OpenError::Record { what: id.to_string(), detail: error.to_string() }
+                })?;
+                records.extend((record.lifecycle != Lifecycle::Deleting).then_some((id, record)));
+            }
+            range = page.next;
+        }
+        Ok(records)
+    }
+
+    /// The parts that wait for the journal, with their labels. They can only be [abandoned](Store::abandon).
+    #[must_use]
+    pub fn withheld(&self) -> Vec<(StreamId, String)> {
+        self.withheld.lock().iter().map(|(part, (_, label))| (*part, label.clone())).collect()
+    }
+
+    /// Whether `part` is one of [`Store::withheld`].
+    #[must_use]
+    pub fn is_withheld(&self, part: StreamId) -> bool {
+        self.shared.waits_for_journal(part) && self.withheld.lock().contains_key(&part)
+    }
+}
