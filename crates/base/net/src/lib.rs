@@ -22,6 +22,7 @@ mod suspension;
 pub mod tls;
 mod turns;
 pub mod usage;
+pub mod window;
 
 pub use address::Address;
 pub use clients::{Clients, Connected};

@@ -27,7 +27,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use thetis_access::Caller;
-use thetis_net::memory::{PACE_INTERVAL, TooSlow};
+use thetis_net::memory::{PACE_INTERVAL, SMALL_BYTES, TooSlow};
+use thetis_net::window::{REQUESTS_MAX, Slot, Window};
 use thetis_net::{Connection, LOGIN_BYTES_MAX, Newcomer, Protocol};
 use tokio::io::AsyncRead;
 use tokio::sync::{Notify, mpsc, watch};
@@ -51,8 +52,8 @@ use crate::wire::{
 };
 use crate::zones::zone_in;
 
-/// Requests of one connection that may wait for their responses.
-const OUTSTANDING_MAX: usize = 64;
+/// Requests of one connection that may wait for their responses, whatever their size. See [`Window`].
+const ASSURED_REQUESTS: usize = 64;
 
 /// Bytes of a large request that arrive before it gets memory, so that announcing one holds none.
 const FIRST_BYTES: usize = 16 << 10;
@@ -147,6 +148,8 @@ struct RequestContext {
     arrived: Duration,
     version: i16,
     correlation_id: i32,
+    /// Of its frame.
+    bytes: usize,
     metered: Metered,
     charge: Option<Charge>,
 }
@@ -180,7 +183,7 @@ pub(crate) async fn run(
         current: consumer.charge().clone(),
         mute: Mute::default(),
     };
-    let (send, receive) = mpsc::channel(OUTSTANDING_MAX);
+    let (send, receive) = mpsc::channel(REQUESTS_MAX);
     let (gate, throttle) = (Gate::default(), Throttle::default());
     let requests = Requests {
         responses: &responses,
@@ -191,6 +194,7 @@ pub(crate) async fn run(
         throttle,
         consumer,
         cache: CoordinatorCache::Unknown,
+        window: Window::new(ASSURED_REQUESTS, &responses.broker.settings.clients.account),
         send,
     };
     let writes = responses.write_all(receive, writer);
@@ -226,7 +230,8 @@ struct Requests<'a> {
     throttle: Throttle,
     consumer: Consumer,
     cache: CoordinatorCache,
-    send: mpsc::Sender<Outstanding>,
+    window: Window,
+    send: mpsc::Sender<(Outstanding, Slot)>,
 }
 
 impl Requests<'_> {
@@ -391,8 +396,9 @@ impl Requests<'_> {
         self.responses.mute.extend(broker, metered.wait(arrived), arrived);
         let encoded = Encoded { responses: self.responses, api, version, body };
         let (request, charge) = metered.timed_async(encoded.decode()).await?;
+        let charge = Some(charge);
         let asked =
-            RequestContext { api, arrived, version, correlation_id, metered, charge: Some(charge) };
+            RequestContext { api, arrived, version, correlation_id, bytes, metered, charge };
         let has_response = !matches!(&request, Request::Produce(produce) if produce.acks == 0);
         let verdict = self.gate.admit(broker, &caller, request, version);
         let (request, amend) = match verdict {
@@ -511,6 +517,7 @@ impl Requests<'_> {
             arrived,
             version,
             correlation_id,
+            bytes: 0,
             metered: Metered::default(),
             charge: None,
         };
@@ -518,9 +525,16 @@ impl Requests<'_> {
     }
 
     /// Has a request answered behind those before it, while more are read; false when the connection is over.
-    async fn respond_later(&self, outstanding: Outstanding) -> Result<bool, SessionError> {
+    async fn respond_later(&self, mut outstanding: Outstanding) -> Result<bool, SessionError> {
+        let RequestContext { api, bytes, charge, .. } = &mut outstanding.asked;
+        let decoded_bytes = charge.as_ref().map_or(0, Charge::bytes);
+        let slot = self.window.admit(*bytes + decoded_bytes).await;
+        // Otherwise thousands of small requests would count as a large one, which takes a thread.
+        if slot.is_charged() && *api == ApiKey::Produce && decoded_bytes <= SMALL_BYTES {
+            *charge = None;
+        }
         self.responses.waiting.fetch_add(1, Ordering::AcqRel);
         self.responses.behind.fetch_add(outstanding.blocks.into(), Ordering::AcqRel);
-        Ok(self.send.send(outstanding).await.is_ok())
+        Ok(self.send.send((outstanding, slot)).await.is_ok())
     }
 }

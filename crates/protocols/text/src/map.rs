@@ -64,6 +64,11 @@ impl Placed {
         Some(if self.is_put { error.reply_to_put() } else { error.reply() })
     }
 
+    /// Whether its reply waits for the object store.
+    pub(crate) fn awaits_objects(&self) -> bool {
+        self.appending.as_ref().is_ok_and(|(appending, _)| appending.awaits_objects())
+    }
+
     /// Has it committed whether it is waited for or not: others of the connection join its flush.
     pub(crate) fn start(&mut self) {
         if let Ok((appending, _)) = &mut self.appending {

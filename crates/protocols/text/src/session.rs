@@ -12,12 +12,14 @@ mod rights;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use thetis_access::{ANONYMOUS, Caller};
 use thetis_net::memory::{Held, PACE_INTERVAL, Pace, SMALL_BYTES, TooSlow};
 use thetis_net::peer::Incoming;
+use thetis_net::window::{Slot, Window};
 use thetis_net::{Connection, LOGIN_TIME_MAX, Newcomer, Serving, told_to_stop};
 use thetis_types::Offset;
 use tokio::io::AsyncReadExt as _;
@@ -36,8 +38,8 @@ use crate::reply::Reply;
 use crate::segments::{HeldReply, Segments};
 use crate::wire::{Frame, Frames, REQUEST_BYTES_MAX_FIRST};
 
-/// Appends of one connection whose replies are not written.
-const UNANSWERED_MAX: usize = 256;
+/// Appends of one connection that may wait for their replies, whatever their size. See [`Window`].
+const ASSURED_APPENDS: usize = 256;
 
 /// Room made for arriving bytes at a time.
 const READ_BYTES: usize = 64 << 10;
@@ -118,6 +120,9 @@ async fn run(
 ) -> Result<(), SessionError> {
     let mut session = Session {
         connection,
+        window: Window::new(ASSURED_APPENDS, &front.settings.clients.account),
+        slots: Vec::new(),
+        request_bytes: 0,
         front,
         pace: Pace::default(),
         stop,
@@ -153,6 +158,11 @@ struct Session {
     host: String,
     /// Appends in the order of their requests, the replies still to come.
     unanswered: Vec<Placed>,
+    window: Window,
+    /// Their places in it.
+    slots: Vec<Slot>,
+    /// Of the last request.
+    request_bytes: usize,
     following: Option<Reader>,
     /// The same on another node.
     relayed: Option<Relay>,
@@ -209,8 +219,11 @@ impl Session {
                     buffer = BytesMut::from(&buffer[..]);
                 }
             }
-            self.answer_appends().await?;
             let missing = self.frames.missing(&buffer);
+            if missing <= READ_BYTES && self.read_further_appends(&mut buffer) {
+                continue;
+            }
+            self.answer_appends().await?;
             let memory = &self.front.settings.clients.memory;
             // Not for a length alone, which costs the client nothing.
             if held.is_none() && missing > READ_BYTES && buffer.len() >= SMALL_BYTES {
@@ -238,6 +251,17 @@ impl Session {
             }
             held.iter_mut().try_for_each(|held| held.check_pace(buffer.len()))?;
         }
+    }
+
+    /// Reads what has arrived behind unanswered appends to objects, so that it shares their object. Returns whether anything had.
+    fn read_further_appends(&mut self, buffer: &mut BytesMut) -> bool {
+        if !self.unanswered.last().is_some_and(Placed::awaits_objects) || *self.stop.borrow() {
+            return false;
+        }
+        buffer.reserve(READ_BYTES);
+        let read = std::pin::pin!(self.connection.read_buf(buffer));
+        // The next wait finds a connection that has ended.
+        matches!(read.poll(&mut Context::from_waker(Waker::noop())), Poll::Ready(Ok(1..)))
     }
 
     /// Lifts the limits of a connection without a login, if the client is known.
@@ -321,6 +345,7 @@ impl Session {
             Frame::Request(body) => body,
             Frame::BadLength(_) => Bytes::new(),
         };
+        self.request_bytes = body.len();
         match command {
             Ok(command) => {
                 self.see_through(Request::new(&self.front, command, body), has_followed).await
@@ -376,8 +401,9 @@ impl Session {
     }
 
     async fn append(&mut self, append: &command::Append, is_put: bool) -> Attempt {
-        if self.unanswered.len() >= UNANSWERED_MAX {
-            self.answer_appends().await?;
+        match self.window.try_admit(self.request_bytes) {
+            Some(slot) => self.slots.push(slot),
+            None => self.answer_appends().await?,
         }
         let placed = Placed::new(&self.front, append, is_put, &mut self.unanswered).await;
         if let Some(refusal) = placed.refusal().filter(Reply::is_retryable) {
@@ -389,6 +415,7 @@ impl Session {
 
     /// Waits for all appends under way and writes their replies at once.
     async fn answer_appends(&mut self) -> Result<(), SessionError> {
+        let _slots = std::mem::take(&mut self.slots);
         let mut placed = std::mem::take(&mut self.unanswered);
         if placed.is_empty() {
             return Ok(());

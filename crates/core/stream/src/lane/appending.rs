@@ -143,6 +143,12 @@ impl Appending {
         OffsetRange::new(self.placement.base_offset, self.placement.head.end)
     }
 
+    /// Whether its receipt waits for the object store.
+    #[must_use]
+    pub fn awaits_objects(&self) -> bool {
+        self.lane.awaits_objects() || !self.lane.profile().home().is_journal()
+    }
+
     /// Blocks until the append is committed and safe, and published in objects if its profile
     /// requires that. The calling thread may perform a flush on behalf of other waiters.
     ///

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use thetis_net::Connection;
 use thetis_net::memory::{Held, PACE_INTERVAL, SMALL_BYTES, STALL_MAX};
+use thetis_net::window::Slot;
 use tokio::io::{AsyncWriteExt, WriteHalf};
 use tokio::sync::{Notify, mpsc, watch};
 
@@ -60,10 +61,10 @@ impl Responses {
 
     pub(super) async fn write_all(
         &self,
-        mut outstanding: mpsc::Receiver<Outstanding>,
+        mut outstanding: mpsc::Receiver<(Outstanding, Slot)>,
         mut writer: WriteHalf<Connection>,
     ) -> Result<(), SessionError> {
-        while let Some(request) = outstanding.recv().await {
+        while let Some((request, _slot)) = outstanding.recv().await {
             self.write(request, &mut writer).await?;
             self.waiting.fetch_sub(1, Ordering::AcqRel);
         }
@@ -77,7 +78,8 @@ impl Responses {
         writer: &mut WriteHalf<Connection>,
     ) -> Result<(), SessionError> {
         let Outstanding { asked, reply, blocks } = outstanding;
-        let RequestContext { api, arrived, version, correlation_id, mut metered, charge } = asked;
+        let RequestContext { api, arrived, version, correlation_id, mut metered, charge, .. } =
+            asked;
         // These wait for other members. What a group keeps of them counts towards the memory of coordinators.
         let waits = matches!(api, ApiKey::JoinGroup | ApiKey::SyncGroup);
         self.current.set(charge.filter(|_| !waits));

@@ -210,3 +210,19 @@ def case_storm_of_producers(node: Node) -> None:
     until_refused(201, storm, NOT_ENOUGH_REPLICAS)
     # The error and the offset.
     expect(client.call(wire.PRODUCE, 7, sound)[-30:-20], first_response[-30:-20], "the response to a retry")
+
+
+def case_requests_in_flight(node: Node) -> None:
+    """Connections fill their windows, and read no response."""
+    client = client_with_topic(node)
+    small = batch(record(b"x"), 1)
+    requests = frame(wire.PRODUCE, 7, wire.produce_body("t", [small])) * 200_000
+
+    def flood(other: Client) -> Client:
+        other.socket.settimeout(10)
+        with contextlib.suppress(OSError):
+            other.socket.sendall(requests)
+        return other
+
+    flooding = side_by_side(node, 20, flood)
+    expect(client.produce("t", small), 0, f"the error beside {len(flooding)} full connections")

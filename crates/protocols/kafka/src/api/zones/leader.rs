@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use thetis_net::window::REQUESTS_MAX;
 use thetis_net::{Connection, told_to_stop};
 use tokio::io::{ReadHalf, WriteHalf};
 use tokio::sync::{Notify, mpsc, watch};
@@ -18,9 +19,6 @@ use crate::zones::staging::Section;
 
 /// How long a connection may be silent.
 const IDLE_MAX: Duration = Duration::from_secs(600);
-
-/// Produce requests of one connection that wait for their batches, and as many that wait for their commits.
-const OUTSTANDING_MAX: usize = 64;
 
 /// The requests of one connection.
 struct Requests {
@@ -109,8 +107,9 @@ async fn produces(
 ) -> io::Result<()> {
     let stager = broker.zones.stager.as_ref();
     let stager = stager.ok_or_else(|| io::Error::other("this node has no objects.url"))?;
-    let (arrived, mut to_place) = mpsc::channel(OUTSTANDING_MAX);
-    let (placed, mut to_answer) = mpsc::channel(OUTSTANDING_MAX);
+    // The other node limits the bytes that its client has in flight.
+    let (arrived, mut to_place) = mpsc::channel(REQUESTS_MAX);
+    let (placed, mut to_answer) = mpsc::channel(REQUESTS_MAX);
     let read = async move {
         let mut next = Some(first);
         while let Some(frame) = next {
