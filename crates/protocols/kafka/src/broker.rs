@@ -5,13 +5,14 @@ mod lag;
 mod metrics;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use thetis_access::Access;
 use thetis_catalog::{
     Catalog, CatalogError, Change, Environment, Format, Topic, TopicHooks, TopicSpec,
 };
 use thetis_isolation::Committed;
-use thetis_types::StreamId;
+use thetis_types::{StreamId, jobs};
 use tokio::sync::mpsc::unbounded_channel;
 
 pub use self::lag::GroupLag;
@@ -23,6 +24,7 @@ use crate::cluster::leadership::Leadership;
 use crate::cluster::{Cluster, cluster_id};
 use crate::configs::GroupConfigs;
 use crate::coordinator::memory::CoordinatorMemory;
+use crate::coordinator::profile;
 use crate::deletion::Cleanup;
 use crate::fetch::Fetcher;
 use crate::group::{Groups, OFFSETS_TOPIC};
@@ -61,6 +63,7 @@ pub struct Broker {
     pub(crate) shares: Arc<Shares>,
     pub(crate) cleanup: Arc<Cleanup>,
     pub(crate) request_times: RequestTimes,
+    has_current_profiles: AtomicBool,
 }
 
 impl Broker {
@@ -72,6 +75,7 @@ impl Broker {
     pub fn open(catalog: Arc<Catalog>, settings: Settings) -> Result<Arc<Broker>, CatalogError> {
         let broker = Arc::new(Broker::assemble(catalog, settings)?);
         broker.committed.register_kafka(broker.partitions.clone());
+        broker.upgrade_profiles();
         broker.follow_catalog();
         broker.catalog.register(Arc::<Cleanup>::downgrade(&broker.cleanup));
         // In a cluster that needs other nodes, and is left to maintenance.
@@ -131,6 +135,7 @@ impl Broker {
             cluster_id: cluster_id(&catalog)?,
             access: access(&environment, &settings)?,
             producer_ids: ProducerIds::new(environment),
+            has_current_profiles: AtomicBool::new(false),
             request_times: RequestTimes::default(),
             catalog,
             settings,
@@ -240,6 +245,26 @@ impl Broker {
     /// Has the partitions forget producers that were idle for [`Settings::producer_expiration`].
     pub fn expire_producers(&self) {
         self.partitions.expire_producers();
+    }
+
+    /// Saves the producers of partitions in objects, if that is due. To be called every few seconds. Blocks.
+    pub fn checkpoint(&self) {
+        self.upgrade_profiles();
+        if let Err(error) = self.partitions.checkpoint() {
+            jobs::delayed("Kafka's producers", error);
+        }
+    }
+
+    /// Does nothing once it has succeeded. Blocks.
+    fn upgrade_profiles(&self) {
+        if self.has_current_profiles.load(Ordering::Relaxed) {
+            return;
+        }
+        let upgrade = |topic| profile::upgrade(&self.catalog, topic);
+        match upgrade(OFFSETS_TOPIC).and(upgrade(TRANSACTIONS_TOPIC)) {
+            Ok(()) => self.has_current_profiles.store(true, Ordering::Relaxed),
+            Err(error) => jobs::failed("the profile of Kafka's internal topics", error),
+        }
     }
 
     /// The topic of this name, created if that is allowed and it does not exist.

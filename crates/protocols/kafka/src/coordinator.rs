@@ -8,6 +8,7 @@
 
 pub mod machine;
 pub(crate) mod memory;
+pub(crate) mod profile;
 mod running;
 
 use std::collections::{BTreeMap, HashMap};
@@ -15,10 +16,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use thetis_catalog::config::PROFILE;
-use thetis_catalog::{Catalog, CatalogError, Configs, Defaults, Format, Topic, TopicSpec};
+use thetis_catalog::{Catalog, CatalogError, Format, Topic, TopicSpec};
 use thetis_stream::Stream;
-use thetis_types::StreamId;
+use thetis_types::{StreamId, thread};
+use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -28,6 +29,9 @@ use crate::cluster::leadership::{Leadership, Moment, NotLeader, is_served};
 use crate::wire::ErrorCode;
 
 pub(crate) use running::{Running, Task};
+
+/// Partitions in objects that are replayed at once.
+const LOADS_MAX: usize = 16;
 
 /// A state machine that is a replay of a partition of its topic. The topic is compacted, so the last value of each key alone
 /// must give the same state.
@@ -135,10 +139,11 @@ impl<M: Machine> Coordinators<M> {
         };
         // From now on it is known here.
         catalog.find(M::TOPIC)?;
-        for (index, stream) in here::<M>(catalog) {
-            let running = OnceCell::new_with(Some(coordinators.load(&stream)?));
-            coordinators.slots.lock().insert(index, Arc::new(Slot { stream, running }));
-        }
+        let loaded = load_each::<M, _>(catalog, |index, stream| {
+            let running = OnceCell::new_with(Some(coordinators.load(stream)?));
+            Ok((index, Arc::new(Slot { stream: stream.clone(), running })))
+        });
+        *coordinators.slots.lock() = loaded.into_iter().collect::<Result<_, CatalogError>>()?;
         Ok(coordinators)
     }
 
@@ -156,8 +161,11 @@ impl<M: Machine> Coordinators<M> {
             name: M::TOPIC.into(),
             partitions: self.partition_count,
             format: Format::Kafka,
-            configs: own_configs(catalog.defaults())?,
+            configs: BTreeMap::from([("cleanup.policy".into(), "compact".into())]),
         });
+        if made.is_ok() {
+            profile::mark_as_current(catalog, M::TOPIC)?;
+        }
         // Another node may have been faster.
         made.or_else(|error| catalog.get(M::TOPIC).ok_or(error))
     }
@@ -275,10 +283,10 @@ impl<M: Machine> Coordinators<M> {
                 running.end().await;
             }
         }
-        for (index, stream) in here::<M>(&self.catalog) {
-            // Who asks for one of its keys tries again.
-            let _ = self.running(index, &stream).await;
-        }
+        // After a failure, the next request for one of its keys tries again.
+        let load =
+            |index, stream: &Stream| drop(Handle::current().block_on(self.running(index, stream)));
+        tokio::task::block_in_place(|| load_each::<M, _>(&self.catalog, load));
     }
 
     /// Waits until the machines of all partitions that this node serves are loaded.
@@ -319,16 +327,20 @@ fn here<M: Machine>(catalog: &Catalog) -> Vec<(usize, Stream)> {
     partitions.filter_map(|(index, partition)| Some((index, partition.here()?.clone()))).collect()
 }
 
-/// What machines know is kept as the server's topics are, but for one profile: who commits an offset or joins a
-/// group does not wait until objects have a copy. If the node is lost before that, its consumers read again what they
-/// read last.
-fn own_configs(defaults: &Defaults) -> Result<BTreeMap<String, String>, CatalogError> {
-    let mut configs = BTreeMap::from([("cleanup.policy".into(), "compact".into())]);
-    let profile = Configs::parse(&configs, defaults)?.profile();
-    if profile.awaits_copy() {
-        configs.insert(PROFILE.into(), profile.without_wait().to_string());
+/// Calls `load` for each partition that this node serves; in parallel if they are in objects. Blocks.
+fn load_each<M: Machine, R: Send>(
+    catalog: &Catalog,
+    load: impl Fn(usize, &Stream) -> R + Sync,
+) -> Vec<R> {
+    let (all, runtime) = (here::<M>(catalog), Handle::current());
+    let load = |(index, stream): &(usize, Stream)| {
+        let _entered = runtime.enter();
+        load(*index, stream)
+    };
+    match all.iter().any(|(_, stream)| stream.profile().needs_objects()) {
+        true => thread::each(&all, LOADS_MAX, load),
+        false => all.iter().map(load).collect(),
     }
-    Ok(configs)
 }
 
 /// The partition in which Apache Kafka keeps a group or a transactional id: the hash of a Java string, made positive.

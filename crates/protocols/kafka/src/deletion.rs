@@ -68,6 +68,7 @@ impl TopicHooks for Cleanup {
 
     fn deleted(&self, deletion: &Deletion) -> Result<(), HookError> {
         self.partitions.remove(deletion.streams().iter().copied());
+        self.partitions.await_checkpoint();
         for prefix in saved_prefixes().into_iter().chain([reassignment::prefix()]) {
             deletion.remove_by_stream(&prefix)?;
         }

@@ -7,7 +7,9 @@ mod deadline;
 mod partitions;
 mod racks;
 mod referred;
+mod remote;
 pub(crate) mod sessions;
+mod stored;
 mod upstream;
 mod wanted;
 
@@ -18,11 +20,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use thetis_isolation::Committed;
+use thetis_net::Clients;
 use thetis_net::memory::{Held, Pace};
-use thetis_net::{Clients, Turns};
 use thetis_readahead::{ReadAhead, Reads};
 use thetis_stream::Stream;
-use thetis_types::turn;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
@@ -30,6 +31,8 @@ pub(crate) use self::batches::{Batches, Source};
 use self::batches::{Budget, Fetched};
 use self::partitions::Partitions;
 use self::racks::Detours;
+pub(crate) use self::remote::GATHERING_MAX;
+use self::remote::Unfinished;
 use self::sessions::{FINAL_EPOCH, NO_SESSION, OPENING_EPOCH, Sessions};
 use self::upstream::Upstream;
 use self::wanted::{Route, TopicKey, WantedPartition};
@@ -53,12 +56,6 @@ const ZSTD_VERSION_MIN: i16 = 10;
 /// The isolation level of a reader that sees no records of open and aborted transactions.
 pub(crate) const READ_COMMITTED: i8 = 1;
 
-/// What takes longer to read was not in memory.
-const NEAR_MAX: Duration = Duration::from_millis(2);
-
-/// A partition that is read in this time is not worth a thread.
-const QUICK_MAX: Duration = Duration::from_micros(200);
-
 /// How long an empty response is held back for an obstacle whose end wakes no fetch: an open transaction of another protocol,
 /// or records that cannot be read. Clients fetch again at once.
 pub(crate) const OBSTACLE_PAUSE: Duration = Duration::from_millis(50);
@@ -66,9 +63,6 @@ pub(crate) const OBSTACLE_PAUSE: Duration = Duration::from_millis(50);
 /// The isolation level of a link from another Thetis: Kafka's batches as with `read_uncommitted`, and the entries of other
 /// protocols unconverted, once their transactions have ended (docs/formats/links.md).
 pub const AS_STORED: i8 = 2;
-
-/// Partitions read at once for one response.
-const SIDE_BY_SIDE_MAX: usize = 16;
 
 /// Partitions of all fetches that wait for records. A further one is answered at once, unless it has at most
 /// [`FEW_PARTITIONS`].
@@ -84,6 +78,7 @@ pub(crate) struct Consumer {
     pub(crate) pace: Pace,
     pub(crate) charge: Current,
     ahead: ReadAhead,
+    unfinished: Unfinished,
     /// By leader, for the partitions that this node relays.
     upstreams: Arc<Mutex<HashMap<u32, Upstream>>>,
 }
@@ -119,6 +114,8 @@ pub(crate) struct Fetcher {
     sessions: Mutex<Sessions<Partitions>>,
     waiting: Semaphore,
     relayed_room: Arc<Semaphore>,
+    /// For the threads that read objects for clients.
+    remote_threads: Arc<Semaphore>,
     /// From when the ends of waits are counted.
     origin: Instant,
 }
@@ -144,6 +141,7 @@ impl Fetcher {
             sessions: Mutex::default(),
             waiting,
             relayed_room: Arc::new(Semaphore::new(RELAYED_PARTITIONS_MAX)),
+            remote_threads: Arc::new(Semaphore::new(remote::THREADS_MAX)),
             origin: Instant::now(),
         }
     }
@@ -200,9 +198,11 @@ impl Fetcher {
         let is_committed = matches!(request.isolation_level, READ_COMMITTED | AS_STORED);
         let reads = Arc::new(consumer.ahead.begin().await);
         let committed = is_committed.then(|| self.committed.clone());
-        let wanted = Wanted { partitions, committed, reads, is_over_quota: allowance == 0 };
+        let unfinished = consumer.unfinished.clone();
+        let wanted =
+            Wanted { partitions, committed, reads, unfinished, is_over_quota: allowance == 0 };
         let (mut responses, held) = wanted.read_in_memory(self, bytes_max, &consumer.pace).await;
-        consumer.ahead.end(&wanted.reads, bytes_max, &self.clients, &consumer.pace).await;
+        consumer.ahead.end(&wanted.reads, bytes_max, &self.clients, &consumer.pace);
         wanted.confirm_resets(&self.cluster, since, &mut responses).await;
         let is_held_up = responses.iter().any(|response| match response {
             Ok(it) => is_committed && it.last_stable_offset < it.high_watermark,
@@ -352,6 +352,7 @@ struct Wanted {
     /// Only for a reader of what is committed.
     committed: Option<Arc<Committed>>,
     reads: Arc<Reads>,
+    unfinished: Unfinished,
     is_over_quota: bool,
 }
 
@@ -413,7 +414,7 @@ impl Wanted {
     async fn read(&self, bytes_max: usize, fetcher: &Fetcher) -> (Vec<PartitionResult>, usize) {
         let clients = &fetcher.clients;
         let mut budget = Budget::new(bytes_max, !self.is_over_quota);
-        let all = self.read_stored(budget, &clients.turns).await;
+        let all = self.read_stored(budget, fetcher).await;
         let mut responses = Vec::with_capacity(all.len());
         let mut is_full = false;
         for (partition, Fetched { mut result, unconverted, .. }) in self.partitions.iter().zip(all)
@@ -437,79 +438,6 @@ impl Wanted {
             is_full |= converts && !budget.takes_any && (budget.read == before || budget.left == 0);
         }
         (responses, budget.read)
-    }
-
-    /// Reads in the order of the request, within the budget, but one batch whatever its size (KIP-74). While
-    /// a device or an object store must be waited for, partitions are read side by side.
-    async fn read_stored(&self, mut budget: Budget, turns: &Turns) -> Vec<Fetched> {
-        let mut responses = Vec::with_capacity(self.partitions.len());
-        // PERF: handing this thread's tasks to another one costs more than reading from the write buffer.
-        turn::during((), || {
-            self.read_near(&mut responses, &mut budget, WantedPartition::is_at_hand)
-        });
-        let (mut is_near, mut unannounced) = (true, &self.partitions[responses.len()..]);
-        while responses.len() < self.partitions.len() {
-            is_near = if is_near {
-                let read = || {
-                    std::mem::take(&mut unannounced).iter().for_each(WantedPartition::will_read);
-                    self.read_near(&mut responses, &mut budget, |_| true)
-                };
-                turns.read(read).await
-            } else {
-                self.read_side_by_side(&mut responses, &mut budget).await
-            };
-        }
-        responses
-    }
-
-    /// Reads some of the next partitions, each on a thread. Returns whether that was needless, because the last one that
-    /// had records was quick: the first ones may have brought those of all into memory.
-    async fn read_side_by_side(&self, responses: &mut Vec<Fetched>, budget: &mut Budget) -> bool {
-        let (mut bytes, before) = (0, *budget);
-        let next = self.partitions[responses.len()..].iter().take(SIDE_BY_SIDE_MAX);
-        let fitting = next.take_while(|partition| {
-            let fits = bytes <= before.left;
-            bytes += partition.bytes_max();
-            fits
-        });
-        let start = |partition: WantedPartition| {
-            let (reads, committed) = (Arc::clone(&self.reads), self.committed.clone());
-            tokio::task::spawn_blocking(move || {
-                let started = Instant::now();
-                (partition.read(&reads, before, committed.as_deref()), started.elapsed())
-            })
-        };
-        let reads: Vec<_> = fitting.cloned().map(start).collect();
-        let mut is_near = false;
-        for read in reads {
-            let failed = |_| (Err(ErrorCode::UnknownServerError).into(), Duration::MAX);
-            let ((fetched, took), read_before) = (read.await.unwrap_or_else(failed), budget.read);
-            responses.push(budget.take(fetched));
-            if budget.read > read_before {
-                is_near = took <= QUICK_MAX;
-            }
-        }
-        is_near || budget.left == 0
-    }
-
-    /// Reads the next partitions one after the other, as long as `may_read` them and that is quick. Returns whether the
-    /// last one was.
-    fn read_near(
-        &self,
-        responses: &mut Vec<Fetched>,
-        budget: &mut Budget,
-        may_read: fn(&WantedPartition) -> bool,
-    ) -> bool {
-        let started = Instant::now();
-        for partition in self.partitions[responses.len()..].iter().take_while(|it| may_read(it)) {
-            let before = started.elapsed();
-            let fetched = partition.read(&self.reads, *budget, self.committed.as_deref());
-            responses.push(budget.take(fetched));
-            if started.elapsed() > NEAR_MAX && budget.left > 0 {
-                return turn::lasts() && started.elapsed() - before <= QUICK_MAX;
-            }
-        }
-        true
     }
 }
 

@@ -9,6 +9,7 @@ mod compaction;
 mod copy;
 pub mod fence;
 mod first_batches;
+mod loader;
 mod markers;
 mod memory;
 pub mod producers;
@@ -24,7 +25,7 @@ use thetis_catalog::producers::{Admission, PRODUCERS_MAX, TooManyProducers};
 use thetis_isolation::kafka::walk;
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Key, MetaError, MetaStore, Write, write_all};
-use thetis_stream::{Append, AppendBackoff, AppendError, Appending, Lifecycle, Stream};
+use thetis_stream::{Append, AppendBackoff, AppendError, Appending, Lifecycle, Medium, Stream};
 use thetis_types::account::{Account, Charge, Full, Purpose};
 use thetis_types::sync::Mutex;
 use thetis_types::{Offset, StreamId, planted};
@@ -50,11 +51,6 @@ const SNAPSHOT_AFTER_BATCHES: u64 = 10_000;
 /// Bytes of batches after which the state is saved, likewise.
 const SNAPSHOT_AFTER_BYTES: u64 = 256 << 20;
 
-/// In objects each batch may take a request to read, so there the state is saved after so many batches, if it was not saved
-/// within so many milliseconds.
-const OBJECT_SNAPSHOT_AFTER_BATCHES: u64 = 200;
-const OBJECT_SNAPSHOT_AFTER_MS: i64 = 5_000;
-
 /// Bytes of a log that is read instead of its snapshot.
 const SHORT_BYTES_MAX: u64 = 64 << 10;
 
@@ -75,6 +71,10 @@ pub struct Partition {
     is_clustered: bool,
     /// The state is known, and has no transactions. Readers need nothing else then.
     is_plain: AtomicBool,
+    /// Whether there is a state. Its lock cannot tell: that is held during a load.
+    is_loaded: AtomicBool,
+    /// Whether it was given to the [`loader`].
+    is_queued: AtomicBool,
     /// When the log was told last of records that arrived too old, milliseconds since 1970.
     outdated_told_ms: AtomicI64,
     settings: Settings,
@@ -101,6 +101,8 @@ struct State {
     copied: VecDeque<copy::Copied>,
     batches_since_snapshot: u64,
     bytes_since_snapshot: u64,
+    /// Where a replay would begin. Other protocols append without being counted above.
+    covered: Offset,
     /// When it was loaded or saved, in milliseconds since 1970.
     snapshot_ms: i64,
 }
@@ -181,6 +183,8 @@ impl Partition {
             meta,
             is_clustered: false,
             is_plain: AtomicBool::new(false),
+            is_loaded: AtomicBool::new(false),
+            is_queued: AtomicBool::new(false),
             outdated_told_ms: AtomicI64::new(i64::MIN),
             settings: Settings { expiration, producers_max: PRODUCERS_MAX },
             account: Account::default(),
@@ -196,6 +200,16 @@ impl Partition {
     /// Whether it was made for this very stream, and not for one that has left this node since.
     pub(crate) fn is_of(&self, stream: &Stream) -> bool {
         self.stream.is_same(stream)
+    }
+
+    /// Whether its state can be used without a load.
+    pub(crate) fn is_loaded(&self) -> bool {
+        self.is_loaded.load(Ordering::Acquire)
+    }
+
+    /// Whether using its state may have to wait for the object store.
+    pub(crate) fn loads_from_objects(&self) -> bool {
+        !self.is_loaded() && self.stream.medium() == Medium::Bucket
     }
 
     /// Whether it is time to tell of records that arrive too old; then it is not for an hour.
@@ -323,7 +337,11 @@ impl Partition {
     ) -> Result<&'a mut State, Refused> {
         let state = match slot {
             Some(state) => state,
-            None => slot.insert(blocking(|| self.load(now_ms))?),
+            None => {
+                let state = slot.insert(blocking(|| self.load(now_ms))?);
+                self.is_loaded.store(true, Ordering::Release);
+                state
+            }
         };
         state.confirm(self.stream.committed_end());
         state.count_producers();
@@ -342,20 +360,17 @@ impl Partition {
         if state.batches_since_snapshot
             >= SNAPSHOT_AFTER_BATCHES.max(state.producers.count() as u64)
             || state.bytes_since_snapshot >= SNAPSHOT_AFTER_BYTES
-            || (state.batches_since_snapshot.is_multiple_of(OBJECT_SNAPSHOT_AFTER_BATCHES)
-                && self.stream.profile().needs_objects()
-                && self.stream.believed_ms() - state.snapshot_ms >= OBJECT_SNAPSHOT_AFTER_MS)
         {
             save(self.meta.clone(), state.snapshot(&self.stream));
         }
     }
 
-    /// Whether to read the log instead of what was saved. The log has all its batches from `whole_from` on.
+    /// Whether to read the log instead of what was saved.
     ///
     /// A log that was never trimmed or compacted says as much as what was saved. A short one costs less to read: in a cluster
     /// a look into metadata asks other nodes, and very many partitions may be loaded at once.
-    fn is_short(&self, whole_from: Offset) -> bool {
-        whole_from == Offset(0)
+    fn is_short(&self) -> bool {
+        self.stream.trim_offset().max(self.stream.open_from()) == Offset(0)
             && self.stream.head().bytes <= SHORT_BYTES_MAX
             && !self.stream.profile().needs_objects()
     }
@@ -370,7 +385,7 @@ impl Partition {
         let (stream, trim) = (self.stream.id(), self.stream.trim_offset());
         let known = trim..=self.stream.committed_end();
         let sealed_until = self.stream.open_from();
-        let is_short = self.is_short(trim.max(sealed_until));
+        let is_short = self.is_short();
         let mut stale = Vec::new();
         let SavedProducers { mut producers, covered: from, further_parts } = match is_short {
             true => self.no_producers(),
@@ -428,6 +443,7 @@ impl Partition {
             copied: VecDeque::new(),
             batches_since_snapshot: walked.batches,
             bytes_since_snapshot: walked.bytes,
+            covered: from,
             snapshot_ms: self.stream.believed_ms(),
         })
     }
@@ -503,6 +519,7 @@ impl State {
         self.confirm(covered);
         self.snapshot_ms = stream.believed_ms();
         self.expire_producers(self.snapshot_ms, self.producers.expiration_ms());
+        self.covered = covered;
         self.batches_since_snapshot = 0;
         self.bytes_since_snapshot = 0;
         let (id, trim) = (stream.id(), stream.trim_offset());

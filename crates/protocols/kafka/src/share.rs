@@ -14,6 +14,7 @@ use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use thetis_access::{Caller, Operation, Resource};
 use thetis_catalog::{Consumers, TopicId};
@@ -36,6 +37,9 @@ use crate::wire::{
     ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse,
     ShareFetchedPartition, ShareFetchedTopic,
 };
+
+/// Partitions of one request whose acknowledgements are stored at once, so that they share a flush or an object.
+const ACKNOWLEDGED_AT_ONCE_MAX: usize = 16;
 
 /// How often a waiting fetch looks for locks that have ended.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -255,13 +259,22 @@ impl Session {
         request: &ShareFetchRequest,
     ) -> Responses {
         let mut responses = Responses::new();
+        let acknowledge = |key, batches| async move {
+            self.queue(member.shares, client, key)?.acknowledge(member, batches).await
+        };
+        let mut all = Vec::new();
         for (key, batches) in partitions(request) {
-            let response = responses.entry(key).or_default();
-            if !batches.is_empty() {
-                let done = async {
-                    self.queue(member.shares, client, key)?.acknowledge(member, batches).await
-                };
-                response.acknowledge_error_code = done.await.err().unwrap_or_default();
+            responses.entry(key).or_default();
+            all.extend((!batches.is_empty()).then_some((key, batches)));
+        }
+        for some in all.chunks(ACKNOWLEDGED_AT_ONCE_MAX) {
+            let mut calls = Vec::new();
+            for (key, batches) in some {
+                calls.push(acknowledge(*key, *batches));
+            }
+            for (done, (key, _)) in join_all(calls).await.into_iter().zip(some) {
+                responses.entry(*key).or_default().acknowledge_error_code =
+                    done.err().unwrap_or_default();
             }
         }
         if request.share_session_epoch == FINAL_EPOCH {
@@ -319,7 +332,12 @@ impl Session {
                 cuts_batches: request.share_acquire_mode == RECORD_LIMIT,
             };
             let (mut listeners, mut has_failed) = (Vec::new(), false);
+            let began = Instant::now();
             for key in &keys {
+                // Each partition may wait for objects. The next request begins with another one.
+                if budget.taken_bytes > 0 && began.elapsed() >= crate::fetch::GATHERING_MAX {
+                    break;
+                }
                 let acquired = async {
                     let queue = self.queue(shares, client, *key)?;
                     // Before the look, so that nothing is slept over.

@@ -51,6 +51,7 @@ struct Rest {
 }
 
 /// The reads for one response. Holds the memory of what was read ahead for it.
+#[derive(Default)]
 pub struct Reads {
     is_quick: bool,
     ready: Mutex<Option<Ready>>,
@@ -58,17 +59,22 @@ pub struct Reads {
 }
 
 impl ReadAhead {
-    /// Begins the reads for a response, once reading ahead for it is over.
+    /// Begins the reads for a response, once reading ahead for it is over or has taken [`QUICK_MAX`].
     pub async fn begin(&self) -> Reads {
         let now = Instant::now();
-        let mut state = self.0.lock().await;
+        let state = match self.0.try_lock() {
+            Ok(state) => Ok(state),
+            // A stream that hangs must not hold up the consumer's other streams.
+            Err(_) => timeout(QUICK_MAX, self.0.lock()).await,
+        };
+        let Ok(mut state) = state else { return Reads::default() };
         let is_quick = state.ended_at.is_some_and(|at| now - at < QUICK_MAX);
         Reads { is_quick, ready: Mutex::new(state.ready.take()), rests: Mutex::default() }
     }
 
     /// Ends them, and reads up to `bytes_max` ahead if memory and processors have room for it.
-    pub async fn end(&self, reads: &Reads, bytes_max: usize, clients: &Clients, pace: &Pace) {
-        let mut state = Arc::clone(&self.0).lock_owned().await;
+    pub fn end(&self, reads: &Reads, bytes_max: usize, clients: &Clients, pace: &Pace) {
+        let Ok(mut state) = Arc::clone(&self.0).try_lock_owned() else { return };
         state.ended_at = Some(Instant::now());
         let rests = std::mem::take(&mut *reads.rests.lock());
         let bytes = rests.iter().map(|rest| rest.bytes_max).sum::<usize>().min(bytes_max);
@@ -203,7 +209,7 @@ mod tests {
         let ahead = ReadAhead::default();
         let reads = Reads { is_quick: true, ..ahead.begin().await };
         assert_eq!(offsets(reads.read(stream, Offset(0), TWO, TWO)), [0, 1]);
-        ahead.end(&reads, TWO, clients, &Pace::default()).await;
+        ahead.end(&reads, TWO, clients, &Pace::default());
         ahead
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use thetis_catalog::Topic;
 use thetis_records::limits::{EXPANDED_BYTES_MAX, USUAL_BYTES_MAX};
-use thetis_stream::{Read, Stream};
+use thetis_stream::{Medium, Read, Stream};
 use thetis_types::{EntryFormat, Epoch, Offset, StoredEntry};
 
 use super::blocking;
@@ -64,13 +64,7 @@ pub(super) async fn list(
     let since = broker.cluster.leadership.now();
     let is_committed = request.isolation_level == READ_COMMITTED;
     let lookup = Lookup { broker, version, is_committed, since };
-    let of_topic = |asked: &ListOffsetsTopic| {
-        let topic = broker.cluster.topic(&asked.name);
-        let partitions =
-            asked.partitions.iter().map(|it| lookup.respond(topic.as_ref(), it, USUAL_BYTES_MAX));
-        ListOffsetsTopicResponse { name: asked.name.clone(), partitions: partitions.collect() }
-    };
-    let mut topics: Vec<_> = blocking(|| request.topics.iter().map(of_topic).collect());
+    let mut topics = blocking(|| lookup.respond_to_all(&request.topics));
     // Batches that expand far are searched in a turn for long work, one for each partition.
     let mut searched = HashSet::new();
     for (asked, topic) in request.topics.iter().zip(&mut topics) {
@@ -120,6 +114,33 @@ struct Lookup<'a> {
 }
 
 impl Lookup<'_> {
+    /// Looks up all partitions; in parallel if that may read objects. Blocks.
+    fn respond_to_all(&self, asked: &[ListOffsetsTopic]) -> Vec<ListOffsetsTopicResponse> {
+        let mut all = Vec::new();
+        for ListOffsetsTopic { name, partitions } in asked {
+            let topic = self.broker.cluster.topic(name);
+            all.extend(partitions.iter().map(|partition| (topic.clone(), partition)));
+        }
+        let reads_objects = all.iter().any(|(topic, it)| {
+            matches!(it.timestamp, MAX_TIMESTAMP | 0..)
+                && stream_of(topic.as_ref(), it.partition_index)
+                    .is_ok_and(|it| it.medium() == Medium::Bucket)
+        });
+        let respond = |(topic, partition): &(Option<Arc<Topic>>, &ListOffsetsPartition)| {
+            self.respond(topic.as_ref(), partition, USUAL_BYTES_MAX)
+        };
+        let responses = match reads_objects {
+            true => self.broker.fetcher.read_each(&all, respond),
+            false => all.iter().map(respond).collect(),
+        };
+        let mut responses = responses.into_iter();
+        let of_topic = |asked: &ListOffsetsTopic| ListOffsetsTopicResponse {
+            name: asked.name.clone(),
+            partitions: responses.by_ref().take(asked.partitions.len()).collect(),
+        };
+        asked.iter().map(of_topic).collect()
+    }
+
     /// Expands batches to at most `bytes_max`. Blocks.
     fn respond(
         &self,
@@ -133,7 +154,11 @@ impl Lookup<'_> {
         let found = stream.and_then(|stream| {
             broker.cluster.check_epoch(stream, partition.current_leader_epoch)?;
             broker.cluster.leadership.confirm_blocking(stream, since)?;
-            let end = match is_committed || !stream.is_end_known() {
+            let needs_stable_end = is_committed && partition.timestamp != EARLIEST_TIMESTAMP;
+            if let Some(topic) = topic.filter(|_| needs_stable_end) {
+                broker.partitions.load_ahead(topic, &broker.partitions.of(stream));
+            }
+            let end = match needs_stable_end || !stream.is_end_known() {
                 true => broker.committed.stable_end(stream),
                 false => Ok(stream.committed_end()),
             };

@@ -4,6 +4,7 @@
 mod batch;
 mod behind;
 mod direct;
+mod joining;
 mod schemas;
 
 use std::sync::Arc;
@@ -160,6 +161,9 @@ pub(crate) async fn place(
     .await;
     let acks = request.acks;
     let transactional_id = request.transactional_id;
+    if let Some(id) = transactional_id.as_ref().filter(|_| version >= IMPLICIT_VERSION_MIN) {
+        Box::pin(joining::add_all(broker, id, &request.topic_data, version)).await;
+    }
     let topics = Vec::with_capacity(request.topic_data.len());
     let mut placed = PlacedProduce { broker: broker.clone(), acks, topics };
     let mut record_errors_left = RECORD_ERRORS_MAX;
@@ -227,6 +231,7 @@ async fn place_one(
     let enough = broker.catalog.check_replicas(stream.id(), replicas_min);
     enough.map_err(|error| Refused::from_replicas(&error, ErrorCode::NotEnoughReplicas))?;
     let mut kept = broker.partitions.of(stream);
+    broker.partitions.load_ahead(topic, &kept);
     if topic.validates() {
         Box::pin(schemas::validate(broker, topic, &kept, &header, &entry, before.acks)).await?;
     }

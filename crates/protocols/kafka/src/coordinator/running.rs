@@ -237,14 +237,18 @@ impl<M: Machine> Running<M> {
         let is_proof = self.stream.durability() == Durability::Disk;
         let running = self.clone();
         tokio::spawn(async move {
+            let end = appending.range().end;
             let outcome =
                 appending.await.map_or_else(|error| error.outcome(), |_| Outcome::Committed);
+            // The append's own wait for objects has a timeout.
+            if outcome == Outcome::Committed && !running.stream.published(end).await {
+                return running.end().await;
+            }
             if is_proof && outcome == Outcome::Committed {
                 running.committed.fetch_max(number, Ordering::SeqCst);
             }
             let mut inner = running.inner().await;
             let written = match outcome {
-                // Also when objects are late with their copy, should the topic have been made to wait.
                 Outcome::Committed => Written::Durable,
                 Outcome::NotCommitted => Written::Not,
                 Outcome::MayHaveCommitted => return inner.give_up(&running.stream),

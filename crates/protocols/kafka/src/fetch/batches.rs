@@ -35,6 +35,13 @@ impl From<PartitionResult> for Fetched {
 }
 
 impl Fetched {
+    /// What its records count in a [`Budget`].
+    pub(super) fn bytes(&self) -> usize {
+        let Ok(response) = &self.result else { return 0 };
+        let stored: usize = self.unconverted.iter().map(|it| it.payload.len().max(1)).sum();
+        response.records.len_bytes().max(self.referred_bytes) + stored
+    }
+
     /// A response with these entries for a reader at `from`: at least one, and no more than have `bytes_max`.
     pub(super) fn of_entries(
         mut response: FetchPartitionResponse,
@@ -73,15 +80,19 @@ impl Budget {
         Budget { left: bytes, read: 0, takes_any, misfits: 0 }
     }
 
+    /// Counts records, whether they fit or not.
+    pub(super) fn spend(&mut self, bytes: usize) {
+        self.left = self.left.saturating_sub(bytes);
+        self.read += bytes;
+        self.takes_any &= bytes == 0;
+    }
+
     /// Takes the records of a response out of the budget, or, if they do not fit, out of the response.
     pub(super) fn take(&mut self, mut fetched: Fetched) -> Fetched {
+        let bytes = fetched.bytes();
         if let Ok(response) = &mut fetched.result {
-            let stored: usize = fetched.unconverted.iter().map(|it| it.payload.len().max(1)).sum();
-            let bytes = response.records.len_bytes().max(fetched.referred_bytes) + stored;
             if self.takes_any || bytes <= self.left {
-                self.left = self.left.saturating_sub(bytes);
-                self.read += bytes;
-                self.takes_any &= bytes == 0;
+                self.spend(bytes);
             } else {
                 response.records = Records::default();
                 fetched.unconverted = Vec::new();

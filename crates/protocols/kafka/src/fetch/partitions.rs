@@ -224,6 +224,8 @@ impl Partitions {
         let stream = found.stream();
         let is_unchanged = stream.committed_end().0.cast_signed() == response.high_watermark
             && stream.trim_offset().0.cast_signed() == response.log_start_offset
+            // Otherwise it was not read, and has an error to tell.
+            && wanted.asked.fetch_offset <= response.high_watermark
             && !is_gone(stream);
         *is_queued = !is_unchanged;
         is_unchanged

@@ -1,12 +1,13 @@
 //! One partition of a fetch: whether it has something to tell, and reading it. What a consumer may see is decided here, on
 //! the leader, also when another node sends the records.
 
+use std::mem::discriminant;
 use std::sync::Arc;
 
 use thetis_catalog::{Topic, TopicId};
 use thetis_isolation::Committed;
 use thetis_readahead::Reads;
-use thetis_stream::{Lifecycle, Read, Stream};
+use thetis_stream::{Lifecycle, Medium, Read, Stream};
 use thetis_types::{EntryFormat, Epoch, Offset, StoredEntry, StreamId};
 use tokio::task::block_in_place;
 
@@ -152,6 +153,10 @@ impl WantedPartition {
         if self.divergence(stream).is_some() || from > end || from < stream.trim_offset() {
             return None;
         }
+        // Loads are left to the reads, which run in parallel.
+        if is_committed && found.loads_from_objects() {
+            return (from == end).then_some(0);
+        }
         let end = if is_committed { found.stable_end().ok()? } else { end };
         if from >= end || enough <= 1 {
             return Some(usize::from(from < end));
@@ -165,10 +170,68 @@ impl WantedPartition {
     pub(super) fn is_at_hand(&self) -> bool {
         match (&self.route, &self.found, self.start()) {
             (Route::Direct | Route::Unconverted, Ok(found), Some(from)) => {
-                found.stream().is_at_hand(from)
+                found.stream().is_at_hand(from) && !found.loads_from_objects()
             }
             _ => false,
         }
+    }
+
+    /// Whether reading it may have to wait for the object store.
+    pub(super) fn is_remote(&self, fetcher: &Fetcher) -> bool {
+        if let Route::Relayed(relayed) = &self.route {
+            let is_in_objects = |topic: Arc<Topic>| topic.config().profile.needs_objects();
+            return relayed.has_records() && self.topic.topic(fetcher).is_some_and(is_in_objects);
+        }
+        let (Ok(found), Some(from)) = (&self.found, self.start()) else { return false };
+        let stream = found.stream();
+        found.loads_from_objects()
+            || (self.has_records()
+                && stream.medium() == Medium::Bucket
+                && stream.materialized().is_none_or(|end| from < end)
+                && !stream.is_at_hand(from))
+    }
+
+    /// Whether the read of `earlier` answers this, too.
+    pub(super) fn repeats(&self, earlier: &WantedPartition) -> bool {
+        let is_same = match (&self.found, &earlier.found) {
+            (Ok(now), Ok(then)) => Arc::ptr_eq(now, then),
+            _ => self.stream_id() == earlier.stream_id(),
+        };
+        is_same
+            && self.asked == earlier.asked
+            && discriminant(&self.route) == discriminant(&earlier.route)
+    }
+
+    /// Brings the result of an earlier fetch's read up to date.
+    pub(super) fn refresh(&self, fetched: &mut Fetched) {
+        let (Ok(found), Ok(response)) = (&self.found, &mut fetched.result) else { return };
+        response.high_watermark = found.stream().committed_end().0.cast_signed();
+        response.log_start_offset = found.stream().trim_offset().0.cast_signed();
+        if self.asked.fetch_offset < response.log_start_offset {
+            *fetched = Err(ErrorCode::OffsetOutOfRange).into();
+        }
+    }
+
+    /// The offsets that are known without a wait. The client asks for the records again.
+    pub(super) fn without_records(&self, committed: Option<&Committed>) -> Fetched {
+        let found = match (&self.route, &self.found) {
+            (Route::Relayed(relayed), _) => {
+                let told = relayed.read(self, Budget::new(0, false));
+                return told.unwrap_or_else(|code| Err(code).into());
+            }
+            (_, Err(code)) => return Err(*code).into(),
+            (_, Ok(found)) => found,
+        };
+        let stream = found.stream();
+        let is_known =
+            found.is_loaded() && committed.is_none_or(|it| it.pulsar().has_none_open(stream.id()));
+        let stable_end = is_known.then(|| found.stable_end().ok()).flatten();
+        Fetched::from(Ok(FetchPartitionResponse {
+            last_stable_offset: stable_end.map_or(-1, |it| it.0.cast_signed()),
+            high_watermark: stream.committed_end().0.cast_signed(),
+            log_start_offset: stream.trim_offset().0.cast_signed(),
+            ..FetchPartitionResponse::default()
+        }))
     }
 
     /// [`Stream::will_read`], if this node reads its records. Blocks.

@@ -46,6 +46,7 @@ impl Protocol for Registry {
         let partition = self.of(stream);
         // First: it loads the state.
         let producers = partition.active_producers()?;
+        let _saving = self.saving.read();
         partition.save().map_err(|error| format!("its producers cannot be saved: {error}"))?;
         let last = |ActiveProducer { producer, last_sequence, .. }| LastBatch {
             producer_id: producer.id,

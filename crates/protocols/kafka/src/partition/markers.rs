@@ -70,10 +70,16 @@ impl Partition {
             tokio::time::sleep(backoff.pause()).await;
         };
         appending.start();
-        // Objects may be late with their copy; the marker is committed then, too.
+        let until = appending.range().end;
         match appending.await {
-            Err(failed) if failed.outcome() != Outcome::Committed => Err(failed.into()),
-            _ => Ok(()),
+            Ok(_) => Ok(()),
+            // Objects are late. The coordinator must not forget the transaction before they have its marker.
+            Err(late)
+                if late.outcome() == Outcome::Committed && self.stream.published(until).await =>
+            {
+                Ok(())
+            }
+            Err(failed) => Err(failed.into()),
         }
     }
 

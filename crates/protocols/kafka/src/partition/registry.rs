@@ -8,8 +8,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::RwLock;
-use thetis_catalog::producers::IDLE_AFTER_MS;
+use parking_lot::{Mutex, RwLock};
+use thetis_catalog::producers::{Checkpoints, IDLE_AFTER_MS, Unsaved};
 use thetis_catalog::{Catalog, Format, HookError, Topic};
 use thetis_isolation::CommittedError;
 use thetis_isolation::kafka::Transactions;
@@ -21,18 +21,29 @@ use thetis_stream::{Lifecycle, Stream};
 use thetis_types::account::{Account, Purpose};
 use thetis_types::{IdHashes, Offset, OffsetRange, ShardId, StreamId};
 
+use super::loader::Loader;
 use super::memory::{IDLE_PRODUCERS_MAX, PRODUCER_BYTES};
 use super::{Partition, Refused};
 use crate::cluster::leadership::is_served;
 use crate::isolation::Aborted;
 
+/// How long a checkpoint waits for other snapshots before it is left to the next step.
+const CHECKPOINT_WAIT_MAX: Duration = Duration::from_millis(100);
+
+/// Producers that a checkpoint saves for each batch that it spares a replay.
+const PRODUCERS_PER_BATCH_MAX: u64 = 100;
+
 /// All partitions of this node.
 pub(crate) struct Registry {
-    catalog: Arc<Catalog>,
+    pub(super) catalog: Arc<Catalog>,
     /// How long an idle producer is remembered.
     producer_expiration: Duration,
     account: Account,
     partitions: RwLock<ById>,
+    pub(super) loader: Arc<Mutex<Loader>>,
+    checkpoints: Mutex<Checkpoints>,
+    /// A checkpoint holds it alone. Its snapshot must not replace a later one after which records were removed.
+    pub(super) saving: RwLock<()>,
 }
 
 type ById = HashMap<StreamId, Arc<Partition>, IdHashes>;
@@ -48,6 +59,9 @@ impl Registry {
             producer_expiration,
             account: account.clone(),
             partitions: RwLock::default(),
+            loader: Arc::default(),
+            checkpoints: Mutex::default(),
+            saving: RwLock::default(),
         }
     }
 
@@ -96,6 +110,7 @@ impl Registry {
 
     /// Drops the partitions that this node no longer serves.
     pub(crate) fn retain_served(&self) {
+        self.loader.lock().follow_shards();
         self.partitions.write().retain(|_, partition| is_served(&self.catalog, partition.stream()));
     }
 
@@ -162,12 +177,14 @@ impl Registry {
     /// Saves the producers of a partition whose batches are about to be trimmed, and so cannot be replayed after a crash. Also
     /// called before a move, and again in its pause. Blocks.
     pub(crate) fn save_before_trim(&self, topic: &Topic, stream: &Stream) -> Result<(), HookError> {
+        let _saving = self.saving.read();
         let Some(partition) = self.unsaved(topic, stream)? else { return Ok(()) };
         Ok(partition.save().inspect_err(|_| note_unsaved(&partition))?)
     }
 
     /// The same for many partitions, whose snapshots share batches.
     pub(crate) fn save_before_trims(&self, all: &[(&Topic, &Stream)]) -> Result<(), HookError> {
+        let _saving = self.saving.read();
         let mut unsaved = Vec::new();
         for (topic, stream) in all {
             unsaved.extend(self.unsaved(topic, stream)?);
@@ -175,8 +192,32 @@ impl Registry {
         // The guards still hold after a move.
         let _holds: Vec<_> =
             unsaved.iter().map(|it| it.stream.try_hold()).collect::<Result<_, _>>()?;
+        self.save_held(&unsaved)
+    }
+
+    /// Saves the partitions in objects whose turn it is; see [`Checkpoints`]. Blocks.
+    pub(crate) fn checkpoint(&self) -> Result<(), HookError> {
+        let counts = |it: &&Arc<Partition>| it.is_loaded() && it.stream.profile().needs_objects();
+        let all: Vec<_> = self.partitions.read().values().filter(counts).cloned().collect();
+        let unsaved = all.into_iter().filter_map(for_checkpoint).collect();
+        let Some(_saving) = self.saving.try_write_for(CHECKPOINT_WAIT_MAX) else { return Ok(()) };
+        let due =
+            self.checkpoints.lock().due(unsaved, self.catalog.environment().clock.monotonic());
+        // One that is moving saves its own.
+        let (_holds, held): (Vec<_>, Vec<_>) =
+            due.into_iter().filter_map(|it| Some((it.stream.try_hold().ok()?, it))).unzip();
+        self.save_held(&held)
+    }
+
+    /// Waits until no checkpoint is being written. Blocks.
+    pub(crate) fn await_checkpoint(&self) {
+        drop(self.saving.read());
+    }
+
+    /// Saves partitions that cannot move meanwhile.
+    fn save_held(&self, unsaved: &[Arc<Partition>]) -> Result<(), HookError> {
         let (mut writes, mut confirmations) = (Vec::new(), Vec::new());
-        for partition in &unsaved {
+        for partition in unsaved {
             let stream = partition.stream();
             let guard = self.catalog.is_clustered().then(|| self.guard_of(stream)).flatten();
             let snapshot = partition.state.lock().as_mut().map(|state| state.snapshot(stream));
@@ -206,8 +247,12 @@ impl Registry {
             return Ok(None);
         }
         let partition = self.of(stream);
-        let has_producers = partition
-            .look(|state| state.batches_since_snapshot > 0 && state.producers.count() > 0)?;
+        // Batches that were in flight at the last snapshot are not in it, and not counted since.
+        let has_producers = partition.look(|state| {
+            let is_behind =
+                state.batches_since_snapshot > 0 || state.covered < stream.committed_end();
+            is_behind && state.producers.count() > 0
+        })?;
         // Producers or not, the next leader would read all records behind the snapshot before it takes a batch.
         let is_moving = stream.is_leaving() && stream.committed_end() > Offset(0);
         Ok((has_producers || is_moving).then_some(partition))
@@ -215,6 +260,7 @@ impl Registry {
 
     /// Saves what the next start would otherwise have to replay. Blocks.
     pub(crate) fn save(&self) -> Result<(), MetaError> {
+        self.loader.lock().clear();
         self.retain_served();
         let mut shards: HashMap<ShardId, Vec<Arc<Partition>>> = HashMap::new();
         // No partition may move before its snapshot is written. One that is moving has saved its own.
@@ -248,6 +294,18 @@ impl Transactions for Registry {
     ) -> Result<Vec<Aborted>, CommittedError> {
         self.of(stream).aborted_in(range.start, range.end).map_err(|error| unknown(&error))
     }
+}
+
+/// The partition, if a snapshot would shorten its replay enough.
+fn for_checkpoint(partition: Arc<Partition>) -> Option<Unsaved<Arc<Partition>>> {
+    let slot = partition.state.lock();
+    let state = slot.as_ref()?;
+    let has_grown = state.covered < partition.stream.committed_end();
+    let batches = state.batches_since_snapshot + u64::from(has_grown);
+    let is_worth_it = batches * PRODUCERS_PER_BATCH_MAX > state.producers.count() as u64;
+    let (saved_ms, bytes) = (state.snapshot_ms, state.bytes_since_snapshot);
+    drop(slot);
+    is_worth_it.then_some(Unsaved { partition, saved_ms, bytes })
 }
 
 /// Its snapshot was not written, and the next trim must not take it for saved.

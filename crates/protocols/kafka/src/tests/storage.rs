@@ -31,6 +31,8 @@ use crate::wire::{
 };
 use crate::{Broker, Settings};
 
+mod objects;
+
 const TOPIC: &str = "orders";
 
 /// For all responses of a node together: half of its memory.
@@ -225,6 +227,11 @@ async fn is_pending<T>(response: &mut PendingResponse<T>) -> bool {
     std::future::poll_fn(|context| Poll::Ready(response.as_mut().poll(context).is_pending())).await
 }
 
+/// [`is_pending`] after other tasks had some time.
+async fn stays_pending<T>(response: &mut PendingResponse<T>) -> bool {
+    tokio::time::timeout(Duration::from_millis(50), response).await.is_err()
+}
+
 fn committed() -> Response {
     Response::Commit(vec![(TOPIC.into(), vec![(0, Code::None)])])
 }
@@ -275,13 +282,19 @@ async fn a_stream_that_is_behind_says_so_and_keeps_the_order_of_a_new_producer()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn groups_commit_under_every_profile_and_wait_for_no_copy() {
+async fn groups_wait_for_a_copy_only_if_the_profile_does() {
     for profile in Profile::BUILT_IN {
         let node = Node::new(profile);
         if profile.home() == Home::Journal {
             node.objects.hold();
         }
-        assert_eq!(node.commit(1).await, committed(), "{profile}");
+        let mut commit = node.commit(1);
+        if profile.awaits_copy() {
+            assert!(stays_pending(&mut commit).await);
+            node.objects.release();
+            node.broker.catalog.store().materialize();
+        }
+        assert_eq!(commit.await, committed(), "{profile}");
     }
 }
 
@@ -349,8 +362,9 @@ async fn a_coordinator_goes_on_when_objects_are_late() {
     let mut first = node.commit(1);
     assert!(is_pending(&mut first).await);
     node.be_late();
-    assert_eq!(first.await, committed());
+    assert!(stays_pending(&mut first).await, "a lost disk would lose it");
     node.objects.release();
+    assert_eq!(first.await, committed());
     let mut second = node.commit(2);
     assert!(is_pending(&mut second).await);
     node.broker.catalog.store().materialize();
@@ -381,19 +395,6 @@ async fn committed_offsets_are_compacted_once_there_are_many() {
     let found = node.broker.groups.ask(Request::FetchOffsets(fetch)).await;
     let Ok(Response::FetchOffsets(topics)) = found else { panic!("{found:?}") };
     assert_eq!(topics[0].1[0].offset, commits);
-}
-
-/// A node that took a partition over read up to 10 000 small objects before it took a batch.
-#[tokio::test(flavor = "multi_thread")]
-async fn producers_of_a_topic_in_objects_are_saved_early() {
-    let node = Node::new(Profile::ObjectWalSyncObject);
-    let topic = node.create(TOPIC, &[]);
-    let partition = node.broker.partitions.of(topic.partition(0).unwrap());
-    for sequence in 0..200 {
-        assert_eq!(node.produce(sequence).await.await.base_offset, i64::from(sequence));
-        node.clock.advance(Duration::from_millis(50));
-    }
-    assert!(partition.snapshot().is_empty(), "nothing is left to save");
 }
 
 /// What had come was read again after each commit, and dropped again.

@@ -151,6 +151,22 @@ impl Transactions {
         self.ask_of(request, named).await
     }
 
+    /// Takes many partitions into a transaction with one write. [`Transactions::add`] follows for each, and tells of a refusal.
+    pub(crate) async fn add_ahead(&self, id: &str, producer: Producer, partitions: Partitions) {
+        let topic = |(name, indexes): (&String, &BTreeSet<i32>)| TxnTopic {
+            name: name.clone(),
+            partitions: indexes.iter().copied().collect(),
+        };
+        let named = AddPartitionsToTxnTransaction {
+            transactional_id: id.to_owned(),
+            producer_id: producer.id,
+            producer_epoch: producer.epoch,
+            verify_only: false,
+            topics: partitions.iter().map(topic).collect(),
+        };
+        let _ = self.ask_of(Request::Add { id: id.to_owned(), producer, partitions }, named).await;
+    }
+
     /// Asks the coordinator of a transaction, on another node in the form of `named`; the code for the producer if it refuses.
     async fn ask_of(
         &self,

@@ -44,7 +44,7 @@ impl Reader {
         }
         let reads = self.ahead.begin().await;
         let read = block_in_place(|| reads.read(&self.stream, at, READ_BYTES, AHEAD_BYTES));
-        self.ahead.end(&reads, AHEAD_BYTES, &self.clients, &Pace::default()).await;
+        self.ahead.end(&reads, AHEAD_BYTES, &self.clients, &Pace::default());
         self.held = reads.holds_memory().then(|| (reads, Instant::now()));
         read
     }

@@ -1,0 +1,38 @@
+//! Takes the partitions of one request into their transaction together (KIP-890). If the coordinator's log waits for objects,
+//! each partition would otherwise wait for an upload of its own.
+
+use super::{IDS_VERSION_MIN, check_writable};
+use crate::broker::Broker;
+use crate::records::BatchHeader;
+use crate::transaction::{Partitions, Producer, TRANSACTIONS_TOPIC};
+use crate::wire::ProduceTopic;
+
+/// Adds the partitions in which `topics` begin the transaction of `id`.
+pub(super) async fn add_all(broker: &Broker, id: &str, topics: &[ProduceTopic], version: i16) {
+    let log = broker.catalog.get(TRANSACTIONS_TOPIC);
+    if !log.is_some_and(|it| it.config().profile.needs_objects()) {
+        return;
+    }
+    let (mut first, mut partitions) = (None, Partitions::new());
+    for asked in topics {
+        let found = match version < IDS_VERSION_MIN {
+            true => broker.catalog.get(&asked.name),
+            false => broker.cluster.topic_by_id(asked.topic_id),
+        };
+        let Some(topic) = found.filter(|it| check_writable(it).is_ok()) else { continue };
+        for partition in asked.partition_data.iter().filter(|it| topic.place(it.index).is_some()) {
+            let header = partition.records.as_ref().and_then(|it| BatchHeader::read(it).ok());
+            // Each transaction has an epoch of its own, and so begins at sequence number 0.
+            let begins =
+                |it: &BatchHeader| it.attributes.is_transactional() && it.base_sequence == 0;
+            let Some(header) = header.filter(begins) else { continue };
+            let producer = Producer { id: header.producer_id, epoch: header.producer_epoch };
+            if *first.get_or_insert(producer) == producer {
+                partitions.entry(topic.name.clone()).or_default().insert(partition.index);
+            }
+        }
+    }
+    if let Some(producer) = first {
+        broker.transactions.add_ahead(id, producer, partitions).await;
+    }
+}
