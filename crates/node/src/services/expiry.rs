@@ -1,10 +1,15 @@
-//! The jobs that expire what the protocols keep for their clients.
+//! The jobs that expire and save what the protocols keep for their clients.
+
+use std::time::Duration;
 
 use thetis_types::jobs::Job;
 
 use super::admin::Servers;
 use crate::service::Context;
 use crate::supervisor::Tasks;
+
+/// How often the protocols look whether a checkpoint of their producers is due.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) fn run(context: &Context<'_>, servers: &Servers, has_pulsar: bool, tasks: &mut Tasks) {
     let interval = context.settings.maintenance_interval;
@@ -16,4 +21,12 @@ pub(crate) fn run(context: &Context<'_>, servers: &Servers, has_pulsar: bool, ta
             pulsar.load_cursors();
         });
     }
+    if context.settings.objects_url.0.is_none() {
+        return;
+    }
+    let (broker, pulsar) = (servers.broker.clone(), servers.pulsar.clone());
+    tasks.job(Job::every("producer-snapshots", CHECKPOINT_INTERVAL), move || {
+        broker.checkpoint();
+        pulsar.checkpoint();
+    });
 }

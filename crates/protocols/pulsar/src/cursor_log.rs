@@ -3,7 +3,7 @@
 use thetis_cursor::{Cursors, Placed, Position};
 use thetis_stream::{Append, AppendBackoff, AppendError, Appending, Stream};
 
-use crate::append::place;
+use crate::append::{awaits_objects, place, until_safe};
 use crate::error::Refused;
 use crate::moves;
 use crate::runtime;
@@ -22,6 +22,20 @@ pub(crate) async fn append(
 pub(crate) async fn save(position: &Position) -> Result<(), Refused> {
     let Some(log) = position.log() else { return Ok(()) };
     until_durable(log, until_placed(|append| position.place(append)).await?).await
+}
+
+/// Whether a change waits for the object store. A client subscribes to many partitions at once, so its next command must not
+/// wait for that.
+pub(crate) fn is_slow(position: &Position) -> bool {
+    position.log().is_some_and(|log| awaits_objects(log.profile()))
+}
+
+/// [`save`] that does not wait if the log [`is_slow`].
+pub(crate) async fn begin_to_save(position: &Position) -> Result<(), Refused> {
+    match is_slow(position) {
+        true => Ok(until_placed(|append| position.place(append)).await.map(drop)?),
+        false => save(position).await,
+    }
 }
 
 /// Deletes a cursor durably.
@@ -49,8 +63,7 @@ async fn until_placed(
 async fn until_durable(log: &Stream, placed: Placed) -> Result<(), Refused> {
     match placed {
         Placed::Now(appending) => Ok(appending.committed().await.map(drop)?),
-        // The wait also ends if the record is never committed.
-        Placed::Before(Some(at)) if log.wait_beyond(at).await <= at => Err(Refused::elsewhere()),
-        Placed::Before(_) => Ok(()),
+        Placed::Before(Some(at)) => until_safe(log, at).await,
+        Placed::Before(None) => Ok(()),
     }
 }

@@ -49,8 +49,6 @@ impl CursorLogs {
             }
         }
         let profile = self.topics.catalog.defaults().typed().profile;
-        // An acknowledgement does not wait until objects have a copy.
-        let profile = profile.without_wait();
         let cursors =
             tokio::task::block_in_place(|| Cursors::open_in(&store, profile, &self.account))?;
         all.insert(shard, cursors.clone());

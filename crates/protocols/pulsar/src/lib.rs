@@ -75,6 +75,7 @@ mod allowance;
 mod append;
 mod backlog;
 mod bounds;
+mod checkpoint;
 mod chunks;
 mod compaction;
 mod configuration;

@@ -8,6 +8,7 @@ use thetis_cursor::{Cutting, Notes, Position};
 
 use crate::append::place;
 use crate::bounds;
+use crate::cursor_log;
 use crate::cursors::CursorLogs;
 use crate::error::Refused;
 use crate::moves;
@@ -22,6 +23,13 @@ pub(crate) type Properties = BTreeMap<String, String>;
 /// What a consumer says about its subscription.
 fn properties_of(subscribe: &Subscribe) -> Properties {
     subscribe.subscription_properties.iter().map(|it| (it.key.clone(), it.value.clone())).collect()
+}
+
+fn set_used(notes: &mut Notes, properties: Properties) {
+    notes.idle_since_ms = None;
+    if notes.properties.is_empty() {
+        notes.properties = properties;
+    }
 }
 
 /// Refuses properties that are too large to keep.
@@ -59,6 +67,17 @@ impl SubscriptionNotes {
         _turn: &Turn<'_>,
         change: impl FnOnce(&mut Notes),
     ) -> Result<(), Refused> {
+        self.write(partition, name, None, change).await
+    }
+
+    /// [`SubscriptionNotes::change`]. With `joined`, the caller waits for [`Subscription::saved`].
+    async fn write(
+        &self,
+        partition: &Partition,
+        name: &str,
+        joined: Option<&Subscription>,
+        change: impl FnOnce(&mut Notes),
+    ) -> Result<(), Refused> {
         let position = self.position_of(partition, name)?;
         let before = position.notes();
         let mut notes = before.clone();
@@ -77,12 +96,15 @@ impl SubscriptionNotes {
         let record = position.set_notes(notes);
         drop(held);
         let (Some(record), Some(log)) = (record, position.log()) else { return Ok(()) };
-        let written = async { place(log, &record).await?.committed().await }.await;
+        let written = match joined.filter(|_| cursor_log::is_slow(&position)) {
+            Some(subscription) => subscription.append(Some(record)).await.map(drop),
+            None => async { Ok(place(log, &record).await?.committed().await.map(drop)?) }.await,
+        };
         if written.is_err() {
             // Otherwise the next attempt would find nothing to write.
             drop(position.set_notes(before));
         }
-        Ok(written.map(drop)?)
+        written
     }
 
     /// A subscription is used or created. It gets these properties, unless it has some.
@@ -96,13 +118,7 @@ impl SubscriptionNotes {
         if self.topics.may_have_released_leaders() {
             return Ok(());
         }
-        let change = |notes: &mut Notes| {
-            notes.idle_since_ms = None;
-            if notes.properties.is_empty() {
-                notes.properties = properties;
-            }
-        };
-        self.change(partition, name, turn, change).await
+        self.change(partition, name, turn, |notes| set_used(notes, properties)).await
     }
 
     /// A consumer is about to join `subscription`. If that `is_new`, it has sent nothing yet.
@@ -112,10 +128,14 @@ impl SubscriptionNotes {
         subscription: &Subscription,
         is_new: bool,
         subscribe: &Subscribe,
-        turn: &Turn<'_>,
+        _turn: &Turn<'_>,
     ) -> Result<(), Refused> {
-        self.note_use(partition, &subscription.name, properties_of(subscribe), turn).await?;
-        if !subscription.is_durable() || self.topics.may_have_released_leaders() {
+        if self.topics.may_have_released_leaders() {
+            return Ok(());
+        }
+        let used = |notes: &mut Notes| set_used(notes, properties_of(subscribe));
+        self.write(partition, &subscription.name, Some(subscription), used).await?;
+        if !subscription.is_durable() {
             return Ok(());
         }
         // In this order: without consumers nothing is sent, and the turn keeps new ones away.
@@ -133,6 +153,6 @@ impl SubscriptionNotes {
                 cutting.by_key_until = cutting.by_key_until.min(end);
             }
         };
-        self.change(partition, &subscription.name, turn, change).await
+        self.write(partition, &subscription.name, Some(subscription), change).await
     }
 }

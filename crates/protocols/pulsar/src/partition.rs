@@ -15,6 +15,7 @@ use thetis_meta::MetaStore;
 use thetis_net::Clients;
 use thetis_records::pulsar::KeyValue;
 use thetis_stream::Stream;
+use thetis_types::Head;
 use thetis_types::account::{Account, Charge, Purpose};
 use thetis_types::clock::Clock;
 use thetis_types::sync::Mutex;
@@ -132,6 +133,8 @@ pub(crate) struct Partition {
     pub(crate) sequences: Mutex<Option<Sequences>>,
     /// Bytes of the entries that were noted there.
     pub(crate) deduplicated_bytes: AtomicU64,
+    /// When they were last saved, in milliseconds since 1970, and the head that the stream had then.
+    pub(crate) sequences_saved: parking_lot::Mutex<Option<(i64, Head)>>,
     /// Whether its backlog was over a quota that stops producers when that was last checked.
     was_over_quota: AtomicBool,
     context: Weak<Context>,
@@ -171,6 +174,7 @@ impl Partition {
             subscriptions: Mutex::default(),
             sequences: Mutex::default(),
             deduplicated_bytes: AtomicU64::new(0),
+            sequences_saved: parking_lot::Mutex::default(),
             was_over_quota: AtomicBool::new(false),
             context: Arc::downgrade(context),
         }))
@@ -231,11 +235,19 @@ impl Partition {
     pub(crate) fn deduplicate(&self) -> Result<(), Refused> {
         let mut sequences = self.sequences.lock();
         if sequences.is_none() {
-            let mut found = Sequences::catch_up(&*self.meta, &self.stream)?;
+            let mut found = self.save_sequences()?;
             found.count_in(&self.account);
             *sequences = Some(found);
         }
         Ok(())
+    }
+
+    /// [`Sequences::catch_up`]. Blocks.
+    pub(crate) fn save_sequences(&self) -> Result<Sequences, Refused> {
+        let head = self.stream.head();
+        let found = Sequences::catch_up(&*self.meta, &self.stream)?;
+        *self.sequences_saved.lock() = Some((self.clock.wall_ms(), head));
+        Ok(found)
     }
 
     /// Counts a new entry, and has a snapshot saved after many.
@@ -246,7 +258,7 @@ impl Partition {
         }
         let this = self.clone();
         runtime::spawn_blocking(move || {
-            if let Err(refused) = Sequences::catch_up(&*this.meta, &this.stream) {
+            if let Err(refused) = this.save_sequences() {
                 tracing::warn!(topic = %this.name, why = refused.message, "sequence numbers are not saved for now");
             }
         });
@@ -330,6 +342,18 @@ impl Partition {
         is_durable: bool,
         start: impl FnOnce() -> Result<Offset, Refused>,
     ) -> Result<Arc<Subscription>, Refused> {
+        let subscription = self.begin_subscription(name, is_durable, start).await?;
+        subscription.saved().await?;
+        Ok(subscription)
+    }
+
+    /// [`Partition::subscribe`] for a caller that waits for [`Subscription::saved`].
+    pub(crate) async fn begin_subscription(
+        self: &Arc<Self>,
+        name: &str,
+        is_durable: bool,
+        start: impl FnOnce() -> Result<Offset, Refused>,
+    ) -> Result<Arc<Subscription>, Refused> {
         if let Some(known) = self.subscription(name) {
             return Ok(known);
         }
@@ -352,7 +376,7 @@ impl Partition {
             }
         };
         // Also one that is known: the log may have refused it.
-        cursor_log::save(&position).await?;
+        cursor_log::begin_to_save(&position).await?;
         if position.is_durable() {
             self.await_trims();
         }

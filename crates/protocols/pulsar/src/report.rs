@@ -202,7 +202,7 @@ fn abort(front: &Front, id: &str) -> Result<(), Failure> {
     let ended = || Failure::Conflict("the transaction has ended meanwhile".to_owned());
     let id = id.parse().map_err(|_| Failure::NotFound(format!("{id:?} is no transaction id")))?;
     let owner = front.transactions.get(id).map_err(refusal)?.ok_or_else(ended)?.owner;
-    front.transactions.end(id, &owner, true).map_err(|refused| match refused.error {
+    front.transactions.end(id, &owner, true).map(drop).map_err(|refused| match refused.error {
         ServerError::TransactionNotFound => ended(),
         _ => Failure::unknown(refused),
     })

@@ -11,6 +11,7 @@ use thetis_schema_records::Resolver;
 use thetis_types::jobs;
 use thetis_types::measure::Samples;
 
+use crate::checkpoint;
 use crate::compaction;
 use thetis_catalog::TopicSpec;
 use thetis_report::Failure;
@@ -80,6 +81,11 @@ impl Front {
     /// Does the maintenance that is due at intervals. Blocks.
     pub fn keep_up(&self) {
         upkeep::keep_up(self);
+    }
+
+    /// Saves the sequence numbers of partitions in objects, if that is due. To be called every few seconds. Blocks.
+    pub fn checkpoint(&self) {
+        checkpoint::save_due(self);
     }
 
     /// Extends the compacted views that are behind what an administrator or `compactionThreshold` asks for. Blocks, perhaps

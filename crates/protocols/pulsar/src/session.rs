@@ -27,6 +27,7 @@ use thetis_access::{Caller, Operation};
 use thetis_cursor::ConsumerId;
 use thetis_net::memory::{STALL_MAX, TooSlow};
 use thetis_net::tls::Tls;
+use thetis_net::window::{REQUESTS_MAX, Slot, Window};
 use thetis_net::{Connection, LOGIN_TIME_MAX, Newcomer, Serving};
 use thetis_records::pulsar::KeyValue;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -48,8 +49,8 @@ use crate::wire::{
 };
 use produce::Writer;
 
-/// Messages and acknowledgements of one connection that are not answered.
-const UNANSWERED_MAX: usize = 1_000;
+/// Messages and acknowledgements of one connection that may be unanswered, whatever their size. See [`Window`].
+const ASSURED_REQUESTS: usize = 1_000;
 
 /// Bytes that are kept of a client's version; each of its producers and consumers has a copy.
 const VERSION_BYTES_MAX: usize = 128;
@@ -166,9 +167,10 @@ async fn run(
     let Origin { host, subject, user, newcomer } = origin;
     let (reader, writer) = tokio::io::split(connection);
     let (outbox, mut packets) = Outbox::new(&front.allowances.sending);
-    let (answers, unanswered) = mpsc::channel(UNANSWERED_MAX);
+    let (answers, unanswered) = mpsc::channel(REQUESTS_MAX);
     let answering = runtime::spawn(answer_all(unanswered, outbox.clone()));
     let mut session = Session {
+        window: Window::new(ASSURED_REQUESTS, &front.settings.clients.account),
         front,
         outbox: outbox.clone(),
         answers,
@@ -223,8 +225,8 @@ async fn run(
 }
 
 /// Sends answers in the order of their requests.
-async fn answer_all(mut unanswered: mpsc::Receiver<PendingResponse>, outbox: Arc<Outbox>) {
-    while let Some(answer) = unanswered.recv().await {
+async fn answer_all(mut unanswered: mpsc::Receiver<(PendingResponse, Slot)>, outbox: Arc<Outbox>) {
+    while let Some((answer, _slot)) = unanswered.recv().await {
         if let Some(command) = answer.await {
             outbox.send(&command);
         }
@@ -247,7 +249,8 @@ struct Session {
     front: Arc<Front>,
     outbox: Arc<Outbox>,
     /// Those that take a while.
-    answers: mpsc::Sender<PendingResponse>,
+    answers: mpsc::Sender<(PendingResponse, Slot)>,
+    window: Window,
     host: String,
     /// Who it is; none before it has said so.
     caller: Option<Arc<Caller>>,
@@ -433,8 +436,19 @@ impl Session {
 
     /// Has an answer sent behind those to all messages before.
     async fn answer_later(&self, answer: impl Future<Output = Option<Command>> + Send + 'static) {
+        self.answer_message(0, answer).await;
+    }
+
+    /// [`Session::answer_later`] for a message of `bytes`.
+    async fn answer_message(
+        &self,
+        bytes: usize,
+        answer: impl Future<Output = Option<Command>> + Send + 'static,
+    ) {
+        let answer = Box::pin(answer);
+        let slot = self.window.admit(bytes).await;
         // The task that sends them ends with the session.
-        let _ = self.answers.send(Box::pin(answer)).await;
+        let _ = self.answers.send((answer, slot)).await;
     }
 
     fn end(&mut self) {

@@ -31,6 +31,7 @@ mod memory;
 mod moves;
 #[path = "../../../core/catalog/tests/house/nodes.rs"]
 mod nodes;
+mod objects;
 mod parts;
 mod rates;
 mod rights;

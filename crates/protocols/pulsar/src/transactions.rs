@@ -10,19 +10,21 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use thetis_catalog::{Catalog, Partition as Place};
+use thetis_catalog::{Catalog, Partition as Place, split_partition_name};
 use thetis_isolation::Committed;
 pub(crate) use thetis_isolation::State;
 pub(crate) use thetis_isolation::pulsar::{Part, Transaction, TransactionId};
 use thetis_isolation::pulsar::{TRANSACTION, abort, all_key, key};
 use thetis_meta::record::RecordKind;
-use thetis_meta::{Key, MetaStore};
+use thetis_meta::{Condition, Key, MetaStore, Write, write_all};
 use thetis_types::{Offset, StreamId, planted};
 use tokio::sync::Notify;
 use tokio::task::block_in_place;
 
+use crate::append::{UPLOAD_WAIT_MAX, awaits_objects};
 use crate::bounds;
 use crate::error::Refused;
+use crate::names::TopicName;
 use crate::runtime;
 use crate::stored::Stored;
 use crate::wire::ServerError;
@@ -55,6 +57,14 @@ pub(crate) struct PendingAcks {
     pub(crate) id: TransactionId,
     /// Starts and counts.
     pub(crate) ranges: Vec<(u64, u64)>,
+}
+
+/// Whether the client may be told that its transaction has ended.
+#[derive(Debug)]
+pub(crate) enum Ended {
+    Safely,
+    /// After [`Transactions::backed_up`]: a recovery from the bucket would still abort it.
+    AwaitsBackup,
 }
 
 /// The transactions of all nodes. Every function blocks.
@@ -206,21 +216,71 @@ impl Transactions {
         Ok(())
     }
 
-    pub(crate) fn end(&self, id: TransactionId, owner: &str, aborts: bool) -> Result<(), Refused> {
-        let deadline_ms = self.records().change(&key(id), |record| {
+    pub(crate) fn end(
+        &self,
+        id: TransactionId,
+        owner: &str,
+        aborts: bool,
+    ) -> Result<Ended, Refused> {
+        let was_behind = self.is_backup_behind();
+        let (deadline_ms, needs_backup) = self.records().change(&key(id), |record| {
             let transaction = owned(record, owner)?;
             let deadline_ms = transaction.deadline_ms;
+            let needs_backup = !aborts && transaction.parts.iter().any(|it| self.is_in_objects(it));
+            if needs_backup && self.catalog.is_clustered() {
+                self.back_up_acks(transaction)?;
+            }
             if aborts && !planted("pulsar transactions: an abort is forgotten") {
                 abort(record, self.now_ms());
             } else {
                 check_open(transaction, self.now_ms())?;
                 *record = None;
             }
-            Ok(deadline_ms)
+            Ok((deadline_ms, needs_backup))
         })?;
         self.note_end(owner, (deadline_ms, id));
         self.ends.notify_waiters();
-        Ok(())
+        let waits = needs_backup && (was_behind || self.is_backup_behind());
+        Ok(if waits { Ended::AwaitsBackup } else { Ended::Safely })
+    }
+
+    /// Whether the topic of `part` acknowledges only what the bucket has.
+    fn is_in_objects(&self, part: &Part) -> bool {
+        let Some(name) = TopicName::parse(&part.topic).map(|it| it.stored()) else { return false };
+        let whole = || self.catalog.get(split_partition_name(&name)?.0);
+        let profile = self.catalog.get(&name).or_else(whole).map(|topic| topic.config().profile);
+        awaits_objects(profile.unwrap_or(self.catalog.defaults().typed().profile))
+    }
+
+    /// A write waits for its backup only briefly, and not at all while this holds.
+    fn is_backup_behind(&self) -> bool {
+        self.catalog.environment().meta.backup_failure().is_some()
+    }
+
+    /// Has this node back up the acknowledgements no later than the commit. The nodes that wrote them may be slower.
+    fn back_up_acks(&self, transaction: &Transaction) -> Result<(), Refused> {
+        let key =
+            |it: &Part| Some(acks_key(it.stream, it.subscription.as_ref()?).number(transaction.id));
+        // These writes change nothing, but each key that is written is backed up.
+        let touch = |key| Write::delete(key).only_if(Condition::Absent);
+        let writes = transaction.parts.iter().filter_map(key).map(touch).collect();
+        Ok(block_in_place(|| write_all(&*self.catalog.environment().meta, writes))?)
+    }
+
+    /// Waits until the bucket knows that a transaction has committed.
+    pub(crate) async fn backed_up(&self, id: TransactionId) -> Result<(), Refused> {
+        let wait = async {
+            // Repeating the commit's write waits for its backup.
+            while self.is_backup_behind()
+                || self.records().delete(key(id)).is_err()
+                || self.is_backup_behind()
+            {
+                runtime::sleep(LOOK_PAUSE_MAX).await;
+            }
+        };
+        let late = "the transaction is committed, but the object store does not have that yet";
+        let waited = runtime::timeout(UPLOAD_WAIT_MAX, wait).await;
+        waited.map_err(|_| Refused::new(ServerError::PersistenceError, late))
     }
 
     /// The record of a transaction. Aborts one that has timed out.

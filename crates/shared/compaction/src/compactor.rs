@@ -299,7 +299,7 @@ impl Compactor {
         }
         let stream = match store.view_of(partition.part())? {
             Some(stream) => stream,
-            None => store.create_view(partition.part(), partition.profile().without_wait())?,
+            None => store.create_view(partition.part(), partition.profile())?,
         };
         let view = View::open(partition.clone(), stream, store.meta().clone(), self.cluster_meta());
         let view = Arc::new(view?);

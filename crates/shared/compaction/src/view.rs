@@ -95,7 +95,7 @@ impl View {
         }
         // After a power loss, other records could get the offsets of those that only the view has kept.
         partition.flush()?;
-        stream.set_profile(partition.profile().without_wait())?;
+        stream.set_profile(partition.profile())?;
         let mut copy = Copying { stream, next: from, bytes: 0, waited_bytes: 0, last: None };
         let walk = Walk { stream: partition, protocol: transactions, decided_until: until };
         // A request to delete records may overtake the copy. What lies before the records that it misses is deleted, too.

@@ -166,7 +166,8 @@ pub struct Position {
 }
 
 impl Cursors {
-    /// Reads the cursors of `store`. Blocks. A stream for them is made with `profile` if there is none.
+    /// Reads the cursors of `store`. Blocks. A stream for them is made with `profile` if there is none. An existing one takes
+    /// `profile` if that uses objects.
     ///
     /// # Errors
     /// They cannot be read, or a newer release has written them.
@@ -184,6 +185,9 @@ impl Cursors {
         account: &Account,
     ) -> Result<Arc<Cursors>, CursorsError> {
         let log = store.own("cursors", profile)?;
+        if profile.needs_objects() {
+            log.set_profile(profile)?;
+        }
         let mut all = All::new();
         let written = replay(&log, &mut all)?;
         let mut known: Option<(StreamId, bool)> = None;
@@ -214,6 +218,9 @@ impl Cursors {
             charge: Mutex::new(account.count(Purpose::Subscriptions, bytes)),
         };
         cursors.cut_back(store)?;
+        if cursors.has_earlier_profile() {
+            cursors.shorten()?;
+        }
         Ok(Arc::new(cursors))
     }
 
@@ -366,7 +373,10 @@ impl Cursors {
     pub fn shorten(&self) -> Result<(), CursorsError> {
         let cursors = self.all.read().len() as u64;
         let due_after = within_reach(SHORTEN_AFTER, SHORTEN_AFTER_SIMULATED).max(2 * cursors);
-        if !self.trim_rewritten()? || self.written.load(Ordering::Relaxed) < due_after {
+        // Records of an earlier profile may not be in the bucket, and later ones mean nothing without them.
+        let is_due =
+            || self.written.load(Ordering::Relaxed) >= due_after || self.has_earlier_profile();
+        if !self.trim_rewritten()? || !is_due() {
             return Ok(());
         }
         self.written.store(cursors, Ordering::Relaxed);
@@ -390,6 +400,10 @@ impl Cursors {
         }
         *self.rewritten.lock() = Some(OffsetRange::new(first, self.log.committed_end()));
         self.trim_rewritten().map(drop)
+    }
+
+    fn has_earlier_profile(&self) -> bool {
+        self.log.profile().needs_objects() && self.log.trim_offset() < self.log.open_from()
     }
 
     /// Trims the log before the cursors that were written anew. False while they wait for their copy to objects: after a

@@ -34,9 +34,7 @@ impl Parts<'_> {
     pub(super) fn claim(&mut self, place: &StoredPlace, spec: &StreamSpec) -> LostStream {
         let (current, mut earlier) = self.claim_all(&place.next[0], spec);
         if let Some(next) = place.next.get(1) {
-            let profile = spec.profile.without_wait();
-            let view_spec =
-                StreamSpec { profile, label: next.record.label.clone(), ..spec.clone() };
+            let view_spec = StreamSpec { label: next.record.label.clone(), ..spec.clone() };
             let (view, earlier_views) = self.claim_all(next, &view_spec);
             let (key, name) = view_record(shard_key(view.id.shard()), current.id, view.id);
             self.records.insert(key, name);

@@ -54,6 +54,7 @@ const TABLE: &[(&[&str], Found, Waits)] = &[
     // Deleting the record commits the transaction.
     (&["pulsar", "transactions"], Found::Once, Waits::Deletes),
     (&["pulsar", "acks"], Found::Once, Waits::None),
+    (&["pulsar", "sequences"], Found::Once, Waits::None),
     (&["iceberg"], Found::Once, Waits::All),
     // Not `link-secret`: a bucket gets no passwords.
     (&["link"], Found::Once, Waits::All),

@@ -400,7 +400,10 @@ impl Subscription {
     }
 
     /// Appends a record of the cursor. [`Subscription::settled`] waits for it.
-    async fn append(&self, record: Option<Append>) -> Result<Option<Appending>, Refused> {
+    pub(crate) async fn append(
+        &self,
+        record: Option<Append>,
+    ) -> Result<Option<Appending>, Refused> {
         let Some(appending) = cursor_log::append(&self.position, record).await? else {
             return Ok(None);
         };
@@ -452,6 +455,18 @@ impl Subscription {
             && let Some(last) = self.noted_until.load(Ordering::Relaxed).checked_sub(1)
         {
             log.wait_beyond(Offset(last)).await;
+        }
+    }
+
+    /// If its log [is slow](cursor_log::is_slow), waits until the cursor and its records so far may be acknowledged.
+    pub(crate) async fn saved(&self) -> Result<(), Refused> {
+        let log = self.position.log().filter(|_| cursor_log::is_slow(&self.position));
+        let Some(log) = log else { return Ok(()) };
+        let last = self.noted_until.load(Ordering::Relaxed).checked_sub(1);
+        cursor_log::save(&self.position).await?;
+        match last {
+            Some(last) => crate::append::until_safe(log, Offset(last)).await,
+            None => Ok(()),
         }
     }
 

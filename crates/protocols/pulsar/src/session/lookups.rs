@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio::task::block_in_place;
 
 use super::requests::name_of;
-use super::{Session, UNANSWERED_MAX};
+use super::{ASSURED_REQUESTS, Session};
 use crate::error::Refused;
 use crate::front::Front;
 use crate::lookup;
@@ -50,7 +50,7 @@ struct Waiting {
 
 impl Lookups {
     fn start(front: &Arc<Front>, outbox: &Arc<Outbox>) -> Lookups {
-        let (queue, waiting) = mpsc::channel(UNANSWERED_MAX);
+        let (queue, waiting) = mpsc::channel(ASSURED_REQUESTS);
         Lookups {
             queue,
             task: runtime::spawn(respond_to_all(front.clone(), waiting, outbox.clone())),

@@ -16,10 +16,12 @@ use super::requests::name_of;
 use super::rights::subscribe_for;
 use super::{Session, SessionError, validate};
 use crate::allowance::{Charge, PRODUCER_BYTES};
-use crate::append::place;
+use crate::append::{place, until_safe};
 use crate::bounds::{self, MESSAGE_PROPERTIES_MAX};
+use crate::checkpoint;
 use crate::dedup;
 use crate::error::Refused;
+use crate::front::Front;
 use crate::moves::Receipts;
 use crate::names::TopicName;
 use crate::partition::{Partition, Seat};
@@ -66,11 +68,11 @@ impl Session {
         {
             self.front.admitter.check_subscription(&partition, first)?;
             let start = partition.stream.trim_offset();
-            subscribe_for(attempt, &partition, first, true, || Ok(start)).await?;
+            subscribe_for(attempt, &partition, first, true, || Ok(start)).await?.saved().await?;
         }
         let given = producer.producer_name.filter(|name| !name.is_empty());
         let producer_name = given.unwrap_or_else(|| self.new_producer_name());
-        let last = last_sequence(&partition, &policies, &producer_name)?;
+        let last = last_sequence(&self.front, &partition, &policies, &producer_name)?;
         let success = ProducerSuccess {
             request_id: producer.request_id,
             producer_name: producer_name.clone(),
@@ -195,6 +197,7 @@ impl Session {
             // It was told to connect again. Then it sends this once more, or hears why it may not.
             return Ok(());
         };
+        let bytes = message.len();
         let placed = async {
             let replicas = self.min_in_sync(&partition)?;
             let topic = self.front.catalog.get(&partition.topic);
@@ -238,7 +241,7 @@ impl Session {
             self.answer_later(async move { error }).await;
             return Ok(());
         }
-        self.answer_later(async move {
+        self.answer_message(bytes, async move {
             let committed = match placed {
                 Ok((placed, replicas)) => settle(&partition, placed, replicas).await,
                 Err(refused) => Err(refused),
@@ -312,14 +315,19 @@ impl Session {
 
 /// Turns deduplication on or off as the policies say, and returns the highest number that it knows of a producer. Blocks.
 fn last_sequence(
+    front: &Arc<Front>,
     partition: &Partition,
     policies: &Policies,
     producer: &str,
 ) -> Result<Option<u64>, Refused> {
     if dedup::is_enabled(policies) {
-        tokio::task::block_in_place(|| partition.deduplicate())?;
+        tokio::task::block_in_place(|| {
+            checkpoint::load_ahead(front, partition);
+            partition.deduplicate()
+        })?;
     } else {
         *partition.sequences.lock() = None;
+        *partition.sequences_saved.lock() = None;
     }
     Ok(partition.sequences.lock().as_ref().and_then(|it| it.last(producer)))
 }
@@ -387,9 +395,7 @@ async fn settle(
 ) -> Result<Option<Offset>, Refused> {
     let offset = match placed {
         Placed::New(appending) => Some(appending.committed().await?.range.start),
-        // The wait also ends if the first one is never committed, because another node has taken over.
-        Placed::Repeat(at) if partition.stream.wait_beyond(at).await > at => None,
-        Placed::Repeat(_) => return Err(Refused::elsewhere()),
+        Placed::Repeat(at) => until_safe(&partition.stream, at).await.map(|()| None)?,
         // Clients take a receipt without an id for a sign that the broker is overloaded.
         Placed::Dropped => return Ok(Some(partition.stream.committed_end())),
     };

@@ -8,6 +8,7 @@ use tokio::task::block_in_place;
 
 use super::Session;
 use crate::bounds;
+use crate::cursor_log;
 use crate::error::Refused;
 use crate::lookup;
 use crate::names::TopicName;
@@ -54,11 +55,7 @@ impl Session {
                 return self.answer_later(async move { Some(success(close.request_id)) }).await;
             }
             Command::CloseConsumer(close) => {
-                if let Ok((_, subscription)) = self.consumer(close.id) {
-                    subscription.settled().await;
-                }
-                self.close_consumer(close.id);
-                return self.answer_later(async move { Some(success(close.request_id)) }).await;
+                return self.close_after_acks(&close).await;
             }
             Command::Unsubscribe(of) => {
                 let done = self.unsubscribe(of.consumer_id, of.force()).await;
@@ -81,6 +78,7 @@ impl Session {
                 (of.request_id, self.send_topics(&of, caller).await.map(|()| None))
             }
             Command::GetOrCreateSchema(of) => return self.take_schema(&of, caller).await,
+            Command::EndTransaction(of) => return self.end_transaction(&of, caller).await,
             Command::LookupTopic(of) => return self.look_up(&of, caller).await,
             question => {
                 let answer = block_in_place(|| self.tell(question, caller));
@@ -105,19 +103,45 @@ impl Session {
 
     async fn subscribe(&mut self, subscribe: Subscribe, caller: &Arc<Caller>) {
         let Subscribe { request_id, consumer_id, .. } = subscribe;
-        match self.add_consumer(subscribe, caller).await {
-            Ok(()) => self.outbox.send(&success(request_id)),
-            Err(refused) => {
-                let is_retryable = refused.error == ServerError::ServiceNotReady;
-                self.outbox.refuse(request_id, refused);
-                // The C++ client, and with it Python's, takes its consumer as connected until it is closed, and so would
-                // not look the topic up again.
-                if is_retryable {
-                    let close = Close::unasked(consumer_id);
-                    self.outbox.send(&Command::CloseConsumer(close));
-                }
+        let outbox = self.outbox.clone();
+        let respond = move |done: Result<(), Refused>| {
+            let Err(refused) = done else { return outbox.send(&success(request_id)) };
+            let is_retryable = refused.error == ServerError::ServiceNotReady;
+            outbox.refuse(request_id, refused);
+            // The C++ client, and with it Python's, takes its consumer as connected until it is closed, and so would
+            // not look the topic up again.
+            if is_retryable {
+                outbox.send(&Command::CloseConsumer(Close::unasked(consumer_id)));
             }
+        };
+        match self.add_consumer(subscribe, caller).await.and_then(|()| self.consumer(consumer_id)) {
+            Ok((id, subscription)) if cursor_log::is_slow(&subscription.position()) => {
+                let saved = async move {
+                    respond(subscription.saved().await.inspect_err(|_| subscription.leave(id)));
+                    None
+                };
+                self.answer_later(saved).await;
+            }
+            added => respond(added.map(drop)),
         }
+    }
+
+    /// Closes a consumer, and responds when its acknowledgements are durable.
+    async fn close_after_acks(&mut self, close: &Close) {
+        let subscription = self.consumer(close.id).ok().map(|(_, it)| it);
+        if let Some(subscription) = &subscription {
+            subscription.settled().await;
+        }
+        self.close_consumer(close.id);
+        let request_id = close.request_id;
+        let closed = async move {
+            if let Some(subscription) = subscription {
+                // It is closed either way.
+                let _ = subscription.saved().await;
+            }
+            Some(success(request_id))
+        };
+        self.answer_later(closed).await;
     }
 
     /// Answers a request whose refusal has a form of its own.
@@ -152,9 +176,6 @@ impl Session {
             }
             Command::AddSubscriptions(of) => {
                 Command::AddSubscriptionsResponse(self.add_subscriptions(&of, caller))
-            }
-            Command::EndTransaction(of) => {
-                Command::EndTransactionResponse(self.end_transaction(&of, caller))
             }
             Command::WatchTopicsClose(of) => {
                 self.unwatch(of.watcher_id);

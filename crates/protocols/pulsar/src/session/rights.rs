@@ -89,7 +89,7 @@ pub(super) async fn subscribe_for(
         let entry = attempt.change(Resource::Topic, &partition.name.stored());
         entry.detail(format_args!("create subscription {name}"))
     });
-    let subscription = partition.subscribe(name, is_durable, start).await;
+    let subscription = partition.begin_subscription(name, is_durable, start).await;
     if let Some(entry) = entry {
         entry.end(subscription.as_ref().err());
     }

@@ -10,9 +10,9 @@ use crate::bounds;
 use crate::error::Refused;
 use crate::names::TopicName;
 use crate::partition::Partition;
-use crate::transactions::{PARTS_MAX, Part, TransactionId};
+use crate::transactions::{Ended, PARTS_MAX, Part, TransactionId};
 use crate::wire::{
-    AddPartitions, AddSubscriptions, EndTransaction, NewTransaction, SubscriptionName,
+    AddPartitions, AddSubscriptions, Command, EndTransaction, NewTransaction, SubscriptionName,
     TransactionResponse,
 };
 
@@ -98,14 +98,18 @@ impl Session {
         self.front.transactions.join(id, caller.principal(), &part)
     }
 
-    pub(super) fn end_transaction(
-        &mut self,
-        of: &EndTransaction,
-        caller: &Caller,
-    ) -> TransactionResponse {
+    pub(super) async fn end_transaction(&mut self, of: &EndTransaction, caller: &Caller) {
         let id = of.txnid_least_bits();
         self.joined.retain(|(joined, ..), _| *joined != id);
-        answer(of.request_id, id, self.front.transactions.end(id, caller.principal(), of.aborts()))
+        let (request_id, transactions) = (of.request_id, self.front.transactions.clone());
+        let response = move |done| Command::EndTransactionResponse(answer(request_id, id, done));
+        match transactions.end(id, caller.principal(), of.aborts()) {
+            Ok(Ended::AwaitsBackup) => {
+                self.answer_later(async move { Some(response(transactions.backed_up(id).await)) })
+                    .await;
+            }
+            ended => self.outbox.send(&response(ended.map(drop))),
+        }
     }
 
     /// Makes sure that a transaction is the caller's, is open, and knows of the partition or its subscription.

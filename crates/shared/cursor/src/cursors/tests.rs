@@ -125,6 +125,30 @@ fn the_log_is_trimmed_only_when_objects_have_the_cursors_anew() {
 }
 
 #[test]
+fn a_log_of_a_weaker_profile_gets_all_its_cursors_into_objects() {
+    for earlier in [Profile::WalOnly, Profile::WalAsyncObject] {
+        let (clock, entropy) = (Arc::new(ManualClock::default()), Arc::new(SeededEntropy::new(1)));
+        let meta = Arc::new(MemoryStore::new(clock.clone()));
+        let engines =
+            Engines::new(Arc::new(MemoryWal::default()), Some(Arc::new(MemoryWal::default())));
+        let store = Store::open(engines, meta, clock, entropy, Limits::default()).unwrap().0;
+        let stream = store.create(&[Default::default()]).unwrap()[0].id();
+        make(&Cursors::open(&store, earlier).unwrap(), stream, "a", 0);
+        let cursors = Cursors::open(&store, Profile::WalSyncObject).unwrap();
+        make(&cursors, stream, "b", 0);
+        let log = cursors.log();
+        assert_eq!(
+            (log.open_from(), log.materialized()),
+            (log.trim_offset(), Some(log.committed_end()))
+        );
+        assert_eq!(
+            Cursors::open(&store, Profile::WalSyncObject).unwrap().names(stream),
+            ["a", "b"]
+        );
+    }
+}
+
+#[test]
 fn what_has_no_place_in_the_log_is_tried_again() {
     let meta = Arc::new(MemoryStore::new(Arc::new(ManualClock::default())));
     let store = store(&meta, &MemoryWal::default());

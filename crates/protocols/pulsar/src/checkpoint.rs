@@ -1,0 +1,84 @@
+//! Keeps the start of deduplication short for partitions in objects: saves their sequence numbers together, and loads those of
+//! a topic in parallel. [`crate::dedup`] owns the snapshot.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use thetis_catalog::producers::{Checkpoints, Unsaved};
+use thetis_types::{jobs, thread};
+
+use crate::dedup;
+use crate::error::Refused;
+use crate::front::Front;
+use crate::names::TopicName;
+use crate::partition::Partition;
+use crate::runtime;
+
+/// Partitions that are saved at once, and that are loaded at once.
+const THREADS_MAX: usize = 16;
+
+/// What a node keeps for both.
+#[derive(Default)]
+pub(crate) struct Progress {
+    checkpoints: Mutex<Checkpoints>,
+    /// Held while the partitions of a topic are loaded.
+    loading: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// Saves the partitions whose turn it is. Blocks.
+pub(crate) fn save_due(front: &Front) {
+    let unsaved = |partition: Arc<Partition>| {
+        let (saved_ms, saved) = (*partition.sequences_saved.lock())?;
+        let bytes = partition.stream.head().bytes.saturating_sub(saved.bytes);
+        let counts = bytes > 0
+            && partition.stream.profile().needs_objects()
+            && front.catalog.serves(&partition.stream);
+        counts.then_some(Unsaved { partition, saved_ms, bytes })
+    };
+    let all = front.partitions.all().into_iter().filter_map(unsaved).collect();
+    let now = front.catalog.environment().clock.monotonic();
+    let due = front.checkpoint.checkpoints.lock().due(all, now);
+    let failures = thread::each(&due, THREADS_MAX, |it| it.save_sequences().err());
+    if let Some(refused) = failures.into_iter().flatten().next() {
+        jobs::delayed("Pulsar's sequence numbers", &refused.message);
+    }
+}
+
+/// A producer is about to use `first`. If that needs a load, so will the other partitions of its topic, to which the client
+/// connects one after the other.
+pub(crate) fn load_ahead(front: &Arc<Front>, first: &Partition) {
+    if first.index.is_none()
+        || !first.stream.profile().needs_objects()
+        || first.sequences_saved.lock().is_some()
+    {
+        return;
+    }
+    let Ok(loading) = Arc::clone(&front.checkpoint.loading).try_lock_owned() else { return };
+    let (Some(topic), Some(name)) =
+        (front.catalog.get(&first.topic), TopicName::of_stored(&first.topic))
+    else {
+        return;
+    };
+    let here = (0..).zip(&topic.partitions).filter(|(_, place)| place.here().is_some());
+    let names: Vec<TopicName> = here.map(|(index, _)| name.with_partition(index)).collect();
+    let shared = Arc::new((names, loading));
+    for start in 0..THREADS_MAX.min(shared.0.len()) {
+        let (front, shared) = (Arc::downgrade(front), Arc::clone(&shared));
+        runtime::spawn_blocking(move || {
+            let mut names = shared.0.iter().skip(start).step_by(THREADS_MAX);
+            // After a failure, the rest is left to the producers.
+            names.try_for_each(|name| load(&*front.upgrade()?, name).ok())
+        });
+    }
+}
+
+fn load(front: &Front, name: &TopicName) -> Result<(), Refused> {
+    let partition = front.partitions.open(name, false)?;
+    partition.check_not_copy("written")?;
+    if partition.sequences_saved.lock().is_none()
+        && dedup::is_enabled(&front.policies.applied(name)?)
+    {
+        partition.deduplicate()?;
+    }
+    Ok(())
+}

@@ -1,0 +1,103 @@
+//! A node whose profile waits for an object store that is slow.
+
+use thetis_catalog::{Format, TopicSpec};
+use thetis_stream::{Engines, Limits, Store};
+use thetis_types::Offset;
+use thetis_wal::memory::MemoryWal;
+
+use super::*;
+use crate::policies::{Kind, Policies};
+
+/// A cluster whose node 0 is replaced by one that runs alone under `WAL_SYNC_OBJECT`, and its objects. The topics "t" and
+/// "many" have deduplication.
+async fn start() -> (Cluster, MemoryWal) {
+    let (mut cluster, objects) = (Cluster::new().await, MemoryWal::default());
+    let Environment { meta, entropy, .. } = nodes::environment();
+    let engines = Engines::new(Arc::new(MemoryWal::default()), Some(Arc::new(objects.clone())));
+    let store =
+        Store::open(engines, meta.clone(), cluster.clock.clone(), entropy, Limits::default());
+    let defaults = Defaults::new([("thetis.profile".into(), "WAL_SYNC_OBJECT".into())].into());
+    let catalog = Arc::new(Catalog::open(Arc::new(store.unwrap().0), defaults.unwrap()).unwrap());
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let advertised = Some(("127.0.0.1".to_owned(), listener.local_addr().unwrap().port()));
+    let settings = Settings { advertised, ..cluster.fronts[0].settings.clone() };
+    let committed = Arc::new(Committed::without_broker(meta, cluster.clock.clone()));
+    let compactor = thetis_compaction::Compactor::new(catalog.clone(), committed.clone());
+    let front = Front::new(catalog, settings, committed, Arc::new(compactor));
+    for (topic, partitions) in [("t", 1), ("many", 20)] {
+        let spec = TopicSpec {
+            name: topic.into(),
+            partitions,
+            format: Format::Pulsar,
+            configs: [].into(),
+        };
+        front.catalog.create(spec).unwrap();
+        let enable =
+            |all: &mut Policies| drop(all.insert("deduplicationEnabled".into(), true.into()));
+        front.policies.change(Kind::Topic, &name(topic).to_string(), enable).unwrap();
+    }
+    tokio::spawn(crate::serve(front.clone(), listener, None, cluster._stop.subscribe()));
+    cluster.fronts[0] = front;
+    (cluster, objects)
+}
+
+/// The node has taken all commands of `client`, and answers none.
+async fn assert_unanswered(client: &mut Client) {
+    assert!(matches!(client.ask(Command::Ping(wire::Nothing {})).await, Command::Pong(_)));
+    assert!(tokio::time::timeout(Duration::from_millis(50), client.receive()).await.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn many_messages_are_in_flight_and_a_repeat_waits_for_objects_too() {
+    let (cluster, objects) = start().await;
+    let (mut first, mut second) = (cluster.producer(0).await, cluster.client(0).await);
+    second.ask(Command::Producer(producer("q"))).await;
+    objects.hold();
+    for sequence in 0..1_200 {
+        first.send(sequence).await;
+    }
+    assert_unanswered(&mut first).await;
+    second.send(0).await;
+    assert_unanswered(&mut second).await;
+    objects.release();
+    assert!(matches!(second.receive().await, Command::SendReceipt(_)));
+    assert_eq!(cluster.partition(0).stream.committed_end(), Offset(1_200));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_subscription_waits_for_objects_and_its_connection_does_not() {
+    let (cluster, objects) = start().await;
+    let mut client = cluster.client(0).await;
+    objects.hold();
+    client.socket.write_all(&subscribe("t").frame(0)).await.unwrap();
+    assert_unanswered(&mut client).await;
+    objects.release();
+    assert!(matches!(client.receive().await, Command::Success(_)));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_checkpoint_spares_the_next_leader_the_messages() {
+    let (cluster, _) = start().await;
+    fencing::write(&cluster, 0, 3).await;
+    cluster.fronts[0].checkpoint();
+    cluster.clock.advance(Duration::from_secs(30));
+    cluster.fronts[0].checkpoint();
+    let partition = cluster.partition(0);
+    let before = partition.stream.bytes_read();
+    assert_eq!(partition.save_sequences().unwrap().last("p"), Some(2));
+    assert_eq!(partition.stream.bytes_read(), before);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_producer_has_the_whole_topic_loaded() {
+    let (cluster, _) = start().await;
+    let first = wire::Producer { topic: "many-partition-0".into(), ..producer("p") };
+    assert_eq!(error_of(&cluster.client(0).await.ask(Command::Producer(first)).await), None);
+    let is_loaded = |it: &&Arc<Partition>| it.sequences_saved.lock().is_some();
+    let loaded = async {
+        while cluster.fronts[0].partitions.all().iter().filter(is_loaded).count() < 20 {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+    };
+    tokio::time::timeout(WAIT_MAX, loaded).await.unwrap();
+}
