@@ -175,7 +175,7 @@ impl<'a> RecoveryPlan<'a> {
     /// Gives the server's own streams, such as the cursor log, their logs. One with a gap could not be replayed, so it
     /// begins anew.
     fn claim_own_streams(&mut self, defaults: &Defaults) {
-        let profile = defaults.typed().profile.without_wait();
+        let profile = defaults.typed().profile;
         let claimed = self.shards.values().flat_map(|shard| &shard.streams);
         let claimed: BTreeSet<StreamId> = claimed.map(|stream| stream.id).collect();
         self.saved.records.retain(|key, value| {
