@@ -300,6 +300,12 @@ impl ObjectStore for BucketObjects {
     }
 
     fn read(&self, key: &ObjectKey, range: Range<u64>) -> Result<Bytes, ObjectError> {
+        let bytes = self.read_up_to(key, range.clone())?;
+        let end = range.start + bytes.len() as u64;
+        if end < range.end { Err(beyond(key, &range, end)) } else { Ok(bytes) }
+    }
+
+    fn read_up_to(&self, key: &ObjectKey, range: Range<u64>) -> Result<Bytes, ObjectError> {
         if range.is_empty() || range.end > OBJECT_BYTES_MAX {
             return self.read_nothing(key, &range);
         }
@@ -308,7 +314,9 @@ impl ObjectStore for BucketObjects {
             client.repeat(asked.end - asked.start, || client.read(&path, asked.clone())).await
         });
         match found.inspect(|(bytes, _)| billing::add(Request::Read, 0, bytes.len() as u64)) {
-            Ok((bytes, _)) if bytes.len() as u64 == range.end - range.start => Ok(bytes),
+            Ok((bytes, size)) if range.start + bytes.len() as u64 == range.end.min(size) => {
+                Ok(bytes)
+            }
             Ok((_, size)) => Err(beyond(key, &range, size)),
             Err(failure) if failure.is_beyond() => self.read_nothing(key, &range),
             Err(failure) if failure.is_missing() => Err(ObjectError::Missing { key: key.clone() }),

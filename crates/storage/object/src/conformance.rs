@@ -74,6 +74,8 @@ fn ranges_are_exact(store: &dyn ObjectStore) {
         let expected = ObjectError::Range { key: digits.clone(), start, end, size: 10 };
         assert_eq!(store.read(&digits, start..end), Err(expected), "{start}..{end}");
     }
+    assert_eq!(store.read_up_to(&digits, 7..100), Ok(Bytes::from_static(b"789")));
+    assert!(matches!(store.read_up_to(&digits, 10..100), Err(ObjectError::Range { .. })));
     for range in [0..0, 0..1] {
         let expected = ObjectError::Missing { key: missing.clone() };
         assert_eq!(store.read(&missing, range), Err(expected));

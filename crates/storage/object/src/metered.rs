@@ -245,6 +245,11 @@ impl ObjectStore for View {
         self.count(Request::Read, read, |bytes| bytes.len() as u64)
     }
 
+    fn read_up_to(&self, key: &ObjectKey, range: Range<u64>) -> Result<Bytes, ObjectError> {
+        let read = || self.inner.read_up_to(key, range);
+        self.count(Request::Read, read, |bytes| bytes.len() as u64)
+    }
+
     fn head(&self, key: &ObjectKey) -> Result<Option<ObjectInfo>, ObjectError> {
         self.count(Request::Head, || self.inner.head(key), |_| 0)
     }

@@ -57,6 +57,10 @@ where
         self.whole.read(&self.outside(Request::Read, key)?, range)
     }
 
+    fn read_up_to(&self, key: &ObjectKey, range: Range<u64>) -> Result<Bytes, ObjectError> {
+        self.whole.read_up_to(&self.outside(Request::Read, key)?, range)
+    }
+
     fn head(&self, key: &ObjectKey) -> Result<Option<ObjectInfo>, ObjectError> {
         let info = self.whole.head(&self.outside(Request::Head, key)?)?;
         Ok(info.and_then(|info| self.inside(info)))

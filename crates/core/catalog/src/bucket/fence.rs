@@ -172,6 +172,10 @@ impl ObjectStore for Guarded {
         self.objects.read(key, range)
     }
 
+    fn read_up_to(&self, key: &ObjectKey, range: Range<u64>) -> Result<Bytes, ObjectError> {
+        self.objects.read_up_to(key, range)
+    }
+
     /// A writer whose response was lost commits the object if it finds it.
     fn head(&self, key: &ObjectKey) -> Result<Option<ObjectInfo>, ObjectError> {
         self.objects.head(key)?.map(|found| self.fence.check().map(|()| found)).transpose()

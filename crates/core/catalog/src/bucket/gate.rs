@@ -39,6 +39,10 @@ impl ObjectStore for Gate {
         self.objects.read(key, range)
     }
 
+    fn read_up_to(&self, key: &ObjectKey, range: Range<u64>) -> Result<Bytes, ObjectError> {
+        self.objects.read_up_to(key, range)
+    }
+
     fn head(&self, key: &ObjectKey) -> Result<Option<ObjectInfo>, ObjectError> {
         self.objects.head(key)
     }

@@ -278,6 +278,10 @@ impl Log for ObjectLog {
         Ok(out)
     }
 
+    fn is_at_hand(&self, from: Offset) -> bool {
+        self.state.has_in_tail(from)
+    }
+
     fn locate(&self, from: Offset, until: Offset, bytes_max: usize) -> Option<Reference> {
         self.reference(from, until, bytes_max)
     }

@@ -95,6 +95,11 @@ impl LogState {
         self.inner.lock()
     }
 
+    /// Whether the entry at `offset` is in memory. Never waits: the lock is held while the index loads.
+    pub(crate) fn has_in_tail(&self, offset: Offset) -> bool {
+        self.inner.try_lock().is_some_and(|inner| inner.places(offset, offset).is_some())
+    }
+
     /// Whether the log was taken over by another writer.
     pub(crate) fn is_fenced(&self) -> bool {
         self.lock().fenced.is_some()

@@ -410,6 +410,10 @@ impl ObjectStore for Marked {
         self.known(Request::Read, key)?.read(key, range)
     }
 
+    fn read_up_to(&self, key: &ObjectKey, range: Range<u64>) -> Result<Bytes, ObjectError> {
+        self.known(Request::Read, key)?.read_up_to(key, range)
+    }
+
     fn head(&self, key: &ObjectKey) -> Result<Option<ObjectInfo>, ObjectError> {
         self.known(Request::Head, key)?.head(key)
     }

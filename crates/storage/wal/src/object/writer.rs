@@ -144,6 +144,7 @@ impl Shared {
             let act = self.metered.for_act(Purpose::Wal);
             let is_ours =
                 self.create(&*act.store, &object.key(), &parts, &mut record.may_come_late)?;
+            record.may_come_late |= act.has_repeated_create();
             let bytes = record.logs.iter().map(|share| (share.log, share.bytes));
             self.ledger.share(Purpose::Wal, &act.asked(), &bytes.collect::<Vec<_>>());
             if is_ours {

@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
+use thetis_object::billing::Payer;
 use thetis_types::Offset;
 use thetis_types::clock::FixedHasher;
 use thetis_types::sync::Mutex;
@@ -89,7 +90,7 @@ impl Trail {
 
 /// What the threads share.
 struct Work {
-    waiting: Mutex<Receiver<Job>>,
+    waiting: Mutex<Receiver<(Job, Payer)>>,
     fetch: Box<dyn Fn(&Job) + Send + Sync>,
     /// Jobs that wait or are being done.
     unfinished: AtomicUsize,
@@ -100,7 +101,7 @@ pub(super) struct Ahead {
     hasher: FixedHasher,
     /// Total bytes returned to all readers.
     read_bytes: AtomicU64,
-    jobs: SyncSender<Job>,
+    jobs: SyncSender<(Job, Payer)>,
     work: Arc<Work>,
     threads: AtomicUsize,
 }
@@ -209,7 +210,7 @@ impl Ahead {
     /// Queues a job. Returns false if the queue is full.
     fn send(&self, job: Job) -> bool {
         let unfinished = self.work.unfinished.fetch_add(1, Ordering::Relaxed) + 1;
-        if self.jobs.try_send(job).is_err() {
+        if self.jobs.try_send((job, Payer::current())).is_err() {
             self.work.unfinished.fetch_sub(1, Ordering::Relaxed);
             return false;
         }
@@ -218,8 +219,8 @@ impl Ahead {
             let work = Arc::clone(&self.work);
             let run = move || loop {
                 let job = work.waiting.lock().recv();
-                let Ok(job) = job else { break };
-                (work.fetch)(&job);
+                let Ok((job, payer)) = job else { break };
+                payer.pays(|| (work.fetch)(&job));
                 work.unfinished.fetch_sub(1, Ordering::Relaxed);
             };
             // If the thread cannot be started, reads are only slower.

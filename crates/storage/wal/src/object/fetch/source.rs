@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use thetis_object::metered::{Purpose, RequestCount};
-use thetis_object::{ObjectError, ObjectStore, Request};
+use thetis_object::metered::Purpose;
+use thetis_object::{ObjectError, ObjectStore, billing};
 use thetis_types::sync::{Condvar, Mutex};
 use thetis_types::turn;
 
@@ -70,10 +70,8 @@ impl Source {
         turn::end_if(|| true);
         let _turn = self.turn();
         self.requests.fetch_add(1, Ordering::Relaxed);
-        let read = read();
-        let bytes = read.as_ref().map_or(0, |bytes| bytes.len() as u64);
-        let asked = RequestCount { request: Request::Read, requests: 1, bytes };
-        self.ledger.share(Purpose::Read, &[asked], &[(log, 1)]);
+        let (read, asked) = billing::counted(read);
+        self.ledger.share(Purpose::Read, &asked, &[(log, 1)]);
         let bytes = read.map_err(|error| FetchError::of_store(&error, place))?;
         self.bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
         Ok(bytes)
