@@ -139,6 +139,7 @@ class Run:
 
     def load(self) -> Iterator[Figure]:
         arguments = TOPIC, self.rate, self.record_bytes, int(not self.options.no_keys)
+        self.write_to_all()
         self.sender = Sender(self.stack, self.cluster, self.cell.client, *arguments)
         self.watch(self.options.warm, 0.25)
         metadata_before = self.cluster.metric("object_metadata_bytes_total")
