@@ -25,18 +25,22 @@ fn open(server: &str, prefix: &str) -> Arc<dyn ObjectStore> {
 #[test]
 #[ignore = "ci: s3"]
 fn the_s3_engine_keeps_the_contract() {
-    let server = S3Server::start();
+    keeps_the_contract(&S3Server::start(), conformance::suite);
+}
+
+fn keeps_the_contract(server: &S3Server, suite: fn(conformance::NewStore<'_>)) {
     let next = AtomicU32::new(0);
-    conformance::suite(&|| {
-        open(server.address(), &format!("suite/{}", next.fetch_add(1, Ordering::Relaxed)))
-    });
+    suite(&|| open(server.address(), &format!("suite/{}", next.fetch_add(1, Ordering::Relaxed))));
 }
 
 #[test]
 #[ignore = "ci: s3, alone"]
 fn a_large_object_goes_in_parts_and_is_created_once() {
+    takes_a_large_object(&S3Server::start());
+}
+
+fn takes_a_large_object(server: &S3Server) {
     const MIB: u64 = 1 << 20;
-    let server = S3Server::start();
     let store = open(server.address(), "large");
     let parts: Vec<Bytes> = (0..70_u8).map(|fill| vec![fill; 1 << 20].into()).collect();
     store.create(&key("a"), &parts).expect("the server works");
@@ -63,7 +67,10 @@ fn a_large_object_goes_in_parts_and_is_created_once() {
 #[test]
 #[ignore = "ci: s3"]
 fn a_lost_answer_and_a_server_that_is_away_are_told_apart() {
-    let mut server = S3Server::start();
+    is_lost_sight_of(&mut S3Server::start());
+}
+
+fn is_lost_sight_of(server: &mut S3Server) {
     let store = open(server.address(), "trouble");
     let bytes = [Bytes::from_static(b"mine")];
     store.create(&key("first"), &bytes).expect("the server works");
@@ -86,4 +93,13 @@ fn a_lost_answer_and_a_server_that_is_away_are_told_apart() {
     server.start_again();
     assert_eq!(store.head(&key("away")), Ok(None));
     assert_eq!(store.read(&key("first"), 0..4).expect("a restart keeps objects"), "mine");
+}
+
+#[test]
+#[ignore = "ci: seaweedfs, alone, nightly"]
+fn the_same_holds_on_seaweedfs() {
+    let mut server = S3Server::start_seaweed();
+    keeps_the_contract(&server, conformance::suite_for_directories);
+    takes_a_large_object(&server);
+    is_lost_sight_of(&mut server);
 }

@@ -88,8 +88,17 @@ fn create(server: &Server, name: &str, profile: &str) -> String {
 #[test]
 #[ignore = "ci: s3, alone, nightly"]
 fn one_file_through_each() {
-    let objects = S3Server::start();
-    let mut node = quick(&objects).start();
+    send_one_file(&S3Server::start());
+}
+
+#[test]
+#[ignore = "ci: seaweedfs, alone, nightly"]
+fn one_file_through_each_on_seaweedfs() {
+    send_one_file(&S3Server::start_seaweed());
+}
+
+fn send_one_file(objects: &S3Server) {
+    let mut node = quick(objects).start();
     let mut dice = Dice::new(process_seed());
     let mut kill = |node: &mut Server, phase: &str| {
         let after = dice.between(KILL_MS.start, KILL_MS.end);

@@ -27,6 +27,7 @@ mod ports;
 pub mod proxy;
 pub mod pulsar;
 pub mod s3;
+mod seaweed;
 pub mod seed;
 pub mod server;
 pub mod slots;

@@ -1,5 +1,5 @@
 //! An S3 server as a process: on a free loopback port and a directory of its own, ended by a kill and
-//! started again on the same data, behind a proxy that plays a bad way to it. It is s3s-fs, which
+//! started again on the same data, behind a proxy that plays a bad way to it. It is s3s-fs or SeaweedFS, which
 //! `cargo xtask install` puts under `.tools/`.
 
 use std::fs::File;
@@ -10,6 +10,7 @@ use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
 
 use crate::proxy::Proxy;
+use crate::seaweed::Seaweed;
 use crate::server::free_address;
 use crate::tool;
 use crate::wait::eventually;
@@ -32,6 +33,7 @@ pub struct S3Server {
     way: Proxy,
     home: TempDir,
     child: Option<Child>,
+    seaweed: Option<Seaweed>,
 }
 
 impl S3Server {
@@ -50,11 +52,25 @@ impl S3Server {
     /// As `start`.
     #[must_use]
     pub fn start_in(base: &Path) -> S3Server {
+        S3Server::launch(base, false)
+    }
+
+    /// The same with SeaweedFS, whose [`S3Server::data`] has no file for each object.
+    ///
+    /// # Panics
+    /// As `start`.
+    #[must_use]
+    pub fn start_seaweed() -> S3Server {
+        S3Server::launch(&std::env::temp_dir(), true)
+    }
+
+    fn launch(base: &Path, is_seaweed: bool) -> S3Server {
         let home = tempfile::Builder::new().prefix("thetis-s3-").tempdir_in(base);
         let home = home.expect("a temporary directory can be made");
         let address = free_address();
         let way = Proxy::start(&address);
-        let mut server = S3Server { address, way, home, child: None };
+        let seaweed = is_seaweed.then(|| Seaweed::new(&address));
+        let mut server = S3Server { address, way, home, child: None, seaweed };
         std::fs::create_dir_all(server.data().join(BUCKET)).expect("a bucket is a directory");
         server.start_again();
         server
@@ -101,19 +117,28 @@ impl S3Server {
     /// When it does not listen in time.
     pub fn start_again(&mut self) {
         assert!(self.child.is_none(), "the server still runs");
-        let (host, port) = self.address.split_once(':').expect("an address has a port");
         let log = File::options().create(true).append(true).open(self.home.path().join("log"));
         let log = log.expect("the log can be opened");
-        let mut command = Command::new(tool("s3/bin/s3s-fs", "THETIS_E2E_S3"));
-        command.args(["--host", host, "--port", port]);
-        command.args(["--access-key", ACCESS_KEY, "--secret-key", SECRET_KEY]).arg(self.data());
+        let mut command = self.command();
         command.stdin(Stdio::null()).stderr(log.try_clone().expect("a file handle can be cloned"));
         self.child = Some(command.stdout(log).spawn().expect("the S3 server can be started"));
         eventually(&format!("the S3 server listens on {}", self.address), || {
             TcpStream::connect(&self.address)
+                .and_then(|_| self.seaweed.iter().try_for_each(Seaweed::prepare))
                 .map_err(|_| std::fs::read_to_string(self.home.path().join("log")))
         });
         self.way.set_away(false);
+    }
+
+    fn command(&self) -> Command {
+        if let Some(seaweed) = &self.seaweed {
+            return seaweed.command(&self.data());
+        }
+        let (host, port) = self.address.split_once(':').expect("an address has a port");
+        let mut command = Command::new(tool("s3/bin/s3s-fs", "THETIS_E2E_S3"));
+        command.args(["--host", host, "--port", port]);
+        command.args(["--access-key", ACCESS_KEY, "--secret-key", SECRET_KEY]).arg(self.data());
+        command
     }
 }
 

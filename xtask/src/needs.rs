@@ -29,6 +29,7 @@ pub(crate) enum Need {
     PulsarBroker,
     Bookkeeper,
     S3,
+    Seaweedfs,
     Azurite,
     Schemathesis,
     Kubernetes,
@@ -41,7 +42,7 @@ pub(crate) enum Need {
     Postgres,
 }
 
-const WORDS: [(&str, Need); 25] = [
+const WORDS: [(&str, Need); 26] = [
     ("slow", Need::Slow),
     ("nightly", Need::Nightly),
     ("alone", Need::Alone),
@@ -57,6 +58,7 @@ const WORDS: [(&str, Need); 25] = [
     ("pulsar-broker", Need::PulsarBroker),
     ("bookkeeper", Need::Bookkeeper),
     ("s3", Need::S3),
+    ("seaweedfs", Need::Seaweedfs),
     ("azurite", Need::Azurite),
     ("schemathesis", Need::Schemathesis),
     ("kubernetes", Need::Kubernetes),
@@ -98,6 +100,7 @@ pub(crate) fn install(repository: &Path, needs: &BTreeSet<Need>) -> Result<()> {
         Need::PulsarBroker => tools::pulsar(repository, "broker"),
         Need::Bookkeeper => tools::bookkeeper(repository),
         Need::S3 => tools::s3_server(repository),
+        Need::Seaweedfs => tools::seaweedfs(repository),
         Need::Schemathesis => tools::schemathesis(repository),
         Need::Azurite => tools::azurite(repository),
         Need::Kubernetes => tools::kubernetes(repository),

@@ -361,6 +361,11 @@ pub(crate) fn kubernetes(repository: &Path) -> Result<()> {
     conda(&PACKAGES, &repository.join(".tools/kubernetes"), "THETIS_E2E_KUBERNETES")
 }
 
+/// SeaweedFS from conda-forge, unless it is there.
+pub(crate) fn seaweedfs(repository: &Path) -> Result<()> {
+    conda(&["seaweedfs=4.18"], &repository.join(".tools/seaweedfs"), "THETIS_E2E_SEAWEEDFS")
+}
+
 /// mdBook from conda-forge, unless it is there. Returns its path.
 pub(crate) fn mdbook(repository: &Path) -> Result<PathBuf> {
     const VARIABLE: &str = "XTASK_MDBOOK";

@@ -16,6 +16,16 @@ pub type NewStore<'a> = &'a dyn Fn() -> Arc<dyn ObjectStore>;
 /// # Panics
 /// When the engine breaks the contract.
 pub fn suite(new: NewStore<'_>) {
+    suite_for_directories(new);
+    a_slash_is_listed_like_any_byte(&*new());
+}
+
+/// Runs the checks that hold for a store that lists a tree of directories, as SeaweedFS does. They suffice: no key of a
+/// log extends the name of a directory beside it, and listings only continue after objects.
+///
+/// # Panics
+/// When the engine breaks the contract in another way.
+pub fn suite_for_directories(new: NewStore<'_>) {
     created_once_and_never_changed(&*new());
     ranges_are_exact(&*new());
     listings_are_ordered_and_paged(&*new());
@@ -81,8 +91,7 @@ fn ranges_are_exact(store: &dyn ObjectStore) {
 }
 
 fn listings_are_ordered_and_paged(store: &dyn ObjectStore) {
-    // In the order of their bytes, in which `-` and `.` come before the slash and digits after it.
-    let expected = ["wal/a-b", "wal/a.b", "wal/a/1", "wal/a/2/x", "wal/a0", "wal/b", "wal/c/1"];
+    let expected = ["wal/0-b", "wal/0.b", "wal/a/1", "wal/a/2/x", "wal/a0", "wal/b", "wal/c/1"];
     for name in expected.iter().rev() {
         create(store, name, "12345");
     }
@@ -115,11 +124,27 @@ fn listings_are_ordered_and_paged(store: &dyn ObjectStore) {
     };
     assert_eq!(from("wal", "wal/a/1"), expected[3..]);
     assert_eq!(from("wal", "wal/a/15"), expected[3..], "where there is no such object");
-    assert_eq!(from("wal", "wal/a/2"), expected[3..], "where that is a prefix");
     assert_eq!(from("wal", "a"), expected, "before the prefix");
     assert!(from("wal", "wal/c/1").is_empty() && from("wal", "z").is_empty());
-    assert_eq!(from("wal/a", "wal/a"), expected[2..4], "beneath, as whole segments");
+    assert_eq!(from("wal/a", "a"), expected[2..4], "beneath, as whole segments");
     assert_eq!(store.list(&key("nothing"), None, 10), Ok(Page::default()));
+}
+
+fn a_slash_is_listed_like_any_byte(store: &dyn ObjectStore) {
+    for name in ["wal/a/2/x", "wal/a.b", "wal/a-b"] {
+        create(store, name, "12345");
+    }
+    for (after, next) in [
+        ("a", "wal/a-b"),
+        ("wal/a-b", "wal/a.b"),
+        ("wal/a.b", "wal/a/2/x"),
+        ("wal/a/2", "wal/a/2/x"),
+    ] {
+        let page = store.list(&key("wal"), Some(&key(after)), 1).expect("the store works");
+        assert_eq!(page.objects.first().map(|it| it.key.as_str()), Some(next), "after {after}");
+    }
+    let page = store.list(&key("wal/a"), Some(&key("wal/a")), 10).expect("the store works");
+    assert_eq!(page.objects.len(), 1, "after the prefix itself");
 }
 
 fn deleting_is_idempotent(store: &dyn ObjectStore) {
