@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use thetis_catalog::{Format, TopicSpec};
+use thetis_catalog::{Format, MoveRequest, TopicSpec};
 use thetis_stream::Stream;
-use thetis_types::{Profile, thread};
+use thetis_types::{Offset, Profile, ShardId, thread};
 
-use super::clients::TOPIC;
+use super::clients::{TOPIC, served};
 use super::machine::{End, Snapshot};
 use super::scenarios::{A, B, C, RECORD, SECOND, Scenario};
 use super::site::{HEALING_MAX, Site};
@@ -31,18 +31,20 @@ pub const EMPTY_NODES: [Scenario; 2] = [
     },
 ];
 
-/// Empties two or three nodes under load. The remainder of the seed by 6 decides what else happens.
+/// Empties two or three nodes under load. The remainder of the seed by 8 decides what else happens.
 #[must_use]
 pub fn play_empty_nodes(setting: Setting) -> Outcome {
-    let steps: [fn(&mut Site); 6] = [
+    let steps: [fn(&mut Site); 8] = [
         empty_repeatedly,
         replace_machines,
         delete_the_waiting_topic,
         give_the_records_up,
         change_the_profile_first,
+        trim_first,
+        move_first,
         |site| remount(site, one_of(&[Profile::WalOnly, Profile::WalAsyncObject])),
     ];
-    super::play_steps(setting, steps[(setting.seed % 6) as usize])
+    super::play_steps(setting, steps[(setting.seed % 8) as usize])
 }
 
 fn with_profile(profile: Profile) -> BTreeMap<String, String> {
@@ -136,6 +138,9 @@ fn replace_machines(site: &mut Site) {
 
 fn delete_the_waiting_topic(site: &mut Site) {
     found_with_local(site, Profile::WalOnly);
+    let part = local(site).expect("it was created").part();
+    let store = site.node(A).and_then(|it| it.catalog().store_of(part)).expect("A serves it");
+    store.create_view(part, Profile::WalOnly).expect("nothing fails yet");
     unmount(site);
     site.node(B).expect("it runs").catalog().delete(LOCAL).expect("its shard is served");
 }
@@ -152,8 +157,41 @@ fn give_the_records_up(site: &mut Site) {
 /// The profile promises more than the one under which the record was acknowledged.
 fn change_the_profile_first(site: &mut Site) {
     found_with_local(site, one_of(&[Profile::WalOnly, Profile::WalAsyncObject]));
+    let stream = local(site).expect("it was created");
+    assert!(site.shared.clients.write(&stream, RECORD));
+    site.shared.clients.trim(&stream, Offset(1));
     set_profile(site, LOCAL, one_of(&[Profile::WalSyncObject, Profile::ObjectWalSyncObject]));
     unmount(site);
     check_local(site);
     site.node(B).expect("it runs").catalog().delete(LOCAL).expect("its shard is served");
+}
+
+/// The trim stores a head that is not uploaded yet.
+fn trim_first(site: &mut Site) {
+    found(site);
+    set_profile(site, TOPIC, Profile::WalSyncObject);
+    let stream = served(site.node(A).expect("it runs").catalog()).remove(0);
+    let clients = site.shared.clients.clone();
+    assert!(clients.write(&stream, RECORD));
+    while stream.materialized() == Some(stream.committed_end()) {
+        thread::sleep(SECOND / 1000);
+    }
+    clients.trim(&stream, Offset(1));
+    unmount(site);
+}
+
+/// The part that stays behind has an end, and is uploaded up to there.
+fn move_first(site: &mut Site) {
+    found_with_local(site, Profile::WalAsyncObject);
+    let left = local(site).expect("it was created");
+    assert!(site.wait(HEALING_MAX, |_| left.materialized() == Some(left.committed_end())));
+    let request = MoveRequest { to: ShardId(1), ..MoveRequest::default() };
+    let catalog = site.node(A).expect("it runs").catalog();
+    catalog.request_moves(&[(left.id(), request)]).expect("nothing fails yet");
+    assert!(site.wait(HEALING_MAX, |_| local(site).is_some_and(|it| it.part() != left.part())));
+    set_profile(site, LOCAL, Profile::ObjectWalSyncObject);
+    thread::sleep(SECOND);
+    unmount(site);
+    await_local(site);
+    check_local(site);
 }

@@ -242,7 +242,8 @@ impl Site {
         }
         self.check_partitions();
         self.await_health();
-        for (node, machine) in &self.machines {
+        // Beside a bucket, a journal may begin again, and a replica that is left then keeps its last file aside.
+        for (node, machine) in self.machines.iter().filter(|_| self.shared.bucket.is_none()) {
             let kept = super::damage::files_kept_aside(&machine.disk(super::scenarios::SHARD));
             assert!(kept.is_empty(), "a leader lacked committed bytes of node {node}: {kept:?}");
         }

@@ -227,7 +227,8 @@ impl Cluster {
         environment.clock = clock.clone();
         let meta = Arc::clone(&environment.meta);
         let (boot, reboot_wait) = options.boot.map(|it| (it.id, it.wait)).unzip();
-        let record = NodeRecord { boot, ..NodeRecord::new(node, name, address) };
+        let joined_ms = Some(clock.wall_ms());
+        let record = NodeRecord { boot, joined_ms, ..NodeRecord::new(node, name, address) };
         retry(keep_waiting, || identity::refuse_clone(&*meta, name, &replica_service))?;
         let me = retry(keep_waiting, || register(&*meta, record.clone(), options.is_founder))?;
         replica_service.network().identify(me);

@@ -45,8 +45,12 @@ impl Bucket {
     /// Backs up what is changed through `environment.meta` from now on, beside the objects of the first shard.
     pub(crate) fn open(objects: Objects, environment: &mut Environment) -> io::Result<Bucket> {
         let first = (objects.place)(ShardId(0))?;
-        let fence =
-            Fence::new(Arc::clone(&first), &environment.meta, Arc::clone(&environment.clock));
+        let fence = Fence::new(
+            Arc::clone(&first),
+            &environment.meta,
+            Arc::clone(&environment.clock),
+            environment.entropy.next_u64(),
+        );
         let first = fence.guard(marker::follow(first, &environment.meta));
         let backup = Backup::start(Arc::clone(&environment.meta), first, Scope::Cluster)?;
         environment.meta = backup.clone();

@@ -102,6 +102,9 @@ pub(crate) struct NodeRecord {
     /// Whether its disk may have lost writes in a reboot: see [`crate::reboot`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_rebooted: bool,
+    /// When it first joined, in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) joined_ms: Option<i64>,
     /// Whether the record has the schema that keeps nodes of 0.2.0 out of the cluster.
     #[serde(skip)]
     pub(crate) bars_released: bool,
@@ -117,6 +120,7 @@ impl NodeRecord {
             level: Level::NEWEST,
             hindrance: None,
             boot: None,
+            joined_ms: None,
             has_rebooted: false,
             bars_released: false,
         }

@@ -25,6 +25,7 @@ pub(crate) fn register(
         let known = state.nodes.iter().find(|(_, known)| known.name == record.name);
         if let Some((_, before)) = known {
             record.note_reboot(before);
+            record.joined_ms = before.joined_ms;
         }
         let (id, condition) = match known {
             Some((id, _)) if wanted == 0 || wanted == *id => (*id, Condition::Any),

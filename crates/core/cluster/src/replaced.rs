@@ -52,12 +52,18 @@ impl Running {
         let has_its_port = |it: &NodeRecord| it.copies == old.copies;
         let has_successor = live()
             .any(|it| it.node.id > node && (has_its_port(it) || it.node.kafka == old.node.kafka));
-        let now = self.environment.clock.monotonic();
-        let is_overdue =
-            self.absences.0.lock().get(&node).is_some_and(|it| now >= *it + RESTART_MAX);
+        let clock = &self.environment.clock;
+        let since = self.absences.0.lock().get(&node).copied();
+        let away = since.map(|it| clock.monotonic().saturating_sub(it)).unwrap_or_default();
+        // A node that joined long before this one stopped is no sign that this one has lost its disk.
+        let is_new = |it: &NodeRecord| {
+            let age = it.joined_ms.map(|at| Duration::from_millis(clock.wall_ms().abs_diff(at)));
+            age.is_some_and(|age| age <= away + RESTART_MAX)
+        };
+        let wait = |it| if is_new(it) { RESTART_MAX } else { *self.replace_after.lock() };
         let named = state.replica_nodes(shard);
-        let has_spare = live().any(|it| !named.contains(&it.node.id));
-        (has_successor || (is_overdue && has_spare))
+        let has_spare = live().any(|it| !named.contains(&it.node.id) && away >= wait(it));
+        (has_successor || has_spare)
             && (live().any(has_its_port) || self.replica_service.network().is_refused(&old.peer()))
     }
 }

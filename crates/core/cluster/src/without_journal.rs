@@ -47,8 +47,7 @@ impl Running {
         self.past.lock().insert(shard, epoch);
         let guard = Guard { key: term_key(shard), version };
         let store = Arc::new(self.open_store(shard, None, guard.clone())?);
-        let is_needed =
-            store.withhold_local_streams().map_err(io::Error::other).map_err(Error::from);
+        let is_needed = self.catalog.withhold_local_streams(&store).map_err(Error::from);
         if matches!(is_needed, Ok(false)) || planted("empty nodes: any journal begins again") {
             // Nothing was appended.
             let _ = store.close();
@@ -84,10 +83,11 @@ impl Running {
             if clock.monotonic() >= next_check {
                 next_check = clock.monotonic() + CHECK_EVERY;
                 if self.catalog.abandon_withheld(store).is_ok() && store.withheld().is_empty() {
-                    store.delete_abandoned();
                     return;
                 }
-                if self.are_replicas_back(shard, epoch, &state) {
+                let named = state.replicas.get(&shard).map(Vec::as_slice).unwrap_or_default();
+                let yields = !state.may_lead(self.me) && state.successor(shard, named).is_some();
+                if yields || self.are_replicas_back(shard, epoch, &state) {
                     return;
                 }
             }
@@ -130,7 +130,7 @@ impl Running {
     /// Says what waits in a shard without its journal. Only its leader knows the topics.
     pub(crate) fn journal_fault(&self, shard: ShardId, leader: u32, state: &State) -> Fault {
         let stores = self.catalog.stores().into_iter().filter(|it| it.limits().shard == shard);
-        let name = |(_, label): (_, String)| {
+        let name = |(_, _, label): (_, _, String)| {
             let topic =
                 TopicId::partition_of_label(&label).and_then(|it| self.catalog.get_by_id(it.0));
             topic.map_or(label, |topic| topic.name.clone())

@@ -71,12 +71,14 @@ pub(super) fn restore(
     let progress = |objects, _| {
         startup.keep_waiting(&format!("the restore, which has read {objects} objects"));
     };
-    let found = RecoveryPlan::read(&*store, topic_defaults(settings), progress)
-        .and_then(|plan| plan.write(&settings.data_dir))
-        .map_err(|error| {
-            failed(error).hint("the old cluster stays fenced; start this node again to retry")
-        })?;
-    report(&found);
+    let retry =
+        |error| failed(error).hint("the old cluster stays fenced; start this node again to retry");
+    let plan = RecoveryPlan::read(&*store, topic_defaults(settings), progress).map_err(retry)?;
+    if startup.retry(BUCKET, ObjectError::is_retryable, || fence::is_overtaken(&*store, newest))? {
+        return Err(failed("another node has restored this bucket meanwhile")
+            .hint("name that node in cluster.join"));
+    }
+    report(&plan.write(&settings.data_dir).map_err(retry)?);
     Ok(())
 }
 

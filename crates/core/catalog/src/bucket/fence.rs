@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use thetis_meta::MetaStore;
+use thetis_meta::{Condition, Key, MetaStore, Write};
 use thetis_object::{
     Cause, ObjectError, ObjectInfo, ObjectKey, ObjectStore, Page, Place, Request, pages,
 };
@@ -66,11 +66,21 @@ pub fn raise(
     create(objects, &heartbeat::probe_key()).map(|()| true)
 }
 
+/// Whether another restore has written a backup since `newest`.
+///
+/// # Errors
+/// The store did not respond.
+pub fn is_overtaken(objects: &dyn ObjectStore, newest: series::Name) -> Result<bool, ObjectError> {
+    Ok(series::list(objects)?.last().is_some_and(|it| it.generation > newest.generation))
+}
+
 /// What one node knows of the fence against its cluster.
 pub struct Fence {
     objects: Arc<dyn ObjectStore>,
     meta: Weak<dyn MetaStore>,
     clock: Arc<dyn Clock>,
+    /// Names the cluster, unless another of its nodes has chosen a name.
+    random: u64,
     key: OnceLock<ObjectKey>,
     /// When the last check began that found none, by both clocks: the monotonic one stops while a machine is suspended.
     checked: Mutex<Option<(Duration, i64)>>,
@@ -84,9 +94,18 @@ impl Fence {
         objects: Arc<dyn ObjectStore>,
         meta: &Arc<dyn MetaStore>,
         clock: Arc<dyn Clock>,
+        random: u64,
     ) -> Arc<Fence> {
         let (key, checked, is_raised) = Default::default();
-        Arc::new(Fence { objects, meta: Arc::downgrade(meta), clock, key, checked, is_raised })
+        Arc::new(Fence {
+            objects,
+            meta: Arc::downgrade(meta),
+            clock,
+            random,
+            key,
+            checked,
+            is_raised,
+        })
     }
 
     /// Wraps a store. It reports an object as created only if a restore would find that object.
@@ -105,14 +124,33 @@ impl Fence {
         if let Some(key) = self.key.get() {
             return Ok(key);
         }
-        let generation = self.meta.upgrade().and_then(|meta| series::generation(&*meta).ok());
         let unread = || refused(&key(0, "fence"), Cause::Internal, "metadata does not respond");
-        let generation = generation.ok_or_else(unread)?;
+        let meta = self.meta.upgrade().ok_or_else(unread)?;
+        let generation = series::generation(&*meta).map_err(|_| unread())?;
         // `thetis recover` changes no object, so the cluster that it made fences the old one.
         if generation > 0 {
             create(&*self.objects, &key(generation, "fence"))?;
+            self.claim(generation, &self.cluster_name(&*meta).ok_or_else(unread)?)?;
         }
         Ok(self.key.get_or_init(|| key(generation.saturating_add(1), "fence")))
+    }
+
+    fn cluster_name(&self, meta: &dyn MetaStore) -> Option<Bytes> {
+        let key = Key::of("backup").word("owner");
+        let name = Write::put(key.clone(), format!("{:016x}", self.random));
+        let _ = meta.write(name.only_if(Condition::Absent)).ok()?;
+        Some(meta.get(&key).ok()??.value)
+    }
+
+    /// Restores that run at once make clusters of the same generation. All but the first to claim it are fenced.
+    fn claim(&self, generation: u32, name: &Bytes) -> Result<(), ObjectError> {
+        let owner = key(generation, "owner");
+        let created = self.objects.create(&owner, std::slice::from_ref(name));
+        let Err(ObjectError::Exists { .. }) = created else { return created };
+        if self.objects.read(&owner, 0..name.len() as u64)? != *name {
+            self.is_raised.store(true, Ordering::Release);
+        }
+        Ok(())
     }
 
     /// Proves that no restore had begun to read the bucket when this was called.
@@ -152,6 +190,7 @@ impl ObjectStore for Guarded {
     }
 
     fn create(&self, key: &ObjectKey, parts: &[Bytes]) -> Result<(), ObjectError> {
+        self.fence.key()?;
         if self.fence.is_raised() {
             return self.fence.check();
         }
@@ -212,7 +251,7 @@ mod tests {
         let clock = Arc::new(ManualClock::default());
         let bucket: Arc<dyn ObjectStore> = Arc::new(MemoryObjects::new(clock.clone()));
         let meta: Arc<dyn MetaStore> = Arc::new(MemoryStore::new(clock.clone()));
-        let old = Fence::new(bucket.clone(), &meta, clock.clone()).guard(bucket.clone());
+        let old = Fence::new(bucket.clone(), &meta, clock.clone(), 1).guard(bucket.clone());
         let log = |number: u32| ObjectKey::new(format!("log/{number}")).unwrap();
         create(&*old, &log(1)).unwrap();
         assert!(raise(&*bucket, FIRST, "a").unwrap());
@@ -222,6 +261,22 @@ mod tests {
         assert!(matches!(create(&*old, &log(3)), Err(ObjectError::Unknown { .. })));
         assert!(old.head(&log(3)).is_err() && old.delete(&log(1)).is_err());
         assert!(create(&*old, &log(4)).is_err() && bucket.head(&log(4)).unwrap().is_none());
+    }
+
+    #[test]
+    fn only_one_of_two_concurrent_restores_may_write() {
+        let clock = Arc::new(ManualClock::default());
+        let bucket: Arc<dyn ObjectStore> = Arc::new(MemoryObjects::new(clock.clone()));
+        let [one, other] = [(); 2].map(|()| -> Arc<dyn MetaStore> {
+            let meta = MemoryStore::new(clock.clone());
+            series::Saved::default().restore(&meta).unwrap();
+            Arc::new(meta)
+        });
+        let writes = |meta, node| {
+            let store = Fence::new(bucket.clone(), meta, clock.clone(), node).guard(bucket.clone());
+            create(&*store, &ObjectKey::new(format!("log/{node}")).unwrap()).is_ok()
+        };
+        assert_eq!([writes(&one, 1), writes(&other, 2), writes(&one, 3)], [true, false, true]);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use thetis_stream::{Earlier, ShardCalls, Store, Stream, answer_earlier, earlier_parts};
-use thetis_types::{ErrorKind, ShardId, StreamId, jobs, planted, thread, within_reach};
+use thetis_types::{ErrorKind, Offset, ShardId, StreamId, jobs, planted, thread, within_reach};
 
 use super::places::Known;
 use super::record::place_key;
@@ -75,6 +75,17 @@ impl Catalog {
             known.place.part,
             known.view.is_some(),
         )?)
+    }
+
+    /// The offset up to which `stream` reads a `part` that it has left: 0 if it needs neither the part nor its view. `None`
+    /// for its current part, and in any doubt. Blocks if the partition has moved.
+    pub(crate) fn left_end(&self, part: StreamId, stream: StreamId) -> Option<Offset> {
+        let known = self.shards.places.known(stream).filter(|it| it.place.part != part)?;
+        let needed = self.needed_by(&known).ok()??;
+        // As in `collect`, the record counts only if its part was still the current one.
+        let now = self.environment().meta.get(&place_key(known.topic, stream)).ok()??;
+        let end = needed.iter().find(|it| it.part == part).map(|it| it.range.end);
+        end.or(known.view.is_none().then_some(Offset(0))).filter(|_| now.version == known.version)
     }
 
     /// How many parts in a shard that this node serves were left by their partitions, and are not deleted yet.

@@ -69,6 +69,9 @@ impl Stream {
             let log = lane.shared.new_log();
             let log = log.map_err(|source| StreamError::Meta { stream: lane.id, source })?;
             next = Some(Segment { log, home: profile.home(), start: head.end, bytes: head.bytes });
+        } else if let Some(log) = uncopied.filter(|_| !before.awaits_copy()) {
+            // The new profile suggests that objects have every acknowledged record, and they do not yet.
+            UNCOPIED.add(&*lane.shared.meta, lane.id, [log])?;
         }
         let written = self.update(|record| {
             // Roll over before changing the profile: a stream's only segment takes its home from

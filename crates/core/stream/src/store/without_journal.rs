@@ -7,17 +7,17 @@ use thetis_meta::{KeyRange, PAGE_ITEMS_MAX, Write, write_all};
 use thetis_types::{Head, Home, Offset, Profile, StreamId, planted};
 use thetis_wal::RecoveredLog;
 
+use super::log_list::UNCOPIED;
 use super::{OpenError, Shared, Store, id_in, stream_key, streams_key};
+use crate::error::{Refusal, StreamError};
 use crate::record::{Lifecycle, SEGMENTS_MAX, Segment, StreamRecord};
 use crate::recover::{FoundLogs, farthest_head};
 
-/// Whether the journal may be the only place of an acknowledged record (invariant KNOWN-END).
-fn needs_journal(id: StreamId, record: &StreamRecord, found: &FoundLogs) -> bool {
-    // Records before the checkpoint may have been acknowledged under a profile that did not wait for their upload.
-    let is_bounded = record.profile.awaits_copy()
-        || record.lifecycle == Lifecycle::Sealed
-        || (record.in_objects && planted("empty nodes: what was uploaded counts as all"));
-    let last_end = if is_bounded { record.checkpoint.end } else { Offset(u64::MAX) };
+/// Gives the offset up to which a stream (the second argument) needs one of its parts (the first), if it has left that part.
+type LeftEnd<'a> = &'a dyn Fn(StreamId, StreamId) -> Option<Offset>;
+
+/// Whether objects lack offsets of a segment in the journal. The open segment counts up to `last_end`.
+fn is_uncopied(id: StreamId, record: &StreamRecord, last_end: Offset, found: &FoundLogs) -> bool {
     let chain = record.chain(id);
     let ends = chain.iter().skip(1).map(|next| next.start).chain([last_end]);
     chain.iter().zip(ends).any(|(segment, end)| {
@@ -30,6 +30,33 @@ fn needs_journal(id: StreamId, record: &StreamRecord, found: &FoundLogs) -> bool
 }
 
 impl Shared {
+    /// Whether the journal may be the only place of an acknowledged record (invariant KNOWN-END).
+    fn needs_journal(
+        &self,
+        id: StreamId,
+        record: &StreamRecord,
+        found: &FoundLogs,
+        left_end: LeftEnd<'_>,
+    ) -> bool {
+        let lacks = |last_end| is_uncopied(id, record, last_end, found);
+        if record.lifecycle == Lifecycle::Sealed
+            || (record.in_objects && planted("empty nodes: what was uploaded counts as all"))
+        {
+            return lacks(record.checkpoint.end);
+        }
+        if record.profile.awaits_copy() {
+            // A change of the profile may leave acknowledged records before the checkpoint that are not uploaded. A trim
+            // moves the checkpoint too, but over records that are not acknowledged.
+            let is_of_trim = || {
+                record.trim > Offset(0)
+                    && UNCOPIED.read(&*self.meta, id).is_ok_and(|it| it.is_empty())
+            };
+            return lacks(Offset(0)) || (lacks(record.checkpoint.end) && !is_of_trim());
+        }
+        let stream = record.origin.as_ref().map_or(id, |origin| origin.stream);
+        lacks(Offset(u64::MAX)) && left_end(id, stream).is_none_or(lacks)
+    }
+
     /// The profile that a stream gets here for `wanted`. Objects keep the promises of a journal that is copied to them.
     pub(crate) fn usable(&self, wanted: Profile) -> Profile {
         let is_copied = wanted.home() == Home::Journal && wanted.needs_objects();
@@ -53,11 +80,13 @@ impl Store {
     ///
     /// # Errors
     /// Metadata failed or cannot be understood. The store must not be used; open it again.
-    pub fn withhold_local_streams(&self) -> Result<bool, OpenError> {
+    pub fn withhold_local_streams(&self, left_end: LeftEnd<'_>) -> Result<bool, OpenError> {
         let unloaded = self.unloaded.lock();
         let found = &unloaded.as_ref().expect("no stream is loaded yet").logs;
-        let (local, whole): (Vec<_>, Vec<_>) =
-            self.live_records()?.into_iter().partition(|(id, it)| needs_journal(*id, it, found));
+        let (local, whole): (Vec<_>, Vec<_>) = self
+            .live_records()?
+            .into_iter()
+            .partition(|(id, it)| self.shared.needs_journal(*id, it, found, left_end));
         if local.is_empty() {
             return Ok(false);
         }
@@ -101,10 +130,33 @@ impl Store {
         Ok(records)
     }
 
-    /// The parts that wait for the journal, with their labels. They can only be [abandoned](Store::abandon).
+    /// The parts that wait for the journal, with their streams and labels. They can only be [abandoned](Store::abandon).
     #[must_use]
-    pub fn withheld(&self) -> Vec<(StreamId, String)> {
-        self.withheld.lock().iter().map(|(part, (_, label))| (*part, label.clone())).collect()
+    pub fn withheld(&self) -> Vec<(StreamId, StreamId, String)> {
+        self.withheld
+            .lock()
+            .iter()
+            .map(|(part, (stream, label))| (*part, stream.id(), label.clone()))
+            .collect()
+    }
+
+    /// Abandons the withheld views of parts that are deleted.
+    ///
+    /// # Errors
+    /// Metadata failed: call again.
+    pub fn abandon_withheld_views(&self) -> Result<(), StreamError> {
+        let failed = |source| StreamError::Meta { stream: StreamId(0), source };
+        for part in self.viewed().map_err(failed)? {
+            if !self.is_withheld(part)
+                && self.get(part).is_none()
+                && let Err(StreamError::Refused { stream, why: Refusal::Withheld }) =
+                    self.view_of(part)
+                && self.is_deleted(part)?
+            {
+                self.abandon(&[stream]);
+            }
+        }
+        Ok(())
     }
 
     /// Whether `part` is one of [`Store::withheld`].
