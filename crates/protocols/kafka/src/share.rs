@@ -331,8 +331,7 @@ impl Session {
                 taken_bytes: 0,
                 cuts_batches: request.share_acquire_mode == RECORD_LIMIT,
             };
-            let (mut listeners, mut has_failed) = (Vec::new(), false);
-            let began = Instant::now();
+            let (mut listeners, mut has_failed, began) = (Vec::new(), false, Instant::now());
             for key in &keys {
                 // Each partition may wait for objects. The next request begins with another one.
                 if budget.taken_bytes > 0 && began.elapsed() >= crate::fetch::GATHERING_MAX {

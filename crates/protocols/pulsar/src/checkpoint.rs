@@ -3,8 +3,7 @@
 
 use std::sync::Arc;
 
-use parking_lot::Mutex;
-use thetis_catalog::producers::{Checkpoints, Unsaved};
+use thetis_catalog::producers::Unsaved;
 use thetis_types::{jobs, thread};
 
 use crate::dedup;
@@ -16,14 +15,6 @@ use crate::runtime;
 
 /// Partitions that are saved at once, and that are loaded at once.
 const THREADS_MAX: usize = 16;
-
-/// What a node keeps for both.
-#[derive(Default)]
-pub(crate) struct Progress {
-    checkpoints: Mutex<Checkpoints>,
-    /// Held while the partitions of a topic are loaded.
-    loading: Arc<tokio::sync::Mutex<()>>,
-}
 
 /// Saves the partitions whose turn it is. Blocks.
 pub(crate) fn save_due(front: &Front) {
@@ -37,7 +28,7 @@ pub(crate) fn save_due(front: &Front) {
     };
     let all = front.partitions.all().into_iter().filter_map(unsaved).collect();
     let now = front.catalog.environment().clock.monotonic();
-    let due = front.checkpoint.checkpoints.lock().due(all, now);
+    let due = front.partitions.checkpoints.lock().due(all, now);
     let failures = thread::each(&due, THREADS_MAX, |it| it.save_sequences().err());
     if let Some(refused) = failures.into_iter().flatten().next() {
         jobs::delayed("Pulsar's sequence numbers", &refused.message);
@@ -53,7 +44,7 @@ pub(crate) fn load_ahead(front: &Arc<Front>, first: &Partition) {
     {
         return;
     }
-    let Ok(loading) = Arc::clone(&front.checkpoint.loading).try_lock_owned() else { return };
+    let Ok(loading) = Arc::clone(&front.partitions.loading).try_lock_owned() else { return };
     let (Some(topic), Some(name)) =
         (front.catalog.get(&first.topic), TopicName::of_stored(&first.topic))
     else {

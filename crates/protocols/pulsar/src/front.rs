@@ -43,7 +43,6 @@ pub struct Front {
     pub(crate) allowances: Allowances,
     pub(crate) inflow: Arc<Inflow>,
     pub(crate) compactor: Arc<Compactor>,
-    pub(crate) checkpoint: crate::checkpoint::Progress,
     next_number: AtomicU64,
     /// Counts the changes to the policies of namespaces, which say who may use which subscription.
     pub(crate) namespace_changes: tokio::sync::watch::Sender<u64>,
@@ -118,7 +117,6 @@ impl Front {
             transactions,
             allowances,
             compactor,
-            checkpoint: Default::default(),
             next_number: AtomicU64::new(1),
             namespace_changes: tokio::sync::watch::Sender::new(0),
             this: this.clone(),

@@ -52,6 +52,7 @@
 //! | `notes` | the properties of subscriptions |
 //! | `inflow` | what enters each topic |
 //! | `front` | all these parts, put together |
+//! | `checkpoint` | saves and loads the sequence numbers of many partitions in objects |
 //! | `lookup` | where clients connect |
 //! | `reload` | keeping open partitions up to date with policies |
 //! | `leading` | sending clients on when the node no longer leads |

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use thetis_access::{Attempt, Resource};
 use thetis_catalog::Named;
+use thetis_catalog::producers::Checkpoints;
 use thetis_types::sync::Mutex;
 use thetis_types::{ShardId, StreamId};
 use tokio::task::block_in_place;
@@ -29,6 +30,10 @@ pub(crate) struct Partitions {
     cursors: Arc<CursorLogs>,
     context: Arc<Context>,
     by_stream: Mutex<BTreeMap<StreamId, Arc<Partition>>>,
+    /// When their sequence numbers are saved.
+    pub(crate) checkpoints: parking_lot::Mutex<Checkpoints>,
+    /// Held while the sequence numbers of a topic are loaded in the background.
+    pub(crate) loading: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Partitions {
@@ -39,6 +44,8 @@ impl Partitions {
             cursors,
             context: Arc::new(context),
             by_stream: Mutex::default(),
+            checkpoints: parking_lot::Mutex::default(),
+            loading: Arc::default(),
         }
     }
 

@@ -156,7 +156,7 @@ impl Lookup<'_> {
             broker.cluster.leadership.confirm_blocking(stream, since)?;
             let needs_stable_end = is_committed && partition.timestamp != EARLIEST_TIMESTAMP;
             if let Some(topic) = topic.filter(|_| needs_stable_end) {
-                broker.partitions.load_ahead(topic, &broker.partitions.of(stream));
+                broker.partitions.load_ahead(topic, stream);
             }
             let end = match needs_stable_end || !stream.is_end_known() {
                 true => broker.committed.stable_end(stream),

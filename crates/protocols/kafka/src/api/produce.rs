@@ -230,8 +230,7 @@ async fn place_one(
     let replicas_min = if before.acks == ACKS_ALL { topic.config().min_insync_replicas } else { 1 };
     let enough = broker.catalog.check_replicas(stream.id(), replicas_min);
     enough.map_err(|error| Refused::from_replicas(&error, ErrorCode::NotEnoughReplicas))?;
-    let mut kept = broker.partitions.of(stream);
-    broker.partitions.load_ahead(topic, &kept);
+    let mut kept = broker.partitions.load_ahead(topic, stream);
     if topic.validates() {
         Box::pin(schemas::validate(broker, topic, &kept, &header, &entry, before.acks)).await?;
     }

@@ -10,6 +10,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use thetis_catalog::{Format, Topic};
+use thetis_stream::Stream;
 
 use super::{Partition, Registry};
 
@@ -50,11 +51,13 @@ impl Partition {
 }
 
 impl Registry {
-    /// A request is about to use `partition` of `topic`. If that needs a load, so will the next requests.
-    pub(crate) fn load_ahead(&self, topic: &Topic, partition: &Partition) {
+    /// [`Registry::of`] for a request that is about to use the state. If that needs a load, so will the next requests.
+    pub(crate) fn load_ahead(&self, topic: &Topic, stream: &Stream) -> Arc<Partition> {
+        let partition = self.of(stream);
         if partition.take_for_queue() {
             tokio::task::block_in_place(|| self.enqueue_after(topic));
         }
+        partition
     }
 
     fn enqueue_after(&self, topic: &Topic) {

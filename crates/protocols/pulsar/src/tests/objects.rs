@@ -1,6 +1,12 @@
 //! A node whose profile waits for an object store that is slow.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use thetis_catalog::{Format, TopicSpec};
+use thetis_meta::{
+    Key, KeyRange, LeaseId, MetaError, MetaStore, Page, Renewal, Versioned, Watch, Write,
+    WriteOutcome,
+};
 use thetis_stream::{Engines, Limits, Store};
 use thetis_types::Offset;
 use thetis_wal::memory::MemoryWal;
@@ -11,8 +17,12 @@ use crate::policies::{Kind, Policies};
 /// A cluster whose node 0 is replaced by one that runs alone under `WAL_SYNC_OBJECT`, and its objects. The topics "t" and
 /// "many" have deduplication.
 async fn start() -> (Cluster, MemoryWal) {
+    start_on(nodes::environment().meta).await
+}
+
+async fn start_on(meta: Arc<dyn MetaStore>) -> (Cluster, MemoryWal) {
     let (mut cluster, objects) = (Cluster::new().await, MemoryWal::default());
-    let Environment { meta, entropy, .. } = nodes::environment();
+    let entropy = nodes::environment().entropy;
     let engines = Engines::new(Arc::new(MemoryWal::default()), Some(Arc::new(objects.clone())));
     let store =
         Store::open(engines, meta.clone(), cluster.clock.clone(), entropy, Limits::default());
@@ -100,4 +110,68 @@ async fn the_first_producer_has_the_whole_topic_loaded() {
         }
     };
     tokio::time::timeout(WAIT_MAX, loaded).await.unwrap();
+}
+
+/// Metadata whose backup can be behind.
+struct BackedUp {
+    meta: Arc<dyn MetaStore>,
+    is_behind: AtomicBool,
+}
+
+impl MetaStore for BackedUp {
+    fn backup_failure(&self) -> Option<String> {
+        self.is_behind.load(Ordering::SeqCst).then(String::new)
+    }
+
+    fn batch(&self, writes: Vec<Write>) -> Result<Vec<WriteOutcome>, MetaError> {
+        self.meta.batch(writes)
+    }
+
+    fn get(&self, key: &Key) -> Result<Option<Versioned>, MetaError> {
+        self.meta.get(key)
+    }
+
+    fn range(&self, range: &KeyRange, limit: usize) -> Result<Page, MetaError> {
+        self.meta.range(range, limit)
+    }
+
+    fn watch(&self, prefix: &Key) -> Result<Watch, MetaError> {
+        self.meta.watch(prefix)
+    }
+
+    fn grant_lease(&self, ttl: Duration) -> Result<LeaseId, MetaError> {
+        self.meta.grant_lease(ttl)
+    }
+
+    fn renew_lease(&self, lease: LeaseId) -> Result<Renewal, MetaError> {
+        self.meta.renew_lease(lease)
+    }
+
+    fn revoke_lease(&self, lease: LeaseId) -> Result<(), MetaError> {
+        self.meta.revoke_lease(lease)
+    }
+
+    fn sweep(&self) -> Result<u64, MetaError> {
+        self.meta.sweep()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_waits_for_a_backup_that_is_behind() {
+    let meta = Arc::new(BackedUp { meta: nodes::environment().meta, is_behind: true.into() });
+    let (cluster, _) = start_on(meta.clone()).await;
+    let mut client = cluster.client(0).await;
+    let begun = client.ask(Command::NewTransaction(Default::default())).await;
+    let Command::NewTransactionResponse(begun) = begun else { panic!("{begun:?}") };
+    let (txnid_least_bits, partitions) = (begun.txnid_least_bits, vec!["many-partition-1".into()]);
+    let add = wire::AddPartitions { txnid_least_bits, partitions, ..Default::default() };
+    client.ask(Command::AddPartitions(add)).await;
+    let end =
+        Command::EndTransaction(wire::EndTransaction { txnid_least_bits, ..Default::default() });
+    client.socket.write_all(&end.frame(0)).await.unwrap();
+    assert_unanswered(&mut client).await;
+    meta.is_behind.store(false, Ordering::SeqCst);
+    assert!(
+        matches!(client.receive().await, Command::EndTransactionResponse(it) if it.error.is_none())
+    );
 }

@@ -36,7 +36,11 @@ impl Node {
         Node::on(Arc::new(MemoryWal::default()), meta, settings).await
     }
 
-    async fn on(wal: Arc<dyn Wal>, meta: Arc<dyn MetaStore>, settings: Settings) -> Node {
+    pub(crate) async fn on(
+        wal: Arc<dyn Wal>,
+        meta: Arc<dyn MetaStore>,
+        settings: Settings,
+    ) -> Node {
         let clock = Arc::new(ManualClock::default());
         let entropy = Arc::new(SeededEntropy::new(7));
         let (store, _) = Store::open(wal, meta, clock, entropy, Limits::default()).unwrap();
