@@ -199,8 +199,14 @@ impl Fetcher {
         let reads = Arc::new(consumer.ahead.begin().await);
         let committed = is_committed.then(|| self.committed.clone());
         let unfinished = consumer.unfinished.clone();
-        let wanted =
-            Wanted { partitions, committed, reads, unfinished, is_over_quota: allowance == 0 };
+        let wanted = Wanted {
+            partitions,
+            committed,
+            reads,
+            unfinished,
+            session_partitions: session.partitions.len(),
+            is_over_quota: allowance == 0,
+        };
         let (mut responses, held) = wanted.read_in_memory(self, bytes_max, &consumer.pace).await;
         consumer.ahead.end(&wanted.reads, bytes_max, &self.clients, &consumer.pace);
         wanted.confirm_resets(&self.cluster, since, &mut responses).await;
@@ -353,6 +359,8 @@ struct Wanted {
     committed: Option<Arc<Committed>>,
     reads: Arc<Reads>,
     unfinished: Unfinished,
+    /// How many the fetch has, with those that have nothing to tell.
+    session_partitions: usize,
     is_over_quota: bool,
 }
 

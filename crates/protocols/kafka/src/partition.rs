@@ -103,6 +103,8 @@ struct State {
     bytes_since_snapshot: u64,
     /// Where a replay would begin. Other protocols append without being counted above.
     covered: Offset,
+    /// The last snapshot, if a checkpoint took it and has not written it yet.
+    unwritten: Option<Box<Snapshot>>,
     /// When it was loaded or saved, in milliseconds since 1970.
     snapshot_ms: i64,
 }
@@ -444,6 +446,7 @@ impl Partition {
             batches_since_snapshot: walked.batches,
             bytes_since_snapshot: walked.bytes,
             covered: from,
+            unwritten: None,
             snapshot_ms: self.stream.believed_ms(),
         })
     }
@@ -463,7 +466,8 @@ impl Partition {
     /// What saves the state, if anything has changed since it was last saved.
     pub(crate) fn snapshot(&self) -> Vec<Write> {
         let mut slot = self.state.lock();
-        let state = slot.as_mut().filter(|state| state.batches_since_snapshot > 0);
+        let state =
+            slot.as_mut().filter(|it| it.batches_since_snapshot > 0 || it.unwritten.is_some());
         state.map_or_else(Vec::new, |state| state.snapshot(&self.stream).writes)
     }
 
@@ -520,6 +524,7 @@ impl State {
         self.snapshot_ms = stream.believed_ms();
         self.expire_producers(self.snapshot_ms, self.producers.expiration_ms());
         self.covered = covered;
+        self.unwritten = None;
         self.batches_since_snapshot = 0;
         self.bytes_since_snapshot = 0;
         let (id, trim) = (stream.id(), stream.trim_offset());

@@ -238,12 +238,19 @@ impl Follower {
         if self.has_had_response || self.tail.is_some() || self.stream().trim_offset() > Offset(0) {
             return Ok(false);
         }
-        let entries = self.read(Offset(0), GAP_BYTES_MAX)?;
         let is_gap = |entry: &StoredEntry| {
             entry.format == EntryFormat::KafkaBatch
                 && BatchHeader::read(&entry.payload).is_ok_and(|it| it.record_count == 0)
         };
-        Ok(entries.iter().all(is_gap))
+        let mut at = Offset(0);
+        loop {
+            let entries = self.read(at, GAP_BYTES_MAX)?;
+            let Some(last) = entries.last() else { return Ok(true) };
+            if !entries.iter().all(is_gap) {
+                return Ok(false);
+            }
+            at = last.range().end;
+        }
     }
 
     /// Event: the source has responded to `asked` without an error. Its batches are placed, and commit by themselves.

@@ -21,6 +21,8 @@ use crate::source::{self, Source};
 const CALL_TIME: Duration = Duration::from_secs(4);
 /// Bytes of one read on either side.
 const READ_BYTES: i32 = 1 << 20;
+/// Empty responses after which the source counts as not having a record.
+const FETCH_ATTEMPTS_MAX: usize = 12;
 /// The last version of Fetch that names topics.
 const FETCH_VERSION: i16 = 12;
 
@@ -133,9 +135,18 @@ impl Side {
         }];
         let isolation_level = if self.is_site { AS_STORED } else { 0 };
         let request = FetchRequest { topics, isolation_level, ..FetchRequest::default() };
-        let response = source.ask(self.leader, FETCH_VERSION, request)?;
-        let response =
-            response.responses.into_iter().flat_map(|it| it.partitions).next().unwrap_or_default();
+        let mut attempts = 0;
+        let response = loop {
+            let topics = source.ask(self.leader, FETCH_VERSION, request.clone())?.responses;
+            let it = topics.into_iter().flat_map(|it| it.partitions).next().unwrap_or_default();
+            attempts += 1;
+            // A source responds without the records that its object store has not given it in time.
+            let is_late =
+                it.records.parts.iter().all(|it| it.is_empty()) && it.high_watermark > *next;
+            if !is_late || attempts == FETCH_ATTEMPTS_MAX {
+                break it;
+            }
+        };
         if response.error_code == ErrorCode::OffsetOutOfRange {
             let earliest = thetis_kafka::wire::EARLIEST_TIMESTAMP;
             let starts =

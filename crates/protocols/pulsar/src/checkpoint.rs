@@ -4,9 +4,11 @@
 use std::sync::Arc;
 
 use thetis_catalog::producers::Unsaved;
-use thetis_types::{jobs, thread};
+use thetis_meta::delete_under;
+use thetis_stream::Lifecycle;
+use thetis_types::{Offset, jobs, thread};
 
-use crate::dedup;
+use crate::dedup::{self, Sequences};
 use crate::error::Refused;
 use crate::front::Front;
 use crate::names::TopicName;
@@ -29,10 +31,27 @@ pub(crate) fn save_due(front: &Front) {
     let all = front.partitions.all().into_iter().filter_map(unsaved).collect();
     let now = front.catalog.environment().clock.monotonic();
     let due = front.partitions.checkpoints.lock().due(all, now);
-    let failures = thread::each(&due, THREADS_MAX, |it| it.save_sequences().err());
+    let failures = thread::each(&due, THREADS_MAX, |it| save(front, it).err());
     if let Some(refused) = failures.into_iter().flatten().next() {
         jobs::delayed("Pulsar's sequence numbers", &refused.message);
     }
+}
+
+/// Saves what the bucket has: a snapshot that is ahead of it would be of no use once the disks are lost.
+fn save(front: &Front, partition: &Partition) -> Result<(), Refused> {
+    let (stream, mut head) = (&partition.stream, partition.stream.head());
+    head.bytes = head.bytes.saturating_sub(stream.lag().map_or(0, |lag| lag.bytes));
+    let until = stream.materialized().unwrap_or(Offset(u64::MAX));
+    Sequences::catch_up_to(&*partition.meta, stream, until)?;
+    if let Some(saved) = &mut *partition.sequences_saved.lock() {
+        *saved = (partition.clock.wall_ms(), head);
+    }
+    // The deletion of its topic may have removed the snapshot before that write.
+    if stream.lifecycle() == Lifecycle::Deleting && !stream.has_left() {
+        let key = dedup::snapshots_key().number(stream.id().0);
+        delete_under(&*front.catalog.environment().meta, key, |_| true)?;
+    }
+    Ok(())
 }
 
 /// A producer is about to use `first`. If that needs a load, so will the other partitions of its topic, to which the client

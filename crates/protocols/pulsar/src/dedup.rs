@@ -113,6 +113,15 @@ impl Sequences {
 
     /// Reads them from the snapshot and the committed messages behind it, and saves them as the next snapshot. Blocks.
     pub(crate) fn catch_up(meta: &dyn MetaStore, stream: &Stream) -> Result<Sequences, Refused> {
+        Sequences::catch_up_to(meta, stream, Offset(u64::MAX))
+    }
+
+    /// [`Sequences::catch_up`] that reads no message from `until` on.
+    pub(crate) fn catch_up_to(
+        meta: &dyn MetaStore,
+        stream: &Stream,
+        until: Offset,
+    ) -> Result<Sequences, Refused> {
         let (stored, key) = (Stored(meta, SEQUENCES), snapshots_key().number(stream.id().0));
         let found: Option<Snapshot> = stored.get(&key)?;
         let end = stream.committed_end();
@@ -143,6 +152,7 @@ impl Sequences {
             }
             None => thetis_catalog::start_of_last(stream, FIRST_READ_BYTES_MAX)?,
         };
+        let end = end.min(until.max(from));
         sequences.replay(stream, from, end)?;
         let idle_ms = stream.believed_ms().saturating_sub(IDLE_AFTER_MS);
         sequences.producers.forget_silent(idle_ms, IDLE_PRODUCERS_MAX);

@@ -439,6 +439,20 @@ impl Session {
         self.answer_message(0, answer).await;
     }
 
+    /// [`Session::answer_later`] that holds up no later answer. It waits for the object store, which those may not need.
+    async fn answer_aside(&self, answer: impl Future<Output = Option<Command>> + Send + 'static) {
+        let (slot, outbox) = (self.window.admit(0).await, self.outbox.clone());
+        let task = async move {
+            let _slot = slot;
+            answer.await.inspect(|command| outbox.send(command));
+        };
+        self.answer_later(async move {
+            runtime::spawn(task);
+            None
+        })
+        .await;
+    }
+
     /// [`Session::answer_later`] for a message of `bytes`.
     async fn answer_message(
         &self,

@@ -219,7 +219,8 @@ impl Cursors {
         };
         cursors.cut_back(store)?;
         if cursors.has_earlier_profile() {
-            cursors.shorten()?;
+            // Later records commit behind these. Waiting and trimming are left to `shorten`.
+            drop(cursors.rewrite_all()?);
         }
         Ok(Arc::new(cursors))
     }
@@ -382,6 +383,15 @@ impl Cursors {
         self.written.store(cursors, Ordering::Relaxed);
         // Before the cursors are listed, so that the first record of a newer one lies behind it.
         let first = self.log.committed_end();
+        if let Some(last) = self.rewrite_all()? {
+            let _ = last.wait()?;
+        }
+        *self.rewritten.lock() = Some(OffsetRange::new(first, self.log.committed_end()));
+        self.trim_rewritten().map(drop)
+    }
+
+    /// Writes all cursors anew, and returns the last append.
+    fn rewrite_all(&self) -> Result<Option<Appending>, AppendError> {
         let all: Vec<_> =
             self.all.read().iter().map(|(key, kept)| (key.clone(), kept.clone())).collect();
         let mut last = None;
@@ -395,11 +405,7 @@ impl Cursors {
             })?;
             last = notes.or(place).or(last);
         }
-        if let Some(last) = last {
-            let _ = last.wait()?;
-        }
-        *self.rewritten.lock() = Some(OffsetRange::new(first, self.log.committed_end()));
-        self.trim_rewritten().map(drop)
+        Ok(last)
     }
 
     fn has_earlier_profile(&self) -> bool {

@@ -69,6 +69,12 @@ impl Resolver {
         Resolver { replicas, stores, readers: Mutex::default() }
     }
 
+    /// Whether reading the reference needs the object store. Does not block.
+    #[must_use]
+    pub fn reads_objects(&self, reference: &[u8]) -> bool {
+        self.stores.is_some() && reference.first() == Some(&IN_OBJECTS)
+    }
+
     /// Whether the reference names frames that have not reached this node's replica yet, or are
     /// damaged there. A commit needs only a quorum, so the newest frames may still be in transit.
     #[must_use]

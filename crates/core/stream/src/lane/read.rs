@@ -224,6 +224,15 @@ impl Stream {
         !is_blind && (from >= end || (open.held.range.contains(from) && open.log.is_at_hand(from)))
     }
 
+    /// Whether [`Stream::read`] at `from` may wait for the object store, also through another shard.
+    #[must_use]
+    pub fn reads_objects(&self, from: Offset) -> bool {
+        let is_local = |it: &Form| it.medium() == Medium::Disk && it.held.range.contains(from);
+        from < self.committed_end()
+            && !self.view().forms().any(is_local)
+            && self.medium() == Medium::Bucket
+    }
+
     /// A hint that [`Stream::read`] is about to be called at `from`. Streams that are read together
     /// share large journal reads if they all give this hint first. May block to read an index.
     pub fn will_read(&self, from: Offset) {

@@ -102,14 +102,10 @@ impl Unfinished {
 
 impl Wanted {
     /// A result for each partition; without records where they were not read in time.
-    pub(super) async fn read_remote(
-        &self,
-        mut budget: Budget,
-        has_others: bool,
-        fetcher: &Fetcher,
-    ) -> Vec<Fetched> {
+    pub(super) async fn read_remote(&self, mut budget: Budget, fetcher: &Fetcher) -> Vec<Fetched> {
         let (began, count) = (Instant::now(), self.partitions.len());
-        let empty_wait = if has_others { MIXED_WAIT_MAX } else { EMPTY_WAIT_MAX };
+        let empty_wait =
+            if self.session_partitions > count { MIXED_WAIT_MAX } else { EMPTY_WAIT_MAX };
         let (mut reads, first) = self.unfinished.take(self);
         let resumed: Vec<usize> = reads.iter().map(|it| it.index).collect();
         let mut unread =

@@ -31,7 +31,7 @@ impl Wanted {
         turn::during((), || {
             self.read_near(&mut responses, &mut budget, WantedPartition::is_at_hand)
         });
-        if self.partitions[responses.len()..].iter().any(|it| it.is_remote(fetcher)) {
+        if self.partitions[responses.len()..].iter().any(WantedPartition::is_remote) {
             // Boxed: the future of every fetch would have room for it.
             Box::pin(self.read_mixed(&mut responses, budget, fetcher)).await;
         } else {
@@ -48,7 +48,7 @@ impl Wanted {
         fetcher: &Fetcher,
     ) {
         let rest = &self.partitions[responses.len()..];
-        let are_remote: Vec<bool> = rest.iter().map(|it| it.is_remote(fetcher)).collect();
+        let are_remote: Vec<bool> = rest.iter().map(WantedPartition::is_remote).collect();
         let part = |is_remote: bool| {
             let chosen = rest.iter().zip(&are_remote).filter(|(_, it)| **it == is_remote);
             Wanted {
@@ -56,6 +56,7 @@ impl Wanted {
                 committed: self.committed.clone(),
                 reads: Arc::clone(&self.reads),
                 unfinished: self.unfinished.clone(),
+                session_partitions: self.session_partitions,
                 is_over_quota: self.is_over_quota,
             }
         };
@@ -63,8 +64,7 @@ impl Wanted {
         part(false).read_local(&mut local, &mut half, &fetcher.clients.turns).await;
         budget.left = budget.left.saturating_sub(half.read);
         budget.read += half.read;
-        let has_others = responses.len() + local.len() > 0;
-        let mut remote = part(true).read_remote(budget, has_others, fetcher).await.into_iter();
+        let mut remote = part(true).read_remote(budget, fetcher).await.into_iter();
         let mut local = local.into_iter();
         let next = |is_remote: &bool| if *is_remote { remote.next() } else { local.next() };
         responses.extend(are_remote.iter().filter_map(next));

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use thetis_catalog::{Topic, TopicId};
 use thetis_isolation::Committed;
 use thetis_readahead::Reads;
-use thetis_stream::{Lifecycle, Medium, Read, Stream};
+use thetis_stream::{Lifecycle, Read, Stream};
 use thetis_types::{EntryFormat, Epoch, Offset, StoredEntry, StreamId};
 use tokio::task::block_in_place;
 
@@ -177,18 +177,14 @@ impl WantedPartition {
     }
 
     /// Whether reading it may have to wait for the object store.
-    pub(super) fn is_remote(&self, fetcher: &Fetcher) -> bool {
-        if let Route::Relayed(relayed) = &self.route {
-            let is_in_objects = |topic: Arc<Topic>| topic.config().profile.needs_objects();
-            return relayed.has_records() && self.topic.topic(fetcher).is_some_and(is_in_objects);
+    pub(super) fn is_remote(&self) -> bool {
+        match (&self.route, &self.found, self.start()) {
+            (Route::Relayed(relayed), ..) => relayed.is_in_objects(),
+            (_, Ok(found), Some(from)) => {
+                found.loads_from_objects() || found.stream().reads_objects(from)
+            }
+            _ => false,
         }
-        let (Ok(found), Some(from)) = (&self.found, self.start()) else { return false };
-        let stream = found.stream();
-        found.loads_from_objects()
-            || (self.has_records()
-                && stream.medium() == Medium::Bucket
-                && stream.materialized().is_none_or(|end| from < end)
-                && !stream.is_at_hand(from))
     }
 
     /// Whether the read of `earlier` answers this, too.
@@ -226,9 +222,11 @@ impl WantedPartition {
         let is_known =
             found.is_loaded() && committed.is_none_or(|it| it.pulsar().has_none_open(stream.id()));
         let stable_end = is_known.then(|| found.stable_end().ok()).flatten();
+        let end = stream.committed_end();
         Fetched::from(Ok(FetchPartitionResponse {
-            last_stable_offset: stable_end.map_or(-1, |it| it.0.cast_signed()),
-            high_watermark: stream.committed_end().0.cast_signed(),
+            // If it is not known, too high is harmless without records. Too low would tell a client that it has read all.
+            last_stable_offset: stable_end.unwrap_or(end).0.cast_signed(),
+            high_watermark: end.0.cast_signed(),
             log_start_offset: stream.trim_offset().0.cast_signed(),
             ..FetchPartitionResponse::default()
         }))

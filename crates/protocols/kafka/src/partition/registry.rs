@@ -23,7 +23,7 @@ use thetis_types::{IdHashes, Offset, OffsetRange, ShardId, StreamId};
 
 use super::loader::Loader;
 use super::memory::{IDLE_PRODUCERS_MAX, PRODUCER_BYTES};
-use super::{Partition, Refused};
+use super::{Partition, Refused, Snapshot, State};
 use crate::cluster::leadership::is_served;
 use crate::isolation::Aborted;
 
@@ -142,7 +142,7 @@ impl Registry {
         only_open: bool,
     ) -> Vec<super::ActiveProducer> {
         let known = self.partitions.read().get(&stream.id()).cloned();
-        let has_any = |state: &super::State| !only_open || state.isolation.open().len() > 0;
+        let has_any = |state: &State| !only_open || state.isolation.open().len() > 0;
         let loaded =
             known.filter(|it| it.is_of(stream) && it.state.lock().as_ref().is_some_and(has_any));
         let mut active = loaded.and_then(|it| it.active_producers().ok()).unwrap_or_default();
@@ -192,21 +192,39 @@ impl Registry {
         // The guards still hold after a move.
         let _holds: Vec<_> =
             unsaved.iter().map(|it| it.stream.try_hold()).collect::<Result<_, _>>()?;
-        self.save_held(&unsaved)
+        self.save_held(&unsaved, |state, stream| Some(state.snapshot(stream)))
     }
 
     /// Saves the partitions in objects whose turn it is; see [`Checkpoints`]. Blocks.
     pub(crate) fn checkpoint(&self) -> Result<(), HookError> {
         let counts = |it: &&Arc<Partition>| it.is_loaded() && it.stream.profile().needs_objects();
         let all: Vec<_> = self.partitions.read().values().filter(counts).cloned().collect();
-        let unsaved = all.into_iter().filter_map(for_checkpoint).collect();
+        let unsaved = all.iter().cloned().filter_map(for_checkpoint).collect();
         let Some(_saving) = self.saving.try_write_for(CHECKPOINT_WAIT_MAX) else { return Ok(()) };
         let due =
             self.checkpoints.lock().due(unsaved, self.catalog.environment().clock.monotonic());
+        for partition in due {
+            if let Some(state) = partition.state.lock().as_mut() {
+                state.unwritten = Some(Box::new(state.snapshot(&partition.stream)));
+            }
+        }
+        // A snapshot that is ahead of the bucket would be of no use once the disks are lost.
+        let is_ready = |it: &Arc<Partition>| {
+            let is_uploaded =
+                |state: &State| it.stream.materialized().is_none_or(|end| end >= state.covered);
+            it.state.lock().as_ref().is_some_and(|it| it.unwritten.is_some() && is_uploaded(it))
+        };
         // One that is moving saves its own.
+        let hold = |it: Arc<Partition>| Some((it.stream.try_hold().ok()?, it));
         let (_holds, held): (Vec<_>, Vec<_>) =
-            due.into_iter().filter_map(|it| Some((it.stream.try_hold().ok()?, it))).unzip();
-        self.save_held(&held)
+            all.into_iter().filter(is_ready).filter_map(hold).unzip();
+        self.save_held(&held, |state, stream| {
+            state
+                .unwritten
+                .take()
+                .filter(|_| stream.lifecycle() != Lifecycle::Deleting)
+                .map(|it| *it)
+        })
     }
 
     /// Waits until no checkpoint is being written. Blocks.
@@ -215,12 +233,17 @@ impl Registry {
     }
 
     /// Saves partitions that cannot move meanwhile.
-    fn save_held(&self, unsaved: &[Arc<Partition>]) -> Result<(), HookError> {
+    fn save_held(
+        &self,
+        unsaved: &[Arc<Partition>],
+        snapshot: fn(&mut State, &Stream) -> Option<Snapshot>,
+    ) -> Result<(), HookError> {
         let (mut writes, mut confirmations) = (Vec::new(), Vec::new());
         for partition in unsaved {
             let stream = partition.stream();
             let guard = self.catalog.is_clustered().then(|| self.guard_of(stream)).flatten();
-            let snapshot = partition.state.lock().as_mut().map(|state| state.snapshot(stream));
+            let snapshot =
+                partition.state.lock().as_mut().and_then(|state| snapshot(state, stream));
             let Some(snapshot) = snapshot else { continue };
             writes
                 .extend(snapshot.writes.into_iter().map(|it| Write { guard: guard.clone(), ..it }));
@@ -251,7 +274,7 @@ impl Registry {
         let has_producers = partition.look(|state| {
             let is_behind =
                 state.batches_since_snapshot > 0 || state.covered < stream.committed_end();
-            is_behind && state.producers.count() > 0
+            (is_behind || state.unwritten.is_some()) && state.producers.count() > 0
         })?;
         // Producers or not, the next leader would read all records behind the snapshot before it takes a batch.
         let is_moving = stream.is_leaving() && stream.committed_end() > Offset(0);
@@ -284,7 +307,10 @@ impl Transactions for Registry {
     }
 
     fn is_loaded(&self, stream: &Stream) -> bool {
-        self.partitions.read().get(&stream.id()).is_some_and(|it| it.is_of(stream))
+        self.partitions
+            .read()
+            .get(&stream.id())
+            .is_some_and(|it| it.is_of(stream) && it.is_loaded())
     }
 
     fn aborted_in(
@@ -299,7 +325,7 @@ impl Transactions for Registry {
 /// The partition, if a snapshot would shorten its replay enough.
 fn for_checkpoint(partition: Arc<Partition>) -> Option<Unsaved<Arc<Partition>>> {
     let slot = partition.state.lock();
-    let state = slot.as_ref()?;
+    let state = slot.as_ref().filter(|it| it.unwritten.is_none())?;
     let has_grown = state.covered < partition.stream.committed_end();
     let batches = state.batches_since_snapshot + u64::from(has_grown);
     let is_worth_it = batches * PRODUCERS_PER_BATCH_MAX > state.producers.count() as u64;

@@ -116,11 +116,17 @@ impl Session {
         };
         match self.add_consumer(subscribe, caller).await.and_then(|()| self.consumer(consumer_id)) {
             Ok((id, subscription)) if cursor_log::is_slow(&subscription.position()) => {
+                let catalog = self.front.catalog.clone();
                 let saved = async move {
-                    respond(subscription.saved().await.inspect_err(|_| subscription.leave(id)));
+                    // A move may have closed the consumer meanwhile.
+                    let is_here =
+                        || subscription.partition().is_ok_and(|it| catalog.serves(&it.stream));
+                    let saved = subscription.saved().await;
+                    let saved = if is_here() { saved } else { Err(Refused::elsewhere()) };
+                    respond(saved.inspect_err(|_| subscription.leave(id)));
                     None
                 };
-                self.answer_later(saved).await;
+                self.answer_aside(saved).await;
             }
             added => respond(added.map(drop)),
         }
@@ -134,14 +140,15 @@ impl Session {
         }
         self.close_consumer(close.id);
         let request_id = close.request_id;
+        let Some(slow) = subscription.filter(|it| cursor_log::is_slow(&it.position())) else {
+            return self.answer_later(async move { Some(success(request_id)) }).await;
+        };
         let closed = async move {
-            if let Some(subscription) = subscription {
-                // It is closed either way.
-                let _ = subscription.saved().await;
-            }
+            // It is closed either way.
+            let _ = slow.saved().await;
             Some(success(request_id))
         };
-        self.answer_later(closed).await;
+        self.answer_aside(closed).await;
     }
 
     /// Answers a request whose refusal has a form of its own.

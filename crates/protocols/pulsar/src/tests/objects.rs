@@ -81,6 +81,8 @@ async fn a_new_subscription_waits_for_objects_and_its_connection_does_not() {
     objects.hold();
     client.socket.write_all(&subscribe("t").frame(0)).await.unwrap();
     assert_unanswered(&mut client).await;
+    let later = Command::CloseProducer(wire::Close { request_id: 9, ..Default::default() });
+    assert!(matches!(client.ask(later).await, Command::Success(it) if it.request_id == 9));
     objects.release();
     assert!(matches!(client.receive().await, Command::Success(_)));
 }

@@ -136,11 +136,10 @@ fn a_log_of_a_weaker_profile_gets_all_its_cursors_into_objects() {
         make(&Cursors::open(&store, earlier).unwrap(), stream, "a", 0);
         let cursors = Cursors::open(&store, Profile::WalSyncObject).unwrap();
         make(&cursors, stream, "b", 0);
+        cursors.shorten().unwrap();
         let log = cursors.log();
-        assert_eq!(
-            (log.open_from(), log.materialized()),
-            (log.trim_offset(), Some(log.committed_end()))
-        );
+        assert!(log.open_from() <= log.trim_offset());
+        assert_eq!(log.materialized(), Some(log.committed_end()));
         assert_eq!(
             Cursors::open(&store, Profile::WalSyncObject).unwrap().names(stream),
             ["a", "b"]

@@ -211,3 +211,19 @@ async fn the_weaker_profile_of_an_earlier_release_is_undone_but_not_that_of_an_o
     node.broker.catalog.change_configs(id, &[(key, Some(weaker))]).unwrap();
     assert_eq!(profile(&restart(node, Profile::WalSyncObject)), Profile::WalAsyncObject);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_checkpoint_is_written_when_objects_have_its_records() {
+    let node = Node::new(Profile::WalAsyncObject);
+    let stream = node.create(TOPIC, &[]).partition(0).unwrap().id();
+    let is_saved = || {
+        node.broker.checkpoint();
+        node.meta.get(&Key::of("kafka").word("producers").number(stream.0)).unwrap().is_some()
+    };
+    node.produce(0).await.await;
+    assert!(!is_saved());
+    node.clock.advance(Duration::from_secs(30));
+    assert!(!is_saved());
+    node.broker.catalog.store().materialize();
+    assert!(is_saved());
+}
