@@ -132,6 +132,13 @@ impl Relayed {
         self.referred.is_some()
     }
 
+    pub(super) fn is_in_objects(&self) -> bool {
+        let resolver = self.relaying.zones.resolver.as_ref();
+        resolver
+            .zip(self.referred.as_ref())
+            .is_some_and(|(resolver, it)| resolver.reads_objects(&it.reference))
+    }
+
     /// Whether the entries have not reached this node's replica yet. Blocks.
     pub(super) fn is_behind(&self) -> bool {
         let resolver = self.relaying.zones.resolver.as_ref();
